@@ -1,15 +1,18 @@
-# Sums up one recording of perf.sh: the shares of the threads by role, and the hottest functions of all servers together.
+# Sums up one recording of perf.sh: the shares of the activities and of the threads by role, and the hottest functions of all
+# servers together and of the coordinator.
 #
-# Reads the output of `perf script -F comm,tid,period,ip,sym,dso`. The variable `remedy` says how to get more samples, and
-# `ranking` names the file for the whole ranking, with whole paths. Where they are known, `seconds` is the length of the
-# recording, and `rows` the number of transactions in the set file.
+#   awk -f perf-samples.awk -f perf-activities.awk -f perf-summary.awk
+#
+# The variable `remedy` says how to get more samples, and `ranking` names the file for the whole rankings, with whole paths. Where
+# they are known, `seconds` is the length of the recording, and `rows` the number of transactions in the set file.
 #
 # An event loop renames its thread when its role changes, and perf gives each sample the name of that moment. So the roles are
 # true even across elections.
 
 BEGIN {
     TOP = 15
-    # The ranking goes on until it has shown so many of the bank's own functions.
+    COORDINATOR_TOP = 8
+    # The servers' ranking goes on until it has shown so many of the bank's own functions.
     OWN = 5
     # With so many samples, a share of 5 % is right to about 1.4 points, 19 times in 20.
     ENOUGH = 1000
@@ -17,6 +20,8 @@ BEGIN {
     # this, or if no thread of a server has this share of a core.
     ENOUGH_ROWS = 1000
     BUSY = 0.05
+    # A busy bank spends a tenth of its time or more in the kernel, so this many samples without it show that perf cannot see it.
+    ENOUGH_FOR_KERNEL = 200
     ROLES = split("leaders,followers,no role,journal,helpers,coordinator,clients,other", roles, ",")
 }
 
@@ -35,33 +40,6 @@ function is_server(role) {
     return role != "coordinator" && role != "clients" && role != "other"
 }
 
-# Turns `<a::b::Type<T> as c::Trait>::method` and `a::<impl a::b::Type>::method` into paths that end in `Type::method`. Closures
-# and the instances of a generic function get the path of that function, and so count as one with it.
-function plain_path(symbol,    path, inner, before, after) {
-    path = symbol
-    gsub(/->/, "", path)
-    while (match(path, /<[^<>]*>/)) {
-        before = substr(path, 1, RSTART - 1)
-        inner = substr(path, RSTART + 1, RLENGTH - 2)
-        after = substr(path, RSTART + RLENGTH)
-        if (inner ~ /^impl /) {
-            sub(/^impl (.* for )?/, "", inner)
-            sub(/.*::/, "", inner)
-        } else if (before ~ /^<*$/) {
-            # An implementation for any type is better known by its trait.
-            if (inner ~ /::.* as /) sub(/ as .*/, "", inner)
-            else sub(/.* as /, "", inner)
-            sub(/^(&|mut |dyn )+/, "", inner)
-        } else {
-            inner = ""
-            sub(/::$/, "", before)
-        }
-        path = before inner after
-    }
-    gsub(/::_?[{]+closure[^:]*/, "", path)
-    return path
-}
-
 # The last two parts of the path.
 function short_name(path,    parts, count) {
     count = split(path, parts, "::")
@@ -70,7 +48,7 @@ function short_name(path,    parts, count) {
 
 # Where a function comes from: a folder of the bank's sources, a crate, the kernel, or a library.
 function origin_of(path, object,    parts) {
-    if (object ~ /^\[kernel|vmlinux|\.ko(\.[a-z]+)?$/) return "kernel"
+    if (object == "kernel") return object
     if (split(path, parts, "::") > 1) return parts[1] == "shardpaxosbank" ? "src/" parts[2] : parts[1]
     if (path ~ /^_?mi_/) return "mimalloc"
     sub(/.*\//, "", object)
@@ -82,14 +60,45 @@ function percent(part, whole) {
     return part ? sprintf("%.1f%%", 100 * part / whole) : "-"
 }
 
-# Sorts the keys of `weights` into `sorted`, the heaviest first, and returns their number.
+function precedes(weights, key, other) {
+    return weights[key] > weights[other] || (weights[key] == weights[other] && key < other)
+}
+
+# Sorts the keys of `weights` into `sorted`, the heaviest first and equal ones by name, and returns their number.
 function sort_by_weight(weights, sorted,    key, count, i) {
     count = 0
     for (key in weights) {
-        for (i = ++count; i > 1 && weights[sorted[i - 1]] < weights[key]; i--) sorted[i] = sorted[i - 1]
+        for (i = ++count; i > 1 && precedes(weights, key, sorted[i - 1]); i--) sorted[i] = sorted[i - 1]
         sorted[i] = key
     }
     return count
+}
+
+# The largest parts of a row of the activities, as far as they fit on the line.
+function parts_of(row,    key, pair, weights, sorted, count, i, part, list) {
+    for (key in part_time) {
+        split(key, pair, SUBSEP)
+        if (pair[1] == row) weights[pair[2]] = part_time[key]
+    }
+    count = sort_by_weight(weights, sorted)
+    for (i = 1; i <= count && weights[sorted[i]] > all_time / 200; i++) {
+        part = sprintf("%s %.0f%%", sorted[i], 100 * weights[sorted[i]] / all_time)
+        if (length(list part) > 62) break
+        list = list (i > 1 ? ", " : "  ") part
+    }
+    return list
+}
+
+function print_activities(    format, i, row) {
+    format = "%-26s %6s %8s %12s%s\n"
+    printf "\n" format, "activity", "share", "servers", "coordinator", "  of which"
+    for (i = 1; i <= ACTIVITIES + 1; i++) {
+        row = i <= ACTIVITIES ? activities[i] : "the rest"
+        printf format, row, percent(row_time[row], all_time), percent(row_time_in[row, "servers"], all_time),
+            percent(row_time_in[row, "coordinator"], all_time), parts_of(row)
+    }
+    if (!kernel_samples && samples >= ENOUGH_FOR_KERNEL)
+        print "The kernel's time is missing; perf records it only as root, or after sysctl kernel.perf_event_paranoid=1."
 }
 
 # The busiest threads of a role, or their servers if the role says the rest.
@@ -116,30 +125,57 @@ function print_roles(    i, role) {
         print "Leaders and followers cannot be told apart: no server had either role, or the bank is older than 0.5.0."
 }
 
-function print_ranking(    sorted, count, i, key, parts, origin, origins, kernel_time, own_time, own_shown, rest, row) {
-    count = sort_by_weight(function_time, sorted)
-    print "All servers together, by the time in the function itself and in the Rust standard library that it calls\n" >ranking
+# The key of a function consists of its path, its object file, and what it had the kernel do.
+function key_origin(key,    parts) {
+    split(key, parts, SUBSEP)
+    return origin_of(parts[1], parts[2])
+}
+
+# The name for a table. If it is too long, the function is cut, and not the system call.
+function key_name(key,    parts) {
+    split(key, parts, SUBSEP)
+    return substr(short_name(parts[1]), 1, 48 - length(parts[3])) parts[3]
+}
+
+function write_ranking(title, weights, sorted, count, whole,    i, parts) {
+    print title ", by the time in the function itself and in the Rust standard library, or in the kernel on its behalf\n" >ranking
     for (i = 1; i <= count; i++) {
-        key = sorted[i]
-        split(key, parts, SUBSEP)
-        origin = origins[i] = origin_of(parts[1], parts[2])
-        if (origin == "kernel") kernel_time += function_time[key]
-        if (origin ~ /^src\//) own_time += function_time[key]
-        printf "%6.2f%%  %-16s  %s\n", 100 * function_time[key] / server_time, origin, parts[1] >ranking
+        split(sorted[i], parts, SUBSEP)
+        printf "%6.2f%%  %-16s  %s\n", 100 * weights[sorted[i]] / whole, key_origin(sorted[i]), parts[1] parts[3] >ranking
     }
-    printf "\nOf the servers' time, the bank's own functions have %.0f%%, libraries %.0f%% and the kernel %.0f%%. The hottest:\n",
-        100 * own_time / server_time, 100 * (server_time - own_time - kernel_time) / server_time, 100 * kernel_time / server_time
-    row = "%4s %6s  %-44.44s %-14.14s %7s %9s %6s\n"
-    printf row, "rank", "share", "function", "from", "leaders", "followers", "rest"
+    print "" >ranking
+}
+
+function print_heading(owner, group, whole) {
+    printf "\nOf the %s time, the bank's own functions have %.0f%%, libraries %.0f%% and the kernel %.0f%%. The hottest:\n", owner,
+        100 * code_time[group, "own"] / whole, 100 * code_time[group, "libraries"] / whole, 100 * code_time[group, "kernel"] / whole
+}
+
+function print_server_ranking(    sorted, count, i, key, own_shown, rest, format) {
+    count = sort_by_weight(server_function_time, sorted)
+    write_ranking("All servers together", server_function_time, sorted, count, server_time)
+    print_heading("servers'", "servers", server_time)
+    format = "%4s %6s  %-48s %-14.14s %7s %9s %6s\n"
+    printf format, "rank", "share", "function", "from", "leaders", "followers", "rest"
     for (i = 1; i <= count && (i <= TOP || own_shown < OWN); i++) {
-        if (origins[i] ~ /^src\//) own_shown++
-        else if (i > TOP) continue
         key = sorted[i]
-        split(key, parts, SUBSEP)
-        rest = function_time[key] - time_in[key, "leaders"] - time_in[key, "followers"]
-        printf row, i, percent(function_time[key], server_time), short_name(parts[1]), origins[i],
+        if (key_origin(key) ~ /^src\//) own_shown++
+        else if (i > TOP) continue
+        rest = server_function_time[key] - time_in[key, "leaders"] - time_in[key, "followers"]
+        printf format, i, percent(server_function_time[key], server_time), key_name(key), key_origin(key),
             percent(time_in[key, "leaders"], server_time), percent(time_in[key, "followers"], server_time), percent(rest, server_time)
     }
+}
+
+function print_coordinator_ranking(    whole, sorted, count, i, format) {
+    whole = role_time["coordinator"]
+    count = sort_by_weight(coordinator_function_time, sorted)
+    write_ranking("The coordinator", coordinator_function_time, sorted, count, whole)
+    print_heading("coordinator's", "coordinator", whole)
+    format = "%4s %6s  %-48s %s\n"
+    printf format, "rank", "share", "function", "from"
+    for (i = 1; i <= count && i <= COORDINATOR_TOP; i++)
+        printf format, i, percent(coordinator_function_time[sorted[i]], whole), key_name(sorted[i]), key_origin(sorted[i])
 }
 
 # Says why the ranking cannot be trusted, or nothing.
@@ -151,55 +187,78 @@ function shortage(    thread, busiest) {
     return ""
 }
 
-# Counts the sample that has just been read, if there is one.
-function count_sample(    role) {
-    if (thread == "") return
+# The frame that pays for time in user space. A name such as `Map::fold` does not say whose loop it is, so the time in Rust's
+# standard library goes to its caller, as if it had been inlined. The stack may end before a caller in Rust is found.
+function running_frame(    i) {
+    for (i = 1; i <= depth; i++) if (paths[i] !~ /^(core|alloc|std|hashbrown)::/) return paths[i] ~ /::/ ? i : 1
+    return depth ? 1 : 0
+}
+
+# The frame that pays for time in the kernel: the nearest function of the bank, and if possible one that says more than
+# `RealFile::sync_data`. Otherwise it is the nearest function in Rust, or 0.
+function calling_frame(    i, shared, foreign) {
+    for (i = 1; i <= depth; i++) {
+        if (paths[i] ~ /^shardpaxosbank::/) {
+            if (!is_shared(paths[i])) return i
+            if (!shared) shared = i
+        }
+        if (!foreign && paths[i] ~ /::/) foreign = i
+    }
+    return shared ? shared : foreign + 0
+}
+
+# What the kernel does in the sample, if anything. Interrupts have no better name.
+function kernel_work() {
+    return call != "" ? call : in_kernel != "" ? "kernel" : ""
+}
+
+# The key of the function that pays for the sample.
+function charged_function(    work, frame) {
+    work = kernel_work()
+    frame = work == "" ? running_frame() : calling_frame()
+    if (frame) return paths[frame] SUBSEP objects[frame] SUBSEP (work == "" ? "" : " (" work ")")
+    if (work == "") return "[unknown]" SUBSEP "[unknown]" SUBSEP ""
+    return "[no caller]" SUBSEP "kernel" SUBSEP " (" work ")"
+}
+
+# The parts of an activity are its work in the kernel. Those of the rest are the activities that have no row.
+function count_activity(group,    activity, i, row, part) {
+    part = activity = activity_of_sample()
+    row = "the rest"
+    for (i = 1; i <= ACTIVITIES; i++) if (activities[i] == activity) row = activity
+    if (row == activity) part = kernel_work()
+    row_time[row] += time
+    row_time_in[row, group] += time
+    if (part != "") part_time[row, part] += time
+}
+
+function count_sample(    role, group, key) {
     role = role_of(thread)
+    group = is_server(role) ? "servers" : role
+    key = charged_function()
     samples++
+    if (in_kernel != "") kernel_samples++
     all_time += time
     role_time[role] += time
     thread_time[thread] += time
-    if (is_server(role)) {
+    if (in_kernel != "") code_time[group, "kernel"] += time
+    else if (call == "" && key ~ /^shardpaxosbank::/) code_time[group, "own"] += time
+    else code_time[group, "libraries"] += time
+    count_activity(group)
+    if (group == "coordinator") coordinator_function_time[key] += time
+    if (group == "servers") {
         server_samples++
         server_time += time
-        function_time[charged] += time
-        time_in[charged, role] += time
+        server_function_time[key] += time
+        time_in[key, role] += time
     }
 }
 
-# A sample begins with its thread, whose name may have spaces, the thread's id, and its nanoseconds.
-/^[^\t]/ && match($0, / +[0-9]+ +[0-9]+ *$/) {
-    name_length = RSTART - 1
-    count_sample()
-    thread = substr($0, 1, name_length)
-    sub(/^ +/, "", thread)
-    time = $NF
-    charged = "[unknown]" SUBSEP "[unknown]"
-    depth = 0
-    is_settled = 0
-}
-
-# Its frames follow, the innermost first: address, function, and (object file). A name such as `Map::fold` does not say whose loop it
-# is, so the time in Rust's standard library goes to its caller, as if it had been inlined.
-/^\t/ && !is_settled && match($0, / \([\/[].*\)$/) {
-    object = substr($0, RSTART + 2, RLENGTH - 3)
-    symbol = substr($0, 1, RSTART - 1)
-    sub(/^[ \t]*[0-9a-f]+ /, "", symbol)
-    # The compiler's marks for copies of one function.
-    sub(/ ?\(?\.llvm\.[0-9]+\)?$/, "", symbol)
-    if (match(symbol, /::h[0-9a-f]+$/) && RLENGTH == 19) symbol = substr(symbol, 1, RSTART - 1)
-    if (!(symbol in paths)) paths[symbol] = plain_path(symbol)
-    path = paths[symbol]
-
-    is_settled = path !~ /^(core|alloc|std|hashbrown)::/
-    # The stack may end before a caller in Rust is found.
-    if (++depth == 1 || (is_settled && path ~ /::/)) charged = path SUBSEP object
-}
-
 END {
-    count_sample()
     printf "%d samples, %.2f s of CPU time\n", samples, all_time / 1e9
+    if (samples) print_activities()
     if (samples) print_roles()
-    if (server_samples) print_ranking()
+    if (server_samples) print_server_ranking()
+    if ("coordinator" in role_time) print_coordinator_ranking()
     if (shortage() != "") printf "\nWarning: too few samples of real work. %s\n%s\n", shortage(), remedy
 }

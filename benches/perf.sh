@@ -21,6 +21,9 @@ loads=()
 titles=()
 # The length of the recording, if it is set here and not by the load.
 seconds=
+# The options of `perf record`, and whether they include call graphs.
+options=()
+has_stacks=yes
 
 fail() {
     echo "make perf: $*" >&2
@@ -29,17 +32,50 @@ fail() {
 
 has_inferno() { command -v inferno-flamegraph >/dev/null && command -v inferno-collapse-perf >/dev/null; }
 
-# Sets `bank` to the executable.
-build() {
+# Sets `bank` to the executable, which may not be built yet.
+locate() {
     if [ -n "${BANK:-}" ]; then
         bank=$(command -v "$BANK") || fail "BANK names $BANK, which is not an executable; without BANK, the bank is built"
-        return
+    else
+        bank=${CARGO_TARGET_DIR:-$here/../target}/release/bank
     fi
-    local checkout=$here/.. cargo
+}
+
+build() {
+    [ -z "${BANK:-}" ] || return 0
+    local cargo
     read -ra cargo <<<"${CARGO:-cargo}"
-    bank=${CARGO_TARGET_DIR:-$checkout/target}/release/bank
     [ -e "$bank" ] || echo 'make perf: first the optimised bank is built, which takes about seven minutes on two cores' >&2
-    "${cargo[@]}" build --manifest-path "$checkout/Cargo.toml" --release --bin bank
+    "${cargo[@]}" build --manifest-path "$here/../Cargo.toml" --release --bin bank
+}
+
+# Records for a moment with the options $@, and prints what perf says. With -q, perf would not say why it fails. The file is
+# beside the real recordings, because perf cannot write to every file system.
+try_recording() {
+    local status=0
+    perf record "$@" -o "$dir/trial.data" -- true 2>&1 || status=$?
+    rm -f "$dir/trial.data"
+    return $status
+}
+
+# choose_options FREQUENCY [OPTION OF perf record...]
+# Sets `options` to those of a recording that works here. This comes before the build, which takes minutes.
+choose_options() {
+    local stacks=dwarf,8192 said
+    # The build of `make run` has frame pointers.
+    [[ $bank != */quick/bank* ]] || stacks=fp
+    # Without -N, perf would keep a copy of every build in the home directory.
+    options=(-N -e cpu-clock -F "$@")
+    if try_recording "${options[@]}" --call-graph $stacks >/dev/null; then
+        options+=(--call-graph "$stacks")
+    elif said=$(try_recording "${options[@]}"); then
+        has_stacks=
+        echo "make perf: perf refuses --call-graph $stacks here, so the report has no callers and no flamegraphs" >&2
+    else
+        fail "\`perf record ${options[*]}\` fails here:
+${said:-(it gives no reason)}
+If permission is the problem, run this as root, or after sysctl kernel.perf_event_paranoid=1."
+    fi
 }
 
 # Prints the path $1, relative if it is below the working directory.
@@ -99,16 +135,13 @@ flamegraphs() {
     done
 }
 
-# profile LOAD TITLE [ARGUMENT OF perf record...]
+# profile LOAD TITLE COMMAND...
 profile() {
-    local load=$1 title=$2 status=0 stacks=dwarf,8192 rate rows=''
+    local load=$1 title=$2 status=0 rate rows=''
     shift 2
-    # The build of `make run` has frame pointers.
-    [[ $bank != */quick/bank* ]] || stacks=fp
     rm -rf "${dir:?}/$load"
     mkdir "$dir/$load"
-    # Without -N, perf would keep a copy of every build in the home directory.
-    perf record -q -N -e cpu-clock --call-graph $stacks -o "$dir/$load/perf.data" "$@" >"$dir/$load/load.out" || status=$?
+    perf record -q "${options[@]}" -o "$dir/$load/perf.data" -- "$@" >"$dir/$load/load.out" || status=$?
     # A set file may end with unknown outcomes (3), and an attached process before the time is up (143).
     case $mode:$status in
         *:0 | run:3 | attach:143) ;;
@@ -117,10 +150,10 @@ profile() {
     rate=$(rate "$dir/$load/load.out" || true)
     [ "$mode" != run ] || rows=$(grep -o '"outcome":' "$dir/$load/load.out" | wc -l || true)
     printf '\n== %s: %s\n' "$title" "$rate"
-    # perf refuses to list a recording without samples.
-    { perf script -i "$dir/$load/perf.data" --no-inline --max-stack 24 -F comm,tid,period,ip,sym,dso 2>/dev/null || true; } |
+    # perf refuses to list a recording without samples. The stacks are read whole, because the kernel alone can have 35 frames.
+    { perf script -i "$dir/$load/perf.data" --no-inline -F comm,tid,period,ip,sym,dso 2>/dev/null || true; } |
         awk -v remedy="$(remedy)" -v ranking="$dir/$load/functions.txt" -v seconds="$seconds" -v rows="$rows" \
-            -f "$here/perf-summary.awk"
+            -f "$here/perf-samples.awk" -f "$here/perf-activities.awk" -f "$here/perf-summary.awk"
     case $bank in
         */quick/bank* | */debug/bank*) echo 'This build is not optimised, so its proportions are not those of the release build.' ;;
     esac
@@ -128,50 +161,59 @@ profile() {
     titles+=("$title")
 }
 
-# Writes what needs the whole stacks of the load $1, whose title is $2.
+# Writes the lists of each thread of the load $1.
 details() {
-    local load=$1 title=$2
+    local data=$dir/$1/perf.data lists=$dir/$1/functions.txt
     {
-        printf '\n%s\n' 'Each thread, by the time in the function itself'
-        by_thread "$dir/$load/perf.data" --no-children .
-        printf '\n%s\n' "Each thread, by the time in the bank's own functions and everything that they call"
-        by_thread "$dir/$load/perf.data" --children '^... <?shardpaxosbank::[^{]*$'
-    } >>"$dir/$load/functions.txt"
-    printf '%-13s %s\n' 'Full lists:' "$(shown "$dir/$load/functions.txt")"
-    printf '%-13s %s\n' 'Call graphs:' "perf report -i $(shown "$dir/$load/perf.data") --no-inline --sort comm,symbol -g graph,0.05"
-    if has_inferno; then
-        echo "<h2>$title</h2>" >>"$page"
-        flamegraphs "$load" >>"$page"
-    fi
+        echo 'Each thread, by the time in the function itself'
+        by_thread "$data" --no-children .
+        if [ -n "$has_stacks" ]; then
+            printf '\n%s\n' "Each thread, by the time in the bank's own functions and everything that they call"
+            by_thread "$data" --children '^... <?shardpaxosbank::[^{]*$'
+        fi
+    } >>"$lists"
+    printf '%-13s %s\n' 'Full lists:' "$(shown "$lists")"
+    [ -z "$has_stacks" ] ||
+        printf '%-13s %s\n' 'Call graphs:' "perf report -i $(shown "$data") --no-inline --sort comm,symbol -g graph,0.05"
 }
 
-# These checks come first, because the build takes minutes.
+# Prints the page with the flamegraphs of all loads.
+flamegraph_page() {
+    local i
+    echo '<!DOCTYPE html><meta charset="utf-8"><title>Where the time goes</title><h1>Where the time goes</h1>'
+    for i in "${!loads[@]}"; do
+        echo "<h2>${titles[i]}</h2>"
+        flamegraphs "${loads[i]}"
+    done
+}
+
 command -v perf >/dev/null ||
     fail 'perf is missing; install the package linux-perf (Debian), linux-tools-generic (Ubuntu) or perf (Fedora, Arch)'
-perf record -q -e cpu-clock -o /dev/null true 2>/dev/null ||
-    fail 'perf may not record here; as root, or after sysctl kernel.perf_event_paranoid=1, it may'
 mkdir -p "$dir"
 rm -f "$page"
-! has_inferno || echo '<!DOCTYPE html><meta charset="utf-8"><title>Where the time goes</title><h1>Where the time goes</h1>' >"$page"
 
 case $mode in
     bench)
+        locate
+        choose_options 499
         build
         plain=()
         while [ $# -gt 0 ] && [ "$1" != -- ]; do
             plain+=("$1")
             shift
         done
-        profile plain 'Plain batches' -F 499 -- "$bank" bench "${plain[@]}"
-        [ $# = 0 ] || profile named 'Named accounts' -F 499 -- "$bank" bench --named "${@:2}"
+        profile plain 'Plain batches' "$bank" bench "${plain[@]}"
+        [ $# = 0 ] || profile named 'Named accounts' "$bank" bench --named "${@:2}"
         ;;
     run)
         [ -r "${1:-}" ] || fail "${1:-}: cannot be read; FILE names a set file"
+        locate
+        # Most set files end within a second, so they need more samples.
+        choose_options 1999
         build
         # The rate comes from the JSON, and the bank refuses a flag that is given twice.
         [[ " ${*:2} " == *' --json '* ]] || set -- "$@" --json
-        # Most set files end within a second, so they need more samples.
-        profile run 'The set file' -F 1999 -- "$bank" run --no-interactive "$@"
+        profile run 'The set file' "$bank" run --no-interactive "$@"
         ;;
     attach)
         read -ra pids <<<"${1//,/ }"
@@ -183,18 +225,21 @@ case $mode in
         targets=$(IFS=, && echo "${pids[*]}")
         seconds=${2:-}
         [[ $seconds =~ ^(0|[1-9][0-9]*)(\.[0-9]+)?$ ]] || fail "PERF_SECONDS is '$seconds'; it must be a number of seconds"
+        choose_options 999 -p "$targets"
         echo "recording for $seconds s" >&2
-        profile attached "PID $targets" -F 999 -p "$targets" -- sleep "$seconds"
+        profile attached "PID $targets" sleep "$seconds"
         ;;
     *) fail "$usage" ;;
 esac
 
-# The summaries come first, because whole stacks take long to unwind.
+# The summaries come first, because the lists and pictures take longer.
 echo
-for i in "${!loads[@]}"; do
-    details "${loads[i]}" "${titles[i]}"
+for load in "${loads[@]}"; do
+    details "$load"
 done
+[ -n "$has_stacks" ] || exit 0
 if has_inferno; then
+    flamegraph_page >"$page"
     echo "Flamegraphs:  $(shown "$page")"
 else
     echo 'Flamegraphs need inferno:  cargo install --locked inferno'

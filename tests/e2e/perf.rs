@@ -1,11 +1,25 @@
 //! The script behind `make perf`.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use tempfile::TempDir;
+
 use crate::support::processes::Processes;
 use crate::support::{Ran, Running, bank, data, eventually, put, temp};
+
+const ACTIVITIES: [&str; 8] = [
+    "log and sync ",
+    "network ",
+    "Paxos ",
+    "two-phase commit and locks ",
+    "accounts ",
+    "journal ",
+    "waking and waiting ",
+    "the rest ",
+];
 
 fn in_benches(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("benches").join(name)
@@ -21,11 +35,17 @@ fn profile(arguments: &[&str]) -> Ran {
     Running::start(script(temp().path(), arguments)).finish()
 }
 
-/// The output, which must be short and name a function of the bank without its whole path.
+/// The output, which must be short, begin with the activities, and name a function of the bank
+/// without its whole path.
 fn summary(ran: Ran) -> String {
     let ran = ran.with_code(0);
     assert!(ran.out.lines().count() + ran.err.lines().count() <= 100, "{ran:?}");
     assert!(ran.out.contains(" src/") && !ran.out.contains("shardpaxosbank::"), "{}", ran.out);
+    let mut table = ran.out.lines().skip_while(|line| !line.contains("  share  ")).skip(1);
+    for activity in ACTIVITIES {
+        assert!(table.next().is_some_and(|row| row.starts_with(activity)), "{activity}\n{}", ran.out);
+    }
+    assert_eq!(table.next(), Some(""), "{}", ran.out);
     ran.out
 }
 
@@ -41,7 +61,6 @@ fn assert_has_rows(out: &str, beginnings: &[&str]) {
 /// Sums up samples of a millisecond each, given by their number, thread, and stack. A stack has
 /// a line for each function, with its file.
 fn sum_up(samples: &[(usize, &str, &str)]) -> String {
-    let dir = temp();
     let mut lines = String::new();
     for (count, thread, stack) in samples {
         let mut sample = format!("{thread}  4711    1000000 \n");
@@ -50,10 +69,136 @@ fn sum_up(samples: &[(usize, &str, &str)]) -> String {
         }
         lines += &format!("{sample}\n").repeat(*count);
     }
+    sum_up_listing(&lines)
+}
+
+/// Sums up what `perf script` has printed.
+fn sum_up_listing(listing: &str) -> String {
+    let dir = temp();
     let mut awk = Command::new("awk");
-    awk.current_dir(dir.path()).args(["-v", "remedy=Run longer", "-v", "ranking=ranking.txt", "-f"]);
-    awk.arg(in_benches("perf-summary.awk")).arg(put(dir.path(), "samples", &lines));
+    awk.current_dir(dir.path()).args(["-v", "remedy=Run longer", "-v", "ranking=ranking.txt"]);
+    for program in ["perf-samples.awk", "perf-activities.awk", "perf-summary.awk"] {
+        awk.arg("-f").arg(in_benches(program));
+    }
+    awk.arg(put(dir.path(), "samples", listing));
     Running::start(awk).finish().with_code(0).out
+}
+
+/// A stack of functions of the bank, the innermost first.
+fn own(functions: &[&str]) -> String {
+    functions.iter().map(|function| format!("shardpaxosbank::{function} (/bin/bank)\n")).collect()
+}
+
+/// The stack of a sample deep in the kernel, which was entered through the function `entry`.
+fn kernel(entry: &str, callers: &[&str]) -> String {
+    let inner = "_raw_spin_unlock_irqrestore ([kernel.kallsyms])\n".repeat(40);
+    format!("{inner}{entry} ([kernel.kallsyms])\nsyscall (/lib/libc.so.6)\n{}", own(callers))
+}
+
+#[test]
+fn every_folder_of_the_sources_has_an_activity() {
+    let table = fs::read_to_string(in_benches("perf-activities.awk")).expect("the table");
+    let rules = table.lines().filter(|line| line.trim_start().starts_with("rule(\""));
+    let places = Vec::from_iter(rules.flat_map(|rule| rule.split([' ', '"'])));
+    let sources = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).expect("the sources");
+    let folders = Vec::from_iter(sources.flatten().filter(|entry| entry.path().is_dir()));
+    assert!(!folders.is_empty());
+    for folder in folders {
+        let place = format!("src/{}", folder.file_name().display());
+        assert!(places.contains(&place.as_str()), "add {place} to benches/perf-activities.awk");
+    }
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_each_sample_belongs_to_one_activity() {
+    let sync = "wal::disk::RealFile::sync_data";
+    let out = sum_up(&[
+        (13, "S1 leader", &kernel("__x64_sys_pwrite64", &["wal::writer::Wal<D>::commit"])),
+        (10, "S1 leader", &kernel("__arm64_sys_fdatasync", &[sync, "wal::writer::Wal<D>::commit"])),
+        (12, "coordinator", &kernel("__x64_sys_sendto", &["net::flush", "two_phase::send"])),
+        (9, "S2 follower", &own(&["base::hash::crc", "paxos::on_accept", "node::event_loop::run"])),
+        (8, "S2 follower", &own(&["bank::participant::vote", "bank::apply::apply"])),
+        (7, "S2 follower", &kernel("asm_exc_page_fault", &["bank::named::emit", "bank::participant::vote"])),
+        (6, "S2 journal", &kernel("__x64_sys_fdatasync", &[sync, "journal::files::sync"])),
+        (5, "coordinator", &kernel("__x64_sys_epoll_wait", &["net::Poller::receive"])),
+        (15, "bank", &own(&["runner::set_file::parse", "runner::run"])),
+        (
+            11,
+            "bank",
+            &kernel("__x64_sys_pwrite64", &["wal::preallocation::step", "runner::cluster::open_log"]),
+        ),
+        (4, "S1 leader", &own(&["novel::thing::work", "paxos::on_accept"])),
+    ]);
+    assert_has_rows(
+        &out,
+        &[
+            "log and sync 23.0% 23.0% - pwrite 13%, fdatasync 10%",
+            "network 12.0% - 12.0% send 12%",
+            "Paxos 9.0% 9.0% -",
+            "two-phase commit and locks 8.0% 8.0% -",
+            "accounts 7.0% 7.0% - page fault 7%",
+            "journal 6.0% 6.0% - fdatasync 6%",
+            "waking and waiting 5.0% - 5.0% epoll_wait 5%",
+            "the rest 30.0% 4.0% - parsing set files 15%, start and stop 11%, src/novel 4%",
+        ],
+    );
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_the_kernel_is_charged_to_its_caller() {
+    let commit = ["wal::disk::RealFile::sync_data", "wal::writer::Wal<D>::commit"];
+    let out = sum_up(&[
+        (40, "S1 leader", &kernel("__x64_sys_fdatasync", &commit)),
+        (10, "S1 leader", &format!("fdatasync (/lib/libc.so.6)\n{}", own(&commit))),
+        (30, "S1 leader", &own(&commit[1..])),
+        (15, "S1 leader", &kernel("__se_sys_futex", &[])),
+        (5, "S1 leader", &kernel("__x64_sys_fdatasync", &commit[..1])),
+    ]);
+    assert_has_rows(&out, &["1 50.0% Wal::commit (fdatasync) src/wal", "2 30.0% Wal::commit src/wal"]);
+    assert_has_rows(&out, &["3 15.0% [no caller] (futex) kernel", "4 5.0% RealFile::sync_data (fdatasync)"]);
+    assert_has_rows(&out, &["log and sync 85.0%", "waking and waiting 15.0%"]);
+    assert!(out.contains("own functions have 30%, libraries 10% and the kernel 60%"), "{out}");
+    assert!(!out.contains("_raw_spin") && !out.contains("coordinator's"), "{out}");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_libc_names_the_call_if_the_kernel_hides_its_symbols() {
+    let out = sum_up_listing(
+        "S1 leader 4711 1000000\n\
+         \tffffffff81cafdb5 [unknown] ([unknown])\n\
+         \t f64c7 __libc_pwrite64 (/lib/libc.so.6)\n\
+         \t e4cadb shardpaxosbank::wal::writer::Wal<D>::commit (/bin/bank)\n",
+    );
+    assert_has_rows(&out, &["1 100.0% Wal::commit (pwrite)"]);
+    assert!(out.contains("the kernel 100%"), "{out}");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_samples_without_callers_are_summed_up() {
+    let out = sum_up_listing(
+        "  S1 leader 4711 4000000 55f1362c6a42 shardpaxosbank::paxos::Replica::step (/bin/bank)\n\
+         S2 follower 4712 3000000 ffffffff821f7f08 __tcp_transmit_skb ([kernel.kallsyms])\n\
+         S2 follower 4712 2000000 ffffffff823f21ec _raw_spin_unlock_irqrestore ([kernel.kallsyms])\n\
+         S2 journal 4713 1000000 7fb1037c5a27 __libc_pwrite (/lib/libc.so.6)\n",
+    );
+    assert_has_rows(&out, &["Paxos 40.0%", "network 30.0%", "journal 10.0% 10.0% - pwrite 10%"]);
+    assert_has_rows(&out, &["the rest 20.0% 20.0% - kernel without a caller 20%"]);
+    assert_has_rows(&out, &["1 50.0% [no caller] (kernel)", "2 40.0% Replica::step src/paxos"]);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_the_coordinator_has_its_own_ranking() {
+    let out = sum_up(&[
+        (60, "S1 leader", &own(&["paxos::Replica::step"])),
+        (30, "coordinator", &own(&["two_phase::Planner::plan"])),
+        (10, "coordinator", &kernel("__x64_sys_sendto", &["net::Connection::flush"])),
+    ]);
+    let (servers, coordinator) = out.split_once("Of the coordinator's time").expect(&out);
+    assert_has_rows(servers, &["1 100.0% Replica::step"]);
+    assert_has_rows(
+        coordinator,
+        &["1 75.0% Planner::plan src/two_phase", "2 25.0% Connection::flush (send)"],
+    );
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -72,14 +217,15 @@ fn interop_one_ranking_adds_up_all_servers() {
     assert_has_rows(&out, &["leaders 20.0% S1", "followers 15.0% S12, S1", "journal 15.0% S2"]);
     assert_has_rows(&out, &["coordinator 20.0%", "clients 30.0%"]);
     assert_has_rows(&out, &["1 50.0% Bank::apply src/bank 20.0% 30.0% -", "2 30.0% Core::update sha2"]);
-    assert_has_rows(&out, &["3 20.0% tcp_sendmsg kernel"]);
-    assert!(!out.contains("draw") && !out.contains("Warning"), "{out}");
+    assert_has_rows(&out, &["3 20.0% Bank::apply (kernel) src/bank"]);
+    assert!(!out.contains("draw") && !out.contains("Warning") && !out.contains("missing"), "{out}");
 }
 
 #[cfg_attr(feature = "full", test)]
 fn interop_what_the_samples_do_not_show_is_said() {
     let out = sum_up(&[(999, "S1", "memcpy (/lib/libc.so.6)"), (5000, "bank", "memcpy (/lib/libc.so.6)")]);
     assert_has_rows(&out, &["Leaders and followers cannot be told apart", "Warning: too few", "Run longer"]);
+    assert_has_rows(&out, &["The kernel's time is missing"]);
     assert_has_rows(&sum_up(&[]), &["0 samples", "Warning: too few", "Run longer"]);
 }
 
@@ -123,7 +269,7 @@ fn interop_both_loads_are_summed_up_and_listed_in_files() {
 fn interop_a_set_file_is_profiled() {
     let out = summary(profile(&["run", &data("demo.csv").display().to_string()]));
     assert!(out.contains("transfers/s committed") && out.contains("The file is so short"), "{out}");
-    assert_has_rows(&out, &["leaders ", "followers ", "coordinator "]);
+    assert_has_rows(&out, &["leaders ", "followers ", "coordinator ", "Of the coordinator's time"]);
     assert!(profile(&["run", "missing.csv"]).with_code(1).err.contains("missing.csv: cannot be read"));
 }
 
@@ -147,6 +293,106 @@ fn interop_the_first_build_is_announced() {
     fs::create_dir(dir.path().join("release")).expect("a folder");
     put(dir.path(), "release/bank", "");
     assert!(!build().contains("seven minutes"));
+}
+
+/// A folder with scripts that stand in for perf and cargo, and note their calls.
+struct Fakes(TempDir);
+
+impl Fakes {
+    /// `perf` is the body of a shell script, in which `real` runs the real perf.
+    fn new(perf: &str) -> Fakes {
+        let fakes = Fakes(temp());
+        fakes.add("perf", &format!("real() {{ PATH=${{PATH#*:}} exec perf \"$@\"; }}\n{perf}"));
+        fakes.add("cargo", "exit 1");
+        fakes
+    }
+
+    fn add(&self, name: &str, body: &str) {
+        let dir = self.0.path();
+        let text = put(dir, "text", &format!("#!/bin/sh\necho \"{name} $*\" >>\"$CALLS\"\n{body}\n"));
+        fs::set_permissions(&text, fs::Permissions::from_mode(0o755)).expect("a script");
+        // A file that this process had open for writing might be inherited by a child of another
+        // test, and could not be executed meanwhile.
+        assert!(Command::new("cp").arg(text).arg(dir.join(name)).status().expect("cp runs").success());
+    }
+
+    fn script(&self, arguments: &[&str]) -> Command {
+        let dir = self.0.path();
+        let path = format!("{}:{}", dir.display(), std::env::var("PATH").expect("a PATH"));
+        let mut script = script(dir, arguments);
+        script.env("PATH", path).env("CALLS", dir.join("calls")).env_remove("CARGO");
+        script
+    }
+
+    fn calls(&self, beginning: &str) -> Vec<String> {
+        let calls = fs::read_to_string(self.0.path().join("calls")).expect("a call");
+        calls.lines().filter(|call| call.starts_with(beginning)).map(String::from).collect()
+    }
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_the_trial_has_the_options_of_the_recording() {
+    let demo = data("demo.csv").display().to_string();
+    let pid = std::process::id().to_string();
+    for (arguments, bank, expected) in [
+        (vec!["bench"], "cargo", "-F 499 --call-graph dwarf,8192".to_string()),
+        (vec!["run", &demo], "cargo", "-F 1999 --call-graph dwarf,8192".to_string()),
+        (vec!["run", &demo], "quick/bank", "-F 1999 --call-graph fp".to_string()),
+        (vec!["attach", &pid, "1"], "cargo", format!("-F 999 -p {pid} --call-graph dwarf,8192")),
+    ] {
+        // This perf runs nothing, so any executable can stand in for the bank.
+        let fakes = Fakes::new("");
+        fs::create_dir(fakes.0.path().join("quick")).expect("a folder");
+        fakes.add("quick/bank", "");
+        let mut script = fakes.script(&arguments);
+        script.env("BANK", fakes.0.path().join(bank));
+        Running::start(script).finish();
+        let recordings = fakes.calls("perf record");
+        assert_eq!(recordings.len(), 2, "{recordings:?}");
+        for recording in recordings {
+            assert!(recording.contains(&format!(" -e cpu-clock {expected} -o ")), "{recording}");
+        }
+        // A deep stack in the kernel would hide its caller.
+        let listings = fakes.calls("perf script");
+        assert!(!listings.is_empty() && !listings.concat().contains("--max-stack"), "{listings:?}");
+    }
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_a_broken_perf_gives_its_reason_before_the_build() {
+    let reason = "WARNING: perf not found for kernel 5.15.167.4-microsoft";
+    let demo = data("demo.csv").display().to_string();
+    for arguments in [vec!["bench"], vec!["run", &demo]] {
+        let run_with = |perf: &str| {
+            let fakes = Fakes::new(perf);
+            let mut script = fakes.script(&arguments);
+            script.env_remove("BANK");
+            (Running::start(script).finish().with_code(1).err, fakes.calls("cargo build").len())
+        };
+        // Like the real one, this perf is silent with -q.
+        let (err, builds) =
+            run_with(&format!("case \"$*\" in *' -q '*) ;; *) echo {reason} >&2 ;; esac; exit 2"));
+        assert!(err.contains(reason) && err.contains("perf_event_paranoid"), "{err}");
+        assert_eq!(builds, 0);
+        let (err, builds) = run_with("");
+        assert!(!err.contains("perf_event_paranoid"), "{err}");
+        assert_eq!(builds, 1);
+    }
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_the_report_does_without_call_graphs_if_they_are_refused() {
+    let fakes = Fakes::new("case \"$*\" in *--call-graph*) exit 255 ;; esac; real \"$@\"");
+    fakes.add("inferno-collapse-perf", "");
+    fakes.add("inferno-flamegraph", "");
+    let ran = Running::start(fakes.script(&["run", &data("demo.csv").display().to_string()])).finish();
+    assert_eq!(ran.err.matches("perf refuses --call-graph").count(), 1, "{ran:?}");
+    let out = summary(ran);
+    assert_has_rows(&out, &["leaders ", "Full lists:"]);
+    assert!(!out.contains("Call graphs") && !out.contains("Flamegraphs"), "{out}");
+    assert!(fakes.calls("inferno").is_empty());
+    let lists = fs::read_to_string(fakes.0.path().join("run/functions.txt")).expect("the lists");
+    assert!(lists.contains("%  S") && !lists.contains("everything that they call"), "{lists}");
 }
 
 #[cfg_attr(feature = "full", test)]
