@@ -42,17 +42,19 @@ impl Runner {
             return Ok(());
         }
         if self.is_bank_used {
-            self.replace_bank(set)?;
+            self.replace_bank()?;
         }
+        // A server that starts waits for its witnesses (W4), for a whole timeout if one is down. So
+        // all servers come up first, and those that stay are asked to lead.
+        self.send_server_hints(set);
+        self.catch_up()?;
         self.needs_catch_up |= self.servers.begin_with(&set.live)?;
         self.set_of_bank = Some(set.number);
         Ok(())
     }
 
-    fn replace_bank(&mut self, set: &Set) -> Result<(), CommandError> {
-        let mut servers = RunServers::new((self.factory)()?);
-        // The coordinator makes servers campaign, so those that are down leave first.
-        servers.set_live_servers(&set.live)?;
+    fn replace_bank(&mut self) -> Result<(), CommandError> {
+        let servers = RunServers::new((self.factory)()?);
         self.coordinator = start_coordinator(servers.fleet.as_ref(), self.coordinator_number)?;
         let mut old = std::mem::replace(&mut self.servers, servers);
         self.earlier.performance.merge(&std::mem::take(&mut self.figures));

@@ -121,7 +121,7 @@ impl RunServers {
     /// Returns the servers to contact first: for each cluster, the set's contact server if that is
     /// live, or else the first live server.
     pub(super) fn first_choices(&self, set: &Set) -> Vec<NodeId> {
-        let up = |s: &NodeId| self.fleet.state(*s) == ServerState::Live;
+        let up = |s: &NodeId| set.live.contains(s) && self.fleet.state(*s) == ServerState::Live;
         let choice = |shard: ShardId| {
             let contact = set.contacts.iter().copied().find(|c| self.topology.roster().shard_of(*c) == shard);
             contact.filter(up).or_else(|| self.topology.roster().servers_of(shard).find(up))

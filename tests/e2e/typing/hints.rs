@@ -72,6 +72,10 @@ fn follow_all(arguments: &[&str], is_reversed: bool) -> Vec<String> {
     assert!((3..=5).contains(&pending.len()), "{pending:?}");
     let mut typed = Vec::new();
     while let Some(command) = pending.pop_front() {
+        // The list after `CF` offers the same crash as the first list, and a server dies only once.
+        if command.starts_with("crash") && typed.contains(&command) {
+            continue;
+        }
         let mut further = follow(&mut screen, &command);
         assert!(further.len() <= 6, "{further:?}");
         // The other lists are steps, which have an order.
