@@ -84,7 +84,19 @@ impl BankChoice {
         }
         let usual = Topology { initial_balance: given.topology.initial_balance, ..Topology::default() };
         let guess = shape::guess(bytes, &usual, args.commas)?;
-        if args.bank.over(guess.topology) != guess.topology {
+        let is_void = args.bank.over(guess.topology) != guess.topology;
+        if (guess.mixes_names || is_void && guess.resets_each_set) && !given.resets_each_set {
+            let why = if guess.mixes_names {
+                "it also names a server like S1"
+            } else {
+                "the flags give another bank"
+            };
+            print::note(format_args!(
+                "the file names servers like n1, but its sets keep their balances, because {why}; --reset-each-set \
+                 begins each afresh"
+            ));
+        }
+        if is_void {
             return None;
         }
         let is_kept = guess.resets_each_set && args.data_dir.is_some();

@@ -157,6 +157,32 @@ impl Runner {
         if self.paused_orphan().is_some() { self.recover_orphans() } else { Ok(()) }
     }
 
+    /// Gives the shards time to finish the transactions in doubt that no coordinator of this run
+    /// has left, such as those in a kept data directory. Returns whether there were any.
+    pub(crate) fn await_inherited_locks(&mut self) -> Result<bool, CommandError> {
+        self.catch_up()?;
+        let deadline = Instant::now() + 3 * self.servers.context().timeouts.in_doubt();
+        let mut has_found = false;
+        while Instant::now() < deadline
+            && self
+                .servers
+                .statuses()
+                .into_iter()
+                .any(|(_, status)| status.is_some_and(|status| status.in_doubt > 0))
+        {
+            has_found = true;
+            self.await_next_poll()?;
+        }
+        Ok(has_found)
+    }
+
+    fn await_next_poll(&self) -> Result<(), CommandError> {
+        select! {
+            recv(self.interrupt) -> _ => Err(CommandError::new(Exit::Interrupted, "interrupted")),
+            recv(after(POLL)) -> _ => Ok(()),
+        }
+    }
+
     /// Continues a recovery that has waited for a majority, if a change of servers allows that.
     pub(super) fn resume_recovery(&mut self) -> Result<(), CommandError> {
         self.observe_orphans()?;
@@ -189,10 +215,7 @@ impl Runner {
                 self.orphans.clear();
                 return Err(CommandError::failure(format!("{what}; giving up")));
             }
-            select! {
-                recv(self.interrupt) -> _ => return Err(CommandError::new(Exit::Interrupted, "interrupted")),
-                recv(after(POLL)) -> _ => {}
-            }
+            self.await_next_poll()?;
         }
         for mut orphan in std::mem::take(&mut self.orphans) {
             let has_ended = orphan.state.holders.is_empty();

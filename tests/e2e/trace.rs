@@ -230,7 +230,16 @@ fn interop_the_shards_finish_the_transfer_of_a_dead_coordinator_whose_lock_is_in
 #[cfg_attr(feature = "full", test)]
 fn interop_locks_outlast_a_leader_and_a_majority_and_a_fence_writes_no() {
     let dir = temp();
-    let rows = ["CF (700, 2700, 8)", "LF", "F(S8)", "F(S9)", "(1)", "R(S8)", "CF1 (900, 2900, 8)"];
+    let rows = [
+        "CF (700, 2700, 8)",
+        "LF",
+        "F(S8)",
+        "F(S9)",
+        "(1)",
+        "R(S8)",
+        "CF1 (900, 2900, 8)",
+        "CF1 (5, 2005, 11)",
+    ];
     let rows = looks(dir.path(), &page_of(dir.path(), &rows));
     assert_arrows(&rows[0]["labels"], &["2PC VOTE YES", "Reply", "Promise (", "2PC QUERY", "2PC COMMIT"]);
     assert_says(&rows[0], &["of D1, and held the same lock", "D3 lost its majority", "S8 came back"]);
@@ -240,6 +249,8 @@ fn interop_locks_outlast_a_leader_and_a_majority_and_a_fence_writes_no() {
     );
     assert!(!rows[6]["labels"].to_string().contains("Reply"), "the client gets no answer");
     assert_says(&rows[6], &["finds no vote, and writes NO", "before it had asked D3", "available again"]);
+    assert_says(&rows[0], &["first led shard D1. It checked account 700", "took over as the leader"]);
+    assert_says(&rows[7], &["It asked only one shard to vote, and died", "voted NO"]);
 }
 
 /// Each kind of row, and what the page has to say about it.

@@ -64,10 +64,14 @@ pub(super) fn with_locks(runner: &mut Runner, text: String) -> Result<String, Co
     if runner.orphans().next().is_none() {
         return Ok(text);
     }
+    let lacks_majority = runner.orphans().any(|orphan| !orphan.missing.is_empty());
+    let caveat =
+        "A server that has restarted shows a lock only once a majority has confirmed the vote on its disk.";
     Ok(stack([
         text,
         "The transfer of the dead coordinator is still in doubt:".into(),
         queries::locks(runner)?,
+        if lacks_majority { fold(caveat) } else { String::new() },
     ]))
 }
 
@@ -77,6 +81,9 @@ pub(super) fn wait(runner: &mut Runner) -> Result<String, CommandError> {
         return await_recovery(runner);
     }
     let stuck: Vec<CoordinatorFailure> = runner.orphans().collect();
+    if stuck.is_empty() && runner.await_inherited_locks()? {
+        return queries::locks(runner);
+    }
     if stuck.is_empty() {
         return Ok("no transfer waits for its recovery; `help CF` shows how to leave one".into());
     }

@@ -34,6 +34,8 @@ pub struct Guess {
     pub resets_each_set: bool,
     /// A description of the evidence in the file, for the user.
     pub evidence: String,
+    /// Whether the file would be for `n1` to `n9`, if it did not also write a server as `S1`.
+    pub mixes_names: bool,
 }
 
 /// A survey of the servers and accounts that a file mentions.
@@ -54,12 +56,19 @@ struct Mentions {
     rows_with_high_accounts: usize,
 }
 
-/// Returns the bank that fits the file, if that differs from `usual`.
+/// Returns the bank that fits the file, if that differs from `usual` or the file mixes the names of
+/// two kinds of banks.
 pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
     let mentions = Mentions::read(&decode(bytes).ok()?, usual, commas);
-    if mentions.has_nine_nodes(usual) {
+    let has_nine_nodes = mentions.has_nine_nodes(usual);
+    if has_nine_nodes && mentions.writes_n1() {
         let topology = Topology { accounts: MORE_ACCOUNTS, ..*usual };
-        return Some(Guess { topology, resets_each_set: true, evidence: "its servers are n1 to n9".into() });
+        return Some(Guess {
+            topology,
+            resets_each_set: true,
+            evidence: "its servers are n1 to n9".into(),
+            mixes_names: false,
+        });
     }
     let mut topology = *usual;
     let mut evidence = Vec::new();
@@ -85,7 +94,9 @@ pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
         topology.accounts = MORE_ACCOUNTS;
         evidence.push(why);
     }
-    (topology != *usual).then(|| Guess { topology, resets_each_set, evidence: evidence.join(", and ") })
+    let guess =
+        Guess { topology, resets_each_set, evidence: evidence.join(", and "), mixes_names: has_nine_nodes };
+    (topology != *usual || has_nine_nodes).then_some(guess)
 }
 
 impl Mentions {
@@ -161,7 +172,7 @@ impl Mentions {
     fn has_nine_nodes(&self, usual: &Topology) -> bool {
         let nine = usual.roster().server_count() as u16;
         let fitting: Vec<u16> = self.highest_of_sets.iter().copied().filter(|n| *n <= nine).collect();
-        self.writes_n1()
+        self.has_n_names
             && 2 * fitting.len() > self.highest_of_sets.len()
             && fitting.iter().any(|highest| highest + 1 >= nine)
     }

@@ -479,7 +479,11 @@ impl<'a> StoryBuilder<'a> {
         let Some((from, coordinator)) = operation.submitted else { return };
         let at = |part: &RowStep| self.steps[part.step].at;
         let asked = row.parts.iter().filter(|part| matches!(part.role, Role::Request | Role::Answer));
-        let ended = asked.map(at).chain(row.answered).max().unwrap_or(from);
+        // An operation without an answer ends with the death of its coordinator at the earliest.
+        let is_death = |part: &&RowStep| part.role == Role::Down && self.steps[part.step].from == coordinator;
+        let death =
+            || self.background.between(&self.steps, from, Time(u64::MAX)).iter().find(is_death).map(at);
+        let ended = asked.map(at).chain(row.answered.or_else(death)).max().unwrap_or(from);
         // A server that was down receives the slots long after the operation has ended. From the
         // time after that end, the row shows only the steps in which servers come back.
         let caught_up = row.parts.iter().map(at).fold(ended, Time::max);

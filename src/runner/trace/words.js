@@ -244,7 +244,7 @@ function endText(tx) {
   } else if (row.outcome === "committed") {
     said.push(`Every shard that takes part voted YES. This alone is what commits a ${noun(row)}.`);
     said.push(tx.about.servers > 1 ? `Each vote was on the disks of at least ${tx.majority} of ${tx.about.servers} servers, so no single failure could erase it.` : "Each vote was on disk, so no crash could erase it.");
-    said.push("The shards moved the money at different moments. Nobody could read an account before its shard had done so, so the money was never seen twice or not at all.");
+    if (!isUnfinished(tx)) said.push("The shards moved the money at different moments. Nobody could read an account before its shard had done so, so the money was never seen twice or not at all.");
   } else if (row.outcome === "aborted") {
     if (said.length === 0) said.push(`It aborted, because ${reasonOf(row, row.reason) ?? row.reason}.`);
     said.push(Object.values(votes).some(isNo) ? "A single NO is enough to abort. No money moved." : "A commit needs a YES from every shard. No money moved.");
@@ -303,10 +303,16 @@ function outlastedText(tx) {
   return [...new Set(said)];
 }
 
+/** The outcome that a shard sent to the others in place of the coordinator. */
+const recoveredOutcome = (tx) => tx.parts.findLast(({ role, from, act }) => role === "Request" && from > 0 && isOutcome(act))?.act.purpose;
+
+/** Whether the transfer of a dead coordinator was still in doubt when the recording ended. */
+const isUnfinished = (tx) => Boolean(tx.death) && !recoveredOutcome(tx) && tx.locks.some((lock) => lock.until === Infinity);
+
 /** Describes how the shards finished a transfer without its coordinator (T4). */
 function recoveryText(tx) {
-  const outcome = tx.parts.findLast(({ role, from, act }) => role === "Request" && from > 0 && isOutcome(act))?.act.purpose;
-  if (tx.death && !outcome && tx.locks.some((lock) => lock.until === Infinity)) {
+  const outcome = recoveredOutcome(tx);
+  if (isUnfinished(tx)) {
     return ["The coordinator died, and the recording ended before the shards had finished.", ...outlastedText(tx)];
   }
   const begun = tx.parts.find((part) => part.role === "Recovering");
@@ -346,14 +352,20 @@ function partsText(tx) {
       : `is a part of the client’s program. It passed the ${noun(row)} on to the shard’s leader and the result back to the client.`]);
   }
   for (const shard of tx.shards) {
-    const leader = tx.leaderOf[shard];
-    if (!leader) continue;
-    const others = tx.about.serversOf(shard).filter((s) => s !== leader);
+    const last = tx.leaderOf[shard];
+    if (!last) continue;
+    const leader = tx.votes[shard]?.leader ?? last;
+    const end = tx.parts.at(-1).at;
+    const others = tx.about.serversOf(shard).filter((s) => s !== leader && s !== last);
     const stored = others.filter((s) => tx.items.some((item) => item.members.some((m) => m.from === s && (m.role === "Accepted" || m.role === "Disk"))));
     const kept = named(accountsIn(tx, shard));
     const did = row.kind === "balance" ? "looked up the balance" : tx.unasked.includes(shard) ? "was never asked to vote, and logged a NO when the query came" : tx.isCross ? `checked ${kept}, cast the vote of its shard, and had every step copied` : `checked ${kept}, ${executedText(tx)}, and had this copied`;
-    who.push([tx.name(leader), `leads shard ${tx.shardName(shard)}. It ${did}.`]);
-    if (stored.length) who.push([list(stored.map(tx.name)), `${verb(stored, "keeps a copy", "keep copies")} of the shard. ${verb(stored, "It wrote", "They wrote")} each entry to disk, confirmed it, and came to the same result.`]);
+    who.push([tx.name(leader), `${leader === last ? "leads" : "first led"} shard ${tx.shardName(shard)}. It ${did}.`]);
+    if (leader !== last) who.push([tx.name(last), `took over as the leader of shard ${tx.shardName(shard)}, and found that entry in the log.`]);
+    const present = stored.filter((s) => !tx.isDown(s, end));
+    const gone = stored.filter((s) => tx.isDown(s, end));
+    if (present.length) who.push([list(present.map(tx.name)), `${verb(present, "keeps a copy", "keep copies")} of the shard. ${verb(present, "It wrote", "They wrote")} each entry to disk, confirmed it, and came to the same result.`]);
+    if (gone.length) who.push([list(gone.map(tx.name)), `wrote the first entries to disk, and ${verb(gone, "was", "were")} down at the end.`]);
     const silent = others.filter((s) => !stored.includes(s));
     if (silent.length && row.kind !== "balance") who.push([list(silent.map(tx.name)), tx.about.servers > 1 ? `did nothing that mattered here: ${tx.majority} of ${tx.about.servers} servers are enough.` : ""]);
   }

@@ -400,7 +400,7 @@ fn completion_offers_commands_and_servers() {
     assert_eq!(complete("fail [S1,s2"), (9, vec!["S2".into()]));
     assert_eq!(complete("recover a").1, ["all"]);
     assert_eq!(complete("log S1 c").1, ["C1", "C2", "C3"]);
-    assert_eq!(complete("performance ").1, ["--all"]);
+    assert_eq!(complete("performance ").1, ["--all", "--whole-run"]);
     assert_eq!(complete("help to"), (5, vec!["total".into()]));
     assert_eq!(complete("balance 1").1, Vec::<String>::new());
     assert_eq!(complete("größe ").1, Vec::<String>::new());

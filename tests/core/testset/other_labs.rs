@@ -128,7 +128,7 @@ fn only_clear_evidence_changes_the_bank() {
         ("(1, 2, 3)\nF(n9)".into(), course),
         (format!("1,(1, 2, 3),[{}]", list(7)), None),
         (format!("1,(1, 2, 3),[{}]", nine.replace('n', "S")), None),
-        (format!("1,(1, 2, 3),[{nine}]\n,F(S1)"), None),
+        (format!("1,(1, 2, 3),[{nine}]\n,F(S1)"), Some((3, 3, 3000, false))),
         (format!("1,(1),[{nine}]\n2,(1),[{}]\n3,(1),[{nine}]", list(12)), course),
         (format!("1,(1),[{nine}]\n2,(1),[{}]", list(12)), Some((4, 3, 3000, false))),
         (format!("1,(1),[{}]\n,F(n12)", list(11)), Some((4, 3, 3000, false))),

@@ -55,6 +55,13 @@ fn flags_win_over_the_guess() {
     }
     let other_course = run_json(&two_sets().replace('n', "S"), &[]).with_code(0);
     assert_eq!(outcomes(&other_course), "committed insufficient-balance unknown-account");
+    assert!(!other_course.err.contains("keep their balances"), "{}", other_course.err);
+    let mixed = run_json(&(two_sets() + ",F(S3)\n"), &[]);
+    assert_in_order(&mixed.err, &["keep their balances", "like S1", "--reset-each-set"]);
+    assert_in_order(
+        &run_json(&two_sets(), &["--accounts", "12000"]).err,
+        &["keep their balances", "the flags"],
+    );
 }
 
 #[test]

@@ -190,3 +190,12 @@ fn processes_show_their_records_ballots_and_contact_servers() {
         ["S3 took over C1 from S", "No account is locked", "S2: the last", "(5, 6, 7)", ".S1   (5, 6, 7)"];
     assert_in_order(&said, &parts);
 }
+
+#[cfg_attr(feature = "full", test)]
+fn wait_finishes_a_transfer_that_an_earlier_run_has_left_in_doubt() {
+    let dir = temp();
+    let kept = dir.path().join("kept").display().to_string();
+    at_prompt(&["--data-dir", &kept], "CF 700 2700 8\nfail C3\nquit\n");
+    let said = at_prompt(&["--data-dir", &kept], "wait\nbalance 2700\n");
+    assert!(said.contains("2700  18  18  18"), "{said}");
+}
