@@ -100,6 +100,7 @@ pub mod internal {
     expose!(admin in net, security in net, relay in client, resp in gateway, trace in runner);
     pub mod grammar {
         pub use crate::ledger::grammar::numbered::{DEFAULT_HISTORY_COUNT, Numbered, parse_key};
+        pub use crate::ledger::grammar::usage::names_of_writes;
     }
     pub mod net {
         pub use crate::net::address::*;

@@ -17,7 +17,7 @@ use crate::base::types::NodeId;
 /// The first bytes of the first frame on every connection.
 pub(crate) const MAGIC: u64 = u64::from_le_bytes(*b"SHPXBANK");
 /// The newest version of the wire format that this release speaks.
-pub(crate) const VERSION: u32 = 15;
+pub(crate) const VERSION: u32 = 16;
 /// The oldest version that this release speaks. A connection begins in this version, so that
 /// servers of both releases of a rolling upgrade understand it.
 pub(crate) const OLDEST_VERSION: u32 = 11;
@@ -68,6 +68,8 @@ pub(crate) enum WireFeature {
     WalRecords,
     /// An audit can have a server verify its journal.
     Verify,
+    /// Calls with a request key.
+    RequestKeys,
 }
 
 impl WireFeature {
@@ -79,6 +81,7 @@ impl WireFeature {
             NamedAccounts | KeyOperations | Tallies | LedgerFigures | Users => 13,
             Sequences | Labels | Searches | VersionInStatus | FullLog | LocksInAudit | OpenedLogs => 14,
             Replays | Ballots | HandOver | Locks | WalRecords | Verify => 15,
+            RequestKeys => 16,
         }
     }
 
@@ -328,12 +331,12 @@ mod tests {
     fn programs_without_a_common_version_are_refused_with_a_remedy() {
         let old = refusal(8);
         assert!(
-            old.starts_with("it speaks wire version 8, this is 15; release 0.1.0 cannot work with"),
+            old.starts_with("it speaks wire version 8, this is 16; release 0.1.0 cannot work with"),
             "{old}"
         );
         assert!(old.contains("stop all servers and clients"), "{old}");
         let later = refusal(99);
-        assert!(later.starts_with("it speaks wire version 99, this is 15; this is release"), "{later}");
+        assert!(later.starts_with("it speaks wire version 99, this is 16; this is release"), "{later}");
 
         let explained = |reason: &str| {
             let mut payload = Vec::new();

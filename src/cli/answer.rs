@@ -92,7 +92,7 @@ pub(super) fn next_step(op: &Op) -> String {
     match (results::advice(op), op) {
         (Advice::SameId(id), _) => format!("send it again under the id {id}, or ask with txn {id}"),
         (Advice::SameKey, Op::Keyed { key, .. }) => with_key(key),
-        (Advice::SameKey, Op::Ledger { request, .. }) if let Some(key) = &request.decode().key => {
+        (Advice::SameKey, Op::Ledger { request, .. }) if let Some(key) = request.decode().own_key() => {
             with_key(key.as_bytes())
         }
         (Advice::SameReversal | Advice::CheckAccount, _) => "it is safe to send it again".into(),

@@ -8,13 +8,14 @@ use crate::ledger::{Account, Cause, Invalid, Unread};
 use crate::two_phase::Op;
 
 /// The reason why a call failed, or why its outcome is unknown. [`Error::is_definite`] says whether
-/// the program may send a transfer again under another id.
+/// the call has certainly changed nothing.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The call changed nothing. If `id` is set, the transfer will never take effect under this id,
     /// and a retry gets the same answer. `id` is `None` for reads, for requests with an idempotency
-    /// key and for requests of named accounts. A retry of those may succeed.
+    /// key and for requests of named accounts. A retry of those may succeed. A post of more than is
+    /// reserved gets [`Reason::InvalidAmount`], and its reservation stays open.
     #[error("{}aborted: {reason}", .id.map_or(String::new(), |id| format!("{id} ")))]
     Aborted { id: Option<TxnId>, reason: Reason },
     /// The transfer may or may not take effect; its outcome was still unknown at the timeout. Look
@@ -116,7 +117,10 @@ impl Error {
                 Error::Aborted { id, reason: Reason::IdReused }
             }
             (Failure::Declined { cause, account }, _) => Error::Declined { cause, account },
-            (Failure::ReversalDiffers(account), _) => Error::Declined { cause: Cause::KeyReused, account },
+            (Failure::ReversalDiffers(account) | Failure::PostedWithoutKey(account), _) => {
+                Error::Declined { cause: Cause::KeyReused, account }
+            }
+            (Failure::AboveHold, _) => Error::Aborted { id, reason: Reason::InvalidAmount },
             (Failure::QueryRefused(Unread::UnknownAccount(account)), _) => {
                 Error::Declined { cause: Cause::UnknownAccount, account }
             }
@@ -150,10 +154,17 @@ impl Error {
         }
     }
 
-    /// Whether it is certain that the call changed nothing and never will, so that the program may
-    /// send the transfer again under another id. After [`Bank::repeat`](super::Bank::repeat), this
-    /// also covers earlier attempts under the same id. The result is also false if this call did
-    /// nothing, but could not find out whether an earlier call has used the id or key.
+    /// Whether it is certain that this call changed nothing and never will.
+    ///
+    /// With an id, the program may then send the transfer again under another id. After
+    /// [`Bank::repeat`](super::Bank::repeat), the result also covers earlier attempts under the id.
+    ///
+    /// With an idempotency key, it says nothing about an earlier call that crashed or returned
+    /// [`Error::UnknownKey`], which may still take effect. **Cancel the key before you report a
+    /// failure or pay under another key.**
+    ///
+    /// The result is also false if this call did nothing, but could not find out whether an earlier
+    /// call has used the id or key.
     pub fn is_definite(&self) -> bool {
         match self {
             Error::Unknown { .. } | Error::UnknownKey { .. } => false,
@@ -169,7 +180,7 @@ impl Error {
 fn unknown_outcome_error(op: &Op, obstacle: Option<Reason>, detail: Option<String>) -> Error {
     let key = match op {
         Op::Keyed { key, .. } => String::from_utf8_lossy(key).into_owned(),
-        Op::Ledger { request, .. } => String::from_utf8_lossy(request.entry().key).into(),
+        Op::Ledger { request, .. } => request.decode().own_key().unwrap_or_default().into(),
         _ => String::new(),
     };
     Error::UnknownKey { key, refusal: detail.or(obstacle.map(|why| why.obstacle().into())) }

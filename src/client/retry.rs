@@ -91,7 +91,7 @@ impl AttemptHistory {
         }
         match (caller, failure) {
             (CallerKind::Command, _) => self.last.is_none() && failure.suggests_unreachable_shard(),
-            (CallerKind::Ordered, Failure::Declined { .. } | Failure::ReversalDiffers(_)) => false,
+            (CallerKind::Ordered, Failure::Declined { .. }) => false,
             _ if !is_conclusive => true,
             (_, Failure::Aborted(reason)) if !op.is_transaction() => *reason != Reason::UnknownAccount,
             (_, Failure::Aborted(Reason::LockContention)) => caller == CallerKind::Ordered,
@@ -141,10 +141,11 @@ impl AttemptHistory {
 /// `op`.
 fn is_permanent(op: &Op, failure: &Failure) -> bool {
     match failure {
-        // The bank stores the outcome under the id.
-        Failure::Aborted(_) => op.id().is_some(),
+        // The bank stores the outcome under the id, and a used key stays used.
+        Failure::Aborted(reason) => op.id().is_some() || *reason == Reason::IdReused,
         Failure::SessionFull { .. } | Failure::SessionClosed | Failure::SessionForgotten => true,
-        Failure::Cancelled | Failure::ReversalDiffers(_) => true,
+        Failure::Cancelled | Failure::CancelTooLate | Failure::KeyMismatch | Failure::AboveHold => true,
+        Failure::ReversalDiffers(_) | Failure::PostedWithoutKey(_) => true,
         Failure::Declined { cause: Cause::Cancelled | Cause::KeyReused | Cause::Exists, .. } => true,
         // Only the account that owns the key is conclusive. A closed account in another shard
         // proves nothing: an earlier attempt may have paid into it after this attempt checked the
@@ -159,7 +160,7 @@ fn is_permanent(op: &Op, failure: &Failure) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bank::command::Intent;
+    use crate::bank::command::{Intent, Ttl};
     use crate::base::types::{AccountId, Transfer};
     use crate::gateway::results;
     use crate::ledger::{Account, Amount, Decline, Mention, Request};
@@ -174,7 +175,11 @@ mod tests {
     }
 
     fn keyed() -> Op {
-        Op::Keyed { owner: None, key: b"k"[..].into(), transfers: [TRANSFER].into(), intent: Intent::Pay }
+        with_intent(Intent::Pay)
+    }
+
+    fn with_intent(intent: Intent<Ttl>) -> Op {
+        Op::Keyed { owner: None, key: b"k"[..].into(), transfers: [TRANSFER].into(), intent }
     }
 
     fn declined(cause: Cause, mention: Mention) -> Outcome {
@@ -208,6 +213,12 @@ mod tests {
             (payment(), Outcome::Aborted(Reason::LockContention), false),
             (payment(), Outcome::Unsupported, false),
             (keyed(), Outcome::NotReserved, true),
+            (keyed(), Outcome::Aborted(Reason::IdReused), true),
+            (with_intent(Intent::Post), Outcome::Aborted(Reason::IdReused), true),
+            (with_intent(Intent::Post), Outcome::Aborted(Reason::InvalidAmount), true),
+            (with_intent(Intent::Cancel), Outcome::Aborted(Reason::IdReused), true),
+            (payment(), Outcome::Declined(Decline::ABOVE_HOLD), true),
+            (payment(), Outcome::Declined(Decline::POSTED_WITHOUT_KEY), true),
             (keyed(), insufficient.clone(), false),
             (keyed(), Outcome::KeysFull, false),
             (with_id.clone(), insufficient, true),

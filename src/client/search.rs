@@ -105,9 +105,9 @@ impl Bank {
         self.execute(self.reversal(stamp)?)
     }
 
-    /// Builds the request that [`Bank::reverse`] executes. The caller may add a memo, a date or
-    /// another reference, or force the request, but must not change its idempotency key or its
-    /// transfers.
+    /// Builds the request that [`Bank::reverse`] executes. The caller may add a memo, a date,
+    /// another reference or a [key of its own](Request::request_key), or force the request, but
+    /// must not change its [derived key](Request::key) or its transfers.
     ///
     /// # Errors
     ///

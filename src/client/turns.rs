@@ -11,7 +11,7 @@ use std::time::Instant;
 use crate::client::Bank;
 use crate::gateway::results;
 use crate::ledger::Page;
-use crate::ledger::{Account, Query, Reading, Request, Stamp};
+use crate::ledger::{Account, Entry, Query, Reading, Request, Stamp};
 use crate::two_phase::Op;
 
 /// Whether a request has taken effect, as far as the client knows.
@@ -70,7 +70,10 @@ impl Bank {
                 effects.push(RequestEffect::Unknown);
                 continue;
             };
-            let own = entries.iter().find(|entry| entry.kind.name() == request.kind().name());
+            let is_own = |entry: &&Entry| {
+                entry.kind.name() == request.kind().name() && request.key.as_deref() == Some(&entry.key)
+            };
+            let own = entries.iter().find(is_own);
             effects.push(own.map_or(RequestEffect::Absent, |entry| RequestEffect::At(entry.stamp)));
         }
         effects

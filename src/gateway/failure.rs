@@ -19,6 +19,7 @@ named_enum! {
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
     pub enum Code {
         Err => "ERR",
+        AboveHold => "ABOVEHOLD",
         Busy => "BUSY",
         Cancelled => "CANCELLED",
         Closed => "CLOSED",
@@ -59,9 +60,14 @@ pub enum Failure {
         cause: Cause,
         account: Account,
     },
-    /// The entry was already reversed, by a request that differs from this one. Only `FORCE` can
-    /// differ. The account is the owner of the reversal's key.
+    /// The entry was already reversed, by a request that differs from this one in `FORCE` or in its
+    /// request key. The account is the owner of the reversal's key.
     ReversalDiffers(Account),
+    /// A `POST` exceeds its reservation, which stays open.
+    AboveHold,
+    /// A `POST` with a request key equals the one that has taken effect without any. The account is
+    /// the owner of the reservation.
+    PostedWithoutKey(Account),
     /// The key of a numbered account was cancelled.
     Cancelled,
     /// `CANCEL` came too late: a request with this key of a numbered account has taken effect.
@@ -134,7 +140,11 @@ impl Failure {
         match self {
             Failure::Aborted(reason) => describe_abort(*reason).0,
             Failure::Declined { cause, .. } => Code::from(*cause),
-            Failure::ReversalDiffers(_) | Failure::CancelTooLate | Failure::KeyMismatch => Code::IdReused,
+            Failure::ReversalDiffers(_)
+            | Failure::PostedWithoutKey(_)
+            | Failure::CancelTooLate
+            | Failure::KeyMismatch => Code::IdReused,
+            Failure::AboveHold => Code::AboveHold,
             Failure::Cancelled => Code::Cancelled,
             Failure::NotReserved => Code::NoHold,
             Failure::KeysFull | Failure::Overloaded(_) | Failure::QueryRefused(Unread::Busy(_)) => Code::Busy,
@@ -172,9 +182,11 @@ impl Failure {
         Some(match self {
             Failure::Aborted(reason) => reason.name(),
             Failure::Declined { cause, .. } => cause.name(),
-            Failure::ReversalDiffers(_) | Failure::CancelTooLate | Failure::KeyMismatch => {
-                Reason::IdReused.name()
-            }
+            Failure::ReversalDiffers(_)
+            | Failure::PostedWithoutKey(_)
+            | Failure::CancelTooLate
+            | Failure::KeyMismatch => Reason::IdReused.name(),
+            Failure::AboveHold => Reason::InvalidAmount.name(),
             Failure::Cancelled => Cause::Cancelled.name(),
             Failure::NotReserved => Cause::NotReserved.name(),
             Failure::KeysFull => "keys-full",
@@ -193,14 +205,23 @@ impl Display for Failure {
             Failure::Declined { cause, account } => f.write_str(&cause.explain(account)),
             Failure::ReversalDiffers(_) => f.write_str(
                 "this entry is reversed already; nothing was done: a retry gets the stamp only if it agrees on \
-                 FORCE",
+                 KEY and FORCE",
+            ),
+            Failure::AboveHold => f.write_str(
+                "the amount is more than is reserved; nothing was done, and the reservation is still open: post up to \
+                 its amount, or VOID it",
+            ),
+            Failure::PostedWithoutKey(account) => write!(
+                f,
+                "{account} has posted this reservation already, without this KEY; nothing was done: a reservation is \
+                 posted once, so a further payment needs a request of its own"
             ),
             Failure::Cancelled => f.write_str("this KEY is cancelled; nothing was done: a new request needs another KEY"),
             Failure::CancelTooLate => {
                 f.write_str("a request with this KEY has taken effect, so CANCEL came too late; nothing was done")
             }
             Failure::KeyMismatch => f.write_str(
-                "this KEY does not match the request: less is reserved, it is for another account, or it was spent or given \
+                "this KEY does not match the request: it is for another account or amount, or it was spent or given \
                  back, or its time is over; nothing was done",
             ),
             Failure::NotReserved => f.write_str(

@@ -11,7 +11,7 @@ use crate::base::config::Limits;
 use crate::base::types::{Reason, Session};
 use crate::gateway::failure::{Advice, Code, Failure};
 use crate::ledger::follow_up::FollowUp;
-use crate::ledger::{AccountInfo, Cause, Reading, Request, Stamp};
+use crate::ledger::{AccountInfo, Cause, Decline, Reading, Request, Stamp};
 use crate::two_phase::{Found, Op, Outcome};
 
 /// The result of a write that has taken effect, in this attempt or in an earlier one.
@@ -20,8 +20,7 @@ pub(crate) enum WriteResult {
     /// A transaction of numbered accounts.
     Committed,
     /// A transaction of named accounts, with its stamp (its time and number). `is_replay` is set if
-    /// an earlier request with the same idempotency key produced the stamp. The coordinator reports
-    /// that only in pipelines whose mode can stop them.
+    /// an earlier request with the same idempotency key produced the stamp.
     Stamped { stamp: Stamp, is_replay: bool },
 }
 
@@ -80,14 +79,24 @@ pub(crate) fn of_write(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> 
 /// unknown.
 fn refusal(op: &Op, outcome: &Outcome) -> Option<Failure> {
     Some(match *outcome {
+        Outcome::Declined(Decline::ABOVE_HOLD) => Failure::AboveHold,
         Outcome::Declined(decline) if let Op::Ledger { request, .. } = op => {
             let request = &request.decode();
             let account = request.account_at(decline.mention).clone();
-            if decline.cause == Cause::KeyReused && request.labels.reverses().is_some() {
-                Failure::ReversalDiffers(account)
-            } else {
-                Failure::Declined { cause: decline.cause, account }
+            match decline.cause {
+                _ if decline == Decline::POSTED_WITHOUT_KEY => {
+                    Failure::PostedWithoutKey(request.account().clone())
+                }
+                Cause::KeyReused if request.labels.reverses().is_some() => Failure::ReversalDiffers(account),
+                cause => Failure::Declined { cause, account },
             }
+        }
+        // A shard refuses no other valid amount.
+        Outcome::Aborted(Reason::InvalidAmount)
+            if let Op::Keyed { intent: Intent::Post, transfers, .. } = op
+                && transfers.iter().all(|transfer| transfer.amount > 0) =>
+        {
+            Failure::AboveHold
         }
         Outcome::Aborted(Reason::IdReused) => match op.intent() {
             None | Some(Intent::Pay) => Failure::Aborted(Reason::IdReused),

@@ -5,7 +5,7 @@
 //! therefore go first: before each answer, and during the *breaks* that a sum takes (Q3). The
 //! result of a long sum is cached for the retries that clients and coordinators send meanwhile.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crossbeam::channel::{Receiver, Select, Sender};
@@ -16,7 +16,8 @@ use super::order::{EventFilter, OrderedReader};
 use super::ownership::Ownership;
 use super::view::{EventSource, JournalView, ReadFailure};
 use super::{MAX_QUEUED_TASKS, excerpt, scans};
-use crate::bank::named::{IndexRecord, Topic, index_hash, reference_hash};
+use crate::bank::command::LedgerEntry;
+use crate::bank::named::{IndexRecord, Topic, index_hash, mark_index_hash, reference_hash};
 use crate::base::types::ShardId;
 use crate::ledger::cost::QueryCost;
 use crate::ledger::{
@@ -30,6 +31,9 @@ use crate::wal::Disk;
 /// The maximum number of bytes after the last sorted run that a reader indexes by itself. An index
 /// that lags further is being rebuilt, and queries fail as incomplete until it has caught up.
 const MAX_UNINDEXED_BYTES: u64 = 256 * 1024 * 1024;
+
+/// A lookup lists the latest of the requests that share a request key, up to this number.
+const MAX_SHARING_REQUESTS: usize = 20;
 
 /// The number of breaks that a sum takes for each file that it reads.
 const BREAKS_PER_FILE: u64 = 64;
@@ -447,8 +451,8 @@ fn held_texts<D: Disk>(
     Ok(Page { entries, settled: at, is_truncated: false })
 }
 
-/// Returns the statement lines of `account` that have the idempotency key `key`. `account_position`
-/// is the index of the account in the shard.
+/// Returns the statement lines of `account` that have `key` as their idempotency key or as their
+/// request key. `account_position` is the index of the account in the shard.
 fn look_up<D: Disk>(
     journal: &mut OrderedReader<'_, D>,
     account_position: u32,
@@ -458,24 +462,27 @@ fn look_up<D: Disk>(
 ) -> Result<Page, ReadFailure> {
     let name = account.as_bytes();
     let key = key.as_bytes();
-    let mut entries = Vec::new();
-    let mut from = 0;
-    while let Some(position) = journal.next(Topic::Key(index_hash(name, key)), from)? {
-        let event = journal.source.event(position)?;
-        let stamp = event.stamp;
-        let has_key = event.entry.is_some_and(|entry| (entry.account, entry.key) == (name, key));
-        if has_key && stamp <= at {
-            entries.extend(
-                journal
-                    .page(
-                        EventFilter::Account(account_position, name),
-                        Selection::ALL.from(stamp).to(stamp),
-                        at,
-                    )?
-                    .entries,
-            );
+    let mut stamps = BTreeSet::new();
+    for hash in [index_hash(name, key), mark_index_hash(name, key)] {
+        let enough = stamps.len() + MAX_SHARING_REQUESTS;
+        let mut end = journal.head;
+        while stamps.len() < enough
+            && let Some(position) = journal.previous(Topic::Key(hash), end)?
+        {
+            let event = journal.source.event(position)?;
+            let has_key = |entry: LedgerEntry<'_>| {
+                entry.account == name && [entry.key, entry.request_key].contains(&key)
+            };
+            if event.entry.is_some_and(has_key) && event.stamp <= at {
+                stamps.insert(event.stamp);
+            }
+            end = position;
         }
-        from = position + 1;
+    }
+    let mut entries = Vec::new();
+    for stamp in stamps {
+        let only = Selection::ALL.from(stamp).to(stamp);
+        entries.extend(journal.page(EventFilter::Account(account_position, name), only, at)?.entries);
     }
     Ok(Page { entries, settled: at, is_truncated: false })
 }

@@ -35,6 +35,7 @@ const WRITE_BYTES: usize = 256 * 1024;
 struct FilterLine([u64; 8]);
 
 /// The bits that a key sets in a Bloom filter, computed once for the filters of all runs.
+#[derive(Clone, Copy)]
 pub(super) struct FilterProbe {
     pub hash: u64,
     /// The key's bit in each word of its cache line.

@@ -8,7 +8,7 @@ use super::cold::events::EventCache;
 use super::run::{FilterProbe, PageCache};
 use super::view::{EventSource, JournalView, ReadFailure};
 use crate::bank::command::{self, Command, KeyFinding, LedgerEntry};
-use crate::bank::named::{IndexRecord, Topic, index_hashes};
+use crate::bank::named::{IndexRecord, JournalEvent, Topic, index_hash, index_hashes, mark_index_hash};
 use crate::base::config::{Buckets, Placement};
 use crate::base::types::Value;
 use crate::ledger::bucket_of;
@@ -30,6 +30,33 @@ struct Searcher<'a, D: Disk> {
     reads_left: usize,
     read_failures: &'a mut Vec<ReadFailure>,
 }
+
+/// The hashes that are searched for one request.
+struct Probes {
+    key: FilterProbe,
+    /// For a `CANCEL`: the mark of the requests that have its key as their request key (L10).
+    mark: Option<FilterProbe>,
+    request_key: Option<FilterProbe>,
+}
+
+impl Probes {
+    fn of(entry: &LedgerEntry<'_>, key: FilterProbe) -> Probes {
+        let mark = || FilterProbe::new(mark_index_hash(entry.account, entry.key));
+        let request_key = || FilterProbe::new(index_hash(entry.account, entry.request_key));
+        Probes {
+            key,
+            mark: entry.cancels_key().then(mark),
+            request_key: (!entry.request_key.is_empty()).then(request_key),
+        }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &FilterProbe> {
+        [&self.key].into_iter().chain(&self.mark).chain(&self.request_key)
+    }
+}
+
+/// Returns the finding that an event gives for a request, or `None` if it is irrelevant.
+type Judge = fn(&LedgerEntry<'_>, &JournalEvent<'_>) -> Option<KeyFinding>;
 
 /// Continues the searches of the waiting requests. Returns whether all of them are finished.
 pub(super) fn search_keys<D: Disk>(
@@ -82,14 +109,21 @@ impl<D: Disk> Searcher<'_, D> {
             });
             for ((number, entry), key) in batch.iter().zip(&probes) {
                 search.done = *number;
-                if runs.iter().any(|run| run.may_have(key)) {
+                let is_plain = entry.request_key.is_empty() && !entry.cancels_key();
+                if is_plain && !self.may_have(key) {
+                    continue;
+                }
+                let probes = Probes::of(entry, *key);
+                if probes.all().any(|probe| self.may_have(probe)) {
                     let Some(left) = self.reads_left.checked_sub(1) else { return false };
                     self.reads_left = left;
-                    let found = self.find(entry, key).unwrap_or_else(|failure| {
+                    let found = self.find_all(entry, &probes).unwrap_or_else(|failure| {
                         self.read_failures.push(failure);
-                        Some(KeyFinding::uncertain())
+                        KeyFinding::uncertain()
                     });
-                    search.findings.extend(found.map(|finding| (search.done, finding)));
+                    if found != KeyFinding::nothing() {
+                        search.findings.push((search.done, found));
+                    }
                 }
             }
             search.done = seen;
@@ -102,7 +136,25 @@ impl<D: Disk> Searcher<'_, D> {
     /// Whether this shard has to search the key of `entry`. Only the shard of the account that owns
     /// a key remembers it (L5), but without `buckets` every key is searched.
     fn must_search(&self, entry: &LedgerEntry<'_>) -> bool {
-        !entry.key.is_empty() && self.buckets.is_none_or(|own| own.contains(bucket_of(entry.account)))
+        !(entry.key.is_empty() && entry.request_key.is_empty())
+            && self.buckets.is_none_or(|own| own.contains(bucket_of(entry.account)))
+    }
+
+    #[inline]
+    fn may_have(&self, key: &FilterProbe) -> bool {
+        self.view.runs.iter().any(|run| run.may_have(key))
+    }
+
+    fn find_all(&mut self, request: &LedgerEntry<'_>, probes: &Probes) -> Result<KeyFinding, ReadFailure> {
+        let mut first = self.find(request, &probes.key, KeyFinding::of)?;
+        if let (None, Some(mark)) = (first, &probes.mark) {
+            first = self.find(request, mark, KeyFinding::of_mark)?;
+        }
+        let own = match &probes.request_key {
+            Some(probe) => self.find(request, probe, KeyFinding::of_request_key)?,
+            None => None,
+        };
+        Ok(own.into_iter().fold(first.unwrap_or_else(KeyFinding::nothing), KeyFinding::join))
     }
 
     /// Examines the events with the hash of `key`, latest first. An event matches only if it has
@@ -111,6 +163,7 @@ impl<D: Disk> Searcher<'_, D> {
         &mut self,
         request: &LedgerEntry<'_>,
         key: &FilterProbe,
+        judge: Judge,
     ) -> Result<Option<KeyFinding>, ReadFailure> {
         let topic = Topic::Key(key.hash);
         let mut cache = PageCache::default();
@@ -121,7 +174,7 @@ impl<D: Disk> Searcher<'_, D> {
                 .below
                 .and_then(|last| last.position_under(topic))
             {
-                if let Some(finding) = self.examine(request, position)? {
+                if let Some(finding) = self.examine(request, position, judge)? {
                     return Ok(Some(finding));
                 }
                 end = position;
@@ -134,16 +187,15 @@ impl<D: Disk> Searcher<'_, D> {
         &mut self,
         request: &LedgerEntry<'_>,
         position: u64,
+        judge: Judge,
     ) -> Result<Option<KeyFinding>, ReadFailure> {
         let failure = match self.source.event(position) {
-            Ok(event) => return Ok(KeyFinding::of(request, &event)),
+            Ok(event) => return Ok(judge(request, &event)),
             Err(failure) => failure,
         };
         let cache = self.cold_events.as_mut().ok_or(failure)?;
         let file = self.view.cold_file(self.disk, position).ok_or(failure)?;
         // J9: the event loop does not wait for the cold directory.
-        Ok(cache
-            .get(file, position)
-            .map_or(Some(KeyFinding::uncertain()), |event| KeyFinding::of(request, &event)))
+        Ok(cache.get(file, position).map_or(Some(KeyFinding::uncertain()), |event| judge(request, &event)))
     }
 }

@@ -88,6 +88,15 @@ pub struct Decline {
     pub mention: Mention,
 }
 
+/// Two refusals are special cases of [`Cause::KeyReused`], which is all that older releases see of
+/// them. Otherwise that cause concerns the owner.
+impl Decline {
+    /// A `POST` exceeds its reservation.
+    pub(crate) const ABOVE_HOLD: Decline = Decline { cause: Cause::KeyReused, mention: Mention(1) };
+    /// A `POST` with a request key equals the one that has taken effect without any (A5).
+    pub(crate) const POSTED_WITHOUT_KEY: Decline = Decline { cause: Cause::KeyReused, mention: Mention(2) };
+}
+
 impl From<Cause> for Decline {
     fn from(cause: Cause) -> Decline {
         Decline { cause, mention: Mention::OWNER }

@@ -102,6 +102,12 @@ impl Entry {
         self.annex.labels.reference()
     }
 
+    /// The [key that the client has chosen](Request::request_key) for a request whose
+    /// [`key`](Entry::key) refers to something else. It is empty if there is none.
+    pub fn request_key(&self) -> &str {
+        self.annex.labels.request_key()
+    }
+
     /// The stamp of the entry that this one [undoes](crate::client::Bank::reverse).
     pub fn reverses(&self) -> Option<Stamp> {
         self.annex.labels.reverses()
@@ -117,6 +123,7 @@ impl Entry {
             ("type", self.kind.to_string()),
             ("account", text(self.account.as_ref())),
             ("key", self.key.clone()),
+            ("request_key", self.request_key().into()),
             ("transfers", text((!self.transfers.is_empty()).then(|| self.transfers_as_json()))),
             ("memo", self.memo.clone()),
             ("ref", self.reference().into()),

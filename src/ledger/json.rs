@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::ledger::{Account, Balances, Books, Entry, Listed, ListedAccount, Stamp, Totals};
+use crate::ledger::{Account, Balances, Books, Entry, EntryKind, Listed, ListedAccount, Stamp, Totals};
 
 pub(crate) fn balances(accounts: &[Account], Balances { at, balances }: &Balances) -> Value {
     at_moment(
@@ -28,6 +28,21 @@ pub(crate) fn list(page: &Listed) -> Value {
         Listed::Holds(holds, _) => holds.iter().map(Entry::to_json).collect(),
     };
     Value::from_iter([("data", data), ("next", page.next().into())])
+}
+
+/// Describes the hold among the statement `lines` under `key`, with its state. An ended hold also
+/// has the entry that has ended it.
+pub(crate) fn hold(key: &str, lines: &[Entry]) -> Option<Value> {
+    let line_of = |kind| lines.iter().find(|line| line.kind == kind && line.key == key);
+    let mut object = line_of(EntryKind::Hold)?.to_json();
+    // L9: a replayed post may follow a release.
+    let ends = [(EntryKind::Post, "posted"), (EntryKind::Void, "voided"), (EntryKind::Expire, "expired")];
+    let end = ends.into_iter().find_map(|(kind, state)| Some((line_of(kind)?, state)));
+    object["state"] = end.map_or("open", |(_, state)| state).into();
+    if let Some((line, _)) = end {
+        object["end"] = line.to_json();
+    }
+    Some(object)
 }
 
 fn at_moment(at: Stamp, name: &str, amounts: Value) -> Value {

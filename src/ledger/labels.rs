@@ -1,14 +1,20 @@
-//! The *labels* of a transaction: its reference, and either the stamp of the entry that it
-//! reverses or its [`PostKey`].
+//! The *labels* of a transaction: its reference, its request key (L10), and either the stamp of the
+//! entry that it reverses or its [`PostKey`].
 
 use smol_str::SmolStr;
 
 use crate::ledger::{Direction, PostKey, Stamp};
 
-/// The reference and the link of a transaction. Most transactions have neither, so they are boxed
-/// and take one word.
+/// Most transactions have no labels, so they are boxed and take one word.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Labels(Option<Box<(SmolStr, Option<Link>)>>);
+pub(crate) struct Labels(Option<Box<LabelFields>>);
+
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+struct LabelFields {
+    reference: SmolStr,
+    link: Option<Link>,
+    request_key: SmolStr,
+}
 
 /// The label that ties a transaction to another request. A post reverses nothing, so there is at
 /// most one.
@@ -36,7 +42,14 @@ impl Link {
 impl Labels {
     #[inline]
     pub(crate) fn new(reference: &str, link: Option<Link>) -> Labels {
-        Labels((!reference.is_empty() || link.is_some()).then(|| Box::new((reference.into(), link))))
+        let fields = || LabelFields { reference: reference.into(), link, ..LabelFields::default() };
+        Labels((!reference.is_empty() || link.is_some()).then(|| fields().into()))
+    }
+
+    fn edit(&mut self, change: impl FnOnce(&mut LabelFields)) {
+        let mut fields = self.0.take().map(|fields| *fields).unwrap_or_default();
+        change(&mut fields);
+        self.0 = (fields != LabelFields::default()).then(|| fields.into());
     }
 
     #[inline]
@@ -46,12 +59,18 @@ impl Labels {
 
     #[inline]
     pub(crate) fn reference(&self) -> &str {
-        self.0.as_deref().map_or("", |(reference, _)| reference)
+        self.0.as_deref().map_or("", |fields| &fields.reference)
     }
 
     #[inline]
     pub(crate) fn link(&self) -> Option<Link> {
-        self.0.as_deref().and_then(|(_, link)| *link)
+        self.0.as_deref().and_then(|fields| fields.link)
+    }
+
+    /// The request key, which is empty if there is none.
+    #[inline]
+    pub(crate) fn request_key(&self) -> &str {
+        self.0.as_deref().map_or("", |fields| &fields.request_key)
     }
 
     #[inline]
@@ -64,17 +83,21 @@ impl Labels {
     }
 
     pub(crate) fn set_reference(&mut self, reference: &str) {
-        *self = Labels::new(reference, self.link());
+        self.edit(|fields| fields.reference = reference.into());
+    }
+
+    pub(crate) fn set_request_key(&mut self, key: &str) {
+        self.edit(|fields| fields.request_key = key.into());
     }
 
     /// Sets the link to the reversed entry. It replaces any link, including a post key.
     pub(crate) fn set_reverses(&mut self, reverses: Option<Stamp>) {
-        *self = Labels::new(self.reference(), reverses.map(Link::Reverses));
+        self.edit(|fields| fields.link = reverses.map(Link::Reverses));
     }
 
     /// Sets the link to a post key. It replaces any link, including a reversed entry.
     pub(crate) fn set_post_key(&mut self, key: Option<PostKey>) {
-        *self = Labels::new(self.reference(), key.map(Link::PostKey));
+        self.edit(|fields| fields.link = key.map(Link::PostKey));
     }
 }
 
@@ -93,10 +116,11 @@ pub(crate) struct Annex {
 }
 
 impl Annex {
-    /// The bytes that `is_replayed` and `direction` take in a frame.
+    /// The bytes that `is_replayed`, `direction` and the request key take in a frame.
     pub(super) fn mark_bytes(&self) -> usize {
         let has_direction = matches!(self.direction, Some(Direction::In | Direction::Out));
-        size_of::<u16>() * (usize::from(self.is_replayed) + usize::from(has_direction))
+        let flags = usize::from(self.is_replayed) + usize::from(has_direction);
+        size_of::<u16>() * (flags + self.labels.request_key().len())
     }
 
     /// An upper bound for the bytes that labels with a reference of this size take in a frame.

@@ -1,8 +1,8 @@
-//! The idempotency key of an HTTP request that posts a reservation (A5).
+//! The form in which release 0.5.0 stored the `Idempotency-Key` of a post over HTTP (A5).
 //!
-//! A post already has the key of its reservation, so its header `Idempotency-Key` is only recorded,
-//! as a hash, among its [labels](super::labels). Its stored form is that of a stamp above
-//! [`Stamp::MAX`], which release 0.4.0 keeps without showing it.
+//! It is a hash among the [labels](super::labels), which no shard examines. Its stored form is that
+//! of a stamp above [`Stamp::MAX`], which release 0.4.0 keeps without showing it. Posts still carry
+//! it beside their request key, because a gateway of release 0.5.0 may get their retry.
 
 use crate::base::hash::sha256;
 use crate::base::types::ShardId;

@@ -93,6 +93,9 @@ impl Read {
     /// Creates the read of `REVERSE`, which fetches the entry to reverse.
     pub(crate) fn reversing(reversal: Reversal) -> Result<Read, Invalid> {
         Request::check_texts(&reversal.memo, &reversal.reference)?;
+        if let Some(key) = &reversal.request_key {
+            Request::check_chosen_key(key)?;
+        }
         let read = Read::new(Subject::Original(reversal.stamp).into());
         Ok(Read { follow_up: Some(FollowUp::Reversal(reversal)), ..read })
     }

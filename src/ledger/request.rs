@@ -103,6 +103,16 @@ impl Kind {
         matches!(self, Kind::Post | Kind::Void | Kind::Cancel)
     }
 
+    /// Whether a request of this kind may have a request key. `is_same` means that it equals the
+    /// request's other key. An expiry repeats the entry of its `HOLD`, which therefore has none.
+    pub(crate) fn allows_request_key(self, is_same: bool) -> bool {
+        match self {
+            Kind::Hold { .. } => false,
+            Kind::Cancel => !is_same,
+            _ => true,
+        }
+    }
+
     pub(crate) fn needs_key(self) -> bool {
         self.max_transfers() > 0 || self.refers_to_key()
     }
@@ -250,10 +260,38 @@ impl Request {
         self
     }
 
-    /// Sets the idempotency key. [`Request::open`] takes none.
+    /// Sets the idempotency key, which in a post, a void or a cancellation names the key that it
+    /// refers to. [`Request::open`] takes none. See also [`Request::request_key`].
     #[inline]
     pub fn key(self, key: &str) -> Request {
         Request { key: Some(key.into()), ..self }
+    }
+
+    /// Sets the key under which this request can be retried, looked up and
+    /// [cancelled](Request::cancel), for any kind of request. It belongs to the request's
+    /// [account](Request::account).
+    ///
+    /// A post, a void, a cancellation, an opening and a [reversal](crate::client::Bank::reversal)
+    /// are already identified by what they refer to, and get this key in addition. A second post or
+    /// reversal under another key is then declined, instead of being taken for a retry. For any
+    /// other request, this is the same as [`Request::key`].
+    pub fn request_key(mut self, key: &str) -> Request {
+        let is_identified = self.kind.refers_to_key()
+            || matches!(self.kind, Kind::Open(_))
+            || self.labels.reverses().is_some();
+        // An empty key fails the check either way.
+        if !is_identified || key.is_empty() {
+            return self.key(key);
+        }
+        // A cancellation takes the key that it cancels, so that is its own key already.
+        let is_taken = self.kind == Kind::Cancel && self.key.as_deref() == Some(key);
+        self.labels.set_request_key(if is_taken { "" } else { key });
+        self
+    }
+
+    /// The key that the client has chosen for this request, or else the key that it refers to.
+    pub(crate) fn own_key(&self) -> Option<&str> {
+        Some(self.labels.request_key()).filter(|key| !key.is_empty()).or(self.key.as_deref())
     }
 
     /// Sets a text that is recorded with the transaction. A retry may have a different memo.
@@ -345,7 +383,9 @@ impl Request {
         let syntax = |text: &str| Err(Invalid::Syntax(text.into()));
         match (self.kind, self.key.as_ref().map(SmolStr::len)) {
             _ if self.account.is_world() => Err(Invalid::World(self.account.clone())),
-            (Kind::Open(_), Some(_)) => syntax("OPEN takes no KEY, because it is safe to repeat without one"),
+            (Kind::Open(_), Some(1..)) => {
+                syntax("OPEN takes no KEY, because it is safe to repeat without one")
+            }
             (Kind::Open(limit) | Kind::Limit(limit), _) if Limit::from_code(limit.code()).is_none() => {
                 Err(Invalid::Limit(limit.code().to_string()))
             }
@@ -357,7 +397,29 @@ impl Request {
             (kind, _) if self.is_forced && !kind.pays() && !self.blocks_key() => {
                 syntax("only transfers can be forced")
             }
-            _ => Request::check_texts(&self.memo, self.labels.reference()),
+            _ if self.labels.is_empty() => Request::check_texts(&self.memo, ""),
+            _ => self.check_request_key().and(Request::check_texts(&self.memo, self.labels.reference())),
+        }
+    }
+
+    fn check_request_key(&self) -> Result<(), Invalid> {
+        match self.labels.request_key() {
+            "" => Ok(()),
+            own if self.kind.allows_request_key(self.key.as_deref() == Some(own)) => {
+                Request::check_chosen_key(own)
+            }
+            _ => Err(Invalid::Syntax(format!("this {} takes no second KEY", self.kind.name()))),
+        }
+    }
+
+    /// Checks a request key.
+    pub(super) fn check_chosen_key(key: &str) -> Result<(), Invalid> {
+        if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
+            Err(Invalid::KeyLength { bytes: key.len() })
+        } else if reversal::is_reversal_key(key.as_bytes()) {
+            Err(Invalid::Syntax("this KEY belongs to a reversal; choose another one".into()))
+        } else {
+            Ok(())
         }
     }
 
@@ -400,7 +462,7 @@ impl Request {
     }
 }
 
-/// Describes the request for people, without its memo, date and labels.
+/// Describes the request for people, without its memo, date and reference.
 impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.kind.name())?;
@@ -420,6 +482,9 @@ impl fmt::Display for Request {
         if let Some(key) = &self.key {
             write!(f, " key {key:?}")?;
         }
-        Ok(())
+        match self.labels.request_key() {
+            "" => Ok(()),
+            own => write!(f, " under {own:?}"),
+        }
     }
 }

@@ -43,6 +43,8 @@ pub(crate) struct Reversal {
     pub date: Option<Date>,
     /// The reference of the reversal. If it is empty, that of the original entry is used.
     pub reference: SmolStr,
+    /// The key that the client has chosen, if any (L10).
+    pub request_key: Option<SmolStr>,
 }
 
 /// The reason why an entry cannot be reversed.
@@ -70,6 +72,7 @@ impl Reversal {
             memo: SmolStr::default(),
             date: None,
             reference: SmolStr::default(),
+            request_key: None,
         }
     }
 
@@ -84,7 +87,8 @@ impl Reversal {
         let entry = page.entries.first().ok_or(Irreversible::NoEntry(self.stamp))?;
         let request = undo(entry).ok_or(Irreversible::MovesNoMoney(entry.kind))?;
         let reference = if self.reference.is_empty() { entry.reference() } else { &self.reference };
-        let labels = Labels::new(reference, Some(Link::Reverses(self.stamp)));
+        let mut labels = Labels::new(reference, Some(Link::Reverses(self.stamp)));
+        labels.set_request_key(self.request_key.as_deref().unwrap_or_default());
         Ok(Request { memo: self.memo.clone(), date: self.date, is_forced: self.is_forced, labels, ..request })
     }
 }

@@ -57,7 +57,7 @@ impl Runner {
                 CoordinatorUpdate::Op(_) | CoordinatorUpdate::TurnedAway(_) => {}
             }
         }
-        if matches!(first, Outcome::Committed | Outcome::Stamped(_)) {
+        if matches!(first, Outcome::Committed | Outcome::Stamped(_) | Outcome::Repeated(_)) {
             // Earlier attempts of the same request have this outcome too, so they are no longer
             // unknown.
             self.unknown_requests.open.retain(|_, earlier| earlier != op);

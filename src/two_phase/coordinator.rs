@@ -295,7 +295,7 @@ impl Coordinator {
             Input::TurnEnd => self.turn_end(now, out),
         }
         self.retrier.answered(&mut out.answers[earlier_answers..]);
-        self.pipelines.0.answered(&mut out.answers[earlier_answers..]);
+        self.pipelines.0.answered(&out.answers[earlier_answers..]);
     }
 
     /// Submits the operations in the pipelines whose predecessors are all answered.

@@ -236,7 +236,10 @@ impl TxnGroup {
         let votes = self.votes_on(i);
         match decision {
             TxnDecision::Commit => self.contents.success(votes.commit_time()),
-            TxnDecision::Keyed(KeyAnswer::Done) => self.contents.success(votes.original_time()),
+            TxnDecision::Keyed(KeyAnswer::Done) => match self.contents.success(votes.original_time()) {
+                Outcome::Stamped(stamp) => Outcome::Repeated(stamp),
+                other => other,
+            },
             TxnDecision::Abort(_) if self.has_client_id() && self.never_executed(i) => Outcome::Closed,
             // An earlier attempt may have taken effect under the idempotency key.
             TxnDecision::Abort(_) | TxnDecision::Declined if !self.has_checked_key(i, decision) => {

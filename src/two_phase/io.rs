@@ -18,8 +18,7 @@ pub struct PipelineId {
 }
 
 /// The kinds of pipelines. `UntilUnknown` and `UntilRefused` can stop early. Such a pipeline has
-/// only transactions of named accounts, gets all of them in one turn, and distinguishes
-/// [`Outcome::Repeated`] from a first success.
+/// only transactions of named accounts, and gets all of them in one turn.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum PipelineMode {
     /// As many transactions as possible are sent before their predecessors are answered.

@@ -300,7 +300,8 @@ pub enum Outcome {
     Confirmed(Vec<ShardReach>),
     /// The answer to [`Op::AwaitIdle`].
     Idle,
-    /// A transaction of named accounts has taken effect with this stamp, now or earlier.
+    /// A transaction of named accounts has taken effect with this stamp. The library also gets
+    /// this for a retry, unless its call is ordered.
     Stamped(Stamp),
     /// A transaction of named accounts did nothing, because of the state of an account or of its
     /// key.
@@ -309,8 +310,8 @@ pub enum Outcome {
     Account(Box<AccountInfo>),
     /// The answer to [`Op::Query`], unless that is [`Outcome::Unsupported`].
     Read(Box<Result<Reading, Unread>>),
-    /// An earlier request with the same key has taken effect with this stamp. Only pipelines that
-    /// can stop early report this; other operations get [`Outcome::Stamped`] instead.
+    /// An earlier request with the same key has taken effect with this stamp, as the vote of the
+    /// key's shard says.
     Repeated(Stamp),
     /// The operation did nothing, because its pipeline has stopped (O4), or because a lane of the
     /// client library has returned it unsent.

@@ -76,7 +76,7 @@ impl Coordinator {
             self.form_groups(now, out);
             self.reads.begin_key_checks(now, &mut self.links, &self.timeouts, out);
             self.pipelines.0.note_groups(&mut self.groups, last_group);
-            self.pipelines.0.answered(&mut out.answers[seen..]);
+            self.pipelines.0.answered(&out.answers[seen..]);
             seen = out.answers.len();
             if !self.pipelines.0.has_unblocked() {
                 break;

@@ -163,7 +163,7 @@ impl Coordinator {
     /// for it.
     pub(super) fn enter_no_quorum(&mut self, now: Time, index: usize, out: &mut Output) {
         let link = &mut self.links[index];
-        link.servers.reach = ShardReach::NoQuorum;
+        link.servers.give_up();
         link.level.mark_unreachable();
         out.events.push(CoordinatorEvent::NoQuorum { shard: link.shard });
         self.session.shard_lost(link.shard);

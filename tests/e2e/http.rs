@@ -1,6 +1,6 @@
 //! The HTTP API, on real servers.
 
-mod client;
+pub mod client;
 mod connections;
 mod crowds;
 mod pitfalls;

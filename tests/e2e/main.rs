@@ -34,6 +34,7 @@ mod http;
 mod ids;
 mod import;
 mod inspect;
+mod keys;
 mod kills;
 mod lanes;
 mod leaving;

@@ -243,7 +243,7 @@ impl Bank {
             }
             Command::Ledger(ref block) if participant.rules.has(Feature::NamedAccounts) => {
                 events.defer_sealing();
-                let mut block = named.begin_block(block, participant.rules.excludes(), events, commits);
+                let mut block = named.begin_block(block, participant.rules, events, commits);
                 participant.vote(&mut block, guards, session, tally);
                 drop(block);
                 named.seal_events(events);

@@ -12,6 +12,7 @@ use crate::bank::participant::session::Register;
 use crate::bank::participant::{
     Block, Decision, KeyAnswer, LockRef, LocksOfKind, NoVote, ParticipantVote, Settle, VoteNote, YesVote,
 };
+use crate::base::config::rules::Rules;
 use crate::base::types::{Reason, ShardId};
 use crate::ledger::{Cause, Decline, Mention, Stamp};
 
@@ -22,8 +23,7 @@ pub(in crate::bank) struct EntryBlock<'a, I> {
     /// The number of commits that have moved money.
     commits: &'a mut u64,
     block: &'a LedgerBlock<'a>,
-    /// Whether locks are exclusive, so that a locked account refuses all other transactions.
-    has_exclusive_locks: bool,
+    rules: Rules,
     /// The entries that are not decoded yet.
     rest: I,
     /// The current batch of decoded entries, by their index in the block modulo
@@ -44,7 +44,7 @@ impl Ledger {
     pub(in crate::bank) fn begin_block<'a>(
         &'a mut self,
         block: &'a LedgerBlock<'a>,
-        has_exclusive_locks: bool,
+        rules: Rules,
         events: &'a mut EventBuffer,
         commits: &'a mut u64,
     ) -> EntryBlock<'a, impl Iterator<Item = LedgerEntry<'a>>> {
@@ -56,7 +56,7 @@ impl Ledger {
             events,
             commits,
             block,
-            has_exclusive_locks,
+            rules,
             rest: block.entries(),
             batch: SmallVec::with_capacity(batch_size),
             resolved,
@@ -98,14 +98,7 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
             return Err(KeyAnswer::Moved.into());
         }
         self.ledger.end_if_overdue(block.wall, resolved, self.events);
-        match self.ledger.plan(
-            block,
-            entry,
-            resolved,
-            &block.findings[index],
-            self.has_exclusive_locks,
-            &mut self.plan,
-        ) {
+        match self.ledger.plan(block, entry, resolved, &block.findings[index], self.rules, &mut self.plan) {
             Ok(_) if entry.is_dry_run() => {
                 Err(no_with_note(Register::No(Reason::LockContention), VoteNote::NO_OBJECTION))
             }
@@ -152,7 +145,7 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
         let plan = &self.plan;
         let block = self.block;
         let entry = &self.batch[index % Ledger::LOOK_AHEAD];
-        let vote = self.ledger.lock(block.wall, entry.kind, plan);
+        let vote = self.ledger.lock(block.wall, entry, plan);
         let record = self.record.get_or_insert_with(|| {
             PreparedBlock::with_capacity(
                 block.participants().collect(),

@@ -4,6 +4,7 @@
 //! Claims are derived from the locks and the reservations, so they are part of neither the digest
 //! nor an image. A *vote* here is the time of a lock's vote, in nanoseconds.
 
+use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
 use super::NamedLeg;
@@ -47,6 +48,8 @@ pub(super) struct ClaimTable {
     /// The hashes of the idempotency keys that transactions in doubt hold until their outcome. A
     /// `POST` of an open reservation marks that reservation instead.
     pub keys: LockedKeys,
+    /// The hashes of their request keys, each with the number of transactions that have it.
+    pub request_keys: BTreeMap<u128, u32>,
     /// Set while a recovery adds lost transactions: the earliest vote time that any of them can
     /// have had.
     pub lost_vote: Option<u64>,
@@ -59,6 +62,7 @@ impl PartialEq for ClaimTable {
         (0..rows).all(|position| self.get(position) == other.get(position))
             && self.votes == other.votes
             && self.keys == other.keys
+            && self.request_keys == other.request_keys
             && self.lost_vote == other.lost_vote
     }
 }

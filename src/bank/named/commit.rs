@@ -134,17 +134,21 @@ impl Ledger {
             let purpose = KeyPurpose::of(entry);
             self.keys.push(KeyUseRecord::new(hash, contents, purpose, stamp, self.head.position));
         }
+        if key.is_some() || entry.key.is_empty() {
+            self.record_request_key(entry, stamp);
+        }
         let details = EventDetails { key: key.map(|key| short_hash(key.hash)), ..details };
         self.emit(stamp, details, entry.bytes, legs, events);
     }
 
     /// Claims the money and the key of a plan, and returns the stamp of the YES vote.
-    pub(super) fn lock(&mut self, wall: u64, kind: Kind, plan: &LedgerPlan) -> Stamp {
+    pub(super) fn lock(&mut self, wall: u64, entry: &LedgerEntry<'_>, plan: &LedgerPlan) -> Stamp {
         let vote = self.stamp_at(wall);
         self.raise_time(vote.nanos());
         self.claims.lock(vote.nanos(), &plan.legs);
         let Some(OwnKey { hash, .. }) = plan.key else { return vote };
-        match kind {
+        self.lock_request_key(entry);
+        match entry.kind {
             Kind::Post if self.is_reserved(hash) => self.reservations.set_posting(hash, true),
             _ => _ = self.claims.keys.insert(hash),
         }
@@ -169,6 +173,9 @@ impl Ledger {
         if is_possible {
             self.claims.lock(lock.vote.nanos(), lock.legs);
         }
+        if is_possible && lock.key.is_some() {
+            self.lock_request_key(&entry);
+        }
         is_possible
     }
 
@@ -183,6 +190,7 @@ impl Ledger {
         let entry = lock.entry();
         if let Some(key) = lock.key {
             self.claims.keys.remove(&key.hash);
+            self.unlock_request_key(&entry);
         }
         match (stamp, lock.key) {
             (Some(stamp), key) => {

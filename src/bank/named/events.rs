@@ -422,7 +422,7 @@ impl EventBuffer {
         list_event(
             position..end,
             &header,
-            LedgerEntry::reference_in(entry),
+            LedgerEntry::decode_if_labelled(entry).as_ref(),
             accounts,
             &mut self.index_records,
         );
@@ -516,7 +516,7 @@ impl EventBuffer {
         let details = EventDetails { is_expiry: true, ..EventDetails::default() };
         let header = EventHeader { stamp, shard_time: stamp.nanos(), shard_settled: stamp.nanos(), details };
         let end = position + self.encode(header, record.as_bytes(), std::iter::empty());
-        list_event(position..end, &header, &[], std::iter::empty(), &mut self.index_records);
+        list_event(position..end, &header, None, std::iter::empty(), &mut self.index_records);
         end
     }
 

@@ -4,6 +4,8 @@
 //! decode the event for them.
 
 use super::events::{EventHeader, JournalEvent, reference_hash};
+use super::request_keys::mark_index_hash;
+use crate::bank::command::LedgerEntry;
 
 /// An event is *late* if it was applied more than this many nanoseconds after its stamp, by the
 /// shard's time.
@@ -14,7 +16,7 @@ const TIME_INDEX_INTERVAL_BYTES: u64 = 8 * 1024;
 /// The kinds of values under which the index lists an event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Topic {
-    /// The event has an idempotency key with this hash.
+    /// The event has an idempotency key, or the mark of a request key, with this hash.
     Key(u64),
     /// The event has a line of the account with this index in the shard.
     Account(u32),
@@ -99,12 +101,12 @@ impl IndexRecord {
 }
 
 /// Appends the records of the event that takes `positions` of the journal. `accounts` are the row
-/// positions of its lines.
+/// positions of its lines. The `entry` is needed only if it has labels.
 #[inline(always)]
 pub(super) fn list_event(
     positions: std::ops::Range<u64>,
     event: &EventHeader,
-    reference: &[u8],
+    entry: Option<&LedgerEntry<'_>>,
     accounts: impl Iterator<Item = u32>,
     records: &mut Vec<IndexRecord>,
 ) {
@@ -112,7 +114,13 @@ pub(super) fn list_event(
     if let Some(key) = event.details.key {
         list(Topic::Key(key));
     }
-    if let Some(reference) = reference_hash(reference).or(event.details.held_reference) {
+    if let Some(entry) = entry.filter(|entry| !entry.request_key.is_empty())
+        && (event.details.key.is_some() || entry.key.is_empty())
+    {
+        list(Topic::Key(mark_index_hash(entry.account, entry.request_key)));
+    }
+    let reference = entry.and_then(|entry| reference_hash(entry.reference));
+    if let Some(reference) = reference.or(event.details.held_reference) {
         list(Topic::Reference(reference));
     }
     for account in accounts {
@@ -137,11 +145,10 @@ impl JournalEvent<'_> {
     pub(crate) fn list(&self, position: u64, records: &mut Vec<IndexRecord>) {
         let JournalEvent { stamp, shard_time, shard_settled, details, .. } = *self;
         let header = EventHeader { stamp, shard_time, shard_settled, details };
-        let reference = self.entry.as_ref().map_or(&[][..], |entry| entry.reference);
         list_event(
             position..position + self.bytes.len() as u64,
             &header,
-            reference,
+            self.entry.as_ref(),
             self.positions(),
             records,
         );

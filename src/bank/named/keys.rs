@@ -11,6 +11,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::JournalEvent;
+use super::request_keys::Claimant;
 use crate::bank::command::{KeyFinding, LedgerEntry};
 use crate::bank::tables::digest::{NAMED_KEY, contribution, fold, halves};
 use crate::base::hash::sha256;
@@ -127,15 +128,25 @@ pub(super) struct EarlierUse {
     pub purpose: KeyPurpose,
     /// Whether the current request is a retry of that use.
     pub is_same: bool,
+    pub claimant: Claimant,
     pub stamp: Stamp,
 }
 
 impl KeyFinding {
+    const PURPOSE: u8 = 0x07;
+    /// The use that was found has [no request key](Claimant::Missing).
+    const LACKS_CLAIMANT: u8 = 0x08;
     const IS_SAME: u8 = 0x10;
     /// The use that was found is the end of a reservation, which implies that the key's first use
     /// made the reservation.
     const IS_END: u8 = 0x20;
     const IS_UNCERTAIN: u8 = 0x40;
+    const IS_REQUEST_KEY_CANCELLED: u8 = 0x80;
+
+    /// Returns the finding of a search that has found nothing relevant.
+    pub(crate) fn nothing() -> KeyFinding {
+        KeyFinding { code: 0, stamp: Stamp::ZERO.into() }
+    }
 
     /// Returns the finding of a leader that could not read its index or its journal.
     pub fn uncertain() -> KeyFinding {
@@ -158,11 +169,38 @@ impl KeyFinding {
         let is_expiry = event.details.is_expiry;
         let is_end = is_expiry || ends_reservation(used.kind);
         let purpose = if is_expiry { KeyPurpose::Released } else { KeyPurpose::of(&used) };
-        let is_same = !is_expiry && used.request_hash() == request.request_hash();
+        let claimant = Claimant::of(request, &used);
+        let is_same =
+            !is_expiry && used.request_hash() == request.request_hash() && claimant != Claimant::Other;
         let code = purpose as u8
+            | (u8::from(claimant == Claimant::Missing) * KeyFinding::LACKS_CLAIMANT)
             | (u8::from(is_same) * KeyFinding::IS_SAME)
             | (u8::from(is_end) * KeyFinding::IS_END);
         (!is_end || ends_reservation(request.kind)).then(|| KeyFinding { code, stamp: event.stamp.into() })
+    }
+
+    /// Like [`KeyFinding::of`], for a `CANCEL` and an event that may have its key as a request key.
+    pub(crate) fn of_mark(cancel: &LedgerEntry<'_>, event: &JournalEvent<'_>) -> Option<KeyFinding> {
+        event.entry.filter(|used| (used.account, used.request_key) == (cancel.account, cancel.key))?;
+        Some(KeyFinding { code: KeyPurpose::Other as u8, stamp: event.stamp.into() })
+    }
+
+    /// Like [`KeyFinding::of`], for the request key of `request`. The result has to be
+    /// [joined](KeyFinding::join) with the finding for the first key.
+    pub(crate) fn of_request_key(request: &LedgerEntry<'_>, event: &JournalEvent<'_>) -> Option<KeyFinding> {
+        let used =
+            event.entry.filter(|used| (used.account, used.key) == (request.account, request.request_key))?;
+        let code = u8::from(used.cancels_key()) * KeyFinding::IS_REQUEST_KEY_CANCELLED;
+        Some(KeyFinding { code, ..KeyFinding::nothing() })
+    }
+
+    /// Adds the finding for the request key to this one, which is for the first key.
+    pub(crate) fn join(self, of_request_key: KeyFinding) -> KeyFinding {
+        KeyFinding { code: self.code | of_request_key.code, ..self }
+    }
+
+    pub(super) fn has_cancelled_request_key(&self) -> bool {
+        self.code & KeyFinding::IS_REQUEST_KEY_CANCELLED != 0
     }
 
     pub(super) fn is_uncertain(&self) -> bool {
@@ -172,10 +210,12 @@ impl KeyFinding {
     /// Returns the first use of the key and the end of its reservation, as far as they were found.
     pub(super) fn uses(&self) -> (Option<EarlierUse>, Option<EarlierUse>) {
         let purpose =
-            KeyPurpose::ALL.into_iter().find(|purpose| *purpose as u8 == self.code % KeyFinding::IS_SAME);
+            KeyPurpose::ALL.into_iter().find(|purpose| *purpose as u8 == self.code & KeyFinding::PURPOSE);
         let is_same = self.code & KeyFinding::IS_SAME != 0;
         let stamp = self.stamp.get();
-        let found = purpose.map(|purpose| EarlierUse { purpose, is_same, stamp });
+        let claimant =
+            if self.code & KeyFinding::LACKS_CLAIMANT == 0 { Claimant::Same } else { Claimant::Missing };
+        let found = purpose.map(|purpose| EarlierUse { purpose, is_same, claimant, stamp });
         match self.code & KeyFinding::IS_END {
             0 => (found, None),
             _ => (found.map(|end| EarlierUse { purpose: KeyPurpose::Reserved, ..end }), found),
@@ -186,7 +226,7 @@ impl KeyFinding {
 /// A shard's record of one use of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct KeyUseRecord {
-    /// See [`hash_key`] and [`reservation_end_hash`].
+    /// See [`hash_key`], [`reservation_end_hash`] and [request keys](super::request_keys).
     pub(super) key: u128,
     /// See [`contents_of`].
     contents: u128,
@@ -214,12 +254,20 @@ impl KeyUseRecord {
         self.purpose == KeyPurpose::Released
     }
 
+    pub(super) fn is_cancellation(&self) -> bool {
+        self.purpose == KeyPurpose::Cancelled
+    }
+
+    pub(super) fn has_contents(&self, contents: u128) -> bool {
+        self.contents == contents
+    }
+
     /// Compares this use with a request that has the given `kind` and `contents`.
-    pub(super) fn earlier(&self, kind: Kind, contents: u128) -> EarlierUse {
+    pub(super) fn earlier(&self, kind: Kind, contents: u128, claimant: Claimant) -> EarlierUse {
         let stamp = Stamp::new(self.nanos, self.shard);
         let is_same =
             self.contents == contents || self.contents == LOST_HOLD && matches!(kind, Kind::Hold { .. });
-        EarlierUse { purpose: self.purpose, is_same, stamp }
+        EarlierUse { purpose: self.purpose, is_same: is_same && claimant != Claimant::Other, claimant, stamp }
     }
 
     #[inline]

@@ -132,6 +132,7 @@ impl Ledger {
         let info = self.info(position);
         let details =
             EventDetails { is_stand_in: true, terms: Some((limit, info.state)), ..EventDetails::default() };
+        self.record_request_key(entry, stamp);
         self.emit(stamp, details, &encode(&request, entry.user), &[NamedLeg::on(position)], events);
         info.opened
     }
@@ -151,11 +152,17 @@ impl Ledger {
             self.expire(not_before, hash, events);
         }
         let owner = self.accounts.find(partial.account).expect("R2: lost accounts are opened first");
-        let request = Request::cancel(&String::from_utf8_lossy(partial.key), &self.accounts.get(owner).name);
+        let mut request =
+            Request::cancel(&String::from_utf8_lossy(partial.key), &self.accounts.get(owner).name);
+        if !partial.request_key.is_empty() {
+            request = request.request_key(&String::from_utf8_lossy(partial.request_key));
+        }
+        let bytes = encode(&request.memo(memo).force(), b"");
         let stamp = self.next_stamp(not_before);
         self.keys.push(KeyUseRecord::new(hash, 0, KeyPurpose::Other, stamp, self.head.position));
+        self.record_request_key(&LedgerEntry::decode(&bytes).expect("it was just encoded"), stamp);
         let details = EventDetails { key: Some(short_hash(hash)), ..EventDetails::default() };
-        self.emit(stamp, details, &encode(&request.memo(memo).force(), b""), &[NamedLeg::on(owner)], events);
+        self.emit(stamp, details, &bytes, &[NamedLeg::on(owner)], events);
     }
 
     /// Returns the net changes that `entry` makes to this shard's accounts. A transfer with `world`

@@ -14,7 +14,9 @@ use super::keys::{
     EarlierUse, KeyPurpose, LOST_HOLD, contents_of, ends_reservation, hash_key, reservation_end_hash,
 };
 use super::look_ahead::ResolvedEntry;
+use super::request_keys::Claimant;
 use crate::bank::command::{EntryTransfer, KeyFinding, LedgerBlock, LedgerEntry};
+use crate::base::config::rules::{Feature, Rules};
 use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
 
 /// The reason why the shard votes NO on a transaction, which then changes nothing.
@@ -101,8 +103,7 @@ struct Planning<'a> {
     entry: &'a LedgerEntry<'a>,
     resolved: &'a ResolvedEntry<'a>,
     finding: &'a KeyFinding,
-    /// Whether locks are exclusive, so that a locked account refuses all other transactions.
-    has_exclusive_locks: bool,
+    rules: Rules,
 }
 
 impl Ledger {
@@ -115,12 +116,15 @@ impl Ledger {
         entry: &LedgerEntry<'_>,
         resolved: &ResolvedEntry<'_>,
         finding: &KeyFinding,
-        has_exclusive_locks: bool,
+        rules: Rules,
         plan: &mut LedgerPlan,
     ) -> Result<(), PlanRefusal> {
         let LedgerPlan { key, legs } = plan;
         legs.clear();
-        let planning = Planning { ledger: self, block, entry, resolved, finding, has_exclusive_locks };
+        let planning = Planning { ledger: self, block, entry, resolved, finding, rules };
+        if !entry.request_key.is_empty() && self.owns(entry.account) {
+            self.check_request_key(entry, finding, planning.is_certain())?;
+        }
         if let Kind::Open(limit) = entry.kind {
             *key = None;
             legs.extend(planning.check_opening(limit)?);
@@ -212,21 +216,30 @@ impl Planning<'_> {
         }
     }
 
+    /// Whether the state and the finding together have all uses of the request's keys. A use that
+    /// has moved to the index after the leader's search is in neither (J3).
+    #[inline]
+    fn is_certain(&self) -> bool {
+        self.block.searched >= self.ledger.forgotten && !self.finding.is_uncertain()
+    }
+
     /// Checks that the request may use its key (L5).
     #[inline(always)]
     fn check_key(&self, OwnKey { hash: key, contents, .. }: OwnKey) -> Result<KeyEffect, PlanRefusal> {
-        let Planning { ledger, block, entry, finding, .. } = self;
+        let Planning { ledger, entry, finding, .. } = self;
         // T3: the client of a transaction in doubt may know its outcome already, so no answer is
         // safe yet.
         if ledger.claims.keys.contains(&key) {
             return Err(PlanRefusal::Pending);
         }
-        // The state has the latest uses. A use that has moved to the index after the leader's
-        // search is in neither the state nor the finding (J3).
-        let is_certain = block.searched >= ledger.forgotten && !finding.is_uncertain();
-        let earlier = |key, found: Option<EarlierUse>| match ledger.keys.get(key) {
-            Some(recent) => Ok(Some(recent.earlier(entry.kind, contents))),
-            None if is_certain => Ok(found),
+        if entry.cancels_key() {
+            ledger.check_unmarked(key)?;
+        }
+        let earlier = |hash, found: Option<EarlierUse>| match ledger.keys.get(hash) {
+            Some(recent) => {
+                Ok(Some(recent.earlier(entry.kind, contents, ledger.recent_claimant(entry, key))))
+            }
+            None if self.is_certain() => Ok(found),
             None => Err(PlanRefusal::Pending),
         };
         let (first, end) = finding.uses();
@@ -260,14 +273,21 @@ impl Planning<'_> {
             return Err(PlanRefusal::Pending);
         }
         let held = reservation.transfer();
-        let is_covered = |posted: EntryTransfer<'_>| {
-            (posted.index, posted.from, posted.to) == (0, held.from, held.to) && posted.amount <= held.amount
-        };
         // L9: a recovery may have lost the first transfer of a `POST`.
         let are_replayed = entry.is_replayed && reservation.entry().is_replayed;
-        let is_its_rest = |posted: EntryTransfer<'_>| are_replayed && posted.from == held.from;
-        if !entry.transfers().take(1).all(|posted| is_covered(posted) || is_its_rest(posted)) {
-            return Err(Cause::KeyReused.into());
+        let is_its_rest = |posted: &EntryTransfer<'_>| are_replayed && posted.from == held.from;
+        if let Some(posted) = entry.transfers().next().filter(|posted| !is_its_rest(posted)) {
+            if (posted.index, posted.from, posted.to) != (0, held.from, held.to) {
+                return Err(Cause::KeyReused.into());
+            }
+            if posted.amount > held.amount {
+                let has_own_refusal = self.rules.has(Feature::AboveHold);
+                return Err(if has_own_refusal {
+                    Decline::ABOVE_HOLD.into()
+                } else {
+                    Cause::KeyReused.into()
+                });
+            }
         }
         Ok(KeyEffect::Ends(NamedLeg {
             reserved: held.amount,
@@ -281,6 +301,9 @@ impl Planning<'_> {
         match (earlier.purpose, self.entry.kind) {
             (KeyPurpose::Released, Kind::Void) => PlanRefusal::Duplicate(earlier.stamp),
             (KeyPurpose::Released, _) => Cause::NotReserved.into(),
+            (_, Kind::Post) if earlier.is_same && earlier.claimant == Claimant::Missing => {
+                Decline::POSTED_WITHOUT_KEY.into()
+            }
             _ if earlier.is_same => PlanRefusal::Duplicate(earlier.stamp),
             (KeyPurpose::Cancelled, _) => Cause::Cancelled.into(),
             _ => Cause::KeyReused.into(),
@@ -382,7 +405,7 @@ impl Planning<'_> {
             let limit = if self.entry.ignores_restrictions() { Limit::NONE } else { row.limit };
             let available = row.balance - claim.reserved;
             let at_worst = obstacle(leg, limit, available - claim.debits, row.balance + claim.credits);
-            is_contended |= at_worst.is_some() || self.has_exclusive_locks && claim.locks > 0;
+            is_contended |= at_worst.is_some() || self.rules.excludes() && claim.locks > 0;
             let best_available = available + claim.credits + claim.releases;
             let least_balance = row.balance - claim.debits - if claim.locks > 0 { claim.reserved } else { 0 };
             if let Some(cause) = at_worst.and(obstacle(leg, limit, best_available, least_balance)) {

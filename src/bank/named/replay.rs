@@ -82,9 +82,9 @@ impl Ledger {
     /// Applies the intact events at the start of `bytes`, up to and including a cut of which this
     /// shard is the parent or the child. The ledger must have no locks.
     ///
-    /// Below level 7, other servers of the shard may run release 0.4.0. That release treats a
-    /// replayed request as a damaged event and ignores a prolongation, so this server does the same
-    /// (P4).
+    /// Other servers of the shard may run a release that knows only `level`. It treats a newer kind
+    /// of entry as a damaged event, and below level 7 ignores a prolongation, so this server does
+    /// the same (P4).
     ///
     /// # Errors
     ///
@@ -95,9 +95,9 @@ impl Ledger {
         level: u32,
         events: &mut EventBuffer,
     ) -> Result<(), CopyFault> {
-        let is_supported = |event: &JournalEvent<'_>| {
-            Feature::Replays.is_in(level) || event.entry.is_none_or(|entry| !entry.is_replayed)
-        };
+        // A shard copies only from level 6 on.
+        let is_supported =
+            |event: &JournalEvent<'_>| event.entry.is_none_or(|entry| entry.feature().is_in(level));
         let mut all = JournalEvent::all(bytes).take_while(is_supported).fuse().peekable();
         while all.peek().is_some() {
             let next: SmallVec<[JournalEvent<'_>; Ledger::LOOK_AHEAD]> =
@@ -209,7 +209,13 @@ impl Ledger {
                 row.state = state;
             });
         }
-        key.map_or(Some(()), |key| self.replay_key(event, entry, key, other))
+        if let Some(key) = key {
+            self.replay_key(event, entry, key, other)?;
+        }
+        if key.is_some() || entry.key.is_empty() {
+            self.record_request_key(entry, event.stamp);
+        }
+        Some(())
     }
 
     /// Records the use of a key, and makes or ends its reservation. `other` is the row position of

@@ -16,7 +16,7 @@ use crate::bank::numbered::reservations::NumberedReservation;
 use crate::bank::numbered::transaction::check_form;
 use crate::bank::participant::{KeyAnswer, NoVote, TxnStatus};
 use crate::base::config::rules::Feature;
-use crate::base::types::Transfer;
+use crate::base::types::{Reason, Transfer};
 
 /// The contents of a key whose reservation was released.
 const RELEASED: u128 = 0;
@@ -122,6 +122,10 @@ impl AttemptContext<'_> {
         let reservation = self.find_reservation(self.keyed.contents)?;
         check_form(transfer)?;
         if !reservation.covers(transfer) {
+            let is_above = reservation.covers(&Transfer { amount: reservation.transfer.amount, ..*transfer });
+            if is_above && Feature::AboveHold.is_in(self.level) {
+                return Err(Reason::InvalidAmount.into());
+            }
             return Err(KeyAnswer::Taken.into());
         }
         Ok(self.check_may_end(reservation)?)

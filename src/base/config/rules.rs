@@ -11,12 +11,13 @@ use crate::base::types::named_enum;
 ///
 /// Every shard begins at level 0, the rules of log format 7, so old logs keep their meaning. Each
 /// later level adds some [`Feature`]s.
-pub const HIGHEST_LEVEL: u32 = 7;
+pub const HIGHEST_LEVEL: u32 = 8;
 
 /// The levels of earlier releases, for tests and for the simulator, which runs them side by side.
 pub(crate) const LEVEL_OF_0_2: u32 = 4;
 pub(crate) const LEVEL_OF_0_3: u32 = 5;
 pub(crate) const LEVEL_OF_0_4: u32 = 6;
+pub(crate) const LEVEL_OF_0_5: u32 = 7;
 
 /// A capability that a shard has from a certain level of its rules on. Code tests for a feature,
 /// and only [`Feature::level`] knows the numbers.
@@ -85,6 +86,10 @@ pub(crate) enum Feature {
     /// Servers compare their digests as the journal grows. Older servers keep too few reports for
     /// that.
     SteadyConfirmations,
+    /// A request can have a key of its own beside the key that it refers to (L10).
+    RequestKeys,
+    /// A `POST` of more than is reserved gets its own refusal.
+    AboveHold,
 }
 
 impl Feature {
@@ -105,7 +110,8 @@ impl Feature {
             | ProlongedReservations
             | HeldTexts
             | ColdFileReports
-            | SteadyConfirmations => 7,
+            | SteadyConfirmations => LEVEL_OF_0_5,
+            RequestKeys | AboveHold => 8,
         }
     }
 

@@ -56,7 +56,7 @@ pub(super) fn late_outcomes(runner: &mut Runner) -> String {
 /// client` prints it bare, because scripts read it.
 fn format_result(op: &Op, outcome: &Outcome, described: Result<String, CommandError>) -> String {
     match described {
-        Ok(stamp) if matches!(outcome, Outcome::Stamped(_)) => {
+        Ok(stamp) if matches!(outcome, Outcome::Stamped(_) | Outcome::Repeated(_)) => {
             format!("{} with the stamp {stamp}", Tone::Good.paint("committed"))
         }
         Ok(text) if op.is_transaction() => Tone::Good.paint(text),

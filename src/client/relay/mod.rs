@@ -33,8 +33,9 @@ use crossbeam::channel::{Receiver, Sender, TryRecvError};
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
-use crate::bank::command::Intent;
+use crate::bank::command::{Intent, LedgerEntry};
 use crate::base::codec::{OLDEST_VERSION, Opener, VERSION, WireFeature, kind};
+use crate::base::config::rules::Feature;
 use crate::base::config::{Cut, Timeouts};
 use crate::base::types::{NodeId, Reason, Time};
 use crate::client::config_reload::ReloadedConfig;
@@ -159,16 +160,27 @@ fn is_safe_to_retry(op: &Op, outcome: &Outcome) -> bool {
     !op.is_transaction() || op.is_identified() && *outcome == Outcome::Unknown
 }
 
-/// The first wire version whose gateways can decode the operation. The *replays* here are requests
-/// that an import marks as replayed, and not the relay's own.
+/// The first wire version whose gateways can decode a request of named accounts. The *replays* here
+/// are requests that an import marks as replayed, and not the relay's own.
+fn version_of(entry: LedgerEntry<'_>) -> u32 {
+    let feature = match entry.feature() {
+        Feature::RequestKeys => WireFeature::RequestKeys,
+        Feature::Replays => WireFeature::Replays,
+        Feature::Labels => WireFeature::Labels,
+        _ => WireFeature::NamedAccounts,
+    };
+    feature.version()
+}
+
+/// The first wire version whose gateways can decode the operation.
 fn first_version(op: &Op) -> u32 {
     match op {
-        Op::Sequence { calls, .. } if named::has_replay(&calls.0) => WireFeature::Replays.version(),
-        Op::Ledger { request, .. } if request.entry().is_replayed => WireFeature::Replays.version(),
-        Op::Sequence { .. } => WireFeature::Sequences.version(),
-        Op::Ledger { request, .. } if request.entry().has_labels() => WireFeature::Labels.version(),
+        Op::Sequence { calls, .. } => {
+            named::entries(&calls.0).map(version_of).fold(WireFeature::Sequences.version(), u32::max)
+        }
+        Op::Ledger { request, .. } => version_of(request.entry()),
         Op::Query(query) if matches!(**query, Query::Search(..)) => WireFeature::Searches.version(),
-        Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => WireFeature::NamedAccounts.version(),
+        Op::Account(_) | Op::Query(_) => WireFeature::NamedAccounts.version(),
         Op::Keyed { owner: Some(_), .. } | Op::Keyed { intent: Intent::Cancel, .. } => {
             WireFeature::KeyOperations.version()
         }

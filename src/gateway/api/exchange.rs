@@ -16,7 +16,7 @@ use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::{Encoder, Status};
 use crate::gateway::api::routes::{self, RequestPlan};
 use crate::gateway::api::{OPENAPI_DESCRIPTION, posting};
-use crate::gateway::failure::Code;
+use crate::gateway::failure::{Code, Failure};
 use crate::ledger::read::Read;
 use crate::ledger::{
     Account, AccountInfo, Entry, EntryKind, Page, Query, Reading, Request, Stamp, Subject, json, reversal,
@@ -55,10 +55,12 @@ pub(super) enum ExchangeState {
     ReversalOf(Box<Entry>),
     Page(EntryPage),
     Events(EventStream),
-    /// A post with an idempotency key is in progress.
-    KeyedPost(Arc<Request>),
-    /// The shard answered this post with the stamp of an earlier one. The line of the earlier post
-    /// is being read, to compare their idempotency keys (A5).
+    /// The lines under the key of a hold are being read.
+    Hold(String),
+    /// A write is in progress whose `Idempotency-Key` older rules cannot store in this form.
+    Keyed(Arc<Request>),
+    /// The shard answered this post, which is in an older form, with the stamp of an earlier one.
+    /// The line of the earlier post is being read, to compare the hashes of their keys (A5).
     ReplayedPost(Arc<Request>),
 }
 
@@ -71,6 +73,8 @@ pub(crate) struct Exchange {
     /// Whether an unknown account must be the one in the URL path, so that the response gets the
     /// status 404.
     account_is_in_path: bool,
+    /// Whether the write is in an older form because its shards have older rules.
+    has_older_rules: bool,
 }
 
 impl Exchange {
@@ -107,18 +111,20 @@ impl Exchange {
     }
 
     fn expect_write(&mut self, request: &Arc<Request>) {
-        let is_keyed_post = request.labels.post_key().is_some();
-        self.state =
-            if is_keyed_post { ExchangeState::KeyedPost(request.clone()) } else { ExchangeState::Plain };
+        let is_keyed = !request.labels.request_key().is_empty() || request.labels.post_key().is_some();
+        self.state = if is_keyed { ExchangeState::Keyed(request.clone()) } else { ExchangeState::Plain };
     }
 
-    /// Falls back to a form of the write that older rules support, and returns its step. Only a
-    /// post with an idempotency key has one: below level 6, it is sent without that key.
-    pub(crate) fn write_for_older_rules(&mut self) -> Option<ExchangeStep> {
-        let ExchangeState::KeyedPost(request) = &self.state else { return None };
-        let mut request = Request::clone(request);
-        request.labels.set_post_key(None);
-        Some(self.write(request.into()))
+    /// Handles the failure of a write. If an [older form](posting) of the write may still succeed,
+    /// the next step sends that.
+    pub(crate) fn handle_failure(&mut self, failure: Failure) -> ExchangeStep {
+        match (&self.state, &failure) {
+            (ExchangeState::Keyed(request), Failure::Unsupported | Failure::PostedWithoutKey(_)) => {
+                self.has_older_rules = failure == Failure::Unsupported;
+                self.write(posting::older_form(request).into())
+            }
+            _ => ExchangeStep::Refuse(failure.into()),
+        }
     }
 
     /// Records that the read of this exchange is followed by the write `request`.
@@ -154,7 +160,10 @@ impl Exchange {
 
     /// Handles a successful write. `is_replay` is set if an earlier request produced the stamp.
     pub(crate) fn handle_stamp(&mut self, stamp: Stamp, is_replay: bool) -> ExchangeStep {
-        if is_replay && let ExchangeState::KeyedPost(request) = &self.state {
+        if is_replay
+            && let ExchangeState::Keyed(request) = &self.state
+            && request.labels.request_key().is_empty()
+        {
             let read = posting::read_first_post(request, stamp);
             self.state = ExchangeState::ReplayedPost(request.clone());
             return ExchangeStep::ReadAsServer(read.into());
@@ -239,18 +248,25 @@ impl Exchange {
                 }
                 self.respond(&object.to_string())
             }
+            ExchangeState::Hold(key) => match json::hold(key, &page.entries) {
+                Some(object) => self.respond(&object.to_string()),
+                None => ExchangeStep::Refuse(
+                    Problem::coded(Code::NoHold, "this account has never had a hold under this key")
+                        .with_status(Status::NotFound),
+                ),
+            },
             ExchangeState::ReplayedPost(request) => {
                 let Some(first) = page.entries.first() else {
                     return Some(ExchangeStep::Refuse(posting::first_post_unreadable()));
                 };
-                let checked = posting::check_same_key(request, first);
+                let checked = posting::check_same_key(request, first, self.has_older_rules);
                 self.state = ExchangeState::Plain;
                 match checked {
                     Ok(()) => self.respond_with_stamp(first.stamp, true),
                     Err(problem) => ExchangeStep::Refuse(problem),
                 }
             }
-            ExchangeState::Plain | ExchangeState::Account(_) | ExchangeState::KeyedPost(_) => {
+            ExchangeState::Plain | ExchangeState::Account(_) | ExchangeState::Keyed(_) => {
                 unreachable!("no entries were asked for")
             }
         })

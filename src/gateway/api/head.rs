@@ -208,7 +208,7 @@ fn without_parameters(value: &[u8]) -> &[u8] {
 
 /// Removes the quotes from an idempotency key, if it has any. The IETF draft puts the key in
 /// quotes, but most clients do not. Both forms mean the same key.
-fn unquoted(key: &str) -> SmolStr {
+pub(super) fn unquoted(key: &str) -> SmolStr {
     if key.starts_with('"')
         && let Ok(inner) = serde_json::from_str(key)
     {

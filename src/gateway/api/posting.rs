@@ -1,13 +1,24 @@
-//! Distinguishes the retry of a post from a second, different post (A5). To *post* means to
-//! transfer the money that a reservation holds.
+//! Serves the `Idempotency-Key` as release 0.5.0 did, where a shard cannot decide it (A5).
 //!
-//! A shard posts a reservation once, and answers every equal post with the stamp of the first one.
-//! The journal entry with that stamp shows whether both requests had the same `Idempotency-Key`.
+//! That is the case while a cluster is below level 8, and for the retry of a post that took effect
+//! before. The *older form* of a write has no request key. A shard answers every equal post in that
+//! form with the stamp of the first one, whose entry has the [hash](crate::ledger::PostKey) of its
+//! key.
 
 use crate::gateway::api::problem::Problem;
 use crate::gateway::failure::Code;
 use crate::ledger::read::Read;
 use crate::ledger::{Entry, Query, Request, Selection, Stamp};
+
+/// Removes the request key. Below level 6, the hash of a post's key has to go, too.
+pub(super) fn older_form(request: &Request) -> Request {
+    let mut request = request.clone();
+    if request.labels.request_key().is_empty() {
+        request.labels.set_post_key(None);
+    }
+    request.labels.set_request_key("");
+    request
+}
 
 /// Returns the read for the statement line of the post that took effect at `stamp`. Unlike a lookup
 /// of the reservation's key, it does not wait for later transactions of the account.
@@ -16,15 +27,16 @@ pub(super) fn read_first_post(request: &Request, stamp: Stamp) -> Read {
     Read::unlimited(Query::Statement { account: request.account().clone(), selection }, None)
 }
 
-/// Refuses `request` if the `first` post had a different idempotency key. If it had none, `request`
-/// counts as a retry of it.
-pub(super) fn check_same_key(request: &Request, first: &Entry) -> Result<(), Problem> {
+/// Refuses `request` unless the `first` post had the same idempotency key. While the bank
+/// `has_older_rules`, a gateway of release 0.4.0 may have dropped that key, so a post without one
+/// is accepted, too.
+pub(super) fn check_same_key(request: &Request, first: &Entry, has_older_rules: bool) -> Result<(), Problem> {
     let first_key = first.annex.labels.post_key();
-    if first_key.is_none() || first_key == request.labels.post_key() {
+    if first_key == request.labels.post_key() || first_key.is_none() && has_older_rules {
         return Ok(());
     }
     let detail = format!(
-        "this hold was posted under another Idempotency-Key, with the stamp {}; nothing was done: a hold is \
+        "this hold was posted without this Idempotency-Key, with the stamp {}; nothing was done: a hold is \
          posted once, so a further payment needs a hold or a transaction of its own",
         first.stamp
     );

@@ -114,6 +114,7 @@ fn status_of(failure: &Failure) -> Status {
             Status::Conflict
         }
         Code::UnknownAccount
+        | Code::AboveHold
         | Code::Insufficient
         | Code::Frozen
         | Code::Closed

@@ -153,7 +153,7 @@ impl Gateway {
         mut outcome: Outcome,
     ) {
         self.programs.record_end(token, op);
-        if let Outcome::Stamped(stamp) = outcome {
+        if let Outcome::Stamped(stamp) | Outcome::Repeated(stamp) = outcome {
             return self.stamps.push(conns, token, Stamped::new(tag, stamp));
         }
         if let Outcome::Opened(session) = outcome {

@@ -41,8 +41,7 @@ impl HttpState {
             }
             Ok(Success::Read(ReadResult::Account(info))) => self.exchange.handle_account(&info),
             Ok(other) => unreachable!("no route asks for {other:?}"),
-            Err(Failure::Unsupported) if let Some(step) = self.exchange.write_for_older_rules() => step,
-            Err(failure) => ExchangeStep::Refuse(failure.into()),
+            Err(failure) => self.exchange.handle_failure(failure),
         }
     }
 }

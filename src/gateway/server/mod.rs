@@ -515,11 +515,6 @@ impl Gateway {
         let pipeline = match from {
             OutcomeRecipient::Resp(request) => Some(request.pipeline()),
             OutcomeRecipient::Sequence { pipeline, .. } => Some(pipeline),
-            // The connection has no other request in progress. The transaction gets a pipeline of
-            // its own, because in this mode the coordinator reports whether the stamp is a replay.
-            OutcomeRecipient::Http(_) | OutcomeRecipient::Reader(_) if op.is_transaction() => {
-                Some(self.sequences.new_pipeline(PipelineMode::UntilUnknown))
-            }
             _ => None,
         };
         match &op {

@@ -9,8 +9,8 @@ use crate::gateway::server::{Gateway, OutcomeRecipient};
 use crate::net::call::{Call, CallAnswer, CallResult, named};
 use crate::two_phase::{Op, Outcome, PipelineId, PipelineMode, StepOutcome};
 
-/// The pipelines of sequences and of single writes are numbered above this. A RESP connection uses
-/// its token, which is lower.
+/// The pipelines of sequences are numbered above this. A RESP connection uses its token, which is
+/// lower.
 const FIRST_PIPELINE: u64 = 1 << 63;
 
 struct Sequence {
@@ -30,7 +30,7 @@ pub(super) struct Sequences {
 }
 
 impl Sequences {
-    pub(super) fn new_pipeline(&mut self, mode: PipelineMode) -> PipelineId {
+    fn new_pipeline(&mut self, mode: PipelineMode) -> PipelineId {
         self.count += 1;
         PipelineId { number: FIRST_PIPELINE + self.count, mode }
     }

@@ -152,6 +152,8 @@ struct Words<'a> {
 #[derive(Default)]
 struct RequestOptions<'a> {
     key: Option<&'a [u8]>,
+    /// The key of the reservation that the request ends, if `key` is the request's own.
+    hold: Option<&'a [u8]>,
     memo: Option<&'a [u8]>,
     reference: Option<&'a [u8]>,
     date: Option<&'a [u8]>,
@@ -216,13 +218,11 @@ impl<'a> Words<'a> {
     fn reversal(&mut self) -> Result<Reversal, Invalid> {
         let stamp = text(self.next("the stamp")?).parse()?;
         let options = self.options()?;
-        if options.key.is_some() {
-            return Err(syntax("REVERSE takes no KEY, because it is safe to repeat without one"));
-        }
+        let request_key = options.key.map(|key| utf8(key, "KEY")).transpose()?;
         let memo = utf8(options.memo.unwrap_or_default(), "MEMO")?;
         let reference = utf8(options.reference.unwrap_or_default(), "REF")?;
         let date = options.date.map(|date| text(date).parse()).transpose()?;
-        Ok(Reversal { stamp, is_forced: options.is_forced, memo, date, reference })
+        Ok(Reversal { stamp, is_forced: options.is_forced, memo, date, reference, request_key })
     }
 
     fn with_world(&mut self, account: Account) -> Result<Request, Invalid> {
@@ -256,6 +256,15 @@ impl<'a> Words<'a> {
         request.memo = options.memo.map(|memo| utf8(memo, "MEMO")).transpose()?.unwrap_or_default();
         request.date = options.date.map(|date| text(date).parse()).transpose()?;
         request.is_forced = options.is_forced;
+        if let Some(hold) = options.hold {
+            if !matches!(request.kind, Kind::Post | Kind::Void) {
+                return Err(syntax("HOLD names the reservation of a POST; add that, or leave HOLD out"));
+            }
+            if let Some(own) = request.key.replace(utf8(hold, "KEY")?) {
+                Request::check_chosen_key(&own)?;
+                request.labels.set_request_key(&own);
+            }
+        }
         if let Some(reference) = options.reference {
             request.labels.set_reference(&utf8(reference, "REF")?);
         }
@@ -267,6 +276,9 @@ impl<'a> Words<'a> {
         let options = self.options()?;
         if options.memo.or(options.date).or(options.reference).is_some() || options.is_forced {
             return Err(syntax("only named accounts, such as alice/EUR, take MEMO, DATE, REF and FORCE"));
+        }
+        if options.hold.is_some() {
+            return Err(numbered::no_request_key());
         }
         let key = numbered::parse_key(options.key.ok_or(Invalid::NoKey)?)?;
         if self.verb == Verb::Cancel {
@@ -289,6 +301,7 @@ impl<'a> Words<'a> {
                 _ if is_word(word, "REF") => &mut options.reference,
                 Verb::Open if is_word(word, "LIMIT") => &mut options.limit,
                 Verb::Hold if is_word(word, "TTL") => &mut options.ttl,
+                Verb::Post | Verb::Void | Verb::Transact if is_word(word, "HOLD") => &mut options.hold,
                 _ => {
                     self.other_option(word, &mut options)?;
                     continue;

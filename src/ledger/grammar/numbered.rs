@@ -75,6 +75,11 @@ pub(crate) fn parse(verb: Verb, words: &[&[u8]]) -> Result<Numbered, SyntaxError
             let transfer = parse_transfer(from, to, amount)?;
             Numbered::Hold { transfer, key: parse_key(key)?, seconds: parse_ttl(seconds)? }
         }
+        (Verb::Post, [_, _, _, options @ ..]) | (Verb::Void, [_, options @ ..])
+            if options.iter().step_by(2).any(|word| is_word(word, "HOLD")) =>
+        {
+            return Err(no_request_key().into());
+        }
         (Verb::Post, [from, to, amount, keyword, key]) => {
             expect_keyword(keyword, "KEY")?;
             Numbered::Post { transfer: parse_transfer(from, to, amount)?, key: parse_key(key)? }
@@ -103,6 +108,13 @@ pub(crate) fn parse(verb: Verb, words: &[&[u8]]) -> Result<Numbered, SyntaxError
         }
         _ => return Err(SyntaxError::ArgumentCount),
     })
+}
+
+/// The refusal of a second key for the end of a reservation.
+pub(super) fn no_request_key() -> Invalid {
+    Invalid::Syntax(
+        "only named accounts, such as alice/EUR, take HOLD; give the reservation's key as KEY".into(),
+    )
 }
 
 /// Checks the length of an idempotency key, which may have any bytes.

@@ -234,7 +234,10 @@ fn no_filter_and_no_cursor_fails_in_silence() {
         ("FIND ".into(), "1 to 128 bytes, not 0"),
         (format!("OPEN a/EUR REF {long}"), "1 to 128 bytes, not 129"),
         (format!("REVERSE 1798236286123-145600000002 REF {long}"), "not 129"),
-        ("REVERSE 1798236286123-145600000002 KEY k".into(), "takes no KEY"),
+        (format!("REVERSE 1798236286123-145600000002 KEY {long}"), "not 129"),
+        (format!("VOID a/EUR HOLD h KEY {long}"), "not 129"),
+        ("TRANSACT a/EUR HOLD h KEY k TRANSFER a/EUR b/EUR 1".into(), "HOLD names the reservation"),
+        ("TRANSACT 1 HOLD h KEY k POST 1 2 1".into(), "only named accounts"),
         ("REVERSE 2026-11-30".into(), "is no stamp"),
         ("CANCEL 1 KEY k REF r".into(), "only named accounts"),
     ] {

@@ -59,6 +59,8 @@ const ACCOUNT: Arg = Text("account");
 const PAYER: Arg = ByKind { numbered: Some(&FROM), named: Some(&ACCOUNT) };
 const ID: Arg = Text("session:seq");
 const KEY: Arg = After("KEY", &Text("key"));
+/// With this option, `KEY` is the request's own key instead of that of the reservation.
+const HOLD: Arg = for_names(&Optional(&After("HOLD", &Text("key"))));
 const IDENTITY: Arg =
     ByKind { numbered: Some(&Optional(&OneOf("identity", &[After("ID", &ID), KEY]))), named: Some(&KEY) };
 const VIEW: Arg =
@@ -119,7 +121,7 @@ pub(crate) const REQUESTS: &[Usage] = &[
     Usage::new(
         "transact",
         Write,
-        &[ACCOUNT, KEY, Optional(&After("POST", &TRANSFER)), TRANSFERS, FORCE, MEMO, DATE, REF],
+        &[ACCOUNT, KEY, HOLD, Optional(&After("POST", &TRANSFER)), TRANSFERS, FORCE, MEMO, DATE, REF],
         "Make up to 1000 transfers of named or of numbered accounts, all or none",
     )
     .example("transact a/EUR KEY k TRANSFER a/EUR b/EUR 95 TRANSFER a/EUR fees/EUR 5"),
@@ -133,11 +135,11 @@ pub(crate) const REQUESTS: &[Usage] = &[
     Usage::new(
         "post",
         Write,
-        &[FROM, TO, AMOUNT, KEY, MEMO, DATE, REF],
+        &[FROM, TO, AMOUNT, HOLD, KEY, MEMO, DATE, REF],
         "Spend reserved money, and release the rest",
     )
-    .example("post alice/EUR bob/EUR 450 KEY table-4"),
-    Usage::new("void", Write, &[PAYER, KEY, MEMO, DATE, REF], "Release reserved money")
+    .example("post alice/EUR bob/EUR 450 HOLD table-4 KEY bill-4"),
+    Usage::new("void", Write, &[PAYER, HOLD, KEY, MEMO, DATE, REF], "Release reserved money")
         .example("void alice/EUR KEY table-4"),
     Usage::new(
         "cancel",
@@ -149,10 +151,10 @@ pub(crate) const REQUESTS: &[Usage] = &[
     Usage::new(
         "reverse",
         Write,
-        &[Text("stamp"), FORCE, MEMO, DATE, REF],
+        &[Text("stamp"), Optional(&KEY), FORCE, MEMO, DATE, REF],
         "Undo all transfers of an entry, at most once",
     )
-    .example("reverse 1798236286123-145600000002"),
+    .example("reverse 1798236286123-145600000002 KEY refund-1"),
     Usage::new(
         "limit",
         Write,
@@ -264,6 +266,11 @@ pub(crate) const REQUESTS: &[Usage] = &[
         "Show whether the transfer with this id is committed, aborted, in doubt, finished or never seen",
     ),
 ];
+
+/// The names of the requests that change the bank.
+pub fn names_of_writes() -> impl Iterator<Item = &'static str> {
+    REQUESTS.iter().filter(|usage| usage.access == Write).map(|usage| usage.name)
+}
 
 impl Usage {
     pub(crate) const fn new(

@@ -112,6 +112,18 @@ mod tests {
     }
 
     #[test]
+    fn every_refusal_of_a_named_account_has_a_counter() {
+        use crate::ledger::{Cause, Decline, Request};
+        let op = Op::ledger(Request::void("k", &"a/EUR".parse().expect("a name")));
+        let special = [Decline::ABOVE_HOLD, Decline::POSTED_WITHOUT_KEY];
+        for decline in Cause::ALL.map(Decline::from).into_iter().chain(special) {
+            let mut failures = Failures::default();
+            failures.count(&op, &Outcome::Declined(decline));
+            assert_eq!(failures.aborted().count(), 1, "{decline:?}");
+        }
+    }
+
+    #[test]
     fn a_repetition_and_a_skipped_request_are_no_failures() {
         let op = Op::ledger(crate::ledger::Request::close(&"a/EUR".parse().expect("a name")));
         let mut failures = Failures::default();

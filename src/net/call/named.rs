@@ -74,17 +74,14 @@ pub(crate) fn decode_calls(mut payload: &[u8]) -> Option<Vec<NamedCall>> {
     )
 }
 
-/// Whether one of the calls in `payload` is marked as replayed from another bank.
-pub(crate) fn has_replay(mut payload: &[u8]) -> bool {
-    while let Some(rest) = payload.get(size_of::<u64>()..)
-        && let Some(entry) = LedgerEntry::decode(rest)
-    {
-        if entry.is_replayed {
-            return true;
-        }
+/// Returns the requests of the calls in `payload`.
+pub(crate) fn entries(mut payload: &[u8]) -> impl Iterator<Item = LedgerEntry<'_>> {
+    std::iter::from_fn(move || {
+        let rest = payload.get(size_of::<u64>()..)?;
+        let entry = LedgerEntry::decode(rest)?;
         payload = &rest[entry.bytes.len()..];
-    }
-    false
+        Some(entry)
+    })
 }
 
 /// The answer to a call that has taken effect.
@@ -132,6 +129,10 @@ mod tests {
             Request::transfer("k", &a, &b, Amount(300)).memo("m").reference("r"),
             Request::freeze(&a, Direction::In),
             Request::void("k", &a),
+            Request::void("k", &a).request_key("own").reference("r"),
+            Request::post("k", &a, &b, Amount(5)).request_key("k"),
+            Request::cancel("k", &a).request_key("j"),
+            Request::open(&a, Limit::NONE).request_key("Zoë"),
         ]
     }
 

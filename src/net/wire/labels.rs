@@ -1,13 +1,15 @@
 //! The frozen wire layouts of requests and entries of named accounts. Release 0.3.0 froze them
-//! without fields for labels (a reference, and a link to another entry) and for the mark of a
-//! replayed request. These values are packed into other fields, so that messages without them keep
-//! their bytes.
+//! without fields for labels (a reference, a link to another entry, and a request key) and for the
+//! mark of a replayed request. These values are packed into other fields, so that messages without
+//! them keep their bytes.
 //!
 //! ```text
 //! labels    the link as a stamp, a space, the reference
-//! request   in place of the account: [tab if replayed], name, [line break, labels]
+//! request   in place of the account: [CR, size of the request key, CR, request key],
+//!           [tab if replayed], name, [line break, labels]
 //! entry     after the indexes of its transfers: [0x8000 if replayed], [0x8001 or 0x8002 for a
-//!           freeze in or out], [0xffff, labels in UTF-16]
+//!           freeze in or out], 0x8100 plus each byte of the request key,
+//!           [0xffff, labels in UTF-16]
 //! ```
 //!
 //! The link is the stamp of a reversed transaction. In a `POST`, it may instead be the hash of the
@@ -38,9 +40,8 @@ fn decode_labels(text: &str) -> Labels {
 #[serde(rename = "Request")]
 struct FrozenLedgerRequest {
     kind: Kind,
-    /// The name of the account. A line break and the labels may follow it, and a leading tab marks
-    /// a replayed request. No name contains either character, so older releases refuse such a
-    /// request.
+    /// The name of the account, with what the layout lacks. No name contains a control character,
+    /// so older releases refuse what they cannot honour.
     account: SmolStr,
     #[serde(deserialize_with = "decode_small")]
     transfers: SmallVec<[NamedTransfer; 1]>,
@@ -61,6 +62,9 @@ impl Serialize for Request {
         if is_replayed {
             account = format_smolstr!("\t{account}");
         }
+        if let Some(key) = Some(labels.request_key()).filter(|key| !key.is_empty()) {
+            account = format_smolstr!("\r{}\r{key}{account}", key.len());
+        }
         FrozenLedgerRequest { kind, account, transfers, key, memo, date, is_forced }.serialize(serializer)
     }
 }
@@ -69,15 +73,22 @@ impl<'de> Deserialize<'de> for Request {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Request, D::Error> {
         let FrozenLedgerRequest { kind, account, transfers, key, memo, date, is_forced } =
             FrozenLedgerRequest::deserialize(deserializer)?;
+        let (request_key, account) = split_request_key(&account).unwrap_or(("", &account));
         let is_replayed = account.starts_with('\t');
-        let account = account.strip_prefix('\t').unwrap_or(&account);
-        let (name, labels) = match account.split_once('\n') {
+        let account = account.strip_prefix('\t').unwrap_or(account);
+        let (name, mut labels) = match account.split_once('\n') {
             Some((name, labels)) => (name, decode_labels(labels)),
             None => (account, Labels::default()),
         };
+        labels.set_request_key(request_key);
         let account = name.parse().map_err(de::Error::custom)?;
         Ok(Request { kind, account, transfers, key, memo, date, is_forced, is_replayed, labels })
     }
+}
+
+fn split_request_key(text: &str) -> Option<(&str, &str)> {
+    let (bytes, rest) = text.strip_prefix('\r')?.split_once('\r')?;
+    rest.split_at_checked(bytes.parse().ok()?)
 }
 
 /// An [`Annex`] as one list of numbers. Release 0.3.0 reads only the first ones: the index of each
@@ -90,6 +101,8 @@ struct FrozenAnnex(Vec<u16>);
 const REPLAYED: u16 = 0x8000;
 const FREEZES_IN: u16 = 0x8001;
 const FREEZES_OUT: u16 = 0x8002;
+/// The high byte of a number whose low byte belongs to the request key.
+const KEY_BYTE: u8 = 0x81;
 /// The labels follow this number, in UTF-16.
 const SEPARATOR: u16 = u16::MAX;
 
@@ -106,6 +119,7 @@ impl From<&Annex> for FrozenAnnex {
             Some(Direction::Out) => numbers.push(FREEZES_OUT),
             _ => {}
         }
+        numbers.extend(annex.labels.request_key().bytes().map(|byte| u16::from_be_bytes([KEY_BYTE, byte])));
         if !annex.labels.is_empty() {
             numbers.push(SEPARATOR);
             numbers.extend(encode_labels(&annex.labels).encode_utf16());
@@ -120,13 +134,18 @@ impl From<FrozenAnnex> for Annex {
         if let Some(separator) = indices.iter().position(|number| *number == SEPARATOR) {
             annex.labels = decode_labels(&String::from_utf16_lossy(&indices.split_off(separator)[1..]));
         }
+        let mut request_key = Vec::new();
         while let Some(mark) = indices.pop_if(|last| *last >= REPLAYED) {
             match mark {
                 REPLAYED => annex.is_replayed = true,
                 FREEZES_IN => annex.direction = Some(Direction::In),
                 FREEZES_OUT => annex.direction = Some(Direction::Out),
+                _ if let [KEY_BYTE, byte] = mark.to_be_bytes() => request_key.insert(0, byte),
                 _ => {}
             }
+        }
+        if !request_key.is_empty() {
+            annex.labels.set_request_key(&String::from_utf8_lossy(&request_key));
         }
         Annex { places: indices, ..annex }
     }

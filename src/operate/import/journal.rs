@@ -50,6 +50,7 @@ struct EntryFields {
     kind: SmolStr,
     account: SmolStr,
     key: Option<SmolStr>,
+    request_key: SmolStr,
     transfers: Vec<TransferFields>,
     memo: SmolStr,
     #[serde(rename = "ref")]
@@ -191,6 +192,7 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
             amount: amount.parse()?,
         });
     }
+    request.labels.set_request_key(&fields.request_key);
     if let Some(text) = &fields.post_key {
         request.labels.set_post_key(Some(PostKey::from_text(text).ok_or_else(|| unknown("post_key", text))?));
     }

@@ -131,7 +131,8 @@ impl<'a> Replays<'a> {
     /// that is found this way is added to `altered`, unless its key is blocked.
     fn find_copy(&mut self, request: &Request) -> Option<Stamp> {
         let key = request.key.as_deref()?;
-        let entries = self.bank.lookup_key(&request.account, key).ok()?;
+        let mut entries = self.bank.lookup_key(&request.account, key).ok()?;
+        entries.retain(|entry| entry.key == key);
         let copy = entries.iter().find(|entry| self.has_effect_of(entry, request))?;
         let is_blocked = entries.iter().any(|entry| entry.kind == EntryKind::Cancel);
         if request.kind.pays() && !is_blocked {

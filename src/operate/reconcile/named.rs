@@ -157,7 +157,7 @@ impl NamedEvidence {
         // Retries of a request may differ in these fields, but the sides of one transaction do not.
         let is_same = |other: LedgerEntry<'_>| {
             (other.memo, other.date, other.user) == (first.memo, first.date, first.user)
-                && other.is_replayed == first.is_replayed
+                && (other.is_replayed, other.request_key) == (first.is_replayed, first.request_key)
         };
         let mut locks = self.locks.get(&first.identity()).cloned().unwrap_or_default();
         locks.retain(|(shard, vote, id)| {

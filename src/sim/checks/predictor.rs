@@ -90,7 +90,7 @@ impl Predictor {
             return false;
         }
         let possible: &[ModelAnswer] = match outcome {
-            Some(Outcome::Stamped(_)) if has_effect => &[ModelAnswer::New],
+            Some(Outcome::Stamped(_) | Outcome::Repeated(_)) if has_effect => &[ModelAnswer::New],
             Some(Outcome::Stamped(_) | Outcome::Repeated(_)) => &[ModelAnswer::Repeated],
             // With numbered accounts, a retry gets the same answer as the first attempt.
             Some(Outcome::Committed) => &[ModelAnswer::New, ModelAnswer::Repeated],

@@ -124,7 +124,8 @@ fn named_write(submitted: &SubmittedOp) -> Option<Write> {
     let request = request.decode();
     let reply = match submitted.outcomes.last() {
         None | Some(Outcome::Unknown) => None,
-        Some(Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => Some(ledger::WriteReply::Stamped(*stamp)),
+        Some(Outcome::Stamped(stamp)) => Some(ledger::WriteReply::Executed(*stamp)),
+        Some(Outcome::Repeated(stamp)) => Some(ledger::WriteReply::Stamped(*stamp)),
         Some(Outcome::Declined(decline)) => Some(ledger::WriteReply::Declined(*decline)),
         Some(Outcome::Aborted(_) | Outcome::Unsupported) => Some(ledger::WriteReply::Aborted),
         Some(Outcome::Skipped) => Some(ledger::WriteReply::Unsent),

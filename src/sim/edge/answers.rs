@@ -21,6 +21,17 @@ impl CustomerAnswer {
     /// The request had no effect, and the bank may not even have checked its idempotency key.
     pub(super) const NOT_DONE: CustomerAnswer = CustomerAnswer::Outcome(Outcome::Skipped);
 
+    pub(super) const ABOVE_HOLD: CustomerAnswer =
+        CustomerAnswer::Outcome(Outcome::Declined(Decline::ABOVE_HOLD));
+
+    /// The stamp of a write that has taken effect in order.
+    pub(super) fn stamp(&self) -> Option<Stamp> {
+        match self {
+            CustomerAnswer::Outcome(Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => Some(*stamp),
+            _ => None,
+        }
+    }
+
     /// Returns the refusal of `request` for `cause`, because of its first account that satisfies
     /// `is_blamed`.
     pub(super) fn declined(
@@ -48,6 +59,10 @@ impl CustomerAnswer {
 
             // A shard that has just been created may not have the newest rules yet.
             (_, Code::Err, _) if message == Failure::Unsupported.to_string() => CustomerAnswer::NOT_DONE,
+            (CustomerStep::Write(_), Code::AboveHold, _) => CustomerAnswer::ABOVE_HOLD,
+            (CustomerStep::Write(_), Code::IdReused, _) => {
+                CustomerAnswer::Outcome(Outcome::Declined(Cause::KeyReused.into()))
+            }
             (CustomerStep::Write(request), _, Some(cause)) => {
                 CustomerAnswer::declined(request, cause, |account| {
                     message.starts_with(&format!("{account} "))

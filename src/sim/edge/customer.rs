@@ -1,6 +1,9 @@
 //! A client of gateways whose accounts no other client uses. It sends its steps (requests) in
 //! *bursts*, and waits for the answers to one burst before it sends the next. It keeps the answers
 //! for the checks.
+//!
+//! It follows the manual's rules for every kind of write: after an unknown outcome it retries under
+//! the same key or cancels that key, and it may cancel the key of a refused request.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,7 +15,7 @@ use super::answers::CustomerAnswer;
 use super::library::{self, Calls};
 use super::program::Program;
 use super::resp::RespPipeline;
-use super::steps::{CustomerStep, ReadStep, StepGenerator};
+use super::steps::{CustomerStep, ReadStep, StepGenerator, cancellation};
 use super::wires::Wires;
 use super::{GatewayClient, http};
 use crate::base::types::Time;
@@ -86,6 +89,8 @@ pub(super) struct Customer {
     generator: StepGenerator,
     /// The requests that open accounts and have not succeeded yet.
     unopened: Vec<CustomerStep>,
+    /// The retries and cancellations that come before any new step.
+    follow_ups: Vec<CustomerStep>,
     burst: Option<Burst>,
     history: Vec<Answered>,
 }
@@ -94,7 +99,7 @@ impl Customer {
     pub(super) fn new(number: u64, rng: &mut SplitMix64) -> Customer {
         let protocol = match rng.below(10) {
             0..3 => CustomerProtocol::Resp,
-            3 => CustomerProtocol::Http,
+            3 | 7 => CustomerProtocol::Http,
             4 => CustomerProtocol::Library(Calls::OneByOne),
             5 => CustomerProtocol::Library(Calls::All),
             6 => CustomerProtocol::Library(Calls::UntilRefused),
@@ -108,6 +113,7 @@ impl Customer {
             rng: SplitMix64::new(rng.next_u64()),
             generator,
             unopened,
+            follow_ups: Vec::new(),
             burst: None,
             history: Vec::new(),
         }
@@ -133,10 +139,13 @@ impl Customer {
             if let CustomerStep::Write(request) = step {
                 *submissions += 1;
                 request.memo = submissions.to_string().into();
-                // In HTTP, a request that posts a reservation uses the reservation's key as its
-                // `Idempotency-Key` (A5).
-                if self.protocol == CustomerProtocol::Http && request.kind == Kind::Post {
-                    request.labels.set_post_key(request.key.as_deref().map(PostKey::of));
+                match (self.protocol, request.kind) {
+                    (CustomerProtocol::Resp, Kind::Open(_)) => request.labels.set_request_key(""),
+                    // A5: the gateway adds this hash.
+                    (CustomerProtocol::Http, Kind::Post) if !request.labels.request_key().is_empty() => {
+                        request.labels.set_post_key(request.own_key().map(PostKey::of))
+                    }
+                    _ => {}
                 }
             }
         }
@@ -169,6 +178,9 @@ impl Customer {
         if !self.unopened.is_empty() {
             return self.unopened.iter().take(size).cloned().collect();
         }
+        if !self.follow_ups.is_empty() {
+            return self.follow_ups.drain(..size.min(self.follow_ups.len())).collect();
+        }
         let has_numbered =
             matches!(self.protocol, CustomerProtocol::Resp | CustomerProtocol::Library(Calls::OneByOne));
         let may_read = has_numbered || self.protocol == CustomerProtocol::Http;
@@ -186,24 +198,38 @@ impl Customer {
         world.note(|| format!("customer {} is told {answers:?}", self.number));
         world.hash.add(&format!("{answers:?}"));
         let mut after_unknown = answers.iter().skip_while(|answer| **answer != CustomerAnswer::UNKNOWN);
-        let has_gone_on =
-            after_unknown.any(|answer| matches!(answer, CustomerAnswer::Outcome(Outcome::Stamped(_))));
+        let has_gone_on = after_unknown.any(|answer| answer.stamp().is_some());
         world.coverage.see_if(
             has_gone_on && self.protocol == CustomerProtocol::Library(Calls::InOrder),
             Seen::LaterRequestExecuted,
         );
         let interval = burst.began..world.checker.next_logical_time();
         for (step, answer) in burst.steps.into_iter().zip(answers) {
-            if let (CustomerStep::Write(request), CustomerAnswer::Outcome(Outcome::Stamped(stamp))) =
-                (&step, &answer)
-            {
-                self.generator.stamped(*stamp, request);
-                self.unopened.retain(
-                    |other| !matches!(other, CustomerStep::Write(open) if open.account == request.account),
-                );
+            if let CustomerStep::Write(request) = &step {
+                self.react(request, &answer);
             }
             self.history.push(Answered { step, answer, interval: interval.clone() });
         }
+    }
+
+    /// Records the success of a write, or plans what follows its failure.
+    fn react(&mut self, request: &Request, answer: &CustomerAnswer) {
+        if let Some(stamp) = answer.stamp() {
+            self.generator.stamped(stamp, request);
+            self.unopened.retain(
+                |other| !matches!(other, CustomerStep::Write(open) if open.account == request.account),
+            );
+            return;
+        }
+        let is_unknown = *answer == CustomerAnswer::UNKNOWN;
+        let next = match request.kind {
+            Kind::Open(_) => None,
+            Kind::Cancel => is_unknown.then(|| request.clone()),
+            _ if is_unknown && self.rng.one_in(2) => Some(request.clone()),
+            _ if is_unknown || self.rng.one_in(6) => cancellation(request),
+            _ => None,
+        };
+        self.follow_ups.extend(next.map(CustomerStep::Write));
     }
 
     /// Rewrites two kinds of answers that are correct, although they differ from the answer that a
@@ -267,9 +293,17 @@ impl Customer {
             predictor.add_numbered(*account, world.options.topology.initial_balance);
         }
         for Answered { step, answer, interval } in self.history {
+            let has_effect =
+                matches!(&step, CustomerStep::Write(request) if effects.contains_key(&request.memo));
+            // Only HTTP marks every retry.
+            let stamped = |stamp| match has_effect || self.protocol == CustomerProtocol::Http {
+                true => Outcome::Stamped(stamp),
+                false => Outcome::Repeated(stamp),
+            };
             let outcomes = match answer {
+                CustomerAnswer::Outcome(Outcome::Stamped(stamp)) => vec![stamped(stamp)],
                 CustomerAnswer::Outcome(outcome) => vec![outcome],
-                CustomerAnswer::Late(stamp) => vec![Outcome::Unknown, Outcome::Stamped(stamp)],
+                CustomerAnswer::Late(stamp) => vec![Outcome::Unknown, stamped(stamp)],
                 CustomerAnswer::Numbers(numbers) => {
                     let CustomerStep::Read(read) = step else { unreachable!("only a read gets numbers") };
                     if let Some(expected) = read.expected(&predictor, &self.generator.accounts) {
@@ -291,7 +325,6 @@ impl Customer {
                     (op, !matches!(outcomes[0], Outcome::Aborted(_)), Seen::PredictedNumbered)
                 }
                 CustomerStep::Write(request) => {
-                    let has_effect = effects.contains_key(&request.memo);
                     world.coverage.see_if(is_unknown && has_effect, Seen::UnknownTookEffect);
                     let situation = match request.kind {
                         Kind::Post if self.protocol == CustomerProtocol::Http => Seen::PredictedPost,

@@ -34,7 +34,16 @@ fn transfer(NamedTransfer { from, to, amount }: &NamedTransfer) -> Value {
 
 fn format_write(request: &Request) -> String {
     let account = format!("/accounts/{}", request.account);
-    let key = request.key.as_deref().unwrap_or_default();
+    let first = request.key.as_deref().unwrap_or_default();
+    let own = match request.labels.request_key() {
+        "" if request.kind.refers_to_key() || request.labels.reverses().is_some() => "",
+        "" => first,
+        own => own,
+    };
+    // Some clients put their keys in quotes.
+    let is_quoted = request.memo.ends_with(['0', '5']);
+    let key = if is_quoted { format!("%22{first}%22") } else { first.into() };
+    let header = if is_quoted && !own.is_empty() { format!("\"{own}\"") } else { own.into() };
     let (path, mut body) = match request.kind {
         _ if let Some(stamp) = request.labels.reverses() => {
             (format!("/transactions/{stamp}/reverse"), json!({}))
@@ -64,7 +73,7 @@ fn format_write(request: &Request) -> String {
     let method = if matches!(request.kind, Kind::Open(_)) { "PUT" } else { "POST" };
 
     format!(
-        "{method} /v1{path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nIdempotency-Key: {key}\r\n\
+        "{method} /v1{path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nIdempotency-Key: {header}\r\n\
          Content-Length: {}\r\n\r\n{body}",
         body.len()
     )
@@ -84,7 +93,7 @@ fn target(read: &ReadStep) -> String {
 }
 
 fn interpret(step: &CustomerStep, response: &str) -> CustomerAnswer {
-    let (_, body) = response.split_once("\r\n\r\n").expect("a head and a body");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
     let body: Value = serde_json::from_str(body).expect("a body in JSON");
     match (step, body["code"].as_str()) {
         // A client may rely on either of these two fields, whatever the error code is (A3).
@@ -94,7 +103,9 @@ fn interpret(step: &CustomerStep, response: &str) -> CustomerAnswer {
         (CustomerStep::Read(read), None) => CustomerAnswer::Numbers(numbers(read, &body)),
         (_, None) => {
             let stamp = body["stamp"].as_str().and_then(|stamp| stamp.parse().ok());
-            CustomerAnswer::Outcome(Outcome::Stamped(stamp.expect("a stamp")))
+            let outcome =
+                if head.contains("Idempotent-Replayed: true") { Outcome::Repeated } else { Outcome::Stamped };
+            CustomerAnswer::Outcome(outcome(stamp.expect("a stamp")))
         }
     }
 }

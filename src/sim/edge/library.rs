@@ -52,7 +52,10 @@ fn run_one(bank: &Bank, step: &CustomerStep) -> CustomerAnswer {
         CustomerStep::Write(expected) => {
             let request = match expected.labels.reverses().map(|stamp| bank.reversal(stamp)) {
                 None => expected.clone(),
-                Some(Ok(reversal)) => reversal.memo(&expected.memo),
+                Some(Ok(reversal)) => match expected.labels.request_key() {
+                    "" => reversal.memo(&expected.memo),
+                    key => reversal.memo(&expected.memo).request_key(key),
+                },
                 Some(Err(error)) => return of_read_error(error),
             };
             of_write(expected, bank.execute(request).map(|stamp| Executed::new(stamp, false)))
@@ -88,6 +91,7 @@ fn of_error(error: Error) -> CustomerAnswer {
         Error::Aborted { reason: reason @ Reason::InsufficientBalance, .. } => {
             CustomerAnswer::Outcome(Outcome::Aborted(reason))
         }
+        Error::Aborted { reason: Reason::InvalidAmount, .. } => CustomerAnswer::ABOVE_HOLD,
         Error::Aborted { .. } => CustomerAnswer::NOT_DONE,
         _ if !error.is_definite() => CustomerAnswer::UNKNOWN,
         _ => panic!("T8: a valid request was told {error}"),

@@ -75,11 +75,14 @@ fn words(step: &CustomerStep) -> String {
 }
 
 fn write_words(request: &Request) -> String {
-    if let Some(stamp) = request.labels.reverses() {
-        return format!("REVERSE {stamp}");
-    }
     let account = &request.account;
-    let key = request.key.as_deref().unwrap_or_default();
+    let first = request.key.as_deref().unwrap_or_default();
+    let key = match (request.labels.reverses(), request.labels.request_key()) {
+        (Some(stamp), "") => return format!("REVERSE {stamp}"),
+        (Some(stamp), own) => return format!("REVERSE {stamp} KEY {own}"),
+        (None, "") => first.into(),
+        (None, own) => format!("{own} HOLD {first}"),
+    };
     let one = |NamedTransfer { from, to, amount }: &NamedTransfer| format!("{from} {to} {amount}");
     match (request.kind, request.transfers()) {
         (Kind::Open(limit), _) => format!("OPEN {account} LIMIT {limit}"),

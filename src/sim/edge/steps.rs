@@ -71,6 +71,11 @@ impl ReadStep {
     }
 }
 
+/// Returns the request that cancels the key of `request`, if its client has chosen one.
+pub(super) fn cancellation(request: &Request) -> Option<Request> {
+    Some(Request::cancel(request.own_key()?, &request.account)).filter(|cancel| cancel.check().is_ok())
+}
+
 /// Draws the steps of one customer.
 pub(super) struct StepGenerator {
     rng: SplitMix64,
@@ -109,7 +114,8 @@ impl StepGenerator {
 
     pub(super) fn openings(&mut self) -> Vec<CustomerStep> {
         let limit = Limit::of(Amount(self.rng.below(2) * 5));
-        self.accounts.iter().map(|account| CustomerStep::Write(Request::open(account, limit))).collect()
+        let open = |account| CustomerStep::Write(Request::open(account, limit).request_key("opening"));
+        self.accounts.iter().map(open).collect()
     }
 
     /// Draws a write of named accounts or, if `may_read`, sometimes a read.
@@ -217,13 +223,27 @@ impl StepGenerator {
             10..14 if !first.from.is_world() => {
                 Some(Request::hold(&key, &first.from, &first.to, first.amount, TTL))
             }
-            14..19 => self.end_reservation(),
-            19..23 => self.reversal(),
+            14..19 => self.end_reservation().map(|request| self.with_own_key(request, &key)),
+            19..23 => self.reversal().map(|request| self.with_own_key(request, &key)),
             23..26 => Some(Request::transact(&key, first.owner(), [first.clone(), self.transfer()])),
             26..29 => Some(Request::deposit(&key, &account, first.amount)),
+            29 => self
+                .earlier_request(|request| !request.labels.request_key().is_empty())
+                .and_then(|earlier| cancellation(&earlier)),
             _ => None,
         };
         request.unwrap_or_else(|| Request::single(Kind::Transfer, first).key(&key))
+    }
+
+    /// Mostly gives `request` the request key `new`. Sometimes it gets none, or one that other
+    /// requests have, as programs of release 0.5.0 may choose it.
+    fn with_own_key(&mut self, request: Request, new: &str) -> Request {
+        match (self.rng.below(8), request.key.clone()) {
+            (0, _) => request,
+            (1, _) => request.request_key("shared"),
+            (2, Some(held)) if request.kind.refers_to_key() => request.request_key(&held),
+            _ => request.request_key(new),
+        }
     }
 
     /// Draws a request that voids a reservation, or posts all of it, a part, or too much.

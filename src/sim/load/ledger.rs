@@ -66,13 +66,32 @@ impl Simulation {
             },
             _ => self.payment(&account),
         };
+        let request = self.add_request_key(request);
         self.ledger.requests.push(request.clone());
         // Sometimes the key is cancelled before its first use.
-        let request = match &request.key {
-            Some(key) if self.world.rng.one_in(25) => Request::cancel(key, &request.account),
+        let odds = if request.labels.request_key().is_empty() { 25 } else { 6 };
+        let request = match request.own_key() {
+            Some(key) if self.world.rng.one_in(odds) => Request::cancel(key, &request.account),
             _ => request,
         };
         self.submit_request(client, request);
+    }
+
+    /// Mostly gives a request that can have a request key one: a new key, or the one that it has
+    /// already (L10). Older rules refuse it, so they get few.
+    fn add_request_key(&mut self, request: Request) -> Request {
+        let turn = self.ledger.submissions;
+        let is_supported = Feature::RequestKeys.is_in(self.world.checker.lowest_level());
+        let takes_one = request.kind.refers_to_key()
+            || matches!(request.kind, Kind::Open(_))
+            || request.labels.reverses().is_some();
+        match &request.key {
+            _ if !takes_one || turn.is_multiple_of(4) || !is_supported && turn % 16 != 1 => request,
+            Some(key) if turn.is_multiple_of(5) && request.kind.refers_to_key() => {
+                request.clone().request_key(key)
+            }
+            _ => request.request_key(&self.new_key()),
+        }
     }
 
     fn submit_request(&mut self, client: u32, mut request: Request) {
@@ -189,12 +208,15 @@ impl Simulation {
     }
 
     /// Draws a request that refers to an earlier one: it retries that request, cancels its key,
-    /// reuses the key for something else, or reverses a payment.
+    /// reuses the key for something else, repeats it under another request key, or reverses a
+    /// payment.
     fn revisit_request(&mut self) -> Option<Request> {
         let earlier = self.earlier_request()?;
         let account = &earlier.account;
-        Some(match (self.below(10), &earlier.key) {
-            (0, Some(key)) => Request::cancel(key, account),
+        Some(match (self.below(10), earlier.own_key()) {
+            (0, Some(key)) => self.add_request_key(Request::cancel(key, account)),
+            (5, Some(key)) if !earlier.labels.request_key().is_empty() => Request::cancel(key, account),
+            (6, _) => self.add_request_key(earlier),
             (1, Some(key)) => Request::deposit(key, account, self.any_amount()),
             // Keys are scoped to their account, so another account may use the same key.
             (2, Some(key)) => Request::withdraw(key, &self.any_named(account.currency()), self.any_amount()),
@@ -215,6 +237,10 @@ impl Simulation {
             |request: &Request| self.ledger.requests.iter().any(|own| own.account == request.account);
         let event = payments.filter(|event| is_own(&event.request)).take(1 + back).last()?;
         let (reversal, _) = reversal_of(event.stamp, &self.world.request_with_memo(&event.request.memo)?)?;
+        let reversal = self.add_request_key(reversal);
+        if !reversal.labels.request_key().is_empty() {
+            self.ledger.requests.push(reversal.clone());
+        }
         Some(reversal)
     }
 

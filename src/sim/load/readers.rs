@@ -132,8 +132,8 @@ impl Simulation {
             }
             15..18 => {
                 let Some(request) = self.earlier_request() else { return };
-                let Some(key) = request.key else { return };
-                Query::Lookup { account: request.account, key: key.into() }
+                let Some(key) = request.own_key() else { return };
+                Query::Lookup { account: request.account.clone(), key: key.into() }
             }
             18 => Query::Books,
             _ => Query::Accounts { first: ListCursor::FIRST, at: self.perhaps_stamp() },
@@ -277,7 +277,7 @@ impl Simulation {
         loop {
             let op = op(self);
             match self.submit_and_wait(client, op.clone()).last() {
-                Some(Outcome::Stamped(_)) => return,
+                Some(Outcome::Stamped(_) | Outcome::Repeated(_)) => return,
                 Some(Outcome::Read(answer)) if answer.is_ok() => return,
                 // The bank may have no session left for this client.
                 Some(Outcome::Aborted(Reason::NoSession)) => return,

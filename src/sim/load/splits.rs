@@ -283,7 +283,7 @@ impl Simulation {
         let is_excused = matches!(outcome, Some(Outcome::Aborted(Reason::NoSession | Reason::StorageFull)))
             || self.world.coverage.count(Seen::Crashed) > crashes
             || !self.world.has_every_part(shard);
-        let has_succeeded = matches!(outcome, Some(Outcome::Stamped(_)));
+        let has_succeeded = matches!(outcome, Some(Outcome::Stamped(_) | Outcome::Repeated(_)));
         assert!(
             has_succeeded || is_excused || !is_expected,
             "G11: {shard} is healthy, and a write gets {outcome:?}"

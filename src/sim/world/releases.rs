@@ -156,6 +156,14 @@ impl World {
                 assert!(is_of_founder, "G11: {id} knows only level {level}, and hears of {session}");
             }
         }
+        if let Packet::Request(_, ShardRequest::Submit { blocks, .. }) = packet {
+            let has_request_key = |block| matches!(block, Command::Ledger(block) if block.entries().any(|entry| !entry.request_key.is_empty()));
+            assert!(
+                Feature::RequestKeys.is_in(level)
+                    || !command::blocks(&blocks.0).flatten().any(has_request_key),
+                "P4: {id} knows only level {level}, and gets {packet:?}"
+            );
+        }
         assert!(
             Feature::Replays.is_in(level) || !needs_more_than_level_6(packet),
             "P4: {id} knows only level {level}, and gets {packet:?}"

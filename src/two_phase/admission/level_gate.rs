@@ -175,7 +175,11 @@ pub(crate) fn await_level(
     if below().next().is_none() || is_current && is_optional {
         return Ok(());
     }
-    if is_current && is_overdue {
+    // HTTP does without a request key during an upgrade, so it should learn of that at once. Only a
+    // shard that has just been created is about to leave its level.
+    let is_settled =
+        feature == Feature::RequestKeys && below().all(|link| link.level.has(Feature::NamedAccounts));
+    if is_current && (is_overdue || is_settled) {
         return Err(NotAdmitted::OlderRules);
     }
     let lost = below().find(|link| link.servers.reach == ShardReach::NoQuorum);
@@ -189,7 +193,7 @@ pub(crate) fn await_level(
         // Each operation that needs this level requires a report from after its arrival, so probe
         // at once instead of waiting for the next interval.
         let known = &mut links[shard.index()].level;
-        if feature.level() == Feature::WholeEntries.level()
+        if (feature.level() == Feature::WholeEntries.level() || feature == Feature::RequestKeys)
             && known.waiting_since.is_none()
             && known.last_probe < unsent.first_probe
         {

@@ -2,7 +2,8 @@
 //!
 //! While no leader is known, the coordinator probes all servers. A leader answers after a majority
 //! has confirmed it. The search ends as *no quorum* when it has shown that no server can lead, or
-//! has lasted too long (T8).
+//! has lasted too long (T8). The next search then ends as soon as every server has shown that
+//! nothing has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +36,10 @@ struct ProbedServer {
     probed: Option<Time>,
     answered: Option<Time>,
     no_quorum: bool,
+    /// Whether a connection has ended, or could not be made.
+    has_failed: bool,
+    /// Whether the server has given no sign during a search that ended as *no quorum*, or since.
+    is_mute: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -50,6 +55,8 @@ pub(crate) struct ShardServers {
     /// The number of the first request of the current search. Answers to older requests do not show
     /// which server leads now.
     first_current_probe: u64,
+    /// Whether a search has ended as *no quorum*, and no leader has answered since.
+    was_down: bool,
 }
 
 impl ShardServers {
@@ -63,6 +70,7 @@ impl ShardServers {
             search_since: now,
             probe_due: now,
             first_current_probe: 0,
+            was_down: false,
         }
     }
 
@@ -81,7 +89,17 @@ impl ShardServers {
         self.search_since = now;
         self.probe_due = now;
         for server in self.servers.values_mut() {
-            *server = ProbedServer { connected: server.connected, ..ProbedServer::default() };
+            let ProbedServer { connected, is_mute, .. } = *server;
+            *server = ProbedServer { connected, is_mute, ..ProbedServer::default() };
+        }
+    }
+
+    /// Ends the search as *no quorum*.
+    pub(crate) fn give_up(&mut self) {
+        self.reach = ShardReach::NoQuorum;
+        self.was_down = true;
+        for server in self.servers.values_mut() {
+            server.is_mute = server.answered.is_none() && !server.has_failed;
         }
     }
 
@@ -95,7 +113,7 @@ impl ShardServers {
 
     pub(crate) fn set_connected(&mut self, server: NodeId, connected: bool) {
         if let Some(s) = self.servers.get_mut(&server) {
-            *s = ProbedServer { connected, ..ProbedServer::default() };
+            *s = ProbedServer { connected, has_failed: !connected, ..ProbedServer::default() };
             if connected {
                 self.probe_due = Time::default();
             }
@@ -116,6 +134,7 @@ impl ShardServers {
         ballot: Ballot,
         decided: Slot,
     ) -> bool {
+        self.was_down = false;
         let newer = match self.reach {
             ShardReach::Leader { ballot: known, .. } => ballot > known,
             _ => true,
@@ -131,6 +150,7 @@ impl ShardServers {
     pub(crate) fn probe_refused(&mut self, now: Time, server: NodeId, why: &ServerRefusal) {
         if let Some(s) = self.servers.get_mut(&server) {
             s.answered = Some(now);
+            s.is_mute = false;
             s.no_quorum = *why == ServerRefusal::NoQuorum;
         }
     }
@@ -193,6 +213,11 @@ impl ShardServers {
             return true;
         }
         let waited = now.since(self.search_since);
+        let is_unchanged =
+            |s: &ProbedServer| s.has_failed || s.no_quorum || s.is_mute && waited >= timeouts.heartbeat();
+        if self.reach == ShardReach::Searching && self.was_down && self.servers.values().all(is_unchanged) {
+            return true;
+        }
         // Followers need this long to notice that their leader is gone and to contact each other.
         if self.reach != ShardReach::Searching || waited < timeouts.election() * 2 {
             return false;
@@ -207,5 +232,48 @@ impl ShardServers {
     /// When the next probe is due, `None` while a leader is known.
     pub(crate) fn next_probe(&self) -> Option<Time> {
         self.leader().is_none().then_some(self.probe_due)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SERVERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+    /// Returns the milliseconds after which a search fails, if the servers react to it like this.
+    fn search(servers: &mut ShardServers, react: impl Fn(&mut ShardServers, Time)) -> u64 {
+        let begun = Time(servers.search_since.0 + 60_000_000);
+        servers.search(begun, 0);
+        let at = |ms: u64| Time(begun.0 + 1000 * ms);
+        let has_failed = |ms: &u64| {
+            react(servers, at(*ms));
+            servers.has_search_failed(at(*ms), &Timeouts::default())
+        };
+        let ms = (0..).find(has_failed).expect("every search ends");
+        servers.give_up();
+        ms
+    }
+
+    #[test]
+    fn a_shard_that_is_still_down_is_refused_as_soon_as_its_servers_show_that() {
+        let mut servers = ShardServers::new(SERVERS.into_iter(), Time::default());
+        servers.set_connected(SERVERS[0], true);
+        let alone = |servers: &mut ShardServers, now| {
+            servers.probe_refused(now, SERVERS[0], &ServerRefusal::NoQuorum);
+            servers.set_connected(SERVERS[1], false);
+            servers.set_connected(SERVERS[2], false);
+        };
+        assert_eq!([(); 2].map(|()| search(&mut servers, alone)), [600, 0]);
+        // Hung servers get the time of a heartbeat.
+        assert_eq!([(); 2].map(|()| search(&mut servers, |_, _| {})), [1500, 50]);
+
+        let electing = |servers: &mut ShardServers, now| {
+            servers.probe_refused(now, SERVERS[0], &ServerRefusal::NotLeader(None));
+            servers.set_connected(SERVERS[2], false);
+        };
+        assert_eq!(search(&mut servers, electing), 9000, "T8: a server that is back gets a whole search");
+        servers.record_leader(0, SERVERS[0], Ballot::default(), Slot::ZERO);
+        assert_eq!(search(&mut servers, alone), 600, "T8: the next outage may be a mere election");
     }
 }

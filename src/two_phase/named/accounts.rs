@@ -17,8 +17,8 @@ use crate::two_phase::transaction::Participants;
 struct AccountRead {
     account: Account,
     /// Set if the read only delays the answer to a change of the account: the stamp of that change.
-    /// The answer waits until the account is settled up to this stamp (L6).
-    change: Option<Stamp>,
+    /// The answer waits until the account is settled up to this change (L6).
+    change: Option<AccountChange>,
     /// The map by which the shards were chosen (G7).
     map: BucketMap,
     /// The number of shards that have not answered.
@@ -46,7 +46,7 @@ impl AccountReads {
         ShardRequest::Account {
             request,
             account: account.clone(),
-            settled: *change,
+            settled: change.map(|change| change.stamp),
             range_code: map.range_code(shard),
         }
     }
@@ -56,12 +56,12 @@ impl AccountReads {
         now: Time,
         tag: u64,
         account: Account,
-        change: Option<Stamp>,
+        change: Option<AccountChange>,
         links: &mut ShardLinks,
     ) -> Option<Outcome> {
         let map = links.map().clone();
-        if let Some(stamp) = change.filter(|stamp| is_settled_by_cut(&account, *stamp, &map)) {
-            return Some(Outcome::Stamped(stamp));
+        if let Some(change) = change.filter(|change| is_settled_by_cut(&account, change.stamp, &map)) {
+            return Some(change.outcome());
         }
         let shards = shards_of_account(&account, &map);
         let read = AccountRead { account, change, map, missing: shards.len(), world: AccountInfo::WORLD };
@@ -89,7 +89,7 @@ impl AccountReads {
                 read.cancel_others(tag, links);
                 return self.begin(now, tag, read.account, read.change, links);
             }
-            (Ok(_), Some(stamp)) => Outcome::Stamped(stamp),
+            (Ok(_), Some(change)) => change.outcome(),
             // The change has taken effect, so an abort would be a false answer.
             (Err(_), Some(_)) => Outcome::Unknown,
             (Ok(info), None) if !read.account.is_world() => Outcome::Account(Box::new(info)),
@@ -122,4 +122,17 @@ pub(crate) fn shards_of_account(account: &Account, map: &BucketMap) -> Participa
 fn is_settled_by_cut(account: &Account, change: Stamp, map: &BucketMap) -> bool {
     let home = || map.home_at(change.nanos(), || bucket_of(account.as_bytes()));
     map.cuts().iter().any(|cut| cut.nanos > change.nanos() && cut.parent == home())
+}
+
+/// A `FREEZE` or `LIMIT` that has taken effect, and whose answer waits for a read.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct AccountChange {
+    pub stamp: Stamp,
+    pub is_repeated: bool,
+}
+
+impl AccountChange {
+    fn outcome(self) -> Outcome {
+        if self.is_repeated { Outcome::Repeated(self.stamp) } else { Outcome::Stamped(self.stamp) }
+    }
 }

@@ -5,7 +5,7 @@
 //! named account is remembered forever, so attempts need no time limit, and the coordinator asks no
 //! shard for its time.
 
-mod accounts;
+pub(crate) mod accounts;
 pub(crate) mod block;
 mod held_texts;
 mod lists;

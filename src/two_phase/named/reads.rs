@@ -9,12 +9,13 @@ use super::queries::{Queries, shards_of_query};
 use super::transaction::NamedTxn;
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time};
-use crate::ledger::{Account, Entry, EntryKind, Kind, Query, Reading, Stamp, Unread};
+use crate::ledger::{Account, Entry, EntryKind, Kind, Query, Reading, Unread};
 use crate::two_phase::admission::readiness::Needs;
 use crate::two_phase::io::Output;
 use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::message::{QueryRoundAnswer, ShardRequest, ShardResponse};
+use crate::two_phase::named::accounts::AccountChange;
 use crate::two_phase::op::Outcome;
 use crate::two_phase::reads::{ReadKind, ShardRead};
 use crate::two_phase::transaction::Participants;
@@ -22,9 +23,8 @@ use crate::two_phase::transaction::Participants;
 /// A read that has not begun.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum NamedRead {
-    /// Reads an account. With a stamp, the read waits until the account is settled up to that stamp
-    /// (L6).
-    Account(Account, Option<Stamp>),
+    /// Reads an account. With a change, the read waits until the account is settled up to it (L6).
+    Account(Account, Option<AccountChange>),
     /// A query about the history of named accounts.
     Query(Arc<Query>),
 }
@@ -71,10 +71,11 @@ impl NamedRead {
 /// use of the key. `None` if the outcome does not say.
 pub(crate) fn is_key_used(txn: &NamedTxn, read: &Outcome) -> Option<bool> {
     let ends_hold = matches!(txn.request.entry().kind, Kind::Post | Kind::Void);
-    let is_own_hold = |entry: &Entry| ends_hold && entry.kind == EntryKind::Hold;
+    let key = txn.request.entry().key;
+    let is_use = |entry: &Entry| entry.key.as_bytes() == key && !(ends_hold && entry.kind == EntryKind::Hold);
     let Outcome::Read(result) = read else { return None };
     match &**result {
-        Ok(Reading::Page(page)) => Some(!page.entries.iter().all(is_own_hold)),
+        Ok(Reading::Page(page)) => Some(page.entries.iter().any(is_use)),
         Err(Unread::UnknownAccount(_)) => Some(false),
         _ => None,
     }

@@ -37,10 +37,8 @@ pub(crate) struct NamedTxn {
     pub needs_dry_run: bool,
     /// Whether the transaction is encoded differently for shards with [`Feature::WholeEntries`].
     prefers_newer_rules: bool,
-    /// Whether the request has a reference or is a reversal.
-    has_labels: bool,
-    /// Whether the request is marked as replayed by an import.
-    is_replayed: bool,
+    /// The newest feature that the participants need.
+    feature: Feature,
     /// Whether a read has shown that the idempotency key is used.
     has_used_key: bool,
     /// The buckets of the participating accounts. Empty in a bank with one shard, which needs none.
@@ -119,11 +117,10 @@ impl NamedTxn {
         let spans_shards = participants.len() > 1;
         let needs_dry_run = spans_shards
             && entry.transfers().map(|one| u128::from(one.amount)).sum::<u128>() >= DRY_RUN_AMOUNT;
-        let has_labels = entry.has_labels();
         NamedTxn {
             block_bytes: command::ledger_bytes(participants.len(), entry.bytes.len() + user.len()),
-            prefers_newer_rules: has_labels || needs_dry_run || spans_shards && entry.is_list(),
-            is_replayed: entry.is_replayed,
+            prefers_newer_rules: entry.has_labels() || needs_dry_run || spans_shards && entry.is_list(),
+            feature: entry.feature(),
             request,
             user,
             participants,
@@ -131,7 +128,6 @@ impl NamedTxn {
             known_cuts: map.cuts().len() as u16,
             log_reserve: if is_restriction { LogReserve::Allowed } else { LogReserve::Never },
             needs_dry_run,
-            has_labels,
             has_used_key: false,
             buckets,
         }
@@ -165,7 +161,7 @@ impl NamedTxn {
     /// newer rules.
     pub(crate) fn note_used_key(&mut self) {
         self.request = self.request.decode().reference("").into();
-        self.has_labels = self.request.entry().has_labels();
+        self.feature = self.request.entry().feature();
         self.has_used_key = true;
     }
 }
@@ -187,17 +183,12 @@ impl Transaction for NamedTxn {
 impl TxnReadiness for NamedTxn {
     /// Unless its key is known to be used, a request waits until all founding shards have the
     /// feature, so that no account is refused merely because of the shard that its name maps to.
+    /// A request key is honoured wherever that is possible.
     #[inline]
     fn needs(&self) -> Option<Needs> {
-        let feature = if self.is_replayed {
-            Feature::Replays
-        } else if self.has_labels {
-            Feature::Labels
-        } else {
-            Feature::NamedAccounts
-        };
         let preferred = self.prefers_newer_rules.then_some(Feature::WholeEntries);
-        Some(Needs { feature, preferred, is_everywhere: !self.has_used_key })
+        let is_everywhere = !self.has_used_key && self.feature != Feature::RequestKeys;
+        Some(Needs { feature: self.feature, preferred, is_everywhere })
     }
 
     fn key_read_feature(&self) -> Feature {

@@ -16,7 +16,7 @@ mod send_ahead;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::bank::{KeyAnswer, TxnStatus};
+use crate::bank::TxnStatus;
 use crate::base::hash::DenseMap;
 use crate::base::types::Reason;
 use crate::two_phase::group::{AnswerState, TxnGroup};
@@ -144,15 +144,15 @@ impl Pipelines {
     }
 
     /// Records `answers` in their pipelines. The first answer to an operation counts, even if it is
-    /// *unknown*. In a mode that can stop, this may change an outcome or stop the pipeline; see
+    /// *unknown*. In a mode that can stop, this may stop the pipeline; see
     /// [`Pipeline::check_outcome`].
-    pub(super) fn answered(&mut self, answers: &mut [OpAnswer]) {
+    pub(super) fn answered(&mut self, answers: &[OpAnswer]) {
         if self.positions.is_empty() {
             return;
         }
         for OpAnswer { tag, outcome, .. } in answers {
             let Some(position) = self.positions.remove(tag) else { continue };
-            pipeline_at(&mut self.all, position).check_outcome(position.number, outcome, &mut self.agenda);
+            pipeline_at(&mut self.all, position).check_outcome(outcome, &mut self.agenda);
             self.mark_answered(position);
         }
     }
@@ -203,19 +203,20 @@ impl Pipelines {
 
     /// Processes a decided group in which some transactions have not committed. Guarded
     /// transactions with a transient NO return to their pipelines, and are marked as answered in
-    /// this group. Duplicates of earlier requests are recorded.
+    /// this group.
     pub(super) fn review(&mut self, group: &mut TxnGroup, out: &mut Output) {
         let mut transfers = 0;
         for i in 0..group.tags.len() {
-            let Some(position) = self.positions.get(&group.tags[i]).copied() else { continue };
             let votes = || group.votes.iter().flatten().map(|votes| votes[i]);
-            if group.guards.is_some() && group.may_retry(i) && votes().any(TxnStatus::is_transient) {
+            if self.positions.contains_key(&group.tags[i])
+                && group.guards.is_some()
+                && group.may_retry(i)
+                && votes().any(TxnStatus::is_transient)
+            {
                 self.are_locks_exclusive |=
                     votes().any(|vote| vote == TxnStatus::Aborted(Reason::LockContention));
                 self.put_off(group, i);
                 transfers += 1;
-            } else if group.votes_on(i).key_answer() == Some(KeyAnswer::Done) {
-                pipeline_at(&mut self.all, position).note_repeated(position.number);
             }
         }
         if transfers > 0 {

@@ -63,7 +63,6 @@ pub(super) struct PipelineEntry {
     /// recent enough for it.
     first_probe: u64,
     is_guarded: bool,
-    is_repeated: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -182,7 +181,6 @@ impl Pipeline {
             deferred: None,
             first_probe,
             is_guarded: false,
-            is_repeated: false,
         });
         PipelinePosition { pipeline: self.id.number, number }
     }
@@ -267,10 +265,6 @@ impl Pipeline {
         self.entry(number).state = OpState::Sent { group, seq };
     }
 
-    pub(super) fn note_repeated(&mut self, number: u64) {
-        self.entry(number).is_repeated = true;
-    }
-
     /// Stores a guarded transaction that was put off at its position again.
     pub(super) fn take_back(&mut self, number: u64, txn: AnyTxn, agenda: &mut Agenda) {
         self.store(number, DeferredOp::Txn(txn), OpState::PutOff);
@@ -300,13 +294,13 @@ impl Pipeline {
         overdue.into_iter().map(|number| self.take(number, OpState::Started)).collect()
     }
 
-    /// In a mode that can stop, changes the outcome of a duplicate to [`Outcome::Repeated`], and
-    /// stops the pipeline at a failure (O4). `UntilUnknown` continues after a declined transaction.
-    pub(super) fn check_outcome(&mut self, number: u64, outcome: &mut Outcome, agenda: &mut Agenda) {
-        match (self.id.mode, &*outcome) {
+    /// In a mode that can stop, stops the pipeline at a failure (O4). `UntilUnknown` continues
+    /// after a declined transaction.
+    pub(super) fn check_outcome(&mut self, outcome: &Outcome, agenda: &mut Agenda) {
+        match (self.id.mode, outcome) {
             (PipelineMode::Overlapping | PipelineMode::LocalOverlap, _) => {}
-            (_, Outcome::Stamped(stamp)) if self[number].is_repeated => *outcome = Outcome::Repeated(*stamp),
-            (_, Outcome::Stamped(_)) | (PipelineMode::UntilUnknown, Outcome::Declined(_)) => {}
+            (_, Outcome::Stamped(_) | Outcome::Repeated(_)) => {}
+            (PipelineMode::UntilUnknown, Outcome::Declined(_)) => {}
             _ if self.is_stopped => {}
             _ => self.stop(agenda),
         }

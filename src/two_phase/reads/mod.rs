@@ -21,6 +21,7 @@ use crate::two_phase::kinds::AnyTxn;
 use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::{ShardLink, TaskKind};
 use crate::two_phase::message::{ShardRequest, ShardResponse};
+use crate::two_phase::named::accounts::AccountChange;
 use crate::two_phase::named::reads::{NamedRead, NamedReads};
 use crate::two_phase::op::Outcome;
 use crate::two_phase::reads::key_checks::{KeyChecks, Refused};
@@ -271,8 +272,9 @@ impl PendingReads {
         let mut restrictions = Vec::new();
         for (i, decision) in decisions.iter().enumerate() {
             match (group.outcome(i, *decision), group.contents.restricted_account(i)) {
-                (Outcome::Stamped(stamp), Some(account)) => {
-                    restrictions.push((i, NamedRead::Account(account, Some(stamp))))
+                (outcome @ (Outcome::Stamped(stamp) | Outcome::Repeated(stamp)), Some(account)) => {
+                    let change = AccountChange { stamp, is_repeated: outcome == Outcome::Repeated(stamp) };
+                    restrictions.push((i, NamedRead::Account(account, Some(change))))
                 }
                 (outcome, _) => group.answer_client(i, outcome, out),
             }

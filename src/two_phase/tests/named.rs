@@ -67,7 +67,7 @@ fn the_stamp_is_the_highest_vote() {
 fn a_refusal_counts_only_if_the_shard_of_the_key_has_looked_at_it() {
     let frozen = Decline::from(Cause::Frozen);
     for (at_home, outcome) in [
-        (stamped(TxnStatus::Keyed(KeyAnswer::Done), 3, 2), Outcome::Stamped(Stamp::new(3, ShardId(2)))),
+        (stamped(TxnStatus::Keyed(KeyAnswer::Done), 3, 2), Outcome::Repeated(Stamp::new(3, ShardId(2)))),
         (stamped(TxnStatus::Yes, 5, 1), Outcome::Declined(frozen)),
         (one(TxnStatus::Contended), Outcome::Declined(frozen)),
         (one(TxnStatus::Aborted(Reason::NoQuorum)), Outcome::Unknown),
@@ -83,7 +83,7 @@ fn a_refusal_counts_only_if_the_shard_of_the_key_has_looked_at_it() {
 fn a_freeze_and_its_repetition_are_answered_when_the_account_is_settled() {
     let stamp = Stamp::new(5, ShardId(1));
     let answers = [
-        (Ok(Box::new(AccountInfo::WORLD)), Outcome::Stamped(stamp)),
+        (Ok(Box::new(AccountInfo::WORLD)), Outcome::Repeated(stamp)),
         (Err(Reason::LockContention), Outcome::Unknown),
     ];
     for (status, (info, outcome)) in

@@ -28,7 +28,7 @@ fn wait(world: &mut World, inputs: impl IntoIterator<Item = Input>) -> Output {
 
 /// D1 answers that the key has entries of these kinds.
 pub(super) fn look_up(world: &mut World, out: &Output, kinds: &[EntryKind]) -> Output {
-    let entries = kinds.iter().map(|kind| Entry::new(first(), *kind)).collect();
+    let entries = kinds.iter().map(|kind| Entry { key: "k".into(), ..Entry::new(first(), *kind) }).collect();
     tell(
         world,
         out,
@@ -49,7 +49,7 @@ fn a_repetition_gets_its_stamp_although_another_shard_has_older_rules() {
         world.coordinator.links[0].level.reported(0, level);
         let out = wait(&mut world, [execute(request)]);
         let out = look_up(&mut world, &out, &[EntryKind::Transfer]);
-        assert_eq!(outcomes(&recognise(&mut world, &out)), [Outcome::Stamped(first())]);
+        assert_eq!(outcomes(&recognise(&mut world, &out)), [Outcome::Repeated(first())]);
     }
 }
 
@@ -62,7 +62,7 @@ fn a_repetition_may_add_a_reference_that_its_shard_does_not_know() {
         panic!("{out:?}")
     };
     assert!(block.entries().all(|entry| !entry.has_labels()), "P4: D1 cannot decode a reference");
-    assert_eq!(outcomes(&recognise(&mut world, &out)), [Outcome::Stamped(first())]);
+    assert_eq!(outcomes(&recognise(&mut world, &out)), [Outcome::Repeated(first())]);
 }
 
 /// A `VOID` has the key of its reservation, and would take effect without its reference.
@@ -95,7 +95,7 @@ fn a_pipeline_reads_each_key_and_waits_only_once() {
     for _ in 0..2 {
         out = look_up(&mut world, &out, &[EntryKind::Transfer]);
         out = recognise(&mut world, &out);
-        assert_eq!(outcomes(&out), [Outcome::Stamped(first())]);
+        assert_eq!(outcomes(&out), [Outcome::Repeated(first())]);
     }
     assert_eq!(outcomes(&look_up(&mut world, &out, &[])), [Outcome::Unsupported]);
 }

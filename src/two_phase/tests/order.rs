@@ -247,7 +247,7 @@ fn reads_that_a_gateway_runs_itself_share_that_search() {
 }
 
 fn stamp_of(outcome: &Outcome) -> Stamp {
-    let Outcome::Stamped(stamp) = outcome else { panic!("{outcome:?}") };
+    let (Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) = outcome else { panic!("{outcome:?}") };
     *stamp
 }
 

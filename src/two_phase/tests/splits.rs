@@ -48,7 +48,16 @@ fn pay(key: &str, from: &Account, to: &Account, amount: u64) -> Op {
 }
 
 fn has_committed(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Stamped(_))
+    matches!(outcome, Outcome::Stamped(_) | Outcome::Repeated(_))
+}
+
+/// Returns the answers to retries of the requests that had these outcomes.
+fn repeated(outcomes: &[Outcome]) -> Vec<Outcome> {
+    let again = |outcome: &Outcome| match outcome {
+        Outcome::Stamped(stamp) => Outcome::Repeated(*stamp),
+        other => panic!("{other:?}"),
+    };
+    outcomes.iter().map(again).collect()
 }
 
 #[track_caller]
@@ -224,10 +233,10 @@ fn a_repetition_is_answered_by_the_owner_of_its_key() {
     shards.wait(5);
     assert!(shards.try_cut());
     // D1 says *moved*, but D2 knows the key.
-    assert_eq!(shards.run([ops[1].clone()]), first[1..]);
+    assert_eq!(shards.run([ops[1].clone()]), repeated(&first[1..]));
     assert_eq!(shards.rounds, 1);
     shards.copy();
-    assert_eq!(shards.run(ops), first);
+    assert_eq!(shards.run(ops), repeated(&first));
 }
 
 #[test]
@@ -237,7 +246,7 @@ fn the_refusal_of_a_payee_does_not_answer_a_repetition_whose_payer_has_moved() {
     assert_committed(&shards.run([pay("all", &z, &z.world(), 110)]));
     assert_committed(&shards.run([Op::ledger(ledger::Request::close(&z).key("end"))]));
     shards.cut_and_copy();
-    assert_eq!(shards.run([pay("k", &y, &z, 10)]), first);
+    assert_eq!(shards.run([pay("k", &y, &z, 10)]), repeated(&first));
 }
 
 /// Only the first transfer needs locks, so the pause does not stop the second one.
@@ -369,7 +378,7 @@ fn an_owner_without_addresses_counts_as_down() {
     shards.restart(Coordinator::hosted, 1);
     let outcomes = shards.run([open(&x), open(&y)]);
     assert!(
-        matches!(outcomes[..], [Outcome::Stamped(_), Outcome::Aborted(Reason::NoQuorum)]),
+        matches!(outcomes[..], [Outcome::Repeated(_), Outcome::Aborted(Reason::NoQuorum)]),
         "{outcomes:?}"
     );
     assert_eq!(shards.out.connect, []);

@@ -11,7 +11,7 @@ use shardpaxosbank::ledger::{Cause, Kind};
 use super::log::Log;
 
 /// Every name that [`kind`] returns for the logs of the simulator, which has no users.
-pub const KINDS: [&str; 47] = [
+pub const KINDS: [&str; 49] = [
     "open",
     "open for ids",
     "touch",
@@ -57,6 +57,8 @@ pub const KINDS: [&str; 47] = [
     "narrow prepare",
     "guards",
     "reservation with a reference",
+    "request key",
+    "request key across shards",
     "split",
     "copy",
 ];
@@ -101,6 +103,9 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Split { .. } => "split",
         Command::Copy { .. } => "copy",
         Command::Grow { .. } => "growth",
+        Command::Ledger(block) if block.entries().any(|entry| !entry.request_key.is_empty()) => {
+            if block.is_local() { "request key" } else { "request key across shards" }
+        }
         Command::Ledger(block)
             if block
                 .entries()

@@ -1,10 +1,10 @@
-//! Second posts of one hold, with and without an `Idempotency-Key`.
+//! Posts of a hold, with and without an `Idempotency-Key`, and the states of a hold.
 
 use std::thread;
 
 use serde_json::json;
 
-use super::client::Http;
+use super::client::{Http, encode};
 use super::{funded, hold, payment};
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{eventually, run};
@@ -29,9 +29,7 @@ fn a_second_post_under_another_key_is_a_conflict_at_every_server() {
         for server in 1..=3 {
             let mut http = Http::to(&all.config, server);
             for post in [&short, &long] {
-                let second = http.keyed("parcel-2", post);
-                second.assert_refused(409, "IDREUSED");
-                assert!(second.body["detail"].to_string().contains(&paid), "{second:?}");
+                http.keyed("parcel-2", post).assert_refused(409, "IDREUSED");
                 for again in [http.keyed("parcel-1", post), http.ask(post)] {
                     assert_eq!(again.stamp(), paid);
                     assert_eq!(again.header("Idempotent-Replayed"), Some("true"));
@@ -46,13 +44,85 @@ fn a_second_post_under_another_key_is_a_conflict_at_every_server() {
 }
 
 #[test]
-fn a_post_without_a_key_is_repeated_under_any_key() {
+fn a_post_without_a_key_is_repeated_only_without_one() {
     let (_all, mut http, [a, b]) = funded();
     http.keyed("card", &hold(&a, &b, 40)).stamp();
     let post = format!("POST /accounts/{a}/holds/card/post");
     let paid = http.ask(&post).stamp();
-    for key in ["one", "two"] {
-        assert_eq!(http.keyed(key, &post).stamp(), paid);
+    http.keyed("one", &post).assert_refused(409, "IDREUSED");
+    assert_eq!(http.ask(&post).stamp(), paid);
+}
+
+#[test]
+fn the_payer_s_shard_tells_a_retry_from_a_second_post_while_the_payee_s_is_stalled() {
+    let (all, mut http, [a, b]) = funded();
+    http.keyed("card", &hold(&a, &b, 40)).stamp();
+    let post = format!("POST /accounts/{a}/holds/card/post {}", json!({"from": a, "to": b, "amount": 20}));
+    let paid = http.keyed("parcel-1", &post).stamp();
+    // A read waits until the payer's shard has applied the outcome.
+    http.get(&format!("/accounts/{a}"));
+    all.process(2).signal(libc::SIGSTOP);
+    let mut other = Http::to(&all.config, 3);
+    http.send(&encode(&post, &["Idempotency-Key: parcel-1"]));
+    other.send(&encode(&post, &["Idempotency-Key: parcel-2"]));
+    let again = http.response();
+    assert_eq!((again.stamp(), again.header("Idempotent-Replayed")), (paid, Some("true")), "L10");
+    other.response().assert_refused(409, "IDREUSED");
+    all.process(2).signal(libc::SIGCONT);
+}
+
+#[test]
+fn a_hold_shows_its_state_and_a_capture_says_why_it_fails() {
+    let (all, mut http, [a, b]) = funded();
+    let path = |key: &str| format!("/accounts/{a}/holds/{key}");
+    for key in ["posted", "voided", "open"] {
+        http.keyed(key, &hold(&a, &b, 10)).stamp();
+    }
+    http.keyed("expired", &hold(&a, &b, 10).replace("3600", "1")).stamp();
+    let post = |body: &str| format!("POST {}/post {body}", path("posted"));
+    http.keyed("open", &post(r#"{"amount":11}"#)).assert_refused(422, "ABOVEHOLD");
+    http.ask(&format!("POST /accounts/{b}/freeze")).stamp();
+    http.keyed("open", &post("{}")).assert_refused(422, "FROZEN");
+    let paid = http.keyed("open", &post(r#"{"force":true}"#)).stamp();
+    http.ask(&format!("POST {}/void", path("voided"))).stamp();
+    eventually("the expiry", || (http.get(&path("expired"))["state"] != "open").then_some(()));
+    for state in ["open", "posted", "voided", "expired"] {
+        let hold = http.get(&path(state));
+        assert_eq!([&hold["state"], &hold["key"], &hold["transfers"][0]["amount"]], [state, state, "10"]);
+        assert_eq!(hold.get("end").is_none(), state == "open", "{hold}");
+    }
+    assert_eq!(http.get(&path("posted"))["end"]["stamp"], paid);
+    http.ask(&format!("GET {}", path("in"))).assert_refused(404, "NOHOLD");
+
+    let mut guest = Guest::of(&all, 1);
+    assert_eq!(guest.ask("HOLD 1 2 5 KEY h TTL 900"), "+OK");
+    assert!(guest.ask("POST 1 2 6 KEY h").starts_with("-ABOVEHOLD"));
+    assert!(guest.ask("POST 1 2 5 HOLD h KEY own").starts_with("-ERR only named accounts"));
+}
+
+/// A gateway of this release serves posts as release 0.5.0 did, and knows their keys after the
+/// upgrade.
+#[cfg_attr(feature = "full", test)]
+fn a_post_from_before_level_8_keeps_its_key() {
+    let mut all = Processes::start_with_level(1, 7, |text| text);
+    let mut http = Http::to(&all.config, 1);
+    let name = name_in(&all, 1);
+    http.keyed("new", &format!("PUT /accounts/{name}")).stamp();
+    http.keyed("in", &payment("world/EUR", &name, 9)).stamp();
+    http.keyed("card", &hold(&name, "world/EUR", 9)).stamp();
+    let refusal = Guest::of(&all, 1).ask(&format!("VOID {name} HOLD card KEY own"));
+    assert!(refusal.starts_with("-ERR a cluster still follows"), "{refusal}");
+    let post = format!("POST /accounts/{name}/holds/card/post");
+    let paid = http.keyed("one", &post).stamp();
+    for level in [7, 8] {
+        for server in (1..=3).filter(|_| level == 8) {
+            all.stop(server);
+            all.launch(server);
+        }
+        eventually("the level", || (all.status(all.leader(1..=3))?.level == level).then_some(()));
+        let mut http = Http::to(&all.config, 1);
+        assert_eq!(http.keyed("one", &post).stamp(), paid, "A5");
+        http.keyed("two", &post).assert_refused(409, "IDREUSED");
     }
 }
 
@@ -84,7 +154,7 @@ fn of_racing_posts_exactly_one_succeeds() {
             racers.map(|racer| racer.join().expect("no panic"))
         });
         statuses.sort_unstable();
-        assert_eq!(statuses, [200, 409, 409], "A5");
+        assert_eq!(statuses, [200, 409, 409], "L10");
     }
     assert_eq!(http.get(&format!("/accounts/{b}"))["balance"], "100");
 }

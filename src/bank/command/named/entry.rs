@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! entry      head, [extras], [hash], then the owner's name, the key, the user and the memo, then
-//!            [length u8 and reference], [reversed stamp or key of a post], and the transfers
+//!            [length u8 and reference], [reversed stamp or key of a post],
+//!            [length u8 and request key], and the transfers
 //! transfer   [index u16], the lengths of both names u8, the amount as a varint, then
 //!            the names of sender and receiver
 //! ```
@@ -23,6 +24,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use crate::bank::command::encode::set_length;
 use crate::bank::command::named::block::StampRecord;
 use crate::bank::tables::varint::{self, VarintWriter};
+use crate::base::config::rules::Feature;
 use crate::base::hash::sha256;
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 use crate::ledger::reversal::is_reversal_key;
@@ -66,11 +68,14 @@ struct Extras {
 
 const HAS_REFERENCE: u16 = 0x8000;
 const HAS_LINK: u16 = 0x4000;
-const LABEL_FLAGS: u16 = HAS_REFERENCE | HAS_LINK;
 /// Used from level 7 on.
 const IS_REPLAYED: u16 = 0x2000;
+/// Used from level 8 on.
+const HAS_REQUEST_KEY: u16 = 0x1000;
+const LABEL_FLAGS: u16 = HAS_REFERENCE | HAS_LINK | HAS_REQUEST_KEY;
 const MEMO_FLAGS: u16 = LABEL_FLAGS | IS_REPLAYED;
-const MAX_LABEL_BYTES: usize = 1 + Request::MAX_REFERENCE_BYTES + size_of::<StampRecord>();
+const MAX_LABEL_BYTES: usize =
+    1 + Request::MAX_REFERENCE_BYTES + size_of::<StampRecord>() + 1 + MAX_KEY_BYTES;
 
 /// The maximum size of an entry before its texts.
 const MAX_HEAD_BYTES: usize = size_of::<EntryHeader>() + size_of::<Extras>() + size_of::<U128>();
@@ -139,6 +144,9 @@ pub struct LedgerEntry<'a> {
     pub memo: &'a [u8],
     pub reference: &'a [u8],
     link: Option<&'a StampRecord>,
+    /// The key that the client has chosen, if `key` is not its choice (L10). It is empty if there
+    /// is none.
+    pub request_key: &'a [u8],
     pub date: Option<Date>,
     /// The hash of the whole request, if the request is a list of several transfers.
     list_hash: Option<&'a U128>,
@@ -171,7 +179,7 @@ impl<'a> LedgerEntry<'a> {
         let key = text(head.key_bytes.into())?;
         let user = text(head.user_bytes.into())?;
         let memo = text(extras.memo_bytes.get() & !MEMO_FLAGS)?;
-        let (reference, link) = match extras.memo_bytes.get() & LABEL_FLAGS {
+        let (reference, link, request_key) = match extras.memo_bytes.get() & LABEL_FLAGS {
             0 => Default::default(),
             flags => take_labels(rest, flags)?,
         };
@@ -195,6 +203,7 @@ impl<'a> LedgerEntry<'a> {
             memo,
             reference,
             link,
+            request_key,
             date,
             list_hash,
             transfers,
@@ -202,16 +211,11 @@ impl<'a> LedgerEntry<'a> {
         })
     }
 
-    /// Returns the reference of the encoded entry `bytes`, which is empty if there is none. This is
-    /// faster than decoding the entry.
+    /// Decodes the entry `bytes` if it has labels. This is fast for most entries without any.
     #[inline]
-    pub(crate) fn reference_in(bytes: &[u8]) -> &[u8] {
-        match bytes.get(offset_of!(EntryHeader, code)) {
-            Some(code) if code & HAS_EXTRAS != 0 => {
-                LedgerEntry::decode(bytes).map_or(&[], |entry| entry.reference)
-            }
-            _ => &[],
-        }
+    pub(crate) fn decode_if_labelled(bytes: &'a [u8]) -> Option<LedgerEntry<'a>> {
+        let code = bytes.get(offset_of!(EntryHeader, code))?;
+        if code & HAS_EXTRAS == 0 { None } else { LedgerEntry::decode(bytes).filter(LedgerEntry::has_labels) }
     }
 
     #[inline]
@@ -231,20 +235,38 @@ impl<'a> LedgerEntry<'a> {
         self.link.map(|stored| Link::from_stored(stored.get()))
     }
 
-    /// Whether the entry has a reference or a link, which need
-    /// [`Feature::Labels`](crate::base::config::rules::Feature::Labels).
+    /// Whether the entry has a reference, a link or a request key, which need at least
+    /// [`Feature::Labels`].
     #[inline]
     pub(crate) fn has_labels(&self) -> bool {
-        !self.reference.is_empty() || self.link.is_some()
+        !self.reference.is_empty() || self.link.is_some() || !self.request_key.is_empty()
     }
 
-    /// Returns the reference and the link, or `None` if the reference is not valid UTF-8.
+    /// The newest feature that a shard needs in order to decode the entry.
+    #[inline]
+    pub(crate) fn feature(&self) -> Feature {
+        if !self.request_key.is_empty() {
+            Feature::RequestKeys
+        } else if self.is_replayed {
+            Feature::Replays
+        } else if self.has_labels() {
+            Feature::Labels
+        } else {
+            Feature::NamedAccounts
+        }
+    }
+
+    /// Returns the labels, or `None` if a text is not valid UTF-8.
     #[inline]
     pub(crate) fn labels(&self) -> Option<Labels> {
         if !self.has_labels() {
             return Some(Labels::default());
         }
-        Some(Labels::new(str::from_utf8(self.reference).ok()?, self.link()))
+        let mut labels = Labels::new(str::from_utf8(self.reference).ok()?, self.link());
+        if !self.request_key.is_empty() {
+            labels.set_request_key(str::from_utf8(self.request_key).ok()?);
+        }
+        Some(labels)
     }
 
     /// Whether `name` is that of the owner. It usually is the very same bytes.
@@ -344,6 +366,9 @@ impl<'a> LedgerEntry<'a> {
             && is_text(self.memo, Request::MAX_MEMO_BYTES)
             && (!self.has_labels()
                 || is_text(self.reference, Request::MAX_REFERENCE_BYTES)
+                    && is_text(self.request_key, MAX_KEY_BYTES)
+                    && (self.request_key.is_empty()
+                        || self.kind.allows_request_key(self.request_key == self.key))
                     && (max > 1 || self.bytes.len() <= MAX_SINGLE_ENTRY_BYTES))
             && (is_owner_checked || (next_index == 0 || self.is_list()) && Account::is_name(self.account))
             && !is_world(self.account)
@@ -351,7 +376,7 @@ impl<'a> LedgerEntry<'a> {
 
     /// Returns the only transfer, if the request would pass [`Request::check`], and [`put_entry`]
     /// would write exactly these bytes for it without a user. `None` also for lists and for entries
-    /// with a link, which this function does not examine.
+    /// with a link or a request key, which this function does not examine.
     #[inline]
     pub(super) fn checked_single_transfer(&self) -> Option<EntryTransfer<'a>> {
         let transfer = self.transfers().next()?;
@@ -360,8 +385,8 @@ impl<'a> LedgerEntry<'a> {
             || self.is_replayed
             || self.date.is_some()
             || matches!(self.kind, Kind::Hold { .. });
-        // Every other encoding is longer: a list, a user, a link, an explicit owner, a padded
-        // amount.
+        // Every other encoding is longer: a list, a user, a link, a request key, an explicit
+        // owner, a padded amount.
         let shortest = size_of::<EntryHeader>()
             + flag_if(has_extras, size_of::<Extras>())
             + self.key.len()
@@ -423,11 +448,22 @@ fn take<'a, T: FromBytes + KnownLayout + Immutable>(rest: &mut &'a [u8]) -> Opti
     T::ref_from_bytes(rest.split_off(..size_of::<T>())?).ok()
 }
 
-fn take_labels<'a>(rest: &mut &'a [u8], flags: u16) -> Option<(&'a [u8], Option<&'a StampRecord>)> {
-    let length =
-        if flags & HAS_REFERENCE == 0 { 0 } else { *take::<u8>(rest).filter(|length| **length > 0)? };
-    let reference = rest.split_off(..length.into())?;
-    Some((reference, if flags & HAS_LINK == 0 { None } else { Some(take(rest)?) }))
+/// Takes the reference, the link and the request key.
+fn take_labels<'a>(rest: &mut &'a [u8], flags: u16) -> Option<(&'a [u8], Option<&'a StampRecord>, &'a [u8])> {
+    let take_text = |rest: &mut &'a [u8], flag: u16| {
+        let length = if flags & flag == 0 { 0 } else { *take::<u8>(rest).filter(|length| **length > 0)? };
+        rest.split_off(..length.into())
+    };
+    let reference = take_text(rest, HAS_REFERENCE)?;
+    let link = if flags & HAS_LINK == 0 { None } else { Some(take(rest)?) };
+    Some((reference, link, take_text(rest, HAS_REQUEST_KEY)?))
+}
+
+fn put_label(out: &mut Vec<u8>, text: &str) {
+    if !text.is_empty() {
+        out.push(text.len() as u8);
+        out.extend_from_slice(text.as_bytes());
+    }
 }
 
 #[inline(always)]
@@ -553,7 +589,10 @@ pub fn put_entry(
     let [account_bytes, key_bytes, user_bytes, memo_bytes] = texts.map(str::len);
     let reference = request.labels.reference();
     let link = request.labels.link().map(Link::to_stored);
-    let label_flags = flag_if(!reference.is_empty(), HAS_REFERENCE) | flag_if(link.is_some(), HAS_LINK);
+    let request_key = request.labels.request_key();
+    let label_flags = flag_if(!reference.is_empty(), HAS_REFERENCE)
+        | flag_if(link.is_some(), HAS_LINK)
+        | flag_if(!request_key.is_empty(), HAS_REQUEST_KEY);
     let replay_flag = flag_if(request.is_replayed, IS_REPLAYED);
     let extras = Extras {
         memo_bytes: U16::new(memo_bytes as u16 | label_flags | replay_flag),
@@ -582,13 +621,11 @@ pub fn put_entry(
     for text in texts.iter().filter(|text| !text.is_empty()) {
         out.extend_from_slice(text.as_bytes());
     }
-    if !reference.is_empty() {
-        out.push(reference.len() as u8);
-        out.extend_from_slice(reference.as_bytes());
-    }
+    put_label(out, reference);
     if let Some(stamp) = link {
         out.extend_from_slice(StampRecord::from(stamp).as_bytes());
     }
+    put_label(out, request_key);
     for (index, transfer) in transfers {
         if !is_list || is_included(transfer) {
             EntryTransfer::of(index, transfer).put(out, is_list);

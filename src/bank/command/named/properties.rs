@@ -33,6 +33,12 @@ impl<'a> Command<'a> {
             {
                 "replays"
             }
+            Command::Ledger(block)
+                if lacks(Feature::RequestKeys)
+                    && block.entries().any(|entry| !entry.request_key.is_empty()) =>
+            {
+                "request keys"
+            }
             Command::Ledger(block) if lacks(Feature::Splits) && block.range_code > 0 => "splits",
             Command::Close { added: 1.., .. } if lacks(Feature::Splits) => "splits",
             Command::Guards(_) if lacks(Feature::Guards) => "guards",

@@ -5,6 +5,7 @@ mod keys;
 mod limits;
 mod prepared;
 mod replays;
+mod request_keys;
 mod split;
 mod stamps;
 

@@ -9,7 +9,7 @@ use crate::base::types::MAX_KEY_BYTES;
 use crate::gateway::api::decoder::HttpMessage;
 use crate::gateway::api::exchange::ExchangeState;
 use crate::gateway::api::fields::{FieldSource, RequestFields, parse_query, percent_decode};
-use crate::gateway::api::head::RequestHead;
+use crate::gateway::api::head::{RequestHead, unquoted};
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::Status;
 use crate::gateway::api::{PREFIX, guards, json};
@@ -20,7 +20,7 @@ use crate::ledger::{Account, Invalid, Query, Request, Stamp};
 /// The fields that every write accepts in addition to those of its route.
 pub(super) const COMMON_WRITE_FIELDS: &[&str] = &["memo", "date", "ref"];
 
-pub(super) static ROUTES: [Route; 23] = [
+pub(super) static ROUTES: [Route; 24] = [
     post("/transactions", &["transfers", "account", "force"], writes::transact).creating(),
     get("/transactions", &["ref", "from", "limit", "cursor"], reads::find),
     get("/transactions/{stamp}", &[], reads::entry),
@@ -34,9 +34,10 @@ pub(super) static ROUTES: [Route; 23] = [
     post("/accounts/{name}/{currency}/freeze", &["direction"], writes::freeze),
     post("/accounts/{name}/{currency}/unfreeze", &[], writes::unfreeze),
     post("/accounts/{name}/{currency}/close", &[], writes::close),
+    get("/accounts/{name}/{currency}/holds/{key}", &[], reads::hold),
     post(
         "/accounts/{name}/{currency}/holds/{key}/post",
-        &["from", "to", "amount", "transfers"],
+        &["from", "to", "amount", "transfers", "force"],
         writes::post,
     ),
     post("/accounts/{name}/{currency}/holds/{key}/void", &[], writes::void),
@@ -192,9 +193,14 @@ impl RouteInput<'_> {
         if account.is_world() { Err(Invalid::World(account).into()) } else { Ok(account) }
     }
 
+    /// Returns the key in the path. As in the header, quotes around it are not part of it.
     fn key(&self) -> Result<String, Problem> {
-        let key = self.segment("{key}")?;
-        if key.len() > MAX_KEY_BYTES { Err(Invalid::KeyLength { bytes: key.len() }.into()) } else { Ok(key) }
+        let key = String::from(unquoted(&self.segment("{key}")?));
+        if (1..=MAX_KEY_BYTES).contains(&key.len()) {
+            Ok(key)
+        } else {
+            Err(Invalid::KeyLength { bytes: key.len() }.into())
+        }
     }
 
     fn stamp(&self) -> Result<Stamp, Problem> {

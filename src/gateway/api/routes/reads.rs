@@ -31,6 +31,13 @@ pub(super) fn lookup(input: &RouteInput<'_>) -> Planned {
     ))
 }
 
+/// Reads a hold and its state from the statement lines under its key.
+pub(super) fn hold(input: &RouteInput<'_>) -> Planned {
+    let key = input.key()?;
+    let view = ExchangeState::Hold(key.clone());
+    Ok(RequestPlan::query(Query::Lookup { account: input.owner()?, key }, view))
+}
+
 /// Lists the entries with a reference.
 pub(super) fn find(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     let text = fields.require("ref", RequestFields::get)?;

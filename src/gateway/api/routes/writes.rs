@@ -19,38 +19,40 @@ pub(super) fn transact(input: &RouteInput<'_>) -> Planned {
         .ok_or_else(|| fields.invalid("transfers", "it is missing or empty; list at least one"))?;
     let account = fields.get("account")?.unwrap_or_else(|| first.owner().clone());
     let is_forced = fields.flag("force")?;
-    keyed(input, Request { transfers: transfers.into(), is_forced, ..Request::new(Kind::Transfer, &account) })
+    write(input, Request { transfers: transfers.into(), is_forced, ..Request::new(Kind::Transfer, &account) })
 }
 
 pub(super) fn hold(input: &RouteInput<'_>) -> Planned {
     let seconds = input
         .fields
         .require("ttl", |fields, name| fields.within(name, 1..=MAX_RESERVATION_SECONDS, "seconds"))?;
-    keyed(input, Request::single(Kind::Hold { seconds }, transfer(&input.fields)?))
+    write(input, Request::single(Kind::Hold { seconds }, transfer(&input.fields)?))
 }
 
 /// Posts a hold. Unless the body names both accounts, the plan first looks the hold up by its key.
 pub(super) fn post(input: &RouteInput<'_>) -> Planned {
     let account = input.owner()?;
     let key = input.key()?;
-    let post_key = input.head.idempotency_key.as_deref().filter(|key| !key.is_empty()).map(PostKey::of);
+    let header = own_key(input);
+    let complete = |mut request: Request| {
+        request.transfers.extend(transfers(&input.fields)?);
+        request.is_forced = input.fields.flag("force")?;
+        request.labels.set_post_key(header.map(PostKey::of));
+        complete(input, request)
+    };
     if input.fields.has("from") || input.fields.has("to") {
-        let mut request = Request::single(Kind::Post, transfer(&input.fields)?).key(&key);
+        let request = Request::single(Kind::Post, transfer(&input.fields)?).key(&key);
         if request.account != account {
             return Err(input.fields.invalid(
                 "from",
                 format!("such a hold belongs to {}; name that account in the path", request.account),
             ));
         }
-        request.transfers.extend(transfers(&input.fields)?);
-        request.labels.set_post_key(post_key);
-        return write(input, request);
+        return Ok(RequestPlan::Write(complete(request)?.into()));
     }
     let amount = input.fields.number("amount")?;
-    let mut request = Request::post(&key, &account, &account.world(), amount.unwrap_or(Amount(1)));
-    request.transfers.extend(transfers(&input.fields)?);
-    request.labels.set_post_key(post_key);
-    let posting = Posting { request: complete(input, request)?, amount };
+    let request = Request::post(&key, &account, &account.world(), amount.unwrap_or(Amount(1)));
+    let posting = Posting { request: complete(request)?, amount };
     Ok(RequestPlan::Read(Read::posting(posting).into(), ExchangeState::Plain))
 }
 
@@ -62,6 +64,7 @@ pub(super) fn reverse(input: &RouteInput<'_>) -> Planned {
         memo: fields.get("memo")?.unwrap_or_default(),
         date: fields.get("date")?,
         reference: fields.get("ref")?.unwrap_or_default(),
+        request_key: own_key(input).map(Into::into),
     })?;
     Ok(RequestPlan::Read(read.into(), ExchangeState::Plain))
 }
@@ -72,20 +75,20 @@ pub(super) fn open(input: &RouteInput<'_>) -> Planned {
 
 /// Sets the overdraft limit of an account.
 pub(super) fn limit(input: &RouteInput<'_>) -> Planned {
-    keyed(input, Request::limit(&input.account()?, input.fields.require("limit", RequestFields::number)?))
+    write(input, Request::limit(&input.account()?, input.fields.require("limit", RequestFields::number)?))
 }
 
 pub(super) fn freeze(input: &RouteInput<'_>) -> Planned {
     let direction = input.fields.choice("direction", &Direction::ALL)?.unwrap_or(Direction::Both);
-    keyed(input, Request::freeze(&input.account()?, direction))
+    write(input, Request::freeze(&input.account()?, direction))
 }
 
 pub(super) fn unfreeze(input: &RouteInput<'_>) -> Planned {
-    keyed(input, Request::unfreeze(&input.account()?))
+    write(input, Request::unfreeze(&input.account()?))
 }
 
 pub(super) fn close(input: &RouteInput<'_>) -> Planned {
-    keyed(input, Request::close(&input.account()?))
+    write(input, Request::close(&input.account()?))
 }
 
 pub(super) fn void(input: &RouteInput<'_>) -> Planned {
@@ -96,17 +99,24 @@ pub(super) fn cancel(input: &RouteInput<'_>) -> Planned {
     write(input, Request::cancel(&input.key()?, &input.account()?))
 }
 
-/// Plans a write whose idempotency key is in the header `Idempotency-Key`.
-fn keyed(input: &RouteInput<'_>, request: Request) -> Planned {
-    write(input, Request { key: input.head.idempotency_key.clone(), ..request })
+/// Returns the header `Idempotency-Key` of a write that is identified without it. Such a write
+/// treats an empty header as none.
+fn own_key<'a>(input: &RouteInput<'a>) -> Option<&'a str> {
+    input.head.idempotency_key.as_deref().filter(|key| !key.is_empty())
 }
 
 fn write(input: &RouteInput<'_>, request: Request) -> Planned {
     Ok(RequestPlan::Write(complete(input, request)?.into()))
 }
 
-/// Adds the fields that every write accepts, and validates the complete request.
-fn complete(RouteInput { fields, .. }: &RouteInput<'_>, request: Request) -> Result<Request, Problem> {
+/// Adds the idempotency key and the fields that every write accepts, and validates the complete
+/// request.
+fn complete(input: &RouteInput<'_>, mut request: Request) -> Result<Request, Problem> {
+    let fields = &input.fields;
+    let key = if request.lacks_key() { input.head.idempotency_key.as_deref() } else { own_key(input) };
+    if let Some(key) = key {
+        request = request.request_key(key);
+    }
     let request = Request { date: fields.get("date")?, ..request }
         .memo(fields.text("memo")?.unwrap_or_default())
         .reference(fields.text("ref")?.unwrap_or_default());

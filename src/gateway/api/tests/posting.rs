@@ -1,4 +1,4 @@
-//! The steps of a post with an idempotency key.
+//! The steps of a post whose idempotency key its shard cannot decide (A5).
 
 use std::sync::Arc;
 
@@ -23,42 +23,69 @@ fn status(response: &[u8]) -> &str {
     str::from_utf8(&response[9..12]).expect("digits")
 }
 
-/// Returns the response to a post that its shard treats as a retry of the first one.
-fn second_post(first_key: &str, second_key: &str) -> Vec<u8> {
+fn without_key() -> Failure {
+    Failure::PostedWithoutKey("a/EUR".parse().expect("a name"))
+}
+
+/// Returns the exchange of a post that was sent again after `failure`.
+fn resent(key: &str, failure: Failure) -> Exchange {
+    let (mut exchange, _) = post(key);
+    let step = exchange.handle_failure(failure);
+    let is_older = |request: &Request| request.labels.request_key().is_empty();
+    assert!(matches!(&step, ExchangeStep::Write(request) if is_older(request)), "{step:?}");
+    exchange
+}
+
+/// Returns the response to a post that its shard treats as a retry of the first one, once it is in
+/// its older form.
+fn second_post(first_key: &str, second_key: &str, failure: Failure) -> Vec<u8> {
     let mut line = Entry::new(stamp(), EntryKind::Post);
     line.annex.labels = post(first_key).1.labels.clone();
-    let (mut exchange, _) = post(second_key);
-    let mut step = exchange.handle_stamp(stamp(), true);
-    if let ExchangeStep::ReadAsServer(mut read) = step {
-        let page = Page { entries: vec![line], settled: stamp(), is_truncated: false };
-        step = exchange.handle_reading(&mut read, Reading::Page(page)).expect("a step");
-    }
-    match step {
-        ExchangeStep::Respond(response) => response,
-        ExchangeStep::Refuse(problem) => exchange.encode_refusal(problem),
+    let mut exchange = resent(second_key, failure);
+    let ExchangeStep::ReadAsServer(mut read) = exchange.handle_stamp(stamp(), true) else {
+        panic!("no read")
+    };
+    let page = Page { entries: vec![line], settled: stamp(), is_truncated: false };
+    match exchange.handle_reading(&mut read, Reading::Page(page)) {
+        Some(ExchangeStep::Respond(response)) => response,
+        Some(ExchangeStep::Refuse(problem)) => exchange.encode_refusal(problem),
         step => panic!("{step:?}"),
     }
 }
 
 #[test]
-fn a_second_post_conflicts_only_if_both_have_keys_that_differ() {
-    assert_eq!(status(&second_post("one", "two")), "409", "A5");
-    for (first, second) in [("one", "one"), ("one", "\"one\""), ("one", ""), ("", "two"), ("", "")] {
-        assert_eq!(status(&second_post(first, second)), "200", "{first}, {second}");
+fn a_retry_that_the_shard_has_decided_needs_no_read() {
+    let step = post("one").0.handle_stamp(stamp(), true);
+    assert!(matches!(&step, ExchangeStep::Respond(response) if status(response) == "200"), "{step:?}");
+}
+
+#[test]
+fn a_post_in_its_older_form_is_compared_with_the_first_one() {
+    for (first, second, with_older_rules, with_present_rules) in [
+        ("one", "one", "200", "200"),
+        ("one", "\"one\"", "200", "200"),
+        ("one", "two", "409", "409"),
+        ("", "two", "200", "409"),
+    ] {
+        let responses = [Failure::Unsupported, without_key()].map(|why| second_post(first, second, why));
+        let statuses = responses.each_ref().map(|response| status(response));
+        assert_eq!(statuses, [with_older_rules, with_present_rules], "A5: {first}, {second}");
     }
 }
 
 #[test]
 fn the_outcome_is_unknown_if_the_first_post_cannot_be_read() {
-    let (mut exchange, _) = post("one");
+    let mut exchange = resent("one", without_key());
     assert!(matches!(exchange.handle_stamp(stamp(), true), ExchangeStep::ReadAsServer(_)));
     assert_eq!(status(&exchange.encode_refusal(Failure::ReadUnanswered.into())), "504", "A3");
 }
 
 #[test]
-fn older_rules_get_the_post_once_more_without_its_key() {
-    let (mut exchange, _) = post("one");
-    let Some(ExchangeStep::Write(request)) = exchange.write_for_older_rules() else { panic!("no write") };
+fn the_oldest_rules_get_the_post_once_more_without_any_key() {
+    let mut exchange = resent("one", Failure::Unsupported);
+    let ExchangeStep::Write(request) = exchange.handle_failure(Failure::Unsupported) else {
+        panic!("no write")
+    };
     assert_eq!(request, post("").1);
-    assert!(exchange.write_for_older_rules().is_none());
+    assert!(matches!(exchange.handle_failure(Failure::Unsupported), ExchangeStep::Refuse(_)));
 }

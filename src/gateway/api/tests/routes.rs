@@ -22,8 +22,6 @@ fn assert_means(request: &str, headers: &str, words: &str) {
 #[test]
 fn a_request_means_the_same_as_in_resp() {
     for (request, words) in [
-        ("PUT /accounts/a%2fb+%C3%A9/EUR/", "OPEN a/b+é/EUR"),
-        (r#"PUT /accounts/a/EUR {"limit":"None","memo":null}"#, "OPEN a/EUR LIMIT NONE"),
         (r#"POST /accounts/a/EUR/limit {"limit":7}"#, "LIMIT a/EUR 7 KEY k"),
         (r#"POST /accounts/a/EUR/freeze {"direction":"OUT"}"#, "FREEZE a/EUR OUT KEY k"),
         (
@@ -31,8 +29,8 @@ fn a_request_means_the_same_as_in_resp() {
             "UNFREEZE a/EUR KEY k MEMO m DATE 2026-11-30 REF r",
         ),
         ("POST /accounts/a/EUR/close {}", "CLOSE a/EUR KEY k"),
-        ("POST /accounts/a/EUR/holds/h%2F1/void", "VOID a/EUR KEY h/1"),
-        ("POST /accounts/a/EUR/keys/c/cancel", "CANCEL a/EUR KEY c"),
+        ("POST /accounts/a/EUR/holds/h%2F1/void", "VOID a/EUR HOLD h/1 KEY k"),
+        ("POST /accounts/a/EUR/keys/k/cancel", "CANCEL a/EUR KEY k"),
         (
             r#"POST /holds {"from":"a/EUR","to":"b/EUR","amount":9223372036854775807,"ttl":60}"#,
             "HOLD a/EUR b/EUR 9223372036854775807 KEY k TTL 60",
@@ -43,7 +41,7 @@ fn a_request_means_the_same_as_in_resp() {
         ),
         (
             &format!(r#"POST /transactions/{STAMP}/reverse {{"force":true,"memo":"FORCE"}}"#),
-            &format!("REVERSE {STAMP} FORCE MEMO FORCE"),
+            &format!("REVERSE {STAMP} KEY k FORCE MEMO FORCE"),
         ),
         (
             "GET /accounts/a/EUR/statement?from=2026-11-01&to=2026-11-30&order=DESC&limit=5",
@@ -65,11 +63,15 @@ fn a_request_means_the_same_as_in_resp() {
     ] {
         assert_means(request, WRITE, words);
     }
-    assert_means(
-        r#"POST /accounts/a/EUR/holds/h/post {"from":"world/EUR","to":"a/EUR","amount":5}"#,
-        "Content-Type: application/json\r\n",
-        "POST world/EUR a/EUR 5 KEY h",
-    );
+    for (request, words) in [
+        ("POST /accounts/a/EUR/keys/%22c%22/cancel", "CANCEL a/EUR KEY c"),
+        (
+            r#"POST /accounts/a/EUR/holds/h/post {"from":"world/EUR","to":"a/EUR","amount":5,"force":true}"#,
+            "TRANSACT a/EUR KEY h POST world/EUR a/EUR 5 FORCE",
+        ),
+    ] {
+        assert_means(request, "Content-Type: application/json\r\n", words);
+    }
     let headers = "content-TYPE: Application/JSON; charset=UTF-8\r\nidempotency-key:  \"k\" \r\n";
     assert_means(
         &format!("POST /transactions \u{feff}{PAYMENT}\r\n"),

@@ -50,8 +50,13 @@ fn every_described_form_is_accepted() {
             let has_options = ["FORCE", "MEMO", "DATE", "REF"].iter().any(|option| line.contains(option));
             let lacks_key = request.name == "transfer" && has_options && !line.contains("KEY");
             let is_empty = request.name == "transact" && !line.contains("b/EUR");
+            let lacks_post = request.name == "transact" && line.contains("HOLD") && !line.contains("POST");
             // Only a reply has a valid cursor.
-            assert_eq!(is_accepted, !lacks_key && !is_empty && !line.contains("CURSOR"), "{line}");
+            assert_eq!(
+                is_accepted,
+                !lacks_key && !is_empty && !lacks_post && !line.contains("CURSOR"),
+                "{line}"
+            );
         }
     }
 }

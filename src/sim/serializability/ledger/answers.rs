@@ -43,22 +43,36 @@ impl AppliedTransaction<'_> {
         self.request == request || is_retry_of(request, self.request)
     }
 
+    fn cancels_request_key(&self, request: &Request) -> bool {
+        self.request.kind == Kind::Cancel && is_request_key(self.request, request)
+    }
+
     fn shares_key(&self, request: &Request) -> bool {
         request.key.is_some()
             && (&self.request.key, &self.request.account) == (&request.key, &request.account)
     }
 }
 
+/// Whether the key of `one` is the request key of `other`.
+fn is_request_key(one: &Request, other: &Request) -> bool {
+    one.account == other.account && one.key.as_deref() == Some(other.labels.request_key())
+}
+
 impl AnswerChecker<'_> {
     fn check_write(&self, write: &Write) -> Result<(), Broken> {
         let &Write { ref request, invoked, replied: Some((answered, reply)) } = write else { return Ok(()) };
-        if let WriteReply::Stamped(stamp) = reply {
+        if let WriteReply::Stamped(stamp) | WriteReply::Executed(stamp) = reply {
             let found = self.transactions.get(&stamp);
             let other = found.map(|transaction| transaction.request);
             ensure!(
                 found.is_some_and(|t| t.answers(request)),
                 "L3",
                 "{request} was told {stamp}, the stamp of {other:?}"
+            );
+            ensure!(
+                reply != WriteReply::Executed(stamp) || other.is_some_and(|other| other.memo == request.memo),
+                "L10",
+                "{request} was told {stamp} without the mark of a retry"
             );
             return Ok(());
         }
@@ -68,6 +82,9 @@ impl AnswerChecker<'_> {
                 .transactions
                 .values()
                 .any(|other| other.request.kind == Kind::Post && other.shares_key(request));
+        // L10: a request that has only found its work done leaves its request key unused.
+        let is_overruled =
+            is_overruled || self.transactions.values().any(|other| other.cancels_request_key(request));
         for transaction @ AppliedTransaction { stamp, .. } in self.transactions.values() {
             ensure!(
                 transaction.request.memo != request.memo,
@@ -94,18 +111,24 @@ impl AnswerChecker<'_> {
     /// `invoked` and `answered`.
     fn key_justifies(&self, request: &Request, cause: Cause, invoked: u64, answered: u64) -> bool {
         let home = request.account.home_in(self.map);
-        let uses = |until: u64| {
+        let applied = |until: u64| {
             let was_applied = move |t: &&AppliedTransaction<'_>| {
-                home.is_some_and(|home| t.event(self.map, home).decided_at <= until)
+                t.request.account == request.account
+                    && home.is_some_and(|home| t.event(self.map, home).decided_at <= until)
             };
-            self.transactions
-                .values()
-                .filter(|transaction| transaction.shares_key(request))
-                .filter(was_applied)
+            self.transactions.values().filter(was_applied)
         };
+        let uses = |until: u64| applied(until).filter(|transaction| transaction.shares_key(request));
         match cause {
-            Cause::Cancelled => uses(answered).any(|transaction| transaction.request.kind == Kind::Cancel),
-            Cause::KeyReused => uses(answered).any(|transaction| !transaction.answers(request)),
+            Cause::Cancelled => {
+                uses(answered).any(|transaction| transaction.request.kind == Kind::Cancel)
+                    || applied(answered).any(|transaction| transaction.cancels_request_key(request))
+            }
+            Cause::KeyReused => {
+                uses(answered).any(|transaction| !transaction.answers(request))
+                    || request.kind == Kind::Cancel
+                        && applied(answered).any(|transaction| is_request_key(request, transaction.request))
+            }
             Cause::NotReserved => {
                 uses(invoked).next().is_none()
                     || uses(answered).any(|t| t.is_expiry || t.request.kind == Kind::Void)

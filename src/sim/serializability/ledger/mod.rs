@@ -117,7 +117,10 @@ pub struct AppliedEvent {
 /// The final answer to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WriteReply {
+    /// The request has taken effect, in this submission or in an earlier one.
     Stamped(Stamp),
+    /// This submission has taken effect: the answer is not marked as that of a retry.
+    Executed(Stamp),
     Declined(Decline),
     /// The request had no effect, for a reason that has nothing to do with its accounts.
     Aborted,
@@ -219,7 +222,7 @@ impl Transcript {
     fn known(&self) -> BTreeMap<Stamp, u64> {
         let applied = self.events.iter().map(|event| (event.stamp, event.decided_at));
         let acknowledged = self.writes.iter().filter_map(|write| match write.replied? {
-            (time, WriteReply::Stamped(stamp)) => Some((stamp, time)),
+            (time, WriteReply::Stamped(stamp) | WriteReply::Executed(stamp)) => Some((stamp, time)),
             _ => None,
         });
         let mut known = BTreeMap::new();

@@ -100,7 +100,9 @@ pub enum ModelAnswer {
     Declined,
 }
 
-/// Whether `request` is a retry of `earlier`, whatever their texts and times are (L5).
+/// Whether `request` is a retry of `earlier`, whatever their texts and times are (L5). A
+/// payment with a request key repeats only the payment with that key, or a reversal without any
+/// (L10).
 pub(super) fn is_retry_of(request: &Request, earlier: &Request) -> bool {
     let bare = |request: &Request| {
         let kind =
@@ -115,7 +117,12 @@ pub(super) fn is_retry_of(request: &Request, earlier: &Request) -> bool {
         }
     };
     let is_retryable = request.key.is_some() || matches!(request.kind, Kind::Open(_));
-    is_retryable && request.account == earlier.account && bare(request) == bare(earlier)
+    let is_claimed = match (request.kind, request.labels.request_key(), earlier.labels.request_key()) {
+        (_, "", _) | (Kind::Transfer, _, "") => true,
+        (Kind::Transfer | Kind::Post, own, first) => own == first,
+        _ => true,
+    };
+    is_retryable && is_claimed && request.account == earlier.account && bare(request) == bare(earlier)
 }
 
 #[derive(Clone)]
@@ -129,6 +136,9 @@ pub struct NamedAccountsModel {
     keys: BTreeMap<(Account, String), Option<OpenReservation>>,
     /// The keys whose reservations have ended without a payment.
     released: BTreeSet<(Account, String)>,
+    /// The cancelled keys, and the request keys under which something has taken effect.
+    cancelled: BTreeSet<(Account, String)>,
+    request_keys: BTreeSet<(Account, String)>,
     /// The requests that have taken effect through [`NamedAccountsModel::execute`].
     executed: Vec<Request>,
 }
@@ -149,6 +159,8 @@ impl NamedAccountsModel {
             worlds: BTreeMap::new(),
             keys: BTreeMap::new(),
             released: BTreeSet::new(),
+            cancelled: BTreeSet::new(),
+            request_keys: BTreeSet::new(),
             executed: Vec::new(),
         }
     }
@@ -165,6 +177,9 @@ impl NamedAccountsModel {
 
     /// Answers a request, and applies it if the rules allow that.
     pub fn execute(&mut self, request: &Request) -> ModelAnswer {
+        if self.has_cancelled_request_key(request) {
+            return ModelAnswer::Declined;
+        }
         if self.executed.iter().any(|earlier| is_retry_of(request, earlier)) {
             return ModelAnswer::Repeated;
         }
@@ -209,6 +224,7 @@ impl NamedAccountsModel {
         let AppliedTransaction { stamp, request, .. } = *transaction;
         let owner = self.part(&request.account, &request.account);
         let mut changes = AccountChanges::new();
+        self.use_request_key(stamp, request)?;
         if let Kind::Open(limit) = request.kind {
             let new = Holder {
                 balance: 0,
@@ -279,6 +295,22 @@ impl NamedAccountsModel {
             transaction.request
         );
         Ok(&self.holders[account])
+    }
+
+    fn has_cancelled_request_key(&self, request: &Request) -> bool {
+        self.cancelled.contains(&(request.account.clone(), request.labels.request_key().into()))
+    }
+
+    /// Checks that nothing takes effect under a cancelled key, before or after the cancellation.
+    fn use_request_key(&mut self, stamp: Stamp, request: &Request) -> Result<(), Broken> {
+        ensure!(!self.has_cancelled_request_key(request), "L10", "{request} at {stamp} has a cancelled key");
+        if let (Kind::Cancel, Some(key)) = (request.kind, &request.key) {
+            let key = (request.account.clone(), key.to_string());
+            ensure!(!self.request_keys.contains(&key), "L10", "{request} at {stamp} comes too late");
+            self.cancelled.insert(key);
+        }
+        self.request_keys.insert((request.account.clone(), request.labels.request_key().into()));
+        Ok(())
     }
 
     /// Marks the transaction's key as used. Returns the transfer of the reservation that the

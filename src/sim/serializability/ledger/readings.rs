@@ -190,7 +190,8 @@ impl Past<'_> {
         });
         let has_key = |(stamp, _): &(Stamp, _)| {
             let request = self.transactions[stamp].request;
-            key.is_none() || (&request.account, request.key.as_deref()) == (account, key)
+            key.is_none()
+                || request.account == *account && [request.key.as_deref(), request.own_key()].contains(&key)
         };
         let line = |(stamp, (change, balance))| Entry {
             change: Some(change),
@@ -239,10 +240,10 @@ impl Past<'_> {
             _ => None,
         };
         if let Some(hold) = hold
-            && request.labels.is_empty()
+            && request.labels.reference().is_empty()
             && !(request.kind == Kind::Post && self.transactions.values().any(is_release))
         {
-            entry.annex.labels = hold.labels.clone();
+            entry.annex.labels.set_reference(hold.labels.reference());
         }
         let voided = if request.kind == Kind::Void { hold } else { None };
         let all = (0..).zip(voided.unwrap_or(request).transfers.iter().cloned());
