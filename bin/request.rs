@@ -62,14 +62,16 @@ pub enum Request {
         to: u64,
         #[arg(allow_negative_numbers = true)]
         amount: i64,
-        /// The key under which the money was reserved.
+        /// The key under which the money was reserved. With `--hold KEY` for that, which only named
+        /// accounts take, this is the request's own key.
         #[arg(long, value_parser = key)]
         key: KeyText,
     },
     #[command(about = summary("void"))]
     Void {
         from: u64,
-        /// The key under which the money was reserved.
+        /// The key under which the money was reserved. With `--hold KEY` for that, which only named
+        /// accounts take, this is the request's own key.
         #[arg(long, value_parser = key)]
         key: KeyText,
     },

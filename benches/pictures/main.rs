@@ -108,7 +108,7 @@ fn trace() -> Vec<u8> {
 /// Photographs the console of a bank under load, some seconds after C2 has lost its leader.
 fn console() -> Vec<u8> {
     let mut bank = start(Topology { initial_balance: 200, ..Topology::default() });
-    let address = bank.console().expect("a port");
+    let address = bank.console(0).expect("a port");
     let mut browser = open(&format!("{address}#{}", TRANSFER.to), CONSOLE_WINDOW);
     let is_over = AtomicBool::new(false);
     let accounts = bank.context().topology.accounts;

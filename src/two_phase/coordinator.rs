@@ -245,10 +245,7 @@ impl Coordinator {
         let earlier_answers = out.answers.len();
         match input {
             Input::Enqueue { pipeline, tag, op } => self.enqueue(now, pipeline, tag, op, out),
-            Input::Submit { tag, op: Op::Transfer(transfer) } => {
-                self.submit_transfer(now, tag, transfer, out)
-            }
-            Input::Submit { tag, op } => self.submit(now, tag, op, out),
+            Input::Submit { tag, op } => self.submit_alone(now, tag, op, out),
             Input::Response { from, response } => self.on_response(now, from, response, out),
             Input::Connected(server) => self.links.of_server(server).set_connected(server, true),
             Input::Disconnected(server) => self.on_disconnected(now, server, out),

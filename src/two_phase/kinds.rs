@@ -11,6 +11,7 @@ use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Limits, Timeouts};
 use crate::base::types::{AccountId, Reason, ShardId, Time, Transfer};
 use crate::ledger::Account;
+use crate::two_phase::admission::level_gate;
 use crate::two_phase::admission::queue::{NotAdmitted, ValidOp};
 use crate::two_phase::admission::readiness::{LogReserve, Needs, TxnReadiness};
 use crate::two_phase::coordinator::Coordinator;
@@ -375,9 +376,9 @@ impl Coordinator {
         Some(shards)
     }
 
-    /// Like [`Coordinator::submit_transfer`], for an [`Op::Ledger`]. The fast path applies if all
-    /// founding shards are known to support the request, and no earlier operation waits for
-    /// anything but a sequence number.
+    /// Like [`Coordinator::submit_transfer`], for an [`Op::Ledger`]. The fast path applies if its
+    /// participants and all founding shards are known to support the request, and no earlier
+    /// operation waits for anything but a sequence number.
     pub(crate) fn submit_request(
         &mut self,
         now: Time,
@@ -393,11 +394,25 @@ impl Coordinator {
                 link.level.has(needs.feature) && needs.preferred.is_none_or(|later| link.level.has(later))
             })
         };
-        if self.admission.has_queue() || !self.links.founders().iter().all(is_supported) {
+        if self.admission.has_queue()
+            || !self.links.founders().iter().all(is_supported)
+            || !level_gate::is_supported(&txn, &self.links)
+        {
             return self.accept(now, tag, ValidOp::Txn(txn), out);
         }
         self.find_leaders(now, txn.participants());
         self.admission.push_ready(tag, txn);
+    }
+
+    /// Like [`Coordinator::submit`], for an operation outside any pipeline, which may take a fast
+    /// path.
+    #[inline(always)]
+    pub(super) fn submit_alone(&mut self, now: Time, tag: u64, op: Op, out: &mut Output) {
+        match op {
+            Op::Transfer(transfer) => self.submit_transfer(now, tag, transfer, out),
+            Op::Ledger { request, user } => self.submit_request(now, tag, request, user, out),
+            op => self.submit(now, tag, op, out),
+        }
     }
 
     /// Accepts an operation, or answers it at once if no shard is needed.

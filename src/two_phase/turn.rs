@@ -58,7 +58,7 @@ impl Coordinator {
         if self.links.take_new_cuts() {
             self.session.leave_at_cut(&mut self.links);
             self.withdraw_unsent(now);
-            self.admission.reroute_batches(self.links.map());
+            self.admission.reroute_batches(now, &self.links);
         }
         self.seeks_children = cuts::may_have_unknown_child(now, &self.links, &self.timeouts);
         if self.seeks_children {

@@ -30,7 +30,9 @@ fn as_the_file_beside_it_says(name: &str) {
     assert_as_model(name, &ran.sets(), &expected, &Topology::default());
     let warned = usize::from(["abort-reasons.csv", "payroll.csv"].contains(&name));
     assert_eq!(ran.err.lines().filter(|l| l.starts_with("warning: ")).count(), warned, "{}", ran.err);
-    let rest: Vec<&str> = ran.err.lines().filter(|l| !l.starts_with("warning: ")).collect();
+    assert_eq!(ran.err.contains("keep their balances"), name == "shape-header.csv", "{}", ran.err);
+    let is_remark = |line: &&str| line.starts_with("warning: ") || line.contains("keep their balances");
+    let rest: Vec<&str> = ran.err.lines().filter(|line| !is_remark(line)).collect();
     assert_eq!(rest.len(), 1 + usize::from(name == "demo.csv"), "the directory, and a page: {}", ran.err);
     let dir = rest[0].strip_prefix("data directory: ").and_then(|l| l.split(" (").next()).expect("its place");
     assert!(!std::path::Path::new(dir).exists(), "{dir} is still there");

@@ -283,7 +283,7 @@ fn errors_and_help_say_what_really_works() {
     let mut guest = Guest::of(&all, 1);
     guest.stamp("OPEN a/EUR LIMIT 9");
     guest.stamp("HOLD a/EUR b/EUR 5 KEY card TTL 9000");
-    for request in ["CANCEL a/EUR", "POST a/EUR b/EUR 6", "WITHDRAW a/EUR 5"] {
+    for request in ["CANCEL a/EUR", "POST a/EUR c/EUR 5", "WITHDRAW a/EUR 5"] {
         assert!(
             guest.ask(&format!("{request} KEY card")).contains("while a reservation is open, VOID ends it")
         );

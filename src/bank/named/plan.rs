@@ -123,7 +123,7 @@ impl Ledger {
         legs.clear();
         let planning = Planning { ledger: self, block, entry, resolved, finding, rules };
         if !entry.request_key.is_empty() && self.owns(entry.account) {
-            self.check_request_key(entry, finding, planning.is_certain())?;
+            planning.check_request_key()?;
         }
         if let Kind::Open(limit) = entry.kind {
             *key = None;
@@ -221,6 +221,23 @@ impl Planning<'_> {
     #[inline]
     fn is_certain(&self) -> bool {
         self.block.searched >= self.ledger.forgotten && !self.finding.is_uncertain()
+    }
+
+    /// Checks that the request key is not cancelled, unless the payment is done already. An older
+    /// gateway may have made it under this very key, and dropped the key (A5).
+    #[cold]
+    fn check_request_key(&self) -> Result<(), PlanRefusal> {
+        let Planning { ledger, entry, finding, .. } = self;
+        let is_paid = |owner: u32| {
+            matches!(
+                self.check_key(self.key(owner)),
+                Err(PlanRefusal::Duplicate(_) | PlanRefusal::Declined(Decline::POSTED_WITHOUT_KEY))
+            )
+        };
+        if entry.kind.pays() && ledger.accounts.find(entry.account).is_some_and(is_paid) {
+            return Ok(());
+        }
+        ledger.check_uncancelled(entry, finding, self.is_certain())
     }
 
     /// Checks that the request may use its key (L5).

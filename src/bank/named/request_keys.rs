@@ -67,8 +67,7 @@ impl LedgerEntry<'_> {
 impl Ledger {
     /// Checks that the request key of `entry`, whose owner is in this shard, is not cancelled.
     /// `is_certain` says whether `finding` covers all uses that the state has forgotten.
-    #[cold]
-    pub(super) fn check_request_key(
+    pub(super) fn check_uncancelled(
         &self,
         entry: &LedgerEntry<'_>,
         finding: &KeyFinding,

@@ -251,8 +251,11 @@ impl Exchange {
             ExchangeState::Hold(key) => match json::hold(key, &page.entries) {
                 Some(object) => self.respond(&object.to_string()),
                 None => ExchangeStep::Refuse(
-                    Problem::coded(Code::NoHold, "this account has never had a hold under this key")
-                        .with_status(Status::NotFound),
+                    Problem::coded(
+                        Code::NoHold,
+                        "the books have no hold under this key; keys/{key} lists what they have",
+                    )
+                    .with_status(Status::NotFound),
                 ),
             },
             ExchangeState::ReplayedPost(request) => {

@@ -78,15 +78,15 @@ impl Simulation {
     }
 
     /// Mostly gives a request that can have a request key one: a new key, or the one that it has
-    /// already (L10). Older rules refuse it, so they get few.
+    /// already (L10). Rules without searches refuse it only after a wait, so they get few.
     fn add_request_key(&mut self, request: Request) -> Request {
         let turn = self.ledger.submissions;
-        let is_supported = Feature::RequestKeys.is_in(self.world.checker.lowest_level());
+        let is_prompt = Feature::Searches.is_in(self.world.checker.lowest_level());
         let takes_one = request.kind.refers_to_key()
             || matches!(request.kind, Kind::Open(_))
             || request.labels.reverses().is_some();
         match &request.key {
-            _ if !takes_one || turn.is_multiple_of(4) || !is_supported && turn % 16 != 1 => request,
+            _ if !takes_one || turn.is_multiple_of(4) || !is_prompt && turn % 16 != 1 => request,
             Some(key) if turn.is_multiple_of(5) && request.kind.refers_to_key() => {
                 request.clone().request_key(key)
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::bank::command::SplitStep;
 use crate::bank::named::SplitStatus;
 use crate::bank::named::split_plan::{self, NextStep};
-use crate::base::config::rules::{Feature, LEVEL_OF_0_4};
+use crate::base::config::rules::{Feature, LEVEL_OF_0_4, LEVEL_OF_0_5};
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::{NodeId, Reason, ShardId, Time};
 use crate::ledger::{Account, Limit, Request};
@@ -86,7 +86,8 @@ impl Plan {
             self.swarm.mend = self.swarm.mend.max(50);
         }
         if !rng.one_in(4) {
-            self.options.releases = self.options.releases.clone().with_old_level(LEVEL_OF_0_4);
+            let level = if self.options.seed.is_multiple_of(2) { LEVEL_OF_0_4 } else { LEVEL_OF_0_5 };
+            self.options.releases = self.options.releases.clone().with_old_level(level);
         }
     }
 

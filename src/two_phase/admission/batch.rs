@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::config::BucketMap;
 use crate::base::hash::DenseMap;
 use crate::base::types::{Incidental, ShardId, Transfer};
+use crate::two_phase::admission::level_gate;
 use crate::two_phase::admission::readiness::{LogReserve, TxnReadiness};
 use crate::two_phase::kinds::{AnyTxn, GroupContents};
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::transaction::{Participants, Transaction};
 
 /// Transactions and their tags, in the order of their submission.
@@ -184,15 +185,21 @@ impl Batches {
         overdue
     }
 
-    /// Rebuilds the batches according to a newer bucket map (G6).
-    pub(crate) fn reroute(&mut self, map: &BucketMap) {
+    /// Rebuilds the batches according to a newer bucket map (G6). Removes and returns the
+    /// transactions whose new participants are not known to support them.
+    pub(crate) fn reroute(&mut self, links: &ShardLinks) -> Vec<(u64, AnyTxn)> {
+        let mut unsupported = Vec::new();
         self.bucket_order = Incidental::default();
         for (_, TaggedQueue { tags, items }) in std::mem::take(&mut self.others) {
             for (tag, mut txn) in tags.into_iter().zip(items) {
-                txn.reroute(map);
-                self.push(tag, txn);
+                txn.reroute(links.map());
+                match level_gate::is_supported(&txn, links) {
+                    true => self.push(tag, txn),
+                    false => unsupported.push((tag, txn)),
+                }
             }
         }
+        unsupported
     }
 
     /// The number of transactions in `others`.

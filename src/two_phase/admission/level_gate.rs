@@ -19,6 +19,7 @@ use crate::base::types::{Reason, ShardId, Time};
 use crate::two_phase::admission::queue::{NotAdmitted, Unsent, ValidOp};
 use crate::two_phase::admission::readiness::{Needs, TxnReadiness};
 use crate::two_phase::io::Output;
+use crate::two_phase::kinds::AnyTxn;
 use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::links::servers::ShardReach;
@@ -113,6 +114,14 @@ fn requirement<'a>(unsent: &'a Unsent, links: &ShardLinks) -> Option<Requirement
         return Some(Requirement { feature, is_optional: true, is_everywhere: false, ..needed });
     }
     Some(needed)
+}
+
+/// Whether all participants of `txn` are known to have the feature that it needs. Whatever lets a
+/// transaction bypass [`await_level`], or gives it other participants afterwards, must check this.
+#[inline]
+pub(crate) fn is_supported(txn: &AnyTxn, links: &ShardLinks) -> bool {
+    let has = |feature| txn.participants().iter().all(|shard| links[shard.index()].level.has(feature));
+    txn.needs().is_none_or(|needs| has(needs.feature))
 }
 
 /// Whether a transaction waits only to find out whether its shards have its preferred feature, and

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::base::config::{BucketMap, Timeouts};
+use crate::base::config::Timeouts;
 use crate::base::types::{AccountId, Reason, Session, ShardId, Time, Transfer};
 use crate::two_phase::admission::batch::{Batches, TxnBatch};
 use crate::two_phase::admission::level_gate;
@@ -193,8 +193,10 @@ impl AdmissionQueue {
 
     /// See [`Batches::reroute`]. Other transactions get their new routes when they are next
     /// checked.
-    pub(crate) fn reroute_batches(&mut self, map: &BucketMap) {
-        self.batches.reroute(map);
+    pub(crate) fn reroute_batches(&mut self, now: Time, links: &ShardLinks) {
+        for (tag, txn) in self.batches.reroute(links) {
+            self.push(Unsent::new(now, tag, ValidOp::Txn(txn), links));
+        }
     }
 
     /// See [`Batches::offer`].

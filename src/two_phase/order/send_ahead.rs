@@ -163,11 +163,8 @@ impl Planner<'_> {
     /// Whether the participants have the feature that `txn` needs. A feature that is not newer than
     /// guards is assumed here, because `add_batch` checks for guards.
     fn has_level_of(&self, txn: &AnyTxn) -> bool {
-        let has = |shard: &ShardId, feature| self.context.links[shard.index()].level.has(feature);
-        txn.needs().is_none_or(|Needs { feature, .. }| {
-            feature.is_in(Feature::Guards.level())
-                || txn.participants().iter().all(|shard| has(shard, feature))
-        })
+        txn.needs().is_some_and(|Needs { feature, .. }| feature.is_in(Feature::Guards.level()))
+            || level_gate::is_supported(txn, self.context.links)
     }
 
     /// Returns the index of the first batch that `txn` may join, and its gate if it needs one.

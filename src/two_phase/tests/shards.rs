@@ -64,6 +64,9 @@ impl Shards {
         command::set_wall_time(&mut blocks, self.now.0 * if server == S2 { 2000 } else { 1000 });
         command::check(&blocks).expect("valid blocks");
         let bank = &mut self.banks[server.index()];
+        for block in command::blocks(&blocks).flatten() {
+            assert_eq!(block.missing_feature_at(bank.rules().level), None, "P4: {server}");
+        }
         let mut effects = SlotEffects::default();
         bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
         self.journals[server.index()].extend(effects.events.bytes());

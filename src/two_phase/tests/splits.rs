@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 use super::shards::{SHIPPED, Shards};
 use super::*;
 use crate::bank::command::{Parent, SplitStep};
-use crate::base::config::rules::LEVEL_OF_0_4;
+use crate::base::config::rules::{LEVEL_OF_0_4, LEVEL_OF_0_5};
 use crate::base::config::{Placement, Rules};
 use crate::ledger::{self, Account, Amount, Limit, bucket_of};
 
@@ -519,4 +519,22 @@ fn a_restored_bank_keeps_the_sessions_of_a_lost_child_apart() {
     let new = open_in_child(&mut restored);
     let founder = restored.banks[0].sessions();
     assert!(founder.is_expired(old) && !founder.is_expired(new), "G11: {old} {new}");
+}
+
+#[test]
+fn a_child_with_older_rules_gets_no_request_that_only_the_founders_support() {
+    for is_told_first in [true, false] {
+        let (mut shards, [x, y, _]) = bank_with(1, Rules { level: LEVEL_OF_0_5, ..SHIPPED });
+        shards.upgrade(S1);
+        let void = |account| Op::ledger(ledger::Request::void("none", account).request_key("own"));
+        assert!(matches!(shards.run([void(&x)])[..], [Outcome::Declined(_)]));
+        shards.cut_and_copy();
+        if is_told_first {
+            shards.tell_cut();
+            shards.round();
+        }
+        shards.step(Input::Submit { tag: 1000, op: void(&y) });
+        shards.tell_cut();
+        assert_eq!(shards.await_all(&[1000]), [Outcome::Unsupported], "{is_told_first}");
+    }
 }

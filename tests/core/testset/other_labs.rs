@@ -148,7 +148,8 @@ fn a_set_for_other_servers_is_left_out_whole_if_most_sets_fit() {
         Ok((kept, file.left_out.iter().map(|set| (set.number, set.fault.0)).collect()))
     };
     type Sets = Vec<(u64, usize)>;
-    let cases: [(&str, Result<(Sets, Sets), usize>); 7] = [
+    type Expected = Result<(Sets, Sets), usize>;
+    let cases: [(&str, Expected); 7] = [
         ("1,(1),[S1]\n2,(1),[S21]\n,(2)\n2,(x)\n3,(1),[S1]", Ok((vec![(1, 1), (3, 1)], vec![(2, 2)]))),
         ("1,(1),[S1]\n2,(1),[S1]\n,F(S21)\n,(2)\n3,(1),[S1]", Ok((vec![(1, 1), (3, 1)], vec![(2, 3)]))),
         ("1,(1),[S1]\n2,(1),[S1],[S21]\n1,(1),[S2]", Ok((vec![(1, 1), (1, 1)], vec![(2, 2)]))),

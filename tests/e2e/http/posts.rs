@@ -122,6 +122,8 @@ fn a_post_from_before_level_8_keeps_its_key() {
         eventually("the level", || (all.status(all.leader(1..=3))?.level == level).then_some(()));
         let mut http = Http::to(&all.config, 1);
         assert_eq!(http.keyed("one", &post).stamp(), paid, "A5");
+        // The shard knows nothing of that key, but must not deny the payment afterwards.
+        http.ask(&format!("POST /accounts/{name}/keys/one/cancel")).stamp();
         http.keyed("two", &post).assert_refused(409, "IDREUSED");
     }
 }

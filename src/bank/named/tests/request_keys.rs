@@ -59,6 +59,7 @@ fn the_state_and_the_index_give_the_same_answers() {
             ("POST a/EUR b/EUR 21 HOLD h KEY one", refused(Cause::KeyReused)),
             ("POST a/EUR b/EUR 9 KEY plain", plain.into()),
             ("POST a/EUR b/EUR 9 HOLD plain KEY one", Decline::POSTED_WITHOUT_KEY.into()),
+            ("POST a/EUR b/EUR 9 HOLD plain KEY never", Decline::POSTED_WITHOUT_KEY.into()),
             ("POST a/EUR b/EUR 10 HOLD open KEY one", Decline::ABOVE_HOLD.into()),
             ("POST a/EUR b/EUR 9 HOLD open KEY never", refused(Cause::Cancelled)),
             ("VOID a/EUR HOLD open KEY never", refused(Cause::Cancelled)),

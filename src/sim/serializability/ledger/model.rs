@@ -177,7 +177,7 @@ impl NamedAccountsModel {
 
     /// Answers a request, and applies it if the rules allow that.
     pub fn execute(&mut self, request: &Request) -> ModelAnswer {
-        if self.has_cancelled_request_key(request) {
+        if self.has_cancelled_request_key(request) && !request.kind.pays() {
             return ModelAnswer::Declined;
         }
         if self.executed.iter().any(|earlier| is_retry_of(request, earlier)) {
