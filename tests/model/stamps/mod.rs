@@ -86,7 +86,10 @@ impl State {
     }
 
     fn told_stamp(&self, client: usize) -> Option<Stamp> {
-        if let Some(Outcome::Stamped(stamp)) = self.told[client] { Some(stamp) } else { None }
+        match self.told[client] {
+            Some(Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => Some(stamp),
+            _ => None,
+        }
     }
 }
 
