@@ -9,6 +9,7 @@ pub(crate) mod hash;
 pub(crate) mod metrics;
 pub(crate) mod os;
 pub(crate) mod parallel;
+pub(crate) mod patience;
 pub(crate) mod print;
 pub(crate) mod signals;
 pub mod types;

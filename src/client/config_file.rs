@@ -16,6 +16,7 @@ use crate::base::types::NodeId;
 use crate::net::Address;
 use crate::net::connections::{Context, Endpoints};
 use crate::net::security::certificate::CertificateSubject;
+use crate::net::security::proxies::Proxies;
 use crate::net::security::users::check_name;
 use crate::net::security::{OPERATOR, Security, Tls};
 
@@ -72,6 +73,8 @@ struct ClientsTable {
     require_id: bool,
     #[serde(default)]
     host_names: Vec<String>,
+    #[serde(default)]
+    proxies: Vec<String>,
 }
 
 /// A valid configuration.
@@ -148,7 +151,7 @@ pub fn check(path: &Path, text: &str) -> Result<ClusterConfig, String> {
 }
 
 fn check_with_certificates(path: &Path, text: &str) -> Result<(ClusterConfig, PathBuf), ConfigError> {
-    let (mut config, TlsSettings { tls, dir }) =
+    let (mut config, TlsSettings { tls, dir, proxies }) =
         parse(text).map_err(|e| ConfigError::Invalid(path.into(), e))?;
     let configured_dir = dir.unwrap_or_else(|| DEFAULT_CERTIFICATES.into());
     let resolved_dir =
@@ -158,7 +161,9 @@ fn check_with_certificates(path: &Path, text: &str) -> Result<(ClusterConfig, Pa
         let user = std::env::var(USER).unwrap_or_else(|_| OPERATOR.into());
         check_name(&user).map_err(|e| ConfigError::User(Fault::new(e)))?;
         let me = CertificateSubject::User(user);
-        config.context.secure(&Arc::new(Security::new(dir.clone(), tls == Tls::Required, me)));
+        config
+            .context
+            .secure(&Arc::new(Security::new(dir.clone(), tls == Tls::Required, me).with_proxies(proxies)));
     }
     Ok((config, dir))
 }
@@ -168,6 +173,7 @@ struct TlsSettings {
     tls: Tls,
     /// The directory of certificates and keys, relative to the directory of the configuration file.
     dir: Option<PathBuf>,
+    proxies: Proxies,
 }
 
 /// Parses the address of a server.
@@ -280,6 +286,12 @@ fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
     for endpoints in addresses.values_mut() {
         endpoints.client.set_aliases(host_names);
     }
+    let proxies = Proxies::parse(&file.clients.proxies).map_err(|text| {
+        Fault::new(format!(
+            "[clients] proxies: {text:?} is no IP address; write one such as \"10.0.0.9\", or a network such as \
+             \"10.0.0.0/24\""
+        ))
+    })?;
     let context = Context { cluster_id, topology, timeouts, addresses };
     let config = ClusterConfig {
         context,
@@ -293,7 +305,7 @@ fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
         },
         allow_admin: file.allow_admin,
     };
-    Ok((config, TlsSettings { tls, dir: file.certificates }))
+    Ok((config, TlsSettings { tls, dir: file.certificates, proxies }))
 }
 
 #[cfg(test)]

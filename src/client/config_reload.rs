@@ -86,9 +86,9 @@ impl ReloadedConfig {
         ConfigState { addresses, findings, listed_clusters, failed_reloads }
     }
 
-    /// Starts a thread that checks the file every second, so that the event loop of the server `me`
-    /// does not have to. The thread calls `on_change` whenever the result of [`Self::compare_with`]
-    /// changes.
+    /// Starts a thread that checks the file, the certificates and the users every second, so that
+    /// the event loop of the server `me` does not have to. The thread calls `on_change` whenever
+    /// the result of [`Self::compare_with`] changes.
     pub(crate) fn watch(
         self,
         me: NodeId,
@@ -102,6 +102,9 @@ impl ReloadedConfig {
             let mut reported =
                 Arc::new(ConfigState { addresses, findings: Vec::new(), listed_clusters, failed_reloads: 0 });
             while dropped.recv_timeout(RELOAD_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                if let Some(security) = started.context.security() {
+                    security.refresh();
+                }
                 let news = self.compare_with(me, &started);
                 if news != *reported {
                     log_changes(me, &reported, &news);
@@ -160,7 +163,12 @@ fn needs_restart(me: NodeId, started: &ClusterConfig, current: &ClusterConfig) -
         ("[timeouts]", old.timeouts != new.timeouts),
         ("[keep]", old.keep != new.keep),
         ("[limits]", old.connections != new.connections),
-        ("[clients]", old.require_id != new.require_id || aliases(started, me) != aliases(current, me)),
+        (
+            "[clients]",
+            old.require_id != new.require_id
+                || aliases(started, me) != aliases(current, me)
+                || old_tls.zip(new_tls).is_some_and(|(old, new)| old.proxies() != new.proxies()),
+        ),
     ];
     parts.into_iter().filter_map(|(part, differs)| differs.then_some(part)).collect()
 }

@@ -1,10 +1,10 @@
 //! Checks passwords on a separate thread, because hashing one deliberately takes tens of
 //! milliseconds.
 //!
-//! Wrong passwords slow down the [`network`] that sends them. After a few for one user, each
-//! further check of that user from that network waits for a backoff that doubles each time. After
-//! more, so do the checks of all users from that network. A network may have only one delayed check
-//! in the queue. Checks from other networks are not delayed.
+//! Wrong passwords slow down the checks of one user from the [`network`] that sends them. After a
+//! few, each further check waits for a backoff that doubles each time. A network may have only one
+//! delayed check in the queue. Other users are not delayed, because all clients of a proxy may have
+//! one address.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -22,10 +22,8 @@ use crate::gateway::resp::command::Credentials;
 use crate::net::connections::refusals::LOGINS;
 use crate::net::security::users::verify_password;
 
-/// The number of wrong passwords that a network may send before the backoff begins: for one user,
-/// and for all users together.
+/// The number of wrong passwords for one user that a network may send before the backoff begins.
 const FREE_FAILURES_PER_USER: u32 = 3;
-const FREE_FAILURES_PER_NETWORK: u32 = 16;
 /// The first backoff. It doubles with each further wrong password, up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(16);
@@ -135,27 +133,13 @@ struct UserFailures {
     digest: [u8; 32],
 }
 
-/// Returns the end of the backoff after `count` wrong passwords, the latest of which was checked at
-/// `last`. Returns `None` if `count` is below `free`.
-fn backoff_end(count: u32, free: u32, last: Instant) -> Option<Instant> {
-    let more = count.checked_sub(free)?;
-    Some(last + (INITIAL_BACKOFF * (1 << more.min(8))).min(MAX_BACKOFF))
-}
-
 impl WrongPasswords {
     /// Returns the earliest time at which a check may run, which may have passed. Returns `None` if
-    /// no backoff applies to its user or its network.
+    /// no backoff applies.
     fn earliest_time(&self, PasswordCheck { remote, user, .. }: &PasswordCheck) -> Option<Instant> {
-        let by_user = self.0.get(remote)?;
-        let user_backoff = by_user
-            .get(user)
-            .and_then(|failed| backoff_end(failed.count, FREE_FAILURES_PER_USER, failed.last));
-        let last = by_user.values().map(|failed| failed.last).max()?;
-        // Each user's contribution is capped, so that a program that keeps sending an outdated
-        // password does not lock out the other users.
-        let total = by_user.values().map(|failed| failed.count.min(FREE_FAILURES_PER_USER)).sum();
-        let network_backoff = backoff_end(total, FREE_FAILURES_PER_NETWORK, last);
-        user_backoff.max(network_backoff)
+        let failed = self.0.get(remote)?.get(user)?;
+        let more = failed.count.checked_sub(FREE_FAILURES_PER_USER)?;
+        Some(failed.last + (INITIAL_BACKOFF * (1 << more.min(8))).min(MAX_BACKOFF))
     }
 
     /// Returns the end of the backoff that delays a check at `now`, if there is one.
@@ -461,12 +445,12 @@ mod tests {
             [Some(MAX_BACKOFF), None]
         );
         checker.failures.0.clear();
-        // One password for many names.
-        for name in 0..FREE_FAILURES_PER_NETWORK {
+        // Behind a proxy, the guesses for many names come from the address of all users.
+        for name in 0..100 {
             let check = from(guesser, &name.to_string(), "123456", None);
             checker.failures.record(&check, Some(WRONG), Instant::now());
         }
-        assert_eq!(pause(&checker, guesser, "carol"), Some(INITIAL_BACKOFF));
+        assert_eq!(pause(&checker, guesser, "carol"), None);
         checker.failures.forget_old(Instant::now() + FORGET_AFTER);
         assert!(checker.failures.0.is_empty());
     }

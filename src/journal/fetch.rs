@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::files::{FileSpan, Files};
 use crate::bank::named::{Anchor, JournalEvent};
 use crate::base::config::{Limits, Timeouts};
+use crate::base::patience::Patience;
 use crate::base::types::{NodeId, Time, Value};
 use crate::shard::Notice;
 use crate::wal::Disk;
@@ -84,7 +85,9 @@ pub(super) struct Fetcher {
     is_request_pending: bool,
     /// The time of the next request, at which a pending one counts as failed.
     pub due: Time,
+    /// The shortest timeout of a request.
     timeout: Duration,
+    patience: Patience,
     /// The delay between a useless answer and the next request.
     backoff: Duration,
     piece_bytes: u64,
@@ -104,6 +107,7 @@ impl Fetcher {
             is_request_pending: false,
             due: Time::default(),
             timeout: timeouts.election(),
+            patience: Patience::default(),
             backoff: timeouts.heartbeat(),
             piece_bytes: limits.piece_bytes.into(),
             max_file_bytes: limits.journal_file_bytes + JournalEvent::MAX_BYTES as u64,
@@ -140,7 +144,7 @@ impl Fetcher {
         let (_, received) = self.current.get_or_insert((end, None));
         let from = received.as_ref().map(|got| got.start.position + got.bytes.len() as u64);
         self.outbox.push((self.sources[0], KeeperMessage::Want { end: end.position, from }));
-        self.due = now + self.timeout;
+        self.due = now + self.patience.ask(now, self.timeout);
     }
 
     /// Handles a message from `peer`.
@@ -172,7 +176,10 @@ impl Fetcher {
                     });
                 }
             }
-            KeeperMessage::Unavailable { end } if is_awaited(end) => self.due = now + self.backoff,
+            KeeperMessage::Unavailable { end } if is_awaited(end) && peer == self.sources[0] => {
+                self.patience.record_answer(now);
+                self.due = now + self.backoff;
+            }
             _ => {}
         }
         Ok(())
@@ -221,6 +228,7 @@ impl Fetcher {
             *received = Some(PartialFile { start, reached: start, bytes: Vec::new() });
         }
         let got = received.as_mut().filter(|got| follows(got))?;
+        self.patience.record_answer(now);
         got.bytes.extend_from_slice(&bytes[..bytes.len().min((end.position - from) as usize)]);
         let intact = |got: &PartialFile| (got.reached.position - got.start.position) as usize;
         let reached = got.reached.follow(&got.bytes[intact(got)..], end.position);

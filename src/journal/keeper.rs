@@ -16,6 +16,7 @@ use super::durable::SyncProgress;
 use super::fetch::{Fetcher, KeeperMessage};
 use super::files::{self, FileSpan, Files};
 use super::index::JournalIndex;
+use super::lookup::{EncodedEntry, LookupResult};
 use super::pace::{CHECK_INTERVAL, delay_after_check};
 use super::view::{JournalView, ReadFailure};
 use crate::base::codec;
@@ -55,6 +56,7 @@ pub(super) enum JournalOutput<F> {
     View(Arc<JournalView<F>>),
     Message(NodeId, Value),
     Answer(ClientId, ShardResponse),
+    Lookup(EncodedEntry, LookupResult),
     Notice(Notice),
     /// The disk has failed, and the keeper has ended.
     Failed(io::Error),

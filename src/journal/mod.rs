@@ -10,7 +10,7 @@
 //!  Shard ─ Journal::poll ─ events ───► files/    writes, checks
 //!            │  ▲                      fetch.rs  repairs from peers
 //!            │  └───────── view ────── index.rs  builds, merges
-//!            ├─ search.rs: old keys
+//!            ├─ search.rs: keys that may be old ──────────────────► lookup.rs
 //!            └─ queries, each with a view ────────────────────────► reader.rs, order.rs
 //! ```
 //!
@@ -45,6 +45,7 @@ mod fetch;
 mod files;
 mod index;
 mod keeper;
+mod lookup;
 mod order;
 mod ownership;
 mod pace;
@@ -63,11 +64,12 @@ mod view;
 use std::io;
 use std::sync::Arc;
 
-use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
+use crossbeam::channel::{Receiver, Sender, unbounded};
 
+use crate::base::types::Time;
 use crate::ledger::Unread;
 use crate::shard::drive::Ports;
-use crate::shard::{Event, ExcerptRequest, JournalProgress, JournalReadTask, NamedMessage, Shard};
+use crate::shard::{Event, JournalProgress, NamedMessage, Shard};
 use crate::two_phase::message::ShardResponse;
 use crate::wal::Disk;
 
@@ -79,12 +81,14 @@ pub use files::{FileSpan, Files, contiguous_end};
 pub use keeper::Keeper;
 pub use reader::JournalReader;
 pub use recent::RecentEvents;
+pub(crate) use recent::RecentEventsQuery;
 pub(crate) use stored::JournalSurvey;
 pub use stored::{Inventory, StoredFile};
 
 use cold::Volume;
-use cold::events::EventCache;
 use keeper::{JournalOutput, KeeperJob};
+use reader::{ReaderQueues, reader_queues};
+use search::KeySearcher;
 use view::{JournalView, ReadFailure};
 
 /// The number of queries that may wait for the reader. Further ones are answered *busy*.
@@ -100,11 +104,8 @@ pub struct Journal<D: Disk> {
     view: Arc<JournalView<D::File>>,
     jobs: Sender<KeeperJob>,
     updates: Receiver<JournalOutput<D::File>>,
-    tasks: Sender<(JournalReadTask, Arc<JournalView<D::File>>)>,
-    excerpts: Sender<(ExcerptRequest, Arc<JournalView<D::File>>)>,
-    /// Whether a search for keys has to continue in the next turn.
-    is_searching: bool,
-    cold_events: Option<EventCache>,
+    reader: ReaderQueues<D::File>,
+    keys: KeySearcher<D::File>,
     volume: Option<Arc<Volume>>,
 }
 
@@ -125,34 +126,20 @@ pub fn open<D: Disk + Clone>(
 ) -> io::Result<(Journal<D>, Keeper<D>, JournalReader<D>)> {
     let (jobs, queued_jobs) = unbounded();
     let (update_sender, updates) = unbounded();
-    let (tasks, queued_tasks) = bounded(MAX_QUEUED_TASKS);
-    let (excerpts, queued_excerpts) = bounded(MAX_QUEUED_EXCERPTS);
+    let (queues, inbox) = reader_queues();
     let reader = JournalReader::new(
         disk.clone(),
         shard.shard(),
-        queued_tasks,
-        queued_excerpts,
+        inbox,
         update_sender.clone(),
         jobs.clone(),
         shard.limits().journal_file_bytes,
     );
     let keeper = Keeper::open(disk, shard, queued_jobs, update_sender)?;
     let view = Arc::new(keeper.view());
-    Ok((
-        Journal {
-            disk: disk.clone(),
-            view,
-            jobs,
-            updates,
-            tasks,
-            excerpts,
-            is_searching: false,
-            cold_events: None,
-            volume: None,
-        },
-        keeper,
-        reader,
-    ))
+    let keys = KeySearcher::new(queues.lookups.clone());
+    let journal = Journal { disk: disk.clone(), view, jobs, updates, reader: queues, keys, volume: None };
+    Ok((journal, keeper, reader))
 }
 
 impl<D: Disk> Journal<D> {
@@ -162,33 +149,24 @@ impl<D: Disk> Journal<D> {
     /// # Errors
     ///
     /// The disk failed or the keeper has ended, and the server must stop.
-    pub fn poll(&mut self, shard: &mut Shard, ports: &mut impl Ports) -> io::Result<()> {
+    pub fn poll(&mut self, now: Time, shard: &mut Shard, ports: &mut impl Ports) -> io::Result<()> {
         for update in self.updates.try_iter() {
             match update {
                 JournalOutput::View(view) => self.view = view,
                 JournalOutput::Message(to, bytes) => ports.peer(to, &NamedMessage::Journal(bytes).into()),
                 JournalOutput::Answer(client, response) => ports.client(client, response),
+                JournalOutput::Lookup(entry, result) => self.keys.receive(entry, result),
                 JournalOutput::Notice(notice) => ports.shard_event(Event::Journal(notice)),
                 JournalOutput::Failed(error) => return Err(error),
             }
         }
         let lacks_cold_files = self.volume.as_deref().is_some_and(Volume::has_unreadable_files);
         let orders = shard.take_journal_work(JournalProgress { lacks_cold_files, ..self.view.progress });
-        let mut read_failures = Vec::new();
-        if let Some(cache) = &mut self.cold_events {
-            cache.receive();
-        }
-        self.is_searching = !search::search_keys(
-            &self.disk,
-            &self.view,
-            self.cold_events.as_mut(),
-            shard,
-            &mut read_failures,
-        );
+        self.keys.search(now, &self.view, shard);
         let events = (!orders.chunks.is_empty()).then_some(KeeperJob::Write(orders.chunks, orders.listed));
         let writes = events.into_iter().chain(orders.syncs.then_some(KeeperJob::Sync));
         let messages = orders.messages.into_iter().map(|(from, bytes)| KeeperJob::Message(from, bytes));
-        for job in writes.chain(messages).chain(read_failures.into_iter().map(KeeperJob::Check)) {
+        for job in writes.chain(messages) {
             // A keeper that ended after a failure has queued its error, which the next call
             // returns.
             if self.jobs.send(job).is_err() && self.updates.is_empty() {
@@ -197,12 +175,12 @@ impl<D: Disk> Journal<D> {
         }
         for excerpt in orders.excerpts {
             // A child that gets no answer asks another server.
-            let _ = self.excerpts.try_send((excerpt, self.view.clone()));
+            let _ = self.reader.excerpts.try_send((excerpt, self.view.clone()));
         }
         for task in orders.tasks {
             let client = task.client;
             let request = task.request;
-            if self.tasks.try_send((task, self.view.clone())).is_err() {
+            if self.reader.tasks.try_send((task, self.view.clone())).is_err() {
                 ports.client(
                     client,
                     ShardResponse::Books { request, told: Box::new(Err(Unread::Busy(shard.shard()))) },
@@ -220,6 +198,6 @@ impl<D: Disk> Journal<D> {
 
     /// Whether [`Journal::poll`] has work to do, even if the core has none.
     pub fn has_work(&self) -> bool {
-        self.is_searching || !self.updates.is_empty()
+        !self.updates.is_empty()
     }
 }

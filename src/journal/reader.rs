@@ -4,19 +4,23 @@
 //! A sum of balances in the distant past may take longer than any timeout. Cheaper queries
 //! therefore go first: before each answer, and during the *breaks* that a sum takes (Q3). The
 //! result of a long sum is cached for the retries that clients and coordinators send meanwhile.
+//!
+//! The reader also looks up old idempotency keys for the leader (J3). Payments wait for these
+//! lookups, so some of them go before each query.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crossbeam::channel::{Receiver, Select, Sender};
+use crossbeam::channel::{Receiver, Select, Sender, bounded, unbounded};
 
 use super::cold::ColdForwarder;
 use super::keeper::{JournalOutput, KeeperJob};
+use super::lookup::{self, KeyLookup, LookupResult};
 use super::order::{EventFilter, OrderedReader};
 use super::ownership::Ownership;
 use super::view::{EventSource, JournalView, ReadFailure};
-use super::{MAX_QUEUED_TASKS, excerpt, scans};
-use crate::bank::command::LedgerEntry;
+use super::{MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS, excerpt, scans};
+use crate::bank::command::{KeyFinding, LedgerEntry};
 use crate::bank::named::{IndexRecord, Topic, index_hash, mark_index_hash, reference_hash};
 use crate::base::types::ShardId;
 use crate::ledger::cost::QueryCost;
@@ -40,7 +44,33 @@ const BREAKS_PER_FILE: u64 = 64;
 
 /// A query, with the view of the journal in which it is answered.
 type QueuedTask<D> = (JournalReadTask, Arc<JournalView<<D as Disk>::File>>);
-type Excerpts<D> = Receiver<(ExcerptRequest, Arc<JournalView<<D as Disk>::File>>)>;
+
+/// The number of keys that are looked up in a row, and that number while a query waits.
+const LOOKUPS_AT_ONCE: usize = 64;
+const LOOKUPS_BEFORE_QUERY: usize = 4;
+
+/// The sending ends of a reader's queues.
+pub(super) struct ReaderQueues<F> {
+    pub tasks: Sender<(JournalReadTask, Arc<JournalView<F>>)>,
+    pub excerpts: Sender<(ExcerptRequest, Arc<JournalView<F>>)>,
+    /// The [search](super::search) limits the number of lookups.
+    pub lookups: Sender<KeyLookup<F>>,
+}
+
+/// The receiving ends of a reader's queues.
+pub(super) struct ReaderInbox<F> {
+    tasks: Receiver<(JournalReadTask, Arc<JournalView<F>>)>,
+    excerpts: Receiver<(ExcerptRequest, Arc<JournalView<F>>)>,
+    lookups: Receiver<KeyLookup<F>>,
+}
+
+pub(super) fn reader_queues<F>() -> (ReaderQueues<F>, ReaderInbox<F>) {
+    let (tasks, queued_tasks) = bounded(MAX_QUEUED_TASKS);
+    let (excerpts, queued_excerpts) = bounded(MAX_QUEUED_EXCERPTS);
+    let (lookups, queued_lookups) = unbounded();
+    let inbox = ReaderInbox { tasks: queued_tasks, excerpts: queued_excerpts, lookups: queued_lookups };
+    (ReaderQueues { tasks, excerpts, lookups }, inbox)
+}
 
 /// An in-memory index of the events after the last sorted run. It is built when a query needs it,
 /// so a bank without readers pays nothing for it.
@@ -97,8 +127,9 @@ impl RecentIndex {
 pub struct JournalReader<D: Disk> {
     disk: D,
     shard: ShardId,
-    tasks: Receiver<QueuedTask<D>>,
-    excerpts: Excerpts<D>,
+    inbox: ReaderInbox<D::File>,
+    /// The lookups that were taken from the inbox, newest last.
+    lookups: Vec<KeyLookup<D::File>>,
     updates: Sender<JournalOutput<D::File>>,
     jobs: Sender<KeeperJob>,
     recent: RecentIndex,
@@ -115,8 +146,7 @@ impl<D: Disk + Clone> JournalReader<D> {
     pub(super) fn new(
         disk: D,
         shard: ShardId,
-        tasks: Receiver<QueuedTask<D>>,
-        excerpts: Excerpts<D>,
+        inbox: ReaderInbox<D::File>,
         updates: Sender<JournalOutput<D::File>>,
         jobs: Sender<KeeperJob>,
         file_bytes: u64,
@@ -124,8 +154,8 @@ impl<D: Disk + Clone> JournalReader<D> {
         JournalReader {
             disk,
             shard,
-            tasks,
-            excerpts,
+            inbox,
+            lookups: Vec::new(),
             updates,
             jobs,
             recent: RecentIndex::default(),
@@ -137,26 +167,27 @@ impl<D: Disk + Clone> JournalReader<D> {
     }
 
     /// Creates another reader of the same journal, with its own queues.
-    pub(super) fn sibling(&self, tasks: Receiver<QueuedTask<D>>, excerpts: Excerpts<D>) -> JournalReader<D> {
+    pub(super) fn sibling(&self, inbox: ReaderInbox<D::File>) -> JournalReader<D> {
         let file_bytes = self.break_bytes * BREAKS_PER_FILE;
         JournalReader::new(
             self.disk.clone(),
             self.shard,
-            tasks,
-            excerpts,
+            inbox,
             self.updates.clone(),
             self.jobs.clone(),
             file_bytes,
         )
     }
 
-    /// Whether a query or a request for an excerpt waits.
+    /// Whether a query, a lookup or a request for an excerpt waits.
     pub fn has_work(&self) -> bool {
-        !self.tasks.is_empty() || !self.postponed.is_empty() || !self.excerpts.is_empty()
+        let ReaderInbox { tasks, excerpts, lookups } = &self.inbox;
+        !(tasks.is_empty() && excerpts.is_empty() && lookups.is_empty())
+            || !self.postponed.is_empty()
+            || !self.lookups.is_empty()
     }
 
-    /// Waits for a query or a request for an excerpt, and answers it. Returns `false` once the
-    /// server has stopped.
+    /// Waits for work, and does a part of it. Returns `false` once the server has stopped.
     pub fn work(&mut self) -> bool {
         self.work_and_wake(&|| {})
     }
@@ -165,15 +196,17 @@ impl<D: Disk + Clone> JournalReader<D> {
     pub(crate) fn work_and_wake(&mut self, wake: &dyn Fn()) -> bool {
         if !self.has_work() {
             let mut either = Select::new();
-            either.recv(&self.tasks);
-            either.recv(&self.excerpts);
+            either.recv(&self.inbox.tasks);
+            either.recv(&self.inbox.excerpts);
+            either.recv(&self.inbox.lookups);
             either.ready();
         }
+        self.look_up_keys(wake);
         self.send_excerpt(wake);
         if let Some(queued) = self.postponed.pop_front() {
             return self.serve(&queued, wake);
         }
-        match self.tasks.try_recv() {
+        match self.inbox.tasks.try_recv() {
             Ok(queued) => self.serve(&queued, wake),
             Err(error) => error.is_empty(),
         }
@@ -199,10 +232,39 @@ impl<D: Disk + Clone> JournalReader<D> {
         sent.is_ok()
     }
 
+    /// Does some of the waiting lookups. The newest goes first, so that a new key which passes a
+    /// filter by chance does not wait behind a flood of old ones.
+    fn look_up_keys(&mut self, wake: &dyn Fn()) {
+        let mut has_answered = false;
+        for done in 0..LOOKUPS_AT_ONCE {
+            if done >= LOOKUPS_BEFORE_QUERY && !self.inbox.tasks.is_empty() {
+                break;
+            }
+            self.lookups.extend(self.inbox.lookups.try_iter());
+            let Some((entry, view)) = self.lookups.pop() else { break };
+            let found = lookup::look_up(&self.disk, &view, &entry);
+            if let (Err(failure), Some(cold)) = (&found, &self.forwarder)
+                && cold.forward_lookup(&self.disk, &view, *failure, &entry)
+            {
+                continue;
+            }
+            let finding = found.unwrap_or_else(|failure| {
+                let _ = self.jobs.send(KeeperJob::Check(failure));
+                KeyFinding::uncertain()
+            });
+            let result = LookupResult { finding, indexed: view.progress.indexed };
+            let _ = self.updates.send(JournalOutput::Lookup(entry, result));
+            has_answered = true;
+        }
+        if has_answered {
+            wake();
+        }
+    }
+
     /// Answers the request of a child shard, if one waits. It overtakes the queries, because the
     /// child's accounts may be waiting for these bytes.
     fn send_excerpt(&self, wake: &dyn Fn()) {
-        let Ok((wanted, view)) = self.excerpts.try_recv() else { return };
+        let Ok((wanted, view)) = self.inbox.excerpts.try_recv() else { return };
         let read = excerpt::read(&self.disk, &view, &wanted);
         if let (Err(failure), Some(cold)) = (&read, &self.forwarder)
             && cold.forward_excerpt(&self.disk, &view, *failure, &wanted).is_some()
@@ -223,16 +285,17 @@ impl<D: Disk + Clone> JournalReader<D> {
         Some(answer.clone())
     }
 
-    /// Answers a waiting request for an excerpt, and the waiting queries that are cheaper than
+    /// Answers waiting lookups, a request for an excerpt, and the queries that are cheaper than
     /// `cost` or have a cached answer. The other queries are postponed, or refused as busy if too
     /// many are. The cheapest kind of query takes no break.
     fn take_break(&mut self, cost: QueryCost, wake: &dyn Fn()) {
         if cost == QueryCost::Page {
             return;
         }
+        self.look_up_keys(wake);
         self.send_excerpt(wake);
-        for _ in 0..self.tasks.len() {
-            let Ok(queued) = self.tasks.try_recv() else { break };
+        for _ in 0..self.inbox.tasks.len() {
+            let Ok(queued) = self.inbox.tasks.try_recv() else { break };
             let (task, _) = &queued;
             if task.query.cost() == QueryCost::Page || self.cached_sum(task).is_some() {
                 self.serve(&queued, wake);

@@ -6,8 +6,8 @@ use super::copies::{Extent, JournalCopy, overlay};
 use super::files;
 use super::stored::Inventory;
 use crate::bank::named::JournalEvent;
-use crate::base::types::Value;
-use crate::shard::Shard;
+use crate::base::types::{NodeId, Value};
+use crate::shard::{EventChunk, Shard};
 use crate::wal::SharedDisk;
 
 /// Consecutive, intact events.
@@ -18,19 +18,32 @@ pub struct RecentEvents {
     bytes: Value,
 }
 
-impl RecentEvents {
-    /// Reads backwards from the position `end`, or from the end of the journal if that is earlier.
-    /// It stops after [`Extent::MAX_BYTES`], and at events that are missing on this server. The
-    /// event loop calls this, so it also stops at cold files (J9).
-    pub(crate) fn read(shard: &Shard, disk: &impl SharedDisk, end: u64) -> RecentEvents {
+/// The part of a server's state from which another thread reads its [`RecentEvents`].
+pub(crate) struct RecentEventsQuery {
+    server: NodeId,
+    end: u64,
+    unwritten: Vec<EventChunk>,
+}
+
+impl RecentEventsQuery {
+    /// Asks for the events before the position `end`, or before the end of the journal if that is
+    /// earlier.
+    pub(crate) fn new(shard: &Shard, end: u64) -> RecentEventsQuery {
         let end = end.min(shard.bank().ledger().head().position);
+        RecentEventsQuery { server: shard.id(), end, unwritten: shard.unwritten_events().cloned().collect() }
+    }
+
+    /// Reads backwards. It stops after [`Extent::MAX_BYTES`], at events that are missing on this
+    /// server, and at cold files (J9).
+    pub(crate) fn read(self, disk: &impl SharedDisk) -> RecentEvents {
+        let RecentEventsQuery { server, end, unwritten } = self;
         let first = end.saturating_sub(Extent::MAX_BYTES);
         let hot = disk.clone();
         let read = move |extent: Extent| files::read_events(&hot, extent.file, extent.skip, extent.length);
-        let mut copy = JournalCopy::new(shard.id().to_string(), read);
+        let mut copy = JournalCopy::new(server.to_string(), read);
         copy.inventory = Inventory::of(disk).unwrap_or_default();
         let mut bytes = copy.stored(&(first..end));
-        for piece in shard.unwritten_events() {
+        for piece in unwritten {
             overlay(&mut bytes, first, &piece.bytes.0, piece.start.position);
         }
         let mut start = bytes.len();
@@ -39,7 +52,9 @@ impl RecentEvents {
         }
         RecentEvents { start: first + start as u64, bytes: Value::from_slice(&bytes[start..]) }
     }
+}
 
+impl RecentEvents {
     /// Whether the reading stopped before its limit, at events that are missing, damaged or in a
     /// cold file.
     pub(crate) fn starts_after_gap(&self) -> bool {

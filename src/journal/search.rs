@@ -1,201 +1,192 @@
 //! A leader's search of the index for the idempotency keys of the requests that it is about to
-//! propose (J3).
+//! propose (J3). It reads no file (Q6).
 //!
-//! The Bloom filters in memory exclude nearly every new key. The other keys need a disk read, and
-//! each turn of the event loop reads only a few of them, so a flood of old keys cannot stall it.
+//! The Bloom filters in memory exclude nearly every new key. The reader [looks up](super::lookup)
+//! the others. All later requests wait behind a search, so it waits only while the reader is as
+//! fast as with cached files. A key that is still unknown then is *uncertain*, and its result is
+//! ready when the coordinator retries the request.
 
-use super::cold::events::EventCache;
-use super::run::{FilterProbe, PageCache};
-use super::view::{EventSource, JournalView, ReadFailure};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam::channel::Sender;
+
+use super::lookup::{EncodedEntry, KeyLookup, LookupResult, Probes};
+use super::run::FilterProbe;
+use super::view::JournalView;
 use crate::bank::command::{self, Command, KeyFinding, LedgerEntry};
-use crate::bank::named::{IndexRecord, JournalEvent, Topic, index_hash, index_hashes, mark_index_hash};
+use crate::bank::named::index_hashes;
 use crate::base::config::{Buckets, Placement};
-use crate::base::types::Value;
+use crate::base::types::{Time, Value};
 use crate::ledger::bucket_of;
 use crate::shard::{KeySearch, Shard};
-use crate::wal::Disk;
+use crate::wal::DiskFile;
 
-/// The maximum number of keys for which one turn reads the disk.
-const READS_PER_TURN: usize = 64;
 /// The number of keys that are prefetched together, so that their cache misses overlap.
 const BATCH: usize = 16;
+/// A search waits for the reader for this time, and [`WAIT_PER_LOOKUP`] longer for each lookup that
+/// the reader finishes meanwhile. The wait ends in the next turn, at the latest with a heartbeat.
+const WAIT: Duration = Duration::from_millis(20);
+const WAIT_PER_LOOKUP: Duration = Duration::from_micros(100);
+/// The most bytes of entries that wait for the reader, and of those whose results are kept.
+const MAX_BYTES: usize = 8 * 1024 * 1024;
 
-struct Searcher<'a, D: Disk> {
-    view: &'a JournalView<D::File>,
-    source: EventSource<'a, D>,
-    disk: &'a D,
-    cold_events: Option<&'a mut EventCache>,
-    /// The buckets whose keys are searched. `None` searches all keys.
-    buckets: Option<Buckets>,
-    reads_left: usize,
-    read_failures: &'a mut Vec<ReadFailure>,
+/// The event loop's record of the lookups that the reader is doing, or has done.
+pub(super) struct KeySearcher<F> {
+    reader: Sender<KeyLookup<F>>,
+    /// The result for each entry. It is `None` while the reader has yet to answer.
+    lookups: BTreeMap<EncodedEntry, Option<LookupResult>>,
+    unanswered_bytes: usize,
+    /// The entries of the results that have arrived, oldest first, and their total size.
+    answered: VecDeque<EncodedEntry>,
+    answered_bytes: usize,
+    /// The number of results that have ever arrived.
+    finished: u64,
 }
 
-/// The hashes that are searched for one request.
-struct Probes {
-    key: FilterProbe,
-    /// For a `CANCEL`: the mark of the requests that have its key as their request key (L10).
-    mark: Option<FilterProbe>,
-    request_key: Option<FilterProbe>,
-}
-
-impl Probes {
-    fn of(entry: &LedgerEntry<'_>, key: FilterProbe) -> Probes {
-        let mark = || FilterProbe::new(mark_index_hash(entry.account, entry.key));
-        let request_key = || FilterProbe::new(index_hash(entry.account, entry.request_key));
-        Probes {
-            key,
-            mark: entry.cancels_key().then(mark),
-            request_key: (!entry.request_key.is_empty()).then(request_key),
+impl<F: DiskFile> KeySearcher<F> {
+    pub(super) fn new(reader: Sender<KeyLookup<F>>) -> KeySearcher<F> {
+        KeySearcher {
+            reader,
+            lookups: BTreeMap::new(),
+            unanswered_bytes: 0,
+            answered: VecDeque::new(),
+            answered_bytes: 0,
+            finished: 0,
         }
     }
 
-    fn all(&self) -> impl Iterator<Item = &FilterProbe> {
-        [&self.key].into_iter().chain(&self.mark).chain(&self.request_key)
+    /// Stores a result of the reader, and drops the oldest ones.
+    pub(super) fn receive(&mut self, entry: EncodedEntry, result: LookupResult) {
+        self.finished += 1;
+        self.unanswered_bytes -= entry.len();
+        self.answered_bytes += entry.len();
+        self.answered.push_back(entry.clone());
+        self.lookups.insert(entry, Some(result));
+        while self.answered_bytes > MAX_BYTES
+            && let Some(oldest) = self.answered.pop_front()
+        {
+            self.answered_bytes -= oldest.len();
+            if self.lookups.get(&oldest).is_some_and(Option::is_some) {
+                self.lookups.remove(&oldest);
+            }
+        }
     }
-}
 
-/// Returns the finding that an event gives for a request, or `None` if it is irrelevant.
-type Judge = fn(&LedgerEntry<'_>, &JournalEvent<'_>) -> Option<KeyFinding>;
-
-/// Continues the searches of the waiting requests. Returns whether all of them are finished.
-pub(super) fn search_keys<D: Disk>(
-    disk: &D,
-    view: &JournalView<D::File>,
-    cold_events: Option<&mut EventCache>,
-    shard: &mut Shard,
-    read_failures: &mut Vec<ReadFailure>,
-) -> bool {
-    let own = shard.bank().ledger().map().buckets(shard.shard());
-    let mut searcher = Searcher {
-        view,
-        source: EventSource::new(disk, view, &[]),
-        disk,
-        cold_events,
+    /// Begins or continues the searches of all waiting requests.
+    pub(super) fn search(&mut self, now: Time, view: &Arc<JournalView<F>>, shard: &mut Shard) {
         // G1: a child shard without buckets searches all keys, because it may get its buckets
         // between the search and the slot.
-        buckets: Some(own).filter(|own| (1..Placement::BUCKETS).contains(&own.len())),
-        reads_left: READS_PER_TURN,
-        read_failures,
-    };
-    shard.key_searches().all(|(blocks, search)| searcher.search(blocks, search))
-}
+        let buckets = Some(shard.bank().ledger().map().buckets(shard.shard()))
+            .filter(|own| (1..Placement::BUCKETS).contains(&own.len()));
+        for (blocks, search) in shard.key_searches() {
+            if search.indexed_to.is_none() {
+                search.indexed_to = Some(view.progress.indexed);
+                search.began = (now, self.finished);
+                self.probe(view, buckets, blocks, search);
+            } else {
+                self.collect(now, search);
+            }
+        }
+    }
 
-impl<D: Disk> Searcher<'_, D> {
-    /// Continues the search for the keys in `blocks`. Returns whether it is finished.
-    fn search(&mut self, blocks: &Value, search: &mut KeySearch) -> bool {
-        let reach = self.view.progress.indexed;
-        search.indexed_to = Some(search.indexed_to.map_or(reach, |earlier| earlier.min(reach)));
+    /// Tests the keys in `blocks` against the filters, and requests the lookups that they need.
+    fn probe(
+        &mut self,
+        view: &Arc<JournalView<F>>,
+        buckets: Option<Buckets>,
+        blocks: &Value,
+        search: &mut KeySearch,
+    ) {
         let ledger = |block| if let Ok(Command::Ledger(block)) = block { Some(block) } else { None };
         let mut entries = command::blocks(&blocks.0)
             .filter_map(ledger)
             .flat_map(|block| block.entries())
             .enumerate()
-            .skip(search.done);
+            .filter(|(_, entry)| must_search(entry, buckets));
         let mut batch = Vec::with_capacity(BATCH);
-        let mut probes = Vec::with_capacity(BATCH);
+        let mut keys = Vec::with_capacity(BATCH);
         loop {
             batch.clear();
-            probes.clear();
-            let mut seen = search.done;
-            let next = entries.by_ref().inspect(|_| seen += 1);
-            batch.extend(next.filter(|(_, entry)| self.must_search(entry)).take(BATCH));
-            let runs = &self.view.runs;
+            keys.clear();
+            batch.extend(entries.by_ref().take(BATCH));
             index_hashes(batch.iter().map(|(_, entry)| entry), |hash| {
-                let key = probes.push_mut(FilterProbe::new(hash));
-                for run in runs {
+                let key = keys.push_mut(FilterProbe::new(hash));
+                for run in &view.runs {
                     run.prefetch(key);
                 }
             });
-            for ((number, entry), key) in batch.iter().zip(&probes) {
-                search.done = *number;
+            for ((number, entry), key) in batch.iter().zip(&keys) {
                 let is_plain = entry.request_key.is_empty() && !entry.cancels_key();
-                if is_plain && !self.may_have(key) {
+                if is_plain && !view.may_have(key, 0) {
                     continue;
                 }
                 let probes = Probes::of(entry, *key);
-                if probes.all().any(|probe| self.may_have(probe)) {
-                    let Some(left) = self.reads_left.checked_sub(1) else { return false };
-                    self.reads_left = left;
-                    let found = self.find_all(entry, &probes).unwrap_or_else(|failure| {
-                        self.read_failures.push(failure);
-                        KeyFinding::uncertain()
-                    });
-                    if found != KeyFinding::nothing() {
-                        search.findings.push((search.done, found));
-                    }
+                if probes.all().any(|probe| view.may_have(probe, 0)) {
+                    self.look_up(view, *number, entry, &probes, search);
                 }
             }
-            search.done = seen;
             if batch.len() < BATCH {
-                return true;
+                return;
             }
         }
     }
 
-    /// Whether this shard has to search the key of `entry`. Only the shard of the account that owns
-    /// a key remembers it (L5), but without `buckets` every key is searched.
-    fn must_search(&self, entry: &LedgerEntry<'_>) -> bool {
-        !(entry.key.is_empty() && entry.request_key.is_empty())
-            && self.buckets.is_none_or(|own| own.contains(bucket_of(entry.account)))
-    }
-
-    #[inline]
-    fn may_have(&self, key: &FilterProbe) -> bool {
-        self.view.runs.iter().any(|run| run.may_have(key))
-    }
-
-    fn find_all(&mut self, request: &LedgerEntry<'_>, probes: &Probes) -> Result<KeyFinding, ReadFailure> {
-        let mut first = self.find(request, &probes.key, KeyFinding::of)?;
-        if let (None, Some(mark)) = (first, &probes.mark) {
-            first = self.find(request, mark, KeyFinding::of_mark)?;
-        }
-        let own = match &probes.request_key {
-            Some(probe) => self.find(request, probe, KeyFinding::of_request_key)?,
-            None => None,
-        };
-        Ok(own.into_iter().fold(first.unwrap_or_else(KeyFinding::nothing), KeyFinding::join))
-    }
-
-    /// Examines the events with the hash of `key`, latest first. An event matches only if it has
-    /// the key itself, not just its hash.
-    fn find(
+    /// Adds the finding for entry `number` to `search`, or lets it wait for the reader.
+    fn look_up(
         &mut self,
-        request: &LedgerEntry<'_>,
-        key: &FilterProbe,
-        judge: Judge,
-    ) -> Result<Option<KeyFinding>, ReadFailure> {
-        let topic = Topic::Key(key.hash);
-        let mut cache = PageCache::default();
-        for run in self.view.runs.iter().rev().filter(|run| run.may_have(key)) {
-            let mut end = IndexRecord::MAX_POSITION;
-            while let Some(position) = run
-                .around(IndexRecord::new(topic, end), &mut cache)?
-                .below
-                .and_then(|last| last.position_under(topic))
-            {
-                if let Some(finding) = self.examine(request, position, judge)? {
-                    return Ok(Some(finding));
+        view: &Arc<JournalView<F>>,
+        number: usize,
+        entry: &LedgerEntry<'_>,
+        probes: &Probes,
+        search: &mut KeySearch,
+    ) {
+        // J3: an earlier result still holds if no event that was indexed since may have the keys.
+        let holds = |result: &LookupResult| {
+            result.finding != KeyFinding::uncertain()
+                && probes.all().all(|probe| !view.may_have(probe, result.indexed))
+        };
+        match self.lookups.get(entry.bytes) {
+            Some(Some(result)) if holds(result) => search.findings.push((number, result.finding)),
+            // An earlier attempt has waited for this lookup already.
+            Some(None) => search.findings.push((number, KeyFinding::uncertain())),
+            _ if self.unanswered_bytes > MAX_BYTES => search.findings.push((number, KeyFinding::uncertain())),
+            _ => {
+                let entry = EncodedEntry::from(entry.bytes);
+                self.unanswered_bytes += entry.len();
+                self.lookups.insert(entry.clone(), None);
+                search.awaited.push((number, entry.clone()));
+                // This fails only if the reader has panicked. The key then stays uncertain.
+                let _ = self.reader.send((entry, view.clone()));
+            }
+        }
+    }
+
+    /// Moves the results that have arrived into `search`, and ends it if the reader is too slow.
+    fn collect(&self, now: Time, search: &mut KeySearch) {
+        let (began, finished) = search.began;
+        let is_overdue = now.since(began) > WAIT + WAIT_PER_LOOKUP * (self.finished - finished) as u32;
+        // The reader takes the newest lookup first.
+        while let Some((number, entry)) = search.awaited.last() {
+            let finding = match self.lookups.get(entry) {
+                Some(Some(result)) => {
+                    search.indexed_to = search.indexed_to.min(Some(result.indexed));
+                    result.finding
                 }
-                end = position;
-            }
+                Some(None) if !is_overdue => return,
+                _ => KeyFinding::uncertain(),
+            };
+            search.findings.push((*number, finding));
+            search.awaited.pop();
         }
-        Ok(None)
+        search.findings.sort_unstable_by_key(|(number, _)| *number);
     }
+}
 
-    fn examine(
-        &mut self,
-        request: &LedgerEntry<'_>,
-        position: u64,
-        judge: Judge,
-    ) -> Result<Option<KeyFinding>, ReadFailure> {
-        let failure = match self.source.event(position) {
-            Ok(event) => return Ok(judge(request, &event)),
-            Err(failure) => failure,
-        };
-        let cache = self.cold_events.as_mut().ok_or(failure)?;
-        let file = self.view.cold_file(self.disk, position).ok_or(failure)?;
-        // J9: the event loop does not wait for the cold directory.
-        Ok(cache.get(file, position).map_or(Some(KeyFinding::uncertain()), |event| judge(request, &event)))
-    }
+/// Whether this shard has to search the key of `entry`. Only the shard of the account that owns a
+/// key remembers it (L5), but without `buckets` every key is searched.
+fn must_search(entry: &LedgerEntry<'_>, buckets: Option<Buckets>) -> bool {
+    !(entry.key.is_empty() && entry.request_key.is_empty())
+        && buckets.is_none_or(|own| own.contains(bucket_of(entry.account)))
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use super::cold::{ReadCheck, Volume};
 use super::files::{FileSpan, HEADER_BYTES, JournalFileHeader};
-use super::run::{DamagedRun, SortedRun};
+use super::run::{DamagedRun, FilterProbe, SortedRun};
 use crate::bank::named::JournalEvent;
 use crate::shard::{EventChunk, JournalProgress};
 use crate::wal::{Disk, DiskFile};
 
 /// The size of a read for a single event.
-pub(super) const SMALL_READ: u64 = 1024;
+const SMALL_READ: u64 = 1024;
 /// The size of a read that continues the previous one.
 const LARGE_READ: u64 = 64 * 1024;
 
@@ -44,6 +44,14 @@ impl<F> JournalView<F> {
             .copied()
             .or(self.active)
             .filter(|span| (span.start.position..span.end.position).contains(&position))
+    }
+}
+
+impl<F: DiskFile> JournalView<F> {
+    /// Whether an indexed event at or after the position `start` may have `key`.
+    #[inline]
+    pub(super) fn may_have(&self, key: &FilterProbe, start: u64) -> bool {
+        self.runs.iter().any(|run| run.may_have(key) && run.summary.end.position > start)
     }
 }
 

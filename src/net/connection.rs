@@ -36,6 +36,7 @@ use rustix::net::sockopt;
 use super::ShrinkPolicy;
 use super::channel::Channel;
 use super::frame::{self, Frame, FrameError, FrameReader};
+use super::memory::Charge;
 use crate::base::os;
 use crate::base::types::NodeId;
 use crate::net::security::Security;
@@ -80,6 +81,8 @@ pub struct Connection {
     /// `written`.
     outgoing: Vec<u8>,
     written: usize,
+    /// Follows the capacity of `outgoing`.
+    charge: Charge,
     shrink_policy: ShrinkPolicy,
     bytes_in: u64,
     bytes_out: u64,
@@ -143,6 +146,7 @@ impl Connection {
             input_limit: None,
             outgoing: Vec::new(),
             written: 0,
+            charge: Charge::default(),
             shrink_policy: ShrinkPolicy::default(),
             bytes_in: 0,
             bytes_out: 0,
@@ -183,6 +187,16 @@ impl Connection {
     /// Replaces the limits once the peer is known.
     pub(crate) fn set_limits(&mut self, limits: BufferLimits) {
         self.limits = limits;
+    }
+
+    /// Charges the send buffer to another account from now on.
+    pub(crate) fn charge_to(&mut self, charge: Charge) {
+        self.charge = charge;
+        self.charge.set(self.outgoing.capacity());
+    }
+
+    pub(crate) fn charge(&self) -> &Charge {
+        &self.charge
     }
 
     /// Limits the receive buffer to `bytes`, which may be less than the largest frame. `None` lifts
@@ -295,6 +309,7 @@ impl Connection {
         let has_space = self.make_room();
         if has_space {
             frame::encode(kind, &mut self.outgoing, write);
+            self.charge.set(self.outgoing.capacity());
         }
         has_space
     }
@@ -306,6 +321,7 @@ impl Connection {
         let has_space = self.make_room();
         if has_space {
             self.outgoing.extend_from_slice(frames);
+            self.charge.set(self.outgoing.capacity());
         }
         has_space
     }
@@ -352,9 +368,12 @@ impl Connection {
             let capacity = self.outgoing.capacity();
             self.outgoing.clear();
             self.written = 0;
-            if self.shrink_policy.should_shrink(used, 0, capacity) {
+            if self.charge.is_tight() {
+                self.outgoing = Vec::new();
+            } else if self.shrink_policy.should_shrink(used, 0, capacity) {
                 self.outgoing.shrink_to(ShrinkPolicy::KEEP_BYTES);
             }
+            self.charge.set(self.outgoing.capacity());
         }
         Ok(true)
     }
@@ -428,6 +447,7 @@ impl Connection {
             self.written = 0;
         }
         self.outgoing.shrink_to_fit();
+        self.charge.set(self.outgoing.capacity());
     }
 
     /// Bytes read since the connection began, headers included.

@@ -5,6 +5,7 @@
 //! * [`frame`] divides a stream of bytes into frames. It has no socket and no clock, so tests can
 //!   feed it any bytes.
 //! * [`connection`] is a socket with two bounded buffers, driven by an edge-triggered `mio::Poll`.
+//! * [`memory`] adds up what the buffers of all connections hold.
 //! * [`address`] has the addresses of servers, and resolves host names outside of the event loop.
 //! * [`listen`] accepts connections, and copes with running out of file descriptors.
 //! * [`blocking_connection`] connects command-line tools to a server.
@@ -36,6 +37,7 @@ pub mod connections;
 pub(crate) mod context;
 pub(crate) mod frame;
 pub(crate) mod listen;
+pub(crate) mod memory;
 pub(crate) mod security;
 pub(crate) mod wire;
 

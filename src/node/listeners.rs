@@ -15,6 +15,10 @@ use crate::net::{AcceptOutcome, SpareFd, accept};
 /// The time to wait before accepting again after the process has run out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
+/// The time between two waiting connections that each displace another one. Otherwise the last of
+/// a burst would displace the first before those are read (Q8).
+const CROWDED_PAUSE: Duration = Duration::from_millis(3);
+
 /// The maximum number of connections that one listener accepts in one turn.
 const MAX_ACCEPTS_PER_TURN: usize = 64;
 
@@ -130,7 +134,10 @@ impl Listener {
         for _ in 0..MAX_ACCEPTS_PER_TURN {
             match accept(&self.socket) {
                 AcceptOutcome::Stream(stream, remote) => {
-                    conns.add_accepted(now, stream, remote, self.audience, received)
+                    conns.add_accepted(now, stream, remote, self.audience, received);
+                    if conns.is_crowded(self.audience) {
+                        return Ok(Some(now + CROWDED_PAUSE));
+                    }
                 }
                 AcceptOutcome::Lost(e) => log::debug!("a connection was lost before it was accepted: {e}"),
                 AcceptOutcome::Drained => return Ok(None),

@@ -375,7 +375,7 @@ impl Replica {
     }
 
     pub(super) fn on_entries(&mut self, now: Time, from: NodeId, m: Entries, out: &mut Output) {
-        self.restore_entry(&m, out);
+        self.restore_entry(now, &m, out);
         if !matches!(self.role, Role::Candidate { .. }) && self.is_voter() {
             return;
         }
@@ -404,8 +404,9 @@ impl Replica {
             return;
         }
         out.events.push(Event::CaughtUp { from, decided: self.decided });
+        self.end_fetch(now);
         if !self.is_voter() && self.decided < self.membership.known {
-            out.now.push((from, Message::Fetch(Fetch { from: self.decided.next() })));
+            self.fetch_as_learner(now, Some(from), out);
         }
         self.continue_campaign(now, out);
     }

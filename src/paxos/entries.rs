@@ -54,15 +54,17 @@ impl Replica {
             }
         }
         // The others may be unable to read it, too, and would ask this server in turn.
-        if self.unreadable.is_some_and(|(_, asked)| now.since(asked) < interval) {
+        let patience = &mut self.unreadable_patience.0;
+        if self.unreadable.is_some_and(|(_, asked)| now.since(asked) < patience.timeout()) {
             return;
         }
+        patience.ask(now, interval);
         self.unreadable = Some((slot, now));
         out.now.extend(self.peers().into_iter().map(|peer| (peer, Message::Fetch(Fetch { from: slot }))));
     }
 
     /// Writes a value again that the disk could no longer return, once another server has sent it.
-    pub(super) fn restore_entry(&mut self, m: &Entries, out: &mut Output) {
+    pub(super) fn restore_entry(&mut self, now: Time, m: &Entries, out: &mut Output) {
         if self.unreadable.is_none_or(|(slot, _)| slot != m.first) || m.first > self.decided {
             return;
         }
@@ -73,6 +75,7 @@ impl Replica {
             out.records.push(Record::Learn { slot, ballot, value: value.clone() });
             out.events.push(Event::Rewritten { slot });
             self.unreadable = None;
+            self.unreadable_patience.0.record_answer(now);
         }
     }
 

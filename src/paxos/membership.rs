@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use crate::base::types::{Ballot, Incarnation, Incidental, NodeId, Origin, Rejoined, Slot, Time, Value};
 use crate::paxos::leader::Progress;
-use crate::paxos::message::{Fetch, Heartbeat, Learner, Message, Outdated};
+use crate::paxos::message::{Heartbeat, Learner, Message, Outdated};
 use crate::paxos::output::Output;
 use crate::paxos::replica::{Replica, Role};
 
@@ -204,13 +204,13 @@ impl Replica {
 
     /// Answers a heartbeat as a learner. The answer counts towards no majority: it reports this
     /// server's position and asks for the decided slots beyond it.
-    pub(super) fn answer_as_learner(&mut self, from: NodeId, m: Heartbeat, out: &mut Output) {
+    pub(super) fn answer_as_learner(&mut self, now: Time, from: NodeId, m: Heartbeat, out: &mut Output) {
         let decided = self.decided;
         let incarnation = self.membership.mine();
         out.now.push((from, Message::Learner(Learner { ballot: m.ballot, decided, incarnation })));
         self.membership.known = m.decided;
         if decided < m.decided {
-            out.now.push((from, Message::Fetch(Fetch { from: decided.next() })));
+            self.fetch_as_learner(now, Some(from), out);
         }
     }
 }

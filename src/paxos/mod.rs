@@ -64,6 +64,7 @@ mod commit;
 pub(crate) mod disk_space;
 mod election;
 mod entries;
+mod fetching;
 mod founding;
 pub(crate) mod leader;
 pub(crate) mod leadership_transfer;

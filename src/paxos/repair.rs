@@ -41,7 +41,6 @@
 //!   until no majority vouches.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use crate::base::types::{Ballot, Loss, NodeId, Record, Slot, Time, Value, Vote};
 use crate::paxos::message::{Fetch, ForgottenVotes, Learner, Message, Prepare, Promise};
@@ -59,13 +58,10 @@ pub(super) struct Repair {
     promised: Ballot,
     /// The slot from which this server last read its own log.
     asked: Slot,
-    /// The time of the next read of the log. Reading everything in one turn would delay all
-    /// messages.
+    /// The time at which a read of the log is repeated.
     pub(super) due: Option<Time>,
 }
 
-/// The interval between two reads of this server's own log.
-const SALVAGE_INTERVAL: Duration = Duration::from_micros(100);
 /// The most slots for which one message lists lost values.
 const MAX_LISTED_SLOTS: u64 = 1 << 16;
 
@@ -254,7 +250,7 @@ impl Replica {
             return;
         }
         // New acceptances replace forgotten votes.
-        loss.votes.retain(|slot, _| *slot > self.log.last());
+        loss.votes = loss.votes.split_off(&self.log.last().next());
         let mut next = self.log.last().next();
         while let Some(Vote::Cast(ballot, value)) = loss.votes.get(&next) {
             let ballot = *ballot;
@@ -310,9 +306,6 @@ impl Replica {
         if self.decided > before {
             out.events.push(Event::Salvaged { decided: self.decided });
             self.continue_campaign(now, out);
-        }
-        if let Some(repair) = &mut self.repair {
-            repair.due = Some(now + SALVAGE_INTERVAL);
         }
     }
 
@@ -374,24 +367,17 @@ impl Replica {
         }
     }
 
-    /// Asks all servers for decided slots, for a learner that hears from no leader. One of those
-    /// slots may readmit it, and without its vote there may be no leader that could send it (W3).
-    pub(super) fn fetch_as_learner(&self, out: &mut Output) {
-        let from = self.decided.next();
-        out.now.extend(self.peers().into_iter().map(|peer| (peer, Message::Fetch(Fetch { from }))));
-    }
-
     /// Exchanges decided slots with a candidate, as a server that does not vote (W3). If damage
     /// keeps every campaign from succeeding, no leader would ever do that for them.
-    pub(super) fn exchange_decided(&self, candidate: NodeId, m: &Prepare, out: &mut Output) {
+    pub(super) fn exchange_decided(&mut self, now: Time, candidate: NodeId, m: &Prepare, out: &mut Output) {
         let decided = self.known_decided();
         let incarnation = self.membership.mine();
         if decided > m.decided {
             out.now.push((candidate, Message::Learner(Learner { ballot: m.ballot, decided, incarnation })));
         }
-        // Each campaign postpones this server's timeout, so `fetch_as_learner` may never be called.
+        // Each campaign postpones this server's timeout, so it may never ask by itself.
         if m.decided > self.decided {
-            out.now.push((candidate, Message::Fetch(Fetch { from: self.decided.next() })));
+            self.fetch_as_learner(now, Some(candidate), out);
         }
     }
 

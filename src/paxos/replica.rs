@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::base::config::{Limits, Timeouts};
-use crate::base::types::{Ballot, NodeId, Record, Slot, Time, Value};
+use crate::base::patience::Patience;
+use crate::base::types::{Ballot, Incidental, NodeId, Record, Slot, Time, Value};
 use crate::paxos::disk_space::FullDisk;
 use crate::paxos::election::Election;
+use crate::paxos::fetching::LearnerFetch;
 use crate::paxos::leader::Leader;
 use crate::paxos::log::Log;
 use crate::paxos::membership::{LOST_DISK_VOTED, Membership};
@@ -86,6 +88,9 @@ pub struct Replica {
     /// Set while the disk is full.
     pub(super) full_disk: Option<FullDisk>,
     pub(super) membership: Membership,
+    /// It only delays repeated requests, which has no effect where timeouts are zero, as in the
+    /// model checker.
+    pub(super) learner_fetch: Incidental<LearnerFetch>,
     /// The votes and values that this server lost through damage to its log, until all of it is
     /// repaired (W2).
     pub(super) repair: Option<Repair>,
@@ -98,6 +103,7 @@ pub struct Replica {
     /// A decided slot whose value the disk failed to return, and when this server asked the others
     /// for it (W2).
     pub(super) unreadable: Option<(Slot, Time)>,
+    pub(super) unreadable_patience: Incidental<Patience>,
 }
 
 impl Replica {
@@ -141,11 +147,13 @@ impl Replica {
             save_due: None,
             full_disk: None,
             membership: Membership::default(),
+            learner_fetch: Incidental::default(),
             repair: None,
             owes_vouch: false,
             reported_decided: Slot::ZERO,
             decided_before_campaign: Slot::ZERO,
             unreadable: None,
+            unreadable_patience: Incidental::default(),
         };
         replica.reset_deadline(now);
         replica
@@ -266,7 +274,7 @@ impl Replica {
         match message {
             Message::PreVote(m) => self.on_pre_vote(now, from, m, out),
             Message::PreVoteReply(m) => self.on_pre_vote_reply(now, from, m, out),
-            Message::Prepare(m) => self.on_prepare(m, out),
+            Message::Prepare(m) => self.on_prepare(now, m, out),
             Message::Promise(m) => self.on_promise(now, from, m, out),
             Message::Refuse(m) => self.on_refuse(now, m, out),
             Message::Accept(m) => self.on_accept(now, from, m, out),
@@ -330,7 +338,7 @@ impl Replica {
         let votes = self.is_voter();
         if !votes {
             self.election.search(now);
-            self.fetch_as_learner(out);
+            self.fetch_as_learner(now, None, out);
         }
         if votes || self.may_found() {
             self.begin_pre_vote(now, out);
@@ -454,11 +462,11 @@ impl Replica {
         self.reset_deadline(now);
     }
 
-    fn on_prepare(&mut self, m: Prepare, out: &mut Output) {
+    fn on_prepare(&mut self, now: Time, m: Prepare, out: &mut Output) {
         let voter = self.is_voter();
         let to = m.ballot.leader().expect("the ballot check named the candidate");
         if !voter && to != self.me {
-            self.exchange_decided(to, &m, out);
+            self.exchange_decided(now, to, &m, out);
         }
         if !voter && !self.may_found() {
             return;
@@ -515,7 +523,7 @@ impl Replica {
     fn on_heartbeat(&mut self, now: Time, from: NodeId, m: Heartbeat, out: &mut Output) {
         self.follow(now, from);
         if !self.is_voter() {
-            return self.answer_as_learner(from, m, out);
+            return self.answer_as_learner(now, from, m, out);
         }
         self.learn_decided(now, m.decided, out);
         self.settle_forgotten_votes(m.phase1_end, out);

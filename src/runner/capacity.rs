@@ -7,17 +7,17 @@ use std::thread::available_parallelism;
 use rustix::fs::statvfs;
 use rustix::process::{Resource, Rlimit, getrlimit, getuid, setrlimit};
 
-use crate::base::config::limits::{MIN_CONNECTIONS, SEGMENT_BYTES, WITNESS_REACH};
+use crate::base::config::limits::{MIN_CONNECTIONS, SEGMENT_BYTES, SPARE_CONNECTIONS, WITNESS_REACH};
 use crate::base::config::{Timeouts, Topology};
 use crate::base::exit::CommandError;
 use crate::base::os;
 
-/// The file descriptors that each server reserves for its disk, peers, HTTP pages and operators.
+/// The file descriptors that each server reserves for its disk, peers, HTTP pages and newcomers.
 /// The index of a terabyte of journal has up to 42 open files.
-const RESERVED_DESCRIPTORS: u64 = 112;
+const RESERVED_DESCRIPTORS: u64 = 112 + SPARE_CONNECTIONS as u64;
 /// The further descriptors that each server reserves per server of the bank, because its gateway
-/// and its recoverer may connect to all servers.
-const RESERVED_PER_SERVER: u64 = 2;
+/// and its recoverer may connect to all servers, and their gateways and recoverers to it.
+const RESERVED_PER_SERVER: u64 = 4;
 
 /// The minimum number of file descriptors of a running server with one client, apart from two per
 /// peer.

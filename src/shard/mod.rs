@@ -18,6 +18,7 @@
 
 mod applying;
 mod digests;
+mod disk_reads;
 pub mod drive;
 pub mod history;
 mod hooks;
@@ -42,6 +43,7 @@ use crate::base::config::{Limits, Roster, Stagger, Timeouts, Topology, limits};
 use crate::base::types::{Ballot, Incidental, NodeId, Slot, SnapshotInfo, Time, Value};
 use crate::paxos::{Message, Replica};
 use crate::shard::digests::DigestComparison;
+use crate::shard::disk_reads::DiskReads;
 use crate::shard::jitter::Jitter;
 use crate::shard::leadership::LeadershipHandover;
 use crate::shard::leadership::learners::Readmissions;
@@ -94,6 +96,7 @@ pub struct Shard {
     services: NamedServices,
     snapshot_schedule: SnapshotSchedule,
     snapshots: SnapshotTransfer,
+    disk_reads: DiskReads,
     recoverer: Coordinator,
     rule_changes: RuleChanges,
     rollback: RollbackDetector,
@@ -154,6 +157,7 @@ impl Shard {
             snapshot_schedule: SnapshotSchedule::new(&Limits::default(), &bank, Stagger::default()),
             services: NamedServices::default(),
             snapshots: SnapshotTransfer::default(),
+            disk_reads: DiskReads::default(),
             bank,
             recoverer,
             rule_changes: RuleChanges::default(),

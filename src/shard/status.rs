@@ -118,8 +118,13 @@ impl Shard {
         (self.requests.len(), self.requests.bytes())
     }
 
-    /// Whether the next turn could propose waiting requests at once.
-    pub(crate) fn has_backlog(&self) -> bool {
+    /// Whether the next turn has work to do without any input. The driver must not wait then.
+    pub fn has_backlog(&self) -> bool {
+        self.may_propose() || !self.disk_reads.is_empty()
+    }
+
+    /// Whether waiting requests could be proposed at once.
+    pub(super) fn may_propose(&self) -> bool {
         self.replica.can_propose() && self.next_request().is_some()
     }
 }

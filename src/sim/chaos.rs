@@ -137,6 +137,8 @@ impl Simulation {
         let mut world = World::new(Options { trace, ..plan.options.clone() });
         world.chatter = true;
         world.thread_lag_us = plan.thread_lag_us;
+        world.seek_us = plan.seek_us;
+        world.network.bandwidth.usual = plan.bytes_per_second;
         world.buffer_bytes = plan.buffer_bytes;
         world.reads_back = plan.swarm.queries > 0;
         if let Some(recorder) = recorder {

@@ -30,6 +30,7 @@ situations! {
     StaleRequest "a request was delivered more than a second late, as by a stalled server",
     FrameBroken "a connection broke in the middle of a frame",
     SlowNetwork "a server with a slow network received a message",
+    NarrowLink "a message waited more than 100 ms for a narrow link",
     DelayedInQueue "a message to a server was delayed as if in a full queue",
     PartitionHalves "a partition into halves dropped a frame",
     PartitionIsolated "the isolation of one place dropped a frame",

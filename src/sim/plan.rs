@@ -45,6 +45,8 @@ pub struct Swarm {
     /// A frame that the network has kept is delivered again.
     pub redeliver: u64,
     pub slow_network: u64,
+    /// The link into a server narrows, above all into one that has to catch up with a new disk.
+    pub narrow: u64,
     /// Messages to a server take longer and longer, as if a queue filled up.
     pub lag: u64,
     pub slow_disk: u64,
@@ -109,6 +111,10 @@ pub struct Plan {
     pub wall_faults: WallFaults,
     /// The longest delay before a thread of a journal begins its work.
     pub thread_lag_us: u64,
+    /// The time that a disk takes for a read that does not continue the previous one.
+    pub seek_us: u64,
+    /// The bandwidth of the link into each server, if it has a limit.
+    pub bytes_per_second: Option<u64>,
     /// The bytes that a coordinator can send to one server in a turn.
     pub buffer_bytes: usize,
     /// The reads of a numbered account's balance; per thousand operations that have neither a key
@@ -194,7 +200,17 @@ impl Plan {
             plan.options.releases = plan.options.releases.with_old_level(LEVEL_OF_0_5);
         }
         plan.choose_splits();
+        if rng.one_in(2) {
+            plan.charge_for_bytes(rng);
+        }
         plan
+    }
+
+    /// Lets reads take time, and gives links a bandwidth.
+    fn charge_for_bytes(&mut self, rng: &mut SplitMix64) {
+        self.seek_us = [100, 1_000, 6_000][rng.below(3) as usize];
+        self.bytes_per_second = Some(2_500_000 << rng.below(6));
+        self.swarm.narrow = zero_or_below(rng, 10).max(self.swarm.wipe);
     }
 
     /// Shrinks the limits, so that a few transactions fill a coordinator's window or a lock table,
@@ -253,6 +269,8 @@ impl Plan {
             has_huge_amounts: false,
             wall_faults: WallFaults::default(),
             thread_lag_us: 0,
+            seek_us: 0,
+            bytes_per_second: None,
             buffer_bytes: CLIENT_BUFFER_BYTES,
             reads,
             unit,

@@ -48,6 +48,7 @@ use super::founding_level::founding_level;
 use super::metadata_copies::{
     FoundIdentity, SPARE, SPARE_NEW, find_identity, raise_version, restore_identity,
 };
+use super::retention::OldFiles;
 use super::scan::Scan;
 use super::snapshot::{self, RecoveryStart, Snapshot};
 use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles, read_sync_point};
@@ -137,6 +138,7 @@ impl<D: Disk> Wal<D> {
         let active = ready.pop_front().expect("the log ends in one of its segments");
         let tail = OpenedLog { group, end, active, ready, sync_points, boundaries, snapshots, jump, oldest };
         let mut wal = Wal::new(disk, identity, segment_bytes, contents, tail);
+        wal.old_files = OldFiles::among(&names, oldest);
         wal.load_memory();
 
         let recovered = recovered(&wal, &names, torn, damaged)?;

@@ -63,6 +63,34 @@ impl KeptSnapshots {
     }
 }
 
+/// The files that have to be removed when they are no longer needed. The log keeps this list,
+/// because listing a directory with a long journal would take too long for a turn (Q6).
+#[derive(Default, Debug)]
+pub(super) struct OldFiles {
+    /// The slots of all snapshots on disk, including those that are damaged.
+    snapshots: BTreeSet<Slot>,
+    /// The segments before the oldest. Removed ones may have reappeared after a power failure.
+    stray_segments: BTreeSet<u32>,
+}
+
+impl OldFiles {
+    pub(super) fn among(names: &[String], oldest: u32) -> OldFiles {
+        let segments = names.iter().filter_map(|name| segment_number(name));
+        OldFiles {
+            snapshots: names.iter().filter_map(|name| snapshot::slot_of(name)).collect(),
+            stray_segments: segments.filter(|number| *number < oldest).collect(),
+        }
+    }
+}
+
+/// Removes a file, unless it is lost already (W2).
+fn remove_if_present(disk: &impl Disk, name: &str) -> io::Result<()> {
+    match disk.remove(name) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
 /// The maximum number of segments that are removed between two turns. Each takes about a
 /// millisecond, and there may be hundreds.
 const REMOVED_AT_ONCE: usize = 4;
@@ -144,10 +172,9 @@ impl<D: Disk> Wal<D> {
             self.sync_points.sync().map_err(fatal_error)?;
         }
         self.snapshots.add(snapshot);
-        for name in self.disk.list()? {
-            if snapshot::slot_of(&name).is_some_and(|slot| !self.snapshots.contains(slot)) {
-                self.disk.remove(&name)?;
-            }
+        self.old_files.snapshots.insert(snapshot.info.slot);
+        for slot in self.old_files.snapshots.extract_if(.., |slot| !self.snapshots.contains(*slot)) {
+            remove_if_present(&self.disk, &snapshot::name(slot))?;
         }
         // Make the removal durable before the log after the removed snapshots is removed.
         self.disk.sync_dir()?;
@@ -190,14 +217,14 @@ impl<D: Disk> Wal<D> {
         if self.oldest >= self.retired {
             return Ok(false);
         }
-        // Removed segments may have reappeared after a power failure.
-        let number = |name: &String| segment_number(name).filter(|number| *number < self.retired);
-        let mut left: Vec<u32> = self.disk.list()?.iter().filter_map(number).collect();
-        left.sort_unstable();
-        for number in left.iter().take(REMOVED_AT_ONCE) {
-            self.disk.remove(&segment_name(*number))?;
+        for _ in 0..REMOVED_AT_ONCE {
+            if let Some(stray) = self.old_files.stray_segments.pop_first() {
+                remove_if_present(&self.disk, &segment_name(stray))?;
+            } else if self.oldest < self.retired {
+                remove_if_present(&self.disk, &segment_name(self.oldest))?;
+                self.oldest += 1;
+            }
         }
-        self.oldest = left.get(REMOVED_AT_ONCE).map_or(self.retired, |next| self.oldest.max(*next));
         if self.oldest == self.retired {
             self.boundaries.retain(|segment, _| *segment >= self.retired);
             self.disk.sync_dir()?;

@@ -13,7 +13,7 @@ use super::format::{
 use super::metadata_copies::SPARE;
 use super::next_group::{NextGroup, SegmentChunk};
 use super::preallocation::{SegmentsAhead, UnfinishedSegment};
-use super::retention::{KeptSnapshots, Retention};
+use super::retention::{KeptSnapshots, OldFiles, Retention};
 use super::snapshot::{self, RecoveryStart, Snapshot, SnapshotWriter};
 use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles};
 use super::witness_marks::WitnessFiles;
@@ -52,6 +52,7 @@ pub struct Wal<D: Disk> {
     /// All segments before this one may be removed.
     pub(super) retired: u32,
     pub(super) retention: Retention,
+    pub(super) old_files: OldFiles,
     next_group: NextGroup,
     pub(super) witness: WitnessFiles,
     /// The error that made the log unusable.
@@ -194,6 +195,7 @@ impl<D: Disk> Wal<D> {
             oldest: tail.oldest,
             retired: tail.oldest,
             retention: Retention::default(),
+            old_files: OldFiles::default(),
             next_group: NextGroup::default(),
             witness: WitnessFiles::default(),
             failed: None,
@@ -377,7 +379,7 @@ impl<D: Disk> Wal<D> {
 
     /// Reads the values of consecutive slots from `from` on, each with the ballot of its latest
     /// record, and verifies their checksums. Returns at least one value if it exists. Ends before a
-    /// gap, a damaged value, or more than `max_bytes` of values.
+    /// gap, a damaged value, more than `max_bytes` of values, or more than [`limits::READ_SLOTS`].
     ///
     /// # Errors
     ///
@@ -388,7 +390,7 @@ impl<D: Disk> Wal<D> {
         let mut bytes = 0;
         let mut open: Option<(u32, D::File)> = None;
         let mut slot = from;
-        while let Some(at) = self.contents.position(slot) {
+        while let Some(at) = self.contents.position(slot).filter(|_| out.len() < limits::READ_SLOTS) {
             let opened = match open.take() {
                 Some((segment, file)) if segment == at.segment => Ok(file),
                 _ => self.disk.open(&segment_name(at.segment)),

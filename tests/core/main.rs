@@ -9,6 +9,7 @@ mod cluster;
 mod digests;
 mod golden;
 mod history;
+mod narrow_link;
 mod net;
 mod planted_bugs;
 mod report;

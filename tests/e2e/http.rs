@@ -7,6 +7,7 @@ mod pitfalls;
 mod posts;
 mod proxy;
 mod stream;
+mod unread;
 mod users;
 
 use std::process::Command;

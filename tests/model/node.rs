@@ -149,15 +149,19 @@ impl Node {
         node
     }
 
-    /// Runs one turn, and those that the core's timers request immediately afterwards.
+    /// Runs one turn, and those that the core's backlog and timers request immediately afterwards.
     pub fn turn(&mut self, inputs: Vec<Input>, fault: Option<Fault>) -> Turned {
         let mut turned = self.single_turn(inputs, fault);
-        while !turned.died
-            && self.shard.next_deadline() > self.clock
-            && self.shard.next_deadline() <= self.clock + SOON
-        {
-            self.clock = self.shard.next_deadline();
-            let more = self.single_turn(vec![Input::Timer { random: 0 }], None);
+        while !turned.died {
+            let deadline = self.shard.next_deadline();
+            let more = if self.shard.has_backlog() {
+                self.single_turn(Vec::new(), None)
+            } else if deadline > self.clock && deadline <= self.clock + SOON {
+                self.clock = deadline;
+                self.single_turn(vec![Input::Timer { random: 0 }], None)
+            } else {
+                break;
+            };
             turned.sent.extend(more.sent);
             turned.unkept = turned.unkept.or(more.unkept);
         }

@@ -167,8 +167,17 @@ impl Drop for Running {
 
 /// The peak memory of a process in kB.
 pub fn peak_memory_kb(process: u32) -> u64 {
+    memory_kb(process, "VmHWM:")
+}
+
+/// The current memory of a process in kB.
+pub fn resident_memory_kb(process: u32) -> u64 {
+    memory_kb(process, "VmRSS:")
+}
+
+fn memory_kb(process: u32, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
-    let line = status.lines().find_map(|l| l.strip_prefix("VmHWM:")).expect("Linux says so");
+    let line = status.lines().find_map(|l| l.strip_prefix(field)).expect("Linux says so");
     line.trim().trim_end_matches(" kB").parse().expect("a number")
 }
 

@@ -27,6 +27,8 @@ pub(crate) const RECOVERIES: usize = 256;
 pub(crate) const TAIL_BYTES: usize = 2 * 1024 * 1024;
 /// Bytes of entries in one catch-up message.
 pub(crate) const CATCH_UP_BYTES: usize = 512 * 1024;
+/// Number of slots that one read of the log returns, however small their values are.
+pub(crate) const READ_SLOTS: usize = 1024;
 /// Number of sequence numbers above its low-water mark that a session may use on one shard.
 pub const SESSION_WINDOW: u64 = 1 << 16;
 /// Number of unexpired sessions that one shard has issued. Every shard knows each of them. Requests
@@ -65,8 +67,10 @@ pub(crate) const LOCK_BYTES: u64 = 64 * 1024 * 1024;
 /// Default number of connections of clients and operators at one server.
 ///
 /// Their buffers take up to about 1 GB: 40 KiB of input and 64 KiB for TLS each, 128 MiB of grants
-/// (Q5), 64 MiB of names in requests, and 340 MB for unsent entries and replies.
+/// (Q5), 64 MiB of names in requests, and 256 MiB for replies (Q4).
 pub(crate) const CONNECTIONS: u32 = 4096;
+/// Number of further connections at each listener, for those that have not said who they are (Q8).
+pub(crate) const SPARE_CONNECTIONS: usize = 32;
 /// Smallest configurable number of connections.
 pub(crate) const MIN_CONNECTIONS: u32 = 16;
 /// Largest configurable number of connections.

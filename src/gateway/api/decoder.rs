@@ -51,6 +51,8 @@ pub(crate) fn is_http(first: &[u8]) -> Option<bool> {
 pub(crate) struct HttpMessage {
     pub head: RequestHead,
     pub(super) body: Vec<u8>,
+    /// Whether this is only the head of a request whose large body waits for its login (Q5).
+    pub is_login: bool,
 }
 
 #[derive(PartialEq, Eq, Debug)]
@@ -106,8 +108,13 @@ impl Decoder {
     }
 
     /// The head of the request whose body is arriving.
-    pub(crate) fn head(&self) -> Option<&RequestHead> {
+    fn head(&self) -> Option<&RequestHead> {
         self.partial.as_ref().map(|(message, _)| &message.head)
+    }
+
+    /// Returns the message with which the request whose body is arriving logs in.
+    pub(crate) fn login(&self) -> Option<Box<HttpMessage>> {
+        Some(Box::new(HttpMessage { head: self.head()?.clone(), body: Vec::new(), is_login: true }))
     }
 
     /// Whether the request whose body is arriving has announced the total size of that body.
@@ -139,7 +146,7 @@ fn take_head(rest: &mut &[u8]) -> Result<Option<(Box<HttpMessage>, BodyPart)>, P
         return Err(Problem::malformed("the header Host is missing; give it the address of the server"));
     }
     *rest = &rest[size..];
-    let message = Box::new(HttpMessage { head, body: Vec::new() });
+    let message = Box::new(HttpMessage { head, body: Vec::new(), is_login: false });
     let expected = match message.head.body_length {
         Some(length) => message.expect_data(length)?,
         None => BodyPart::ChunkSize,

@@ -1,6 +1,8 @@
 //! Parses the head of an HTTP request (its first line and its headers), for the API and for a
 //! server's monitoring pages.
 
+use std::net::IpAddr;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use httparse::Header;
@@ -53,6 +55,8 @@ pub struct RequestHead {
     /// Whether the connection ends after this request.
     pub(super) is_last: bool,
     authorization: Authorization,
+    /// The last address in `X-Forwarded-For`, which is the one that the nearest proxy has added.
+    forwarded_for: Option<IpAddr>,
     /// The size of the head on the wire.
     pub(super) bytes: usize,
 }
@@ -101,6 +105,10 @@ impl RequestHead {
                 Some(value) => basic(value).map_or(Authorization::Unreadable, Authorization::Basic),
                 None => Authorization::Absent,
             },
+            forwarded_for: headers
+                .items("X-Forwarded-For")
+                .last()
+                .and_then(|last| str::from_utf8(last).ok()?.parse().ok()),
             bytes: size,
         };
 
@@ -114,6 +122,10 @@ impl RequestHead {
     /// The user and the password, if there are any.
     pub(crate) fn credentials(&self) -> Option<&Credentials> {
         if let Authorization::Basic(credentials) = &self.authorization { Some(credentials) } else { None }
+    }
+
+    pub(crate) fn forwarded_for(&self) -> Option<IpAddr> {
+        self.forwarded_for
     }
 
     pub(crate) fn host(&self) -> Option<&str> {

@@ -3,6 +3,7 @@
 //!
 //! The replies have the layout of Redis 7, from which redis-cli builds its help and its hints.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use crate::gateway::resp::codec::Reply;
@@ -133,7 +134,9 @@ pub(crate) fn answer(query: &CommandQuery) -> Reply {
         }
         CommandQuery::Docs(names) => {
             let docs = |found: &'static Description| (bulk(found.name), Reply::Shared(&found.docs));
-            Reply::Map(find(names).into_iter().flatten().map(docs).collect())
+            let mut seen = BTreeSet::new();
+            let distinct = find(names).into_iter().flatten().filter(|found| seen.insert(found.name));
+            Reply::Map(distinct.map(docs).collect())
         }
     }
 }

@@ -251,6 +251,16 @@ impl Reply {
     /// The reply to a successful request that returns no value.
     pub(crate) const OK: Reply = Reply::Simple(Cow::Borrowed("OK"));
 
+    /// The length of a bulk string or an error, and 0 for any other reply.
+    #[inline]
+    pub(crate) fn text_bytes(&self) -> usize {
+        match self {
+            Reply::Bulk(bytes) => bytes.len(),
+            Reply::Error(text) => text.len(),
+            _ => 0,
+        }
+    }
+
     /// Appends the encoded reply to `out`.
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
         match self {

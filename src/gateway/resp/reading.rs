@@ -55,6 +55,7 @@ fn stream_entry(entry: &Entry) -> Reply {
 pub(crate) struct EncodedEntries {
     parts: VecDeque<Vec<u8>>,
     entries: usize,
+    bytes: usize,
 }
 
 impl EncodedEntries {
@@ -65,6 +66,7 @@ impl EncodedEntries {
             stream_entry(entry).encode(Protocol::Resp2, &mut part);
         }
         part.shrink_to_fit();
+        self.bytes += part.len();
         if !part.is_empty() {
             self.parts.push_back(part);
         }
@@ -72,7 +74,7 @@ impl EncodedEntries {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.parts.iter().map(Vec::len).sum()
+        self.bytes
     }
 
     /// Returns the encoded reply, in parts. A reply to `XREAD` also names the stream, or is null if

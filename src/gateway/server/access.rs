@@ -4,7 +4,7 @@
 //! send them together with the login.
 
 use crate::base::types::Time;
-use crate::gateway::failure::Failure;
+use crate::gateway::failure::{Code, Failure};
 use crate::gateway::passwords::PasswordResult;
 use crate::gateway::resp::codec::MAX_WORD_BYTES;
 use crate::gateway::resp::command::Credentials;
@@ -55,11 +55,12 @@ impl Gateway {
             }
         };
         let client = self.clients.entry(from.token).or_default();
-        let remote = client.remote?;
+        let forwarded_for = client.http.as_ref().and_then(|http| http.forwarded_for);
+        let remote = security.proxies().client_address(client.remote?.ip(), forwarded_for);
         let user = credentials.user.clone();
         let hash = users.by_name.get(&user).and_then(|user| user.password.clone());
         client.logging_in = Some(LoggingIn { number: from.number, user, hash: hash.clone(), hello });
-        match self.passwords.check(from.token, remote.ip(), credentials, hash) {
+        match self.passwords.check(from.token, remote, credentials, hash) {
             Ok(()) => None,
             Err(e) => {
                 log::error!("no thread for passwords: {e}");
@@ -84,9 +85,12 @@ impl Gateway {
                 security.count_failed_login();
             }
             let reply = match (found, hello) {
+                (Some(_), _) if let Err(why) = conns.admit(token) => {
+                    client.begin_closing();
+                    Err(Failure::new(if client.http.is_some() { Code::Busy } else { Code::Err }, why))
+                }
                 (Some(rights), hello) => {
                     client.password_login = Some(Login::User(user.as_str().into(), rights.clone().into()));
-                    conns.admit(token);
                     if client.http.is_some() {
                         self.resume_http(now, RequestId { token, number });
                         continue;
@@ -103,7 +107,7 @@ impl Gateway {
                 && client.logging_in.is_none()
                 && let Some(request) = client.deferred.pop_front()
             {
-                self.resp_request(now, conns.visitor(token), request, shard);
+                self.resp_request(now, conns, token, request, shard);
             }
         }
     }

@@ -16,6 +16,7 @@ use crate::gateway::server::http::HttpState;
 use crate::gateway::server::info::REDIS_ROLE;
 use crate::gateway::server::reads::ReadQueue;
 use crate::net::connections::login::{Login, LoginError};
+use crate::net::memory::Charge;
 use crate::net::security::Security;
 
 /// Encoded replies are handed to the socket once they reach this size, before more are encoded.
@@ -24,6 +25,40 @@ const FLUSH_BYTES: usize = 128 * 1024;
 const MAX_STATEMENT_LINES: u32 = 65_536;
 /// An empty reply queue frees its memory if its capacity exceeds this number of replies.
 const MAX_IDLE_CAPACITY: usize = 256;
+
+/// A reply that waits to be sent.
+enum StoredReply {
+    Single(Reply),
+    /// A reply with several values. A tree of [`Reply`] values would take more memory.
+    Encoded(Vec<u8>),
+}
+
+impl StoredReply {
+    #[inline]
+    fn new(reply: Reply, protocol: Protocol) -> StoredReply {
+        if !matches!(reply, Reply::Array(_) | Reply::Map(_) | Reply::Shared(_)) {
+            return StoredReply::Single(reply);
+        }
+        let mut bytes = Vec::new();
+        reply.encode(protocol, &mut bytes);
+        bytes.shrink_to_fit();
+        StoredReply::Encoded(bytes)
+    }
+
+    #[inline]
+    fn bytes(&self) -> usize {
+        match self {
+            StoredReply::Encoded(bytes) => bytes.len(),
+            StoredReply::Single(reply) => reply.text_bytes(),
+        }
+    }
+}
+
+type ReplyEntry = (Protocol, Option<StoredReply>);
+
+/// The memory for replies has no room for this one (Q4).
+#[derive(Debug)]
+pub(super) struct NoRoom;
 
 #[derive(Default)]
 pub(super) struct ClientState {
@@ -44,7 +79,11 @@ pub(super) struct ClientState {
     pub deferred: VecDeque<resp::RespRequest>,
     /// One entry for each unanswered request, oldest first. A reply uses the protocol version that
     /// was current when its request arrived.
-    replies: VecDeque<(Protocol, Option<Reply>)>,
+    replies: VecDeque<ReplyEntry>,
+    /// The size of the replies in `replies` and `parts`.
+    reply_bytes: usize,
+    /// Covers the replies, and the reads with what they have collected.
+    charge: Charge,
     /// The number of requests whose replies have been sent, which is also the number of the first
     /// request in `replies`.
     answered: u64,
@@ -54,7 +93,7 @@ pub(super) struct ClientState {
     /// lines in its reply.
     statements: VecDeque<(u64, u32)>,
     /// The sum of the lines in `statements`.
-    pub statement_lines: u32,
+    statement_lines: u32,
     /// The unanswered ledger reads.
     pub reads: ReadQueue,
     /// The unsent parts of the oldest reply, if that reply is already encoded.
@@ -68,8 +107,25 @@ pub(super) struct ClientState {
 }
 
 impl ClientState {
-    pub(crate) fn at(remote: Option<SocketAddr>) -> ClientState {
-        ClientState { remote, ..ClientState::default() }
+    pub(crate) fn new(remote: Option<SocketAddr>, charge: Charge) -> ClientState {
+        ClientState { remote, charge, ..ClientState::default() }
+    }
+
+    /// The size of the entries that the oldest read has collected so far.
+    pub(crate) fn collected_bytes(&self) -> usize {
+        self.reads.collected_bytes() + self.http.as_ref().map_or(0, |http| http.exchange.bytes())
+    }
+
+    /// Charges the connection for everything that is kept for it.
+    #[inline]
+    pub(crate) fn update_charge(&mut self) {
+        let queues = self.replies.capacity() * size_of::<ReplyEntry>() + self.reads.queued_bytes();
+        self.charge.set(self.reply_bytes + queues + self.collected_bytes());
+    }
+
+    /// Checks that there is room for `bytes` that are not charged yet.
+    pub(crate) fn check_room(&self, bytes: usize) -> Result<(), NoRoom> {
+        if self.charge.has_room_for(bytes) { Ok(()) } else { Err(NoRoom) }
     }
 
     /// Returns the client's current login: that of its password, or else `certified`, the login of
@@ -106,29 +162,40 @@ impl ClientState {
         }
     }
 
-    /// Appends the entry for the latest request to the reply queue. `reply` is `None` if it comes
-    /// later.
-    pub(crate) fn queue(&mut self, reply: Option<Reply>) {
-        self.replies.push_back((self.protocol, reply));
+    /// Appends the entry for the latest request to the reply queue.
+    pub(crate) fn queue(&mut self) {
+        self.replies.push_back((self.protocol, None));
+        self.update_charge();
     }
 
-    /// Stores the reply to request `number`. Returns whether that request is in the reply queue.
-    pub(crate) fn answer(&mut self, number: u64, reply: Reply) -> bool {
+    /// Stores the reply to request `number`, if that request is in the reply queue.
+    #[inline]
+    pub(crate) fn answer(&mut self, number: u64, reply: Reply) -> Result<(), NoRoom> {
         let entry = number.checked_sub(self.answered).and_then(|n| self.replies.get_mut(n as usize));
-        let Some((_, stored)) = entry else { return false };
-        *stored = Some(reply);
-        true
+        let Some((protocol, stored)) = entry else { return Ok(()) };
+        let reply = StoredReply::new(reply, *protocol);
+        if !self.charge.has_room_for(reply.bytes()) {
+            return Err(NoRoom);
+        }
+        self.reply_bytes += reply.bytes();
+        self.reply_bytes -= stored.replace(reply).map_or(0, |earlier| earlier.bytes());
+        self.update_charge();
+        Ok(())
     }
 
     /// Answers the oldest request with the parts that `encode` returns. They are sent one by one.
     pub(crate) fn answer_in_parts(&mut self, encode: impl FnOnce(Protocol) -> VecDeque<Vec<u8>>) {
-        self.parts = self.replies.front().map(|(protocol, _)| encode(*protocol)).unwrap_or_default();
+        for part in self.replies.front().map(|(protocol, _)| encode(*protocol)).unwrap_or_default() {
+            self.add_part(part, true);
+        }
     }
 
     /// Adds an encoded part to the reply to the oldest request.
     pub(crate) fn add_part(&mut self, part: Vec<u8>, is_last: bool) {
+        self.reply_bytes += part.len();
         self.parts.push_back(part);
         self.awaits_parts = !is_last;
+        self.update_charge();
     }
 
     /// Stops accepting requests. The connection closes after its last reply.
@@ -137,11 +204,6 @@ impl ClientState {
         if let Some(http) = &mut self.http {
             http.exchange.mark_last();
         }
-    }
-
-    /// The size in bytes of the unsent parts, and of the incomplete page of an HTTP list.
-    pub(crate) fn unsent_bytes(&self) -> usize {
-        self.parts.iter().map(Vec::len).chain(self.http.as_ref().map(|http| http.exchange.bytes())).sum()
     }
 
     /// Whether the oldest request is a ledger read that is ready for its next query.
@@ -168,7 +230,8 @@ impl ClientState {
     }
 
     /// Whether the next reply is ready, and the connection has space for it. Long replies stay here
-    /// until the socket's queue is empty, so that they count against their limits (Q4).
+    /// until the socket's queue is empty, so that the next read of a client waits until it has
+    /// taken the previous one.
     pub(crate) fn may_send(&self, conns: &dyn Sockets, token: usize) -> bool {
         let is_long = !self.parts.is_empty() || self.statement_lines > 0;
         self.has_reply() && conns.takes_replies(token) && (!is_long || conns.unread_bytes(token) == 0)
@@ -179,6 +242,7 @@ impl ClientState {
     pub(crate) fn take_replies(&mut self, bytes: &mut Vec<u8>) -> usize {
         let mut count = 0;
         while let Some(part) = self.parts.pop_front_if(|_| bytes.len() < FLUSH_BYTES) {
+            self.reply_bytes -= part.len();
             bytes.extend(part);
             if self.parts.is_empty() && !self.awaits_parts {
                 self.replies.pop_front();
@@ -188,7 +252,11 @@ impl ClientState {
         while let Some((protocol, Some(reply))) = self.replies.front()
             && bytes.len() < FLUSH_BYTES
         {
-            reply.encode(*protocol, bytes);
+            match reply {
+                StoredReply::Single(reply) => reply.encode(*protocol, bytes),
+                StoredReply::Encoded(encoded) => bytes.extend_from_slice(encoded),
+            }
+            self.reply_bytes -= reply.bytes();
             self.replies.pop_front();
             count += 1;
         }
@@ -199,6 +267,7 @@ impl ClientState {
         if self.replies.is_empty() && self.replies.capacity() > MAX_IDLE_CAPACITY {
             self.replies.shrink_to_fit();
         }
+        self.update_charge();
         count
     }
 
@@ -266,14 +335,21 @@ impl ClientState {
 mod tests {
     use super::*;
 
+    impl ClientState {
+        fn queue_answered(&mut self, reply: Reply) {
+            self.queue();
+            self.answer(self.next_number() - 1, reply).expect("room");
+        }
+    }
+
     /// A client that reads late gets all of its replies, but the server limits how many it keeps.
     #[test]
     fn long_replies_leave_in_parts() {
         let mut client = ClientState::default();
-        client.queue(Some(Reply::OK));
+        client.queue_answered(Reply::OK);
         for _ in 0..4 {
             assert!(client.admit_statement(MAX_STATEMENT_LINES / 4, false));
-            client.queue(Some(Reply::Bulk(vec![b'-'; FLUSH_BYTES / 2])));
+            client.queue_answered(Reply::Bulk(vec![b'-'; FLUSH_BYTES / 2]));
         }
         assert!(!client.admit_statement(1, false));
         let mut counts = Vec::new();
@@ -286,12 +362,12 @@ mod tests {
     #[test]
     fn a_reply_in_parts_counts_when_its_last_part_leaves() {
         let mut client = ClientState::default();
-        client.queue(None);
-        client.queue(Some(Reply::OK));
+        client.queue();
+        client.queue_answered(Reply::OK);
         client.answer_in_parts(|_| vec![vec![b'-'; FLUSH_BYTES / 2]; 3].into());
         let mut first = Vec::new();
         let mut second = Vec::new();
-        assert_eq!((client.take_replies(&mut first), client.unsent_bytes()), (0, FLUSH_BYTES / 2));
+        assert_eq!((client.take_replies(&mut first), client.reply_bytes), (0, FLUSH_BYTES / 2));
         assert_eq!((client.has_reply(), client.take_replies(&mut second)), (true, 2));
         assert!(first.len() == FLUSH_BYTES && second.ends_with(b"-+OK\r\n") && !client.has_reply());
     }
@@ -308,16 +384,16 @@ mod tests {
     #[test]
     fn a_reply_has_the_form_that_was_agreed_when_it_was_asked_for() {
         let mut client = ClientState::default();
-        client.queue(None);
+        client.queue();
         let hello = Command::Hello { protocol: Some(Protocol::Resp3), credentials: None, name: None };
         for command in [hello, Command::Client(resp::ClientSubcommand::GetName), Command::Reset] {
             let reply = client.answer_locally(7, command);
-            client.queue(Some(reply));
+            client.queue_answered(reply);
         }
-        client.queue(Some(Reply::Null));
+        client.queue_answered(Reply::Null);
         let mut bytes = Vec::new();
         assert_eq!(client.take_replies(&mut bytes), 0);
-        assert!(client.answer(0, Reply::Null) && !client.answer(5, Reply::Null));
+        assert!(client.answer(0, Reply::Null).is_ok() && client.answer(5, Reply::Null).is_ok());
         assert_eq!(client.take_replies(&mut bytes), 5);
         let text = String::from_utf8(bytes).expect("text");
         assert!(text.starts_with("$-1\r\n%7\r\n") && text.ends_with("_\r\n+RESET\r\n$-1\r\n"), "{text}");

@@ -1,6 +1,8 @@
 //! Serves the clients of the HTTP API. Their requests are subject to the same logins, permissions,
 //! limits and deadlines as those of Redis clients. A failure is sent as a [`Problem`].
 
+use std::net::IpAddr;
+
 use crate::base::types::Time;
 use crate::gateway::api::decoder::HttpMessage;
 use crate::gateway::api::exchange::{Exchange, ExchangeStep};
@@ -30,6 +32,8 @@ pub(super) struct HttpState {
     /// The credentials of the latest request. If they were right, [`ClientState::password_login`]
     /// holds their user.
     credentials: Option<Credentials>,
+    /// The client's address, if the latest request names one.
+    pub forwarded_for: Option<IpAddr>,
 }
 
 impl HttpState {
@@ -70,18 +74,23 @@ impl Gateway {
         token: usize,
         request: api::HttpRequest,
     ) {
-        let Visitor { remote, login, .. } = conns.visitor(token);
+        let Visitor { remote, login } = conns.visitor(token);
         let client = self.clients.entry(token).or_insert_with(|| {
             self.total_connections += 1;
-            ClientState::at(remote)
+            ClientState::new(remote, conns.charge(token))
         });
         if client.is_closing {
             return conns.release_request(token);
         }
-        self.requests += 1;
+        let is_login = request.as_ref().is_ok_and(|message| message.is_login);
+        self.requests += u64::from(!is_login);
         let from = RequestId { token, number: client.next_number() };
-        client.queue(None);
+        client.queue();
         client.http_state().exchange = request.as_deref().map(Exchange::new).unwrap_or_default();
+        if is_login {
+            // After a refusal, the body is not read.
+            client.http_state().exchange.mark_last();
+        }
         let admitted = request.and_then(|message| {
             let certified = admit(conns, token, &message.head, login)?;
             Ok((certified, message))
@@ -120,6 +129,7 @@ impl Gateway {
             _ => {
                 let credentials = credentials.clone();
                 client.password_login = None;
+                client.http_state().forwarded_for = message.head.forwarded_for();
                 client.http_state().waiting = Some(message);
                 if let Some(refusal) = self.begin_login(from, credentials, None) {
                     self.refuse_http(from.token, refusal.into());
@@ -141,6 +151,10 @@ impl Gateway {
     fn begin_exchange(&mut self, now: Time, from: RequestId, login: Login, message: &HttpMessage) {
         let client = self.clients.entry(from.token).or_default();
         client.login = login;
+        if message.is_login {
+            client.http_state().exchange = Exchange::default();
+            return self.respond(from.token, Vec::new());
+        }
         let exchange = &mut client.http_state().exchange;
         let step = exchange.begin(message);
 
@@ -170,7 +184,15 @@ impl Gateway {
                 self.ready.push(from.token);
                 self.queue_read(from, *read)
             }
-            ExchangeStep::Respond(response) => return self.respond(from.token, response),
+            ExchangeStep::Respond(response) => {
+                let client = self.clients.entry(from.token).or_default();
+                let uncharged = response.len().saturating_sub(client.collected_bytes());
+                if client.is_streaming() || client.check_room(uncharged).is_ok() {
+                    return self.respond(from.token, response);
+                }
+                self.served.refused += 1;
+                Some(Failure::Overloaded(None))
+            }
             ExchangeStep::Refuse(problem) => return self.refuse_http(from.token, problem),
         };
         if let Some(refusal) = refusal {
@@ -203,7 +225,7 @@ fn admit(
     head: &RequestHead,
     login: Result<Login, LoginError>,
 ) -> Result<Login, Problem> {
-    let login = login.map_err(Problem::forbidden)?;
+    let login = login?;
     guards::check_origin(head)?;
     conns.check_host(token, head.host())?;
     Ok(login)

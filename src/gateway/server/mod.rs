@@ -51,7 +51,7 @@ mod timing;
 
 pub(crate) use budget::Budget;
 use calls::StampBatch;
-use client::ClientState;
+use client::{ClientState, NoRoom};
 use deadlines::GatewayProgress;
 use info::GatewayCounters;
 use program_quotas::Programs;
@@ -66,9 +66,6 @@ const GUARANTEED_REQUESTS: usize = 16;
 /// The maximum number of statement requests (`HISTORY`) in progress, over all connections. A server
 /// reads statements one at a time.
 const MAX_STATEMENTS: usize = 1024;
-/// The maximum number of statement lines that all connections together may have requested and not
-/// received. Above it, each connection still gets one statement at a time.
-const MAX_TOTAL_STATEMENT_LINES: u64 = 512 * 1024;
 /// The total size of the account names in all operations in progress, above which large operations
 /// are refused with `BUSY`. Small ones are bounded by the limit on the number of requests.
 const MAX_NAMES_BYTES: usize = 64 * 1024 * 1024;
@@ -309,14 +306,15 @@ impl Gateway {
     pub(crate) fn resp_request(
         &mut self,
         now: Time,
-        visitor: Visitor,
+        conns: &mut dyn Sockets,
+        token: usize,
         request: resp::RespRequest,
         shard: &Shard,
     ) {
-        let Visitor { token, remote, login } = visitor;
+        let Visitor { remote, login } = conns.visitor(token);
         let client = self.clients.entry(token).or_insert_with(|| {
             self.total_connections += 1;
-            ClientState::at(remote)
+            ClientState::new(remote, conns.charge(token))
         });
         if client.is_closing {
             return;
@@ -344,20 +342,10 @@ impl Gateway {
                 Some(refusal) => Some(Err(refusal)),
             },
         };
-        if result.is_some() {
-            self.ready.push(token);
+        self.clients.entry(token).or_default().queue();
+        if let Some(result) = result {
+            self.answer(token, from.number, result);
         }
-        let reply = result.map(|result| self.count_and_encode(result));
-        self.clients.entry(token).or_default().queue(reply);
-    }
-
-    /// Converts a result into its reply, and counts it if it is a failure.
-    #[inline]
-    fn count_and_encode(&mut self, result: Result<Reply, Failure>) -> Reply {
-        result.unwrap_or_else(|failure| {
-            self.errors.count(failure.code());
-            failure.into()
-        })
     }
 
     /// Passes a request through the connection's `MULTI` state, and executes it. Returns the reply,
@@ -479,21 +467,13 @@ impl Gateway {
         account: AccountId,
         count: u32,
     ) -> Option<Failure> {
-        let is_full = self.statements >= MAX_STATEMENTS || self.exceeds_statement_lines(from.token);
+        let is_full = self.statements >= MAX_STATEMENTS;
         let client = self.clients.entry(from.token).or_default();
         if is_full || !client.admit_statement(count, self.statements >= MAX_STATEMENTS / 2) {
             self.served.refused += 1;
             return Some(Failure::Overloaded(None));
         }
         self.submit(now, from, Op::History(account, count), ReplyShape::Single)
-    }
-
-    /// Whether a connection has undelivered statements while all connections together exceed
-    /// [`MAX_TOTAL_STATEMENT_LINES`].
-    fn exceeds_statement_lines(&self, token: usize) -> bool {
-        self.clients.get(&token).is_some_and(|client| client.statement_lines > 0)
-            && self.clients.values().map(|client| u64::from(client.statement_lines)).sum::<u64>()
-                > MAX_TOTAL_STATEMENT_LINES
     }
 
     fn has_room_for_names(&self, op: &Op) -> bool {
@@ -529,16 +509,27 @@ impl Gateway {
         self.pending.insert(PendingRequest { from, op, form, since: now, timing, names_bytes });
     }
 
-    /// Stores the reply to request `number` of a RESP client. For an HTTP client, `result` must be
-    /// a failure.
+    /// Stores the reply to request `number` of a RESP client, or `BUSY` if there is no room for it.
+    /// For an HTTP client, `result` must be a failure.
     fn answer(&mut self, token: usize, number: u64, result: Result<Reply, Failure>) {
-        let is_http = self.clients.get(&token).is_some_and(|client| client.http.is_some());
+        let client = self.clients.get_mut(&token);
         let reply = match result {
-            Err(failure) if is_http => return self.refuse_http(token, failure.into()),
-            result => self.count_and_encode(result),
+            Ok(reply) => reply,
+            Err(failure) if client.as_ref().is_some_and(|client| client.http.is_some()) => {
+                return self.refuse_http(token, failure.into());
+            }
+            Err(failure) => {
+                self.errors.count(failure.code());
+                failure.into()
+            }
         };
-        if self.clients.get_mut(&token).is_some_and(|client| client.answer(number, reply)) {
-            self.ready.push(token);
+        match client.map(|client| client.answer(number, reply)) {
+            None => {}
+            Some(Ok(())) => self.ready.push(token),
+            Some(Err(NoRoom)) => {
+                self.served.refused += 1;
+                self.answer(token, number, Err(Failure::Overloaded(None)));
+            }
         }
     }
 

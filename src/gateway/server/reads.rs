@@ -34,10 +34,9 @@ use crate::two_phase::{Coordinator, Op, Outcome, PipelinePosition};
 
 /// The maximum number of accounts in all queued reads of one connection.
 const MAX_QUEUED_ACCOUNTS: usize = 16 * Query::MAX_ACCOUNTS;
-/// The limit on the unsent entries and the buffers of all connections together. Above it, replies
-/// of several pages are refused with `BUSY`, and so are all reads of clients that do not read their
-/// replies (Q4).
-const MAX_BUFFERED_BYTES: usize = 256 * 1024 * 1024;
+/// The memory that a queued read takes here and in the coordinator, and for each of its accounts.
+const QUEUED_READ_BYTES: usize = 2 * size_of::<QueuedRead>();
+const QUEUED_ACCOUNT_BYTES: usize = 256;
 
 /// The numbers of queries in progress, over all connections and programs.
 ///
@@ -123,6 +122,16 @@ impl QueuedRead {
 }
 
 impl ReadQueue {
+    #[inline]
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.jobs.len() * QUEUED_READ_BYTES + self.accounts * QUEUED_ACCOUNT_BYTES
+    }
+
+    #[inline]
+    pub(super) fn collected_bytes(&self) -> usize {
+        self.listing.bytes()
+    }
+
     /// Whether request `number` is the oldest read, and is ready for its next query.
     pub(super) fn is_due(&self, number: u64) -> bool {
         self.jobs.front().is_some_and(|job| job.number == number && !job.is_executing)
@@ -276,30 +285,35 @@ impl Gateway {
                 self.end_read(token, Err(failure));
             }
         } else if let Some(http) = &mut client.http {
-            let is_truncated = matches!(&reading, Reading::Page(page) if page.is_truncated);
+            let earlier_bytes = http.exchange.bytes();
             let step = match http.exchange.handle_reading(&mut job.read, reading) {
                 Some(ExchangeStep::Stream(piece, _)) if is_leaving => Some(http.exchange.end_stream(piece)),
                 step => step,
             };
-            self.continue_exchange(now, conns, from, step, is_truncated);
+            match step {
+                Some(step) => {
+                    self.pop_read(token);
+                    self.run_step(now, from, step);
+                }
+                None if self.keep_page(token, earlier_bytes) => self.due_reads.push(token),
+                None => {}
+            }
         } else {
-            self.continue_reply(conns, token, reading);
+            self.continue_reply(token, reading);
         }
     }
 
     /// Completes a RESP read with `answer`, or schedules its next query.
-    fn continue_reply(&mut self, conns: &dyn Sockets, token: usize, answer: Reading) {
+    fn continue_reply(&mut self, token: usize, answer: Reading) {
         let Some(ClientState { reads, .. }) = self.clients.get_mut(&token) else { return };
         let Some(QueuedRead { read, .. }) = reads.jobs.front_mut() else { return };
         let reply = match answer {
             Reading::Page(page) => {
+                let earlier_bytes = reads.listing.bytes();
                 reads.listing.add(&page.entries);
                 return match read.advance(&page) {
                     Err(why) => self.end_read(token, Err(Failure::new(Code::Err, why))),
-                    Ok(_) if self.exceeds_memory_limit(conns, token, page.is_truncated) => {
-                        self.served.refused += 1;
-                        self.end_read(token, Err(Failure::Overloaded(None)));
-                    }
+                    Ok(_) if !self.keep_page(token, earlier_bytes) => {}
                     Ok(true) => self.due_reads.push(token),
                     Ok(false) => self.send_listing(token),
                 };
@@ -318,23 +332,18 @@ impl Gateway {
         self.end_read(token, Ok(reply));
     }
 
-    /// Completes an HTTP read with `step`, or schedules its next query if `step` is `None`.
-    /// `is_truncated` is set if the last page ended early because of its size.
-    fn continue_exchange(
-        &mut self,
-        now: Time,
-        conns: &dyn Sockets,
-        from: RequestId,
-        step: Option<ExchangeStep>,
-        is_truncated: bool,
-    ) {
-        if self.exceeds_memory_limit(conns, from.token, is_truncated) {
+    /// Charges the page that the oldest read of a connection has just added to its `earlier_bytes`.
+    /// If there is no room for it, the read ends with `BUSY`, and the result is `false` (Q4).
+    fn keep_page(&mut self, token: usize, earlier_bytes: usize) -> bool {
+        let client = self.clients.entry(token).or_default();
+        let has_room = client.check_room(client.collected_bytes() - earlier_bytes).is_ok();
+        if has_room {
+            client.update_charge();
+        } else {
             self.served.refused += 1;
-            return self.end_read(from.token, Err(Failure::Overloaded(None)));
+            self.end_read(token, Err(Failure::Overloaded(None)));
         }
-        let Some(step) = step else { return self.due_reads.push(from.token) };
-        self.pop_read(from.token);
-        self.run_step(now, from, step);
+        has_room
     }
 
     /// Submits the write that follows a read, under the login with which the read was accepted.
@@ -377,24 +386,11 @@ impl Gateway {
         }
     }
 
-    /// Whether a reply has to be refused: [`MAX_BUFFERED_BYTES`] is exceeded, and the reply is long
-    /// or its client does not read (Q4).
-    fn exceeds_memory_limit(&self, conns: &dyn Sockets, token: usize, is_long: bool) -> bool {
-        (is_long || conns.unread_bytes(token) > 0) && self.buffered_bytes(conns) > MAX_BUFFERED_BYTES
-    }
-
-    /// Returns the bytes that count against [`MAX_BUFFERED_BYTES`].
-    fn buffered_bytes(&self, conns: &dyn Sockets) -> usize {
-        let mut bytes = 0;
-        for (token, client) in &self.clients {
-            bytes += client.reads.listing.bytes() + client.unsent_bytes() + conns.buffer_bytes(*token);
-        }
-        bytes + conns.draining_bytes()
-    }
-
     /// Removes the oldest read of a connection, and releases its pipeline position.
     fn pop_read(&mut self, token: usize) -> Option<(QueuedRead, EncodedEntries)> {
-        let (job, listing) = self.clients.get_mut(&token)?.reads.pop()?;
+        let client = self.clients.get_mut(&token)?;
+        let (job, listing) = client.reads.pop()?;
+        client.update_charge();
         if let Some(position) = job.position {
             self.coordinator.release(position);
         }

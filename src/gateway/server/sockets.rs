@@ -10,6 +10,7 @@ use crate::net::call::CallAnswer;
 use crate::net::call::named::Stamped;
 use crate::net::connections::Conns;
 use crate::net::connections::login::{Login, LoginError, Visitor};
+use crate::net::memory::Charge;
 
 /// The connections of clients, each identified by a token.
 pub(crate) trait Sockets {
@@ -22,8 +23,8 @@ pub(crate) trait Sockets {
     /// Returns the address and the login of the other end.
     fn visitor(&mut self, token: usize) -> Visitor;
 
-    /// Lifts the limits for anonymous clients from a client that has logged in.
-    fn admit(&mut self, token: usize);
+    /// Gives a place to a client that has logged in. Fails if there is none.
+    fn admit(&mut self, token: usize) -> Result<(), LoginError>;
 
     /// Whether the connection belongs to a user, while this server does not know yet which users
     /// were removed (U2).
@@ -49,11 +50,8 @@ pub(crate) trait Sockets {
     /// socket.
     fn unread_bytes(&self, token: usize) -> usize;
 
-    /// Returns the memory that the buffers of a connection occupy, in bytes.
-    fn buffer_bytes(&self, token: usize) -> usize;
-
-    /// Returns the number of bytes that closed connections have yet to send.
-    fn draining_bytes(&self) -> usize;
+    /// Returns a charge for what the gateway keeps for a connection (Q4).
+    fn charge(&self, token: usize) -> Charge;
 
     /// Queues `count` replies in RESP or HTTP, encoded in `bytes`.
     fn reply(&mut self, token: usize, count: usize, bytes: &[u8]);
@@ -79,8 +77,8 @@ impl Sockets for Conns {
         Conns::visitor(self, token)
     }
 
-    fn admit(&mut self, token: usize) {
-        Conns::admit(self, token);
+    fn admit(&mut self, token: usize) -> Result<(), LoginError> {
+        Conns::admit(self, token)
     }
 
     fn is_user_unconfirmed(&mut self, token: usize) -> bool {
@@ -111,12 +109,8 @@ impl Sockets for Conns {
         Conns::queued_bytes(self, token)
     }
 
-    fn buffer_bytes(&self, token: usize) -> usize {
-        Conns::buffer_bytes(self, token)
-    }
-
-    fn draining_bytes(&self) -> usize {
-        Conns::draining_bytes(self)
+    fn charge(&self, token: usize) -> Charge {
+        Conns::charge(self, token)
     }
 
     fn reply(&mut self, token: usize, count: usize, bytes: &[u8]) {

@@ -5,17 +5,15 @@
 //! gap.
 //!
 //! ```text
-//!  keeper ────── mover.rs ── moves, checks ───► worker.rs ───────┐
-//!     └───────── mover.rs ── peers' requests ─┬► worker.rs ──────┼─► volume.rs ─► directory.rs
-//!  event loop ── events.rs ─ old keys ────────┘                  │
-//!  reader ────── queries that meet a stub ────► a second reader ─┘
+//!  keeper ── mover.rs ── moves, checks ──────────► worker.rs ───────┐
+//!     └───── mover.rs ── peers' requests ────────► worker.rs ───────┼─► volume.rs ─► directory.rs
+//!  reader ── queries and keys that meet a stub ──► a second reader ─┘
 //! ```
 //!
 //! Only the two workers and the second reader wait for the volume. Audits, backups and the tools
 //! that run without a server find it through [`location`].
 
 mod directory;
-pub(super) mod events;
 pub(super) mod location;
 pub(super) mod mover;
 mod volume;
@@ -24,10 +22,12 @@ pub(super) mod worker;
 use std::io;
 use std::sync::Arc;
 
-use crossbeam::channel::{Sender, bounded};
+use crossbeam::channel::bounded;
 
+use super::lookup::EncodedEntry;
+use super::reader::{ReaderQueues, reader_queues};
 use super::view::{JournalView, ReadFailure};
-use super::{Journal, JournalReader, Keeper, MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS};
+use super::{Journal, JournalReader, Keeper};
 use crate::shard::{ExcerptRequest, JournalReadTask};
 use crate::wal::Disk;
 
@@ -36,7 +36,6 @@ pub(crate) use location::{is_unavailable, reported_error};
 pub use volume::ColdOptions;
 pub(crate) use volume::{Volume, VolumeProblem};
 
-use events::EventCache;
 use mover::Mover;
 use worker::ColdWorker;
 
@@ -47,7 +46,7 @@ const MAX_QUEUED_READS: usize = 4096;
 pub(crate) struct ColdWorkers<D: Disk> {
     /// Moves and verifies whole files.
     pub files: ColdWorker<D>,
-    /// Reads the events of old idempotency keys, and the chunks that peers request.
+    /// Reads the chunks that peers request.
     pub reads: ColdWorker<D>,
     pub reader: JournalReader<D>,
 }
@@ -68,22 +67,19 @@ pub(crate) fn attach<D: Disk + Clone>(
     };
     let (files, queued_files) = bounded(1);
     let (reads, queued_reads) = bounded(MAX_QUEUED_READS);
-    let (tasks, queued_tasks) = bounded(MAX_QUEUED_TASKS);
-    let (excerpts, queued_excerpts) = bounded(MAX_QUEUED_EXCERPTS);
-    journal.cold_events = Some(EventCache::new(reads.clone()));
+    let (queues, inbox) = reader_queues();
     journal.volume = Some(volume.clone());
     keeper.mover = Some(Mover::new(volume.clone(), files, reads, keeper.stagger));
-    reader.forwarder = Some(ColdForwarder { volume: volume.clone(), tasks, excerpts });
+    reader.forwarder = Some(ColdForwarder { volume: volume.clone(), queues });
     let worker = |jobs| ColdWorker::new(journal.disk.clone(), volume.clone(), jobs, journal.jobs.clone());
-    let reader = reader.sibling(queued_tasks, queued_excerpts);
+    let reader = reader.sibling(inbox);
     Ok(Some(ColdWorkers { files: worker(queued_files), reads: worker(queued_reads), reader }))
 }
 
 /// Passes the queries that need a cold file to the second reader, so that they delay no others.
 pub(super) struct ColdForwarder<F> {
     volume: Arc<Volume>,
-    tasks: Sender<(JournalReadTask, Arc<JournalView<F>>)>,
-    excerpts: Sender<(ExcerptRequest, Arc<JournalView<F>>)>,
+    queues: ReaderQueues<F>,
 }
 
 impl<F> ColdForwarder<F> {
@@ -97,7 +93,7 @@ impl<F> ColdForwarder<F> {
         failure: ReadFailure,
         task: &JournalReadTask,
     ) -> Option<bool> {
-        Some(self.tasks.try_send((task.clone(), self.view(disk, view, failure)?)).is_ok())
+        Some(self.queues.tasks.try_send((task.clone(), self.view(disk, view, failure)?)).is_ok())
     }
 
     /// Like [`ColdForwarder::forward_task`], for the request of a child shard.
@@ -108,7 +104,20 @@ impl<F> ColdForwarder<F> {
         failure: ReadFailure,
         excerpt: &ExcerptRequest,
     ) -> Option<bool> {
-        Some(self.excerpts.try_send((excerpt.clone(), self.view(disk, view, failure)?)).is_ok())
+        Some(self.queues.excerpts.try_send((excerpt.clone(), self.view(disk, view, failure)?)).is_ok())
+    }
+
+    /// Like [`ColdForwarder::forward_task`], for the keys of an entry. Returns whether it was
+    /// forwarded.
+    pub(super) fn forward_lookup(
+        &self,
+        disk: &impl Disk,
+        view: &JournalView<F>,
+        failure: ReadFailure,
+        entry: &EncodedEntry,
+    ) -> bool {
+        self.view(disk, view, failure)
+            .is_some_and(|view| self.queues.lookups.send((entry.clone(), view)).is_ok())
     }
 
     /// Returns a view that can read cold files, if `failure` is in one and the volume does not

@@ -4,14 +4,11 @@ use std::sync::Arc;
 
 use crossbeam::channel::{Receiver, Sender};
 
-use super::events::LoadedEvent;
 use super::{ReadCheck, Volume};
-use crate::bank::named::JournalEvent;
 use crate::base::types::NodeId;
 use crate::journal::fetch::{KeeperMessage, RequestedChunk};
 use crate::journal::files::{self, FileSpan};
 use crate::journal::keeper::KeeperJob;
-use crate::journal::view::{ReadFailure, SMALL_READ};
 use crate::wal::Disk;
 
 /// A job for a worker. `file` is always the span of a whole cold file, as its stub records it.
@@ -34,12 +31,6 @@ pub(in crate::journal) enum ColdJob {
         file: FileSpan,
         peer: NodeId,
         wanted: RequestedChunk,
-    },
-    /// Read the event at `position`, for the search for idempotency keys.
-    Event {
-        file: FileSpan,
-        position: u64,
-        reply: Sender<LoadedEvent>,
     },
 }
 
@@ -94,13 +85,6 @@ impl<D: Disk> ColdWorker<D> {
             ColdJob::Load { file, span } => KeeperJob::Cold(self.load(file, span)),
             ColdJob::Compare(files) => KeeperJob::Cold(self.compare(&files)),
             ColdJob::Serve { file, peer, wanted } => KeeperJob::Send(peer, self.serve(file, wanted)),
-            ColdJob::Event { file, position, reply } => {
-                let event = self.event(file, position);
-                if event.is_none() {
-                    let _ = self.keeper.send(KeeperJob::Check(ReadFailure::Event(position)));
-                }
-                return reply.send((position, event)).is_ok();
-            }
         };
         self.keeper.send(job).is_ok()
     }
@@ -137,14 +121,5 @@ impl<D: Disk> ColdWorker<D> {
     fn serve(&self, file: FileSpan, wanted: RequestedChunk) -> KeeperMessage {
         wanted
             .answer(self.volume.read(file, wanted.skip(), wanted.length, ReadCheck::Hash).unwrap_or_default())
-    }
-
-    fn event(&self, file: FileSpan, position: u64) -> Option<Vec<u8>> {
-        let read =
-            |length| self.volume.read(file, position - file.start.position, length, ReadCheck::Seal).ok();
-        let first = read(SMALL_READ)?;
-        let length = JournalEvent::length(&first)?;
-        let bytes = if length <= first.len() { first } else { read(length as u64)? };
-        JournalEvent::frame(&bytes).map(<[u8]>::to_vec)
     }
 }

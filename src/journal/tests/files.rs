@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::base::config::Timeouts;
+use crate::journal::RecentEventsQuery;
 use crate::journal::fetch::Fetcher;
 use crate::journal::files::HEADER_BYTES;
 use crate::journal::{FileSpan, Files, RecentEvents};
@@ -214,7 +215,7 @@ fn recent_events_come_from_files_and_memory_and_end_at_damage() {
     server.fill(20);
     server.runs_keeper = false;
     server.fill(2);
-    let read = |end| RecentEvents::read(&server.shard, &server.disk, end);
+    let read = |end| RecentEventsQuery::new(&server.shard, end).read(&server.disk);
     let positions = |events: &RecentEvents| Vec::from_iter(events.iter().map(|(position, _)| position));
     let all = positions(&read(u64::MAX));
     assert!(all.len() >= 24 && all[0] == 0 && !read(u64::MAX).starts_after_gap(), "{all:?}");

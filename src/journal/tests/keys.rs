@@ -88,6 +88,29 @@ fn with_an_old_key() -> (Server, ledger::Request) {
 }
 
 #[test]
+fn a_slow_reader_delays_no_new_key_and_answers_the_retry() {
+    let (mut server, request) = with_an_old_key();
+    server.runs_reader = false;
+    assert_eq!(server.execute(&request).0, PENDING);
+    let now = server.now;
+    assert_eq!(server.execute(&request).0, PENDING);
+    server.fill(12);
+    assert_eq!(server.now, now, "Q6: only the first attempt waits");
+    assert!(server.reader.work() && !server.reader.has_work(), "one lookup serves all attempts");
+    assert_eq!(server.execute(&request).0, REPEATED);
+}
+
+#[test]
+fn a_result_is_not_used_again_once_the_key_has_a_later_event() {
+    let mut server = Server::new(2, limits());
+    server.done(&hold("card", 9));
+    server.fill(12);
+    let posted = server.done(&post("card", 5));
+    server.fill(12);
+    assert_eq!(server.execute(&post("card", 5)), (REPEATED, Some(VoteNote::from(posted))), "J3");
+}
+
+#[test]
 fn no_flipped_bit_in_the_index_pays_twice() {
     let (server, request) = with_an_old_key();
     let name = &server.files("index-")[0];
@@ -164,7 +187,7 @@ fn the_index_of_another_bank_covers_nothing() {
 }
 
 #[test]
-fn a_request_with_more_old_keys_than_one_turn_reads_is_searched_whole() {
+fn a_request_with_many_old_keys_is_searched_whole() {
     let mut server = Server::new(2, limits());
     let requests: Vec<_> = (0..150).map(|key| pay(&key.to_string(), &own(0), &own(1))).collect();
     for expected in [TxnStatus::Committed, REPEATED] {

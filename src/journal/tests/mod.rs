@@ -173,7 +173,7 @@ impl Server {
                 .expect("a sound disk");
             self.pieces
                 .extend(self.shard.unwritten_events().map(|piece| (piece.start.position, piece.clone())));
-            self.journal.poll(&mut self.shard, &mut self.outbox).expect("a sound disk");
+            self.journal.poll(self.now, &mut self.shard, &mut self.outbox).expect("a sound disk");
             let has_worked = self.wal.has_work();
             self.wal.prepare_ahead().expect("a sound disk");
             let is_due =
@@ -181,10 +181,8 @@ impl Server {
             if is_due {
                 self.keeper.work(self.now);
             }
-            if self.runs_reader && self.reader.has_work() {
-                self.reader.work();
-            }
-            if !(has_worked || is_due || self.journal.has_work() || self.shard.has_backlog()) {
+            let has_read = self.runs_reader && self.reader.has_work() && self.reader.work();
+            if !(has_worked || is_due || has_read || self.journal.has_work() || self.shard.has_backlog()) {
                 return;
             }
         }
@@ -198,7 +196,12 @@ impl Server {
     fn submit(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> ShardResponse {
         let mut blocks = Vec::new();
         put(&mut blocks);
-        self.ask(ShardRequest::Submit { request: 1, blocks: Value(blocks.into()) }).expect("an answer")
+        self.ask(ShardRequest::Submit { request: 1, blocks: Value(blocks.into()) }).unwrap_or_else(|| {
+            // The search for a key waits for a reader that gets no turn, until the next heartbeat.
+            self.now = self.now + self.shard.timeouts().heartbeat();
+            self.turn(Input::Timer { random: 1 });
+            self.outbox.responses.pop().expect("an answer")
+        })
     }
 
     fn send(&mut self, request: &ledger::Request) -> ShardResponse {

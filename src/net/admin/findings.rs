@@ -78,6 +78,8 @@ named_enum! {
         StampsAhead => "stamps-ahead",
         /// This server's gateway has requests, and has completed none for a long time (Q2).
         GatewayStalled => "gateway-stalled",
+        /// This server refuses new clients, because all of its connections are busy (Q8).
+        ConnectionsFull => "connections-full",
         /// This server's shard is the child of a split, and cannot finish its copy of the parent
         /// (G1).
         CopyFailed => "copy-failed",

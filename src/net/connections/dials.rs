@@ -8,6 +8,7 @@ use crate::base::codec::{Opener, kind};
 use crate::base::config::limits;
 use crate::base::types::{NodeId, Time};
 use crate::net::connections::reach::Reachability;
+use crate::net::connections::read::SERVER_TAG;
 use crate::net::connections::{Audience, Conn, ConnectionRole, Conns, Endpoints, GREETING, ReceivedItem};
 use crate::net::{BufferLimits, Connection};
 
@@ -123,6 +124,9 @@ impl Conns {
         self.send(token, kind::HELLO, &hello);
         let capabilities = self.capabilities;
         self.send(token, kind::CAPABILITIES, &capabilities);
+        if let (Some(owner), Opener::Client) = (self.owner, opener) {
+            self.send(token, kind::CAPABILITIES, &(capabilities, SERVER_TAG, owner));
+        }
         Some(token)
     }
 

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use crate::base::types::Time;
 use crate::net::Connection;
-use crate::net::connections::{CLIENT_DELIVERY_TIMEOUT, Conns, ReceivedItem};
+use crate::net::connections::output_budget::Blocked;
+use crate::net::connections::{CLIENT_DELIVERY_TIMEOUT, Conn, Conns, ReceivedItem};
 
 /// The time for which a server or an operator may accept none of the queued data. Clients may pause
 /// for longer.
@@ -22,7 +23,8 @@ const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: usize = 4 << 20;
 
 pub(super) struct Draining {
-    connection: Connection,
+    pub connection: Connection,
+    pub blocked: Blocked,
     send_timeout: Duration,
     until: Time,
     /// The bytes discarded since all queued data was sent. `None` while data is still being sent.
@@ -36,8 +38,8 @@ impl Conns {
         conn.connection.drop_input();
         let send_timeout = if conn.role.is_client() { CLIENT_DELIVERY_TIMEOUT } else { SEND_TIMEOUT };
         let until = self.now + send_timeout;
-        self.draining
-            .insert(token, Draining { connection: conn.connection, send_timeout, until, discarded: None });
+        let Conn { connection, blocked, .. } = conn;
+        self.draining.insert(token, Draining { connection, blocked, send_timeout, until, discarded: None });
         self.step_draining(token);
     }
 
@@ -50,6 +52,7 @@ impl Conns {
         self.bytes_closed.1 += draining.connection.bytes_out() - before;
         if !open.unwrap_or(false) {
             self.draining.remove(&token);
+            self.limit.remove(token);
         }
     }
 
@@ -58,21 +61,23 @@ impl Conns {
         self.draining.is_empty()
     }
 
-    /// The memory that the buffers of closed connections still occupy.
-    pub(crate) fn draining_bytes(&self) -> usize {
-        self.draining.values().map(|draining| draining.connection.buffer_bytes()).sum()
-    }
-
     pub(super) fn expire_draining(&mut self, now: Time) {
-        self.draining.retain(|_, draining| now < draining.until);
+        for (token, _) in self.draining.extract_if(.., |_, draining| draining.until <= now) {
+            self.limit.remove(token);
+        }
     }
 }
 
 impl Draining {
+    /// Whether all data is sent, or the other end has taken none for `timeout`.
+    pub(super) fn is_idle(&self, now: Time, timeout: Duration) -> bool {
+        self.discarded.is_some() || self.blocked.is_longer_than(now, timeout)
+    }
+
     /// Returns whether there is more to do.
     fn step(&mut self, now: Time) -> io::Result<bool> {
         let sent = self.connection.bytes_out();
-        if !self.connection.flush()? {
+        if !self.blocked.flush(now, &mut self.connection)? {
             if self.connection.bytes_out() > sent {
                 self.until = now + self.send_timeout;
             }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use crate::base::types::Time;
 use crate::gateway::api;
 use crate::gateway::api::decoder::{Decoded, Decoder};
-use crate::gateway::api::head::Authorization;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::{CONTINUE, Status};
+use crate::gateway::failure::Code;
+use crate::net::connections::login::LoginError;
 use crate::net::connections::read::DecodeStop;
 use crate::net::connections::{Conn, Received, ReceivedItem};
 
@@ -39,10 +40,31 @@ impl IncomingHttpRequest {
         self.decoder.knows_length().then(|| self.announced_bytes())
     }
 
-    /// The credentials of the request, once its head has arrived.
-    pub(super) fn authorization(&self) -> Option<&Authorization> {
-        Some(self.decoder.head()?.authorization())
+    /// Whether the head has arrived.
+    pub(super) fn awaits_body(&self) -> bool {
+        self.decoder.awaits_body()
     }
+}
+
+impl From<LoginError> for Problem {
+    fn from(error: LoginError) -> Problem {
+        match error {
+            LoginError::Full => {
+                Problem::coded(Code::Busy, "the server has as many connections as it may; try again")
+            }
+            error => Problem::forbidden(error),
+        }
+    }
+}
+
+/// Passes the head of the incoming request to the gateway, which checks its password. The body is
+/// not read until the gateway has replied, and that reply is empty if the password is right.
+pub(super) fn ask_for_login(conn: &mut Conn, token: usize, received: &mut Vec<ReceivedItem>) {
+    let Some(login) = conn.http.decoder.login() else { return };
+    conn.http.deadline = None;
+    conn.unanswered += 1;
+    conn.resumes_below = Some(1);
+    received.push(ReceivedItem { token, role: conn.role, received: Received::Http(Ok(login)) });
 }
 
 /// Decodes the next request, if the previous one has been answered.

@@ -3,9 +3,11 @@
 //! Every accepted connection has a small buffer, so small requests are always served. For a larger
 //! request it needs a *grant* from the budget, which covers the announced size of the request, or
 //! else the largest request of its protocol. Every holder of a grant can therefore finish, and only
-//! a slow client keeps others waiting. That client then loses its connection. HTTP requests whose
-//! password is not checked yet share a small part of the budget, and other clients without a login
-//! get no grant.
+//! a slow client keeps others waiting. That client then loses its connection.
+//!
+//! A client gets a grant only after its login, so the password of an HTTP request is checked before
+//! a large body is read. The exception is a large head, whose password may be at its end. Such
+//! heads share a small part of the budget.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,12 +15,11 @@ use std::time::Duration;
 use crate::base::config::limits::CLIENT_FRAME_BYTES;
 use crate::base::types::Time;
 use crate::gateway::api::decoder::MAX_BODY_BYTES;
-use crate::gateway::api::head::{Authorization, MAX_HEAD_BYTES};
+use crate::gateway::api::head::MAX_HEAD_BYTES;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::failure::Code;
 use crate::gateway::resp::ProtocolError;
 use crate::gateway::resp::codec::MAX_REQUEST_BYTES;
-use crate::net::connections::login::Login;
 use crate::net::connections::{Conn, ConnectionRole, Conns, Received, ReceivedItem, http, refusals};
 use crate::net::frame::READ_BYTES;
 
@@ -26,7 +27,7 @@ use crate::net::frame::READ_BYTES;
 pub(super) const SMALL_BYTES: usize = 16 * 1024;
 /// The total of the grants to clients that have logged in, or need no login.
 const ADMITTED_BYTES: usize = 112 * 1024 * 1024;
-/// The total of the grants to HTTP requests whose password has not been checked yet.
+/// The total of the grants to HTTP requests whose password has not arrived yet.
 const UNVERIFIED_BYTES: usize = 16 * 1024 * 1024;
 /// While others wait, a connection loses its grant after this time without a complete request.
 const STALLED: Duration = Duration::from_secs(1);
@@ -52,7 +53,7 @@ pub(super) enum Allowance {
 }
 
 /// One of the two parts of the budget: for clients with a login, and for HTTP requests whose
-/// password is not checked yet.
+/// password has not arrived yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum BudgetPart {
     Admitted,
@@ -88,6 +89,10 @@ impl Default for InputBudget {
 impl InputBudget {
     fn pool(&mut self, part: BudgetPart) -> &mut Pool {
         &mut self.0[part as usize]
+    }
+
+    pub(super) fn granted_bytes(&self) -> usize {
+        ADMITTED_BYTES + UNVERIFIED_BYTES - self.0.iter().map(|pool| pool.free).sum::<usize>()
     }
 
     /// Whether grants may also go to clients that only send many small requests at once.
@@ -228,20 +233,18 @@ impl Conns {
         // A certificate logs the client in before its first request.
         let login = self.visitor(token).login;
         let Some(conn) = self.conns.get_mut(&token) else { return };
-        let may_have_password = conn.role == ConnectionRole::Http
-            && conn.http.authorization().is_none_or(|given| *given != Authorization::Absent);
+        let is_http = conn.role == ConnectionRole::Http;
         let part = match login {
             _ if conn.is_admitted => BudgetPart::Admitted,
-            Ok(Login::Missing) if may_have_password => BudgetPart::Unverified,
-            Err(why) if conn.role == ConnectionRole::Http => {
-                return self.end_input(token, |conn| {
-                    http::pass_on(conn, token, Err(Problem::forbidden(why)), received)
-                });
-            }
             // An earlier, unanswered request may be the client's login.
             _ if conn.unanswered > 0 => {
                 conn.resumes_below = Some(1);
                 return;
+            }
+            Ok(_) if is_http && conn.http.awaits_body() => return http::ask_for_login(conn, token, received),
+            Ok(_) if is_http => BudgetPart::Unverified,
+            Err(why) if is_http => {
+                return self.end_input(token, |conn| http::pass_on(conn, token, Err(why.into()), received));
             }
             _ => return self.refuse_input(token, InputRefusal::NoLogin, received),
         };

@@ -29,6 +29,9 @@ pub(crate) enum LoginError {
     Revoked(CertificateSubject),
     #[error("the rights of its user have changed; connect again")]
     Outdated,
+    // Redis clients recognise these words.
+    #[error("max number of clients reached")]
+    Full,
     #[error("the connection is closed")]
     Closed,
     #[error(transparent)]
@@ -47,9 +50,8 @@ pub(crate) enum Login {
     User(Arc<str>, Arc<User>),
 }
 
-/// The client that has sent a request: its connection, its address and its login.
+/// The client that has sent a request: its address and its login.
 pub(crate) struct Visitor {
-    pub token: usize,
     pub remote: Option<SocketAddr>,
     pub login: Result<Login, LoginError>,
 }
@@ -221,18 +223,11 @@ impl Conns {
     /// [admits](Conns::admit) the client if it has a login.
     pub(crate) fn visitor(&mut self, token: usize) -> Visitor {
         let remote = self.conns.get(&token).map(|conn| conn.remote);
-        let login = self.login(token).cloned();
-        if login.as_ref().is_ok_and(|login| *login != Login::Missing) {
-            self.admit(token);
-        }
-        Visitor { token, remote, login }
-    }
-
-    /// Marks the client as logged in, which lifts the lower limits on its requests.
-    pub(crate) fn admit(&mut self, token: usize) {
-        if let Some(conn) = self.conns.get_mut(&token) {
-            conn.is_admitted = true;
-        }
+        let login = match self.login(token).cloned() {
+            Ok(login) if login != Login::Missing => self.admit(token).map(|()| login),
+            login => login,
+        };
+        Visitor { remote, login }
     }
 
     /// Validates the certificate of a connection again, against the current users.

@@ -14,6 +14,7 @@ mod draining;
 mod http;
 mod input_budget;
 pub(crate) mod login;
+mod output_budget;
 pub(crate) mod reach;
 mod read;
 mod received;
@@ -35,9 +36,11 @@ use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Timeouts, limits};
 use crate::base::hash::DenseMap;
 use crate::base::types::{NodeId, Time};
-use crate::net::connections::connection_limit::ConnectionLimit;
+use crate::net::connections::connection_limit::{ConnectionLimit, Place};
 use crate::net::connections::input_budget::{Allowance, InputBudget, ReadSummary};
 use crate::net::connections::login::Login;
+use crate::net::connections::output_budget::Blocked;
+use crate::net::memory::{Charge, OutputMemory};
 use crate::net::security::Security;
 use crate::net::{BufferLimits, Connection, Resolver};
 
@@ -62,15 +65,16 @@ const PRE_LOGIN_PIPELINE: usize = 16;
 /// No further request of a client without a login is read once its unanswered ones have this size.
 const PRE_LOGIN_PIPELINE_BYTES: usize = 1024;
 
-/// While the unsent bytes of all connections together exceed this, a client with unsent replies is
-/// not read, unless it has logged in as a server (Q4).
-const UNSENT_BYTES: usize = 256 * 1024 * 1024;
-
 /// The requests and bytes that the loop reads from all clients together in one turn. Clients that
 /// have to wait come first in the next turn. Without these limits, one turn that reads the requests
 /// of thousands of clients would delay consensus for seconds.
 const TURN_REQUESTS: usize = 4096;
 const TURN_BYTES: usize = 4 * 1024 * 1024;
+/// The number of operators' commands that use up a turn's requests. One may read a segment of the
+/// log.
+const TURN_COMMANDS: usize = 2;
+/// The number of `COMMAND` requests that use them up. Their long replies are built at once.
+const TURN_CATALOGS: usize = 64;
 /// The maximum number of connections without a hello that are read in one turn. The TLS handshake
 /// of each takes a fraction of a millisecond.
 const TURN_STRANGERS: usize = 32;
@@ -119,8 +123,8 @@ struct Conn {
     audience: Audience,
     /// Whether the client has logged in, or needs no login.
     is_admitted: bool,
-    /// The server of another cluster that sends its reports as a witness on this connection (W4).
-    witness: Option<NodeId>,
+    place: Place,
+    blocked: Blocked,
     /// The timeouts in the hello of the other end.
     timeouts: Option<Timeouts>,
     allowance: Allowance,
@@ -174,6 +178,9 @@ pub(crate) struct Conns {
     pub context: Context,
     /// The capabilities that this end sends to every server that it dials.
     pub capabilities: Capabilities,
+    /// The server that owns these connections, if a server does. It names itself when it dials as a
+    /// client, so that it needs none of the places for clients (Q8).
+    pub owner: Option<NodeId>,
     /// The TLS settings and the users. `None` in a bank without TLS.
     security: Option<Arc<Security>>,
     registry: Registry,
@@ -205,8 +212,11 @@ pub(crate) struct Conns {
     bytes_closed: (u64, u64),
     limit: ConnectionLimit,
     input: InputBudget,
-    /// The unsent bytes of all connections, if this turn has needed to count them.
-    unsent_bytes: Option<usize>,
+    output: OutputMemory,
+    /// The most bytes that the buffers have held since free memory was last returned.
+    peak_bytes: usize,
+    /// The ends of connections that the next [`Conns::flush`] reports.
+    unreported: Vec<ReceivedItem>,
     /// The number of messages that were dropped because a send buffer was full.
     pub dropped: u64,
 }
@@ -219,6 +229,7 @@ impl Conns {
             security: context.security().cloned(),
             context,
             capabilities: Capabilities::up_to_level(HIGHEST_LEVEL),
+            owner: None,
             registry,
             resolver: Resolver::new(waker),
             conns: DenseMap::default(),
@@ -236,7 +247,9 @@ impl Conns {
             bytes_closed: (0, 0),
             limit: ConnectionLimit::default(),
             input: InputBudget::default(),
-            unsent_bytes: None,
+            output: OutputMemory::default(),
+            peak_bytes: 0,
+            unreported: Vec::new(),
             dropped: 0,
         }
     }
@@ -244,7 +257,9 @@ impl Conns {
     /// Creates another set of connections for the same event loop, with tokens from `first_token`
     /// on.
     pub(crate) fn sibling(&self, first_token: usize) -> std::io::Result<Conns> {
-        Ok(Conns::new(self.context.clone(), self.registry.try_clone()?, self.resolver.waker(), first_token))
+        let conns =
+            Conns::new(self.context.clone(), self.registry.try_clone()?, self.resolver.waker(), first_token);
+        Ok(Conns { owner: self.owner, ..conns })
     }
 
     /// Returns the bytes received and the bytes sent on all connections since the start.
@@ -282,8 +297,8 @@ impl Conns {
     }
 
     /// Adds an accepted connection. It may stay silent for any time, because libraries connect long
-    /// before their first request, and people type slowly. At the connection limit, the connection
-    /// that has been idle for longest is closed, or, if none is idle, the new one is refused.
+    /// before their first request, and people type slowly. At the [limit](connection_limit),
+    /// another connection is closed for it.
     pub(crate) fn add_accepted(
         &mut self,
         now: Time,
@@ -293,9 +308,7 @@ impl Conns {
         received: &mut Vec<ReceivedItem>,
     ) {
         self.now = now;
-        if !self.make_room(audience, received) {
-            return self.refuse(stream);
-        }
+        self.make_room(audience, received);
         match Connection::accepted(stream, GREETING, self.security.as_ref()) {
             Ok(connection) => _ = self.insert(connection, ConnectionRole::Stranger, remote, audience),
             Err(e) => log::warn!("a connection broke while it was accepted: {e}"),
@@ -326,7 +339,8 @@ impl Conns {
             may_be_plain: is_required == Some(false),
             audience,
             is_admitted: is_required != Some(true),
-            witness: None,
+            place: if role == ConnectionRole::Stranger { Place::Newcomer } else { Place::Taken },
+            blocked: Blocked::default(),
             timeouts: None,
             allowance: Allowance::Unlimited,
             awaits_bytes: false,
@@ -343,6 +357,8 @@ impl Conns {
         };
         if role == ConnectionRole::Stranger {
             conn.set_allowance(Allowance::Small);
+            conn.connection.charge_to(self.output.open_account());
+            self.limit.add_newcomer(token, audience);
         }
         self.conns.insert(token, conn);
         self.ready.insert(token);
@@ -356,6 +372,7 @@ impl Conns {
         if let ConnectionRole::Peer(server) = role {
             self.dials.entry(server).or_default().sent_without_reply = None;
             self.close_peer(server, "a newer one took its place", &mut Vec::new());
+            self.exempt(token, server);
         }
         let Some(conn) = self.conns.get_mut(&token) else { return };
         self.input.take_back(token, conn);
@@ -412,9 +429,9 @@ impl Conns {
         self.conns.get(&token).map_or(0, |conn| conn.connection.queued_bytes())
     }
 
-    /// The memory that the buffers of a connection occupy.
-    pub(crate) fn buffer_bytes(&self, token: usize) -> usize {
-        self.conns.get(&token).map_or(0, |conn| conn.connection.buffer_bytes())
+    /// Returns a charge for replies that are kept for a connection outside of its send buffer.
+    pub(crate) fn charge(&self, token: usize) -> Charge {
+        self.conns.get(&token).map(|conn| conn.connection.charge().sibling()).unwrap_or_default()
     }
 
     /// Whether the other end is gone, or has at least closed its side of the connection.
@@ -469,13 +486,12 @@ impl Conns {
         !self.ready.is_empty()
     }
 
-    /// Reads and decodes what has arrived. Peers, admin connections, dialled connections and a
-    /// limited number of new ones come first, each up to its own budget. Clients then share the
-    /// budget of the turn.
+    /// Reads and decodes what has arrived. Peers, dialled connections and a limited number of new
+    /// ones come first, each up to its own budget. Clients and operators then share the budget of
+    /// the turn.
     pub(crate) fn receive(&mut self, now: Time, received: &mut Vec<ReceivedItem>) {
         self.now = now;
-        self.unsent_bytes = None;
-        let is_client = |conn: &Conn| conn.role.is_client();
+        let is_client = |conn: &Conn| conn.role.is_client() || conn.role == ConnectionRole::Admin;
         let (clients, others): (BTreeSet<usize>, BTreeSet<usize>) = std::mem::take(&mut self.ready)
             .into_iter()
             .partition(|token| self.conns.get(token).is_some_and(is_client));
@@ -519,19 +535,11 @@ impl Conns {
 
     /// Whether a client has to read its replies before more of its requests are read, even if its
     /// send buffer has space.
-    fn must_read_first(&mut self, token: usize) -> bool {
-        let has_unsent = |conn: &&Conn| conn.role.is_client() && conn.connection.queued_bytes() > 0;
-        let Some(conn) = self.conns.get(&token).filter(has_unsent) else { return false };
-        if !conn.is_admitted {
-            return true;
-        }
-        if conn.allowance == Allowance::Unlimited {
-            return false;
-        }
-        let open = || self.conns.values().map(|conn| conn.connection.queued_bytes()).sum::<usize>();
-        let unsent = self.unsent_bytes.unwrap_or_else(|| open() + self.draining_bytes());
-        self.unsent_bytes = Some(unsent);
-        unsent > UNSENT_BYTES
+    fn must_read_first(&self, token: usize) -> bool {
+        self.conns.get(&token).is_some_and(|conn| {
+            let has_unsent = conn.role.is_client() && conn.connection.queued_bytes() > 0;
+            has_unsent && (!conn.is_admitted || conn.connection.charge().is_tight())
+        })
     }
 
     fn receive_from(&mut self, token: usize, quota: ReadQuota, received: &mut Vec<ReceivedItem>) {
@@ -615,6 +623,7 @@ impl Conns {
         self.expire_waiting_input(received);
         self.end_outdated_logins();
         self.report_limit();
+        self.release_memory();
     }
 
     /// Writes queued data as far as the sockets accept it, and closes the broken connections.
@@ -624,6 +633,8 @@ impl Conns {
         for (token, error) in std::mem::take(&mut self.broken) {
             self.close(token, &error.to_string(), received);
         }
+        self.limit_output(received);
+        received.append(&mut self.unreported);
     }
 
     /// Like [`Conns::flush`], but closes nothing. Broken connections are remembered for the next
@@ -633,7 +644,7 @@ impl Conns {
             let Some(conn) = self.conns.get_mut(&token) else { continue };
             let was_full = conn.connection.is_full();
             let before = conn.connection.bytes_out();
-            let flushed = conn.connection.flush();
+            let flushed = conn.blocked.flush(self.now, &mut conn.connection);
             if conn.connection.bytes_out() != before {
                 conn.active = self.now;
             }
@@ -652,6 +663,8 @@ impl Conns {
     /// Closes a connection at once, and adds [`Received::Closed`] to `received`. Queued data is
     /// lost unless the socket accepts it now; [`Conns::drain`] waits for that.
     pub(crate) fn close(&mut self, token: usize, why: &str, received: &mut Vec<ReceivedItem>) {
+        self.limit.remove(token);
+        self.draining.remove(&token);
         let Some(mut conn) = self.forget(token, why, received) else { return };
         let _ = conn.connection.flush();
     }
@@ -697,10 +710,13 @@ impl Conns {
     /// failures to reach other servers are kept, so that a server which its peers refuse does not
     /// appear ready when it dials them again.
     pub(crate) fn close_all(&mut self, received: &mut Vec<ReceivedItem>) {
-        self.draining.clear();
+        for token in std::mem::take(&mut self.draining).into_keys() {
+            self.limit.remove(token);
+        }
         let closed: Vec<_> = self.conns.extract_if(|_, conn| conn.role != ConnectionRole::Admin).collect();
         for (token, conn) in closed {
             self.clean_up(token, &conn);
+            self.limit.remove(token);
             received.push(ReceivedItem { token, role: conn.role, received: Received::Closed });
         }
         for (server, dial) in std::mem::take(&mut self.dials) {

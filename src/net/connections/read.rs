@@ -18,6 +18,9 @@ use crate::net::connections::{
 use crate::net::frame::FrameError;
 use crate::net::{BufferLimits, Frame, ReadStatus};
 
+/// Precedes the name of a server after the capabilities in a frame; compare [`NOTE_TAG`].
+pub(super) const SERVER_TAG: u8 = 3;
+
 /// Why nothing more can be read from a connection.
 #[derive(Debug, Error)]
 pub(super) enum ReadError {
@@ -224,8 +227,9 @@ fn take_requests(
             }
         };
         conn.unanswered += 1;
-        *left -= 1;
-        received.push(ReceivedItem { token, role: conn.role, received: Received::Resp(request) });
+        let request = Received::Resp(request);
+        *left = left.saturating_sub(request.requests());
+        received.push(ReceivedItem { token, role: conn.role, received: request });
         if conn.ended {
             return DecodeStop::PipelineFull;
         }
@@ -252,6 +256,7 @@ fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
                     Received::Failures(failures)
                 }
                 _ if let [NOTE_TAG, note @ ..] = rest => Received::UsersNote(codec::decode_prefix(note)?.0),
+                _ if let [SERVER_TAG, name @ ..] = rest => Received::Server(codec::decode_prefix(name)?.0),
                 _ => Received::Capabilities(capabilities),
             }
         }

@@ -8,6 +8,7 @@ use crate::net::admin::failures::Failures;
 use crate::net::admin::users::{UsersNote, UsersRequest};
 use crate::net::call::named::{NamedCall, Stamped};
 use crate::net::call::{Call, CallAnswer};
+use crate::net::connections::{TURN_CATALOGS, TURN_COMMANDS, TURN_REQUESTS};
 use crate::shard::PeerMessage;
 use crate::shard::witness::Testimony;
 use crate::two_phase::message::{ShardRequest, ShardResponse};
@@ -51,6 +52,8 @@ pub(crate) enum Received {
     Hello(Hello),
     /// Follows the hello.
     Capabilities(Capabilities),
+    /// A server that has dialled as a client names itself.
+    Server(NodeId),
     /// A witness's report (W4), with the sender's wall time unless its release sends none.
     Testimony(Box<Testimony>, Option<u64>),
     /// A program reports the transactions that its own coordinator could not commit.
@@ -77,7 +80,20 @@ pub(crate) enum Received {
 impl Received {
     /// The number of requests that this message takes from the budget of a turn.
     pub(super) fn requests(&self) -> usize {
-        if let Received::NamedCalls(calls) = self { calls.len().max(1) } else { 1 }
+        match self {
+            Received::NamedCalls(calls) => calls.len().max(1),
+            Received::Admin(_) => TURN_REQUESTS / TURN_COMMANDS,
+            Received::Resp(Ok(Ok(resp::Command::Command(_)))) => TURN_REQUESTS / TURN_CATALOGS,
+            _ => 1,
+        }
+    }
+
+    /// Whether this is a request of a program, for which its connection needs a place (Q8).
+    pub(crate) fn is_of_program(&self) -> bool {
+        matches!(
+            self,
+            Received::Request(_) | Received::Call(_) | Received::NamedCalls(_) | Received::Users(_)
+        )
     }
 }
 

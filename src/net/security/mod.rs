@@ -26,6 +26,7 @@ mod error;
 mod files;
 mod history;
 pub mod names;
+pub(crate) mod proxies;
 pub(crate) mod reloaded;
 pub(crate) mod rights;
 pub(crate) mod session;
@@ -46,6 +47,7 @@ use crate::base::types::{NodeId, named_enum};
 
 use certificate::CertificateSubject;
 use credentials::TlsCredentials;
+use proxies::Proxies;
 use reloaded::Reloaded;
 use users::Users;
 
@@ -95,6 +97,7 @@ pub struct Security {
     users_of_bank: Mutex<Option<Arc<Users>>>,
     is_user_unconfirmed: AtomicBool,
     failed_logins: AtomicU64,
+    proxies: Proxies,
 }
 
 /// The state of a server's secrets, for monitoring.
@@ -128,12 +131,21 @@ impl Security {
             users_of_bank: Mutex::new(None),
             is_user_unconfirmed: AtomicBool::new(false),
             failed_logins: AtomicU64::new(0),
+            proxies: Proxies::default(),
         }
+    }
+
+    pub(crate) fn with_proxies(self, proxies: Proxies) -> Security {
+        Security { proxies, ..self }
+    }
+
+    pub(crate) fn proxies(&self) -> &Proxies {
+        &self.proxies
     }
 
     /// Returns the settings of the same bank for another of its servers or users.
     pub(crate) fn acting_as(&self, me: CertificateSubject) -> Security {
-        Security::new(self.dir.clone(), self.is_required, me)
+        Security::new(self.dir.clone(), self.is_required, me).with_proxies(self.proxies.clone())
     }
 
     /// Whether connections without encryption are refused.
@@ -200,8 +212,7 @@ impl Security {
         self.credentials().map(drop)
     }
 
-    /// Returns the state of a server's secrets. It checks the files first, unless it did so within
-    /// the last second.
+    /// Returns the state of a server's secrets.
     pub(crate) fn status(&self) -> SecurityStatus {
         let credentials = self.credentials();
         let users = self.users_of_file();
@@ -223,6 +234,13 @@ impl Security {
     /// Adds one to [`SecurityStatus::failed_logins`].
     pub(crate) fn count_failed_login(&self) {
         self.failed_logins.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Reads the files that have changed. Other threads then [leave that](Reloaded::refresh) to the
+    /// caller.
+    pub(crate) fn refresh(&self) {
+        self.credentials.refresh(|in_force| TlsCredentials::load(&self.dir, &self.me, in_force));
+        self.users.refresh(|_| Users::load(&self.dir));
     }
 
     fn credentials(&self) -> Result<Arc<TlsCredentials>, SecurityError> {

@@ -20,6 +20,8 @@ struct Current<T> {
     value: Arc<T>,
     versions: Vec<Option<FileVersion>>,
     looked: Instant,
+    /// Whether a thread calls [`Reloaded::refresh`].
+    is_watched: bool,
     /// The reason why the current files were refused, if they were.
     refusal: Option<String>,
     /// The number of refusals so far. Another attempt with the same files and the same result is
@@ -49,14 +51,40 @@ impl<T> Reloaded<T> {
             let versions = self.versions();
             let value = Arc::new(read(None)?);
             let looked = Instant::now();
-            *current = Some(Current { value: value.clone(), versions, looked, refusal: None, failures: 0 });
+            *current = Some(Current {
+                value: value.clone(),
+                versions,
+                looked,
+                is_watched: false,
+                refusal: None,
+                failures: 0,
+            });
             return Ok(value);
         };
-        if current.looked.elapsed() >= RELOAD_INTERVAL {
+        if !current.is_watched && current.looked.elapsed() >= RELOAD_INTERVAL {
             current.looked = Instant::now();
             self.reload(current, read);
         }
         Ok(current.value.clone())
+    }
+
+    /// Checks the files while other threads keep getting the current value. From then on,
+    /// [`Reloaded::get`] waits for no file, and relies on further calls of this function (Q6).
+    pub(crate) fn refresh<E: Display>(&self, read: impl FnOnce(Option<&T>) -> Result<T, E>) {
+        let mut copy = match &mut *self.current.lock() {
+            None => return,
+            Some(current) => {
+                current.is_watched = true;
+                Current {
+                    value: current.value.clone(),
+                    versions: current.versions.clone(),
+                    refusal: current.refusal.clone(),
+                    ..*current
+                }
+            }
+        };
+        self.reload(&mut copy, read);
+        *self.current.lock() = Some(copy);
     }
 
     /// Returns the reason why the files were refused at the last check, if they were, and the
@@ -95,5 +123,25 @@ impl<T> Reloaded<T> {
             Some((found.ino(), found.size(), found.ctime(), found.ctime_nsec()))
         };
         self.files.iter().map(version).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nobody_waits_while_a_watcher_reads() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let reloaded = Reloaded::new(vec![file.path().into()]);
+        let get = |contents: u8| *reloaded.get(|_| Ok::<_, String>(contents)).expect("a value");
+        assert_eq!(get(1), 1);
+        std::fs::write(&file, "changed").expect("space");
+        reloaded.current.lock().as_mut().expect("a value").looked -= RELOAD_INTERVAL;
+        reloaded.refresh(|_| {
+            assert!(!reloaded.current.is_locked() && get(3) == 1, "Q6");
+            Ok::<_, String>(2)
+        });
+        assert_eq!(get(3), 2);
     }
 }

@@ -198,6 +198,9 @@ impl<D: SharedDisk> Node<D> {
                 AdminReport::Done
             }
             AdminCommand::Absent(peers) => self.handle_absent(state, now, peers, inputs),
+            AdminCommand::Wal if !state.shard.is_silent() => {
+                return self.audits.submit_wal_report(reply, state.wal.disk());
+            }
             AdminCommand::Balances(_)
             | AdminCommand::Money { .. }
             | AdminCommand::Slot(_)
@@ -314,9 +317,9 @@ impl<D: SharedDisk> Node<D> {
             }
             self.report(reply, report);
         }
-        if let Some(report) = self.pending.listings.first_mut().and_then(|(job, _)| job.advance(state)) {
+        if let Some(listed) = self.pending.listings.first_mut().and_then(|(job, _)| job.advance(state)) {
             let (_, reply) = self.pending.listings.remove(0);
-            self.report(reply, report);
+            self.audits.submit_listing(reply, listed, state.wal.disk());
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Answers the requests of audits and backups on a separate thread, because they read files and
-//! list all accounts.
+//! list all accounts. The thread also reads files for operators who list the log.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,11 +11,12 @@ use mio::Waker;
 
 use super::admin::ReportDestination;
 use super::backups;
+use super::listing::Listed;
 use crate::base::types::{NodeId, Value};
 use crate::base::worker::{ResultSender, Worker};
 use crate::journal::{AuditAnswer, AuditPages, AuditRequest, AuditedState};
 use crate::net::admin::backup::BackupRequest;
-use crate::net::admin::command::AdminReport;
+use crate::net::admin::command::{AdminReport, wal_report};
 use crate::net::connections::Context;
 use crate::net::security::users;
 use crate::shard::Shard;
@@ -28,6 +29,8 @@ enum AuditThreadRequest {
     /// A request of an audit, with a copy of the shard's state if the request begins an audit.
     Audit(AuditRequest, Option<Box<AuditedState>>),
     Backup(BackupRequest),
+    Listing(Box<Listed>),
+    WalReport,
 }
 
 enum AuditJob {
@@ -82,6 +85,19 @@ impl Audits {
         self.enqueue(reply, AuditThreadRequest::Backup(request), disk);
     }
 
+    pub(super) fn submit_listing(
+        &mut self,
+        reply: ReportDestination,
+        listed: Listed,
+        disk: &impl SharedDisk,
+    ) {
+        self.enqueue(reply, AuditThreadRequest::Listing(listed.into()), disk);
+    }
+
+    pub(super) fn submit_wal_report(&mut self, reply: ReportDestination, disk: &impl SharedDisk) {
+        self.enqueue(reply, AuditThreadRequest::WalReport, disk);
+    }
+
     fn enqueue(&mut self, reply: ReportDestination, request: AuditThreadRequest, disk: &impl SharedDisk) {
         let me = self.me;
         let disk = disk.clone();
@@ -131,6 +147,8 @@ fn run(
                     AuditThreadRequest::Backup(request) => {
                         backups::answer(disk, users, request, log).map(AdminReport::Backup)
                     }
+                    AuditThreadRequest::Listing(listed) => Ok(listed.finish(disk)),
+                    AuditThreadRequest::WalReport => Ok(wal_report(me, disk)),
                 };
                 reports.send((reply, report.unwrap_or_else(|e| AdminReport::Failed(format!("{me}: {e}")))));
             }

@@ -98,6 +98,7 @@ impl<D: SharedDisk> Node<D> {
         findings.extend(wrong_clock);
         findings.extend(stamps_ahead(now, &state.shard));
         findings.extend(self.gateway.finding());
+        findings.extend(self.conns.finding(now));
         let listed_clusters = self.conns.context.roster().clusters();
         let growth = GrowthStatus { split: state.shard.bank().split_status(), listed_clusters };
         findings.extend(growth.finding());

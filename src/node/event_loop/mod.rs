@@ -11,6 +11,25 @@
 //! [`findings`] and [`clocks`] detect problems, [`settings`] applies changes of addresses and
 //! compares timeouts, [`users`] applies changes of users, and [`graceful_shutdown`] stops the
 //! server.
+//!
+//! # The share of each job in a turn (Q6)
+//!
+//! | job | bound |
+//! |---|---|
+//! | new connections | 64 at each listener, and 32 handshakes |
+//! | input of clients | 4 MiB and 4096 requests, or two commands of operators |
+//! | requests that have waited for a login | 16 for each connection |
+//! | output | the [memory for replies](crate::net::memory), as far as sockets take it |
+//! | applying slots | the leader's window, or one read |
+//! | probing for old keys, in memory | the queue of requests |
+//! | reads for repairs and lagging servers | 512 KiB or 1024 slots of the log, or a piece |
+//! | a listing of the log | one segment |
+//! | upkeep of the log | one new segment, one piece of a snapshot, or four removals |
+//! | `audit_days` | the age of each expired segment, so 256 for the default `audit_mib` |
+//! | timeouts, and making room at a limit | the connections and their requests |
+//!
+//! Only an operator's `total` and the start of an audit take time in proportion to the state.
+//! Other threads read the journal, its index, directories, certificates and users.
 
 mod admin;
 mod audits;
@@ -245,6 +264,7 @@ impl<D: SharedDisk> Node<D> {
                 .map(Arc::new);
         let (journal, _journal_threads) = journal::start(wal.disk(), shard, cold.as_ref(), clock, &waker)?;
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
+        conns.owner = Some(me);
         let gateway_conns = conns.sibling(GATEWAY_FIRST_CONN)?;
         let probes = Probes::of(me, &conns.context, || conns.sibling(FIRST_PROBE))?;
         conns.limit_connections(settings.connections as usize);
@@ -422,7 +442,7 @@ impl<D: SharedDisk> Node<D> {
                 tap.turn(now, shard, wal, std::mem::take(inputs), &mut ports, |_| recorder.now())
             }
         }?;
-        self.journal.poll(shard, &mut ports)
+        self.journal.poll(now, shard, &mut ports)
     }
 
     /// Passes the statement requests that the core has answered to the thread that reads
@@ -479,8 +499,15 @@ impl<D: SharedDisk> Node<D> {
         inputs: &mut Vec<Input>,
     ) {
         let ReceivedItem { token, role, received } = item;
+        if received.is_of_program() && self.conns.admit(token).is_err() {
+            return;
+        }
         match received {
             Received::Hello(hello) => return self.handle_hello(now, token, &hello),
+            Received::Server(server) => {
+                self.exempt_server(token, server);
+                return;
+            }
             Received::Capabilities(theirs) => return self.handle_capabilities(token, role, theirs, inputs),
             Received::Testimony(testimony, wall) => {
                 if self.admit_witness(now, token, role, testimony.from, wall) {
@@ -494,6 +521,8 @@ impl<D: SharedDisk> Node<D> {
             Received::UsersNote(note) => return self.handle_users_note(state, now, token, note),
             Received::Users(request) => return self.answer_about_users(state, now, token, request),
             Received::Admin(command) => {
+                // An operator who finds no place is served as a newcomer.
+                let _ = self.conns.admit(token);
                 return self.command_over_the_wire(state, now, command, token, inputs);
             }
             Received::Closed => return self.handle_closed(token, role, inputs),
@@ -532,8 +561,7 @@ impl<D: SharedDisk> Node<D> {
                 return self.conns.close(token, "the server is disconnected", &mut Vec::new());
             }
             Received::Resp(request) => {
-                let visitor = self.conns.visitor(token);
-                self.gateway.resp_request(now, visitor, request, &state.shard);
+                self.gateway.resp_request(now, &mut self.conns, token, request, &state.shard);
             }
             Received::Http(request) => self.gateway.http_request(now, &mut self.conns, token, request),
             Received::Call(_) | Received::NamedCalls(_) if self.is_disconnected => return,
@@ -615,12 +643,7 @@ impl<D: SharedDisk> Node<D> {
         wall: Option<u64>,
     ) -> bool {
         // A server of another cluster connects as a client.
-        let is_remote = self.conns.context.roster().has_server(from) && !self.peers.contains(&from);
-        if role == ConnectionRole::Client
-            && is_remote
-            && self.conns.login(token).is_ok_and(|login| login.may_speak_for(from))
-        {
-            self.conns.exempt_witness(token, from);
+        if role == ConnectionRole::Client && !self.peers.contains(&from) && self.exempt_server(token, from) {
             self.record_timeouts(from, token);
             if let Some(wall) = wall {
                 self.clocks.record(now, from, wall);
@@ -628,6 +651,17 @@ impl<D: SharedDisk> Node<D> {
             return true;
         }
         role == ConnectionRole::Peer(from)
+    }
+
+    /// Exempts a connection from the limits on clients if it may speak for `server`. Returns
+    /// whether it may.
+    fn exempt_server(&mut self, token: usize, server: NodeId) -> bool {
+        let is_server = self.conns.context.roster().has_server(server)
+            && self.conns.login(token).is_ok_and(|login| login.may_speak_for(server));
+        if is_server {
+            self.conns.exempt(token, server);
+        }
+        is_server
     }
 
     /// Passes the message of an admitted witness to the core.

@@ -96,8 +96,9 @@ impl<D: SharedDisk> StateReader<D> {
         match self.between_turns(timeout, |state| state.read(command))? {
             ReadProgress::Done(report) => Ok(report),
             ReadProgress::Listing(mut job) => loop {
-                if let Some(report) = self.between_turns(timeout, |state| job.advance(state))? {
-                    return Ok(report);
+                let step = |state: &mut NodeState<D>| Some((job.advance(state)?, state.wal.disk().clone()));
+                if let Some((listed, disk)) = self.between_turns(timeout, step)? {
+                    return Ok(listed.finish(&disk));
                 }
             },
         }

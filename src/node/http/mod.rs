@@ -270,7 +270,11 @@ impl PageServer {
             PageAccess::Refused(answer) => answer,
             PageAccess::CheckPassword(credentials) => {
                 let hash = access::hash_of(security, &credentials.user);
-                self.passwords.check(token, conn.remote.ip(), credentials, hash.clone())?;
+                let remote = conn.remote.ip();
+                let remote = security.map_or(remote, |security| {
+                    security.proxies().client_address(remote, request.forwarded_for())
+                });
+                self.passwords.check(token, remote, credentials, hash.clone())?;
                 conn.stage = ConnectionStage::LoggingIn(request.into(), hash);
                 conn.deadline = now + MAX_BACKOFF + self.request_timeout;
                 return Ok(());

@@ -54,12 +54,15 @@ fn a_learner_answers_nothing_that_counts() {
     let sent = step(&mut s1, now, |r, out| r.message(now, S2, Message::Heartbeat(beat), out));
     let learner = Message::Learner(Learner { ballot, decided: Slot(3), incarnation: NEW });
     assert_eq!(sent, [(S2, learner), (S2, Message::Fetch(Fetch { from: Slot(4) }))]);
+    let mut repetitions = 0;
     for n in 0..20 {
         let now = s1.next_deadline();
         let sent = step(&mut s1, now, |r, out| r.timer(now, n, out));
         let fetch = |peer| (peer, Message::Fetch(Fetch { from: Slot(4) }));
-        assert_eq!(sent, [fetch(S2), fetch(S3)], "it never campaigns");
+        assert!(sent.is_empty() || sent == [fetch(S2), fetch(S3)], "it never campaigns: {sent:?}");
+        repetitions += usize::from(!sent.is_empty());
     }
+    assert!((3..=6).contains(&repetitions), "Q7: it asks {repetitions} times");
     // Together with S3 it is no majority, although S3 answers.
     let now = s1.next_deadline() + Duration::from_secs(1);
     let ask = PreVote { attempt: 1, has_space: true, voter: true };

@@ -139,10 +139,6 @@ fn a_damaged_server_vouches_again_in_a_later_ballot() {
     let mut s1 = s;
     s1.log_read(now, ReadPurpose::Salvage, Slot(5), vec![(Ballot::new(1, S2), value(5))], &mut out);
     assert_eq!((s1.decided(), s1.position(), s1.is_repairing()), (Slot(5), Slot(5), true));
-    // It handles messages from others before it continues.
-    let due = s1.next_deadline();
-    assert!(due > now && due < now + Duration::from_millis(1), "{due:?}");
-    s1.timer(due, 1, &mut out);
     assert_eq!(s1.entry(Slot(6)), Some(&(Ballot::new(1, S1), value(6))));
     let mut turn = |message: Message| {
         let mut out = Output::default();

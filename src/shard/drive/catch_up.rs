@@ -7,53 +7,42 @@ use crate::bank::{ImageVerifier, StateImage};
 use crate::base::config::Topology;
 use crate::base::types::{ShardId, SnapshotInfo, Time, Value};
 use crate::paxos::ReadLog;
+use crate::shard::disk_reads::DiskRead;
 use crate::shard::{Event, Input, Output, ReadPiece, Shard};
 use crate::wal::{Pieces, StableLog};
 
-/// Reads the log entries that the core requested, and passes them to the core. Returns whether
-/// there were any requests.
-pub(super) fn read_entries(
-    now: Time,
-    shard: &mut Shard,
-    wal: &impl StableLog,
-    reads: Vec<ReadLog>,
-    out: &mut Output,
-) -> bool {
-    let stepped = !reads.is_empty();
-    for read in reads {
-        let input = read_log(wal, read, out);
-        shard.step(now, input, out);
-    }
-    stepped
+/// Does the read that has waited longest, and passes its result to the core. Returns whether there
+/// was one.
+pub(super) fn read_next(now: Time, shard: &mut Shard, wal: &mut impl StableLog, out: &mut Output) -> bool {
+    let input = match shard.disk_reads.pop() {
+        None => return false,
+        Some(DiskRead::Log(read)) => read_log(wal, read, out),
+        Some(DiskRead::Piece(read)) => read_piece(now, shard, wal, read, out),
+    };
+    shard.step(now, input, out);
+    true
 }
 
-/// Reads the snapshot pieces that the core requested, and passes them to the core. Returns whether
-/// there were any requests.
-pub(super) fn read_pieces(
+fn read_piece(
     now: Time,
     shard: &mut Shard,
     wal: &mut impl StableLog,
-    pieces: Vec<ReadPiece>,
+    read: ReadPiece,
     out: &mut Output,
-) -> bool {
-    let stepped = !pieces.is_empty();
-    for read in pieces {
-        let bytes = wal.read_piece(read.slot, read.n).unwrap_or_else(|e| {
-            // W2: other servers have the same snapshot, or the receiver does not need it.
-            let slot = read.slot;
-            let why = e.to_string();
-            out.events.push(Event::SnapshotDamaged { slot, why });
-            // Other errors may be temporary, such as running out of file descriptors.
-            if matches!(e.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) {
-                wal.distrust_snapshot(slot);
-                shard.step(now, Input::Snapshot(wal.snapshot()), out);
-            }
-            None
-        });
-        let bytes = bytes.map(|bytes| Value(bytes.into()));
-        shard.step(now, Input::PieceRead { read, bytes }, out);
-    }
-    stepped
+) -> Input {
+    let bytes = wal.read_piece(read.slot, read.n).unwrap_or_else(|e| {
+        // W2: other servers have the same snapshot, or the receiver does not need it.
+        let slot = read.slot;
+        let why = e.to_string();
+        out.events.push(Event::SnapshotDamaged { slot, why });
+        // Other errors may be temporary, such as running out of file descriptors.
+        if matches!(e.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) {
+            wal.distrust_snapshot(slot);
+            shard.step(now, Input::Snapshot(wal.snapshot()), out);
+        }
+        None
+    });
+    Input::PieceRead { read, bytes: bytes.map(|bytes| Value(bytes.into())) }
 }
 
 /// Reads the entries for one request. If the disk cannot return an entry, this server keeps

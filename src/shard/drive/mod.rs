@@ -9,6 +9,7 @@
 //! 3. Append the records as one group, and sync **once** (P1).
 //! 4. Release the messages that waited for the disk. Messages from this server to itself, such as a
 //!    leader's own vote, start another *pass* through the same turn, which usually needs no disk.
+//! 5. Do one of the reads that lagging servers and repairs wait for (Q6).
 //!
 //! Followers therefore write at the same time as their leader, and no request waits for two syncs
 //! in a row.
@@ -27,7 +28,7 @@ use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::wal::{CommitStats, Disk, StableLog, Wal};
 
 pub(crate) use catch_up::VerifiedImage;
-use catch_up::{read_entries, read_pieces, report_snapshot};
+use catch_up::{read_next, report_snapshot};
 pub(crate) use restart::load;
 pub use restart::{ServerConfig, restore};
 
@@ -73,6 +74,7 @@ pub fn turn(
     reserve_space(now, shard, wal, demand, &mut out)?;
     report_snapshot(now, shard, wal, &mut out);
     shard.step_all(now, inputs, &mut out);
+    let mut has_read = false;
     loop {
         shard.step(now, Input::TurnEnd, &mut out);
         ports.stepped(shard);
@@ -99,8 +101,11 @@ pub fn turn(
             )?;
         }
         let mut stepped = release(now, shard, pass.paxos.after, ports, &mut out);
-        stepped |= read_entries(now, shard, wal, pass.paxos.reads, &mut out);
-        stepped |= read_pieces(now, shard, wal, pass.pieces, &mut out);
+        shard.disk_reads.extend(pass.paxos.reads, pass.pieces);
+        if !has_read {
+            has_read = read_next(now, shard, wal, &mut out);
+            stepped |= has_read;
+        }
         if !stepped {
             return Ok(());
         }

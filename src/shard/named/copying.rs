@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use crate::bank::command::{self, MAX_COPY_BYTES};
 use crate::bank::named::CopyStatus;
 use crate::base::config::Limits;
+use crate::base::patience::Patience;
 use crate::base::types::{NodeId, Time, Value};
 use crate::shard::Output;
 use crate::shard::proposing::requests::ProposalQueue;
@@ -56,6 +57,7 @@ pub(crate) struct Copier {
     /// The time of the next request, or the timeout of the outstanding one. `None` while there is
     /// nothing to copy.
     due: Option<Time>,
+    patience: Patience,
 }
 
 impl Copier {
@@ -75,6 +77,7 @@ impl Copier {
             Input::Unsent { request: REQUEST_NUMBER, .. } => return None,
             Input::Response { from, response: ShardResponse::Journal { position, bytes, boundary, .. } } => {
                 self.boundary = boundary;
+                self.patience.record_answer(now);
                 if self.awaited_server.take_if(|awaited_server| *awaited_server == from).is_some() {
                     self.due = Some(if bytes.len() < MAX_COPY_BYTES / 2 { soon } else { now });
                 }
@@ -82,6 +85,7 @@ impl Copier {
                 return None;
             }
             Input::Response { from, response: ShardResponse::Refused { request: REQUEST_NUMBER, .. } } => {
+                self.patience.record_answer(now);
                 self.give_up_on(from, soon);
                 return None;
             }
@@ -153,7 +157,7 @@ impl Copier {
                 ShardRequest::Journal { request: REQUEST_NUMBER, event, position: self.proposed },
             ));
             self.awaited_server = Some(connected[index]);
-            self.due = Some(now + settings.timeouts.election());
+            self.due = Some(now + self.patience.ask(now, settings.timeouts.election()));
         }
     }
 }

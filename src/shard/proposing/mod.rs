@@ -48,7 +48,7 @@ impl Shard {
     pub(super) fn propose_queue(&mut self, now: Time, out: &mut Output) {
         // Computed when the first request opens a session for a client.
         let mut free_sessions = None;
-        while self.has_backlog() {
+        while self.may_propose() {
             let Some((batch, value)) = self.next_batch(now, &mut free_sessions, out) else { continue };
             let slot = self.replica.propose(value, &mut out.paxos);
             self.requests.proposed(slot, batch);

@@ -2,6 +2,7 @@
 //! proposed until its slot is applied.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use crate::bank::Bank;
 use crate::bank::command::{self, KeyFinding, ShardTime};
@@ -44,10 +45,13 @@ pub(crate) struct QueuedRequest {
 /// state may have forgotten (J3). The search may take several turns.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct KeySearch {
-    /// The number of the request's entries whose keys have been looked up.
-    pub done: usize,
-    /// The history position up to which the index was complete for all of these lookups.
+    /// The history position up to which the index is searched. `None` until the search has begun.
     pub indexed_to: Option<u64>,
+    /// The time at which the search began, and the number of lookups that were finished by then.
+    pub began: (Time, u64),
+    /// The encoded entries whose keys another thread is looking up, each with its index in
+    /// the request.
+    pub awaited: Vec<(usize, Arc<[u8]>)>,
     /// The findings, each with the index of its entry in the request.
     pub findings: Vec<(usize, KeyFinding)>,
 }
@@ -86,7 +90,7 @@ impl QueuedRequest {
     }
 
     fn awaits_search(&self) -> bool {
-        self.search.as_ref().is_some_and(|search| search.done < self.size.entries)
+        self.search.as_ref().is_some_and(|search| search.indexed_to.is_none() || !search.awaited.is_empty())
     }
 }
 

@@ -19,6 +19,7 @@
 use std::time::Duration;
 
 use crate::bank::{Bank, ImageError, IncomingImage, StateImage};
+use crate::base::patience::Patience;
 use crate::base::types::{NodeId, Slot, SnapshotInfo, Time, Value};
 use crate::paxos::{Message, Replica};
 use crate::shard::settings::CoreSettings;
@@ -44,8 +45,9 @@ struct Receiving {
     incoming: IncomingImage,
     /// The server from which the last piece was requested.
     from: NodeId,
-    /// The time at which this server last requested or received a piece.
-    last_activity: Time,
+    /// The time at which this server last requested a piece.
+    last_request: Time,
+    patience: Patience,
 }
 
 /// Piece number `n` of the snapshot of `slot`, as another server has sent it.
@@ -63,11 +65,9 @@ pub struct ReadPiece {
     pub n: u64,
 }
 
-/// After this number of election timeouts without an answer, the offer of another snapshot replaces
-/// the one that is being received.
-const GIVE_UP_AFTER_ELECTIONS: u32 = 4;
-/// A request for a piece is resent after this number of heartbeat intervals without an answer.
-const RETRY_AFTER_HEARTBEATS: u32 = 2;
+/// Once a piece is overdue by this number of election timeouts, the offer of another snapshot
+/// replaces the one that is being received.
+const GIVE_UP_AFTER_ELECTIONS: u32 = 3;
 /// The time for which a server requests no snapshot after it had no space for one.
 const NO_SPACE_BACKOFF: Duration = Duration::from_secs(5);
 
@@ -160,40 +160,42 @@ impl SnapshotTransfer {
         now: Time,
         from: NodeId,
         info: SnapshotInfo,
-        replica: &Replica,
+        replica: &mut Replica,
         settings: &CoreSettings,
         out: &mut Output,
     ) {
+        replica.end_fetch(now);
         let is_backing_off = now < self.not_before;
         if info.slot <= replica.decided() || self.installing.is_some() || is_backing_off {
             return;
         }
-        let retry = settings.timeouts.heartbeat() * RETRY_AFTER_HEARTBEATS;
-        let give_up = settings.timeouts.election() * GIVE_UP_AFTER_ELECTIONS;
         if let Some(transfer) = &self.receiving {
-            let idle = now.since(transfer.last_activity);
-            let same = transfer.incoming.info() == info;
             // The last request or its answer may be lost, or no server may have the snapshot any
             // more.
-            let timeout = if same { retry } else { give_up };
-            if idle < timeout {
+            let elections = if transfer.incoming.info() == info { 0 } else { GIVE_UP_AFTER_ELECTIONS };
+            let timeout = transfer.patience.timeout() + settings.timeouts.election() * elections;
+            if now.since(transfer.last_request) < timeout {
                 return;
             }
         }
         if self.receiving.as_ref().is_none_or(|transfer| transfer.incoming.info() != info) {
             match IncomingImage::new(info, &settings.topology, settings.shard) {
-                Ok(incoming) => self.receiving = Some(Receiving { incoming, from, last_activity: now }),
+                Ok(incoming) => {
+                    let patience = Patience::default();
+                    self.receiving = Some(Receiving { incoming, from, last_request: now, patience });
+                }
                 Err(why) => return out.events.push(Event::SnapshotRefused { from, slot: info.slot, why }),
             }
             out.events.push(Event::SnapshotBegun { from, slot: info.slot });
         }
-        self.request_piece(now, from, out);
+        self.request_piece(now, from, settings, out);
     }
 
-    fn request_piece(&mut self, now: Time, from: NodeId, out: &mut Output) {
+    fn request_piece(&mut self, now: Time, from: NodeId, settings: &CoreSettings, out: &mut Output) {
         let Some(transfer) = &mut self.receiving else { return };
         let Some(n) = transfer.incoming.wanted() else { return };
-        transfer.last_activity = now;
+        transfer.last_request = now;
+        transfer.patience.ask(now, settings.timeouts.election());
         if std::mem::replace(&mut transfer.from, from) != from {
             out.events.push(Event::SnapshotSourceChanged { from, slot: transfer.incoming.info().slot });
         }
@@ -218,10 +220,11 @@ impl SnapshotTransfer {
         if transfer.incoming.info().slot != slot || wanted != Some(n) || !transfer.incoming.push(&bytes.0) {
             return;
         }
+        transfer.patience.record_answer(now);
         // Postpone any campaign while this transfer makes progress.
         replica.restart_campaign_timeout(now);
         if transfer.incoming.wanted().is_some() {
-            return self.request_piece(now, from, out);
+            return self.request_piece(now, from, settings, out);
         }
         let Some(Receiving { incoming, .. }) = self.receiving.take() else { return };
         let received = incoming.finish().and_then(|bank| {

@@ -7,7 +7,7 @@ use crate::base::config::Settings;
 use crate::base::types::{NodeId, Time};
 use crate::gateway::api::decoder::{Decoded, Decoder};
 use crate::gateway::resp;
-use crate::gateway::server::{Budget, Gateway, Sockets};
+use crate::gateway::server::{Budget, Gateway};
 use crate::net::connections::coordinator_io::CoordinatorLinks;
 use crate::shard::Shard;
 use crate::sim::coverage::Seen;
@@ -200,7 +200,7 @@ impl Host {
             ToGateway::Resp(bytes) => {
                 let mut rest = &bytes[..];
                 while let Some((words, size)) = resp::decode(rest).expect("clients keep to the protocol") {
-                    self.gateway.resp_request(now, wires.visitor(token), Ok(resp::parse(&words)), shard);
+                    self.gateway.resp_request(now, wires, token, Ok(resp::parse(&words)), shard);
                     rest = &rest[size..];
                 }
             }

@@ -9,6 +9,7 @@ use crate::gateway::server::Sockets;
 use crate::net::call::named::Stamped;
 use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::net::connections::login::{Login, LoginError, Visitor};
+use crate::net::memory::Charge;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::workload::SplitMix64;
 use crate::two_phase::Outcome;
@@ -173,11 +174,13 @@ impl Sockets for Wires {
         Ok(Login::Open)
     }
 
-    fn visitor(&mut self, token: usize) -> Visitor {
-        Visitor { token, remote: None, login: Ok(Login::Open) }
+    fn visitor(&mut self, _: usize) -> Visitor {
+        Visitor { remote: None, login: Ok(Login::Open) }
     }
 
-    fn admit(&mut self, _: usize) {}
+    fn admit(&mut self, _: usize) -> Result<(), LoginError> {
+        Ok(())
+    }
 
     fn is_user_unconfirmed(&mut self, _: usize) -> bool {
         false
@@ -205,12 +208,8 @@ impl Sockets for Wires {
         0
     }
 
-    fn buffer_bytes(&self, _: usize) -> usize {
-        0
-    }
-
-    fn draining_bytes(&self) -> usize {
-        0
+    fn charge(&self, _: usize) -> Charge {
+        Charge::default()
     }
 
     fn reply(&mut self, token: usize, _: usize, bytes: &[u8]) {

@@ -2,7 +2,8 @@
 //! [`Swarm`](crate::sim::plan::Swarm).
 //!
 //! * **Networks** lose up to 30 % of the messages, duplicate and reorder them, and delay them by up
-//!   to 3 s. Connections break inside a frame, flap or clog. Partitions may be one-way.
+//!   to 3 s. Connections break inside a frame, flap or clog. Links narrow. Partitions may be
+//!   one-way.
 //! * **Power** fails between any two writes or syncs, also during recovery. Unsynced writes survive
 //!   in part.
 //! * **Servers** crash with or without their page cache, pause, disconnect, or misread their log.
@@ -255,6 +256,14 @@ impl Simulation {
             let endpoint = self.any_endpoint();
             let by_us = 1_000 + self.below(400_000);
             self.world.network.slow_down(endpoint, by_us);
+        }
+        if self.plan.swarm.narrow > 0 {
+            let learner = self.world.servers.values().find(|server| server.rejoining).map(|server| server.id);
+            if self.chance(if learner.is_some() { 500 } else { self.plan.swarm.narrow }) {
+                let id = learner.unwrap_or_else(|| self.any_server());
+                let bytes_per_second = 2_000 + self.below(20_000);
+                self.world.network.bandwidth.narrow(id, bytes_per_second);
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use crate::bank::command::{self, Command};
 use crate::base::types::{Ballot, Record, Slot, SnapshotInfo, Value};
+use crate::sim::world::read_meter::ReadMeter;
 use crate::wal::{CommitStats, Disk, DiskFile, MemDisk, MemFile, Pieces, StableLog, Wal};
 
 /// The fault that strikes a server when it overwrites one of its votes.
@@ -73,7 +74,12 @@ impl StableLog for FaultyLog<'_> {
         if let Record::Accept { slot, value, .. } | Record::Learn { slot, value, .. } = record
             && self.fault != OverwriteFault::None
             && *slot <= self.wal.last_slot()
-            && self.wal.read(*slot, 0).is_ok_and(|old| old.iter().any(|(_, _, old)| old != value))
+            && self
+                .wal
+                .disk()
+                .meter
+                .exempt(|| self.wal.read(*slot, 0))
+                .is_ok_and(|old| old.iter().any(|(_, _, old)| old != value))
         {
             if self.fault == OverwriteFault::PowerFails {
                 self.wal.disk().set_fuse(Some(1));
@@ -173,7 +179,7 @@ pub struct SimDisk {
     pub inner: MemDisk,
     /// The number of writes and syncs until the power fails.
     fuse: Rc<Cell<Option<u64>>>,
-    reads: Rc<Cell<u64>>,
+    pub(crate) meter: Rc<ReadMeter>,
     appended: Rc<RefCell<Appended>>,
 }
 
@@ -181,7 +187,11 @@ pub struct SimDisk {
 pub struct SimFile {
     inner: MemFile,
     fuse: Rc<Cell<Option<u64>>>,
-    reads: Rc<Cell<u64>>,
+    meter: Rc<ReadMeter>,
+    /// Whether the file is a segment of the log or a snapshot.
+    is_of_log: bool,
+    /// The offset at which the last read ended.
+    read_end: Cell<Option<u64>>,
     /// For a new journal file: its start position, and the list that records its appended bytes.
     journal: Option<(u64, Rc<RefCell<Appended>>)>,
 }
@@ -210,17 +220,19 @@ impl SimDisk {
         self.fuse.get() == Some(0)
     }
 
-    /// The number of reads so far.
-    pub(crate) fn reads(&self) -> u64 {
-        self.reads.get()
-    }
-
     pub(crate) fn take_appended_events(&self) -> Appended {
         self.appended.take()
     }
 
-    fn file(&self, inner: MemFile) -> SimFile {
-        SimFile { inner, fuse: self.fuse.clone(), reads: self.reads.clone(), journal: None }
+    fn file(&self, name: &str, inner: MemFile) -> SimFile {
+        SimFile {
+            inner,
+            fuse: self.fuse.clone(),
+            meter: self.meter.clone(),
+            is_of_log: name.contains(".seg") || name.contains(".snap"),
+            read_end: Cell::new(None),
+            journal: None,
+        }
     }
 }
 
@@ -230,14 +242,15 @@ impl Disk for SimDisk {
     fn create(&self, name: &str) -> io::Result<SimFile> {
         burn(&self.fuse)?;
         let journal = journal_position(name).map(|position| (position, self.appended.clone()));
-        Ok(SimFile { journal, ..self.file(self.inner.create(name)?) })
+        Ok(SimFile { journal, ..self.file(name, self.inner.create(name)?) })
     }
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
-        Ok(self.file(self.inner.open(name)?))
+        Ok(self.file(name, self.inner.open(name)?))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
+        self.meter.record(0, None, false);
         self.inner.list()
     }
 
@@ -263,7 +276,9 @@ impl Disk for SimDisk {
 
 impl DiskFile for SimFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        self.reads.set(self.reads.get() + 1);
+        let length = buf.len() as u64;
+        let skipped = self.read_end.replace(Some(offset + length)).and_then(|end| offset.checked_sub(end));
+        self.meter.record(length, skipped, self.is_of_log);
         self.inner.read_at(buf, offset)
     }
 

@@ -24,6 +24,8 @@ pub struct SimJournal {
     keeper_due: Option<(Time, Time)>,
     /// The time at which the reader answers its next query.
     reader_due: Option<Time>,
+    /// The time at which the reader's last reads end.
+    reader_busy_until: Time,
     /// The keeper does nothing before this time.
     stalled_until: Time,
     /// Whether the server reported its journal as complete after its last turn.
@@ -41,6 +43,7 @@ impl SimJournal {
             reader,
             keeper_due: None,
             reader_due: None,
+            reader_busy_until: Time(0),
             stalled_until: Time(0),
             was_complete: false,
             reported: None,
@@ -56,15 +59,18 @@ impl SimJournal {
 impl World {
     /// Does the journal's work at the end of a turn, as the event loop does, and checks the result.
     pub(crate) fn tend_journal(&mut self, id: NodeId, outbox: &mut Outbox) -> io::Result<()> {
-        let Some(running) = &mut self.server(id).running else { return Ok(()) };
-        let tended = running.journal.journal.poll(&mut running.shard, outbox);
+        let now = self.now;
+        let server = self.server(id);
+        let meter = server.disk.meter.clone();
+        let Some(running) = &mut server.running else { return Ok(()) };
+        let tended = running.journal.journal.poll(server.clock.local(now), &mut running.shard, outbox);
         let progress = running.shard.journal_progress();
         let has_gap = progress.missing_bytes > 0;
         let is_complete = running.shard.has_complete_journal();
         let is_behind = running.shard.replica().is_leader() && !is_complete;
         let was_complete = std::mem::replace(&mut running.journal.was_complete, is_complete);
         if is_complete && !was_complete {
-            self.check_complete_journal(id);
+            meter.exempt(|| self.check_complete_journal(id));
         }
         self.check_durable(id, progress);
         self.coverage.see_if(tended.is_err(), Seen::KeeperFailed);
@@ -132,7 +138,7 @@ impl World {
             self.events.add(at, WorldEvent::Keeper(id));
         }
         if threads.reader_due.is_none() && threads.reader.has_work() {
-            let at = lagging(now);
+            let at = lagging(now.max(threads.reader_busy_until));
             threads.reader_due = Some(at);
             self.events.add(at, WorldEvent::Reader(id));
         }
@@ -155,9 +161,13 @@ impl World {
 
     pub(crate) fn reader_turn(&mut self, id: NodeId) {
         let now = self.now;
-        let Some(running) = &mut self.server(id).running else { return };
+        let seek_us = self.seek_us;
+        let server = self.server(id);
+        let Some(running) = &mut server.running else { return };
         if running.journal.reader_due.take_if(|at| *at == now).is_some() {
+            server.disk.meter.reset();
             running.journal.reader.work();
+            running.journal.reader_busy_until = Time(now.0 + server.disk.meter.reads().duration_us(seek_us));
             self.end_thread_turn(id);
         }
     }

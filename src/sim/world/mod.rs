@@ -2,6 +2,7 @@
 //! injected into them. A *client* here is a coordinator with the operations that were submitted to
 //! it. A *turn* is one iteration of the event loop of a server or client.
 
+pub(crate) mod bandwidth;
 pub(crate) mod clients;
 pub(crate) mod clock;
 pub(crate) mod connections;
@@ -9,6 +10,7 @@ pub(crate) mod disk;
 pub(crate) mod journal;
 pub(crate) mod network;
 pub(crate) mod outbox;
+pub(crate) mod read_meter;
 pub mod releases;
 pub(crate) mod schedule;
 pub(crate) mod server;
@@ -113,6 +115,8 @@ pub struct World {
     pub(crate) max_pieces: u64,
     /// The longest delay before a thread of a journal begins its work.
     pub(crate) thread_lag_us: u64,
+    /// The time that a disk takes for a read that does not continue the previous one.
+    pub seek_us: u64,
     /// The bytes that a coordinator can send to one server in a turn.
     pub(crate) buffer_bytes: usize,
     /// Whether clients sometimes query a named account as soon as their payment is acknowledged.
@@ -149,6 +153,7 @@ impl World {
             recoverers: BTreeMap::new(),
             max_pieces: 0,
             thread_lag_us: 0,
+            seek_us: 0,
             buffer_bytes: CLIENT_BUFFER_BYTES,
             reads_back: false,
             has_pipelines: false,

@@ -18,6 +18,7 @@ use crate::shard::PeerMessage;
 use crate::shard::witness::Testimony;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::workload::SplitMix64;
+use crate::sim::world::bandwidth::Bandwidth;
 use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 /// An end of a link.
@@ -161,6 +162,7 @@ const KEPT_FRAMES: usize = 64;
 pub struct SimNetwork {
     pub weather: Weather,
     pub coverage: Coverage,
+    pub bandwidth: Bandwidth,
     /// Directed links that drop everything, with the shape of the partition to which they belong.
     cut: BTreeMap<(Endpoint, Endpoint), Seen>,
     /// Directed links whose packets wait until they are released.
@@ -201,6 +203,7 @@ impl SimNetwork {
         self.cut.clear();
         self.slow.clear();
         self.lag.clear();
+        self.bandwidth.mend();
     }
 
     /// Whether the link from `from` to `to` is cut. Counts the dropped packet for the coverage.
@@ -297,6 +300,8 @@ impl SimNetwork {
                 return Vec::new();
             }
         }
+        let Some(passed) = self.bandwidth.pass(at, from, to, &packet) else { return Vec::new() };
+        self.coverage.see_if(passed.0 > at.0 + 100_000, Seen::NarrowLink);
         let slow = self.slow.get(&from).max(self.slow.get(&to)).copied().unwrap_or(0);
         self.coverage.see_if(slow > 0, Seen::SlowNetwork);
         let lag = self.lag.get(&(from, to)).copied().unwrap_or(0);
@@ -306,7 +311,7 @@ impl SimNetwork {
         let mut arrivals = Vec::new();
         for packet in std::iter::repeat_n(packet, 1 + usize::from(twice)) {
             let delay = weather.min_delay_us + rng.below(weather.max_delay_us - weather.min_delay_us + 1);
-            let mut arrival = Time(at.0 + delay + slow + lag);
+            let mut arrival = Time(passed.0 + delay + slow + lag);
             let straggles = payload && chance(rng, weather.straggle);
             if straggles {
                 arrival.0 += rng.below(3_000_000);

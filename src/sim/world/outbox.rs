@@ -1,10 +1,13 @@
 //! Collects the outputs of a turn (one iteration of a server's event loop). The model checker and
 //! tests use the same type.
 
+use std::rc::Rc;
+
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::shard::PeerMessage;
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
+use crate::sim::world::read_meter::ReadMeter;
 use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::wal::CommitStats;
 use crate::{paxos, shard};
@@ -33,19 +36,37 @@ pub struct TimedOutput {
 
 #[derive(Debug)]
 pub struct Outbox {
-    /// The end of the turn so far. Only syncs take time.
+    /// The end of the turn so far. Only syncs and reads take time.
     pub at: Time,
     sync_us: u64,
+    /// The meter of the server's disk, and its seek time.
+    reads: Option<(Rc<ReadMeter>, u64)>,
+    /// The time of the reads that `at` includes.
+    read_us: u64,
     pub syncs: usize,
     pub outgoing: Vec<TimedOutput>,
 }
 
 impl Outbox {
     pub fn new(now: Time, sync_us: u64) -> Outbox {
-        Outbox { at: now, sync_us, syncs: 0, outgoing: Vec::new() }
+        Outbox { at: now, sync_us, reads: None, read_us: 0, syncs: 0, outgoing: Vec::new() }
+    }
+
+    /// Makes the reads that `meter` records from now on delay the later outputs.
+    pub(crate) fn with_reads(self, meter: Rc<ReadMeter>, seek_us: u64) -> Outbox {
+        meter.reset();
+        Outbox { reads: Some((meter, seek_us)), ..self }
+    }
+
+    /// Advances the end of the turn by the time of the latest reads.
+    pub(crate) fn charge_reads(&mut self) {
+        let Some((meter, seek_us)) = &self.reads else { return };
+        let total_us = meter.reads().duration_us(*seek_us);
+        self.at.0 += total_us - std::mem::replace(&mut self.read_us, total_us);
     }
 
     fn push(&mut self, sent: Sent) {
+        self.charge_reads();
         self.outgoing.push(TimedOutput { at: self.at, syncs: self.syncs, sent });
     }
 }

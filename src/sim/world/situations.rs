@@ -21,7 +21,6 @@ use crate::{shard, two_phase};
 /// The state of a server before a turn, from which `see_turn` detects the situations of the turn.
 pub(crate) struct BeforeTurn {
     in_flight: bool,
-    reads: u64,
     log: LogFiles,
 }
 
@@ -39,11 +38,10 @@ impl LogFiles {
 }
 
 impl BeforeTurn {
-    pub(crate) fn of(running: &RunningServer, disk: &SimDisk) -> BeforeTurn {
+    pub(crate) fn of(running: &RunningServer) -> BeforeTurn {
         let replica = running.shard.replica();
         BeforeTurn {
             in_flight: replica.is_leader() && replica.position() > replica.decided(),
-            reads: disk.reads(),
             log: LogFiles::of(&running.wal),
         }
     }
@@ -77,7 +75,7 @@ impl World {
         }
         coverage.see_if(after.snapshot != before.log.snapshot, Seen::SnapshotTaken);
         coverage.see_if(after.oldest != before.log.oldest, Seen::SegmentDeleted);
-        coverage.see_if(reads > before.reads, Seen::ReadFromDisk);
+        coverage.see_if(reads > 0, Seen::ReadFromDisk);
         let deposed = |s: &Sent| matches!(s, Sent::Paxos(paxos::Event::LostLeadership { .. }));
         let was_deposed = outbox.outgoing.iter().any(|outgoing| deposed(&outgoing.sent));
         coverage.see_if(before.in_flight && was_deposed, Seen::DeposedInFlight);

@@ -77,13 +77,15 @@ impl World {
             ControlFlow::Break(at) => return self.wake(Endpoint::Server(id), at),
         };
         inputs.extend(self.read_wall_clock(id));
+        let seek_us = self.seek_us;
         let server = self.server(id);
+        let meter = server.disk.meter.clone();
         let local = server.clock.local(now);
         let sync_us = sync_us * server.disk_slowness;
         let Some(running) = &mut server.running else { return };
         server.disk.inner.set_time(now.0);
-        let before = BeforeTurn::of(running, &server.disk);
-        let mut outbox = Outbox::new(now, sync_us);
+        let before = BeforeTurn::of(running);
+        let mut outbox = Outbox::new(now, sync_us).with_reads(meter.clone(), seek_us);
         let mut log = FaultyLog::for_turn(&mut running.wal, server.overwriting);
         let shard = &mut running.shard;
         let done = match &mut server.tap {
@@ -93,12 +95,14 @@ impl World {
         let loses_write =
             log.has_struck() && done.is_ok() && server.overwriting == OverwriteFault::WriteIsLost;
         let died_overwriting = log.has_struck() && done.is_err();
-        let reads = server.disk.reads();
-        if !self.check_turn(id, done.is_ok()) {
+        if !meter.exempt(|| self.check_turn(id, done.is_ok())) {
             return self.crash(id);
         }
         let done = done.and_then(|()| self.tend_journal(id, &mut outbox));
         let done = done.and_then(|()| self.maintain_log(id, random));
+        let reads = meter.reads();
+        reads.check_turn(id, &self.options.limits);
+        outbox.charge_reads();
         self.see_repairs(id);
 
         let server = self.server(id);
@@ -107,7 +111,7 @@ impl World {
         let wake = server.next_turn(now, sync_us).max(outbox.at);
         if let Some(running) = &server.running {
             let after = LogFiles::of(&running.wal);
-            self.see_turn(id, &before, &after, reads, &outbox, done.as_ref().err());
+            self.see_turn(id, &before, &after, reads.calls, &outbox, done.as_ref().err());
         }
         for TimedOutput { at, syncs, sent } in outbox.outgoing {
             if !dies || syncs == 0 {

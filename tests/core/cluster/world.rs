@@ -78,7 +78,10 @@ impl World {
     pub fn turn(&mut self, id: NodeId, input: Input) {
         let Some((shard, wal)) = self.servers.get_mut(&id) else { return };
         let mut outbox = Outbox::new(self.now, 0);
-        let done = drive::turn(self.now, shard, wal, [input], &mut outbox);
+        let mut done = drive::turn(self.now, shard, wal, [input], &mut outbox);
+        while done.is_ok() && shard.has_backlog() {
+            done = drive::turn(self.now, shard, wal, [], &mut outbox);
+        }
         for outgoing in outbox.outgoing {
             match outgoing.sent {
                 Sent::Peer(to, message) => self.wire.push_back((id, to, message)),

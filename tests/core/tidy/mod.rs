@@ -23,7 +23,7 @@ use source::{Named, Source, code_of, paths, tokens, without_tests};
 /// The import rule: a part may use only the parts in earlier rows, and a pure part only pure ones.
 const LAYERS: &[&[&str]] = &[
     &["base::types", "base::hash", "base::os"],
-    &["base::config", "base::metrics", "base::clock", "base::usage"],
+    &["base::config", "base::metrics", "base::clock", "base::usage", "base::patience"],
     &["ledger", "base::codec", "base::worker"],
     &["bank::tables", "gateway::failure"],
     &["bank::command"],
@@ -59,6 +59,7 @@ const PURE: &[&str] = &[
     "base::config",
     "base::codec",
     "base::hash",
+    "base::patience",
     "ledger",
     "gateway::failure",
     "gateway::resp",

@@ -193,9 +193,10 @@ fn a_smaller_audit_log_goes_at_once() {
 #[test]
 fn segments_that_came_back_go_with_the_next_ones() {
     let disk = MemDisk::new();
-    let mut wal = sample_with_snapshots(&disk, 0);
+    drop(sample_with_snapshots(&disk, 0));
     let first = log_files(&disk).remove(0);
     disk.overwrite("wal-00000001.seg", disk.contents(&first).expect("segment"));
+    let mut wal = open(disk.clone()).0.with_retention(retention(0)).expect("a sound disk");
     slots(&mut wal, 41, 60);
     write(&mut wal, 58, false);
     let kept = log_files(&disk);

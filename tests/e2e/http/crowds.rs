@@ -12,7 +12,7 @@ use crate::support::processes::Guest;
 
 const EVENTS: &str = "Accept: text/event-stream";
 
-fn allow_many_files() {
+pub(super) fn allow_many_files() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("the hard limit is allowed");

@@ -28,7 +28,7 @@ pub(super) fn start(users: &[&str]) -> Processes {
     all
 }
 
-fn add(all: &Processes, user: &str, password: &str) {
+pub(super) fn add(all: &Processes, user: &str, password: &str) {
     let mut command = bank(&["user", "add", "--config", &all.path]);
     command
         .args(user.split(' '))

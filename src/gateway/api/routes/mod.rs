@@ -122,7 +122,7 @@ impl Route {
 /// Finds the route of a message, and validates the message as far as that is possible without the
 /// state of the bank. Logins and permissions are not checked here.
 pub(super) fn plan(
-    HttpMessage { head, body }: &HttpMessage,
+    HttpMessage { head, body, .. }: &HttpMessage,
 ) -> Result<(&'static Route, RequestPlan), Problem> {
     let (path, query) = head.target.split_once('?').unwrap_or((&head.target, ""));
     let path = path.strip_prefix(PREFIX).unwrap_or_default().trim_end_matches('/');

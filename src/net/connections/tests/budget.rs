@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::gateway::resp::ProtocolError;
+use crate::net::memory::{EXCESSIVE_BYTES, TIGHT_BYTES};
 
 impl End {
     /// Accepts a connection, and reads these bytes from it as far as the budget allows.
@@ -46,7 +47,7 @@ fn unfinished_requests_share_one_budget_and_yield_to_a_newcomer() {
     let mut received = Vec::new();
     let crowd: Vec<_> =
         (0..300).map(|_| end.accept_with(START, &request[..request.len() - 1], &mut received)).collect();
-    let holders = crowd.iter().filter(|(token, _)| end.conns.buffer_bytes(*token) > SMALL_BYTES).count();
+    let holders = crowd.iter().filter(|(token, _)| end.buffer_bytes(*token) > SMALL_BYTES).count();
     assert!(holders == 256 && received.is_empty(), "Q5: {holders} connections have large buffers");
 
     let _small = end.accept_with(START, b"PING\r\n", &mut received);
@@ -64,7 +65,7 @@ fn unfinished_requests_share_one_budget_and_yield_to_a_newcomer() {
     end.conns.maintain(overdue, &mut received);
     end.read_all(overdue, large, &mut received);
     assert_eq!(errors_in(&received).len(), crowd.len());
-    assert!(crowd.iter().all(|(token, _)| end.conns.buffer_bytes(*token) == 0));
+    assert!(crowd.iter().all(|(token, _)| end.buffer_bytes(*token) == 0));
 }
 
 #[test]
@@ -89,7 +90,7 @@ fn a_large_head_that_is_overdue_gets_its_response() {
     let (token, _other) = end.accept_with(START, format!("GET /v1/{:x<30000}", "").as_bytes(), &mut received);
     end.read_all(START + http::REQUEST_TIMEOUT, token, &mut received);
     assert!(matches!(&received[..], [ReceivedItem { received: Received::Http(Err(_)), .. }]));
-    assert_eq!(end.conns.buffer_bytes(token), 0);
+    assert_eq!(end.buffer_bytes(token), 0);
 }
 
 #[test]
@@ -103,7 +104,7 @@ fn a_client_without_a_login_parks_few_bytes() {
     let mut received = Vec::new();
     end.read_all(START, token, &mut received);
     assert_eq!(received.len(), 2, "Q5");
-    end.conns.admit(token);
+    end.conns.admit(token).expect("a place");
     end.conns.reply(token, 2, b"+OK\r\n+OK\r\n");
     end.read_all(START, token, &mut received);
     assert_eq!(received.len(), 16);
@@ -115,7 +116,7 @@ fn clients_that_do_not_read_are_not_read_while_all_have_too_many_replies() {
     let mut received = Vec::new();
     let (hoarder, _other) = end.accept_with(START, b"PING\r\n", &mut received);
     let (token, mut other) = end.accept_with(START, b"PING\r\n", &mut received);
-    end.conns.reply(hoarder, 1, &vec![0; UNSENT_BYTES]);
+    end.conns.reply(hoarder, 1, &vec![0; TIGHT_BYTES]);
     end.conns.reply(token, 1, b"+PONG\r\n");
     other.write_all(b"PING\r\n").expect("room");
     end.read_all(START, token, &mut received);
@@ -123,6 +124,50 @@ fn clients_that_do_not_read_are_not_read_while_all_have_too_many_replies() {
     end.conns.flush(&mut received);
     end.conns.receive(START, &mut received);
     assert_eq!(received.len(), 3, "its socket has taken the reply");
+}
+
+#[test]
+fn too_many_replies_end_the_connections_that_have_stalled_also_if_they_are_closing() {
+    let mut end = End::new(&[]);
+    let mut received = Vec::new();
+    let [(closing, _one), (stalled, _two), (reader, _three)] =
+        [(); 3].map(|()| end.accept_with(START, b"PING\r\n", &mut received));
+    let third = vec![0; EXCESSIVE_BYTES / 3];
+    end.conns.reply(closing, 1, &third);
+    end.conns.drain(closing, "it asked for that", &mut received);
+    end.conns.reply(stalled, 1, &third[1..]);
+    end.conns.flush(&mut received);
+    end.conns.receive(START + Duration::from_secs(1), &mut received);
+    // The gateway keeps this reply.
+    let mut kept = end.conns.charge(reader);
+    kept.set(EXCESSIVE_BYTES / 2);
+    end.conns.flush(&mut received);
+    assert!(end.conns.has_drained() && end.conns.role(stalled).is_some(), "Q4");
+    kept.set(EXCESSIVE_BYTES);
+    end.conns.flush(&mut received);
+    assert_eq!([stalled, reader].map(|token| end.conns.role(token)), [None, Some(ConnectionRole::Resp)]);
+}
+
+#[test]
+fn a_large_body_gets_a_grant_only_after_its_login() {
+    let mut end = End::new(&[]);
+    let mut received = Vec::new();
+    let (token, mut other) = end.accept(START);
+    let conn = end.conns.conns.get_mut(&token).expect("a connection");
+    conn.is_admitted = false;
+    conn.login = Some(Login::Missing);
+    let request = head_of(40_000, "Authorization: Basic YTpi\r\n") + &" ".repeat(40_000);
+    other.write_all(request.as_bytes()).expect("room");
+    let mut next = |end: &mut End| {
+        end.read_all(START, token, &mut received);
+        let Some(Received::Http(Ok(message))) = received.pop().map(|item| item.received) else { return None };
+        Some(message.is_login)
+    };
+    assert_eq!([next(&mut end), next(&mut end)], [Some(true), None]);
+    assert_eq!(end.conns.input.granted_bytes(), 0, "Q5");
+    end.conns.admit(token).expect("a place");
+    end.conns.reply(token, 1, b"");
+    assert_eq!(next(&mut end), Some(false));
 }
 
 /// The head of a request with a body of this many bytes.

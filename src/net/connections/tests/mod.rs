@@ -1,6 +1,7 @@
 //! Connections on real sockets, polled until a condition holds. The tests set the time.
 
 mod budget;
+mod places;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream as StdStream};
@@ -52,18 +53,19 @@ impl End {
         let other =
             StdStream::connect(self.listener.local_addr().expect("an address")).expect("a connection");
         let token = self.conns.next_token;
-        let _ = self.take_in(now);
+        self.take_in(now, Audience::Anybody);
         assert_eq!(self.conns.role(token), Some(ConnectionRole::Stranger));
         (token, other)
     }
 
-    /// Accepts a connection. Returns the connections that were closed to make space for it.
-    fn take_in(&mut self, now: Time) -> Vec<usize> {
+    fn take_in(&mut self, now: Time, audience: Audience) {
         let (stream, remote) = self.listener.accept().expect("the connection");
         stream.set_nonblocking(true).expect("a socket");
-        let mut received = Vec::new();
-        self.conns.add_accepted(now, TcpStream::from_std(stream), remote, Audience::Anybody, &mut received);
-        received.into_iter().map(|item| item.token).collect()
+        self.conns.add_accepted(now, TcpStream::from_std(stream), remote, audience, &mut Vec::new());
+    }
+
+    fn buffer_bytes(&self, token: usize) -> usize {
+        self.conns.conns.get(&token).map_or(0, |conn| conn.connection.buffer_bytes())
     }
 
     /// Reads until a connection is closed. Returns everything received until then.
@@ -244,7 +246,7 @@ fn is_read_up_to_sixteen_requests(is_admitted: bool) {
     assert_eq!(received.len(), 16);
     end.conns.reply(token, 9, b"");
     end.conns.set_pipeline(4096);
-    end.conns.admit(token);
+    end.conns.admit(token).expect("a place");
     while received.len() < 100 {
         assert!(end.conns.has_more(), "it is read again without a new event");
         end.conns.receive(START, &mut received);
@@ -306,45 +308,6 @@ fn all_addresses_of_a_name_are_tried_in_turns_the_preferred_one_first() {
     }
     let tried: Vec<SocketAddr> = (0..30).map(|_| dial.next_of(&found)).collect();
     assert!(tried.chunks(3).all(|three| three == found), "{tried:?}");
-}
-
-/// Without a limit, a server runs out of file descriptors, can no longer write its log, and stops
-/// permanently.
-#[test]
-fn the_longest_idle_connection_makes_room_and_none_that_waits_for_an_answer() {
-    let mut end = End::new(&[]);
-    end.conns.limit_connections(4);
-    let second = Duration::from_secs(1);
-    let (waits, _one) = end.accept(START);
-    end.conns.conns.get_mut(&waits).expect("it is there").role = ConnectionRole::Resp;
-    end.conns.conns.get_mut(&waits).expect("so").unanswered = 1;
-    let (operator, _two) = end.accept(START);
-    end.conns.assign_role(operator, ConnectionRole::Admin);
-    let (oldest, _three) = end.accept(START + second);
-    end.conns.assign_role(oldest, ConnectionRole::Client);
-    let (peer, _four) = end.accept(START);
-    end.conns.assign_role(peer, ConnectionRole::Peer(S2));
-    let (newer, _five) = end.accept(START + 2 * second);
-    end.conns.assign_role(newer, ConnectionRole::Client);
-
-    let newcomer =
-        |end: &End| StdStream::connect(end.listener.local_addr().expect("an address")).expect("so");
-    let later = START + 60 * second;
-    let _six = newcomer(&end);
-    assert_eq!(end.take_in(later), [oldest]);
-    let _seven = newcomer(&end);
-    assert_eq!(end.take_in(later), [newer]);
-    // The newest connections have sent no hello, so they may be closed. Once they are operators
-    // they may not, and none is left to close.
-    for conn in end.conns.conns.values_mut().filter(|conn| conn.role == ConnectionRole::Stranger) {
-        conn.role = ConnectionRole::Admin;
-    }
-    let mut refused = newcomer(&end);
-    assert!(end.take_in(later).is_empty());
-    let mut said = String::new();
-    refused.read_to_string(&mut said).expect("the end of the connection");
-    assert!(said.starts_with("-ERR max number of clients"), "{said}");
-    assert!([waits, operator, peer].iter().all(|token| end.conns.role(*token).is_some()));
 }
 
 /// When a firewall drops a connection silently, the system takes a quarter of an hour to give it
