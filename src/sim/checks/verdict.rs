@@ -127,7 +127,8 @@ fn named_write(submitted: &SubmittedOp) -> Option<Write> {
         Some(Outcome::Stamped(stamp)) => Some(ledger::WriteReply::Executed(*stamp)),
         Some(Outcome::Repeated(stamp)) => Some(ledger::WriteReply::Stamped(*stamp)),
         Some(Outcome::Declined(decline)) => Some(ledger::WriteReply::Declined(*decline)),
-        Some(Outcome::Aborted(_) | Outcome::Unsupported) => Some(ledger::WriteReply::Aborted),
+        Some(Outcome::Aborted(_)) => Some(ledger::WriteReply::Aborted),
+        Some(Outcome::Unsupported) => Some(ledger::WriteReply::Unsupported),
         Some(Outcome::Skipped) => Some(ledger::WriteReply::Unsent),
         Some(other) => panic!("T3: {other:?} is no answer to {request}"),
     };

@@ -88,10 +88,15 @@ impl World {
         let mut outbox = Outbox::new(now, sync_us).with_reads(meter.clone(), seek_us);
         let mut log = FaultyLog::for_turn(&mut running.wal, server.overwriting);
         let shard = &mut running.shard;
+        let decided = shard.replica().decided();
         let done = match &mut server.tap {
             None => drive::turn(local, shard, &mut log, inputs, &mut outbox),
             Some(tap) => tap.turn(local, shard, &mut log, inputs, &mut outbox, |outbox| outbox.at),
         };
+        // A repair reads its log back over many turns, which need no input.
+        if shard.replica().decided() > decided {
+            server.spinning = 0;
+        }
         let loses_write =
             log.has_struck() && done.is_ok() && server.overwriting == OverwriteFault::WriteIsLost;
         let died_overwriting = log.has_struck() && done.is_err();
