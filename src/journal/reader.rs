@@ -182,9 +182,8 @@ impl<D: Disk + Clone> JournalReader<D> {
     /// Whether a query, a lookup or a request for an excerpt waits.
     pub fn has_work(&self) -> bool {
         let ReaderInbox { tasks, excerpts, lookups } = &self.inbox;
-        !(tasks.is_empty() && excerpts.is_empty() && lookups.is_empty())
-            || !self.postponed.is_empty()
-            || !self.lookups.is_empty()
+        let has_input = !(tasks.is_empty() && excerpts.is_empty() && lookups.is_empty());
+        has_input || !self.postponed.is_empty() || !self.lookups.is_empty()
     }
 
     /// Waits for work, and does a part of it. Returns `false` once the server has stopped.
