@@ -19,10 +19,13 @@ fn pass(world: &mut World, us: u64) {
 
 /// Returns the bytes that a new disk receives until it is whole, if an answer takes `answer_ms`.
 fn bytes_to_catch_up(has_snapshots: bool, answer_ms: u64) -> u64 {
-    let topology = Topology { clusters: 1, servers_per_cluster: 3, accounts: 20_000, initial_balance: 1000 };
+    let topology = Topology { clusters: 1, servers_per_cluster: 3, accounts: 2_000, initial_balance: 1000 };
     let limits = Limits {
         catch_up_bytes: ANSWER_BYTES as usize,
         piece_bytes: ANSWER_BYTES,
+        digest_slots: 32,
+        journal_file_bytes: 32_768,
+        tail_bytes: 4 * ANSWER_BYTES as usize,
         snapshot_bytes: if has_snapshots { 20_000 } else { u64::MAX },
         reserve_bytes: 8192,
         ..Limits::default()
@@ -35,7 +38,7 @@ fn bytes_to_catch_up(has_snapshots: bool, answer_ms: u64) -> u64 {
         seed: 1,
         weather: Weather::CALM,
         sync_us: (100, 100),
-        segment_bytes: 65536,
+        segment_bytes: 16_384,
         retention: Retention { audit_bytes: 0, audit_age: None },
         lines: false,
         odd_clocks: false,
@@ -74,7 +77,7 @@ fn bytes_to_catch_up(has_snapshots: bool, answer_ms: u64) -> u64 {
 
 #[cfg_attr(feature = "full", test)]
 fn a_new_disk_gets_little_more_than_it_lacks() {
-    for has_snapshots in [false, true] {
+    for has_snapshots in [true, false] {
         let lacking = bytes_to_catch_up(has_snapshots, 1);
         assert!(lacking > 30 * u64::from(ANSWER_BYTES));
         for answer_ms in [200, 1000] {
