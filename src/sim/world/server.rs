@@ -177,6 +177,8 @@ pub struct SimServer {
     pub leaves_by: Option<Time>,
     /// The number of consecutive turns that had no other cause than an expired deadline.
     pub spinning: u32,
+    /// The number of consecutive turns that have read the disk without any input.
+    pub reading: u32,
     pub tap: Option<ServerTap>,
 }
 

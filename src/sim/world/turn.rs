@@ -18,6 +18,9 @@ use crate::sim::world::{SPIN_LIMIT, World};
 use crate::two_phase;
 use crate::two_phase::message::{ServerRefusal, ShardResponse};
 
+/// The number of consecutive turns without input in which a server may read its log.
+const READING_LIMIT: u32 = 10_000;
+
 impl SimServer {
     /// Takes the inputs of a turn, including a timer that is due. If there is nothing to do, breaks
     /// with the time of the next deadline.
@@ -36,6 +39,15 @@ impl SimServer {
             self.spinning = 0;
         }
         ControlFlow::Continue(inputs)
+    }
+
+    /// A repair or a lagging peer needs a turn for each read, and no input (Q6). Such turns count
+    /// as spinning only once they outnumber the slots of any run.
+    fn count_reading(&mut self, has_read: bool) {
+        self.reading = if has_read && self.spinning > 0 { self.reading + 1 } else { 0 };
+        if (1..READING_LIMIT).contains(&self.reading) {
+            self.spinning -= 1;
+        }
     }
 
     /// Returns the time at which the next turn is due. Panics if the server spins, which means that
@@ -88,15 +100,10 @@ impl World {
         let mut outbox = Outbox::new(now, sync_us).with_reads(meter.clone(), seek_us);
         let mut log = FaultyLog::for_turn(&mut running.wal, server.overwriting);
         let shard = &mut running.shard;
-        let decided = shard.replica().decided();
         let done = match &mut server.tap {
             None => drive::turn(local, shard, &mut log, inputs, &mut outbox),
             Some(tap) => tap.turn(local, shard, &mut log, inputs, &mut outbox, |outbox| outbox.at),
         };
-        // A repair reads its log back over many turns, which need no input.
-        if shard.replica().decided() > decided {
-            server.spinning = 0;
-        }
         let loses_write =
             log.has_struck() && done.is_ok() && server.overwriting == OverwriteFault::WriteIsLost;
         let died_overwriting = log.has_struck() && done.is_err();
@@ -113,6 +120,7 @@ impl World {
         let server = self.server(id);
         let dies = server.dies_before_release && outbox.syncs > 0;
         server.busy_until = outbox.at;
+        server.count_reading(reads.calls > 0);
         let wake = server.next_turn(now, sync_us).max(outbox.at);
         if let Some(running) = &server.running {
             let after = LogFiles::of(&running.wal);
