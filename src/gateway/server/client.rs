@@ -143,6 +143,11 @@ impl ClientState {
         }
     }
 
+    /// Whether the client has asked for an event stream, which may not have begun yet.
+    pub(crate) fn wants_events(&self) -> bool {
+        self.http.as_ref().is_some_and(|http| http.exchange.is_for_events())
+    }
+
     /// Whether the client is receiving an event stream that has begun.
     pub(crate) fn is_streaming(&self) -> bool {
         self.http.as_ref().is_some_and(|http| http.exchange.is_streaming())

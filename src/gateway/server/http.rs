@@ -169,8 +169,7 @@ impl Gateway {
     }
 
     fn count_event_streams(&self) -> usize {
-        let states = self.clients.values().filter_map(|client| client.http.as_ref());
-        states.filter(|state| state.exchange.is_for_events()).count()
+        self.clients.values().filter(|client| client.wants_events()).count()
     }
 
     pub(super) fn run_step(&mut self, now: Time, from: RequestId, step: ExchangeStep) {

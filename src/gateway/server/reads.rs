@@ -231,9 +231,9 @@ impl Gateway {
             job.is_executing = true;
             let from = OutcomeRecipient::Reader(RequestId { token, number: job.number });
             // A later query reuses the quota of the previous one, so new reads cannot make a
-            // running read fail.
-            let continues = !is_first || client.is_streaming();
-            if continues || self.queries.have_room_for(&op) && self.has_room_for_names(&op) {
+            // running read fail. Event streams have their own limit.
+            let has_place = !is_first || client.wants_events();
+            if has_place || self.queries.have_room_for(&op) && self.has_room_for_names(&op) {
                 self.begin(now, from, op, ReplyShape::Single);
             } else {
                 self.served.refused += 1;
@@ -252,6 +252,7 @@ impl Gateway {
         mut outcome: Outcome,
     ) {
         let Some(client) = self.clients.get_mut(&token) else { return };
+        let wants_events = client.wants_events();
         let Some(job) = client.reads.jobs.front_mut().filter(|job| job.number == number) else { return };
         job.is_executing = false;
         if op.is_transaction() {
@@ -266,8 +267,7 @@ impl Gateway {
         }
         job.login.redact(&mut outcome);
         let is_leaving = client.is_closing || conns.has_hung_up(token);
-        let is_consumer =
-            job.read.may_block() || client.http.as_ref().is_some_and(|http| http.exchange.is_streaming());
+        let is_consumer = job.read.may_block() || wants_events;
         let reading = match results::of_read(op, outcome).and_then(ReadResult::into_reading) {
             Ok(reading) => reading,
             // One new entry wakes all consumers of the journal, which may be more than a shard's

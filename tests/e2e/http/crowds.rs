@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::net::TcpStream;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 
 use super::client::{Http, encode};
@@ -12,15 +13,18 @@ use crate::support::processes::Guest;
 
 const EVENTS: &str = "Accept: text/event-stream";
 
-pub(super) fn allow_many_files() {
+/// Allows many open files, and waits until no other crowd runs. Each keeps a processor busy.
+pub(super) fn make_room_for_a_crowd() -> MutexGuard<'static, ()> {
+    static ROOM: Mutex<()> = Mutex::new(());
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("the hard limit is allowed");
+    ROOM.lock()
 }
 
 #[cfg_attr(feature = "full", test)]
 fn unfinished_requests_take_limited_memory_and_keep_nobody_out() {
-    allow_many_files();
+    let _room = make_room_for_a_crowd();
     let (all, _, [a, b]) = funded();
     let before = peak_memory_kb(all.process(1).id());
     let head = encode("POST /transactions", &[]).replace("Length: 0", "Length: 500000");
@@ -44,7 +48,7 @@ fn unfinished_requests_take_limited_memory_and_keep_nobody_out() {
 
 #[cfg_attr(feature = "full", test)]
 fn streams_beyond_the_limit_are_refused_and_end_no_others() {
-    allow_many_files();
+    let _room = make_room_for_a_crowd();
     let (all, mut http, [a, b]) = funded();
     let start = http.keyed("start", &payment(&a, &b, 1)).stamp();
     let open = || {

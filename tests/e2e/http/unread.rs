@@ -9,7 +9,7 @@ use rustix::net::sockopt::set_socket_recv_buffer_size;
 use shardpaxosbank::internal::admin::status::ServerRole;
 
 use super::client::{DESCRIPTION, Http, encode, operation};
-use super::crowds::allow_many_files;
+use super::crowds::make_room_for_a_crowd;
 use super::{hold, payment};
 use crate::support::processes::{Guest, Processes};
 use crate::support::{eventually, peak_memory_kb, resident_memory_kb};
@@ -139,7 +139,7 @@ fn start_with_capped_memory() -> Processes {
 
 #[cfg_attr(feature = "full", test)]
 fn a_crowd_that_reads_nothing_keeps_out_neither_a_follower_nor_a_client() {
-    allow_many_files();
+    let _room = make_room_for_a_crowd();
     let mut all = start_with_capped_memory();
     let leader = all.leader(1..=3);
     let [follower, other] = [leader % 3 + 1, (leader + 1) % 3 + 1];
