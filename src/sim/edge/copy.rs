@@ -190,6 +190,10 @@ impl<'a> BankWithGateways<'a> {
                 Err(error) => {
                     self.run.world.note(|| format!("a program fails: {error}"));
                     self.run.world.coverage.see_if(!self.is_healed, Seen::ImportRepeated);
+                    // Simulated disks have no page cache. A real one would hold the files by now.
+                    if healthy_attempts > 0 {
+                        self.run.world.seek_us = 0;
+                    }
                     assert!(
                         healthy_attempts < HEALTHY_ATTEMPTS,
                         "L9: a copy fails in a healthy bank: {error}"
