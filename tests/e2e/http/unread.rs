@@ -153,9 +153,14 @@ fn a_crowd_that_reads_nothing_keeps_out_neither_a_follower_nor_a_client() {
     all.kill(follower);
     let address = all.client_address(leader);
     let repeated = requests.iter().cycle().take(COPIES * requests.len());
-    let crowd: Vec<TcpStream> = repeated.map(|request| send_unread(&address, request)).collect();
+    let mut crowd: Vec<TcpStream> = repeated.map(|request| send_unread(&address, request)).collect();
     let long_reply = || Guest::at(&address).ask("XRANGE journal - +");
-    eventually("the crowd has used up its memory", || long_reply().starts_with("-BUSY").then_some(()));
+    // The kernel takes some replies, and the server closes some connections. Both free memory, so
+    // the crowd grows until a refusal is seen.
+    eventually("the crowd has used up its memory", || {
+        crowd.push(send_unread(&address, &largest_form("command", &paid)));
+        long_reply().starts_with("-BUSY").then_some(())
+    });
 
     all.launch_all(&[follower]);
     eventually("the follower is back", || {
@@ -176,5 +181,5 @@ fn a_crowd_that_reads_nothing_keeps_out_neither_a_follower_nor_a_client() {
     drop(crowd);
     let is_returned = || resident_memory_kb(process) < before + 128 * 1024;
     eventually("the memory returns to the system", || is_returned().then_some(()));
-    assert!(long_reply().starts_with('*'));
+    eventually("a long reply", || long_reply().starts_with('*').then_some(()));
 }
