@@ -148,7 +148,7 @@ impl AccountTable {
         self.rows.get(position)
     }
 
-    #[inline]
+    #[inline(always)]
     fn get_mut(&mut self, position: u32) -> &mut AccountRow {
         &mut Arc::make_mut(&mut self.rows.chunks[position as usize / CHUNK])[position as usize % CHUNK]
     }
@@ -169,7 +169,7 @@ impl AccountTable {
         position
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn add_to_balance(&mut self, position: u32, change: i128) {
         let row = self.get_mut(position);
         row.balance += change;

@@ -208,6 +208,7 @@ impl KeyFinding {
     }
 
     /// Returns the first use of the key and the end of its reservation, as far as they were found.
+    #[inline(always)]
     pub(super) fn uses(&self) -> (Option<EarlierUse>, Option<EarlierUse>) {
         let purpose =
             KeyPurpose::ALL.into_iter().find(|purpose| *purpose as u8 == self.code & KeyFinding::PURPOSE);

@@ -186,7 +186,7 @@ impl Planning<'_> {
     }
 
     /// Returns the key of the entry. `owner` is the row position of the key's account.
-    #[inline]
+    #[inline(always)]
     fn key(&self, owner: u32) -> OwnKey {
         let (other, _) = self.resolved.accounts[1];
         let mut other = self.position(other, self.entry.account, Mention::OWNER).unwrap_or(None);

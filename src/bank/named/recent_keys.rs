@@ -42,7 +42,7 @@ pub(crate) struct KeyUseLog {
 
 impl KeyUseLog {
     /// Returns the use at `offset`. The oldest use has the offset 0.
-    #[inline]
+    #[inline(always)]
     fn get(&self, offset: usize) -> &KeyUseRecord {
         let index = self.first as usize % CHUNK + offset;
         &self.full.get(index / CHUNK).map_or(&self.tail, |chunk| chunk)[index % CHUNK]
@@ -157,7 +157,7 @@ impl RecentKeys {
     }
 
     /// Returns the latest use of a key.
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&self, key: u128) -> Option<&KeyUseRecord> {
         let bucket = self.buckets.get(self.bucket_of(key))?;
         let uses = &self.uses;
