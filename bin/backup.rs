@@ -51,17 +51,23 @@ pub struct Backup {
     /// exit code is still 1. It never replaces an earlier backup.
     #[arg(long, requires = "to")]
     salvage: bool,
+    /// Do not clear the alert BankBackupOld. A job does that with --report, after its other steps.
+    #[arg(long, requires = "to", conflicts_with = "dirs")]
+    no_report: bool,
+    /// Copy nothing, but tell the servers the time of the backup in this directory.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["dirs", "to"])]
+    report: Option<PathBuf>,
 }
 
 impl Backup {
     /// Makes a backup, or verifies one. With `--to`, the word `verify` is just the name of a
     /// directory.
     pub fn run(self) -> Result<Exit, CommandError> {
-        let Backup { dirs, config, to, salvage } = self;
+        let Backup { dirs, config, to, salvage, no_report, report } = self;
+        let config = BankOperand { bank: None, config }.path();
         match (&dirs[..], to) {
-            ([], Some(to)) => {
-                backup::backup_servers(&BankOperand { bank: None, config }.path(), &to, salvage)
-            }
+            _ if let Some(dir) = report => backup::report_backup(&config, &dir),
+            ([], Some(to)) => backup::backup_servers(&config, &to, salvage, !no_report),
             (dirs, Some(to)) => backup::backup(dirs, &to, salvage),
             ([word, dir], None) if word == Path::new("verify") => backup::verify(dir),
             (_, None) => Err(CommandError::usage(

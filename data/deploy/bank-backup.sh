@@ -1,16 +1,21 @@
 #!/bin/sh
 # Brings DIR/latest up to date, verifies it, and keeps it as DIR/hourly/TIME. The first backup of each day also becomes
-# DIR/daily/DAY. Times are in UTC. Each of these directories is a whole backup for `bank restore`.
+# DIR/daily/DAY, and the last one of each release DIR/before-upgrade/TIME. Times are in UTC. Each of these directories is a
+# whole backup for `bank restore`.
 #
 #   bank-backup.sh CONFIG DIR
 #
 # Generations are hard links, so each takes only the space of the states and of the newest file of each journal.
 # KEEP_HOURLY and KEEP_DAILY set their numbers. A backup that fails removes none of them.
+#
+# If a shared file is damaged, the generations get the copy that the backup has fetched again. One that is still damaged is
+# renamed to NAME.damaged, and the job fails. Only a job that succeeds clears the alert BankBackupOld.
 set -eu
 config=${1:?usage: bank-backup.sh CONFIG DIR}
 dir=${2:?usage: bank-backup.sh CONFIG DIR}
 keep_hourly=${KEEP_HOURLY:-24}
 keep_daily=${KEEP_DAILY:-7}
+keep_upgrades=3
 for count in "$keep_hourly" "$keep_daily"; do
     case $count in
     0* | *[!0-9]*) echo "KEEP_HOURLY and KEEP_DAILY are numbers from 1 on, and $count is not" >&2 && exit 2 ;;
@@ -39,9 +44,66 @@ keep() {
     sync -f "$1"
 }
 
-bank backup --config "$config" --to "$dir/latest"
-bank backup verify "$dir/latest"
+is_intact() {
+    bank backup verify "$1" >/dev/null 2>&1
+}
+
+# link_journals BACKUP gives it the files of `latest` in place of its full journal files, which are all but the last.
+link_journals() {
+    for journal in "$1"/*.journal; do
+        printf '%s\n' "$journal"/journal-* | sort | head -n -1 | while IFS= read -r file; do
+            good=$dir/latest/${file#"$1"/}
+            if [ -e "$good" ] && [ -z "$(find "$file" -samefile "$good")" ]; then
+                ln -f "$good" "$file"
+            fi
+        done
+    done
+}
+
+# mend GENERATION tries the repair on a copy first, because the generation may be of another bank.
+mend() {
+    rm -rf "$dir/.trial"
+    cp -al "$1" "$dir/.trial"
+    link_journals "$dir/.trial"
+    if is_intact "$dir/.trial"; then
+        link_journals "$1"
+        echo "warning: $1 was damaged, and is repaired; check its volume" >&2
+    else
+        mv -T "$1" "$1.damaged"
+        echo "error: $1.damaged cannot be restored; check its volume" >&2
+        has_lost=yes
+    fi
+    rm -rf "$dir/.trial"
+}
+
 now=$(date -u +%Y-%m-%dT%H%M%SZ)
+release=$(bank --version)
+# The earlier release may be unable to restore what this one writes.
+if [ "$(cat "$dir/release" 2>/dev/null)" != "$release" ]; then
+    if [ -e "$dir/latest/backup.json" ]; then
+        keep "$dir/before-upgrade" "$now" $keep_upgrades
+        echo "kept the last backup of the earlier release as $dir/before-upgrade/$now"
+    fi
+    mkdir -p "$dir"
+    echo "$release" >"$dir/release"
+fi
+
+bank backup --config "$config" --to "$dir/latest" --no-report
+bank backup verify "$dir/latest"
+
+# The newest generation has every file that generations share. It is repaired last, so an interrupted job leaves it damaged.
+has_lost=
+newest=$(printf '%s\n' "$dir"/hourly/[0-9]*Z | sort | tail -n 1)
+if ! is_intact "$newest"; then
+    for generation in "$dir"/before-upgrade/[0-9]*Z "$dir"/daily/[0-9]*[0-9] "$dir"/hourly/[0-9]*Z; do
+        if [ -d "$generation" ] && ! is_intact "$generation"; then
+            mend "$generation"
+        fi
+    done
+fi
+
 keep "$dir/hourly" "$now" "$keep_hourly"
 keep "$dir/daily" "${now%T*}" "$keep_daily"
 echo "kept as $dir/hourly/$now"
+[ -z "$has_lost" ] || exit 1
+bank backup --config "$config" --report "$dir/latest"

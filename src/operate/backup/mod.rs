@@ -43,7 +43,7 @@ pub(crate) use self::manifest::find_manifest;
 use self::manifest::{
     BackupHistory, MANIFEST, Manifest, ManifestContent, ManifestDetails, ShardFile, format_for, hex,
 };
-pub use self::network::backup_servers;
+pub use self::network::{backup_servers, report_backup};
 use self::place::LayeredDir;
 pub use self::restore::{RestoreArgs, restore, verify};
 use self::settings::OldSettings;

@@ -40,19 +40,19 @@ const REREAD_INTERVAL: Duration = Duration::from_millis(400);
 /// The maximum number of attempts to fetch a journal if servers fail meanwhile. Each attempt keeps
 /// the files that it has fetched.
 const JOURNAL_ATTEMPTS: usize = 3;
+const UNREPORTED: &str = "no server could be notified of this backup, so their metrics do not show it";
 
 /// Copies the bank of the configuration at `path` into `to`, which is new, is empty or holds the
 /// previous backup. A backup that lacks decided slots is written only with `salvage`, and the
-/// command fails even then.
-pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, CommandError> {
+/// command fails even then. With `reports`, the servers are told of a complete backup.
+pub fn backup_servers(path: &Path, to: &Path, salvage: bool, reports: bool) -> Result<Exit, CommandError> {
     let made_at = SystemTime::now();
     let begun = Instant::now();
     let config = configuration::load(path)?;
     let mut settings = OldSettings::read(path)?;
     let (statuses, absent) = usable_servers(&config, path)?;
-    let context = Rc::new(config.context.clone());
-    let servers: Vec<_> =
-        statuses.iter().map(|status| Rc::new(RemoteServer::new(context.clone(), status))).collect();
+    let context = &config.context;
+    let servers = remote_servers(&config, &statuses);
     settings.users = fetch_users(&servers)?;
     // Check once before locking, so that no lock file is left in the backup of another bank.
     previous_histories(&config, to)?;
@@ -83,10 +83,38 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
         create(&new_users, |_| Ok(()))?;
     }
     network_backup.backup_dir.commit()?;
-    if backup.left_out.is_empty() {
-        network_backup.announce(begun.elapsed());
+    if reports && backup.left_out.is_empty() && !announce(&network_backup.servers, begun.elapsed()) {
+        print::note(format_args!("warning: {UNREPORTED}"));
     }
     Ok(finish(&(text + &network_backup.describe()), &backup.left_out))
+}
+
+/// Tells the servers of the configuration at `path` that `dir` has a complete backup of their bank.
+/// A job does that last, so that their metrics do not show a run that has failed after its copy.
+pub fn report_backup(path: &Path, dir: &Path) -> Result<Exit, CommandError> {
+    let config = configuration::load(path)?;
+    find_manifest(dir)?;
+    previous_histories(&config, dir)?;
+    let manifest = Manifest::read(dir)?;
+    let made_at = manifest.made_at().filter(|_| manifest.content.left_out.is_empty());
+    let made_at =
+        made_at.ok_or_else(|| CommandError::failure("the backup is incomplete").about(dir.display()))?;
+    let (statuses, _) = usable_servers(&config, path)?;
+    match announce(&remote_servers(&config, &statuses), made_at.elapsed().unwrap_or_default()) {
+        true => Ok(Exit::Success),
+        false => Err(CommandError::failure(UNREPORTED)),
+    }
+}
+
+/// Reports a backup that began `age` ago to the servers, whose metrics show the time of the last
+/// backup. Returns whether any server has noted it.
+fn announce(servers: &[Rc<RemoteServer>], age: Duration) -> bool {
+    servers.iter().filter(|server| server.ask(BackupRequest::Done { age }).is_ok()).count() > 0
+}
+
+fn remote_servers(config: &ClusterConfig, statuses: &[Status]) -> Vec<Rc<RemoteServer>> {
+    let context = Rc::new(config.context.clone());
+    statuses.iter().map(|status| Rc::new(RemoteServer::new(context.clone(), status))).collect()
 }
 
 /// A server that cannot be read, and the reason.
@@ -320,16 +348,6 @@ impl NetworkBackup {
                 }
                 Err(FetchError::Unwritable(e)) => Err(e).or_failure(cannot_be("written", &new)),
             };
-        }
-    }
-
-    /// Reports the completed backup to the servers, whose metrics show the time of the last backup.
-    fn announce(&self, age: Duration) {
-        let notified = self.servers.iter().filter(|server| server.ask(BackupRequest::Done { age }).is_ok());
-        if notified.count() == 0 {
-            print::note(
-                "warning: no server could be notified of this backup, so their metrics do not show it",
-            );
         }
     }
 

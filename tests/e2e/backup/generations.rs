@@ -2,15 +2,17 @@
 //! a restore into larger clusters.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use shardpaxosbank::client::Bank;
+use shardpaxosbank::ledger::{Account, Amount, NamedTransfer, Request};
 use tempfile::TempDir;
 
 use crate::local::Stops;
 use crate::support::ports::base_port;
-use crate::support::{Ran, Running, data, run, temp};
+use crate::support::{LIMIT, Ran, Running, data, numbered, run, temp};
 
 /// A running bank with one account that has 5 units.
 struct Small {
@@ -85,6 +87,14 @@ fn a_restore_makes_three_servers_of_one() {
     }
 }
 
+fn run_job(bank: &str, dir: &Path) -> Ran {
+    let programs = Path::new(env!("CARGO_BIN_EXE_bank")).parent().expect("a folder").display();
+    let path = format!("{programs}:{}", std::env::var("PATH").expect("a path"));
+    let mut command = Command::new(data("deploy/bank-backup.sh"));
+    command.arg(bank).arg(dir).env("PATH", path).env("KEEP_HOURLY", "2");
+    Running::start(command).finish()
+}
+
 fn generations(folder: &Path) -> Vec<PathBuf> {
     let mut all: Vec<PathBuf> =
         fs::read_dir(folder).expect("a folder").flatten().map(|one| one.path()).collect();
@@ -97,13 +107,7 @@ fn interop_the_hourly_job_keeps_generations() {
     let bank = Small::start(&["--clusters", "1", "--servers", "1"]);
     let dir = PathBuf::from(bank.beside("back ups"));
     let hourly = dir.join("hourly");
-    let job = || -> Ran {
-        let programs = Path::new(env!("CARGO_BIN_EXE_bank")).parent().expect("a folder").display();
-        let path = format!("{programs}:{}", std::env::var("PATH").expect("a path"));
-        let mut command = Command::new(data("deploy/bank-backup.sh"));
-        command.arg(&bank.place).arg(&dir).env("PATH", path).env("KEEP_HOURLY", "2");
-        Running::start(command).finish()
-    };
+    let job = || run_job(&bank.place, &dir);
     for hour in 1..=3 {
         job().with_code(0);
         // The next run may fall into the same second.
@@ -124,4 +128,50 @@ fn interop_the_hourly_job_keeps_generations() {
     run(&["down", &bank.place]).with_code(0);
     job().with_code(2);
     assert_eq!(generations(&hourly), kept);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_the_job_repairs_its_generations_or_fails() {
+    let bank = Small::start(&["--clusters", "1", "--servers", "1"]);
+    let client = Bank::connect(format!("{}/cluster.toml", bank.place)).expect("a bank").with_timeout(LIMIT);
+    let account: Account = format!("{:a<120}/EUR", "").parse().expect("a name");
+    run(&["client", &bank.place, "open", &account.to_string()]).with_code(0);
+    // These fill the first file of the journal.
+    for key in 0..100 {
+        let deposits = vec![NamedTransfer::new(&account.world(), &account, Amount(1)); 700];
+        client.execute(Request::transact(&key.to_string(), &account, deposits)).expect("a transaction");
+    }
+    let dir = PathBuf::from(bank.beside("backups"));
+    run_job(&bank.place, &dir).with_code(0);
+    let shared =
+        fs::File::options().write(true).open(dir.join("latest/shard-1.journal/journal-0000000000000000"));
+    shared.and_then(|file| file.write_all_at(b"rotten", 200)).expect("a file");
+    assert!(run_job(&bank.place, &dir).with_code(0).err.contains("is repaired"));
+    for generation in ["hourly", "daily"].iter().flat_map(|folder| generations(&dir.join(folder))) {
+        run(&["backup", "verify", &generation.display().to_string()]).with_code(0);
+    }
+
+    // The bank no longer has the state of an earlier generation.
+    let newest = generations(&dir.join("hourly")).pop().expect("a generation");
+    fs::write(newest.join("shard-1.image"), "rotten").expect("room");
+    assert!(run_job(&bank.place, &dir).with_code(1).err.contains(".damaged cannot be restored"));
+    run_job(&bank.place, &dir).with_code(0);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_the_job_keeps_the_backup_of_the_earlier_release_and_reports_only_success() {
+    let bank = Small::start(&["--clusters", "1", "--servers", "1"]);
+    let dir = PathBuf::from(bank.beside("backups"));
+    run(&["backup", "--config", &bank.place, "--to", &bank.beside("backups/latest"), "--no-report"])
+        .with_code(0);
+    bank.deposit("after the upgrade");
+    let is_reported = || !numbered(&Path::new(&bank.place).join("S1"), "backup-", "").is_empty();
+    fs::write(dir.join("daily"), "not a directory").expect("room");
+    run_job(&bank.place, &dir).with_code(1);
+    assert!(!is_reported());
+    fs::remove_file(dir.join("daily")).expect("a file");
+    run_job(&bank.place, &dir).with_code(0);
+    assert!(is_reported());
+    let [earlier] = &generations(&dir.join("before-upgrade"))[..] else { panic!("one upgrade") };
+    assert!(run(&["backup", "verify", &earlier.display().to_string()]).with_code(0).out.contains("1 key"));
 }
