@@ -12,6 +12,7 @@ mod import;
 mod manual;
 mod recover;
 mod request;
+mod steer;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -87,7 +88,12 @@ enum Command {
     /// Start all servers of a bank as processes of this machine.
     #[command(after_help = "The command waits until each cluster has a leader, and then prints the \
         addresses.")]
-    Up(Local),
+    Up {
+        #[command(flatten)]
+        local: Local,
+        #[command(flatten)]
+        hold: steer::HoldLevel,
+    },
     /// Stop the servers that `bank up` started.
     Down(Local),
     /// Restart the servers of `bank up` one by one, without an outage.
@@ -101,7 +107,13 @@ enum Command {
         #[arg(long, value_name = "SECONDS", default_value_t = 120)]
         #[arg(value_parser = clap::value_parser!(u32).range(1..=86_400))]
         wait: u32,
+        #[command(flatten)]
+        hold: steer::HoldLevel,
     },
+    /// Make a server the leader of its cluster.
+    Lead(steer::Lead),
+    /// Finish an upgrade that --hold-level has kept open.
+    RaiseLevel(steer::RaiseLevel),
     /// Create, list or renew the certificates of a secured bank.
     Cert(access::Cert),
     /// Add, remove or list the users of a secured bank.
@@ -446,6 +458,8 @@ struct Node {
     /// Support the rules only up to this level, like an earlier release. For tests of upgrades.
     #[arg(long, hide = true, value_name = "LEVEL")]
     highest_level: Option<u32>,
+    #[command(flatten)]
+    hold: steer::HoldLevel,
 }
 
 #[derive(Args)]
@@ -604,6 +618,7 @@ fn execute(command: Command, typed: Option<TypedRequest>) -> Result<Exit, Comman
             listen: node.listen,
             pid_file: node.pid_file,
             highest_level: node.highest_level,
+            hold_level: node.hold.level,
         })?,
         Command::Init(init) => {
             let topology = Topology {
@@ -631,11 +646,15 @@ fn execute(command: Command, typed: Option<TypedRequest>) -> Result<Exit, Comman
         Command::Import(import) => shardpaxosbank::internal::operate::import::import(&import.args())?,
         Command::Export(export) => shardpaxosbank::internal::operate::export::export(&export.args())?,
         Command::Audit(audit) => shardpaxosbank::internal::operate::audit::audit(&audit.args())?,
-        Command::Up(Local { bank, data_dir }) => done(local::up(&bank.path(), data_dir)?),
-        Command::Down(Local { bank, data_dir }) => done(local::down(&bank.path(), data_dir)?),
-        Command::Restart { local: Local { bank, data_dir }, wait } => {
-            done(local::restart(&bank.path(), data_dir, Duration::from_secs(wait.into()))?)
+        Command::Up { local: Local { bank, data_dir }, hold } => {
+            done(local::up(&bank.path(), data_dir, hold.level)?)
         }
+        Command::Down(Local { bank, data_dir }) => done(local::down(&bank.path(), data_dir)?),
+        Command::Restart { local: Local { bank, data_dir }, wait, hold } => {
+            done(local::restart(&bank.path(), data_dir, Duration::from_secs(wait.into()), hold.level)?)
+        }
+        Command::Lead(lead) => done(lead.run()?),
+        Command::RaiseLevel(raise) => done(raise.run()?),
         Command::Cert(cert) => done(cert.run()?),
         Command::User(user) => done(user.run()?),
         Command::Wal(WalCommand::Verify { dir }) => inspect::command(&dir, &Inspection::Verify),

@@ -36,8 +36,9 @@ pub fn grouped(command: clap::Command) -> clap::Command {
             help += &format!("{about}\n");
         }
     }
-    help += "Usage: bank COMMAND. Also: help COMMAND, grow, sim, log, wal, man, completions,\n";
-    help += &format!("--version. Begin with the tour: {literal}bank demo{literal:#}\n");
+    help += "Usage: bank COMMAND. Also: help COMMAND, lead, raise-level, grow, sim, log,\n";
+    help +=
+        &format!("wal, man, completions, --version. Begin with the tour: {literal}bank demo{literal:#}\n");
     command.override_help(help)
 }
 
@@ -133,7 +134,8 @@ mod tests {
         assert!(help.lines().count() < 24 && help.lines().all(|line| line.chars().count() <= 80), "{help}");
         for command in crate::Cli::command().get_subcommands().map(clap::Command::get_name) {
             assert!(
-                help.contains(&format!("  {command:9}")) || help.contains(&format!(" {command},")),
+                help.contains(&format!("  {command:9}"))
+                    || help.split_whitespace().any(|word| word.strip_suffix(',') == Some(command)),
                 "{command}"
             );
         }

@@ -108,7 +108,7 @@ fn pay(cluster: &ThreadFleet, to: impl Fn(u64) -> u64 + Sync, reads: &[u64]) -> 
             .collect();
         let mut run = Run::default();
         match reads {
-            [] => _ = crossbeam::channel::after(SPAN).recv(),
+            [] => std::thread::sleep(SPAN),
             accounts => run.read = read(cluster, accounts),
         }
         over.store(true, Ordering::Relaxed);

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crossbeam::channel::{after, tick};
+use crossbeam::channel::tick;
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::Account;
@@ -76,7 +76,7 @@ pub fn run(accounts: usize, entries: usize) {
     let mut split = Duration::ZERO;
     let calls = under_load(&bank, &accounts, top / 4.0, || {
         split = timed(|| directory.run("split b C1 C2 --yes"));
-        let _ = after(AFTERWARDS).recv();
+        std::thread::sleep(AFTERWARDS);
     });
     let rate = (calls.len() * CALL) as f64 / (split + AFTERWARDS).as_secs_f64();
     println!("the split takes {split:.1?} under {rate:.0} transfers a second");

@@ -29,7 +29,7 @@ groups:
           unless on (shard) (
             shardpaxosbank_role{role="leader"} == 1 unless on (server) (
               shardpaxosbank_cut_off == 1
-              or (shardpaxosbank_ready == 0 unless on (server) shardpaxosbank_findings{kind=~"journal-incomplete|journal-unchecked|index-behind"} > 0)
+              or (shardpaxosbank_ready == 0 unless on (server) shardpaxosbank_findings{kind=~"journal-incomplete|journal-unchecked|index-behind|files-lost"} > 0)
             )
           )
         for: 30s
@@ -205,6 +205,21 @@ groups:
         annotations:
           summary: "{{ $labels.shard }} remembers {{ $value | humanizePercentage }} of the maximum number of keys. Raise `keys`."
           runbook: docs/runbooks.md#bankkeysnearlyfull
+
+      # ---- upgrades ----
+      # An operator who holds the level gets two weeks. Servers up to 0.5.0 report no level.
+      - alert: BankUpgradeUnfinished
+        expr: |
+          group(shardpaxosbank_uptime_seconds > 14 * 86400 and on (server) shardpaxosbank_findings{kind="level-held"} > 0)
+          or (
+            count(group by (version) (shardpaxosbank_build_info)) > 1
+            or group(shardpaxosbank_rules_level < shardpaxosbank_rules_level_limit)
+          ) unless on () shardpaxosbank_findings{kind="level-held"} > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "An upgrade was left half done. `bank status` shows the releases and levels."
+          runbook: docs/runbooks.md#bankupgradeunfinished
 
       # ---- backups ----
       # This expects a backup every hour. The series is 0 until the first one, so a new bank has an hour for that.

@@ -70,6 +70,10 @@ pub(crate) enum WireFeature {
     Verify,
     /// Calls with a request key.
     RequestKeys,
+    /// A server can hold its level, and ends that on request.
+    HeldLevels,
+    /// The child of a split reports whether it hears from its parent.
+    ParentContact,
 }
 
 impl WireFeature {
@@ -81,7 +85,7 @@ impl WireFeature {
             NamedAccounts | KeyOperations | Tallies | LedgerFigures | Users => 13,
             Sequences | Labels | Searches | VersionInStatus | FullLog | LocksInAudit | OpenedLogs => 14,
             Replays | Ballots | HandOver | Locks | WalRecords | Verify => 15,
-            RequestKeys => 16,
+            RequestKeys | HeldLevels | ParentContact => 16,
         }
     }
 

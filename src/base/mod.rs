@@ -4,6 +4,7 @@
 pub(crate) mod clock;
 pub(crate) mod codec;
 pub mod config;
+pub(crate) mod data_files;
 pub(crate) mod exit;
 pub(crate) mod hash;
 pub(crate) mod metrics;

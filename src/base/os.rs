@@ -189,6 +189,11 @@ impl Timer {
     }
 }
 
+/// The available and the total inodes of the file system that holds a directory, if it has a limit.
+pub(crate) fn inodes(dir: &std::path::Path) -> Option<(u64, u64)> {
+    rustix::fs::statvfs(dir).ok().map(|fs| (fs.f_favail, fs.f_files)).filter(|(_, total)| *total > 0)
+}
+
 /// The available and the total bytes of the file system that holds a directory.
 pub(crate) fn disk_space(dir: &std::path::Path) -> Option<(u64, u64)> {
     rustix::fs::statvfs(dir).ok().map(|fs| (fs.f_bavail * fs.f_frsize, fs.f_blocks * fs.f_frsize))

@@ -213,7 +213,7 @@ impl BankUnderTest {
                 let config = place.join("cluster.toml");
                 init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only: false })?;
                 stop_guard = Some(StopGuard(config.clone()));
-                local::up(&config, None)?;
+                local::up(&config, None, None)?;
                 pids = local::pids(&place, topology.roster());
                 connect(&config)?
             }

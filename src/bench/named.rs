@@ -229,7 +229,7 @@ impl NamedLoad<'_> {
         let due = self.load.rate.map_or_else(Instant::now, due_at);
         while !self.is_over() {
             let Some(left) = due.checked_duration_since(Instant::now()) else { return Some((due, batch)) };
-            std::thread::park_timeout(left.min(MAX_SLEEP));
+            std::thread::sleep(left.min(MAX_SLEEP));
         }
         None
     }

@@ -60,6 +60,8 @@ pub struct NodeArgs {
     pub pid_file: Option<PathBuf>,
     /// Caps the level (the version of the rules) below the highest one that this release supports.
     pub highest_level: Option<u32>,
+    /// The level above which the cluster must not rise. The directory remembers it.
+    pub hold_level: Option<u32>,
 }
 
 /// Runs one server until it receives a termination signal.
@@ -86,8 +88,11 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         // lock again.
         let _ = when_free(|| FileDisk::open(&args.data_dir));
     }
-    let log =
+    let (mut wal, recovered) =
         open_log(&args.data_dir, server, topology, Some(bank_id), if_unformatted).or_usage("--data-dir")?;
+    if args.hold_level.is_some() {
+        wal.set_held_level(args.hold_level).or_usage("--hold-level")?;
+    }
     protect(&args.data_dir, &config.context);
     let (control, commands) = crossbeam::channel::unbounded();
     let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
@@ -118,7 +123,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let highest_level = args.highest_level.map_or(own_level, |level| level.min(own_level));
     let settings = Settings { connections, highest_level, ..config.settings };
     let context = config.context;
-    let mut setup = prepare(server, context.clone(), settings, clock, log, resources)?;
+    let mut setup = prepare(server, context.clone(), settings, clock, (wal, recovered), resources)?;
     setup.directories = directories(&args)?;
     // Serves the pages until this function returns.
     let pages = || ServerPages::new(status.clone(), context.clone(), clock).with_directory(&args.data_dir);
@@ -308,7 +313,7 @@ fn when_free<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
                 }
                 // Polls, because the system sends no notification when an address or a lock becomes
                 // free.
-                std::thread::park_timeout(RETRY_INTERVAL);
+                std::thread::sleep(RETRY_INTERVAL);
             }
             done => return done,
         }

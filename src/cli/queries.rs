@@ -1,6 +1,7 @@
 //! The commands of the prompt that ask the servers for balances, logs, locks, money and figures.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::bank::Money;
@@ -319,10 +320,6 @@ fn numbered_total(runner: &mut Runner) -> Result<String, CommandError> {
         }
         sleep((begun.elapsed() * BACKOFF_FACTOR).min(QUIET_TIMEOUT));
     }
-}
-
-fn sleep(time: Duration) {
-    let _ = crossbeam::channel::after(time).recv();
 }
 
 /// Asks each server for its total, and which of the transactions in `about` it has committed.

@@ -8,7 +8,7 @@ use crossbeam::channel::Receiver;
 use serde_json::{Value, json};
 
 use crate::base::exit::{CommandError, Exit, after_output, deliver};
-use crate::base::print::layout::{Grid, GridCell, Tone, fold};
+use crate::base::print::layout::{Grid, GridCell, Tone, fold, joined};
 use crate::base::types::{NodeId, Slot};
 use crate::base::{print, signals};
 use crate::net::admin::connection::AskError;
@@ -73,11 +73,27 @@ fn to_text(
         return Tone::Bad.paint(fold(&advise_start(context, path)));
     }
     let servers = to_table(statuses, |server| context.roster().shard_of(server).0);
-    let parts = [fold(&health.verdict()), health.table()]
+    let parts = [fold(&health.verdict())]
         .into_iter()
+        .chain(release_table(statuses))
+        .chain([health.table()])
         .chain(health.ledger_table())
         .chain(health.share_table());
     parts.chain([servers]).collect::<Vec<_>>().join("\n")
+}
+
+/// Returns a table of the servers' releases and levels, if they are not all the same. A server
+/// that has applied nothing has no level yet.
+fn release_table(statuses: &BTreeMap<NodeId, StatusResult>) -> Option<String> {
+    let mut groups: BTreeMap<(&str, u32), Vec<NodeId>> = BTreeMap::new();
+    for status in statuses.values().flatten().filter(|status| status.applied > Slot::ZERO) {
+        groups.entry((status.release(), status.level)).or_default().push(status.server);
+    }
+    let mut table = Grid::new(["release", "level", "servers"]).right([1]);
+    for ((release, level), servers) in &groups {
+        table.add([release.to_string(), level.to_string(), joined(servers)]);
+    }
+    (groups.len() > 1).then(|| table.to_string())
 }
 
 fn to_json(statuses: &BTreeMap<NodeId, StatusResult>, health: &BankHealth, context: &Context) -> Value {

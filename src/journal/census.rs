@@ -1,4 +1,5 @@
-//! A *census* checks every few seconds that all files of a journal exist and are long enough (J10).
+//! A *census* checks every few seconds that all files of a journal exist, with their beginnings and
+//! ends (J10).
 //!
 //! A census does not read events. The keeper's background check does, but needs up to 36 hours for
 //! all files, and in that time an operator could lose the same file on all servers.
@@ -28,6 +29,10 @@ impl Census {
     /// The time at which the next step is due.
     pub(super) fn due(&self) -> Time {
         self.due
+    }
+
+    pub(super) fn is_between_rounds(&self) -> bool {
+        self.reached.is_none()
     }
 
     pub(super) fn has_finished_a_round(&self) -> bool {

@@ -101,6 +101,8 @@ pub(super) struct JournalIndex<D: Disk> {
     postponed: Vec<(RunSummary, u64)>,
     /// Runs whose files are removed once no reader uses them.
     retired: Vec<Arc<SortedRun<D::File>>>,
+    /// The name of the first run whose file was missing at the last check.
+    first_removed: Option<String>,
     pub unindexed: UnindexedRecords,
     /// Delays the run of a file that has just been sealed, and with it the merges that follow.
     stagger: Stagger,
@@ -119,6 +121,7 @@ impl<D: Disk> JournalIndex<D> {
             pace: MergePace::default(),
             postponed: Vec::new(),
             retired: Vec::new(),
+            first_removed: None,
             unindexed: UnindexedRecords::new(file_bytes),
             stagger,
             records: Vec::new(),
@@ -169,6 +172,23 @@ impl<D: Disk> JournalIndex<D> {
             self.notices.push(damaged(&self.runs[first].summary.file_name()));
             self.retired.extend(self.runs.drain(first..));
         }
+    }
+
+    /// Discards a run whose file was emptied or overwritten, and reports one whose file was removed
+    /// (J10). The latter is still open, so the server goes on finding old keys until its next
+    /// start.
+    pub(super) fn check_files(&mut self) {
+        if let Some(run) = self.runs.iter().find(|run| !run.has_summary()) {
+            let RunSummary { start, end, .. } = run.summary;
+            self.discard_from(DamagedRun { start: start.position, end: end.position });
+        }
+        let mut names = self.runs.iter().map(|run| run.summary.file_name());
+        let removed = names.find(|name| matches!(files::open(&self.disk, name), Ok(None)));
+        if let Some(name) = removed.as_ref().filter(|_| removed != self.first_removed) {
+            let text = format!("{name}: missing; the next start builds the index again from there");
+            self.notices.push(Notice::IndexDamaged(text));
+        }
+        self.first_removed = removed;
     }
 
     /// Does the next step of work, and returns whether there was any.

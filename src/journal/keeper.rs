@@ -250,7 +250,7 @@ impl<D: Disk + Clone> Keeper<D> {
     /// Does the steps of [`Keeper::work`] that can fail, up to the first failure.
     fn work_on_disk(&mut self, now: Time) -> io::Result<()> {
         self.attempt(now, WorkKind::Journal, |keeper| {
-            keeper.compare_sizes(now)?;
+            keeper.advance_census(now)?;
             keeper.write()?;
             keeper.check(now)
         })?;
@@ -333,16 +333,19 @@ impl<D: Disk + Clone> Keeper<D> {
         Ok(self.durable.locally_synced)
     }
 
-    /// Checks the sizes of the next batch of files, and verifies each file that is missing or too
-    /// short (J10).
-    fn compare_sizes(&mut self, now: Time) -> io::Result<()> {
+    /// Looks at the next batch of files, and verifies each file that seems lost (J10). Each round
+    /// begins with the index.
+    fn advance_census(&mut self, now: Time) -> io::Result<()> {
         if self.census.due() > now {
             return Ok(());
+        }
+        if self.census.is_between_rounds() {
+            self.index.check_files();
         }
         let batch = self.census.next_batch(self.files.spans());
         self.census.advance(now, &batch);
         for span in batch {
-            if !span.is_damaged && self.files.is_missing_or_short(span) {
+            if !span.is_damaged && self.files.seems_lost(span) {
                 self.files.check(span)?;
             }
         }

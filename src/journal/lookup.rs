@@ -59,7 +59,9 @@ pub(super) fn look_up<D: Disk>(
     let probes = Probes::of(request, FilterProbe::new(index_hash(request.account, request.key)));
     let source = &mut EventSource::new(disk, view, &[]);
     let mut first = find(view, source, request, &probes.key, KeyFinding::of)?;
-    if let (None, Some(mark)) = (first, &probes.mark) {
+    if first.is_none()
+        && let Some(mark) = &probes.mark
+    {
         first = find(view, source, request, mark, KeyFinding::of_mark)?;
     }
     let own = match &probes.request_key {

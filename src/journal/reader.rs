@@ -242,7 +242,8 @@ impl<D: Disk + Clone> JournalReader<D> {
             self.lookups.extend(self.inbox.lookups.try_iter());
             let Some((entry, view)) = self.lookups.pop() else { break };
             let found = lookup::look_up(&self.disk, &view, &entry);
-            if let (Err(failure), Some(cold)) = (&found, &self.forwarder)
+            if let Err(failure) = &found
+                && let Some(cold) = &self.forwarder
                 && cold.forward_lookup(&self.disk, &view, *failure, &entry)
             {
                 continue;

@@ -156,6 +156,15 @@ impl<F: DiskFile> SortedRun<F> {
         })
     }
 
+    /// Whether the open file still ends with the summary.
+    pub(super) fn has_summary(&self) -> bool {
+        let mut expected = Vec::new();
+        codec::encode(&self.summary, &mut expected);
+        let mut found = vec![0; expected.len() + CHECKSUM_BYTES];
+        let offset = self.file.len().unwrap_or(0).saturating_sub(found.len() as u64);
+        self.file.read_at(&mut found, offset).is_ok() && found.starts_with(&expected)
+    }
+
     /// Whether the run may contain `key`. `false` means that it certainly does not.
     pub(super) fn may_have(&self, key: &FilterProbe) -> bool {
         let words = self.filter[key.line(&self.filter)].0.iter();

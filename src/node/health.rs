@@ -21,6 +21,10 @@ use crate::node::http::{Unready, readiness};
 /// The maximum number of lines that a verdict has for one kind of finding.
 const MAX_LINES_PER_KIND: usize = 3;
 
+/// The remedy for a child that has lost its directories before its cut.
+const FOUND_AGAIN: &str =
+    "start all of its servers on empty ones with `bank node --format`, and repeat `bank split`";
+
 /// The status of each server that answered. All other servers are down.
 pub(crate) type StatusByServer<'a> = BTreeMap<NodeId, &'a Status>;
 
@@ -103,6 +107,17 @@ impl ClusterHealth {
             connected.iter().filter(|status| status.ledger.is_some()).max_by_key(|status| status.applied);
         let has_joined =
             shard.0 <= topology.clusters || shard.0 <= joined_clusters(answers.values().copied());
+        // G12: what is left of a child without buckets only keeps it from being founded again.
+        let has_remains = connected.iter().any(|status| status.applied.0 > 0);
+        if has_remains && is_before_its_cut(shard, topology, answers) {
+            for (_, finding) in
+                findings.iter_mut().filter(|(_, finding)| finding.is(FindingKind::ShardFromThePast))
+            {
+                let text =
+                    format!("C{} has lost most of its directories, but no accounts; {FOUND_AGAIN}", shard.0);
+                *finding = Finding::new(FindingKind::CopyFailed, text);
+            }
+        }
         let stops_a_copy = [FindingKind::CopyFailed, FindingKind::DiskFull, FindingKind::ColdUnavailable];
         findings.retain(|(_, finding)| has_joined || stops_a_copy.iter().any(|kind| finding.is(*kind)));
         ClusterHealth {
@@ -203,6 +218,19 @@ fn known_cuts(topology: &Topology, answers: &StatusByServer<'_>) -> BTreeSet<Cut
     cuts
 }
 
+/// Whether `shard` is an added one, to which no shard has given buckets. That is certain only if
+/// every earlier cluster has a leader that is ready.
+fn is_before_its_cut(shard: ShardId, topology: &Topology, answers: &StatusByServer<'_>) -> bool {
+    let leads =
+        |status: &&Status| status.role == ServerRole::Leader && readiness(status, status.uptime).is_ok();
+    let has_leader =
+        |earlier| topology.roster().servers_of(earlier).any(|server| answers.get(&server).is_some_and(leads));
+    let mut growths = answers.values().flat_map(|status| &status.growth);
+    shard.0 > topology.clusters
+        && (1..shard.0).map(ShardId).all(has_leader)
+        && growths.all(|growth| growth.split.map.cut_for(shard).is_none())
+}
+
 /// Whether `shard` took part in `cut`, although none of its `servers` has that cut or is going to
 /// copy it (G12).
 fn misses_cut(shard: ShardId, cut: &Cut, servers: &[&Status]) -> bool {
@@ -278,11 +306,7 @@ pub(crate) fn growth_lines(clusters: &[ClusterHealth]) -> impl Iterator<Item = S
         let do_earlier_clusters_work = || clusters.iter().take_while(|other| other.shard < cluster.shard).all(ClusterHealth::works);
         let is_added = clusters[0].split.as_ref().is_some_and(|first| child > first.map.founders());
         if is_added && cluster.has_outage() && !cluster.has_been_given_buckets && do_earlier_clusters_work() {
-            return Some(format!(
-                "C{child} has no accounts yet; if its directories are lost, start all of its servers on empty \
-                 ones with `bank node --format`, and repeat `bank split`; if they then report stale \
-                 directories, use `bank recover`"
-            ));
+            return Some(format!("C{child} has no accounts yet; if most of its directories are lost, {FOUND_AGAIN}"));
         }
         let own = cluster.split.as_ref().filter(|own| own.map.buckets(cluster.shard).is_empty())?;
         let Some(copy) = own.copy else {

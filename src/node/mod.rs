@@ -13,4 +13,5 @@ pub(crate) mod handshake;
 pub(crate) mod health;
 pub mod http;
 pub(crate) mod listeners;
+mod rejections;
 pub(crate) mod turn_log;

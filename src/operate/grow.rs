@@ -99,7 +99,7 @@ fn wait_for_level(context: &Context, path: &Path) -> Result<u64, CommandError> {
         match outdated {
             None => return Ok(max_accounts),
             Some(_) if is_newly_started && begun.elapsed() < GROW_TIMEOUT => {
-                _ = crossbeam::channel::after(POLL_INTERVAL).recv()
+                std::thread::sleep(POLL_INTERVAL)
             }
             Some((shard, down)) => return Err(CommandError::failure(advise_new_rules(shard, &down))),
         }
@@ -133,7 +133,7 @@ pub(super) fn add_accounts(context: &Context, shard: ShardId, accounts: u64) -> 
                 if send.send(request_accounts(&context, server, at_least)).is_err() {
                     break;
                 }
-                let _ = crossbeam::channel::after(POLL_INTERVAL).recv();
+                std::thread::sleep(POLL_INTERVAL);
             }
         });
     }

@@ -1,5 +1,6 @@
 //! The operator's tools for a bank's data: backup, restore, recovery, audit, import and export.
-//! They also manage users and certificates, and add accounts and clusters.
+//! They also manage users and certificates, add accounts and clusters, and steer leaders and
+//! levels.
 
 pub mod access;
 pub mod add;
@@ -17,3 +18,4 @@ pub mod init;
 pub(crate) mod reconcile;
 pub mod recover;
 pub mod split;
+pub mod steer;

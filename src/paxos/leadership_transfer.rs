@@ -14,7 +14,7 @@ use crate::paxos::replica::{Replica, Role};
 /// Why a leader steps down before its server stops.
 pub(crate) const STEP_DOWN_FOR_SHUTDOWN: &str = "it transfers leadership to another server";
 /// Why a leader steps down for the server that an operator has chosen.
-pub(crate) const STEP_DOWN_ON_REQUEST: &str = "an operator has chosen another server";
+pub(crate) const STEP_DOWN_ON_REQUEST: &str = "another server was chosen to lead";
 /// Why a slow leader steps down.
 pub(crate) const STEP_DOWN_FOR_SLOWNESS: &str = "it is too slow, and transfers leadership to another server";
 

@@ -1,9 +1,9 @@
 //! The points at which the core of a server calls code that is specific to a kind of account.
 //!
 //! Paxos, two-phase commit and numbered accounts need nothing outside the log. Named accounts need
-//! more: a wall clock, files with their history, and a copy of these files when a shard splits. The
-//! module `named` implements this trait to do that work. Their reads bypass the trait, and so do
-//! their inputs, messages and deadlines: `reads` and `Shard` call `named` directly for those.
+//! more: a wall clock, the files of their journal, and a copy of these files when a shard splits.
+//! The module `named` implements this trait to do that work. Their reads bypass the trait, and so
+//! do their inputs, messages and deadlines: `reads` and `Shard` call `named` directly for those.
 
 use crate::bank::SlotEffects;
 use crate::bank::command::ValueStats;
@@ -29,7 +29,7 @@ pub(super) trait Hooks {
     /// slot `confirmed`.
     fn after_install(&mut self, confirmed: Slot);
 
-    /// Returns the history position up to which a majority has synced the bank's
+    /// Returns the journal position up to which a majority has synced the bank's
     /// [events](crate::bank::Bank::events_end). A snapshot waits until the events that it covers
     /// are synced (J2).
     fn synced_events(&self) -> u64;

@@ -89,8 +89,9 @@ pub(crate) struct Simulation {
 
 /// Executes and checks the run of a seed. The recorder receives every message.
 pub(crate) fn run_recorded(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> SeedSummary {
-    let (run, quiescence_us) = simulate(seed, trace, recorder);
+    let (mut run, quiescence_us) = simulate(seed, trace, recorder);
     let is_search_complete = run.world.check_transcripts();
+    run.lose_files();
     run.summary(seed, quiescence_us, is_search_complete)
 }
 

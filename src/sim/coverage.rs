@@ -291,6 +291,7 @@ situations! {
     HoldsListedAcrossCut "a shard cut while a client paged through the reservations (J8)",
     IssuedByChild "a child issued a session (G11)",
     WrittenWithoutFounders "a new client that reached no founder wrote to a child (G11)",
+    FilesReplaced "all servers of a cluster lost files of their logs, replaced them, and restarted (W5)",
     // Full buffers, and recoveries from lost disks by `bank recover`.
     BufferFull "a request did not fit into the buffer of its connection (Q1)",
     GaveUp "a gateway gave up the operations of its coordinator (Q2)",

@@ -31,16 +31,17 @@ impl Coordinator {
             session.probe_for_added_issuers(now, links, timeouts, out);
         }
         let mut refused = Vec::new();
+        let mut needs_founder = false;
         let form = |participants: &[ShardId], uses_reserve: bool, batch: &mut dyn TxnBatch| {
             let obstacle =
                 links.obstacle(now, participants).filter(|why| !uses_reserve || *why != Reason::StorageFull);
             let obstacle = obstacle.or(session.lacks_issuer(participants, links).then_some(Reason::NoQuorum));
-            if let Some(why) = obstacle.or(session.obstacle(now, timeouts.read())) {
+            if let Some(why) = obstacle.or(session.obstacle(now, timeouts.read(), participants, links)) {
                 refused.extend(batch.take_all(participants).into_iter().map(|(tag, txn)| (tag, txn, why)));
             } else if session.is_accepted(participants, links) {
                 begin_batch(participants, batch, session, groups, links, limits);
             } else {
-                session.return_to_founder(links);
+                needs_founder = true;
             }
         };
         admission.offer_batches(form);
@@ -52,14 +53,15 @@ impl Coordinator {
             }
             return self.form_groups(now, out);
         }
+        session.set_needs_founder(needs_founder);
         let wants_session = admission.wants_session();
         if !wants_session {
             session.not_wanted();
         }
         let is_stuck = |current| session.is_window_stuck(now, current, groups, links, timeouts, limits);
         match session.current() {
-            None if wants_session => session.open(now, links),
             Some(current) if admission.has_waiting() && is_stuck(current) => session.renew(now, links, out),
+            _ if wants_session => session.open(now, links),
             _ => {}
         }
     }

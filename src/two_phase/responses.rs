@@ -104,9 +104,7 @@ impl Coordinator {
                 self.session.opened(*session);
                 out.events.push(CoordinatorEvent::SessionOpened(*session));
             }
-            (TaskKind::Open, _) => {
-                self.session.note_no_capacity(now, self.links.len(), self.timeouts.election())
-            }
+            (TaskKind::Open, _) => self.session.note_no_capacity(now, self.timeouts.election()),
             (TaskKind::OpenFor { tag }, BlockResult::Opened(session)) => {
                 self.client_sessions.on_opened(now, tag, *session, &mut self.admission, &mut self.links, out);
             }
@@ -230,6 +228,16 @@ impl Coordinator {
         why: ServerRefusal,
         out: &mut Output,
     ) {
+        // G11: a server that does not lead speaks only for itself. Any other refusal is the
+        // shard's.
+        let link = &mut self.links[index];
+        let is_open = |id: &&TaskId| link.tasks.get(*id).is_some_and(|task| task.kind == TaskKind::Open);
+        if !matches!(why, ServerRefusal::NotLeader(_) | ServerRefusal::NoQuorum)
+            && let Some(id) = sent.tasks.iter().find(is_open)
+        {
+            link.remove(*id);
+            self.session.refused();
+        }
         if why == ServerRefusal::StorageFull {
             return self.on_storage_full(now, index, sent, out);
         }

@@ -133,12 +133,6 @@ impl Coordinator {
         for (id, _) in &clients {
             link.remove(*id);
         }
-        let opening =
-            sent.tasks.iter().find(|id| link.tasks.get(id).is_some_and(|task| task.kind == TaskKind::Open));
-        if let Some(id) = opening {
-            link.remove(*id);
-            self.session.request_failed();
-        }
         // The shard may have reached the level at which keys can be read.
         level_gate::ask_for_level(now, shard, Feature::KeyReads, &mut self.links, &self.timeouts, out);
         cuts::probe_full_shard(now, shard, &mut self.links, out);

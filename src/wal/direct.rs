@@ -85,9 +85,13 @@ impl DirectWriter {
         }
         if self.tail.as_ref().is_none_or(|tail| tail.at != offset) {
             self.disable(file)?;
+            let len = file.metadata()?.len();
+            // W5: somebody has emptied the file, which the census will notice.
+            if len < offset {
+                return Ok(false);
+            }
             let mut block = vec![0; (offset % BLOCK) as usize];
             file.read_exact_at(&mut block, offset - offset % BLOCK)?;
-            let len = file.metadata()?.len();
             self.is_unsupported = os::set_direct_writes(file, true).is_err();
             self.tail = (!self.is_unsupported).then_some(PartialBlock { at: offset, block, len });
         }

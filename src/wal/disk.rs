@@ -7,7 +7,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,6 +35,12 @@ pub trait Disk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Makes the directory's entries durable, but not the contents of files.
     fn sync_dir(&self) -> io::Result<()>;
+
+    /// Locks the directory again if its lock file was removed. Fails if the path leads to another
+    /// directory by now, or if another server has taken the lock.
+    fn keep_locked(&self) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Frees a part of the space of large removed files, on disks where freeing all at once would
     /// take long. Call this periodically.
@@ -119,7 +125,7 @@ pub struct FileDisk {
     dir: PathBuf,
     /// The directory's lock, which is released with the last handle or when the process ends.
     /// `None` for read-only access.
-    lock: Option<Arc<DataDirectoryLock>>,
+    lock: Option<Arc<Mutex<DataDirectoryLock>>>,
     /// The directory, kept open because syncs must work even if the process has run out of file
     /// descriptors.
     open: Option<Arc<File>>,
@@ -146,6 +152,31 @@ const LOCK: &str = "lock";
 #[derive(Debug)]
 struct DataDirectoryLock(File);
 
+impl DataDirectoryLock {
+    fn take(dir: &Path) -> io::Result<DataDirectoryLock> {
+        let path = dir.join(LOCK);
+        let lock = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
+        let lock = lock.map_err(|e| with_path(&path, map_descriptor_shortage(e)))?;
+        match lock.try_lock() {
+            Ok(()) => Ok(DataDirectoryLock(lock)),
+            Err(TryLockError::WouldBlock) => Err(io::Error::new(
+                io::ErrorKind::ResourceBusy,
+                format!(
+                    "data directory {} is in use by another server; stop that one or choose another directory",
+                    dir.display()
+                ),
+            )),
+            Err(TryLockError::Error(e)) => Err(with_path(&path, e)),
+        }
+    }
+}
+
+/// Whether `path` still leads to the open `file`.
+fn leads_to(path: &Path, file: &File) -> bool {
+    let identify = |data: io::Result<fs::Metadata>| data.ok().map(|data| (data.dev(), data.ino()));
+    identify(fs::metadata(path)) == identify(file.metadata())
+}
+
 impl Drop for DataDirectoryLock {
     /// Unlocks the directory at once. Closing the file is not enough, because a child process that
     /// is just being started shares the lock until it executes its program.
@@ -170,26 +201,9 @@ impl FileDisk {
                 File::open(parent).and_then(|f| f.sync_all()).map_err(|e| with_path(parent, e))?;
             }
         }
-        let path = dir.join(LOCK);
-        let lock = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
-        let lock = lock.map_err(|e| with_path(&path, e))?;
-        let locked = lock.try_lock();
-        match locked {
-            Ok(()) => {
-                let open = File::open(&dir).map_err(|e| with_path(&dir, e))?;
-                let lock = Some(Arc::new(DataDirectoryLock(lock)));
-                let open = Some(Arc::new(open));
-                Ok(FileDisk { lock, open, ..FileDisk::open_read_only(dir) })
-            }
-            Err(TryLockError::WouldBlock) => Err(io::Error::new(
-                io::ErrorKind::ResourceBusy,
-                format!(
-                    "data directory {} is in use by another server; stop that one or choose another directory",
-                    dir.display()
-                ),
-            )),
-            Err(TryLockError::Error(e)) => Err(with_path(&path, e)),
-        }
+        let lock = Some(Arc::new(Mutex::new(DataDirectoryLock::take(&dir)?)));
+        let open = Some(Arc::new(File::open(&dir).map_err(|e| with_path(&dir, e))?));
+        Ok(FileDisk { lock, open, ..FileDisk::open_read_only(dir) })
     }
 
     /// Opens a directory for reading only, even while a server uses it.
@@ -283,6 +297,19 @@ impl Disk for FileDisk {
         Ok(())
     }
 
+    fn keep_locked(&self) -> io::Result<()> {
+        if self.open.as_ref().is_some_and(|open| !leads_to(&self.dir, open)) {
+            let text = format!("{} was moved or removed", self.dir.display());
+            return Err(io::Error::new(io::ErrorKind::NotFound, text));
+        }
+        if let Some(mut lock) = self.lock.as_deref().map(Mutex::lock)
+            && !leads_to(&self.dir.join(LOCK), &lock.0)
+        {
+            *lock = DataDirectoryLock::take(&self.dir)?;
+        }
+        Ok(())
+    }
+
     fn reclaim(&self) {
         let mut removed = self.removed.lock();
         let Some(file) = removed.last() else { return };
@@ -372,7 +399,7 @@ mod tests {
     fn the_lock_ends_with_the_last_handle_although_its_file_is_still_open() {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = FileDisk::open(dir.path()).expect("it is free");
-        let _copy = disk.lock.as_ref().expect("it is locked").0.try_clone().expect("a descriptor");
+        let _copy = disk.lock.as_ref().expect("it is locked").lock().0.try_clone().expect("a descriptor");
         drop(disk.clone());
         FileDisk::open(dir.path()).expect_err("one handle is left");
         drop(disk);

@@ -100,6 +100,8 @@ struct Inode {
     /// Numbers of the unreadable sectors.
     unreadable: BTreeSet<u64>,
     written_us: u64,
+    /// Whether [`MemDisk::overwrite`] has made the file shorter than its writer believes.
+    was_cut_short: bool,
 }
 
 impl Inode {
@@ -296,7 +298,14 @@ impl MemDisk {
         });
         state.durable_names.insert(name.to_string(), inode);
         let written_us = state.now_us;
-        let content = Inode { current: content.clone(), durable: content, written_us, ..Inode::default() };
+        let was_cut_short = state.inodes.get(&inode).is_some_and(|old| content.len() < old.current.len());
+        let content = Inode {
+            current: content.clone(),
+            durable: content,
+            written_us,
+            was_cut_short,
+            ..Inode::default()
+        };
         state.inodes.insert(inode, content);
     }
 
@@ -430,9 +439,7 @@ impl DiskFile for MemFile {
     }
 
     fn append_at(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
-        {
-            let mut state = self.disk.0.lock();
-            let content = &state.inode(self)?.current;
+        if let Inode { current: content, was_cut_short: false, .. } = self.disk.0.lock().inode(self)? {
             let end = offset as usize + buf.len();
             assert!(end <= content.len(), "an append at {offset} would make the file longer");
             let zeros = &content[offset as usize..end.next_multiple_of(BLOCK as usize).min(content.len())];

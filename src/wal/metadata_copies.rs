@@ -12,7 +12,7 @@ use super::disk::{Disk, DiskFile};
 use super::format::{BLOCK, BlockContent, IDENTITY, IDENTITY_NEW, nearest_version};
 use super::recover::{damaged_file, read_block};
 use super::sync_point::SyncPoint;
-use super::writer::io_error;
+use super::writer::{fatal_error, io_error};
 use super::{FileFault, StorageError};
 
 /// The name of the file that holds the second copies.
@@ -28,15 +28,19 @@ pub(super) fn exists<D: Disk>(disk: &D) -> Result<bool, StorageError> {
 /// Creates the second copies. The file gets its final name once it is complete.
 pub(super) fn make<D: Disk>(disk: &D, block: &BlockContent, sync_point: &SyncPoint) -> io::Result<D::File> {
     let slot = sync_point.whole_slot(block.identity.incarnation);
+    write_atomically(disk, SPARE, &[block.encode(), slot.repeat(2)].concat())
+}
+
+/// Replaces one of the small files. All of them use the same temporary name, because
+/// [`IDENTITY_NEW`] would mark the directory as unformatted.
+pub(super) fn write_atomically<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> io::Result<D::File> {
     let mut file = disk.create(SPARE_NEW)?;
-    let written = file.write_at(&[block.encode(), slot.repeat(2)].concat(), 0);
-    if let Err(e) = written {
+    let written = file.write_at(bytes, 0).and_then(|()| file.sync_data());
+    if let Err(e) = written.and_then(|()| disk.rename(SPARE_NEW, name)) {
         disk.remove(SPARE_NEW)?;
         return Err(e);
     }
-    file.sync_data()?;
-    disk.rename(SPARE_NEW, SPARE)?;
-    disk.sync_dir()?;
+    disk.sync_dir().map_err(fatal_error)?;
     Ok(file)
 }
 
@@ -46,7 +50,7 @@ pub(super) fn is_intact<D: Disk>(disk: &D, block: &BlockContent) -> bool {
 }
 
 /// Whether `file` begins with `block` in the current format version.
-fn has_current_block(file: &impl DiskFile, block: &BlockContent) -> bool {
+pub(super) fn has_current_block(file: &impl DiskFile, block: &BlockContent) -> bool {
     let mut bytes = vec![0; BLOCK as usize];
     file.read_at(&mut bytes, 0).is_ok() && bytes == block.encode()
 }

@@ -20,6 +20,7 @@
 //! everything above the sync point.
 //!
 //! The identity and the sync point are stored in two files each, see `metadata_copies.rs`.
+//! `census.rs` replaces the files that a running server loses (W5).
 //!
 //! *Snapshots* limit what a restart reads and what the disk holds, see `snapshot.rs`. Recovery does
 //! not need the segments before the older of two snapshots. They are kept as an audit log, up to a
@@ -38,6 +39,7 @@ use crate::base::types::{Ballot, Incarnation, Loss, NodeId, Origin, Slot, Snapsh
 
 mod ballots;
 pub(crate) mod bulk;
+mod census;
 mod contents;
 mod decided_reader;
 mod direct;
@@ -45,6 +47,7 @@ mod disk;
 mod format;
 mod founding_level;
 mod frozen_disk;
+mod held_level;
 mod memdisk;
 mod metadata_copies;
 mod newest;
@@ -63,6 +66,7 @@ mod witness_marks;
 mod writer;
 
 pub use ballots::Ballots;
+pub(crate) use census::{CensusStep, MissingFiles};
 pub(crate) use decided_reader::LogReader;
 pub use decided_reader::{AuditEntry, DecidedReader};
 use format::{OLDEST_VERSION, VERSION};

@@ -13,6 +13,7 @@ use std::io;
 use super::DirectoryIdentity;
 use super::disk::{Disk, DiskFile};
 use super::format::{BLOCK, BlockContent, HEADER, record_bytes, segment_name, segment_name_new};
+use super::retention::remove_if_present;
 use super::writer::{Wal, fatal_error, is_full, sync};
 use crate::base::config::limits;
 
@@ -201,6 +202,19 @@ impl<D: Disk> Wal<D> {
         (self.segment_bytes - HEADER).saturating_sub(tail.offset) + u64::from(untouched) * blank
     }
 
+    /// Removes the prepared segments from `lost` on, so that they are prepared again (W5).
+    pub(super) fn discard_prepared_from(&mut self, lost: u32) -> io::Result<()> {
+        if let Some(filling) = &self.ahead.filling {
+            remove_if_present(&self.disk, &segment_name_new(filling.number))?;
+            self.ahead.filling = None;
+        }
+        for number in (lost..=self.end.segment + self.ahead.count()).rev() {
+            remove_if_present(&self.disk, &segment_name(number))?;
+            self.ahead.ready.pop_back();
+        }
+        self.disk.sync_dir().map_err(fatal_error)
+    }
+
     /// Does one step of preparing the next segment. If the disk is full, first cancels any snapshot
     /// that is being written.
     pub(super) fn fill(&mut self) -> io::Result<()> {
@@ -211,6 +225,11 @@ impl<D: Disk> Wal<D> {
             // One sync per segment costs next to nothing, and keeps the durable sync point from
             // lagging far behind the log.
             Ok(true) => self.sync_points.sync_primary().map_err(|e| self.poison(failed(), e)),
+            // W5: somebody has removed the unfinished file, so the next step begins another.
+            Err(e) if e.kind() == io::ErrorKind::NotFound && self.ahead.filling.is_some() => {
+                self.ahead.filling = None;
+                Ok(())
+            }
             // The log has priority over the snapshot.
             Err(e) if is_full(&e) && self.writing.is_some() => {
                 self.abandon_snapshot()?;

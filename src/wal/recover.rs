@@ -53,7 +53,7 @@ use super::scan::Scan;
 use super::snapshot::{self, RecoveryStart, Snapshot};
 use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles, read_sync_point};
 use super::writer::{OpenedLog, Wal, has_identity, io_error};
-use super::{DirectoryIdentity, ExpectedIdentity, RecoveredLog, StorageError};
+use super::{DirectoryIdentity, ExpectedIdentity, RecoveredLog, StorageError, held_level};
 use crate::base::config::Topology;
 use crate::base::types::{Ballot, Loss, Slot, Value, Vote};
 
@@ -139,6 +139,7 @@ impl<D: Disk> Wal<D> {
         let tail = OpenedLog { group, end, active, ready, sync_points, boundaries, snapshots, jump, oldest };
         let mut wal = Wal::new(disk, identity, segment_bytes, contents, tail);
         wal.old_files = OldFiles::among(&names, oldest);
+        wal.held_level = held_level::among(&names);
         wal.load_memory();
 
         let recovered = recovered(&wal, &names, torn, damaged)?;

@@ -50,6 +50,7 @@ impl KeptSnapshots {
     /// Adds a new snapshot, and removes the oldest if there are more than two. A snapshot that
     /// another server is fetching is kept for a while, with the log after it.
     fn add(&mut self, snapshot: Snapshot) {
+        self.kept.retain(|kept| kept.info.slot != snapshot.info.slot);
         self.kept.push(snapshot);
         let done = |s: &Snapshot| !self.sent.contains(&s.info.slot);
         while self.kept.len() > 2 && (self.kept.len() > 2 + MAX_FETCHED_SNAPSHOTS || done(&self.kept[0])) {
@@ -58,8 +59,17 @@ impl KeptSnapshots {
         self.sent.clear();
     }
 
-    fn contains(&self, slot: Slot) -> bool {
-        self.kept.iter().any(|snapshot| snapshot.info.slot == slot)
+    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.kept.iter().map(|snapshot| snapshot.info.slot)
+    }
+
+    pub(super) fn contains(&self, slot: Slot) -> bool {
+        self.slots().any(|kept| kept == slot)
+    }
+
+    /// The first segment that a restart from any of the snapshots reads.
+    pub(super) fn first_segment(&self) -> Option<u32> {
+        self.kept.iter().map(|snapshot| snapshot.start.at.segment).min()
     }
 }
 
@@ -84,7 +94,7 @@ impl OldFiles {
 }
 
 /// Removes a file, unless it is lost already (W2).
-fn remove_if_present(disk: &impl Disk, name: &str) -> io::Result<()> {
+pub(super) fn remove_if_present(disk: &impl Disk, name: &str) -> io::Result<()> {
     match disk.remove(name) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
@@ -102,17 +112,26 @@ impl<D: Disk> Wal<D> {
     /// snapshot's must be decided. `is_received` means that another server sent the snapshot, so
     /// that this log does not lead up to it.
     ///
-    /// Has no effect if a snapshot of the same or a later slot exists. Only a newer snapshot from
-    /// another server cancels one that is being written.
+    /// Has no effect if a snapshot of a later slot exists, or one of the same slot and no file is
+    /// lost. Only a newer snapshot from another server cancels one that is being written.
     pub fn begin_snapshot(&mut self, source: Box<dyn Pieces>, is_received: bool) -> io::Result<()> {
         self.check()?;
         let slot = source.info().slot;
         let newest = self.snapshots.newest().map_or(Slot::ZERO, |info| info.slot);
-        if slot <= newest || self.writing.as_ref().is_some_and(|w| w.slot() >= slot || !is_received) {
+        let is_renewal = self.census.needs_snapshot && !is_received && self.snapshots.contains(slot);
+        let is_needed = slot > newest || slot == newest && is_renewal;
+        if !is_needed || self.writing.as_ref().is_some_and(|w| w.slot() >= slot || !is_received) {
             return Ok(());
         }
+        self.abandon_snapshot()?;
+        self.writing = Some(SnapshotWriter::new(source, self.recovery_start(slot), is_received));
+        Ok(())
+    }
+
+    /// Returns the position from which the log has every vote for a slot above `slot`.
+    pub(super) fn recovery_start(&self, slot: Slot) -> RecoveryStart {
         // Later votes are appended to the end of the log, whatever their slots.
-        let start = match self.contents.lowest_above(slot) {
+        match self.contents.lowest_above(slot) {
             Some(lowest) => {
                 let is_at_or_before = |start: &&RecoveryStart| start.at <= lowest;
                 let start = self.boundaries.values().rev().find(is_at_or_before);
@@ -122,10 +141,7 @@ impl<D: Disk> Wal<D> {
                 RecoveryStart { high_water: start.high_water.max(self.jump.slot), ..start }
             }
             None => RecoveryStart { group: self.group, at: self.end, high_water: self.contents.high_water },
-        };
-        self.abandon_snapshot()?;
-        self.writing = Some(SnapshotWriter::new(source, start, is_received));
-        Ok(())
+        }
     }
 
     /// Cancels the snapshot that is being written.
@@ -149,7 +165,12 @@ impl<D: Disk> Wal<D> {
                 Ok(true)
             }
             // A snapshot can wait for space, and the existing ones remain valid.
-            Err(e) if is_full(&e) => self.abandon_snapshot().map(|()| false),
+            Err(e) if is_full(&e) => {
+                self.census.note_no_space_for_snapshot();
+                self.abandon_snapshot().map(|()| false)
+            }
+            // W5: somebody has removed the unfinished file.
+            Err(e) if e.kind() == io::ErrorKind::NotFound => self.abandon_snapshot().map(|()| false),
             Err(e) => Err(self.poison(snapshot::name(slot), e)),
         }
     }
@@ -171,6 +192,12 @@ impl<D: Disk> Wal<D> {
             self.write_sync_point()?;
             self.sync_points.sync().map_err(fatal_error)?;
         }
+        let ends_loss =
+            self.census.needs_snapshot && self.replaces_losses(snapshot.info.slot, snapshot.start);
+        if ends_loss {
+            self.census.needs_snapshot = false;
+            self.snapshots.kept.retain(|kept| kept.start.at.segment > self.census.last_lost_segment);
+        }
         self.snapshots.add(snapshot);
         self.old_files.snapshots.insert(snapshot.info.slot);
         for slot in self.old_files.snapshots.extract_if(.., |slot| !self.snapshots.contains(*slot)) {
@@ -179,7 +206,7 @@ impl<D: Disk> Wal<D> {
         // Make the removal durable before the log after the removed snapshots is removed.
         self.disk.sync_dir()?;
         let kept = &self.snapshots.kept;
-        if snapshot.is_received || kept.len() >= 2 {
+        if snapshot.is_received || ends_loss || kept.len() >= 2 {
             let Snapshot { info, start, .. } = kept[0];
             self.contents.forget(info.slot);
             self.retire_segments(start.at.segment)?;
@@ -283,9 +310,10 @@ impl<D: Disk> Wal<D> {
         snapshot.read_piece(&self.disk, n).map(Some)
     }
 
-    /// W2: stops using a snapshot that cannot be read. Its file stays until the next snapshot is
-    /// finished.
+    /// W2: stops using a snapshot that cannot be read, and asks for a new one (W5). Its file stays
+    /// until that is finished.
     pub fn distrust_snapshot(&mut self, slot: Slot) {
         self.snapshots.kept.retain(|snapshot| snapshot.info.slot != slot);
+        self.census.needs_snapshot = true;
     }
 }

@@ -29,6 +29,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::disk::{Disk, DiskFile};
 use super::format::{BLOCK, Position, open_block, seal_block};
 use super::recover::damaged_file;
+use super::retention::remove_if_present;
 use super::writer::{fatal_error, io_error, sync};
 use super::{DirectoryIdentity, StorageError};
 use crate::base::hash::crc32c;
@@ -328,6 +329,6 @@ impl<F: DiskFile> SnapshotWriter<F> {
 
     /// Cancels the snapshot and removes its unfinished file.
     pub(crate) fn abandon<D: Disk<File = F>>(self, disk: &D) -> io::Result<()> {
-        if self.file.is_some() { disk.remove(&name_new(self.slot())) } else { Ok(()) }
+        if self.file.is_some() { remove_if_present(disk, &name_new(self.slot())) } else { Ok(()) }
     }
 }

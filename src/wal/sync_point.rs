@@ -239,6 +239,17 @@ pub(super) fn read_sync_point<D: Disk>(disk: &D, incarnation: u128) -> Result<Fo
     Ok(FoundSyncPoint { sync_point, faults, lost, has_right_length: primary.has_right_length })
 }
 
+/// Whether `file`, which is one of the two files and has this `name`, has its full length and
+/// `sync_point`.
+pub(super) fn is_stored(file: &impl DiskFile, name: &str, sync_point: &SyncPoint, incarnation: u128) -> bool {
+    let start = if name == SPARE { BLOCK } else { 0 };
+    let (expected, offset) = sync_point.encode(incarnation);
+    let mut found = vec![0; expected.len()];
+    file.len().is_ok_and(|len| len == start + BOTH_SLOTS)
+        && file.read_at(&mut found, start + offset).is_ok()
+        && found == expected
+}
+
 /// The open files that hold the sync point.
 #[derive(Debug)]
 pub(super) struct SyncPointFiles<F> {
@@ -314,6 +325,33 @@ impl<F: DiskFile> SyncPointFiles<F> {
             Some(spare)
         };
         Ok(SyncPointFiles { primary, spare })
+    }
+
+    pub(crate) fn has_spare(&self) -> bool {
+        self.spare.is_some()
+    }
+
+    /// Writes the file `mark` again, after it was lost (W5).
+    pub(crate) fn replace_primary<D: Disk<File = F>>(
+        &mut self,
+        disk: &D,
+        block: &BlockContent,
+        sync_point: &SyncPoint,
+    ) -> io::Result<()> {
+        let slots = sync_point.whole_slot(block.identity.incarnation).repeat(2);
+        self.primary = metadata_copies::write_atomically(disk, SYNC_POINT, &slots)?;
+        Ok(())
+    }
+
+    /// Like [`SyncPointFiles::replace_primary`], for the second copies.
+    pub(crate) fn replace_spare<D: Disk<File = F>>(
+        &mut self,
+        disk: &D,
+        block: &BlockContent,
+        sync_point: &SyncPoint,
+    ) -> io::Result<()> {
+        self.spare = Some(metadata_copies::make(disk, block, sync_point)?);
+        Ok(())
     }
 
     /// Writes the sync point to both files without a sync.

@@ -35,7 +35,7 @@ const MAX_MEMORY_BYTES: u32 = 1 << 20;
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
-struct WitnessFileHeader {
+pub(super) struct WitnessFileHeader {
     /// Covers the rest of the header and the content.
     crc: U32,
     len: U32,
@@ -59,6 +59,15 @@ pub(super) struct WitnessFiles {
     reincarnation: Option<Incarnation>,
     /// The encoded memory in the newest intact file when the log was opened.
     memory: Vec<u8>,
+    /// The incarnation and the memory in the newest file now.
+    newest: (Option<Incarnation>, Vec<u8>),
+}
+
+impl WitnessFiles {
+    /// The name of the file that was written last, if there is one.
+    pub(super) fn newest_file(&self) -> Option<&'static str> {
+        Some(WITNESS[(self.next.checked_sub(1)? % 2) as usize])
+    }
 }
 
 fn checksum(header: &WitnessFileHeader, content: &[u8]) -> u32 {
@@ -85,15 +94,16 @@ impl<D: Disk> Wal<D> {
     }
 
     pub(super) fn load_memory(&mut self) {
-        let files = WITNESS.iter().filter_map(|name| self.read_memory(name));
+        let files = WITNESS.iter().filter_map(|name| self.decode_memory(&self.disk.open(name).ok()?));
         let Some((header, memory)) = files.max_by_key(|(header, _)| header.number.get()) else { return };
         let is_new = header.current_incarnation != header.incarnation;
         let reincarnation = is_new.then(|| Incarnation(header.current_incarnation.get()));
-        self.witness = WitnessFiles { next: header.number.get() + 1, written: 0, reincarnation, memory };
+        let newest = (reincarnation, memory.clone());
+        self.witness =
+            WitnessFiles { next: header.number.get() + 1, written: 0, reincarnation, memory, newest };
     }
 
-    fn read_memory(&self, name: &str) -> Option<(WitnessFileHeader, Vec<u8>)> {
-        let file = self.disk.open(name).ok()?;
+    pub(super) fn decode_memory(&self, file: &D::File) -> Option<(WitnessFileHeader, Vec<u8>)> {
         let mut bytes = [0; size_of::<WitnessFileHeader>()];
         file.read_at(&mut bytes, 0).ok()?;
         let header = WitnessFileHeader::read_from_bytes(&bytes)
@@ -118,8 +128,10 @@ impl<D: Disk> Wal<D> {
     ) -> io::Result<bool> {
         self.check()?;
         let name = WITNESS[(self.witness.next % 2) as usize];
+        let opened = self.disk.open(name);
+        let is_new = opened.is_err();
         // The process may temporarily be out of file descriptors.
-        let Ok(mut file) = self.disk.open(name).or_else(|_| self.disk.create(name)) else { return Ok(false) };
+        let Ok(mut file) = opened.or_else(|_| self.disk.create(name)) else { return Ok(false) };
         let mut header = WitnessFileHeader {
             crc: 0.into(),
             len: (content.len() as u32).into(),
@@ -134,13 +146,23 @@ impl<D: Disk> Wal<D> {
         }
         written = written.and_then(|()| sync(&mut file));
         // A crash may have occurred between the creation of the file and the sync of the directory.
-        if self.witness.written < WITNESS.len() {
+        if is_new || self.witness.written < WITNESS.len() {
             written = written.and_then(|()| self.disk.sync_dir());
         }
         written.map_err(|e| self.poison(name.into(), e))?;
         self.witness.next += 1;
         self.witness.written += 1;
+        self.witness.newest = (reincarnation, content.to_vec());
         Ok(true)
+    }
+
+    /// Writes the newest memory to both files, after it was lost (W5).
+    pub(super) fn store_memory_again(&mut self) -> io::Result<()> {
+        let (reincarnation, memory) = self.witness.newest.clone();
+        for _ in WITNESS {
+            self.store_memory(reincarnation, &memory)?;
+        }
+        Ok(())
     }
 }
 

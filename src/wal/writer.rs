@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
+use super::census::Census;
 use super::contents::LogContents;
 use super::disk::{Disk, DiskFile};
 use super::format::{
@@ -55,6 +56,8 @@ pub struct Wal<D: Disk> {
     pub(super) old_files: OldFiles,
     next_group: NextGroup,
     pub(super) witness: WitnessFiles,
+    pub(super) held_level: Option<u32>,
+    pub(super) census: Census,
     /// The error that made the log unusable.
     pub(super) failed: Option<(io::ErrorKind, String)>,
 }
@@ -198,6 +201,8 @@ impl<D: Disk> Wal<D> {
             old_files: OldFiles::default(),
             next_group: NextGroup::default(),
             witness: WitnessFiles::default(),
+            held_level: None,
+            census: Census::default(),
             failed: None,
         }
     }
@@ -372,9 +377,24 @@ impl<D: Disk> Wal<D> {
 
     /// Writes the current end of the log to the sync point, without a sync.
     pub(super) fn write_sync_point(&mut self) -> io::Result<()> {
+        self.sync_points.write(&self.sync_point(), self.identity.incarnation)
+    }
+
+    pub(super) fn sync_point(&self) -> SyncPoint {
         let Wal { group, end, jump, .. } = *self;
-        let sync_point = SyncPoint { group, end, promised: self.contents.promised, jump };
-        self.sync_points.write(&sync_point, self.identity.incarnation)
+        SyncPoint { group, end, promised: self.contents.promised, jump }
+    }
+
+    /// Closes the active segment early, because its file is lost (W5). No group may be pending.
+    pub(super) fn continue_in_next_segment(&mut self) -> io::Result<()> {
+        while self.ahead.count() == 0 {
+            self.fill()?;
+        }
+        self.put(self.end, RecordKind::End, Slot::ZERO, Ballot::ZERO, &[]);
+        // The group has to end in the next segment, and repeating the promise changes nothing.
+        let next = Position::start_of(self.end.segment + 1);
+        self.put(next, RecordKind::Promise, Slot::ZERO, self.promised(), &[]);
+        self.commit().map(drop)
     }
 
     /// Reads the values of consecutive slots from `from` on, each with the ballot of its latest

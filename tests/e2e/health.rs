@@ -5,11 +5,13 @@ mod backups;
 mod clocks;
 mod cold;
 mod journal;
+mod lost_files;
 mod pages;
 mod prometheus;
 mod requests;
 mod secrets;
 mod settings;
+mod steering;
 mod storage;
 
 use std::fs;
@@ -411,6 +413,7 @@ fn every_alert_has_a_test() {
         include_str!("health/journal.rs"),
         include_str!("health/requests.rs"),
         include_str!("health/secrets.rs"),
+        include_str!("health/steering.rs"),
         include_str!("health/storage.rs"),
     ];
     let rules = fs::read_to_string(data("deploy/alerts.yaml")).expect("the alerts");
@@ -427,9 +430,9 @@ fn findings_keep_their_severity_and_all_but_notes_have_a_runbook() {
         let name = kind.name();
         let expected = match name {
             "journal-unchecked" | "short-history" | "timeouts-differ" => Severity::Note,
-            "users-file-behind" | "users-unconfirmed" => Severity::Note,
+            "level-held" | "users-file-behind" | "users-unconfirmed" => Severity::Note,
             "certificate-expires" | "clock-differs" | "cold-slow" => Severity::Warning,
-            "disk-filling" | "restart-needed" | "users-file-ignored" => Severity::Warning,
+            "disk-filling" | "inodes-low" | "restart-needed" | "users-file-ignored" => Severity::Warning,
             _ => Severity::Fault,
         };
         assert_eq!(kind.severity(), expected, "{name}");

@@ -5,7 +5,7 @@ use std::fs;
 use crate::resp::talk;
 use crate::support::ports::free_ports;
 use crate::support::processes::Processes;
-use crate::support::{Running, bank, put};
+use crate::support::{Running, bank, eventually, put, run};
 
 fn commits(all: &Processes, server: usize) {
     // The leader may be among the servers that were just killed.
@@ -42,5 +42,8 @@ fn a_server_with_a_copy_of_anothers_directory_is_turned_away() {
     command.env("RUST_LOG", "warn");
     let mut twin = Running::start(command);
     twin.complains_of("S1 turned it away: another S2 runs, with a copy of this data directory");
+    eventually("a fault", || {
+        run(&["status", &all.path]).out.contains("a second S2 runs on 127.0.0.1").then_some(())
+    });
     commits(&all, 1);
 }

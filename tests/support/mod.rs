@@ -232,7 +232,7 @@ pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
             return answer;
         }
         assert!(Instant::now() < end, "waited {LIMIT:?} for {what}");
-        std::thread::park_timeout(Duration::from_millis(2));
+        std::thread::sleep(Duration::from_millis(2));
     }
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Bank, SlotEffects};
-use crate::bank::command::{self, Command, Fingerprint, GuardBlock, StampRecord, TxnRange};
+use crate::bank::command::{self, Command, Fingerprint, GuardBlock, SplitStep, StampRecord, TxnRange};
 use crate::bank::named::{self, Ledger, LedgerLock, PreparedBlock, SplitStatus};
 use crate::bank::numbered::lock::NumberedLock;
 use crate::bank::numbered::plan::GeneralBlock;
@@ -293,7 +293,13 @@ impl Bank {
                 named.end_overdue(wall, &mut effects.events)
             }
             Command::Split { wall, step } if rules.has(Feature::Splits) => {
-                return named.split(wall, step, &mut effects.events);
+                let status = named.split(wall, step, &mut effects.events);
+                if let SplitStep::FollowRestored { floor, .. } = step
+                    && status == TxnStatus::Done
+                {
+                    self.participant.sessions.inherit_floor(floor);
+                }
+                return status;
             }
             Command::Copy { position, bytes } if rules.has(Feature::Splits) => {
                 return named.copy(position, bytes, rules.level, &mut effects.events);

@@ -208,16 +208,14 @@ impl Ledger {
         events: &mut EventBuffer,
     ) -> TxnStatus {
         match step {
-            SplitStep::Follow(_) if self.has_buckets() || self.split_state.copying.is_some() => {
-                return TxnStatus::Invalid;
+            SplitStep::Follow(parent) | SplitStep::FollowRestored { parent, .. } => {
+                let is_parent =
+                    (1..self.shard.0).contains(&parent.shard.0) && parent.first_bucket < Placement::BUCKETS;
+                if !is_parent || self.has_buckets() || self.split_state.copying.is_some() {
+                    return TxnStatus::Invalid;
+                }
+                self.split_state.copying = Some(CopyProgress::new(parent));
             }
-            SplitStep::Follow(parent)
-                if !(1..self.shard.0).contains(&parent.shard.0)
-                    || parent.first_bucket >= Placement::BUCKETS =>
-            {
-                return TxnStatus::Invalid;
-            }
-            SplitStep::Follow(parent) => self.split_state.copying = Some(CopyProgress::new(parent)),
             SplitStep::Count(clusters) => self.split_state.clusters = self.split_state.clusters.max(clusters),
             SplitStep::Cut { child, token } => return self.cut(wall, child, token, events),
         }

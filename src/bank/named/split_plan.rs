@@ -23,6 +23,8 @@ pub enum NextStep {
         copied: u64,
         total: u64,
     },
+    /// The next step is final, and the child has not heard from the parent lately.
+    AwaitingContact,
     /// The parent has cut, and the servers finish the split without further steps.
     Finishing,
     Done,
@@ -46,12 +48,18 @@ pub enum SplitError {
 }
 
 /// Returns the next step of a split. `shards` has the status of each shard from D1 to the child,
-/// which is the last one. `token` is a random number.
+/// which is the last one. `token` is a random number. `hears_parent` says whether the parent has
+/// just answered the child's leader.
 ///
 /// # Errors
 ///
 /// Fails if the split cannot go on without an operator's help.
-pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<NextStep, SplitError> {
+pub fn next(
+    shards: &[SplitStatus],
+    parent: ShardId,
+    token: u64,
+    hears_parent: bool,
+) -> Result<NextStep, SplitError> {
     let child = ShardId(shards.len() as u16);
     let buckets = |shard: ShardId| {
         shards.get(shard.index()).map(|status| status.map.buckets(shard)).unwrap_or_default()
@@ -81,7 +89,11 @@ pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<NextS
             checksum,
             restoration,
         };
-        return Ok(NextStep::Propose(child, SplitStep::Follow(parent)));
+        // G10: the lowest floor spares the live sessions of every shard.
+        let floor = shards.iter().map(|shard| shard.restoration).filter(|floor| *floor > 0).min();
+        let step =
+            floor.map_or(SplitStep::Follow(parent), |floor| SplitStep::FollowRestored { parent, floor });
+        return Ok(NextStep::Propose(child, step));
     };
     if copy.parent.shard != parent {
         return Err(SplitError::OtherParent { child, parent: copy.parent.shard });
@@ -103,6 +115,8 @@ pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<NextS
         _ if child_status.position < copy.parent.position.max(total.saturating_sub(MAX_LAG_BYTES)) => {
             NextStep::Copying { copied: child_status.position, total }
         }
+        // G3: a small lag proves nothing, because an idle parent stays where the child left it.
+        _ if !hears_parent => NextStep::AwaitingContact,
         Some(shard) => NextStep::Propose(shard, SplitStep::Count(child.0)),
         None => NextStep::Propose(parent, SplitStep::Cut { child, token: copy.parent.token }),
     })

@@ -53,6 +53,9 @@ const NUMBERS_PER_SECOND: u64 = 1 << 14;
 /// for banks that are restored from restored banks.
 const MAX_CLOCK_NUMBER: u64 = 1 << 47;
 
+/// The key of the floor for all issuers that have no floor of their own. No shard has this number.
+const OTHER_ISSUERS: ShardId = ShardId(0);
+
 /// Returns a session number above those of all sessions that were opened before `seconds` since
 /// 1970.
 pub(crate) fn first_number_of(seconds: u64) -> u64 {
@@ -138,8 +141,8 @@ impl ShardSessions {
         let floor = match self.floors.get(&issuer) {
             Some(floor) => *floor,
             // G11: the copied bank may have added this issuer after the copy was made.
-            None if issuer.0 > self.founders => self.floor(self.shard),
-            None => 0,
+            None if issuer.0 > self.founders => self.floor(self.shard).max(self.floor(OTHER_ISSUERS)),
+            None => self.floor(OTHER_ISSUERS),
         };
         let is_past = || issuer == self.shard || session.number() < floor || self.expired.contains(session);
         !self.known.contains(session) && is_past()
@@ -437,6 +440,18 @@ impl ShardSessions {
     pub(crate) fn forget(&mut self, session: Session) {
         if self.known.contains(session) {
             self.known.remove(session);
+        }
+    }
+
+    /// Makes a child that was added to a restored bank treat all sessions below `floor` as expired
+    /// (G10). It has refused every transaction so far (G12), but a low-water mark may have made
+    /// such a session known. A child that was restored itself has its floors already.
+    pub(crate) fn inherit_floor(&mut self, floor: u64) {
+        if self.floor(self.shard) == 0 {
+            for session in self.known().filter(|session| session.number() < floor).collect::<Vec<_>>() {
+                self.known.remove(session);
+            }
+            self.floors.insert(OTHER_ISSUERS, floor);
         }
     }
 

@@ -90,6 +90,8 @@ pub(crate) enum Feature {
     RequestKeys,
     /// A `POST` of more than is reserved gets its own refusal.
     AboveHold,
+    /// A child of a restored bank refuses the sessions from before the restore (G10).
+    InheritedFloors,
 }
 
 impl Feature {
@@ -111,7 +113,7 @@ impl Feature {
             | HeldTexts
             | ColdFileReports
             | SteadyConfirmations => LEVEL_OF_0_5,
-            RequestKeys | AboveHold => 8,
+            RequestKeys | AboveHold | InheritedFloors => 8,
         }
     }
 

@@ -28,7 +28,7 @@ pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
             return cut_off.into_iter().map(line).collect();
         }
         servers = cut_off.into_iter().map(|(server, _)| server).collect();
-        std::thread::park_timeout(POLL_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

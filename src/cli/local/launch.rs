@@ -69,11 +69,17 @@ pub(super) struct Launcher {
     config: PathBuf,
     data: PathBuf,
     is_secured: bool,
+    hold_level: Option<u32>,
     pub(super) notify_socket: NotifySocket,
 }
 
 impl Launcher {
-    pub(super) fn new(config: &Path, context: &Context, data: &Path) -> Result<Launcher, CommandError> {
+    pub(super) fn new(
+        config: &Path,
+        context: &Context,
+        data: &Path,
+        hold_level: Option<u32>,
+    ) -> Result<Launcher, CommandError> {
         // The servers inherit `BANK_LOG_FORMAT`, and each of them would refuse an invalid value.
         logs::LogFormat::requested()?;
         let is_secured = context.security().is_some();
@@ -81,12 +87,13 @@ impl Launcher {
             config: config.into(),
             data: data.into(),
             is_secured,
+            hold_level,
             notify_socket: NotifySocket::open()?,
         })
     }
 
     pub(super) fn launch(&self, server: NodeId) -> Result<Started, CommandError> {
-        let Launcher { config, data, is_secured, notify_socket } = self;
+        let Launcher { config, data, is_secured, hold_level, notify_socket } = self;
         let program = std::env::current_exe().or_failure("the path of this program cannot be found")?;
         let log_path = log_file(data, server);
         let error_prefix = format!("{server} cannot be started: {}", log_path.display());
@@ -101,6 +108,9 @@ impl Launcher {
         command.arg("--pid-file").arg(pid_file(data, server));
         if let Some(dir) = cold_dir(data, server) {
             command.arg("--cold-dir").arg(dir);
+        }
+        if let Some(level) = hold_level {
+            command.arg("--hold-level").arg(level.to_string());
         }
         command.env(NOTIFY_SOCKET, &notify_socket.name).stdin(Stdio::null());
         command.stdout(log.try_clone().or_failure(&error_prefix)?).stderr(log);

@@ -164,7 +164,7 @@ impl Starting {
 /// The configuration cannot be used, some servers do not start or are cut off, or some clusters get
 /// no leader in time. The other servers keep running, and the error describes each failure. If
 /// another bank answers at one of the addresses, nothing that this command started keeps running.
-pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
+pub fn up(path: &Path, data: Option<PathBuf>, hold_level: Option<u32>) -> Result<String, CommandError> {
     let config = configuration::load(path)?;
     let begun = Instant::now();
     let directions = directions::text(&config.context, path, data.as_deref());
@@ -173,7 +173,7 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
     let already_running: BTreeMap<NodeId, OwnedFd> =
         running(&data, roster).into_iter().map(|(server, (_, process))| (server, process)).collect();
     let mut all = Starting {
-        launcher: Launcher::new(path, &config.context, &data)?,
+        launcher: Launcher::new(path, &config.context, &data, hold_level)?,
         roster,
         data,
         running: already_running.keys().copied().collect(),

@@ -4,8 +4,7 @@
 //! The command stops a server only while enough other servers of its cluster are ready to form a
 //! majority. Once the process has ended, the command starts the server again, even after Ctrl-C.
 //!
-//! Deliberately absent: rollback. The earlier executable and configuration are gone, and a server
-//! that has run a later release must not be downgraded.
+//! Deliberately absent: rollback. The earlier executable and configuration are gone.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -51,7 +50,12 @@ const WITH_OUTAGE: &str = "`bank down` and `bank up` restart the bank with an ou
 /// A server would be unable to start with this configuration, a cluster cannot spare a server, a
 /// server does not come back, or the user interrupts. The error says which servers have been
 /// restarted.
-pub fn restart(path: &Path, data: Option<PathBuf>, timeout: Duration) -> Result<String, CommandError> {
+pub fn restart(
+    path: &Path,
+    data: Option<PathBuf>,
+    timeout: Duration,
+    hold_level: Option<u32>,
+) -> Result<String, CommandError> {
     let begun = Instant::now();
     let config = configuration::load(path)?;
     let data = data_dir(path, data)?;
@@ -65,7 +69,7 @@ pub fn restart(path: &Path, data: Option<PathBuf>, timeout: Duration) -> Result<
         )));
     }
     let mut all = Restart {
-        launcher: Launcher::new(path, &config.context, &data)?,
+        launcher: Launcher::new(path, &config.context, &data, hold_level)?,
         waiter: Waiter(signals::interrupt()?),
         context: config.context.clone(),
         data,

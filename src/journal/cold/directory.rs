@@ -4,7 +4,7 @@
 use std::io::{self, ErrorKind};
 
 use crate::journal::files::{self, FileSpan, JournalFileHeader, REJECTED};
-use crate::wal::{DirectoryIdentity, Disk, DiskFile};
+use crate::wal::{DirectoryIdentity, Disk};
 
 const OWNER: &str = "owner-";
 
@@ -48,8 +48,8 @@ pub(super) trait ColdDirectory: Send + Sync {
     fn claim(&self) -> io::Result<()>;
     /// See [`read`].
     fn read(&self, file: FileSpan, skip: u64, length: u64, check: ReadCheck) -> io::Result<Vec<u8>>;
-    /// The length of a file, its header included.
-    fn size(&self, file: FileSpan) -> io::Result<u64>;
+    /// See [`files::has_both_ends`].
+    fn has_both_ends(&self, span: FileSpan) -> io::Result<bool>;
     /// Writes a sealed file, makes it durable, and reads it back. A file with the same name and
     /// another seal is set aside first.
     fn store(&self, file: FileSpan, bytes: &[u8]) -> io::Result<()>;
@@ -107,8 +107,8 @@ impl<D: Disk, F: Fn(bool) -> io::Result<D> + Send + Sync> ColdDirectory for Owne
         read(&(self.open)(false)?, file, skip, length, check)
     }
 
-    fn size(&self, file: FileSpan) -> io::Result<u64> {
-        (self.open)(false)?.open(&file.file_name())?.len()
+    fn has_both_ends(&self, span: FileSpan) -> io::Result<bool> {
+        Ok(files::has_both_ends(&(self.open)(false)?.open(&span.file_name())?, span))
     }
 
     fn store(&self, file: FileSpan, bytes: &[u8]) -> io::Result<()> {

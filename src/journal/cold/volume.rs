@@ -13,7 +13,7 @@ use super::directory::{ColdDirectory, OwnedDirectory, ReadCheck};
 use super::location;
 use crate::base::clock::wall_time;
 use crate::base::os;
-use crate::journal::files::{FileSpan, HEADER_BYTES};
+use crate::journal::files::FileSpan;
 use crate::net::security::keep_private;
 use crate::wal::{DirectoryIdentity, Disk, FileDisk};
 
@@ -59,6 +59,7 @@ struct VolumeHealth {
     store: Option<String>,
     /// See [`Volume::space`].
     space: Option<(u64, u64)>,
+    inodes: Option<(u64, u64)>,
     moved_bytes: u64,
 }
 
@@ -133,6 +134,11 @@ impl Volume {
         self.health.lock().space
     }
 
+    /// Like [`Volume::space`], for inodes.
+    pub(crate) fn inodes(&self) -> Option<(u64, u64)> {
+        self.health.lock().inodes
+    }
+
     /// The size of the events that have moved.
     pub(crate) fn moved_bytes(&self) -> u64 {
         self.health.lock().moved_bytes
@@ -200,12 +206,13 @@ impl Volume {
         let may_claim = !is_recorded && !has_moved_files;
         let found = self.timed(VolumeAccess::Read, 0, || {
             let owned = if may_claim { self.directory.claim() } else { self.directory.check_owner() };
-            owned.map(|()| os::disk_space(self.path()))
+            owned.map(|()| (os::disk_space(self.path()), os::inodes(self.path())))
         });
-        let space = found.as_ref().ok().copied().flatten();
+        let (space, inodes) = found.as_ref().copied().unwrap_or_default();
         let done = found.and_then(|_| if is_recorded { Ok(()) } else { location::record(hot, self.path()) });
         let mut health = self.health.lock();
         health.space = space;
+        health.inodes = inodes;
         health.probe = done.err().map(|e| e.to_string());
         health.probe.is_none()
     }
@@ -221,10 +228,9 @@ impl Volume {
         self.timed(VolumeAccess::Read, length, || self.directory.read(file, skip, length, check))
     }
 
-    /// Whether the directory is known to have a file that is long enough for the events of `span`.
+    /// Whether the directory is known to have a file with the beginning and the end of `span`.
     pub(super) fn has_file_for(&self, span: FileSpan) -> bool {
-        let size = self.timed(VolumeAccess::Read, 0, || self.directory.size(span));
-        size.is_ok_and(|bytes| bytes >= HEADER_BYTES + span.bytes())
+        self.timed(VolumeAccess::Read, 0, || self.directory.has_both_ends(span)).unwrap_or(false)
     }
 
     /// Reads and verifies the events of `span`, with which `file` begins. Returns `None` if they

@@ -23,8 +23,8 @@ pub(in crate::journal) enum ColdJob {
         file: FileSpan,
         span: FileSpan,
     },
-    /// Check that these files exist and are long enough (J10). Each pair is a whole file and the
-    /// part of it that is in use.
+    /// Check that these files have their beginnings and ends (J10). Each pair is a whole file and
+    /// the part of it that is in use.
     Compare(Vec<(FileSpan, FileSpan)>),
     /// Read the chunk that a peer has requested.
     Serve {
@@ -48,7 +48,7 @@ pub(in crate::journal) enum ColdJobResult {
     Loaded(FileSpan, Option<Vec<u8>>),
     /// The volume could not be read, so nothing is known about the file.
     LoadFailed(FileSpan),
-    /// The worker has tried to load each file of the batch that seemed missing or short.
+    /// The worker has tried to load each file of the batch that seemed lost.
     Compared {
         batch: Vec<FileSpan>,
         loads: Vec<ColdJobResult>,
@@ -106,7 +106,7 @@ impl<D: Disk> ColdWorker<D> {
             .map_or(ColdJobResult::LoadFailed(span), |bytes| ColdJobResult::Loaded(span, bytes))
     }
 
-    /// Loads each file that seems missing or short, because only a load distinguishes a missing
+    /// Loads each file that seems lost, because only a load distinguishes a missing
     /// file from a missing volume (J9).
     fn compare(&self, files: &[(FileSpan, FileSpan)]) -> ColdJobResult {
         let mut loads = Vec::new();

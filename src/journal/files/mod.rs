@@ -233,6 +233,18 @@ pub fn contiguous_end(disk: &impl Disk) -> io::Result<u64> {
     Ok(end.position)
 }
 
+/// Whether `file` has the header of `span`, and the end of an event where `span` ends. An
+/// interrupted copy may have the right length, and zeros in place of either (J10).
+pub(super) fn has_both_ends(file: &impl DiskFile, span: FileSpan) -> bool {
+    let trailer_bytes = JournalEvent::TRAILER_BYTES as u64;
+    let is_trailer = |skip| {
+        let trailer = read_from(file, skip, trailer_bytes);
+        trailer.len() == JournalEvent::TRAILER_BYTES && JournalEvent::length(&trailer).is_some()
+    };
+    JournalFileHeader::of(file, span.start.position).start == Some(span.start)
+        && span.bytes().checked_sub(trailer_bytes).is_none_or(is_trailer)
+}
+
 /// See [`Files::read`].
 pub(super) fn read_events(disk: &impl Disk, position: u64, skip: u64, length: u64) -> io::Result<Vec<u8>> {
     Ok(open(disk, &file_name(position))?.map(|file| read_from(&file, skip, length)).unwrap_or_default())
@@ -644,13 +656,13 @@ impl<D: Disk> Files<D> {
         read_events(&self.disk, position, skip, length)
     }
 
-    /// Whether one of the [files](Files::spans) is missing from the data directory, or is too
-    /// short. A file that cannot be opened at present is assumed to be fine.
-    pub(super) fn is_missing_or_short(&self, span: FileSpan) -> bool {
+    /// Whether one of the [files](Files::spans) is missing from the data directory, or lacks its
+    /// beginning or its end. A file that cannot be opened at present is assumed to be fine.
+    pub(super) fn seems_lost(&self, span: FileSpan) -> bool {
         let is_stub = self.cold_file(span.start.position).is_some();
-        let expected = if is_stub { HEADER_BYTES } else { HEADER_BYTES + span.bytes() };
+        let expected = if is_stub { FileSpan { end: span.start, ..span } } else { span };
         match open(&self.disk, &span.file_name()) {
-            Ok(Some(file)) => file.len().is_ok_and(|bytes| bytes < expected),
+            Ok(Some(file)) => !has_both_ends(&file, expected),
             Ok(None) => true,
             Err(_) => false,
         }

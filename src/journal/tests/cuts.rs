@@ -153,7 +153,7 @@ impl Growing {
         for _ in 0..1000 {
             let status = |server: &Server| server.shard.bank().split_status();
             let shards: Vec<_> = self.servers[..child.into()].iter().map(status).collect();
-            match split_plan::next(&shards, ShardId(parent), 7).expect("a possible split") {
+            match split_plan::next(&shards, ShardId(parent), 7, true).expect("a possible split") {
                 next if next == goal => return,
                 NextStep::Propose(shard, step) => self.servers[shard.index()].turn(Input::Split(step)),
                 _ => self.tick(),
@@ -433,7 +433,7 @@ fn a_child_reports_a_copied_restore_to_a_consumer_that_has_missed_it() {
     let mut journal = begin_restored(&mut founders, 1).expect("new banks").remove(0);
     let mut child = Server::found(NodeId(3), limits());
     let shards = [&founders[0], &founders[1], child.shard.bank()].map(|bank| bank.split_status());
-    let Ok(NextStep::Propose(_, follow)) = split_plan::next(&shards, BOTH[0], 7) else {
+    let Ok(NextStep::Propose(_, follow)) = split_plan::next(&shards, BOTH[0], 7, true) else {
         panic!("no first step")
     };
     child.turn(Input::Split(follow));

@@ -69,13 +69,15 @@ pub enum AdminCommand {
     /// support this command if their shard can split.
     Split(Option<SplitStep>),
     /// If the server leads, it transfers its leadership to this peer. It answers when it follows a
-    /// leader or has given up. This command and the next two each need their
+    /// leader or has given up. This command and the next three each need their
     /// [`WireFeature`](crate::base::codec::WireFeature).
     HandOver(NodeId),
     /// Requests the locks of the transactions in doubt.
     Locks,
     /// Requests the newest records of the write-ahead log.
     Wal,
+    /// Ends the server's hold on the level, so that its cluster can rise to that of its release.
+    ReleaseLevel,
 }
 
 /// The level of detail in a server's list of its committed transactions.

@@ -83,16 +83,29 @@ named_enum! {
         /// This server's shard is the child of a split, and cannot finish its copy of the parent
         /// (G1).
         CopyFailed => "copy-failed",
+        /// Files that this server needs for a restart are lost, and not replaced yet (W5).
+        FilesLost => "files-lost",
+        /// A file system of this server can take only few more files.
+        InodesLow => "inodes-low",
+        /// A second process keeps connecting under the name of a running peer.
+        SecondServer => "second-server",
+        /// An operator keeps the cluster below the level of this server's release.
+        LevelHeld => "level-held",
     }
 }
 
 impl FindingKind {
-    /// Whether the kind `name` means that a server is checking or repairing its journal or its
-    /// index. The server votes meanwhile, and may lead.
+    /// Whether the kind `name` means that a server is checking or repairing its files.
+    /// The server votes meanwhile, and may lead.
     pub fn is_repair(name: &str) -> bool {
-        [FindingKind::JournalIncomplete, FindingKind::JournalUnchecked, FindingKind::IndexBehind]
-            .iter()
-            .any(|kind| kind.name() == name)
+        [
+            FindingKind::JournalIncomplete,
+            FindingKind::JournalUnchecked,
+            FindingKind::IndexBehind,
+            FindingKind::FilesLost,
+        ]
+        .iter()
+        .any(|kind| kind.name() == name)
     }
 
     pub fn severity(self) -> Severity {
@@ -103,10 +116,13 @@ impl FindingKind {
             FindingKind::ShortHistory | FindingKind::JournalUnchecked | FindingKind::TimeoutsDiffer => {
                 Severity::Note
             }
-            FindingKind::UsersFileIgnored | FindingKind::DiskFilling | FindingKind::ColdSlow => {
-                Severity::Warning
+            FindingKind::UsersFileIgnored
+            | FindingKind::DiskFilling
+            | FindingKind::ColdSlow
+            | FindingKind::InodesLow => Severity::Warning,
+            FindingKind::UsersFileBehind | FindingKind::UsersUnconfirmed | FindingKind::LevelHeld => {
+                Severity::Note
             }
-            FindingKind::UsersFileBehind | FindingKind::UsersUnconfirmed => Severity::Note,
             _ => Severity::Fault,
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec::WireFeature;
+use crate::base::codec::{VERSION, WireFeature};
 use crate::base::metrics::{Latencies, ServerMetrics};
 use crate::base::types::{Ballot, NodeId, Slot, named_enum};
 use crate::gateway::failure::ErrorCounts;
@@ -185,6 +185,18 @@ impl Status {
     /// that it does not support.
     pub(crate) fn supports(&self, feature: WireFeature) -> bool {
         self.wire_version.is_none_or(|newest| feature.is_in(newest))
+    }
+
+    /// The server's release, as far as its newest wire version shows it.
+    pub(crate) fn release(&self) -> &'static str {
+        match self.wire_version {
+            None | Some(VERSION) => env!("CARGO_PKG_VERSION"),
+            Some(..=11) => "0.2.0",
+            Some(12 | 13) => "0.3.0",
+            Some(14) => "0.4.0",
+            Some(15) => "0.5.0",
+            Some(_) => concat!("later than ", env!("CARGO_PKG_VERSION")),
+        }
     }
 
     /// Whether the server speaks only the oldest version, that of release 0.2.0.

@@ -8,7 +8,7 @@ use crate::base::codec::{Opener, kind};
 use crate::base::config::limits;
 use crate::base::types::{NodeId, Time};
 use crate::net::connections::reach::Reachability;
-use crate::net::connections::read::SERVER_TAG;
+use crate::net::connections::read::{SERVER_TAG, UNREACHABLE_TAG};
 use crate::net::connections::{Audience, Conn, ConnectionRole, Conns, Endpoints, GREETING, ReceivedItem};
 use crate::net::{BufferLimits, Connection};
 
@@ -124,7 +124,9 @@ impl Conns {
         self.send(token, kind::HELLO, &hello);
         let capabilities = self.capabilities;
         self.send(token, kind::CAPABILITIES, &capabilities);
-        if let (Some(owner), Opener::Client) = (self.owner, opener) {
+        if opener == Opener::Client
+            && let Some(owner) = self.owner
+        {
             self.send(token, kind::CAPABILITIES, &(capabilities, SERVER_TAG, owner));
         }
         Some(token)
@@ -180,6 +182,13 @@ impl Conns {
         let Some(conn) = self.conns.get(&token) else { return };
         if !conn.established && now > dial.retry_at || conn.connection.unacknowledged_for().is_some() {
             self.abandon(token, "the other end has started again", received);
+        }
+    }
+
+    /// Tells `peer` whose client addresses this server cannot reach (Q9).
+    pub(crate) fn report_unreachable(&mut self, peer: NodeId, servers: &[NodeId]) {
+        if let Some(token) = self.dialled(peer) {
+            self.send(token, kind::CAPABILITIES, &(self.capabilities, UNREACHABLE_TAG, servers));
         }
     }
 

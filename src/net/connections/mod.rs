@@ -286,6 +286,11 @@ impl Conns {
         self.conns.get(&token).map_or_else(|| "somebody".into(), Conn::name)
     }
 
+    /// The host at the other end of a connection.
+    pub(crate) fn host(&self, token: usize) -> Option<std::net::IpAddr> {
+        Some(self.conns.get(&token)?.remote.ip())
+    }
+
     /// The timeouts of the other end of an accepted connection, once it has sent its hello.
     pub(crate) fn timeouts(&self, token: usize) -> Option<Timeouts> {
         self.conns.get(&token)?.timeouts

@@ -20,6 +20,8 @@ use crate::net::{BufferLimits, Frame, ReadStatus};
 
 /// Precedes the name of a server after the capabilities in a frame; compare [`NOTE_TAG`].
 pub(super) const SERVER_TAG: u8 = 3;
+/// Like [`SERVER_TAG`], for the servers whose client addresses the sender cannot reach.
+pub(super) const UNREACHABLE_TAG: u8 = 4;
 
 /// Why nothing more can be read from a connection.
 #[derive(Debug, Error)]
@@ -257,6 +259,9 @@ fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
                 }
                 _ if let [NOTE_TAG, note @ ..] = rest => Received::UsersNote(codec::decode_prefix(note)?.0),
                 _ if let [SERVER_TAG, name @ ..] = rest => Received::Server(codec::decode_prefix(name)?.0),
+                _ if let [UNREACHABLE_TAG, names @ ..] = rest => {
+                    Received::Unreachable(codec::decode_prefix(names)?.0)
+                }
                 _ => Received::Capabilities(capabilities),
             }
         }

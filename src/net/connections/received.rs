@@ -54,6 +54,8 @@ pub(crate) enum Received {
     Capabilities(Capabilities),
     /// A server that has dialled as a client names itself.
     Server(NodeId),
+    /// A peer cannot reach the client addresses of these servers (Q9).
+    Unreachable(Vec<NodeId>),
     /// A witness's report (W4), with the sender's wall time unless its release sends none.
     Testimony(Box<Testimony>, Option<u64>),
     /// A program reports the transactions that its own coordinator could not commit.

@@ -205,7 +205,7 @@ fn condition_when(security: &Security, is_wanted: impl Fn(&SecurityStatus) -> bo
             return condition;
         }
         assert!(began.elapsed() < TEST_TIMEOUT, "{condition:?}");
-        std::thread::park_timeout(Duration::from_millis(20));
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
 
@@ -224,7 +224,7 @@ fn a_refused_file_is_tried_again_although_it_has_not_changed() {
     };
     while reloaded.get(&mut read) == Ok(1.into()) {
         assert!(began.elapsed() < TEST_TIMEOUT);
-        std::thread::park_timeout(Duration::from_millis(20));
+        std::thread::sleep(Duration::from_millis(20));
     }
     assert_eq!(reloaded.refusal(), (None, 1), "two attempts with one result count once");
 }

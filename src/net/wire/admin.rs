@@ -42,6 +42,7 @@ pub(super) enum FrozenCommand {
     HandOver(NodeId),
     Locks,
     Wal,
+    ReleaseLevel,
 }
 
 encode_as!(AdminCommand => FrozenCommand);
@@ -72,6 +73,7 @@ impl From<&AdminCommand> for FrozenCommand {
             AdminCommand::HandOver(peer) => FrozenCommand::HandOver(*peer),
             AdminCommand::Locks => FrozenCommand::Locks,
             AdminCommand::Wal => FrozenCommand::Wal,
+            AdminCommand::ReleaseLevel => FrozenCommand::ReleaseLevel,
         }
     }
 }
@@ -100,6 +102,7 @@ impl From<FrozenCommand> for AdminCommand {
             FrozenCommand::HandOver(peer) => AdminCommand::HandOver(peer),
             FrozenCommand::Locks => AdminCommand::Locks,
             FrozenCommand::Wal => AdminCommand::Wal,
+            FrozenCommand::ReleaseLevel => AdminCommand::ReleaseLevel,
         }
     }
 }
@@ -134,6 +137,8 @@ pub(super) enum FrozenReport {
     FullLogWithBallots(Box<FullLog>, Ballots),
     Locks(HeldLocks),
     Wal(Vec<StoredRecord>),
+    /// With [`SplitReport::hears_parent`].
+    SplitWithContact(SplitReport, bool),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -165,6 +170,12 @@ pub(crate) fn report_for(version: u32, report: AdminReport) -> impl Serialize {
         AdminReport::Audit(answer) => FrozenReport::Audit(answer),
         AdminReport::Backup(answer) => FrozenReport::Backup(answer),
         AdminReport::Slot(state) => FrozenReport::Slot(state),
+        AdminReport::Split(split)
+            if WireFeature::ParentContact.is_in(version)
+                && let Some(hears_parent) = split.hears_parent =>
+        {
+            FrozenReport::SplitWithContact(split, hears_parent)
+        }
         AdminReport::Split(split) => FrozenReport::Split(split),
         AdminReport::Locks(locks) => FrozenReport::Locks(locks),
         AdminReport::Wal(records) => FrozenReport::Wal(records),
@@ -259,6 +270,9 @@ impl From<FrozenReport> for AdminReport {
             FrozenReport::Backup(answer) => AdminReport::Backup(answer),
             FrozenReport::Slot(state) => AdminReport::Slot(state),
             FrozenReport::Split(split) => AdminReport::Split(split),
+            FrozenReport::SplitWithContact(split, hears_parent) => {
+                AdminReport::Split(SplitReport { hears_parent: Some(hears_parent), ..split })
+            }
             FrozenReport::Locks(locks) => AdminReport::Locks(locks),
             FrozenReport::Wal(records) => AdminReport::Wal(records),
         }

@@ -59,6 +59,7 @@ impl PendingCommands {
             AdminCommand::Fail
             | AdminCommand::Recover
             | AdminCommand::HandOver(_)
+            | AdminCommand::ReleaseLevel
             | AdminCommand::Accounts { at_least: 1.. }
             | AdminCommand::Audit(AuditRequest::Begin | AuditRequest::BeginWithVotes)
             | AdminCommand::Backup(
@@ -87,7 +88,7 @@ impl<D: SharedDisk> Node<D> {
                 }
                 Ok(Control::PauseRecovery(is_paused)) => state.shard.pause_recovery(is_paused),
                 Ok(Control::Configured(config)) => self.apply_config(state, now, config, inputs),
-                Ok(Control::Leave) => self.begin_shutdown(now, inputs),
+                Ok(Control::Leave) => self.begin_shutdown(state, now, inputs),
                 Ok(Control::Finish) => self.stop_after_turn(now),
                 Err(TryRecvError::Empty) => return true,
                 // A closed channel means that the owner of this server is gone.
@@ -226,6 +227,7 @@ impl<D: SharedDisk> Node<D> {
                 inputs.push(Input::HandOver(to));
                 return self.pending.handovers.push(reply);
             }
+            AdminCommand::ReleaseLevel => self.release_level(state),
             AdminCommand::Status => {
                 self.inspect(state, now);
                 self.publish(state, now);
@@ -238,7 +240,7 @@ impl<D: SharedDisk> Node<D> {
                 }
                 AdminReport::Accounts(state.shard.bank().total_accounts())
             }
-            AdminCommand::Split(step) => self.split(state, step, inputs),
+            AdminCommand::Split(step) => self.split(state, now, step, inputs),
             AdminCommand::Activity { after } => AdminReport::Activity(Activity {
                 samples: self.publisher.samples(after),
                 in_doubt: in_doubt(&state.shard),
@@ -250,12 +252,19 @@ impl<D: SharedDisk> Node<D> {
 
     /// Passes a step of a split to the core, if there is one, and reports the state before that
     /// step.
-    fn split(&self, state: &NodeState<D>, step: Option<SplitStep>, inputs: &mut Vec<Input>) -> AdminReport {
+    fn split(
+        &self,
+        state: &NodeState<D>,
+        now: Time,
+        step: Option<SplitStep>,
+        inputs: &mut Vec<Input>,
+    ) -> AdminReport {
         let ledger = state.shard.bank().ledger();
         let leads = !self.is_disconnected && !state.shard.is_silent() && state.shard.leads_up_to_date();
         inputs.extend(step.map(Input::Split));
         let space = if ledger.has_buckets() { None } else { state.wal.disk().space() };
-        AdminReport::Split(SplitReport { status: leads.then(|| state.shard.bank().split_status()), space })
+        let status = leads.then(|| state.shard.bank().split_status());
+        AdminReport::Split(SplitReport { status, space, hears_parent: Some(state.shard.hears_parent(now)) })
     }
 
     /// Closes the connections of the `absent` peers, because the messages that they sent before

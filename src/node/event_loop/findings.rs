@@ -13,14 +13,14 @@ use crate::net::admin::growth::GrowthStatus;
 use crate::net::connections::reach::DialFailure;
 use crate::net::connections::{Conns, Context, Received, ReceivedItem};
 use crate::net::security::SecurityStatus;
-use crate::node::event_loop::Node;
 use crate::node::event_loop::clocks::stamps_ahead;
 use crate::node::event_loop::completeness::JournalFacts;
 use crate::node::event_loop::state::NodeState;
+use crate::node::event_loop::{Node, levels};
 use crate::node::health::list;
 use crate::paxos::Standing;
 use crate::shard::DetectedRollback;
-use crate::wal::SharedDisk;
+use crate::wal::{MissingFiles, SharedDisk};
 
 /// The minimum interval between two periodic inspections. A request for the status, an installed
 /// snapshot and a reconnection each cause an additional one.
@@ -83,6 +83,29 @@ impl<D: SharedDisk> Node<D> {
             self.inspect_at = now + INSPECT_INTERVAL;
             self.redial(now);
             self.inspect(state, now);
+            self.hand_over_if_unreachable(state, now);
+        }
+    }
+
+    /// Tells the peers whose client addresses this server cannot reach. A leader hands over if
+    /// their reports show that none of them can use it (Q9).
+    fn hand_over_if_unreachable(&mut self, state: &mut NodeState<D>, now: Time) {
+        let Some(probes) = self.probes.as_ref().filter(|_| !self.is_disconnected) else { return };
+        let unreachable: Vec<NodeId> = probes.conns.dial_failures(now).map(|(server, _)| server).collect();
+        if self.unreachable.record(now, self.me, &unreachable) {
+            for peer in &self.peers {
+                self.conns.report_unreachable(*peer, &unreachable);
+            }
+        }
+        let is_following = |peer: &NodeId| state.shard.replica().hears(now, *peer);
+        let followers: Vec<NodeId> = self.peers.iter().copied().filter(is_following).collect();
+        let election = state.shard.timeouts().election();
+        if let Some(successor) = self.unreachable.choose_successor(now, self.me, &followers, election) {
+            log::warn!(
+                "{}: no follower reaches its client address, so it hands over to {successor}",
+                self.me
+            );
+            state.shard.begin_handover(now, successor);
         }
     }
 
@@ -159,6 +182,8 @@ impl<D: SharedDisk> Node<D> {
             }
         }));
         findings.extend(self.storage_findings(state));
+        findings.extend(self.sent_rejections.findings(now));
+        findings.extend(levels::finding(state));
         let counted = state.shard.bank().ledger().joined_clusters();
         findings.extend(self.latest_config.iter().flat_map(|config| config.findings(counted)));
         findings.extend(self.other_timeouts.finding(state.shard.timeouts()));
@@ -172,8 +197,26 @@ impl<D: SharedDisk> Node<D> {
 
     fn storage_findings(&self, state: &NodeState<D>) -> Vec<Finding> {
         let mut findings = Vec::new();
+        if let Some(missing) = state.wal.missing_files() {
+            let remedy = match missing {
+                MissingFiles::UntilSnapshot => {
+                    "keep it running until it has written a snapshot, which needs disk space and a majority"
+                        .into()
+                }
+                MissingFiles::Unwritable(why) => format!(
+                    "it cannot replace them ({why}), so correct that, or replace its disk while its peers keep running"
+                ),
+            };
+            let text = format!("files that its next start needs are lost; {remedy}");
+            findings.push(Finding::new(FindingKind::FilesLost, text).unready());
+        }
         if state.shard.replica().free_space().is_some() {
-            let text = "the disk is full, and a cluster without space refuses transfers; free some space";
+            let text = match self.volumes.lacks_inodes() {
+                true => {
+                    "the disk has no free inodes, and a cluster without space refuses transfers; remove unrelated files"
+                }
+                false => "the disk is full, and a cluster without space refuses transfers; free some space",
+            };
             findings.push(Finding::new(FindingKind::DiskFull, text));
         }
         // A limit of 0 turns idempotency keys off, and only the limit of the leader applies.

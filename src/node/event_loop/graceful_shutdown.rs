@@ -12,7 +12,7 @@ use crate::net::connections::ReceivedItem;
 use crate::node::event_loop::Node;
 use crate::node::event_loop::state::NodeState;
 use crate::shard::Input;
-use crate::wal::SharedDisk;
+use crate::wal::{MissingFiles, SharedDisk};
 
 /// The time limit for the whole shutdown, including the wait for another leader.
 const GRACE: Duration = Duration::from_secs(5);
@@ -29,12 +29,13 @@ pub(super) struct ShutdownState {
 }
 
 impl<D: SharedDisk> Node<D> {
-    pub(super) fn begin_shutdown(&mut self, now: Time, inputs: &mut Vec<Input>) {
+    pub(super) fn begin_shutdown(&mut self, state: &mut NodeState<D>, now: Time, inputs: &mut Vec<Input>) {
         if self.shutdown.is_some() {
             return;
         }
         log::info!("{} is told to stop", self.me);
         self.listeners.close();
+        state.wal.hasten_census();
         inputs.push(Input::Leave);
         let transfer_deadline = now + self.conns.context.timeouts.election() * LEADERSHIP_TRANSFER;
         self.shutdown = Some(ShutdownState { deadline: now + GRACE, transfer_deadline, closing: false });
@@ -65,6 +66,9 @@ impl<D: SharedDisk> Node<D> {
             self.gateway.stop_accepting();
         }
         self.conns.flush(received);
-        !self.gateway.has_clients() && self.conns.has_drained()
+        // W5: only this process can still replace a lost file.
+        let has_all_files = state.wal.census_due() > now
+            && !matches!(state.wal.missing_files(), Some(MissingFiles::UntilSnapshot));
+        has_all_files && !self.gateway.has_clients() && self.conns.has_drained()
     }
 }

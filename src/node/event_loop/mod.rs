@@ -25,6 +25,7 @@
 //! | reads for repairs and lagging servers | 512 KiB or 1024 slots of the log, or a piece |
 //! | a listing of the log | one segment |
 //! | upkeep of the log | one new segment, one piece of a snapshot, or four removals |
+//! | the census of the log (W5) | the header of one file, and its replacement |
 //! | `audit_days` | the age of each expired segment, so 256 for the default `audit_mib` |
 //! | timeouts, and making room at a limit | the connections and their requests |
 //!
@@ -40,8 +41,10 @@ mod findings;
 mod gateway_links;
 mod graceful_shutdown;
 mod journal;
+mod levels;
 mod listing;
 mod outputs;
+mod reachability;
 mod settings;
 mod state;
 mod statements;
@@ -77,6 +80,7 @@ use crate::net::connections::{Audience, ConnectionRole, Conns, Context, Received
 use crate::node::event_loop::gateway_links::GatewayLinks;
 use crate::node::handshake::{Handshake, Rejection};
 use crate::node::listeners::Listeners;
+use crate::node::rejections::RecentRejections;
 use crate::node::turn_log::{LoopState, ReportedDamage, StatusPublisher};
 use crate::paxos::Message;
 use crate::runner::trace::{Recorder, ServerTap, TraceEventKind};
@@ -95,6 +99,7 @@ use findings::Probes;
 use graceful_shutdown::ShutdownState;
 use journal::JournalThreads;
 use outputs::NodePorts;
+use reachability::UnreachableReports;
 use settings::OtherTimeouts;
 pub use state::NodeState;
 pub(crate) use state::{StateReadError, StateReader};
@@ -175,7 +180,9 @@ struct Node<D: SharedDisk> {
     gateway_links: GatewayLinks,
     clock: Clock,
     listeners: Listeners,
+    /// The rejections that this server has received, and those that it has sent.
     rejections: Refusals,
+    sent_rejections: RecentRejections,
     handshake: Handshake,
     /// The connections of coordinators whose release does not support splits.
     older_coordinators: BTreeSet<usize>,
@@ -183,6 +190,7 @@ struct Node<D: SharedDisk> {
     control: Receiver<Control>,
     publisher: StatusPublisher,
     probes: Option<Probes>,
+    unreachable: UnreachableReports,
     clocks: Clocks,
     other_timeouts: OtherTimeouts,
     latest_config: Option<Arc<ConfigState>>,
@@ -287,12 +295,14 @@ impl<D: SharedDisk> Node<D> {
             clock,
             listeners,
             rejections: Refusals::default(),
+            sent_rejections: RecentRejections::default(),
             handshake: Handshake::new(me, admin),
             older_coordinators: BTreeSet::new(),
             retire_at: now + RETIRE_INTERVAL,
             control,
             publisher: StatusPublisher::new(status),
             probes,
+            unreachable: UnreachableReports::default(),
             completeness: Completeness::default(),
             volumes: Volumes::new(me, directories.data, cold),
             inspect_at: now,
@@ -314,6 +324,7 @@ impl<D: SharedDisk> Node<D> {
         let mut received: Vec<ReceivedItem> = Vec::new();
         let mut inputs: Vec<Input> = Vec::new();
         let shared_state = self.state.clone();
+        self.announce_level(&mut shared_state.lock());
         let mut timeout = Duration::ZERO;
         loop {
             if let Err(e) = poll.poll(&mut events, Some(timeout))
@@ -404,7 +415,8 @@ impl<D: SharedDisk> Node<D> {
             let redial = self.conns.redial_due(&self.peers);
             let gateway = self.gateway.next_deadline();
             let users = self.users.as_ref().and_then(|users| users.next_deadline(&state.shard));
-            deadline = [shard, redial, gateway, users, deadline].into_iter().flatten().min();
+            let census = Some(state.wal.census_due());
+            deadline = [shard, redial, gateway, users, census, deadline].into_iter().flatten().min();
         }
         // Any other work ends the wait through the waker or a socket.
         let idle = Duration::from_millis(if self.shutdown.is_some() { 10 } else { 1_000 });
@@ -457,6 +469,10 @@ impl<D: SharedDisk> Node<D> {
     /// Does the maintenance of the log that no reply has to wait for.
     fn maintain_log(&mut self, state: &mut NodeState<D>, now: Time) -> io::Result<()> {
         drive::store_witness_memory(&mut state.shard, &mut state.wal)?;
+        if let Some(loss) = drive::check_files(now, &mut state.shard, &mut state.wal)? {
+            self.publisher.turn().damage.push(ReportedDamage::Other(loss));
+            self.inspect_at = now;
+        }
         if self.retire_at <= now {
             self.retire_at = now + RETIRE_INTERVAL;
             state.wal.trim_audit_log()?;
@@ -517,6 +533,10 @@ impl<D: SharedDisk> Node<D> {
             }
             Received::Failures(failures) if role == ConnectionRole::Client => {
                 return self.gateway.failures.add(&failures);
+            }
+            Received::Unreachable(servers) => {
+                let ConnectionRole::Peer(from) = role else { return };
+                self.unreachable.record(now, from, &servers);
             }
             Received::UsersNote(note) => return self.handle_users_note(state, now, token, note),
             Received::Users(request) => return self.answer_about_users(state, now, token, request),
@@ -708,7 +728,15 @@ impl<D: SharedDisk> Node<D> {
 
     /// Sends the reason `why` to the other end, and closes the connection.
     fn reject(&mut self, token: usize, why: &str) {
-        refusals::LOGINS.log(format_args!("{} rejects {}: {why}", self.me, self.conns.name(token)));
+        self.reject_as(token, why, None);
+    }
+
+    /// Like [`Node::reject`]. `twin_of` is the running peer whose name the other end uses, if any.
+    fn reject_as(&mut self, token: usize, why: &str, twin_of: Option<NodeId>) {
+        let now = self.clock.now();
+        if self.conns.host(token).is_none_or(|host| self.sent_rejections.record(now, host, why, twin_of)) {
+            refusals::LOGINS.log(format_args!("{} rejects {}: {why}", self.me, self.conns.name(token)));
+        }
         self.conns.send(token, kind::REJECT, &format!("{} turned it away: {why}", self.me));
         self.conns.drain(token, why, &mut Vec::new());
     }
@@ -720,6 +748,9 @@ impl<D: SharedDisk> Node<D> {
         let admitted = login
             .and_then(|login| self.handshake.admit(now, &self.conns.context, token, audience, &login, hello));
         match admitted {
+            Err(why @ Rejection::Twin { server, .. }) => {
+                self.reject_as(token, &why.to_string(), Some(server))
+            }
             Err(why) => self.reject(token, &why.to_string()),
             Ok(role) if !self.is_disconnected || role == ConnectionRole::Admin => {
                 self.conns.assign_role(token, role)

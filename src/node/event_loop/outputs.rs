@@ -97,7 +97,7 @@ impl Ports for NodePorts<'_> {
             }
             LostLeadership { ballot, why } => log::info!("{me} no longer leads in ballot {ballot}: {why}"),
             SpaceShort { room } => log::warn!(
-                "{me}: the disk is full; the log has room for {room} more bytes, and new requests are refused before they run out"
+                "{me}: the disk is full, or out of inodes; the log has room for {room} more bytes, and new requests are refused before they run out"
             ),
             SpaceBack => log::info!("{me}: the disk has space again"),
             LogRepaired => log::info!("{me}: the damage to its log is repaired"),

@@ -21,6 +21,9 @@ const MAX_SAMPLES: usize = 360;
 /// limit.
 const WARNING_TIME: Duration = Duration::from_secs(48 * 3600);
 
+/// A file system is reported if less than a tenth of its inodes is free, and fewer than these.
+const WARNING_INODES: u64 = 100_000;
+
 /// The directories of a server that runs as a process.
 #[derive(Clone, Default, Debug)]
 pub struct Directories {
@@ -87,6 +90,8 @@ pub(super) struct Volumes {
     cold: Option<Arc<Volume>>,
     data_forecast: Forecast,
     cold_forecast: Forecast,
+    /// The available and the total inodes for the data directory, at the last sample.
+    data_inodes: Option<(u64, u64)>,
     sample_due: Time,
     /// Whether the last log message about the cold directory reported a fault.
     has_logged_fault: bool,
@@ -100,6 +105,7 @@ impl Volumes {
             cold,
             data_forecast: Forecast::default(),
             cold_forecast: Forecast::default(),
+            data_inodes: None,
             sample_due: Time::default(),
             has_logged_fault: false,
         }
@@ -110,6 +116,7 @@ impl Volumes {
         if self.sample_due <= now {
             self.sample_due = now + SAMPLE_INTERVAL;
             self.data_forecast.add(now, self.data.as_deref().and_then(os::disk_space));
+            self.data_inodes = self.data.as_deref().and_then(os::inodes);
             self.cold_forecast.add(now, self.cold.as_deref().and_then(Volume::space));
         }
         let cold_problem = self.cold.as_deref().and_then(cold_finding);
@@ -127,9 +134,16 @@ impl Volumes {
             cold_problem,
             self.data_forecast.finding("data", remedy),
             self.cold_forecast.finding("cold", "enlarge it"),
+            inode_finding("data", self.data_inodes),
+            inode_finding("cold", self.cold.as_deref().and_then(Volume::inodes)),
         ]
         .into_iter()
         .flatten()
+    }
+
+    /// Whether the file system of the data directory can take no further file.
+    pub(super) fn lacks_inodes(&self) -> bool {
+        self.data.as_deref().and_then(os::inodes).is_some_and(|(free, _)| free == 0)
     }
 
     pub(super) fn status(&self) -> VolumeStatus {
@@ -140,6 +154,15 @@ impl Volumes {
         });
         VolumeStatus { fill_rate: self.data_forecast.bytes_per_second, cold }
     }
+}
+
+fn inode_finding(directory: &str, inodes: Option<(u64, u64)>) -> Option<Finding> {
+    let (free, _) = inodes.filter(|(free, total)| *free < WARNING_INODES.min(total / 10))?;
+    let text = format!(
+        "the disk of its {directory} directory has inodes for only {free} more files (see `df -i`); remove \
+         unrelated files, or enlarge it"
+    );
+    Some(Finding::new(FindingKind::InodesLow, text))
 }
 
 /// Returns the finding about the cold directory, if there is one. It leaves the server ready,
@@ -193,6 +216,15 @@ mod tests {
         assert_eq!(warning(10, steady), None, "too early to tell");
         assert_eq!(warning(120, |second| steady(second) + 20 * GB), None, "three days are left");
         assert_eq!(warning(120, |second| steady(second) + 5 * GB * (second / 7200)), None, "just enlarged");
+    }
+
+    #[test]
+    fn the_last_tenth_of_the_inodes_is_reported_unless_it_is_plenty() {
+        let inodes = [(0, 1000), (99, 1000), (100, 1000), (200_000, GB)];
+        assert_eq!(
+            inodes.map(|inodes| inode_finding("data", Some(inodes)).is_some()),
+            [true, true, false, false]
+        );
     }
 
     #[test]

@@ -24,6 +24,7 @@ use prometheus_client::registry::Registry;
 use rustix::process::{Resource, getrlimit};
 
 use crate::base::config::Roster;
+use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::metrics::Durations;
 use crate::base::{os, usage};
 use crate::net::admin::findings::{Finding, FindingKind};
@@ -76,6 +77,16 @@ impl Collector for ServerCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = MetricsWriter(encoder);
         page.labelled("build_info", "The version that runs", "version", [(VERSION, ConstGauge::new(1u64))])?;
+        page.gauge(
+            "rules_level",
+            "The level of the rules that its shard follows",
+            u64::from(self.status.level),
+        )?;
+        page.gauge(
+            "rules_level_limit",
+            "The highest level that its release knows",
+            u64::from(HIGHEST_LEVEL),
+        )?;
         page.gauge("uptime_seconds", "How long the process has been running", self.uptime.as_secs_f64())?;
         let age = self.uptime.saturating_sub(self.status.uptime).as_secs_f64();
         page.gauge(

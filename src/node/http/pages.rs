@@ -232,7 +232,7 @@ pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value 
     json!({
         "server": status.server.to_string(),
         "shard": shard.to_string(),
-        "version": VERSION,
+        "version": status.release(),
         "uptime_s": now.as_millis() as f64 / 1e3,
         "turned_ms_ago": now.saturating_sub(status.uptime).as_millis() as u64,
         "stopped": status.stopped,

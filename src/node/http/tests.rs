@@ -131,6 +131,8 @@ const NUMBERS: &[(&str, f64)] = &[
     ("uptime_seconds", 101.0),
     ("last_turn_age_seconds", 1.0),
     ("stopped", 0.0),
+    ("rules_level", 1.0),
+    ("rules_level_limit", crate::base::config::rules::HIGHEST_LEVEL as f64),
     ("cut_off", 0.0),
     ("ready", 0.0),
     ("transactions_committed_total", 1000.0),

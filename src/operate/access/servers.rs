@@ -146,7 +146,7 @@ fn store(mut connection: UsersConnection, records: &Records) -> Result<(), Deliv
                 if begun.elapsed() > ANSWER_TIMEOUT || with_majority.elapsed() > NO_MAJORITY_TIMEOUT {
                     return Err(DeliveryFailure::Unstored);
                 }
-                let _ = crossbeam::channel::after(POLL_INTERVAL).recv();
+                std::thread::sleep(POLL_INTERVAL);
             }
             _ => return Err(DeliveryFailure::OnlyFile),
         }

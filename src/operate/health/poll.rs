@@ -34,7 +34,7 @@ pub(crate) fn poll_while_settling<T>(mut look: impl FnMut() -> (T, BankHealth)) 
         if !health.is_settling() || begun.elapsed() > READY_TIMEOUT {
             return (seen, health);
         }
-        let _ = crossbeam::channel::after(POLL_INTERVAL).recv();
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

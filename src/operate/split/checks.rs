@@ -9,6 +9,7 @@ use crate::base::print;
 use crate::base::print::layout::{bytes, cluster};
 use crate::base::types::{NodeId, ShardId};
 use crate::net::admin::connection::AskError;
+use crate::net::admin::findings::FindingKind;
 use crate::net::admin::growth::outdated_file;
 use crate::net::admin::status::{LedgerStatus, Status};
 use crate::net::connections::Context;
@@ -84,7 +85,7 @@ pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<S
                 has_reported = true;
                 print::note(format_args!("waiting, because {why}"));
             }
-            Some(_) => std::thread::park_timeout(POLL_INTERVAL),
+            Some(_) => std::thread::sleep(POLL_INTERVAL),
         }
     }
 }
@@ -118,6 +119,15 @@ fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> 
         if shard == args.child && Feature::Splits.is_in(health.level) && statuses.iter().any(|other| other.level > health.level) {
             return Some(format!(
                 "{} follows older rules than other clusters; all of its servers must be up with this release first",
+                cluster(shard)
+            ));
+        }
+        let holds_lower_level = |other: &Status| {
+            other.level < health.level && other.findings.iter().any(|finding| finding.is(FindingKind::LevelHeld))
+        };
+        if !health.has_joined && statuses.iter().any(holds_lower_level) {
+            return Some(format!(
+                "{} is above the held level, so the bank could no longer go back; run `bank raise-level` first",
                 cluster(shard)
             ));
         }

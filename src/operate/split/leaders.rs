@@ -29,11 +29,19 @@ pub(super) struct Leaders<'a> {
     connections: AdminConnections,
     /// The last known leader of each shard.
     known: BTreeMap<ShardId, NodeId>,
+    /// See [`SplitReport::hears_parent`]; from the last report of the child's leader.
+    hears_parent: Option<bool>,
 }
 
 impl Leaders<'_> {
     pub(super) fn new(context: &Context, child: ShardId) -> Leaders<'_> {
-        Leaders { context, child, connections: AdminConnections::default(), known: BTreeMap::new() }
+        Leaders {
+            context,
+            child,
+            connections: AdminConnections::default(),
+            known: BTreeMap::new(),
+            hears_parent: None,
+        }
     }
 
     /// Queries the leader of each shard for its state.
@@ -48,7 +56,7 @@ impl Leaders<'_> {
         loop {
             match self.states() {
                 Err(Leaderless { refusal: Some(why), .. }) => return Err(CommandError::usage(why)),
-                Err(_) if begun.elapsed() < timeout => std::thread::park_timeout(POLL_INTERVAL),
+                Err(_) if begun.elapsed() < timeout => std::thread::sleep(POLL_INTERVAL),
                 states => return states.map_err(CommandError::failure),
             }
         }
@@ -57,7 +65,15 @@ impl Leaders<'_> {
     /// Sends a step to the leader that reported the shard's last state. The answer is ignored: the
     /// next state shows whether the step took effect.
     pub(super) fn propose(&mut self, shard: ShardId, step: SplitStep) {
+        let is_of_older_release = self.hears_parent.is_none();
+        let step = if is_of_older_release { step.without_floor() } else { step };
         let _ = self.ask(self.known[&shard], Some(step));
+    }
+
+    /// Whether the child was in contact with its parent at the last query. A child of release 0.5.0
+    /// or earlier does not tell, and is assumed to be.
+    pub(super) fn child_hears_parent(&self) -> bool {
+        self.hears_parent.unwrap_or(true)
     }
 
     /// Returns the disk space of each server of the child that answers.
@@ -72,7 +88,10 @@ impl Leaders<'_> {
         let mut refusal = None;
         for server in servers {
             match self.ask(server, None) {
-                Ok(SplitReport { status: Some(status), .. }) => {
+                Ok(SplitReport { status: Some(status), hears_parent, .. }) => {
+                    if shard == self.child {
+                        self.hears_parent = hears_parent;
+                    }
                     self.known.insert(shard, server);
                     return Ok(status);
                 }

@@ -66,7 +66,7 @@ pub fn split(args: &SplitArgs) -> Result<String, CommandError> {
     let is_of_parent = |status: &&Status| context.roster().shard_of(status.server) == args.parent;
     let ledgers = statuses.iter().filter(is_of_parent).filter_map(|status| status.ledger.as_ref());
     let reserve = ledgers.map(checks::reserve_bytes).max().unwrap_or(0);
-    if !matches!(plan(&shards, args.parent, 0)?, NextStep::Finishing | NextStep::Done) {
+    if !matches!(plan(&shards, args.parent, 0, &leaders)?, NextStep::Finishing | NextStep::Done) {
         let missing = missing_bytes(args, &shards);
         if args.checks_space {
             checks::check_space(context, &leaders.spaces_of_child(), missing, reserve)?;
@@ -90,8 +90,13 @@ fn missing_bytes(args: &SplitArgs, shards: &[SplitStatus]) -> u64 {
 }
 
 /// Returns the next step of the split of `parent` into the last of `shards`. Nothing is sent.
-fn plan(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<NextStep, CommandError> {
-    split_plan::next(shards, parent, token).map_err(|e| match e {
+fn plan(
+    shards: &[SplitStatus],
+    parent: ShardId,
+    token: u64,
+    leaders: &Leaders<'_>,
+) -> Result<NextStep, CommandError> {
+    split_plan::next(shards, parent, token, leaders.child_hears_parent()).map_err(|e| match e {
         SplitError::Failed { fault, .. } => CommandError::failure(format!("{e}; {}", remedy(fault))),
         _ => CommandError::usage(e),
     })
@@ -129,12 +134,13 @@ fn run(
     let token = rand::random();
     let mut progress = SplitProgress::new(args.parent, args.child, Instant::now());
     let mut space_due = Instant::now();
+    let mut has_just_checked = false;
     loop {
         let mut interval = POLL_INTERVAL;
         let obstacle = match leaders.states() {
             Err(leaderless) => leaderless.to_string(),
             Ok(shards) => {
-                let next = plan(&shards, args.parent, token)?;
+                let next = plan(&shards, args.parent, token, leaders)?;
                 // The parent was queried before the child, and may have cut in between, so wait for
                 // a state that shows the cut.
                 if next == NextStep::Done && shards[args.parent.index()].map.cut_for(args.child).is_some() {
@@ -144,11 +150,15 @@ fn run(
                 // cut can be undone.
                 let is_irreversible =
                     matches!(next, NextStep::Propose(_, SplitStep::Count(_) | SplitStep::Cut { .. }));
-                if is_irreversible && args.checks_space && space_due <= Instant::now() {
-                    space_due = Instant::now() + SPACE_INTERVAL;
+                if is_irreversible && args.checks_space && !has_just_checked && space_due <= Instant::now() {
                     let missing = missing_bytes(args, &shards);
                     checks::check_space(context, &leaders.spaces_of_child(), missing, reserve)?;
+                    space_due = Instant::now() + SPACE_INTERVAL;
+                    // G3: a server that is down makes the check slow, so query the states again.
+                    has_just_checked = true;
+                    continue;
                 }
+                has_just_checked = false;
                 progress.observe(next, Instant::now());
                 if let NextStep::Propose(shard, step) = next {
                     leaders.propose(shard, step);

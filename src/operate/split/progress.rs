@@ -15,11 +15,15 @@ use crate::base::types::ShardId;
 /// The time between two progress lines about the copy, if no progress bar can be shown.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// A wait for contact is shown once it has lasted this long.
+const CONTACT_DELAY: Duration = Duration::from_secs(2);
+
 /// The stage that a split has reached. Later stages compare greater. In `Copying`, `lag` is the
 /// number of bytes that the child has yet to copy, so a smaller lag compares greater too.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SplitStage {
     Following,
+    AwaitingContact,
     Copying { lag: Reverse<u64> },
     Counting(ShardId),
     Cutting,
@@ -29,7 +33,10 @@ enum SplitStage {
 impl SplitStage {
     fn of(next: NextStep) -> SplitStage {
         match next {
-            NextStep::Propose(_, SplitStep::Follow(_)) => SplitStage::Following,
+            NextStep::Propose(_, SplitStep::Follow(_) | SplitStep::FollowRestored { .. }) => {
+                SplitStage::Following
+            }
+            NextStep::AwaitingContact => SplitStage::AwaitingContact,
             NextStep::Copying { copied, total } => {
                 SplitStage::Copying { lag: Reverse(total.saturating_sub(copied)) }
             }
@@ -70,6 +77,11 @@ impl SplitProgress {
     pub(super) fn observe(&mut self, next: NextStep, now: Instant) {
         match next {
             NextStep::Copying { copied, total } => self.show_copy(copied, total, now),
+            NextStep::AwaitingContact if self.last_gain + CONTACT_DELAY <= now && self.next_line <= now => {
+                self.bar = None;
+                self.next_line = now + LINE_INTERVAL;
+                print::note(format_args!("waiting, because {}", self.obstacle(next)));
+            }
             _ => self.bar = None,
         }
         let stage = SplitStage::of(next);
@@ -110,6 +122,9 @@ impl SplitProgress {
         };
         match SplitStage::of(next) {
             SplitStage::Following => stores_nothing(child),
+            SplitStage::AwaitingContact => format!(
+                "{child} gets no answer from {parent}; check the network between them, and their client addresses"
+            ),
             SplitStage::Counting(shard) => stores_nothing(&cluster(shard)),
             SplitStage::Copying { lag } => format!(
                 "{child} is {} behind {parent}, and is not catching up; check its disks, its network and any cold \

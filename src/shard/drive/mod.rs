@@ -25,7 +25,7 @@ use crate::paxos::{self, Message};
 use crate::shard::witness::{DiskMark, Memory, Testimony, WitnessStart};
 use crate::shard::{self, Divergence, Input, Output, PeerMessage, Shard};
 use crate::two_phase::message::{ShardRequest, ShardResponse};
-use crate::wal::{CommitStats, Disk, StableLog, Wal};
+use crate::wal::{CensusStep, CommitStats, Disk, StableLog, Wal};
 
 pub(crate) use catch_up::VerifiedImage;
 use catch_up::{read_next, report_snapshot};
@@ -256,6 +256,25 @@ pub(crate) fn store_witness_memory<D: Disk>(shard: &mut Shard, wal: &mut Wal<D>)
     let Some(witness) = shard.witness_mut() else { return Ok(()) };
     witness
         .store_if_due(wal.synced_bytes(), |memory| wal.store_memory(memory.reincarnation(), &memory.encode()))
+}
+
+/// Checks one of the files that a restart needs, and has it replaced if it is lost (W5). Returns a
+/// description of the loss. The driver calls this after each turn.
+///
+/// # Errors
+///
+/// Fails if the disk failed. The server must then stop.
+pub(crate) fn check_files<D: Disk>(
+    now: Time,
+    shard: &mut Shard,
+    wal: &mut Wal<D>,
+) -> std::io::Result<Option<String>> {
+    match wal.advance_census(now, shard.bank().applied())? {
+        CensusStep::Lost(what) => return Ok(Some(what)),
+        CensusStep::WantsSnapshot => shard.renew_snapshot(now),
+        CensusStep::Nothing => {}
+    }
+    Ok(None)
 }
 
 /// Records the decided slot when a server shuts down cleanly, unless its disk is full. A running

@@ -81,7 +81,8 @@ impl CommitList {
         }
     }
 
-    fn close(&mut self, to: Slot) {
+    /// Ends the open batch with the slot `to`, which was applied last.
+    pub(crate) fn close(&mut self, to: Slot) {
         if self.from <= to {
             let bytes = std::mem::take(&mut self.bytes);
             self.closed.push_back(CommitBatch { from: self.from, to, bytes });

@@ -49,11 +49,13 @@ impl Readmissions {
             last.is_some_and(|last| now.since(last.at) < settings.timeouts.election());
         // A late message from an older disk must not replace the disk that was readmitted since.
         let is_admitted_disk_alive = replica.hears(now, from);
-        // That disk may be silent for a while. A learner that really runs in its place soon reports
-        // a slot that was decided after the proposal.
+        // That disk may be silent for a while, or its `Rejoin` may still be undecided. A learner
+        // that really runs in its place soon reports a slot that was decided after the proposal.
         let may_be_late = last.is_some_and(|last| {
             let took_effect = !replica.membership().lacks_rejoin(from, last.incarnation);
-            took_effect && learner.decided <= last.decided
+            let may_take_effect =
+                last.incarnation != learner.incarnation && (queue.has_open_slots() || !queue.is_empty());
+            (took_effect || may_take_effect) && learner.decided <= last.decided
         });
         if !leads
             || !is_nearly_caught_up

@@ -31,7 +31,7 @@ pub(crate) struct LeaderStatus {
     pub is_stepping_down: bool,
 }
 
-/// A transfer of leadership that an operator has requested.
+/// A transfer of leadership to a server that an operator or the driver has chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct LeadershipHandover {
     to: NodeId,
@@ -42,13 +42,18 @@ pub(super) struct LeadershipHandover {
 
 impl Shard {
     /// Starts to transfer leadership to a peer, if this server leads.
-    pub(super) fn begin_handover(&mut self, now: Time, to: NodeId) {
+    pub(crate) fn begin_handover(&mut self, now: Time, to: NodeId) {
         let is_peer = self.settings.roster.peers_of(self.settings.me).any(|peer| peer == to);
         if self.leading.is_some() && is_peer {
             self.key_clock.request_tick_now(now, &self.bank, &self.settings.limits);
             self.handover =
                 Some(LeadershipHandover { to, until: now + self.settings.timeouts.election() * 2 });
         }
+    }
+
+    /// Keeps this server from proposing rules above `level`.
+    pub(crate) fn allow_level(&mut self, level: u32) {
+        self.rule_changes.reported(self.settings.me, level);
     }
 
     /// Whether a requested transfer of leadership is in progress: it has neither led to a new

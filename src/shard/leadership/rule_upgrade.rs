@@ -22,7 +22,7 @@ use crate::two_phase::{self, Coordinator, Op};
 /// change the rules.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct RuleChanges {
-    /// The highest level that each other server has reported.
+    /// The highest level that each other server has reported, and that an operator allows this one.
     supported: BTreeMap<NodeId, u32>,
     /// The level that is assumed for a server until it reports one: the level of the release that
     /// formatted all directories, or else 0.
@@ -53,7 +53,8 @@ impl RuleChanges {
     fn wanted_rules(&self, current: Rules, settings: &CoreSettings) -> Option<Rules> {
         let others = settings.topology.roster().peers_of(settings.me).map(|peer| self.supported_by(peer));
         // The kind of locks may change even if a server is unreachable or runs an older release.
-        let level = others.fold(settings.limits.highest_level, u32::min).max(current.level);
+        let allowed = others.chain(self.supported.get(&settings.me).copied());
+        let level = allowed.fold(settings.limits.highest_level, u32::min).max(current.level);
         let wanted = Rules { level, locks: settings.limits.locks };
         (Feature::Transactions.is_in(level) && wanted != current).then_some(wanted)
     }

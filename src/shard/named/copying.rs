@@ -58,11 +58,17 @@ pub(crate) struct Copier {
     /// nothing to copy.
     due: Option<Time>,
     patience: Patience,
+    /// The time at which the parent last sent its journal, even if there were no new bytes.
+    last_answer: Option<Time>,
 }
 
 impl Copier {
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.due
+    }
+
+    pub(crate) fn last_answer(&self) -> Option<Time> {
+        self.last_answer
     }
 
     /// Consumes an input from another cluster, or returns the input if the recoverer needs it.
@@ -77,6 +83,7 @@ impl Copier {
             Input::Unsent { request: REQUEST_NUMBER, .. } => return None,
             Input::Response { from, response: ShardResponse::Journal { position, bytes, boundary, .. } } => {
                 self.boundary = boundary;
+                self.last_answer = Some(now);
                 self.patience.record_answer(now);
                 if self.awaited_server.take_if(|awaited_server| *awaited_server == from).is_some() {
                     self.due = Some(if bytes.len() < MAX_COPY_BYTES / 2 { soon } else { now });

@@ -195,6 +195,7 @@ impl Shard {
 pub(crate) fn propose_split(step: SplitStep, bank: &Bank, roster: Roster, queue: &mut ProposalQueue) {
     let is_unknown = matches!(step, SplitStep::Count(clusters) if clusters > roster.clusters());
     if bank.rules().has(Feature::Splits) && !is_unknown {
+        let step = if bank.rules().has(Feature::InheritedFloors) { step } else { step.without_floor() };
         let mut bytes = Vec::new();
         command::put_split(&mut bytes, step);
         queue.push_upkeep(bytes);

@@ -29,6 +29,13 @@ impl Shard {
         self.services.journal.0.unwritten_events()
     }
 
+    /// Whether this server leads the child of a split, and the parent has answered it within an
+    /// election timeout (G3).
+    pub(crate) fn hears_parent(&self, now: Time) -> bool {
+        let is_recent = |answer: Time| now.since(answer) < self.settings.timeouts.election();
+        self.replica.is_leader() && self.services.copier.0.last_answer().is_some_and(is_recent)
+    }
+
     /// The positions up to which the journal is written and indexed.
     pub fn journal_progress(&self) -> JournalProgress {
         self.services.journal.0.progress()

@@ -36,20 +36,20 @@ pub(crate) struct QueuedRequest {
     pub size: command::ValueStats,
     /// If set, the request waits until all reservations that expire by this time have ended.
     pub overdue: Option<ShardTime>,
-    /// If the history has an index, the request waits until this search for its idempotency keys is
+    /// If the journal has an index, the request waits until this search for its idempotency keys is
     /// complete.
     pub search: Option<KeySearch>,
 }
 
-/// The search of the history's index for the idempotency keys of one request, which the bank's
+/// The search of the journal's index for the idempotency keys of one request, which the bank's
 /// state may have forgotten (J3). The search may take several turns.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct KeySearch {
-    /// The history position up to which the index is searched. `None` until the search has begun.
+    /// The journal position up to which the index is searched. `None` until the search has begun.
     pub indexed_to: Option<u64>,
     /// The time at which the search began, and the number of lookups that were finished by then.
     pub began: (Time, u64),
-    /// The encoded entries whose keys another thread is looking up, each with its index in
+    /// The encoded entries whose keys the journal's reader is looking up, each with its index in
     /// the request.
     pub awaited: Vec<(usize, Arc<[u8]>)>,
     /// The findings, each with the index of its entry in the request.

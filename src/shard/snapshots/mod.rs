@@ -4,7 +4,7 @@ pub(crate) mod schedule;
 pub(crate) mod transfer;
 
 use crate::bank::Bank;
-use crate::base::types::{SnapshotInfo, Time};
+use crate::base::types::{Slot, SnapshotInfo, Time};
 use crate::shard::hooks::Hooks;
 use crate::shard::{Event, Output, Shard};
 
@@ -19,6 +19,20 @@ impl Shard {
         {
             out.snapshot = Some((image, false));
         }
+    }
+
+    /// Takes a snapshot in place of lost files, and asks for its confirmation, which an idle
+    /// cluster would never give by itself (W5). The driver repeats this until it is written.
+    pub(in crate::shard) fn renew_snapshot(&mut self, now: Time) {
+        let applied = self.bank.applied();
+        if applied == Slot::ZERO || self.is_installing() || self.rollback.is_suspended() {
+            return;
+        }
+        if !self.snapshot_schedule.has_waiting() {
+            self.commit_list.close(applied);
+            self.snapshot_schedule.take_now(&self.bank);
+        }
+        self.digest_comparison.report_early(now, applied, self.bank.digest());
     }
 
     /// Handles a change of the newest durable snapshot. If the snapshot came from another server,

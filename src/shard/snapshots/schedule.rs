@@ -38,7 +38,7 @@ pub(crate) struct SnapshotSchedule {
     piece_bytes: u32,
     /// The number of bytes of decided values since the last snapshot.
     bytes: u64,
-    /// A snapshot that no majority has confirmed yet, and the position in the history at which its
+    /// A snapshot that no majority has confirmed yet, and the position in the journal at which its
     /// events end.
     waiting: Option<(StateImage, u64)>,
     stagger: Stagger,
@@ -90,6 +90,12 @@ impl SnapshotSchedule {
         self.stagger.reset();
     }
 
+    /// Takes a snapshot out of turn (W5). The count continues, so that the next regular snapshot is
+    /// still that of the other servers.
+    pub(crate) fn take_now(&mut self, bank: &Bank) {
+        self.waiting = Some((bank.image(self.piece_bytes), bank.events_end()));
+    }
+
     /// Whether a snapshot waits to be written.
     pub(crate) fn has_waiting(&self) -> bool {
         self.waiting.is_some()
@@ -99,7 +105,7 @@ impl SnapshotSchedule {
     /// later one (P4). A later digest confirms the earlier state as well. Snapshots are sent to
     /// other servers and replace parts of the log, so they must hold a state that a majority had.
     ///
-    /// A majority must also have `synced` the history up to the snapshot, because a server that
+    /// A majority must also have `synced` the journal up to the snapshot, because a server that
     /// starts from the snapshot cannot recompute earlier events (J2).
     pub(crate) fn take_confirmed(&mut self, now: Time, confirmed: Slot, synced: u64) -> Option<StateImage> {
         self.needs_events(confirmed).filter(|needed| *needed <= synced)?;
@@ -112,7 +118,7 @@ impl SnapshotSchedule {
         self.waiting.take().map(|(image, _)| image)
     }
 
-    /// Returns the history position at which the events of the waiting snapshot end, once the
+    /// Returns the journal position at which the events of the waiting snapshot end, once the
     /// snapshot is confirmed.
     pub(crate) fn needs_events(&self, confirmed: Slot) -> Option<u64> {
         self.waiting.as_ref().filter(|(image, _)| image.info().slot <= confirmed).map(|(_, end)| *end)

@@ -23,9 +23,12 @@ pub(crate) mod damage;
 pub(crate) mod helix;
 pub(crate) mod images;
 pub(crate) mod journal_files;
+mod lost_files;
 pub(crate) mod partition;
 pub(crate) mod power;
 pub(crate) mod scenarios;
+#[cfg(test)]
+mod tests;
 pub(crate) mod wall_clocks;
 
 use crate::base::types::NodeId;

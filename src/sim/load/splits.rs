@@ -115,7 +115,8 @@ impl World {
     /// Returns the next step of a split, according to the decided logs instead of a server's state.
     fn true_next(&self, PlannedSplit { parent, child, .. }: PlannedSplit) -> NextStep {
         let statuses: Vec<_> = (1..=child.0).map(|shard| self.checker.split_status(ShardId(shard))).collect();
-        split_plan::next(&statuses, parent, 0).unwrap_or_else(|e| panic!("G1: {parent} cannot split: {e}"))
+        split_plan::next(&statuses, parent, 0, true)
+            .unwrap_or_else(|e| panic!("G1: {parent} cannot split: {e}"))
     }
 }
 
@@ -152,7 +153,12 @@ impl Simulation {
             return;
         }
         let true_next = self.world.true_next(split);
-        match split_plan::next(&statuses, split.parent, self.world.rng.next_u64()) {
+        let hears_parent = self.world.options.roster().servers_of(split.child).any(|id| {
+            let server = &self.world.servers[&id];
+            let now = server.clock.local(self.world.now);
+            server.running.as_ref().is_some_and(|running| running.shard.hears_parent(now))
+        });
+        match split_plan::next(&statuses, split.parent, self.world.rng.next_u64(), hears_parent) {
             Ok(NextStep::Propose(shard, step)) => {
                 if !self.operator.orders.contains(&(shard, step)) {
                     self.operator.orders.push((shard, step));
@@ -164,7 +170,7 @@ impl Simulation {
                 self.operator.finished += 1;
             }
             // The decided states cause no error, so an error comes from a server that lags.
-            Ok(NextStep::Copying { .. } | NextStep::Finishing) | Err(_) => {}
+            Ok(NextStep::Copying { .. } | NextStep::AwaitingContact | NextStep::Finishing) | Err(_) => {}
         }
     }
 

@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::bank::command::{self, Command};
+use crate::base::data_files::FileKind;
 use crate::base::types::{Ballot, Record, Slot, SnapshotInfo, Value};
 use crate::sim::world::read_meter::ReadMeter;
 use crate::wal::{CommitStats, Disk, DiskFile, MemDisk, MemFile, Pieces, StableLog, Wal};
@@ -236,11 +237,16 @@ impl SimDisk {
     }
 }
 
+fn assert_listed(name: &str) {
+    assert!(FileKind::of(name).is_some(), "W5: the list of a directory's files has no kind for {name}");
+}
+
 impl Disk for SimDisk {
     type File = SimFile;
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
         burn(&self.fuse)?;
+        assert_listed(name);
         let journal = journal_position(name).map(|position| (position, self.appended.clone()));
         Ok(SimFile { journal, ..self.file(name, self.inner.create(name)?) })
     }
@@ -261,6 +267,7 @@ impl Disk for SimDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         burn(&self.fuse)?;
+        assert_listed(to);
         self.inner.rename(from, to)
     }
 

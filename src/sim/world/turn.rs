@@ -4,6 +4,7 @@
 use std::io;
 use std::ops::ControlFlow;
 
+use crate::base::config::rules::LEVEL_OF_0_5;
 use crate::base::types::{NodeId, Origin, Slot, Time};
 use crate::shard::{self, Input, PeerMessage, drive};
 use crate::sim::checks::checker::Observed;
@@ -20,6 +21,8 @@ use crate::two_phase::message::{ServerRefusal, ShardResponse};
 
 /// The number of consecutive turns without input in which a server may read its log.
 const READING_LIMIT: u32 = 10_000;
+/// The number of reads with which the census checks one file.
+const CENSUS_READS: u64 = 2;
 
 impl SimServer {
     /// Takes the inputs of a turn, including a timer that is due. If there is nothing to do, breaks
@@ -112,6 +115,7 @@ impl World {
         }
         let done = done.and_then(|()| self.tend_journal(id, &mut outbox));
         let done = done.and_then(|()| self.maintain_log(id, random));
+        let done = done.and_then(|()| self.check_files(id, local));
         let reads = meter.reads();
         reads.check_turn(id, &self.options.limits);
         outbox.charge_reads();
@@ -183,6 +187,33 @@ impl World {
             running.wal.trim_audit_log()?;
         }
         self.coverage.see_if(running.wal.oldest_segment() > oldest, Seen::SegmentDeletedByAge);
+        Ok(())
+    }
+
+    /// Does a step of the census, which earlier releases lack. It reads the same headers every
+    /// second, so they are cached and take no time.
+    fn check_files(&mut self, id: NodeId, local: Time) -> io::Result<()> {
+        let server = self.server(id);
+        let meter = &server.disk.meter;
+        let Some(running) = server.running.as_mut().filter(|_| server.highest_level > LEVEL_OF_0_5) else {
+            return Ok(());
+        };
+        let loss = meter.exempt(|| {
+            meter.reset();
+            let loss = drive::check_files(local, &mut running.shard, &mut running.wal);
+            assert!(
+                meter.reads().calls <= CENSUS_READS,
+                "Q6: the census of {id} reads several files in a turn"
+            );
+            loss
+        })?;
+        if let Some(loss) = loss {
+            assert!(
+                server.was_damaged || server.disk.is_dead(),
+                "W5: {id} has an intact disk, and reports {loss}"
+            );
+            self.note(|| format!("{id} has lost {loss}"));
+        }
         Ok(())
     }
 

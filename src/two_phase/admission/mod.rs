@@ -182,8 +182,10 @@ impl Coordinator {
                 *why != Reason::StorageFull
                     || !(txn.claim_reserve() || txn.log_reserve() == LogReserve::Claimed)
             });
-            let session_obstacle =
-                if needs_session { self.session.obstacle(now, self.timeouts.read()) } else { None };
+            let session_obstacle = self
+                .session
+                .obstacle(now, self.timeouts.read(), txn.participants(), &self.links)
+                .filter(|_| needs_session);
             if let Some(why) = obstacle.or(session_obstacle) {
                 return Err(NotAdmitted::Refused(why));
             }

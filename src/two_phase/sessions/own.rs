@@ -1,9 +1,9 @@
 //! The coordinator's own session, which gives its transactions their sequence numbers.
 //!
 //! The coordinator opens the session through the log of a founding shard, or of an added shard if
-//! no founding shard has a majority (G11). It replaces the session when a shard has closed it, when
-//! an unfinished transaction keeps its window of sequence numbers from advancing, after a split,
-//! and when an added shard issued the session and a participant does not accept it.
+//! all founding shards are down or refuse (G11). It replaces the session when a shard has closed
+//! it, when an unfinished transaction keeps its window of sequence numbers from advancing, after a
+//! split, and when an added shard issued the session and a participant does not accept it.
 
 use std::time::Duration;
 
@@ -23,7 +23,6 @@ enum OwnSessionState {
     /// A recoverer has no transactions of its own.
     NotNeeded,
     Missing,
-    Requested(ShardId),
     Open(Session),
 }
 
@@ -32,9 +31,14 @@ pub(crate) struct OwnSession {
     state: OwnSessionState,
     /// The next unused sequence number of the session.
     next_seq: u64,
-    /// The index of the shard to ask first for a session.
-    ask_first: usize,
-    /// The earliest time to ask for a session.
+    /// The shard whose answer to a request for a session is awaited.
+    asked: Option<ShardId>,
+    /// Whether a transaction waits for a founding shard's session. The present one stays in use
+    /// until that is open.
+    needs_founder: bool,
+    /// The shards that have refused a session since they last issued one, the latest last.
+    refusers: Vec<ShardId>,
+    /// The earliest time to ask one of them again.
     ask_after: Time,
     /// The time since which no shard has had capacity for a session, while transfers wait for one.
     no_capacity_since: Option<Time>,
@@ -45,7 +49,9 @@ impl OwnSession {
         OwnSession {
             state: OwnSessionState::Missing,
             next_seq: 1,
-            ask_first: 0,
+            asked: None,
+            needs_founder: false,
+            refusers: Vec::new(),
             ask_after: Time::default(),
             no_capacity_since: None,
         }
@@ -75,43 +81,62 @@ impl OwnSession {
 
     pub(crate) fn opened(&mut self, session: Session) {
         self.state = OwnSessionState::Open(session);
+        self.next_seq = 1;
+        self.asked = None;
+        self.refusers.retain(|shard| *shard != session.shard());
         self.no_capacity_since = None;
     }
 
-    /// Records that the request for a session was refused. Another shard may be asked at once.
-    pub(crate) fn request_failed(&mut self) {
-        self.state = OwnSessionState::Missing;
+    /// Records that the shard that was asked has refused, for whatever reason. All other shards are
+    /// asked before it is asked again (G11).
+    pub(crate) fn refused(&mut self) {
+        if let Some(shard) = self.asked.take() {
+            self.refusers.retain(|other| *other != shard);
+            self.refusers.push(shard);
+        }
     }
 
     /// Records that `shard` cannot be reached. If it was asked for a session, that request has
     /// failed.
     pub(crate) fn shard_lost(&mut self, shard: ShardId) {
-        if self.state == OwnSessionState::Requested(shard) {
-            self.state = OwnSessionState::Missing;
-        }
+        self.asked.take_if(|asked| *asked == shard);
     }
 
-    /// Asks a shard for a session, preferably one with disk space and a known leader.
+    /// Asks a shard for a session, if one is needed.
     pub(crate) fn open(&mut self, now: Time, links: &mut ShardLinks) {
-        if self.state != OwnSessionState::Missing || self.ask_after > now {
-            return;
-        }
-        let (wrapped, first) = links.split_at(self.ask_first);
-        let usable = first.iter().chain(wrapped).filter(|link| can_issue_session(link, links));
         // A full shard can still open a session, in the reserved space of its log.
-        let best = usable
-            .min_by_key(|link| (links.is_added(link.shard), link.full_until > now, link.leader().is_none()));
-        let Some(shard) = best.map(|link| link.shard) else { return };
-        self.state = OwnSessionState::Requested(shard);
-        links.add_task_and_search(now, shard, TaskKind::Open);
+        let rank = |link: &&ShardLink| {
+            let refusal = self.refusers.iter().position(|shard| *shard == link.shard);
+            (refusal, links.is_added(link.shard), link.full_until > now, link.leader().is_none())
+        };
+        let best = self.issuers(links).min_by_key(rank).map(|link| link.shard);
+        if let Some(shard) = best.filter(|shard| self.may_ask_from(*shard) <= now) {
+            self.asked = Some(shard);
+            links.add_task_and_search(now, shard, TaskKind::Open);
+        }
     }
 
-    /// Records that the shard that was asked has no capacity for a session. The next of the
-    /// `shard_count` shards is asked after `backoff`.
-    pub(crate) fn note_no_capacity(&mut self, now: Time, shard_count: usize, backoff: Duration) {
-        if let OwnSessionState::Requested(shard) = self.state {
-            self.state = OwnSessionState::Missing;
-            self.ask_first = (shard.index() + 1) % shard_count;
+    fn is_needed(&self) -> bool {
+        self.state == OwnSessionState::Missing || self.needs_founder
+    }
+
+    /// The shards that are worth asking for a session now.
+    fn issuers<'a>(&self, links: &'a ShardLinks) -> impl Iterator<Item = &'a ShardLink> {
+        links.iter().filter(move |link| {
+            let is_of_use = self.current().is_none() || !links.is_added(link.shard);
+            self.is_needed() && self.asked.is_none() && is_of_use && can_issue_session(link, links)
+        })
+    }
+
+    fn may_ask_from(&self, shard: ShardId) -> Time {
+        if self.refusers.contains(&shard) { self.ask_after } else { Time::default() }
+    }
+
+    /// Like [`OwnSession::refused`], for a shard without capacity for a session. No shard that has
+    /// refused is asked again before `backoff` has passed.
+    pub(crate) fn note_no_capacity(&mut self, now: Time, backoff: Duration) {
+        if self.asked.is_some() {
+            self.refused();
             self.ask_after = now + backoff;
             self.no_capacity_since.get_or_insert(now);
         }
@@ -140,6 +165,7 @@ impl OwnSession {
     pub(crate) fn leave_at_cut(&mut self, links: &mut ShardLinks) {
         if self.state != OwnSessionState::NotNeeded {
             links.cancel(|kind| kind == TaskKind::Open);
+            self.asked = None;
             self.reset();
         }
     }
@@ -159,7 +185,7 @@ impl OwnSession {
         let has_older_rules =
             |link: &ShardLink| link.leader().is_some() && !link.level.has(Feature::AddedIssuers);
         match self.state {
-            OwnSessionState::Missing => links
+            OwnSessionState::Missing if self.asked.is_none() => links
                 .iter()
                 .all(|link| !link.is_owner || links.lacks_quorum(link.shard) || has_older_rules(link)),
             OwnSessionState::Open(session) if links.is_added(session.shard()) => {
@@ -169,11 +195,12 @@ impl OwnSession {
         }
     }
 
-    /// Gives up the session of an added shard, which some participant does not accept, once a
-    /// founding shard can issue another.
-    pub(crate) fn return_to_founder(&mut self, links: &ShardLinks) {
-        if links.founders().iter().any(|link| link.leader().is_some()) {
-            self.reset();
+    /// Records whether a transaction waits because a participant does not accept the session of an
+    /// added shard.
+    pub(crate) fn set_needs_founder(&mut self, needs_founder: bool) {
+        self.needs_founder = needs_founder;
+        if !self.is_needed() {
+            self.no_capacity_since = None;
         }
     }
 
@@ -204,10 +231,17 @@ impl OwnSession {
         self.next_seq = 1;
     }
 
-    /// Returns the reason to refuse transactions once no shard has had capacity for a session for
-    /// `timeout`.
-    pub(crate) fn obstacle(&self, now: Time, timeout: Duration) -> Option<Reason> {
-        self.no_capacity_since.is_some_and(|since| since + timeout <= now).then_some(Reason::NoSession)
+    /// Returns the reason to refuse a transaction of `shards`, once no shard has had capacity for
+    /// the session that it needs for `timeout`.
+    pub(crate) fn obstacle(
+        &self,
+        now: Time,
+        timeout: Duration,
+        shards: &[ShardId],
+        links: &ShardLinks,
+    ) -> Option<Reason> {
+        self.no_capacity_since.filter(|since| *since + timeout <= now)?;
+        (self.current().is_none() || !self.is_accepted(shards, links)).then_some(Reason::NoSession)
     }
 
     /// Records that no transfer waits for a session any more.
@@ -218,9 +252,7 @@ impl OwnSession {
     /// The next time at which to ask for a session or to give up. It applies only while transfers
     /// wait.
     pub(crate) fn next_deadline(&self, links: &ShardLinks, timeout: Duration) -> Option<Time> {
-        let can_ask =
-            self.state == OwnSessionState::Missing && links.iter().any(|link| can_issue_session(link, links));
-        let ask = can_ask.then_some(self.ask_after);
+        let ask = self.issuers(links).map(|link| self.may_ask_from(link.shard)).min();
         ask.into_iter().chain(self.no_capacity_since.map(|since| since + timeout)).min()
     }
 

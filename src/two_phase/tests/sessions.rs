@@ -185,11 +185,9 @@ fn a_session_is_looked_for_elsewhere_if_there_is_no_room() {
     let full = || vec![BlockResult::pack(TxnStatus::Done, &[TxnStatus::Busy])];
     let out = world.turn([submit(1, 1, 2)]);
     let out = world.turn([done(&out.send, S1, full())]);
-    assert_eq!(out.send, []);
-    assert_eq!(world.coordinator.next_deadline(), Some(START + Timeouts::default().election()));
-    let out = world.later(Timeouts::default().election(), []);
     assert_eq!(kinds(&out.send, S2), ["open"]);
-    world.turn([done(&out.send, S2, full())]);
+    assert_eq!(world.turn([done(&out.send, S2, full())]).send, []);
+    assert_eq!(world.coordinator.next_deadline(), Some(START + Timeouts::default().election()));
     let out = world.later(Timeouts::default().election(), []);
     let out = world.turn([done(&out.send, S1, vec![opened(3)])]);
     assert_eq!(kinds(&out.send, S1), ["transfers"]);

@@ -27,6 +27,8 @@ pub(super) struct Shards {
     /// Delays some requests by a round, so that others overtake them.
     pub disorder: Option<SmallRng>,
     pub silent: Option<NodeId>,
+    /// The server that refuses every proposal, and its reason.
+    pub refusing: Option<(NodeId, ServerRefusal)>,
     /// The time that leaders report for keys and reservations.
     pub shard_time: u64,
 }
@@ -48,6 +50,7 @@ impl Shards {
             put_off: 0,
             disorder: None,
             silent: None,
+            refusing: None,
             shard_time: 1,
         };
         for server in roster.servers() {
@@ -121,6 +124,12 @@ impl Shards {
             ShardRequest::Read { account, .. } if bank.is_locked(*account) => return None,
             ShardRequest::Read { account, .. } => {
                 ShardResponse::Balance { request, balance: Ok(bank.balance(*account)?), reserved: None }
+            }
+            ShardRequest::Submit { .. }
+                if let Some((refusing, why)) = &self.refusing
+                    && *refusing == server =>
+            {
+                ShardResponse::Refused { request, why: why.clone() }
             }
             ShardRequest::Submit { blocks, .. } => ShardResponse::Done {
                 request,

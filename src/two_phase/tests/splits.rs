@@ -7,6 +7,7 @@ use rand::{RngExt, SeedableRng};
 use super::shards::{SHIPPED, Shards};
 use super::*;
 use crate::bank::command::{Parent, SplitStep};
+use crate::bank::named::split_plan::{self, NextStep};
 use crate::base::config::rules::{LEVEL_OF_0_4, LEVEL_OF_0_5};
 use crate::base::config::{Placement, Rules};
 use crate::ledger::{self, Account, Amount, Limit, bucket_of};
@@ -536,5 +537,75 @@ fn a_child_with_older_rules_gets_no_request_that_only_the_founders_support() {
         shards.step(Input::Submit { tag: 1000, op: void(&y) });
         shards.tell_cut();
         assert_eq!(shards.await_all(&[1000]), [Outcome::Unsupported], "{is_told_first}");
+    }
+}
+
+#[test]
+fn a_child_takes_writes_whatever_the_reason_for_which_its_founder_refuses_a_session() {
+    let refusals = [ServerRefusal::StorageFull, ServerRefusal::Busy, ServerRefusal::Malformed(String::new())];
+    // Without a refusal, the founder decides the request, but has no capacity.
+    for refusal in refusals.map(Some).into_iter().chain([None]) {
+        let (mut shards, [x, y, z]) = bank(1);
+        shards.cut_and_copy();
+        shards.restart(Coordinator::hosted, 3);
+        shards.refusing = refusal.clone().map(|why| (S1, why));
+        while refusal.is_none() && matches!(shards.apply(S1, command::put_open)[0], BlockResult::Opened(_)) {}
+        assert_committed(&shards.run([pay("k", &y, &z, 10)]));
+
+        let session = shards.coordinator.session();
+        shards.step(submit(1000, 1, 2));
+        shards.wait(700);
+        assert_committed(&shards.run([pay("next", &y, &z, 10)]));
+        assert_eq!(shards.coordinator.session(), session, "G11: the session stays in use: {refusal:?}");
+
+        if shards.refusing.take().is_some() {
+            shards.wait(1900);
+            assert_committed(&shards.run([pay("back", &y, &x, 10)]));
+        }
+    }
+}
+
+/// The coordinator has the vote of the old parent, and pauses while the bank is restored under its
+/// old id and split again.
+#[test]
+fn a_new_child_of_a_restored_bank_adds_no_vote_to_one_of_the_old_bank() {
+    let (mut old, [x, y, _]) = bank(1);
+    let mut backup = [old.banks[0].clone()];
+    old.cut_and_copy();
+    assert_committed(&old.run([pay("learns the cut", &x, &y, 1)]));
+    old.silent = Some(S2);
+    old.start(pay("k", &x, &y, 10));
+    old.wait(5);
+    assert_eq!(old.banks[0].locks().iter().count(), 1);
+
+    let events = crate::bank::begin_restored(&mut backup, 1000).expect("numbers are left");
+    let (mut new, _) = bank(1);
+    new.banks[0] = backup[0].clone();
+    new.journals[0].extend(&events[0]);
+    new.banks[1] = Bank::new(new.coordinator.topology, ShardId(2)).with_shipped_rules();
+    let statuses = [0, 1].map(|index| new.banks[index].split_status());
+    let Ok(NextStep::Propose(_, follow)) = split_plan::next(&statuses, ShardId(1), 7, false) else {
+        panic!()
+    };
+    assert!(new.split(S2, follow));
+    new.cut_and_copy();
+    assert_committed(&new.run([pay("of the new bank", &x, &y, 1)]));
+    new.wait(100);
+
+    for (server, prepare) in &old.under_way {
+        new.respond(*server, prepare);
+    }
+    assert!(!old.under_way.is_empty());
+    assert_eq!(new.banks[1].locks().iter().count(), 0, "G10");
+}
+
+#[test]
+fn neither_the_count_nor_the_cut_happens_without_contact() {
+    let (mut shards, _) = bank(1);
+    for step in [SplitStep::Count(2), SplitStep::Cut { child: ShardId(2), token: 7 }] {
+        let statuses = [0, 1].map(|index| shards.banks[index].split_status());
+        let next = [false, true].map(|hears_parent| split_plan::next(&statuses, ShardId(1), 7, hears_parent));
+        assert_eq!(next, [Ok(NextStep::AwaitingContact), Ok(NextStep::Propose(ShardId(1), step))], "G3");
+        shards.count_child();
     }
 }

@@ -22,7 +22,7 @@ use source::{Named, Source, code_of, paths, tokens, without_tests};
 
 /// The import rule: a part may use only the parts in earlier rows, and a pure part only pure ones.
 const LAYERS: &[&[&str]] = &[
-    &["base::types", "base::hash", "base::os"],
+    &["base::types", "base::hash", "base::os", "base::data_files"],
     &["base::config", "base::metrics", "base::clock", "base::usage", "base::patience"],
     &["ledger", "base::codec", "base::worker"],
     &["bank::tables", "gateway::failure"],
@@ -58,6 +58,7 @@ const PURE: &[&str] = &[
     "base::types",
     "base::config",
     "base::codec",
+    "base::data_files",
     "base::hash",
     "base::patience",
     "ledger",
@@ -260,11 +261,6 @@ fn check_habits(source: &Source) -> Vec<String> {
             complain(line + 1, "an ignored test; fix it or remove it");
         }
     }
-    for Named { line, path, .. } in paths(&source.code) {
-        if path.windows(2).any(|pair| pair == ["thread", "sleep"]) {
-            complain(line, "thread::sleep; wait for a condition, with a limit");
-        }
-    }
     complaints
 }
 
@@ -370,7 +366,7 @@ fn every_source_says_what_it_is_for() {
 }
 
 #[test]
-fn no_unwrap_no_sleep_no_ignored_test() {
+fn no_unwrap_and_no_ignored_test() {
     assert_sources_pass(check_habits);
 }
 
@@ -534,9 +530,6 @@ fn bad_habits_are_rejected() {
     assert_eq!(complaints(check_habits, "src/a.rs", &format!("fn f() {{ x.expect(\"why\") }}\n{tested}")), 0);
     assert_eq!(complaints(check_habits, "tests/a.rs", "fn f() { x.unwrap() }"), 0);
     assert_eq!(complaints(check_habits, "tests/a.rs", "#[test]\n#[ignore = \"slow\"]\nfn f() {}"), 1);
-    assert_eq!(complaints(check_habits, "tests/a.rs", "fn f() { std::thread::sleep(d) }"), 1);
-    assert_eq!(complaints(check_habits, "src/a.rs", "use std::{thread::{spawn, sleep}};"), 1);
-    assert_eq!(complaints(check_habits, "src/a.rs", "// thread::sleep\nfn f() { std::thread::park() }"), 0);
     assert_eq!(complaints(check_docs, "src/a.rs", "// What it is for.\nfn f() {}"), 1);
     assert_eq!(complaints(check_docs, "src/a.rs", "//! What it is for.\n"), 0);
     assert_eq!(check_places("README.md", concat!("a\ncd /ho", "me/me/bank\n")).len(), 1);

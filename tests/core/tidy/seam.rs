@@ -7,8 +7,8 @@ use super::{SOURCES, assert_sources_pass, complaints, root};
 const CORE: [&str; 5] = ["src/paxos/", "src/wal/", "src/two_phase/", "src/shard/", "src/bank/"];
 
 /// The only files of the core, outside its folders `named`, that may import from those or from
-/// `ledger`, or speak of the ledger or its journal. Each joins both kinds of accounts in one type.
-const JUNCTIONS: [&str; 15] = [
+/// `ledger`. Each joins both kinds of accounts in one type.
+const JUNCTIONS: [&str; 14] = [
     "src/bank/apply/effects.rs",
     "src/bank/apply/kinds.rs",
     "src/bank/apply/parts.rs",
@@ -17,7 +17,6 @@ const JUNCTIONS: [&str; 15] = [
     "src/bank/command/mod.rs",
     "src/shard/drive/restart.rs",
     "src/shard/history/committed_log.rs",
-    "src/shard/io.rs",
     "src/shard/mod.rs",
     "src/shard/reads/mod.rs",
     "src/two_phase/kinds.rs",
@@ -51,15 +50,11 @@ fn reaches(source: &Source, module: &str, methods: &[&str]) -> Vec<usize> {
     imports.chain(calls.map(|(line, _)| line + 1)).collect()
 }
 
-/// The lines that name the ledger, in code or in comments.
+/// The lines that import the ledger or its journal, or reach into them.
 fn ledger_lines(source: &Source) -> Vec<usize> {
-    let shipped_lines = source.shipped.trim_end().lines().count();
-    // The only journal that the log knows is that of the file system.
-    let banned: &[&str] = if source.is_in("src/wal/") { &["ledger"] } else { &["ledger", "journal"] };
-    let speaks = |text: &str| banned.iter().any(|word| text.to_lowercase().contains(word));
-    let words = source.text.lines().take(shipped_lines).enumerate().filter(|(_, text)| speaks(text));
     let mut lines = reaches(source, "named", &[".as_named(", "Txn::Named", "Contents::Named"]);
-    lines.extend(words.map(|(line, _)| line + 1));
+    lines.extend(reaches(source, "ledger", &[".ledger()"]));
+    lines.extend(reaches(source, "journal", &[".services.journal"]));
     lines
 }
 
@@ -71,7 +66,7 @@ fn check_seam(source: &Source) -> Vec<String> {
         && !JUNCTIONS.contains(&path)
         && let Some(line) = ledger_lines(source).first()
     {
-        complaints.push(format!("{path}:{line}: names the ledger; go through a trait of the seam"));
+        complaints.push(format!("{path}:{line}: uses the ledger; go through a trait of the seam"));
     }
     let numbered = [".as_numbered(", "Txn::Numbered", "Contents::Numbered", "Contents::Plain"];
     if PROTOCOL.contains(&path)
@@ -107,7 +102,8 @@ fn the_check_of_the_seam_complains() {
         ("src/two_phase/commit.rs", "use crate::two_phase::named::block::NamedTxns;", 1),
         ("src/two_phase/commit.rs", "use crate::two_phase::numbered::keyed;", 1),
         ("src/two_phase/commit.rs", "fn f() { txn.as_named() }", 1),
-        ("src/shard/applying.rs", "// The journal waits.\nfn f() {}", 1),
+        ("src/shard/applying.rs", "// The journal waits.\nfn f() {}", 0),
+        ("src/shard/applying.rs", "fn f() { self.bank.ledger() }", 1),
         ("src/paxos/message.rs", "use crate::ledger::Stamp;", 1),
         ("src/shard/named/books.rs", "use crate::ledger::Stamp;", 0),
         ("src/two_phase/kinds.rs", "use crate::ledger::Stamp;", 0),

@@ -4,10 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, Mode, mkfifoat};
+use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::ledger::{Amount, Request};
 
 use super::Recording;
 use super::journal::{FIRST_FILE, Paid, SERVERS};
+use super::lost_files::Loss;
 use crate::local::Stops;
 use crate::support::ports::base_port;
 use crate::support::processes::Guest;
@@ -16,13 +18,25 @@ use crate::support::{eventually, run, temp};
 const STUB_BYTES: u64 = 128;
 
 /// A bank whose servers have their cold directories on one volume.
-struct Tiered {
-    paid: Paid,
+pub(super) struct Tiered {
+    pub paid: Paid,
     /// A link to the directory that stands for the mounted volume.
     mount: PathBuf,
 }
 
 impl Tiered {
+    /// Starts a bank whose oldest file has moved.
+    pub(super) fn start() -> Tiered {
+        let paid = Paid::long_ago();
+        let mut tiered = Tiered { mount: paid.bank.all.dir.path().join("mount"), paid };
+        tiered.mount("volume");
+        tiered.restart();
+        for server in SERVERS {
+            tiered.has_moved(server);
+        }
+        tiered
+    }
+
     fn dir(&self, volume: &str, server: usize) -> PathBuf {
         self.mount.with_file_name(volume).join(server.to_string())
     }
@@ -41,11 +55,13 @@ impl Tiered {
         let all = &mut self.paid.bank.all;
         let mut command = all.command(server, flag);
         command.args(["--cold-after-hours", "0", "--cold-dir"]).arg(self.mount.join(server.to_string()));
+        // With this, the directory has every kind of file that a restart needs.
+        command.args(["--hold-level", &HIGHEST_LEVEL.to_string()]);
         all.launch_as(server, command);
         all.listens(server);
     }
 
-    fn restart(&mut self) {
+    pub(super) fn restart(&mut self) {
         for server in SERVERS {
             self.paid.bank.all.stop(server);
         }
@@ -83,15 +99,16 @@ impl Tiered {
 
     /// Whether a server has the oldest file in either directory.
     fn has_first_file(&self, server: usize) -> bool {
-        let is_whole = |path: PathBuf| fs::metadata(path).is_ok_and(|data| data.len() > STUB_BYTES);
+        let is_whole =
+            |path: PathBuf| fs::read(path).is_ok_and(|bytes| bytes.len() as u64 > STUB_BYTES && bytes[0] > 0);
         // A fetched file reaches the cold directory before it leaves the other one.
         is_whole(self.paid.file(server)) || is_whole(self.dir("volume", server).join(FIRST_FILE))
     }
 
     fn loses_no_file_to_volumes_that_lack_it(&mut self) {
-        for server in SERVERS {
+        for (server, loss) in SERVERS.into_iter().zip(Loss::ALL) {
             self.paid.bank.all.stop(server);
-            fs::remove_file(self.dir("volume", server).join(FIRST_FILE)).expect("a file");
+            assert!(loss.inflict(&self.dir("volume", server).join(FIRST_FILE)));
             self.launch(server, "--format");
             self.paid.bank.readyz_says(server, 200, "ok");
             assert!(self.has_first_file(server), "J10: S{server} is ready without its oldest file");
@@ -149,13 +166,7 @@ impl Tiered {
 
 #[cfg_attr(feature = "full", test)]
 fn old_history_moves_and_new_keys_go_on_without_its_volume() {
-    let paid = Paid::long_ago();
-    let mut tiered = Tiered { mount: paid.bank.all.dir.path().join("mount"), paid };
-    tiered.mount("volume");
-    tiered.restart();
-    for server in SERVERS {
-        tiered.has_moved(server);
-    }
+    let mut tiered = Tiered::start();
     tiered.predicts_full_disks();
 
     // Opening a named pipe waits for ever, like a call to a file server that is gone.

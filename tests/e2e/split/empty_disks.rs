@@ -18,16 +18,16 @@ impl Growing {
         bank
     }
 
-    /// Runs S2 on an empty directory.
-    fn format_child(&self) -> Running {
+    /// Runs a server with `--format`, which keeps a directory that is not empty.
+    fn format(&self, server: &str) -> Running {
         let config = self.file("cluster.toml");
-        let dir = self.file("S2");
+        let dir = self.file(server);
         let mut child = Running::start(bank(&[
             "node",
             "--config",
             &config,
             "--server",
-            "S2",
+            server,
             "--data-dir",
             &dir,
             "--format",
@@ -94,7 +94,7 @@ fn an_empty_child_is_a_fault_and_does_not_displace_the_real_one() {
     fs::rename(bank.file("S2"), bank.file("real")).expect("a directory");
 
     // Alone, it founds a shard before its parent can object.
-    let empty = bank.format_child();
+    let empty = bank.format("S2");
     eventually("a leader", || (bank.statuses()[1]["role"] == "leader").then_some(()));
     bank.run("up", &[]);
     bank.eventually_says("status", 1, "C2 lacks that split, so these names have no owner");
@@ -129,7 +129,7 @@ fn a_child_that_is_lost_before_its_cut_is_founded_again() {
     let again = bank.dir.path().join("again").display().to_string();
     run(&["restore", &copy, "--to", &again]).with_code(0);
 
-    let child = bank.format_child();
+    let child = bank.format("S2");
     bank.says("split C1 C2 --yes", 0, "The split is complete");
     bank.deposit_everywhere("after");
     assert!(backup().out.contains("8 named accounts"));
@@ -165,10 +165,36 @@ fn an_audit_fails_for_a_founder_that_was_emptied() {
     command.args(["--data-dir", &two.file("S1")]);
     let mut first = Running::start(command);
     assert!(first.line().is_some_and(|line| line.contains("listens")));
-    let empty = two.format_child();
+    let empty = two.format("S2");
     two.eventually_says("status", 1, "D2 had decided slot");
     two.says("audit", 1, "D2 had decided slot");
     drop((first, empty));
     let said = run(&["audit", "--dirs", &two.place]).with_code(1).out;
     assert!(said.contains("other servers remember that it decided slot"), "{said}");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_child_that_keeps_one_of_three_disks_before_its_cut_needs_no_recovery() {
+    let bank = Growing::start(&[]);
+    bank.says("add C2", 0, "Added C2");
+    bank.stop_and_start();
+    let replace = |servers: &[u16]| {
+        bank.run("down", &[]).with_code(0);
+        let format = |server: &u16| {
+            let name = NodeId(*server).to_string();
+            fs::remove_dir_all(bank.file(&name)).expect("a directory");
+            bank.format(&name)
+        };
+        let replaced: Vec<Running> = servers.iter().map(format).collect();
+        let others = (1..=6).filter(|server| !servers.contains(server));
+        (replaced, others.map(|server| bank.format(&NodeId(server).to_string())).collect::<Vec<_>>())
+    };
+    eventually("a decision", || (bank.statuses()[5]["applied"].as_u64()? > 0).then_some(()));
+    let running = replace(&[4, 5]);
+    bank.eventually_says("status", 1, "C2 has lost most of its directories, but no accounts; start all");
+    assert!(!bank.run("status", &[]).out.contains("recover"));
+    drop(running);
+    let _running = replace(&[4, 5, 6]);
+    bank.eventually_says("status", 0, "`bank split` gives it some");
+    bank.says("split C1 C2 --yes", 0, "The split is complete");
 }

@@ -43,7 +43,7 @@ const POLL: Duration = Duration::from_millis(5);
 
 /// Waits for a time on which no result depends.
 pub fn pause(time: Duration) {
-    let _ = crossbeam::channel::after(time).recv();
+    std::thread::sleep(time);
 }
 
 /// Repeats an attempt until it succeeds. Returns its last error once `patience` has run out.

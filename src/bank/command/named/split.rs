@@ -28,12 +28,24 @@ pub enum SplitStep {
     Count(u16),
     /// The parent gives the upper half of its buckets to the child, if it has no locks (G3).
     Cut { child: ShardId, token: u64 },
+    /// Like `Follow`, in a restored bank. Every session with a number below `floor` belongs to the
+    /// bank that was copied (G10).
+    FollowRestored { parent: Parent, floor: u64 },
+}
+
+impl SplitStep {
+    /// Returns the nearest step that the rules below level 8 have.
+    pub(crate) fn without_floor(self) -> SplitStep {
+        if let SplitStep::FollowRestored { parent, .. } = self { SplitStep::Follow(parent) } else { self }
+    }
 }
 
 impl fmt::Display for SplitStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SplitStep::Follow(parent) => write!(f, "follow {}", parent.shard),
+            SplitStep::Follow(parent) | SplitStep::FollowRestored { parent, .. } => {
+                write!(f, "follow {}", parent.shard)
+            }
             SplitStep::Count(clusters) => write!(f, "{clusters} clusters"),
             SplitStep::Cut { child, .. } => write!(f, "split into {child}"),
         }

@@ -224,7 +224,7 @@ fn a_wrong_copy_and_a_second_founding_take_no_buckets() {
 fn the_plan_counts_everywhere_before_it_cuts() {
     let mut all = [TestShard::parent(), TestShard::added(D2), TestShard::added(D3)];
     let next = |all: &[TestShard; 3], parent| {
-        split_plan::next(&all.each_ref().map(|shard| shard.bank.split_status()), parent, TOKEN)
+        split_plan::next(&all.each_ref().map(|shard| shard.bank.split_status()), parent, TOKEN, true)
     };
     let mut steps = Vec::new();
     for _ in 0..7 {
@@ -255,7 +255,7 @@ fn a_copy_from_before_a_restore_gets_no_cut() {
     let d3 = d1.follower(D3, d1.as_parent());
     crate::bank::begin_restored(&mut restored, 2000).expect("a whole bank");
     let shards = [&restored[0], &restored[1], &d3.bank].map(Bank::split_status);
-    assert_eq!(split_plan::next(&shards, D1, TOKEN), Err(SplitError::Outdated(D3)));
+    assert_eq!(split_plan::next(&shards, D1, TOKEN, true), Err(SplitError::Outdated(D3)));
 }
 
 #[test]
@@ -265,5 +265,5 @@ fn a_count_that_has_begun_is_finished_although_the_child_lags() {
     d3.step(SplitStep::Follow(d1.as_parent()));
     d1.step(SplitStep::Count(3));
     let shards = [d1, TestShard::added(D2), d3].map(|shard| shard.bank.split_status());
-    assert_eq!(split_plan::next(&shards, D1, TOKEN), Ok(NextStep::Propose(D2, SplitStep::Count(3))));
+    assert_eq!(split_plan::next(&shards, D1, TOKEN, true), Ok(NextStep::Propose(D2, SplitStep::Count(3))));
 }

@@ -57,7 +57,7 @@ fn until<T>(gatherer: &Gatherer, search: &ConsoleSearch, shows: impl Fn(&Value) 
             return shown;
         }
         assert!(begun.elapsed() < LIMIT, "{page:#}");
-        std::thread::park_timeout(Duration::from_millis(5));
+        std::thread::sleep(Duration::from_millis(5));
     }
 }
 

@@ -1,0 +1,47 @@
+//! The *held level*: a level of rules that an operator does not want the cluster to exceed, so that
+//! its servers can go back to an earlier release.
+//!
+//! The level is stored in the name of an empty file, such as `hold-7`, which earlier releases
+//! ignore. A restart without the operator's flag therefore does not make an upgrade final.
+
+use std::io;
+
+use super::disk::Disk;
+use super::retention::remove_if_present;
+use super::writer::{Wal, fatal_error};
+
+const PREFIX: &str = "hold-";
+
+pub(super) fn file_name(level: u32) -> String {
+    format!("{PREFIX}{level}")
+}
+
+/// Returns the held level of a directory with the files `names`.
+pub(super) fn among(names: &[String]) -> Option<u32> {
+    names.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok()).min()
+}
+
+impl<D: Disk> Wal<D> {
+    pub(crate) fn held_level(&self) -> Option<u32> {
+        self.held_level
+    }
+
+    /// Stores the held level durably, or removes it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be written.
+    pub(crate) fn set_held_level(&mut self, level: Option<u32>) -> io::Result<()> {
+        if let Some(level) = level
+            && let Err(e) = self.disk.create(&file_name(level))
+            && e.kind() != io::ErrorKind::AlreadyExists
+        {
+            return Err(e);
+        }
+        if let Some(earlier) = self.held_level.filter(|earlier| Some(*earlier) != level) {
+            remove_if_present(&self.disk, &file_name(earlier))?;
+        }
+        self.held_level = level;
+        self.disk.sync_dir().map_err(fatal_error)
+    }
+}

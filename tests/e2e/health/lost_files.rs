@@ -1,0 +1,140 @@
+//! Files that are removed, emptied or zeroed under running servers (W5, J10).
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use shardpaxosbank::internal::data_files::FileKind;
+use shardpaxosbank::internal::wal::{ExpectedIdentity, FileDisk, Overlay, Wal};
+use shardpaxosbank::types::NodeId;
+
+use super::Watched;
+use super::cold::Tiered;
+use super::journal::SERVERS;
+use crate::support::{eventually, run};
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) enum Loss {
+    Removed,
+    Emptied,
+    Zeroed,
+}
+
+impl Loss {
+    pub(super) const ALL: [Loss; 3] = [Loss::Removed, Loss::Emptied, Loss::Zeroed];
+
+    /// Returns `false` if the server has just removed the file itself.
+    pub(super) fn inflict(self, path: &Path) -> bool {
+        let done = File::options().write(true).open(path).and_then(|file| match self {
+            Loss::Removed => fs::remove_file(path),
+            Loss::Emptied => file.set_len(0),
+            Loss::Zeroed => file.write_all_at(&vec![0; file.metadata()?.len() as usize], 0),
+        });
+        done.is_ok()
+    }
+}
+
+impl Watched {
+    fn files(&self, server: usize, kind: FileKind) -> Vec<PathBuf> {
+        let paths = fs::read_dir(self.all.place(server)).expect("a directory").flatten();
+        let is_of_kind =
+            |name: &str| FileKind::of(name).unwrap_or_else(|| panic!("W5: {name} has no kind")) == kind;
+        paths.filter(|file| is_of_kind(&file.file_name().to_string_lossy())).map(|file| file.path()).collect()
+    }
+
+    fn lose(&self, server: usize, kind: FileKind, loss: Loss) {
+        eventually(&format!("a file of the kind {kind}"), || {
+            (self.files(server, kind).iter().filter(|path| loss.inflict(path)).count() > 0).then_some(())
+        });
+    }
+
+    /// Waits until a start from the directory would find no damage.
+    fn could_restart(&self, server: usize) {
+        let topology = self.all.topology();
+        let expected = ExpectedIdentity { cluster_id: None, topology, server: NodeId(server as u16) };
+        eventually(&format!("W5: S{server} to replace its files"), || {
+            self.page(server, "/readyz").filter(|(code, _)| *code == 200)?;
+            let disk = Overlay::new(FileDisk::open_read_only(self.all.place(server)));
+            Wal::open(disk, expected).ok()?.1.damaged.is_empty().then_some(())
+        });
+    }
+
+    /// Waits until a file of this kind is there, and has more than zeros if it `has_content`.
+    fn has_again(&self, server: usize, kind: FileKind, has_content: bool) {
+        let is_back = |path: &PathBuf| {
+            fs::read(path).is_ok_and(|bytes| !has_content || bytes.iter().any(|byte| *byte > 0))
+        };
+        eventually(&format!("W5: {kind} at S{server}"), || {
+            self.files(server, kind).into_iter().find(is_back)
+        });
+    }
+}
+
+#[cfg_attr(feature = "full", test)]
+fn each_kind_of_file_is_replaced_or_reported() {
+    let mut tiered = Tiered::start();
+    let bank = &tiered.paid.bank;
+    for kind in FileKind::ALL {
+        use FileKind::*;
+        let (servers, has_content) = match kind {
+            Identity | SyncPoint | SecondCopies | Witness | Snapshot | Segment | ColdPath => {
+                (&SERVERS[..], true)
+            }
+            Lock | HeldLevel | ColdReserve => (&SERVERS[..], false),
+            // Memory does not have their content, so it comes from a peer.
+            Journal | Index => (&SERVERS[2..], true),
+            // No restart needs these. The simulator loses unfinished files.
+            Unfinished | Rejected | FoundingLevel | LastBackup => continue,
+        };
+        for loss in [Loss::Zeroed, Loss::Emptied, Loss::Removed] {
+            for server in servers {
+                bank.lose(*server, kind, loss);
+            }
+            if (kind, loss) == (Index, Loss::Removed) {
+                bank.status_says(0, "missing; the next start builds the index again");
+                continue;
+            }
+            for server in servers {
+                bank.has_again(*server, kind, has_content);
+                bank.could_restart(*server);
+            }
+        }
+    }
+    let copy = bank.all.dir.path().join("copy").display().to_string();
+    bank.is_well();
+    run(&["backup", "--config", &bank.all.path, "--to", &copy]).with_code(0);
+    tiered.restart();
+    tiered.paid.bank.is_well();
+    tiered.paid.is_remembered();
+    run(&["audit", "--config", &tiered.paid.bank.all.path]).with_code(0);
+}
+
+#[test]
+fn a_cluster_that_loses_its_logs_serves_after_a_restart() {
+    let mut bank = Watched::start(1, "");
+    bank.answers(1, "TRANSFER 1 2 7 KEY once", "+OK");
+    bank.all.agree();
+    for server in SERVERS {
+        bank.lose(server, FileKind::Segment, Loss::Removed);
+    }
+    for server in SERVERS {
+        bank.has_again(server, FileKind::Snapshot, true);
+    }
+    bank.status_says(0, "wal-00000001.seg");
+    for server in SERVERS {
+        bank.all.kill(server);
+    }
+    bank.started().answers(1, "BALANCE 2", ":107");
+}
+
+#[test]
+fn a_server_writes_nothing_into_a_directory_that_has_taken_the_place_of_its_own() {
+    let bank = Watched::start(1, "");
+    let place = bank.all.place(3);
+    let moved = place.with_extension("moved");
+    fs::rename(&place, &moved).and_then(|()| fs::create_dir(&place)).expect("a directory");
+    bank.readyz_says(3, 503, "files-lost");
+    bank.status_says(1, "was moved or removed");
+    bank.record_when(3, "files-lost", 0.0).fires("BankFault", r#"kind="files-lost""#);
+    assert!(bank.files(3, FileKind::Identity).is_empty(), "W5");
+}

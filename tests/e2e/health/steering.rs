@@ -1,0 +1,96 @@
+//! Leaders that move, and upgrades that an operator holds.
+
+use shardpaxosbank::config::rules::HIGHEST_LEVEL;
+
+use super::journal::SERVERS;
+use super::*;
+
+const OLD_LEVEL: u32 = HIGHEST_LEVEL - 1;
+
+impl Watched {
+    /// A slow machine may cause elections at any time, so this repeats the command.
+    fn move_leader(&self, server: usize) {
+        eventually("a handover", || {
+            let ran = run(&["lead", &self.all.path, &format!("S{server}")]);
+            (ran.code == Some(0) && self.all.leader(1..=3) == server).then_some(())
+        });
+    }
+
+    fn relaunch(&mut self, server: usize, flags: &[&str]) {
+        self.all.kill(server);
+        let mut command = self.all.command(server, "--format");
+        command.args(flags);
+        self.all.launch_as(server, command);
+        self.all.listens(server);
+    }
+
+    fn levels(&self) -> [Option<u32>; 3] {
+        SERVERS.map(|server| self.all.status(server).map(|status| status.level))
+    }
+}
+
+#[test]
+fn an_operator_moves_the_leader_to_any_server_that_is_up() {
+    let mut bank = Watched::start(1, "");
+    for server in [2, 3, 1] {
+        bank.move_leader(server);
+    }
+    bank.all.kill(3);
+    let lead = |server| run(&["lead", "--config", &bank.all.path, server]);
+    assert!(lead("S3").with_code(1).err.contains("choose another server"));
+    assert!(lead("C1").with_code(2).err.contains("S1 to S3"));
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_leader_whose_client_address_no_follower_reaches_hands_over() {
+    let mut bank = Watched::start(1, "");
+    let nowhere = [(bank.port(1, CLIENT), free_ports(1)[0])];
+    for server in 2..=3 {
+        bank.restart_with(server, &nowhere);
+    }
+    bank.move_leader(1);
+    bank.all.running[0].as_mut().expect("it runs").complains_of("no follower reaches its client address");
+    bank.answers(2, "TRANSFER 1 2 1", "+OK");
+}
+
+/// Lets an hour and a quarter pass.
+fn later(recording: Recording) -> Recording {
+    (0..4).fold(recording.only("level"), |recording, _| recording.goes_on())
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_held_level_survives_restarts_until_one_command_raises_it() {
+    const UNFINISHED: &str = r#"alertname="BankUpgradeUnfinished""#;
+    let old = OLD_LEVEL.to_string();
+    let mut bank = Watched::new(1, "");
+    for server in SERVERS {
+        bank.all.launch_with_level(server, OLD_LEVEL);
+    }
+    eventually("the old level", || (bank.levels() == [Some(OLD_LEVEL); 3]).then_some(()));
+    bank.relaunch(1, &[]);
+    later(Recording::of(&bank)).fires("BankUpgradeUnfinished", "");
+
+    // One server that holds the level is enough, whether it leads or not.
+    bank.relaunch(2, &["--hold-level", &old]);
+    bank.relaunch(2, &[]);
+    bank.relaunch(3, &[]);
+    for leader in SERVERS {
+        bank.move_leader(leader);
+        bank.answers(leader, "TRANSFER 1 2 1", "+OK");
+    }
+    bank.status_says(0, &format!("Note at S2: level {old} is held"));
+    later(Recording::of(&bank)).spares(UNFINISHED);
+    bank.relaunch(3, &["--highest-level", &old]);
+    bank.is_well();
+
+    let config = bank.all.path.clone();
+    bank.all.kill(3);
+    assert!(run(&["raise-level", &config, "--yes"]).with_code(1).err.contains("every server must be up"));
+    bank.all.launch_all(&[3]);
+    bank.is_well();
+    assert!(run(&["raise-level", &config]).with_code(2).err.contains("--yes"));
+    assert_eq!(bank.levels(), [Some(OLD_LEVEL); 3]);
+    run(&["raise-level", &config, "--yes"]).with_code(0);
+    assert_eq!(bank.levels(), [Some(HIGHEST_LEVEL); 3]);
+    later(Recording::of(&bank)).spares(UNFINISHED);
+}
