@@ -499,7 +499,9 @@ fn drive(address: SocketAddr, pattern: Pattern, span: Duration) -> io::Result<Fl
             let answers = bytes.len() / ANSWER;
             bytes.drain(..answers * ANSWER);
             for at in sent.drain(..answers) {
-                if now >= warm && now < end {
+                // A stalled disk prolongs the measurement up to the first answer.
+                if now >= warm && (now < end || floor.transfers == 0) {
+                    floor.span = span.max(now - warm);
                     floor.transfers += pattern.batch as u64;
                     floor.latency.record(now - at);
                 }
@@ -511,7 +513,7 @@ fn drive(address: SocketAddr, pattern: Pattern, span: Duration) -> io::Result<Fl
             }
             pipe.flush()?;
         }
-        if Instant::now() >= end {
+        if Instant::now() >= end && floor.transfers > 0 {
             return Ok(floor);
         }
         wait(&mut poll, &mut events, MAX_SLEEP)?;
