@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::pipelines::definite;
 use crate::base::types::{AccountId, Reason, Transfer};
-use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request};
+use crate::ledger::{Account, Amount, Cause, Limit, NamedTransfer, Request};
 use crate::sim::serializability::ledger::{ModelAnswer, NamedAccountsModel};
 use crate::sim::world::clients::{SubmittedOp, WithKey};
 use crate::two_phase::{Op, Outcome};
@@ -94,6 +94,16 @@ impl Predictor {
             Some(Outcome::Stamped(_) | Outcome::Repeated(_)) => &[ModelAnswer::Repeated],
             // With numbered accounts, a retry gets the same answer as the first attempt.
             Some(Outcome::Committed) => &[ModelAnswer::New, ModelAnswer::Repeated],
+            // A request that finds its work done leaves its own key unused (L10). If that answer is
+            // lost, the retry may follow a later `CANCEL` of the key, whose existence the verdict
+            // checks.
+            Some(Outcome::Declined(decline))
+                if decline.cause == Cause::Cancelled
+                    && !request.kind.pays()
+                    && !request.labels.request_key().is_empty() =>
+            {
+                &[ModelAnswer::Declined, ModelAnswer::Repeated]
+            }
             Some(Outcome::Declined(_) | Outcome::Aborted(Reason::InsufficientBalance)) => {
                 &[ModelAnswer::Declined]
             }
