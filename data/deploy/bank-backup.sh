@@ -9,7 +9,7 @@
 # KEEP_HOURLY and KEEP_DAILY set their numbers. A backup that fails removes none of them.
 #
 # If a shared file is damaged, the generations get the copy that the backup has fetched again. One that is still damaged is
-# renamed to NAME.damaged, and the job fails. Only a job that succeeds clears the alert BankBackupOld.
+# renamed to NAME.TIME.damaged, and the job fails. Only a job that succeeds clears the alert BankBackupOld.
 set -eu
 config=${1:?usage: bank-backup.sh CONFIG DIR}
 dir=${2:?usage: bank-backup.sh CONFIG DIR}
@@ -44,17 +44,20 @@ keep() {
     sync -f "$1"
 }
 
-is_intact() {
-    bank backup verify "$1" >/dev/null 2>&1
+is_damaged() {
+    [ -d "$1" ] && ! bank backup verify "$1" >/dev/null 2>&1
 }
 
-# link_journals BACKUP gives it the files of `latest` in place of its full journal files, which are all but the last.
+# link_journals BACKUP gives it the files of `latest` in place of the journal files that have not grown since.
 link_journals() {
     for journal in "$1"/*.journal; do
-        printf '%s\n' "$journal"/journal-* | sort | head -n -1 | while IFS= read -r file; do
+        last=$(printf '%s\n' "$journal"/journal-* | sort | tail -n 1)
+        for file in "$journal"/journal-*; do
             good=$dir/latest/${file#"$1"/}
             if [ -e "$good" ] && [ -z "$(find "$file" -samefile "$good")" ]; then
-                ln -f "$good" "$file"
+                if [ "$file" != "$last" ] || [ "$(wc -c <"$file")" = "$(wc -c <"$good")" ]; then
+                    ln -f "$good" "$file"
+                fi
             fi
         done
     done
@@ -65,12 +68,12 @@ mend() {
     rm -rf "$dir/.trial"
     cp -al "$1" "$dir/.trial"
     link_journals "$dir/.trial"
-    if is_intact "$dir/.trial"; then
+    if ! is_damaged "$dir/.trial"; then
         link_journals "$1"
         echo "warning: $1 was damaged, and is repaired; check its volume" >&2
     else
-        mv -T "$1" "$1.damaged"
-        echo "error: $1.damaged cannot be restored; check its volume" >&2
+        mv -T "$1" "$1.$now.damaged"
+        echo "error: $1.$now.damaged cannot be restored; check its volume" >&2
         has_lost=yes
     fi
     rm -rf "$dir/.trial"
@@ -78,25 +81,28 @@ mend() {
 
 now=$(date -u +%Y-%m-%dT%H%M%SZ)
 release=$(bank --version)
-# The earlier release may be unable to restore what this one writes.
-if [ "$(cat "$dir/release" 2>/dev/null)" != "$release" ]; then
-    if [ -e "$dir/latest/backup.json" ]; then
+# The earlier release may be unable to restore what this one writes. Its job updates `latest`, but not `release`.
+checks_all=
+if [ -e "$dir/latest/backup.json" ]; then
+    if [ "$(cat "$dir/release" 2>/dev/null)" != "$release" ] || [ -n "$(find "$dir/latest/backup.json" -newer "$dir/release")" ]; then
         keep "$dir/before-upgrade" "$now" $keep_upgrades
         echo "kept the last backup of the earlier release as $dir/before-upgrade/$now"
+        echo "$release" >"$dir/release"
+        checks_all=yes
     fi
-    mkdir -p "$dir"
-    echo "$release" >"$dir/release"
 fi
 
 bank backup --config "$config" --to "$dir/latest" --no-report
+echo "$release" >"$dir/release"
 bank backup verify "$dir/latest"
 
-# The newest generation has every file that generations share. It is repaired last, so an interrupted job leaves it damaged.
+# Each run checks the newest generation, which has every shared file, and a random one. The newest is repaired last, so an
+# interrupted job leaves it damaged.
 has_lost=
-newest=$(printf '%s\n' "$dir"/hourly/[0-9]*Z | sort | tail -n 1)
-if ! is_intact "$newest"; then
-    for generation in "$dir"/before-upgrade/[0-9]*Z "$dir"/daily/[0-9]*[0-9] "$dir"/hourly/[0-9]*Z; do
-        if [ -d "$generation" ] && ! is_intact "$generation"; then
+set -- "$dir"/before-upgrade/[0-9]*Z "$dir"/daily/[0-9]*[0-9] "$dir"/hourly/[0-9]*Z
+if [ -n "$checks_all" ] || is_damaged "$(printf '%s\n' "$@" | tail -n 1)" || is_damaged "$(shuf -n 1 -e -- "$@")"; then
+    for generation; do
+        if is_damaged "$generation"; then
             mend "$generation"
         fi
     done

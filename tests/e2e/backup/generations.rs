@@ -143,9 +143,10 @@ fn interop_the_job_repairs_its_generations_or_fails() {
     }
     let dir = PathBuf::from(bank.beside("backups"));
     run_job(&bank.place, &dir).with_code(0);
-    let shared =
-        fs::File::options().write(true).open(dir.join("latest/shard-1.journal/journal-0000000000000000"));
-    shared.and_then(|file| file.write_all_at(b"rotten", 200)).expect("a file");
+    for path in generations(&dir.join("latest/shard-1.journal")) {
+        let shared = fs::File::options().write(true).open(path);
+        shared.and_then(|file| file.write_all_at(b"rotten", 200)).expect("a file");
+    }
     assert!(run_job(&bank.place, &dir).with_code(0).err.contains("is repaired"));
     for generation in ["hourly", "daily"].iter().flat_map(|folder| generations(&dir.join(folder))) {
         run(&["backup", "verify", &generation.display().to_string()]).with_code(0);
