@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use super::disk::Disk;
-use super::format::{BlockContent, IDENTITY};
+use super::format::{BlockContent, IDENTITY, segment_name};
 use super::metadata_copies::{self, SPARE};
 use super::recover::{check_segment, damaged_file};
 use super::snapshot::{self, RecoveryStart};
@@ -89,6 +89,11 @@ impl<D: Disk> Wal<D> {
     pub(crate) fn missing_files(&self) -> Option<MissingFiles<'_>> {
         let unwritable = self.census.obstacle.as_deref().map(MissingFiles::Unwritable);
         unwritable.or(self.census.needs_snapshot.then_some(MissingFiles::UntilSnapshot))
+    }
+
+    /// Whether the snapshot that replaces lost files is being written.
+    pub(crate) fn is_replacing_files(&self) -> bool {
+        self.census.needs_snapshot && self.writing.is_some()
     }
 
     /// Checks the next file, if that is due. `applied` is the slot of the state in memory. Call
@@ -211,10 +216,17 @@ impl<D: Disk> Wal<D> {
                 check(&held_level::file_name(level), &|_| true)
             }
             NeededFile::Snapshot(slot) if self.snapshots.contains(slot) => {
-                snapshot::open(disk, slot, &self.identity, false).map(drop)
+                let opened = snapshot::open(disk, slot, &self.identity, false)?;
+                check(&snapshot::name(slot), &|file| opened.has_last_piece(file))
             }
             NeededFile::Segment(number) if self.needed_segments().contains(&number) => {
-                check_segment(disk, number, self.identity, self.segment_bytes)
+                check_segment(disk, number, self.identity, self.segment_bytes)?;
+                let name = segment_name(number);
+                let mut open = (self.end.segment..).zip([&self.active].into_iter().chain(self.ahead.files()));
+                match open.any(|(of, file)| of == number && !disk.leads_to(&name, file)) {
+                    true => Err(damaged_file(&name, None, "a copy has replaced it")),
+                    false => Ok(()),
+                }
             }
             _ => Ok(()),
         }

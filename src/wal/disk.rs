@@ -42,6 +42,11 @@ pub trait Disk {
         Ok(())
     }
 
+    /// Whether `name` still leads to the open file, and not to a copy that has replaced it (W5).
+    fn leads_to(&self, _name: &str, _file: &Self::File) -> bool {
+        true
+    }
+
     /// Frees a part of the space of large removed files, on disks where freeing all at once would
     /// take long. Call this periodically.
     fn reclaim(&self) {}
@@ -225,6 +230,18 @@ impl FileDisk {
         Ok(())
     }
 
+    /// Returns the path of a directory entry that is to be changed. If another directory has taken
+    /// the place of this one, the disk acts as if it were full, so that the server keeps its state
+    /// in memory (W5).
+    fn entry_to_change(&self, name: &str) -> io::Result<PathBuf> {
+        self.check_writable()?;
+        if self.open.as_ref().is_some_and(|open| !leads_to(&self.dir, open)) && self.dir.is_dir() {
+            let text = format!("another directory has replaced {}", self.dir.display());
+            return Err(io::Error::new(io::ErrorKind::QuotaExceeded, text));
+        }
+        Ok(self.dir.join(name))
+    }
+
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -253,8 +270,7 @@ impl Disk for FileDisk {
     type File = RealFile;
 
     fn create(&self, name: &str) -> io::Result<RealFile> {
-        let path = self.dir.join(name);
-        self.check_writable()?;
+        let path = self.entry_to_change(name)?;
         let opened = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
         self.file(path, opened.map_err(map_descriptor_shortage))
     }
@@ -288,8 +304,7 @@ impl Disk for FileDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let path = self.dir.join(name);
-        self.check_writable()?;
+        let path = self.entry_to_change(name)?;
         let large = OpenOptions::new().write(true).open(&path).ok();
         let large = large.filter(|file| file.metadata().is_ok_and(|data| data.len() > RECLAIMED_AT_ONCE));
         fs::remove_file(&path).map_err(|e| with_path(&path, e))?;
@@ -310,6 +325,10 @@ impl Disk for FileDisk {
         Ok(())
     }
 
+    fn leads_to(&self, name: &str, file: &RealFile) -> bool {
+        leads_to(&self.dir.join(name), &file.file)
+    }
+
     fn reclaim(&self) {
         let mut removed = self.removed.lock();
         let Some(file) = removed.last() else { return };
@@ -321,8 +340,7 @@ impl Disk for FileDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let path = self.dir.join(from);
-        self.check_writable()?;
+        let path = self.entry_to_change(from)?;
         fs::rename(&path, self.dir.join(to)).map_err(|e| with_path(&path, e))
     }
 

@@ -85,6 +85,11 @@ impl<F: DiskFile> SegmentsAhead<F> {
         self.group_bytes = (15 * self.group_bytes + bytes) / 16;
     }
 
+    /// The files of the segments that are ready, in order.
+    pub(super) fn files(&self) -> impl Iterator<Item = &F> {
+        self.ready.iter()
+    }
+
     /// The number of segments that are ready.
     pub(crate) fn count(&self) -> u32 {
         self.ready.len() as u32

@@ -219,6 +219,8 @@ impl<D: Disk> Wal<D> {
     fn retire_segments(&mut self, needed: u32) -> io::Result<()> {
         let audit = self.retention.audit_bytes.div_ceil(self.segment_bytes);
         let mut first = needed.saturating_sub(u32::try_from(audit).unwrap_or(u32::MAX)).max(self.retired);
+        // W5: the audit log has no gaps, so it begins after a lost segment.
+        first = first.max(needed.min(self.census.last_lost_segment + 1));
         if let Some(max_age) = self.retention.audit_age {
             let old = |segment| match self.disk.age(&segment_name(segment)) {
                 // The segment was lost to damage long ago (W2).

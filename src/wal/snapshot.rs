@@ -175,6 +175,13 @@ impl Snapshot {
         })
     }
 
+    /// Whether the last piece has a header. An interrupted copy has zeros there (W5).
+    pub(super) fn has_last_piece(&self, file: &impl DiskFile) -> bool {
+        let mut header = [0; PIECE_HEADER as usize];
+        let offset = self.piece_offset(self.info.pieces().saturating_sub(1));
+        file.read_at(&mut header, offset).is_ok() && header.iter().any(|byte| *byte != 0)
+    }
+
     fn piece_offset(&self, n: u64) -> u64 {
         BLOCK + n * (PIECE_HEADER + u64::from(self.info.piece_bytes))
     }

@@ -160,7 +160,9 @@ impl<D: Disk> Wal<D> {
     pub(super) fn store_memory_again(&mut self) -> io::Result<()> {
         let (reincarnation, memory) = self.witness.newest.clone();
         for _ in WITNESS {
-            self.store_memory(reincarnation, &memory)?;
+            if !self.store_memory(reincarnation, &memory)? {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
         }
         Ok(())
     }

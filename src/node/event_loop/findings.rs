@@ -100,7 +100,9 @@ impl<D: SharedDisk> Node<D> {
         let is_following = |peer: &NodeId| state.shard.replica().hears(now, *peer);
         let followers: Vec<NodeId> = self.peers.iter().copied().filter(is_following).collect();
         let election = state.shard.timeouts().election();
-        if let Some(successor) = self.unreachable.choose_successor(now, self.me, &followers, election) {
+        let is_fit = |peer| state.shard.is_fit_successor(now, peer);
+        if let Some(successor) = self.unreachable.choose_successor(now, self.me, &followers, is_fit, election)
+        {
             log::warn!(
                 "{}: no follower reaches its client address, so it hands over to {successor}",
                 self.me

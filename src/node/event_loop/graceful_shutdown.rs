@@ -56,7 +56,10 @@ impl<D: SharedDisk> Node<D> {
         received: &mut Vec<ReceivedItem>,
     ) -> bool {
         let Some(shutdown) = &mut self.shutdown else { return false };
-        if self.is_disconnected || now >= shutdown.deadline {
+        if self.is_disconnected || now >= shutdown.deadline && !state.wal.is_replacing_files() {
+            if state.wal.missing_files().is_some() {
+                log::error!("{} stops although it has lost files; its next start needs its peers", self.me);
+            }
             return true;
         }
         if !state.shard.may_stop(now) && now < shutdown.transfer_deadline {

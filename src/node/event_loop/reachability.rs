@@ -20,7 +20,6 @@ pub(super) struct UnreachableReports {
     /// For each reporter, the time of its last report, and the servers that it cannot reach.
     reports: BTreeMap<NodeId, (Time, Vec<NodeId>)>,
     next_attempt: Time,
-    attempts: usize,
 }
 
 impl UnreachableReports {
@@ -43,6 +42,7 @@ impl UnreachableReports {
         now: Time,
         leader: NodeId,
         followers: &[NodeId],
+        is_fit: impl Fn(NodeId) -> bool,
         election: Duration,
     ) -> Option<NodeId> {
         if now < self.next_attempt || !followers.iter().all(|by| self.is_reported(now, *by, leader)) {
@@ -52,10 +52,7 @@ impl UnreachableReports {
             let mut others = followers.iter().chain([&leader]).filter(|by| *by != server);
             !self.is_reported(now, *server, *server) && others.any(|by| !self.is_reported(now, *by, *server))
         };
-        let usable: Vec<NodeId> = followers.iter().copied().filter(is_usable).collect();
-        // The last choice may have been unable to lead.
-        let successor = usable[self.attempts.checked_rem(usable.len())?];
-        self.attempts += 1;
+        let successor = followers.iter().copied().filter(is_usable).find(|server| is_fit(*server))?;
         self.next_attempt = now + election * ATTEMPT_ELECTIONS;
         Some(successor)
     }
@@ -72,7 +69,9 @@ mod tests {
             reports.record(Time(0), from, &servers.iter().copied().map(NodeId).collect::<Vec<_>>());
         }
         let followers = [NodeId(2), NodeId(3)];
-        let mut choose = || reports.choose_successor(Time(0) + age, NodeId(1), &followers, REPORT_LIFETIME);
+        assert_eq!(reports.choose_successor(Time(0), NodeId(1), &followers, |_| false, age), None);
+        let mut choose =
+            || reports.choose_successor(Time(0) + age, NodeId(1), &followers, |_| true, REPORT_LIFETIME);
         let first = choose();
         assert_eq!(choose(), None, "the next attempt waits");
         first.map(|server| server.0)

@@ -129,6 +129,13 @@ impl Shard {
         }
     }
 
+    /// Whether `peer` could take over from this leader, and no other server is preferable.
+    pub(crate) fn is_fit_successor(&self, now: Time, peer: NodeId) -> bool {
+        let is_preferred = |other| self.prefers_successor(now, other);
+        self.replica.successor(now, |other| other == peer).is_some()
+            && (is_preferred(peer) || self.replica.successor(now, is_preferred).is_none())
+    }
+
     /// Handles a change of leadership, if there was one: answers all requests that waited for this
     /// server as the old leader, and sets up its state if it is the new leader.
     pub(super) fn handle_leadership_change(&mut self, now: Time, out: &mut Output) {

@@ -52,6 +52,7 @@ fn a_late_message_of_a_removed_disk_does_not_overtake_an_undecided_rejoin() {
         _ => None,
     });
 
+    world.server(replaced).removed_disk = None;
     world.exchange_disk(replaced);
     pass_without_decisions(&mut world, leader, voter, 2000);
     world.stall(replaced, 10_000_000);

@@ -22,8 +22,8 @@ use source::{Named, Source, code_of, paths, tokens, without_tests};
 
 /// The import rule: a part may use only the parts in earlier rows, and a pure part only pure ones.
 const LAYERS: &[&[&str]] = &[
-    &["base::types", "base::hash", "base::os", "base::data_files"],
-    &["base::config", "base::metrics", "base::clock", "base::usage", "base::patience"],
+    &["base::types", "base::hash", "base::os"],
+    &["base::config", "base::metrics", "base::clock", "base::usage", "base::patience", "base::data_files"],
     &["ledger", "base::codec", "base::worker"],
     &["bank::tables", "gateway::failure"],
     &["bank::command"],

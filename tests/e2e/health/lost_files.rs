@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use shardpaxosbank::internal::data_files::FileKind;
 use shardpaxosbank::internal::wal::{ExpectedIdentity, FileDisk, Overlay, Wal};
 use shardpaxosbank::types::NodeId;
@@ -73,8 +74,13 @@ impl Watched {
 #[cfg_attr(feature = "full", test)]
 fn each_kind_of_file_is_replaced_or_reported() {
     let mut tiered = Tiered::start();
-    let bank = &tiered.paid.bank;
     for kind in FileKind::ALL {
+        // A status lists only the first faults since the start.
+        if kind == FileKind::Index {
+            tiered.restart();
+            tiered.paid.bank.is_well();
+        }
+        let bank = &tiered.paid.bank;
         use FileKind::*;
         let (servers, has_content) = match kind {
             Identity | SyncPoint | SecondCopies | Witness | Snapshot | Segment | ColdPath => {
@@ -100,6 +106,7 @@ fn each_kind_of_file_is_replaced_or_reported() {
             }
         }
     }
+    let bank = &tiered.paid.bank;
     let copy = bank.all.dir.path().join("copy").display().to_string();
     bank.is_well();
     run(&["backup", "--config", &bank.all.path, "--to", &copy]).with_code(0);
@@ -128,13 +135,47 @@ fn a_cluster_that_loses_its_logs_serves_after_a_restart() {
 }
 
 #[test]
+fn a_copy_of_the_open_segment_and_half_a_snapshot_count_as_lost() {
+    let mut bank = Watched::start(1, "");
+    bank.answers(1, "TRANSFER 1 2 3 KEY before", "+OK");
+    bank.all.agree();
+    for segment in SERVERS.map(|server| bank.all.place(server).join("wal-00000001.seg")) {
+        let copy = bank.all.dir.path().join("copy");
+        fs::copy(&segment, &copy).and_then(|_| fs::rename(&copy, &segment)).expect("a copy");
+    }
+    bank.answers(1, "TRANSFER 1 2 4 KEY after", "+OK");
+    for server in SERVERS {
+        bank.has_again(server, FileKind::Snapshot, true);
+        for path in bank.files(server, FileKind::Snapshot) {
+            let file = File::options().write(true).open(path).expect("a snapshot");
+            let length = file.metadata().expect("a length").len() as usize;
+            file.write_all_at(&vec![0; length - 4096], 4096).expect("room");
+        }
+    }
+    for server in SERVERS {
+        let place = bank.all.place(server).display().to_string();
+        eventually("W5: an intact directory", || {
+            (run(&["wal", "verify", &place]).code == Some(0)).then_some(())
+        });
+        bank.could_restart(server);
+    }
+    for server in SERVERS {
+        bank.all.kill(server);
+    }
+    bank.started().answers(1, "BALANCE 2", ":107");
+}
+
+#[test]
 fn a_server_writes_nothing_into_a_directory_that_has_taken_the_place_of_its_own() {
     let bank = Watched::start(1, "");
     let place = bank.all.place(3);
     let moved = place.with_extension("moved");
-    fs::rename(&place, &moved).and_then(|()| fs::create_dir(&place)).expect("a directory");
+    fs::create_dir(&moved).expect("a directory");
+    renameat_with(CWD, &place, CWD, &moved, RenameFlags::EXCHANGE).expect("an exchange");
     bank.readyz_says(3, 503, "files-lost");
     bank.status_says(1, "was moved or removed");
     bank.record_when(3, "files-lost", 0.0).fires("BankFault", r#"kind="files-lost""#);
-    assert!(bank.files(3, FileKind::Identity).is_empty(), "W5");
+    bank.answers(1, "TRANSFER 1 2 7 KEY once", "+OK");
+    bank.all.agree();
+    assert_eq!(fs::read_dir(&place).expect("a directory").count(), 0, "W5");
 }
