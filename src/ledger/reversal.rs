@@ -114,7 +114,15 @@ fn short_hash(text: &str) -> String {
     URL_SAFE_NO_PAD.encode(&sha256::of(&[text.as_bytes()])[..HASH_BYTES])
 }
 
-fn key_stem(entry: &Entry) -> Option<String> {
+/// Returns an account whose statement has the original of a valid reversal, and the [`key_stem`] of
+/// that original. The payer is preferred, because a customer has fewer lines than a shop.
+pub(crate) fn trace_of_original(reversal: &Request) -> (&Account, &str) {
+    let NamedTransfer { from, to, .. } = &reversal.transfers[0];
+    (if to.is_world() { from } else { to }, &reversal.key.as_deref().unwrap_or_default()[..STEM_BYTES])
+}
+
+/// Returns the beginning of the key that the reversal of `entry` has.
+pub(crate) fn key_stem(entry: &Entry) -> Option<String> {
     Some(format!("{KEY_PREFIX}{}", short_hash(&format!("{}\n{}", entry.account.as_ref()?, entry.key))))
 }
 

@@ -36,7 +36,8 @@ pub fn quoted(path: &Path) -> String {
 }
 
 /// Quotes a text as one shell word, if it needs quotes.
-pub(crate) fn shell_word(text: String) -> String {
+pub(crate) fn shell_word(text: impl Into<String>) -> String {
+    let text = text.into();
     match !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-+,:@=%".contains(c)) {
         true => text,
         false => format!("'{}'", text.replace('\'', r"'\''")),
@@ -92,7 +93,7 @@ mod tests {
             ["my/cluster.toml", "cluster.toml", "my/a.toml", "Bob's bank/cluster.toml", "-x/cluster.toml"];
         let expected = ["my", "cluster.toml", "my/a.toml", r"'Bob'\''s bank'", "./-x"];
         assert_eq!(paths.map(|path| argument(Path::new(path))), expected);
-        let typed = ["--cross=0.5", "my dir", ""].map(|word| shell_word(word.into()));
+        let typed = ["--cross=0.5", "my dir", ""].map(shell_word);
         assert_eq!(typed, ["--cross=0.5", "'my dir'", "''"]);
     }
 }

@@ -107,6 +107,7 @@ fn overlapping_statements_book_each_row_once() {
     import_text(&all, &start, &flags).with_code(0);
     let ran = import_text(&all, &whole, &flags).with_code(0);
     assert!(ran.out.contains("1 new, 3 already there") && !ran.err.contains("warning"), "{ran:?}");
+    assert!(ran.err.ends_with("net 1293.10\n"), "{ran:?}");
     assert_eq!(sorted_accounts(&all), ["alice/EUR,129310,none,open"]);
 }
 

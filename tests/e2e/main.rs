@@ -51,6 +51,7 @@ mod power;
 mod pressure;
 mod printing;
 mod process;
+mod proposals;
 mod reading;
 mod recover;
 mod requests;

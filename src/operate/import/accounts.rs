@@ -89,10 +89,8 @@ fn open(bank: &Bank, needed: &[Needed], limit: Limit, args: &ImportArgs) -> Resu
     if !opened.is_empty() {
         let names = joined(opened.iter().take(MAX_LISTED));
         let more = if opened.len() > MAX_LISTED { ", …" } else { "" };
-        args.note(&format!(
-            "opened {} with the limit {limit}: {names}{more}",
-            count(opened.len() as u64, "account")
-        ));
+        let accounts = count(opened.len() as u64, "account");
+        args.note(&format!("opened {accounts} with the limit {limit}: {names}{more}"));
     }
     if let Some(error) = denial {
         args.warn(&format!("some accounts stay as they are, even if they are missing: {error}"));

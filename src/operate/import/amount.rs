@@ -151,15 +151,8 @@ impl AmountParser {
 
 /// Returns the sign of the number in a cell as -1, 0 or 1, without needing to know its spelling.
 pub(super) fn sign_of(text: &str) -> i64 {
-    let is_negative = plain(text).contains(['-', '(']);
-    let is_zero = !text.contains(|c| matches!(c, '1'..='9'));
-    if is_zero {
-        0
-    } else if is_negative {
-        -1
-    } else {
-        1
-    }
+    let sign = if plain(text).contains(['-', '(']) { -1 } else { 1 };
+    if text.contains(|c| matches!(c, '1'..='9')) { sign } else { 0 }
 }
 
 /// Returns the most common currency that uses the symbol in `text`, if it has a symbol.

@@ -4,18 +4,19 @@
 //! of them has to explain all balances. The amount of a row without a balance is included in the
 //! next balance.
 //!
-//! The oldest balance cannot be checked. The check also restarts after a repeated header, and after
-//! a row with a balance that `--skip-rows` leaves out.
+//! The oldest balance cannot be checked, and the check restarts after a repeated header. A row that
+//! `--skip-rows` leaves out must not have changed the balance.
 
 use std::collections::HashMap;
 
 use super::amount::AmountUnit;
-use super::layout::Column;
-use super::mistake::{ImportMistake, Occurrences};
+use super::ignored::is_unsettled;
+use super::layout::{Column, SkippedRows};
+use super::mistake::{Culprit, ImportMistake, Occurrences};
 use super::reading::RowParser;
-use super::table::shell_word;
 use crate::base::print::layout::count;
 use crate::ledger::Account;
+use crate::operate::configuration::shell_word;
 use crate::operate::csv::CsvRow;
 
 pub(super) const SKIP_CHECK: &str = "--column balance= skips this check";
@@ -45,7 +46,7 @@ struct Checkpoint {
     change: i128,
     /// The fee from `--column fee`, which has been subtracted from `change`.
     fee: i128,
-    /// The figures in the [ignored columns of amounts](super::survey::Survey::ignored_amounts).
+    /// The figures in the [ignored columns of amounts](super::survey::CsvSurvey::ignored_amounts).
     ignored: Vec<i128>,
 }
 
@@ -55,20 +56,34 @@ struct Chain {
     last: Option<Checkpoint>,
     /// The rows without a balance since `last`, as (first line, sum of their changes).
     between: Option<(usize, i128)>,
+    left_out: Vec<LeftOutRow>,
+}
+
+/// A row that `--skip-rows` leaves out.
+#[derive(Clone)]
+struct LeftOutRow {
+    line: usize,
+    rows: SkippedRows,
+    change: i128,
+    balance: Option<i128>,
 }
 
 /// One interpretation of how the balances follow from the rows, and how well it fits.
+#[derive(Default)]
 struct Interpretation {
     is_newest_first: bool,
-    /// Whether the balance is what the holder owes, so that a debit raises it.
-    is_debt: bool,
+    /// This is -1 if the balance is what the holder owes, so that a debit raises it, or else 1.
+    sign: i128,
     differences: u64,
     /// The number of differences for which no cause was found.
     unexplained: u64,
-    /// The line and the description of the first difference.
-    first: Option<(usize, String)>,
+    /// The line, the description and the culprit of the first difference.
+    first: Option<(usize, String, Option<Culprit>)>,
+    /// A row that is left out, although it has changed the balance.
+    gap: Option<LeftOutRow>,
 }
 
+#[derive(Default)]
 pub(super) struct BalanceChecker {
     chains: HashMap<Account, Chain>,
     interpretations: Vec<Interpretation>,
@@ -84,28 +99,21 @@ impl BalanceChecker {
         // debt. In other files, that interpretation would hide swapped columns.
         let may_be_debt = parser.header.has(Column::Debit) && !parser.header.has(Column::Credit);
         let mut interpretations = Vec::new();
-        for is_debt in [false, true].into_iter().filter(|is_debt| may_be_debt || !is_debt) {
-            for is_newest_first in [false, true] {
-                interpretations.push(Interpretation {
-                    is_newest_first,
-                    is_debt,
-                    differences: 0,
-                    unexplained: 0,
-                    first: None,
-                });
-            }
+        for sign in [1, -1].into_iter().filter(|sign| may_be_debt || *sign > 0) {
+            let of_order = |is_newest_first| Interpretation { is_newest_first, sign, ..Default::default() };
+            interpretations.extend([false, true].map(of_order));
         }
-        BalanceChecker {
-            chains: HashMap::new(),
-            interpretations,
-            header_line: 0,
-            unchecked_at_top: Occurrences::default(),
-        }
+        BalanceChecker { interpretations, ..Default::default() }
     }
 
     /// Restarts the check after a row whose effect on the balance is not known.
     pub(super) fn restart(&mut self) {
-        self.chains.clear();
+        for (_, chain) in self.chains.drain() {
+            let Some(last) = &chain.last else { continue };
+            for interpretation in &mut self.interpretations {
+                interpretation.check_end(&chain, last, !interpretation.is_newest_first);
+            }
+        }
     }
 
     pub(super) fn add(
@@ -125,6 +133,13 @@ impl BalanceChecker {
         let unit = parser.unit(row, &account)?;
         let change = i128::from(parser.change(row, unit)?);
         let chain = self.chains.entry(account.clone()).or_default();
+        if let Some(number) = parser.header.skips(row).next() {
+            let balance = parser.balance(row, unit).ok().flatten().map(i128::from);
+            let rows = parser.layout.skipped_rows[number].clone();
+            let line = row.line;
+            chain.left_out.extend((change != 0).then_some(LeftOutRow { line, rows, change, balance }));
+            return Ok(());
+        }
         let Some(balance) = parser.balance(row, unit)? else {
             chain.between.get_or_insert((row.line, 0)).1 += change;
             return Ok(());
@@ -132,16 +147,13 @@ impl BalanceChecker {
         let ignored = ignored_figures(parser, row, unit);
         let fee = i128::from(parser.change_before_fee(row, unit)?) - change;
         let below = Checkpoint { line: row.line, balance: balance.into(), change, fee, ignored };
-        match (&chain.last, chain.between.take()) {
-            (Some(above), between) => {
-                for interpretation in &mut self.interpretations {
-                    interpretation.compare(parser, unit, above, &below, between);
-                }
-            }
-            (None, Some((line, _))) => self.unchecked_at_top.add(|| unchecked_warning(line)),
-            (None, None) => {}
+        for interpretation in &mut self.interpretations {
+            interpretation.compare(parser, unit, chain, &below);
         }
-        chain.last = Some(below);
+        if let (None, Some((line, _))) = (&chain.last, chain.between) {
+            self.unchecked_at_top.add(|| unchecked_warning(line));
+        }
+        *chain = Chain { last: Some(below), ..Chain::default() };
         Ok(())
     }
 
@@ -151,58 +163,71 @@ impl BalanceChecker {
     ///
     /// The balances do not match the rows. The error is the first difference under the
     /// interpretation that fits best.
-    pub(super) fn finish(self) -> Result<Option<String>, ImportMistake> {
-        let fitting = || self.interpretations.iter().filter(|interpretation| interpretation.differences == 0);
-        // If the balances fit in both directions of time, either end may have the newest rows.
-        let may_be_newest_first = fitting().any(|interpretation| interpretation.is_newest_first);
-        let may_be_oldest_first = fitting().any(|interpretation| !interpretation.is_newest_first);
-        let best = self
-            .interpretations
-            .into_iter()
-            .min_by_key(|interpretation| (interpretation.unexplained, interpretation.differences));
-        let best = best.expect("there are two directions of time");
-        if let Some((line, what)) = best.first {
-            let all = count(best.differences, "difference");
-            return Err(ImportMistake::at(line, format!("{what}\nthe balances show {all}; {SKIP_CHECK}")));
-        }
+    pub(super) fn finish(mut self) -> Result<Option<String>, ImportMistake> {
         let checked = self.chains.values().filter(|chain| chain.last.is_some());
-        let at_bottom =
-            checked.filter_map(|chain| chain.between).min().map(|(line, _)| unchecked_warning(line));
-        let at_top = self.unchecked_at_top.note().filter(|_| may_be_newest_first);
-        let warnings = at_top.into_iter().chain(at_bottom.filter(|_| may_be_oldest_first));
+        let at_bottom = checked.filter_map(|chain| chain.between).min();
+        self.restart();
+        let best = self.interpretations.iter().min_by_key(|one| (one.unexplained, one.differences));
+        if let Some(Interpretation { first: Some((line, what, culprit)), differences, .. }) = best {
+            let what =
+                format!("{what}\nthe balances show {}; {SKIP_CHECK}", count(*differences, "difference"));
+            return Err(ImportMistake::Line(*line, what, culprit.clone()));
+        }
+        // If the balances fit in both directions of time, either end may have the newest rows.
+        let fitting = || self.interpretations.iter().filter(|one| one.differences == 0);
+        if let Some(LeftOutRow { line, rows, .. }) = fitting().find_map(|one| one.gap.clone()) {
+            let flag = rows.flag();
+            let what = format!("this row has changed the balance, so remove {flag} to book it; {SKIP_CHECK}");
+            return Err(ImportMistake::blaming(Culprit::Skipped(flag), line, what));
+        }
+        let at_top = self.unchecked_at_top.note().filter(|_| fitting().any(|one| one.is_newest_first));
+        let at_bottom = at_bottom.filter(|_| fitting().any(|one| !one.is_newest_first));
+        let warnings = at_top.into_iter().chain(at_bottom.map(|(line, _)| unchecked_warning(line)));
         Ok(warnings.reduce(|top, bottom| format!("{top}\n{bottom}")))
     }
 }
 
 impl Interpretation {
-    /// Compares two successive balances of an account. `above` comes before `below` in the file,
-    /// and `between` is as in [`Chain`].
-    fn compare(
-        &mut self,
-        parser: &RowParser,
-        unit: AmountUnit,
-        above: &Checkpoint,
-        below: &Checkpoint,
-        between: Option<(usize, i128)>,
-    ) {
-        let (earlier, later) = if self.is_newest_first { (below, above) } else { (above, below) };
-        let moved = (later.balance - earlier.balance) * if self.is_debt { -1 } else { 1 };
-        let booked = later.change + between.map_or(0, |(_, sum)| sum);
+    /// Returns the row that is left out although its balance follows from `earlier` and its amount.
+    fn moving_row<'a>(&self, chain: &'a Chain, earlier: &Checkpoint) -> Option<&'a LeftOutRow> {
+        chain.left_out.iter().find(|row| row.balance == Some(earlier.balance + self.sign * row.change))
+    }
+
+    /// Checks the rows that are left out beyond the newest or the oldest row that is booked.
+    fn check_end(&mut self, chain: &Chain, end: &Checkpoint, is_newest: bool) {
+        let opens = |row: &&LeftOutRow| row.balance == Some(row.change) && is_unsettled(&row.rows.value);
+        let row = if is_newest { self.moving_row(chain, end) } else { chain.left_out.iter().find(opens) };
+        self.gap = self.gap.take().or(row.cloned());
+    }
+
+    /// Compares the balance of `below` with the last one of its account.
+    fn compare(&mut self, parser: &RowParser, unit: AmountUnit, chain: &Chain, below: &Checkpoint) {
+        let (earlier, later) = match (&chain.last, self.is_newest_first) {
+            (Some(above), true) => (below, above),
+            (Some(above), false) => (above, below),
+            (None, is_newest) => return self.check_end(chain, below, is_newest),
+        };
+        let moved = (later.balance - earlier.balance) * self.sign;
+        let booked = later.change + chain.between.map_or(0, |(_, sum)| sum);
         if moved == booked {
             return;
         }
-        let cause = likely_cause(parser, later, moved, booked, between);
+        let filling = chain.left_out.iter().find(|row| row.change == moved - booked);
+        if let Some(row) = self.moving_row(chain, earlier).or(filling) {
+            self.gap.get_or_insert_with(|| row.clone());
+            return;
+        }
+        let mut culprit = None;
+        let cause = likely_cause(parser, later, moved, booked, chain.between, &mut culprit);
         self.differences += 1;
         self.unexplained += u64::from(cause.is_none());
         self.first.get_or_insert_with(|| {
             let cause = cause.unwrap_or_else(|| "a row may be missing, doubled or out of order".into());
-            let what = format!(
-                "the balance differs by {} from that of line {}, but {} would be booked; {cause}",
-                shown(moved, unit),
-                earlier.line,
-                shown(booked, unit)
-            );
-            (later.line, what)
+            let [moved, booked] = [moved, booked].map(|figure| shown(figure, unit.decimals));
+            let place = format!("from that of line {}", earlier.line);
+            let what =
+                format!("the balance differs by {moved} {place}, but {booked} would be booked; {cause}");
+            (later.line, what, culprit)
         });
     }
 }
@@ -215,6 +240,7 @@ fn likely_cause(
     moved: i128,
     booked: i128,
     between: Option<(usize, i128)>,
+    culprit: &mut Option<Culprit>,
 ) -> Option<String> {
     if let Some((line, _)) = between
         && moved == row.change
@@ -225,7 +251,7 @@ fn likely_cause(
     }
     let column_with = |figure: i128| {
         let index = row.ignored.iter().position(|ignored| figure != 0 && ignored.abs() == figure.abs())?;
-        Some(parser.header.label(parser.ignored_amounts()[index]))
+        Some(parser.header.label(parser.survey.ignored_amounts[index]))
     };
     let gap = moved - booked;
     if gap == row.fee {
@@ -236,24 +262,21 @@ fn likely_cause(
             "the row is read in the wrong direction, so check the columns of debits and credits".into(),
         );
     }
-    if let Some(name) = column_with(moved)
-        && row.change != 0
-    {
-        return Some(format!(
-            "the column {name:?} has that amount, so try --column amount={}",
-            shell_word(&name)
-        ));
+    if let Some(name) = column_with(moved).filter(|_| row.change != 0) {
+        let flag = format!("--column amount={}", shell_word(&name));
+        return Some(format!("the column {name:?} has that amount, so try {flag}"));
     }
-    let name = column_with(gap)?;
+    let name = column_with(gap).filter(|_| moved != 0)?;
     if parser.header.has(Column::Fee) {
         return Some(format!("the column {name:?} has the difference"));
     }
+    *culprit = Some(Culprit::UnreadFee(name.clone()));
     Some(format!("the column {name:?} has the difference, so try --column fee={}", shell_word(&name)))
 }
 
 fn ignored_figures(parser: &RowParser, row: &CsvRow, unit: AmountUnit) -> Vec<i128> {
-    let figure = |index: &usize| parser.figure(&row.cells.get(*index)?.text, unit);
-    parser.ignored_amounts().iter().map(|index| figure(index).map_or(0, i128::from)).collect()
+    let figure = |index: &usize| parser.survey.amounts.parse_signed(&row.cells.get(*index)?.text, unit).ok();
+    parser.survey.ignored_amounts.iter().map(|index| figure(index).map_or(0, i128::from)).collect()
 }
 
 fn unchecked_warning(line: usize) -> String {
@@ -263,8 +286,8 @@ fn unchecked_warning(line: usize) -> String {
 }
 
 /// Formats signed minor units in the unit of the file.
-fn shown(minor: i128, unit: AmountUnit) -> String {
-    let places = unit.decimals.unwrap_or(0);
+pub(super) fn shown(minor: i128, decimals: Option<usize>) -> String {
+    let places = decimals.unwrap_or(0);
     let digits = format!("{:0width$}", minor.unsigned_abs(), width = places + 1);
     let (whole, fraction) = digits.split_at(digits.len() - places);
     let sign = if minor < 0 { "-" } else { "" };

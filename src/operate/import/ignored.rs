@@ -4,9 +4,11 @@
 use super::amount::{currency_of_symbol, sign_of};
 use super::balances::is_balance_name;
 use super::date::is_date;
-use super::layout::{Column, CsvLayout};
+use super::layout::{Column, CsvLayout, SkippedRows};
+use super::reading::RowParser;
 use super::survey::sign_of_direction;
-use super::table::{CsvHeader, shell_word};
+use super::table::CsvHeader;
+use crate::operate::configuration::shell_word;
 use crate::operate::csv::CsvRow;
 use crate::runner::set_file::cell::excerpt;
 use crate::runner::set_file::text::plain;
@@ -38,6 +40,7 @@ const NETS: [&str; 3] = ["net", "netto", "netamount"];
 const FEES: [&str; 6] = ["fee", "fees", "commission", "gebühr", "gebühren", "frais"];
 const GROSSES: [&str; 5] = ["gross", "brutto", "grossamount", "amount", "betrag"];
 const OTHER_MONEY: [&str; 5] = ["tax", "vat", "debit", "credit", "interest"];
+const FEW_VALUES: usize = 12;
 
 fn has_word(name: &str, words: &[&str]) -> bool {
     name.split(|c: char| !c.is_alphanumeric()).any(|word| words.contains(&word))
@@ -52,6 +55,10 @@ pub(super) fn is_fee_name(name: &str) -> bool {
     has_word(name, &FEES)
 }
 
+pub(super) fn is_unsettled(text: &str) -> bool {
+    UNSETTLED.iter().any(|state| state.eq_ignore_ascii_case(text))
+}
+
 /// An example cell, as (line, text).
 type Example = (usize, String);
 
@@ -59,9 +66,9 @@ type Example = (usize, String);
 #[derive(Default)]
 struct ColumnSummary {
     index: usize,
-    first: Option<Example>,
-    /// The first cell that differs from `first`.
-    second: Option<Example>,
+    /// The first cell with each value, until there are more than [`FEW_VALUES`].
+    values: Vec<Example>,
+    cells: usize,
     has_non_number: bool,
     /// Whether some cell is not a word for a debit or a credit.
     has_non_direction: bool,
@@ -74,13 +81,10 @@ struct ColumnSummary {
 impl ColumnSummary {
     fn observe(&mut self, line: usize, text: &str) {
         let example = || (line, text.to_string());
-        match &self.first {
-            None => {
-                self.first = Some(example());
-                self.has_non_number = is_date(text) && has_decimals(text);
-            }
-            Some((_, first)) if self.second.is_none() && first != text => self.second = Some(example()),
-            Some(_) => {}
+        self.has_non_number |= self.cells == 0 && is_date(text) && has_decimals(text);
+        self.cells += 1;
+        if self.values.len() <= FEW_VALUES && self.values.iter().all(|(_, value)| value != text) {
+            self.values.push(example());
         }
         self.has_non_direction = self.has_non_direction || sign_of_direction(text).is_none();
         self.has_non_number = self.has_non_number || !is_number(text);
@@ -89,11 +93,17 @@ impl ColumnSummary {
             if self.non_zero.is_none() && sign_of(text) != 0 {
                 self.non_zero = Some(example());
             }
-        } else if UNSETTLED.iter().any(|state| state.eq_ignore_ascii_case(text))
+        } else if is_unsettled(text)
             && !self.unsettled.iter().any(|(_, state)| state.eq_ignore_ascii_case(text))
         {
             self.unsettled.push(example());
         }
+    }
+
+    fn unsettled_rows(&self, header: &CsvHeader) -> impl Iterator<Item = SkippedRows> {
+        let rows =
+            |(_, state): &Example| SkippedRows { name: header.label(self.index), value: state.clone() };
+        self.unsettled.iter().map(rows)
     }
 
     /// Returns an example amount, if the column holds amounts. Integers are taken for ids, unless
@@ -128,16 +138,17 @@ fn has_decimals(text: &str) -> bool {
 #[derive(Default)]
 pub(super) struct IgnoredColumns {
     columns: Vec<ColumnSummary>,
+    rows: usize,
 }
 
 impl IgnoredColumns {
     pub(super) fn new(indexes: impl Iterator<Item = usize>) -> IgnoredColumns {
-        IgnoredColumns {
-            columns: indexes.map(|index| ColumnSummary { index, ..ColumnSummary::default() }).collect(),
-        }
+        let columns = indexes.map(|index| ColumnSummary { index, ..ColumnSummary::default() }).collect();
+        IgnoredColumns { columns, rows: 0 }
     }
 
     pub(super) fn observe(&mut self, row: &CsvRow) {
+        self.rows += 1;
         for summary in &mut self.columns {
             let text = row.cells.get(summary.index).map_or("", |cell| cell.text.trim());
             if !text.is_empty() {
@@ -152,25 +163,27 @@ impl IgnoredColumns {
         self.columns.iter().filter(has_amounts).map(|summary| summary.index).collect()
     }
 
-    /// Returns the flags that skip the rows whose state says that they have moved no money, each
-    /// with the index of its column.
-    pub(super) fn skip_flags(&self, header: &CsvHeader) -> Vec<(usize, String)> {
-        let mut flags = Vec::new();
-        for summary in &self.columns {
-            flags.extend(skip_flags(summary, header).into_iter().map(|flag| (summary.index, flag)));
-        }
-        flags
+    /// Returns the indexes of the columns with a few repeated values, other than amounts, dates and
+    /// known directions. The empty cell counts as a value.
+    pub(super) fn with_few_unknown_values(&self, header: &CsvHeader) -> Vec<usize> {
+        let columns = self.columns.iter().filter(|summary| {
+            let values = summary.values.len() + usize::from(summary.cells < self.rows);
+            (2..self.rows.min(FEW_VALUES + 1)).contains(&values)
+                && summary.has_non_direction
+                && summary.amount(header.name(summary.index)).is_none()
+                && !is_date(&summary.values[0].1)
+        });
+        columns.map(|summary| summary.index).collect()
     }
 
-    /// Returns a warning for each column that may matter. `amount` is the index of the column from
-    /// which amounts are read.
-    pub(super) fn warnings(
-        &self,
-        header: &CsvHeader,
-        layout: &CsvLayout,
-        amount: Option<usize>,
-    ) -> Vec<String> {
-        let reads_net = amount.is_some_and(|index| is_net_name(header.name(index)));
+    /// Returns the rows whose state says that they have moved no money.
+    pub(super) fn unsettled_rows(&self, header: &CsvHeader) -> Vec<SkippedRows> {
+        self.columns.iter().flat_map(|summary| summary.unsettled_rows(header)).collect()
+    }
+
+    /// Returns a warning for each column that may matter.
+    pub(super) fn warnings(&self, RowParser { header, layout, survey, .. }: &RowParser) -> Vec<String> {
+        let reads_net = header.index_of(Column::Amount).is_some_and(|index| is_net_name(header.name(index)));
         let is_dismissed = |column| layout.name_of(column) == Some("");
         let mut warnings = Vec::new();
         for summary in &self.columns {
@@ -183,27 +196,22 @@ impl IgnoredColumns {
                     "the column {column} is not read, but has {what} such as {text} in line {line}; {remedy}"
                 ));
             };
-            if let Some(example) = summary.unsettled.first() {
-                let flags = skip_flags(summary, header).join(" ");
-                warn("states", example, &format!("such rows are booked, unless you add {flags}"));
+            // Running balances outrank states.
+            let states_matter = survey.has_row_without_balance;
+            if let Some(example) = summary.unsettled.first().filter(|_| states_matter) {
+                let flags: Vec<_> = summary.unsettled_rows(header).map(|rows| rows.flag()).collect();
+                warn("states", example, &format!("such rows are booked, unless you add {}", flags.join(" ")));
             } else if let Some(example) = summary.amount(name) {
                 let is_explained = reads_net && (is_fee_name(name) || has_word(name, &GROSSES))
                     || is_fee_name(name) && is_dismissed(Column::Fee)
-                    || is_balance_name(name) && is_dismissed(Column::Balance);
+                    || is_balance_name(name) && is_dismissed(Column::Balance)
+                    || Column::from_name(name).is_some_and(is_dismissed);
                 if !is_explained {
                     warn("amounts", example, &remedy_for_amounts(name, &label, layout));
                 }
-            } else if let Some(example) = &summary.first
-                && !summary.has_non_direction
-            {
-                if !is_dismissed(Column::Direction) {
-                    warn(
-                        "marks of debits or credits",
-                        example,
-                        "check the direction of such rows with --dry-run",
-                    );
-                }
-            } else if let Some(example) = &summary.second
+            } else if !summary.has_non_direction && summary.cells > 0 && !is_dismissed(Column::Direction) {
+                warn("marks of debits or credits", &summary.values[0], "check such rows with --dry-run");
+            } else if let Some(example) = summary.values.get(1).filter(|_| states_matter)
                 && has_word(name, &["status", "state"])
             {
                 let flag = format!("--skip-rows {}=VALUE", shell_word(&label));
@@ -212,13 +220,6 @@ impl IgnoredColumns {
         }
         warnings
     }
-}
-
-fn skip_flags(summary: &ColumnSummary, header: &CsvHeader) -> Vec<String> {
-    let flag = |(_, state): &Example| {
-        format!("--skip-rows {}={}", shell_word(&header.label(summary.index)), shell_word(state))
-    };
-    summary.unsettled.iter().map(flag).collect()
 }
 
 fn remedy_for_amounts(name: &str, label: &str, layout: &CsvLayout) -> String {

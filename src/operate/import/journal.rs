@@ -99,10 +99,8 @@ pub(super) fn is_json(source: &InputFile) -> io::Result<bool> {
 
 pub(super) fn plan(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan, Mistakes> {
     if *layout != CsvLayout::default() {
-        return Err(ImportMistake::File(
-            "is JSON; leave out --accounts and the flags for the layout of a CSV file".into(),
-        )
-        .into());
+        let what = "is JSON; leave out --accounts and the flags for the layout of a CSV file";
+        return Err(ImportMistake::File(what.into()).into());
     }
     if let Some(line) = source.first_non_utf8_line {
         return Err(ImportMistake::at(line, format!("the text is not UTF-8; {USE_EXPORT}")).into());
@@ -239,12 +237,9 @@ impl ExportedState {
             let index = plan.stamps.partition_point(|(earlier, _)| *earlier < stamp);
             let (_, other) = plan.stamps[index];
             if self.hashes[index] != hash {
-                return Err(ImportMistake::at(
-                    line,
-                    format!(
-                        "the stamp does not follow that of line {other}; join exports of one bank only, oldest first"
-                    ),
-                ));
+                let remedy = "join exports of one bank only, oldest first";
+                let what = format!("the stamp does not follow that of line {other}; {remedy}");
+                return Err(ImportMistake::at(line, what));
             }
             self.repeated_lines.add(|| repeats(line, other));
             return Ok(());

@@ -111,12 +111,9 @@ impl KeyUses {
         let mut reuses = Vec::new();
         for uses in self.uses.chunk_by(|a, b| a.key == b.key) {
             let first = &uses[0];
-            let reuse = |later: &HashedKeyUse| Reuse {
-                line: later.line,
-                earlier: first.line,
-                is_copy: later.request == first.request,
-            };
-            reuses.extend(uses[1..].iter().map(reuse));
+            for &HashedKeyUse { line, request, .. } in &uses[1..] {
+                reuses.push(Reuse { line, earlier: first.line, is_copy: request == first.request });
+            }
         }
         reuses.sort_unstable();
         reuses

@@ -6,6 +6,7 @@ use super::date::DateOrder;
 use crate::base::print::layout::joined;
 use crate::base::types::named_enum;
 use crate::ledger::Account;
+use crate::operate::configuration::shell_word;
 
 /// The maximum for `--decimals`. With more, not even one major unit would be a valid amount.
 const MAX_DECIMALS: usize = 18;
@@ -65,6 +66,12 @@ impl FromStr for Renamed {
 pub struct SkippedRows {
     pub(super) name: String,
     pub(super) value: String,
+}
+
+impl SkippedRows {
+    pub(super) fn flag(&self) -> String {
+        format!("--skip-rows {}={}", shell_word(&self.name), shell_word(&self.value))
+    }
 }
 
 impl FromStr for SkippedRows {

@@ -3,6 +3,7 @@
 use std::fmt::{self, Display};
 use std::io;
 
+use super::layout::Column;
 use crate::base::print::layout::count;
 use crate::operate::csv::RowError;
 
@@ -18,7 +19,7 @@ pub(super) enum ImportMistake {
     #[error("{0}")]
     File(String),
     #[error("line {0}: {1}")]
-    Line(usize, String),
+    Line(usize, String, Option<Culprit>),
     #[error(transparent)]
     Row(#[from] RowError),
     #[error(
@@ -27,14 +28,29 @@ pub(super) enum ImportMistake {
     Io(#[from] io::Error),
 }
 
+/// The cause of a mistake that other flags may avoid.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Culprit {
+    Cell(Column),
+    NoOp,
+    /// The column with this name.
+    UnreadFee(String),
+    /// The rows that this flag leaves out.
+    Skipped(String),
+}
+
 impl ImportMistake {
     pub(super) fn at(line: usize, what: impl Display) -> ImportMistake {
-        ImportMistake::Line(line, what.to_string())
+        ImportMistake::Line(line, what.to_string(), None)
+    }
+
+    pub(super) fn blaming(culprit: Culprit, line: usize, what: impl Display) -> ImportMistake {
+        ImportMistake::Line(line, what.to_string(), Some(culprit))
     }
 
     /// Returns the sort key. Mistakes that stop the reading of the file come last.
     fn rank(&self) -> usize {
-        if let ImportMistake::Line(line, _) = self { *line } else { usize::MAX }
+        if let ImportMistake::Line(line, ..) = self { *line } else { usize::MAX }
     }
 }
 
@@ -58,13 +74,13 @@ impl Mistakes {
 
     /// Returns the value, or records the mistake.
     pub(super) fn record<T>(&mut self, result: Result<T, ImportMistake>) -> Option<T> {
-        match result {
-            Ok(value) => Some(value),
-            Err(mistake) => {
-                self.add(mistake);
-                None
-            }
-        }
+        result.map_err(|mistake| self.add(mistake)).ok()
+    }
+
+    pub(super) fn culprits(&self) -> impl Iterator<Item = Culprit> {
+        self.listed
+            .iter()
+            .filter_map(|one| if let ImportMistake::Line(.., of) = one { of.clone() } else { None })
     }
 
     /// Sets the last line of the message.

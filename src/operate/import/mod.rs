@@ -7,7 +7,7 @@
 //!   they spell an `amount` or a `date`. `reading` parses a row, `suspects` flags suspicious rows,
 //!   `requests` joins rows into transactions, and `keys` derives and compares their idempotency
 //!   keys. `balances` checks the rows against running balances, and `ignored` warns of unused
-//!   columns that may matter. After a mistake, `proposal` guesses the flags that the file needs.
+//!   columns that may matter. After a mistake, `proposal` searches for flags that fit the file.
 //! * For JSON lines, `journal` turns each entry into the request that created it.
 //!
 //! Then `dry_run` prints the plan, or the plan is sent to the bank: `accounts` looks for missing
@@ -21,6 +21,7 @@ mod amount;
 mod balances;
 mod date;
 mod dry_run;
+mod guesses;
 mod ignored;
 mod journal;
 mod keys;
@@ -41,6 +42,7 @@ mod suspects;
 mod table;
 #[cfg(test)]
 mod tests;
+mod totals;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -71,6 +73,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const UNREADABLE: &str = "the bank's journal cannot be read";
 
 /// The arguments of `bank import`.
+#[derive(Default)]
 pub struct ImportArgs {
     pub config: PathBuf,
     pub file: PathBuf,
@@ -111,34 +114,39 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     for warning in &plan.warnings {
         args.warn(warning);
     }
-    let Some(config) = config else { return dry_run::show(&plan).or_failure(&name) };
-    if is_down(&config.context) {
-        return Err(CommandError::usage(advise_start(&config.context, &args.config)));
+    let totals = args.layout.is_one_sided().then(|| totals::of_accounts(&plan, &args.layout));
+    let totals = totals.transpose().or_usage(&name)?.unwrap_or_default();
+    let mut exit = Exit::Success;
+    if let Some(config) = config {
+        if is_down(&config.context) {
+            return Err(CommandError::usage(advise_start(&config.context, &args.config)));
+        }
+        let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
+        let tally = execute(&bank, &mut plan, args, interrupt_or_exit).map_err(|e| e.about(&name))?;
+        let total = plan.contents.format_count(plan.total());
+        print::remark(Tone::Good.paint(format!("the bank has the {total} of {name}: {tally}")));
+    } else {
+        exit = dry_run::show(&plan).or_failure(&name)?;
     }
-    let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
-    let tally = execute(&bank, &mut plan, args, interrupt_or_exit).map_err(|e| e.about(&name))?;
-    let total = plan.contents.format_count(plan.total());
-    print::remark(Tone::Good.paint(format!("the bank has the {total} of {name}: {tally}")));
-    Ok(Exit::Success)
+    for line in totals {
+        args.note(&format!("totals of {line}"));
+    }
+    Ok(exit)
 }
 
 fn plan_of(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan, Mistakes> {
     if journal::is_json(source)? {
         return journal::plan(source, layout);
     }
-    requests::plan(source, layout).map_err(|mistakes| mistakes.with_advice(proposal::advice(source, layout)))
+    requests::plan(source, layout).map_err(|mistakes| {
+        let advice = proposal::advice(source, layout, &mistakes);
+        mistakes.with_advice(advice)
+    })
 }
 
 /// Imports the text of a file as `bank import` does without flags. The simulator uses this.
 pub(crate) fn import_text(bank: &Bank, text: &str) -> Result<(), CommandError> {
-    let args = ImportArgs {
-        config: PathBuf::new(),
-        file: "text".into(),
-        layout: CsvLayout::default(),
-        open_missing: None,
-        keeps_going: false,
-        is_dry_run: false,
-    };
+    let args = ImportArgs { file: "text".into(), ..ImportArgs::default() };
     let source = InputFile::copy(text.as_bytes()).map_err(CommandError::usage)?;
     let mut plan = plan_of(&source, &args.layout).map_err(CommandError::usage)?;
     execute(bank, &mut plan, &args, || Ok(never())).map(drop)
@@ -157,7 +165,7 @@ fn execute(
     accounts::prepare(bank, &plan.needed_accounts(), args)?;
     let mut duplicate_check = DuplicateChecker::new(bank.with_timeout(CHECK_TIMEOUT));
     let mut out_of_order = OutOfOrder::default();
-    let mut originals = Originals::of(plan);
+    let mut originals = Originals::of(bank, plan).or_usage(UNREADABLE)?;
     let tally = send::send(
         || bank.wall_time(),
         plan,

@@ -62,8 +62,8 @@ pub(super) struct ImportPlan {
     pub posts: Vec<Post>,
     /// For a journal: the account of its first request that is marked as a replay.
     pub first_replayed: Option<Account>,
-    /// For a journal: the stamps of the entries that its steps reverse.
-    pub reversed: Vec<Stamp>,
+    /// For a journal: its reversals, each with the stamp of its original.
+    pub reversals: Vec<(Stamp, Request)>,
     pub has_references: bool,
     /// The encoded steps, each prefixed with its length.
     file: BufWriter<File>,
@@ -87,7 +87,7 @@ impl ImportPlan {
             expiries: HashMap::new(),
             posts: Vec::new(),
             first_replayed: None,
-            reversed: Vec::new(),
+            reversals: Vec::new(),
             has_references: false,
             file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?),
             encoded: Vec::new(),
@@ -116,7 +116,7 @@ impl ImportPlan {
             // The receiver of a reservation need not exist.
             _ => mention(&request.account, Some(*line)),
         }
-        self.reversed.extend(request.labels.reverses());
+        self.reversals.extend(request.labels.reverses().map(|stamp| (stamp, request.clone())));
         self.has_references |= !request.labels.reference().is_empty();
         self.encoded.clear();
         codec::encode(step, &mut self.encoded);
@@ -148,6 +148,10 @@ impl ImportPlan {
     /// The stamp that a step of a journal has in the exported bank.
     pub(super) fn stamp_of(&self, step: &ImportStep) -> Stamp {
         self.stamps[self.stamps.partition_point(|(_, line)| *line < step.line)].0
+    }
+
+    pub(super) fn line_of(&self, stamp: Stamp) -> Option<usize> {
+        self.stamps.binary_search_by_key(&stamp, |(stamp, _)| *stamp).ok().map(|index| self.stamps[index].1)
     }
 
     /// The number of steps that are not sent because the bank already has them.

@@ -1,54 +1,23 @@
-//! Guesses the flags for a CSV file from another program, from its header and its first rows. The
-//! guess only goes into an error message, so that it is the user who decides what moves money.
+//! Searches for flags with which a CSV file from another program can be imported.
+//!
+//! Each proposal is tried on the whole file, and the next one avoids the causes of its
+//! mistakes. The result only goes into an error message, so that the user decides what moves money.
 
 use std::cmp::Reverse;
-use std::collections::HashSet;
 
-use super::amount::{AmountError, AmountParser, AmountUnit, currency_of_symbol, sign_of};
-use super::date::{DateError, DateOrder, DateParser, is_date};
-use super::ignored::{IgnoredColumns, is_fee_name, is_net_name};
-use super::layout::{Column, CsvLayout};
+use super::amount::{currency_of_symbol, sign_of};
+use super::date::{DateOrder, DateParser};
+use super::guesses::HeaderCandidate;
+use super::layout::{Column, CsvLayout, Renamed};
+use super::mistake::Culprit::{self, Cell};
+use super::mistake::Mistakes;
+use super::reading::RowParser;
 use super::source::InputFile;
 use super::survey::sign_of_direction;
-use super::table::{CsvHeader, normalized, shell_word, top_rows};
-use crate::operate::csv::{CsvRow, SEPARATORS, is_digits};
-
-/// Returns the other names of a column, separated by spaces and best first. They are in lower case,
-/// without white space or punctuation, and a `*` matches any ending. A bare `id` is not taken as a
-/// key, because it often just numbers the rows of each file.
-fn synonyms(column: Column) -> &'static str {
-    match column {
-        Column::Key => {
-            "transactionid txid txnid tranid transid transferid paymentid transactionhash fitid uuid"
-        }
-        Column::From => {
-            "fromacc* fromaddress fromid senderacc* sender senderid payer* sourceacc* source src nameorig origacc* origin debitaccount sendername"
-        }
-        Column::To => {
-            "toacc* toaddress toid receiveracc* receiver receiverid recipient* payee* targetacc* target dst namedest dest* bene* creditaccount receivername"
-        }
-        Column::Amount => {
-            "amount* transactionamount* txamount netamount amt baseamt value sum total betrag* umsatz montant* importe bedrag*"
-        }
-        Column::Account => "accountid accountn* kontonummer auftragskonto konto customerid userid clientid",
-        Column::Currency => "currencycode paymentcurrency ccy währung waehrung devise monn* moneda",
-        Column::Date => {
-            "valuedate wertstellung valuta* transactiondate bookingdate post* date* timestamp created* buchungstag datum fecha* *"
-        }
-        Column::Memo => {
-            "description desc* narrat* details transactiondetails verwendungszweck buchungstext libellé concepto paymentreference merchant* reason note*"
-        }
-        Column::Debit => "debitam* debits withdrawal* paidout moneyout outflow soll débit",
-        Column::Credit => "creditam* credits deposit* paidin moneyin inflow haben crédit",
-        Column::Direction => "*",
-        Column::Limit => "creditlimit overdraft*",
-        Column::Ref | Column::Leg | Column::State | Column::Fee | Column::Balance => "",
-    }
-}
-
-/// The prefixes of column names that may mean either party's account. In many statements, such a
-/// column has the account of the other party.
-const EITHER_PARTY: [&str; 2] = ["accountn", "konto"];
+use super::table::top_rows;
+use super::{requests, totals};
+use crate::operate::configuration::shell_word;
+use crate::operate::csv::SEPARATORS;
 
 /// The columns that distinguish equal payments in a file without dates.
 const TIMES: [&str; 4] = ["step", "time", "timestamp", "date"];
@@ -57,361 +26,211 @@ const TIMES: [&str; 4] = ["step", "time", "timestamp", "date"];
 const OTHER_DECIMALS: [(&str, u8); 2] =
     [("CLP ISK JPY KRW PYG UGX VND XAF XOF", 0), ("BHD IQD JOD KWD LYD OMR TND", 3)];
 
-/// Returns advice to append to the error for a file, if additional flags may help. The flags are
-/// its last line.
-pub(super) fn advice(source: &InputFile, layout: &CsvLayout) -> Option<String> {
+const KEY_ADVICE: &str = "a key must name one payment in all files; if this one does not, or if earlier \
+                          imports had --derive-keys, use that flag instead";
+
+/// Returns advice to append to the mistakes of a file, if further flags may help. If they do, they
+/// are its last line.
+pub(super) fn advice(source: &InputFile, layout: &CsvLayout, mistakes: &Mistakes) -> Option<String> {
     let tables = SEPARATORS.map(|separator| (separator, top_rows(source, separator).unwrap_or_default()));
-    let samples = tables.iter().flat_map(|(separator, rows)| {
-        (0..rows.len()).map(move |index| HeaderCandidate::new(&rows[index..], *separator, layout))
+    let candidates = tables.iter().flat_map(|(separator, rows)| {
+        (0..rows.len()).filter_map(move |index| HeaderCandidate::new(&rows[index..], *separator, layout))
     });
-    let sample = samples.filter(HeaderCandidate::may_be_header).min_by_key(|sample| {
-        (Reverse(Column::ALL.into_iter().filter_map(|column| sample.find(column)).count()), sample.row.line)
+    let file = candidates.min_by_key(|one| {
+        (Reverse(Column::ALL.into_iter().filter(|column| one.has(*column)).count()), one.header.line)
     })?;
-    let shape = sample.guess_columns();
-    let mut flags = sample.flags(&shape);
-    let (further_flags, mut lines) = sample.ignored_columns(&shape);
-    flags.extend(further_flags);
-    if flags.is_empty() {
-        return None;
+    let mut tried = vec![String::new()];
+    let mut culprits: Vec<Culprit> = mistakes.culprits().collect();
+    let mut failure = None;
+    loop {
+        let mut proposal =
+            Proposal { file: &file, culprits: &culprits, layout: layout.clone(), flags: vec![] };
+        proposal.complete(source);
+        let flags = proposal.flags.join(" ");
+        if tried.contains(&flags) {
+            // Unless columns were missing, the first mistakes say it all.
+            return failure.filter(|_| !file.header.missing(layout).is_empty());
+        }
+        match requests::plan(source, &proposal.layout) {
+            Ok(plan) => {
+                let totals = totals::of_accounts(&plan, &proposal.layout).ok()?;
+                let mut lines =
+                    vec![format!("further flags read {}", plan.contents.format_count(plan.total()))];
+                lines.extend(totals.iter().map(|line| format!("  {line}")).chain(plan.warnings));
+                lines.extend(proposal.layout.name_of(Column::Key).map(|_| KEY_ADVICE.into()));
+                lines.push(format!("if that is right, fill in any <value>, and add them:\n  {flags}"));
+                return Some(lines.join("\n"));
+            }
+            Err(mistakes) => {
+                failure = Some(format!("no flags were found that fit; with {flags}:\n{mistakes}"));
+                culprits.extend(mistakes.culprits());
+            }
+        }
+        tried.push(flags);
     }
-    lines.push(
-        "these further flags may fit; fill in any <value>, and check the result with --dry-run:".into(),
-    );
-    lines.push(format!("  {}", flags.join(" ")));
-    Some(lines.join("\n"))
 }
 
-/// The columns that probably say whose money moves, and how much.
-struct GuessedColumns {
-    /// Whether the file lacks columns that the current flags need.
-    lacks_columns: bool,
-    is_one_sided: bool,
-    accounts: &'static [Column],
-    amounts: &'static [Column],
-    /// Whether the amounts are the charges of a card statement, which marks only the credits.
-    has_charges: bool,
+/// Further flags, and the layout that results. The layout has an example for each `<value>`.
+struct Proposal<'a> {
+    file: &'a HeaderCandidate<'a>,
+    /// The causes of the mistakes in all earlier attempts.
+    culprits: &'a [Culprit],
+    layout: CsvLayout,
+    flags: Vec<String>,
 }
 
-/// A row that may be the header, and the rows below it.
-struct HeaderCandidate<'a> {
-    layout: &'a CsvLayout,
-    header: CsvHeader,
-    row: &'a CsvRow,
-    below: &'a [CsvRow],
-    /// The cells of the row, normalized like the [`synonyms`].
-    names: Vec<String>,
-}
+impl Proposal<'_> {
+    /// Adds a flag, and returns the layout to which the caller applies it.
+    fn add(&mut self, flag: impl Into<String>) -> &mut CsvLayout {
+        self.flags.push(flag.into());
+        &mut self.layout
+    }
 
-impl<'a> HeaderCandidate<'a> {
-    fn new(rows: &'a [CsvRow], separator: u8, layout: &'a CsvLayout) -> HeaderCandidate<'a> {
-        let row = &rows[0];
-        let names = row
-            .cells
-            .iter()
-            .map(|cell| normalized(&cell.text).replace(|c: char| !c.is_alphanumeric(), ""))
-            .collect();
-        HeaderCandidate {
-            layout,
-            header: CsvHeader::of(row, separator, layout),
-            row,
-            below: &rows[1..],
-            names,
+    /// Reads `column` from `index`, or ignores it, unless the user has decided that.
+    fn read(&mut self, column: Column, index: Option<usize>) {
+        let header = &self.file.header;
+        if self.layout.name_of(column).is_none() && header.indexes_of(column.name()) != index.as_slice() {
+            self.rename(column, index.map(|index| header.label(index)).unwrap_or_default());
         }
     }
 
-    fn may_be_header(&self) -> bool {
-        let columns: &[Column] =
-            if self.layout.lists_accounts { &[Column::Account] } else { &[Column::Amount, Column::Debit] };
-        !self.names.iter().any(|name| is_digits(name))
-            && columns.iter().any(|column| self.find(*column).is_some())
-    }
-
-    /// The non-empty cells of the column at `index`.
-    fn cells(&self, index: usize) -> impl Iterator<Item = &'a str> {
-        let cells = self.below.iter().filter_map(move |row| row.cells.get(index));
-        cells.map(|cell| cell.text.trim()).filter(|text| !text.is_empty())
-    }
-
-    fn cells_of(&self, columns: &[Column]) -> Vec<&'a str> {
-        columns.iter().filter_map(|column| self.find(*column)).flat_map(|index| self.cells(index)).collect()
-    }
-
-    /// Returns the index that `column` has, or probably has, in the file.
-    fn find(&self, column: Column) -> Option<usize> {
-        if self.layout.name_of(column).is_some() {
-            return self.header.index_of(column);
+    fn read_guessed(&mut self, columns: &[Column]) {
+        for column in columns {
+            self.read(*column, self.file.find(*column));
         }
-        match column {
-            Column::Amount if self.index_of_net().is_some() => return self.index_of_net(),
-            _ if self.header.has(column) => return self.header.index_of(column),
-            Column::Fee => return self.index_of_fees(),
-            Column::Balance => return self.header.index_of_balances(),
-            _ => {}
+    }
+
+    fn rename(&mut self, column: Column, name: String) {
+        self.add(format!("--column {column}={}", shell_word(&name))).renamed.push(Renamed { column, name });
+    }
+
+    fn complete(&mut self, source: &InputFile) {
+        let lacks_columns = !self.file.header.missing(&self.layout).is_empty();
+        if lacks_columns && self.layout.lists_accounts {
+            self.read_guessed(&[Column::Account, Column::Limit]);
+        } else if lacks_columns {
+            self.add_money_columns();
+            self.add_key_and_texts();
         }
-        match (column, &self.indexes_of("account")[..]) {
-            (Column::From, [index, _]) | (Column::To, [_, index]) => return Some(*index),
-            _ => {}
+        self.add_unit(lacks_columns);
+        self.add_date_order();
+        if self.culprits.contains(&Culprit::NoOp) {
+            self.add("--skip-no-ops").skips_no_ops = true;
         }
-        std::iter::once(column.name()).chain(synonyms(column).split_whitespace()).find_map(|pattern| {
-            let matches = |name: &str| {
-                pattern.strip_suffix('*').map_or(name == pattern, |start| name.starts_with(start))
-            };
-            self.header.ignored().find(|index| matches(&self.names[*index]) && self.fits(column, *index))
-        })
-    }
-
-    fn index_of_fees(&self) -> Option<usize> {
-        let has_fees =
-            |index: &usize| is_fee_name(self.header.name(*index)) && self.fits(Column::Amount, *index);
-        self.header.ignored().find(has_fees)
-    }
-
-    /// Returns the index of the column of amounts after fees, which are the amounts that actually
-    /// moved.
-    fn index_of_net(&self) -> Option<usize> {
-        let is_net =
-            |index: &usize| is_net_name(self.header.name(*index)) && self.fits(Column::Amount, *index);
-        self.index_of_fees().and(self.header.ignored().find(is_net))
-    }
-
-    /// Whether the cells at `index` look like those of `column`.
-    fn fits(&self, column: Column, index: usize) -> bool {
-        let mut seen = HashSet::new();
-        let mut cells = self.cells(index).peekable();
-        match (column, cells.peek().copied()) {
-            (Column::Debit | Column::Credit | Column::Amount, first) => {
-                first.is_none_or(|text| !text.contains(char::is_lowercase))
+        for culprit in self.culprits {
+            if let (Culprit::UnreadFee(name), None) = (culprit.clone(), self.layout.name_of(Column::Fee)) {
+                self.rename(Column::Fee, name);
             }
-            (_, None) => false,
-            (Column::Key, _) => cells.all(|text| seen.insert(text)),
-            (Column::Date, Some(first)) => is_date(first),
-            // A column of card types also contains "debit" and "credit".
-            (Column::Direction, _) => {
-                !self.names[index].contains("card") && cells.all(|text| sign_of_direction(text).is_some())
+        }
+        let Ok(RowParser { header, survey, .. }) = RowParser::new(source, &self.layout) else { return };
+        for rows in survey.ignored.unsettled_rows(&header) {
+            if !self.culprits.contains(&Culprit::Skipped(rows.flag())) {
+                self.add(rows.flag()).skipped_rows.push(rows);
             }
-            (Column::Account, Some(first))
-                if EITHER_PARTY.iter().any(|start| self.names[index].starts_with(start)) =>
-            {
-                cells.all(|text| text == first) && self.cells(index).count() * 2 > self.cells(0).count()
-            }
-            (Column::Account | Column::From | Column::To, _) => cells.count() * 2 > self.cells(0).count(),
-            _ => true,
         }
     }
 
-    fn guess_columns(&self) -> GuessedColumns {
-        let layout = self.layout;
-        let has = |column| self.find(column).is_some();
-        let lacks_columns = !self.header.missing(layout).is_empty();
-        let has_both_columns = has(Column::Debit) && has(Column::Credit);
-        let is_one_sided = layout.is_one_sided()
-            || lacks_columns
-                && !layout.lists_accounts
-                && (!has(Column::Amount)
-                    || !has(Column::From) && !has(Column::To)
-                    || self.has_negative_amounts());
-        let (accounts, amounts): (&'static [Column], &'static [Column]) = match is_one_sided {
-            _ if layout.lists_accounts => (&[Column::Account], &[Column::Limit]),
-            true if has_both_columns || !has(Column::Amount) => {
-                (&[Column::Account], &[Column::Debit, Column::Credit])
-            }
-            true => (&[Column::Account], &[Column::Amount]),
-            false => (&[Column::From, Column::To], &[Column::Amount]),
-        };
-        let marks = self.cells_of(&[Column::Direction]);
-        let has_charges = is_one_sided
-            && amounts == [Column::Amount]
-            && !self.has_negative_amounts()
-            && (1..self.cells_of(amounts).len()).contains(&marks.len())
+    /// Adds the columns that say whose money moves, and how much.
+    fn add_money_columns(&mut self) {
+        use Column::{Account, Amount, Credit, Debit, Direction, From, To};
+        let file = self.file;
+        let amounts = file.cells_of(&[Amount]);
+        let has_signs = amounts.iter().any(|text| sign_of(text) < 0);
+        let has_parties = file.has(From) && file.has(To) || file.header.has(From) || file.header.has(To);
+        if has_parties && file.has(Amount) && !has_signs && !self.layout.is_one_sided() {
+            return self.read_guessed(&[From, To, Amount]);
+        }
+        // A card statement lists charges, and marks only the credits.
+        let marks = file.cells_of(&[Direction]);
+        let has_charges = (1..amounts.len()).contains(&marks.len())
             && marks.iter().all(|mark| sign_of_direction(mark) == Some(1));
-        GuessedColumns { lacks_columns, is_one_sided, accounts, amounts, has_charges }
-    }
-
-    fn flags(&self, shape: &GuessedColumns) -> Vec<String> {
-        let layout = self.layout;
-        let GuessedColumns { lacks_columns, accounts, amounts, .. } = *shape;
-        let has = |column| self.find(column).is_some();
-        let mut flags = Vec::new();
-        if lacks_columns {
-            flags.extend(self.column_flags(shape));
-        }
-        let names = layout.statement_of.as_deref().map_or_else(|| self.cells_of(accounts), |name| vec![name]);
-        let numbers = self.cells_of(amounts);
-        let has_bare_names = !names.iter().any(|name| name.contains('/')) && !numbers.is_empty();
-        if layout.currency.is_none() && has_bare_names {
-            if !has(Column::Currency) {
-                let currency = numbers.iter().find_map(|text| currency_of_symbol(text));
-                flags.push(format!("--currency {}", currency.unwrap_or("<code>")));
-            }
-            flags.extend(self.rename_flag(Column::Currency));
-        }
-        let is_major = |text: &&str| {
-            currency_of_symbol(text).is_some()
-                || AmountParser::default().parse_signed(text, AmountUnit::default())
-                    == Err(AmountError::Decimals)
+        let indexes = match [Amount, Debit, Credit, Direction].map(|column| file.find(column)) {
+            [_, Some(debit), Some(credit), _] => [None, Some(debit), Some(credit), None],
+            [None, debit, credit, direction] => [None, debit, credit, direction],
+            [amount, ..] if has_signs => [amount, None, None, None],
+            [amount, .., direction] if has_charges => [None, amount, None, direction],
+            [amount, .., direction] => [amount, None, None, direction],
         };
-        if layout.decimals.is_empty() && numbers.iter().any(is_major) {
-            flags.push(self.decimals_flag(&names));
-        } else if layout.decimals.is_empty() && lacks_columns && has_bare_names {
-            flags.push("--decimals <2 for whole euros or dollars, 0 for cents>".into());
-        }
-        if lacks_columns && !layout.lists_accounts {
-            flags.extend(self.date_flag().map(String::from));
-        }
-        flags
-    }
-
-    /// Returns the flags for the columns of fees and states that the other flags ignore, and a
-    /// warning for each column that may matter and is still ignored.
-    fn ignored_columns(&self, shape: &GuessedColumns) -> (Vec<String>, Vec<String>) {
-        let mut flags = Vec::new();
-        if self.layout.lists_accounts || self.header.is_export() {
-            return (flags, Vec::new());
-        }
-        let mut columns =
-            [shape.accounts, shape.amounts, &[Column::Key, Column::Date, Column::Memo]].concat();
-        if shape.is_one_sided {
-            columns.push(Column::Balance);
-        }
-        if self.needs_direction(shape) {
-            columns.push(Column::Direction);
-        }
-        let mut read: Vec<usize> = columns.iter().filter_map(|column| self.find(*column)).collect();
-        let amount = self.find(Column::Amount);
-        let may_lack_fees = shape.is_one_sided
-            && self.layout.name_of(Column::Fee).is_none()
-            && !amount.is_some_and(|index| is_net_name(self.header.name(index)));
-        let has_charged = |index: &usize| self.cells(*index).any(|text| sign_of(text) != 0);
-        if let Some(index) = self.index_of_fees().filter(|index| may_lack_fees && has_charged(index)) {
-            let name = shell_word(&self.header.label(index));
-            flags.push(format!("--column fee=<{name}, or nothing if the amounts include the fees>"));
-            read.push(index);
-        }
-        let ignored = |skipped: &[usize]| {
-            let mut ignored =
-                IgnoredColumns::new(self.header.ignored().filter(|index| !skipped.contains(index)));
-            for row in self.below.iter().filter(|row| !self.header.is_skipped(row)) {
-                ignored.observe(row);
-            }
-            ignored
-        };
-        for (index, flag) in ignored(&read).skip_flags(&self.header) {
-            flags.push(flag);
-            read.push(index);
-        }
-        (flags, ignored(&read).warnings(&self.header, self.layout, amount))
-    }
-
-    fn decimals_flag(&self, accounts: &[&str]) -> String {
-        let mut used = self.cells_of(&[Column::Currency]);
-        used.extend(accounts.iter().filter_map(|name| Some(name.rsplit_once('/')?.1)));
-        used.extend(self.layout.currency.as_deref());
-        let mut flag = String::from("--decimals 2");
-        for (codes, decimals) in OTHER_DECIMALS {
-            let codes =
-                codes.split(' ').filter(|code| used.iter().any(|used| used.eq_ignore_ascii_case(code)));
-            flag.extend(codes.map(|code| format!(",{code}={decimals}")));
-        }
-        flag
-    }
-
-    /// Returns the indexes of the columns called `name`.
-    fn indexes_of(&self, name: &str) -> Vec<usize> {
-        (0..self.names.len()).filter(|index| self.names[*index] == name).collect()
-    }
-
-    fn has_negative_amounts(&self) -> bool {
-        self.cells_of(&[Column::Amount]).into_iter().any(|text| sign_of(text) < 0)
-    }
-
-    /// Whether neither signs nor separate columns distinguish debits from credits.
-    fn needs_direction(&self, shape: &GuessedColumns) -> bool {
-        let columns = shape.amounts.iter().filter(|column| self.find(**column).is_some());
-        shape.is_one_sided && columns.count() == 1 && !self.has_negative_amounts()
-    }
-
-    /// Returns the flags for the columns of accounts and amounts, and for the columns that go with
-    /// them.
-    fn column_flags(&self, shape: &GuessedColumns) -> Vec<String> {
-        let layout = self.layout;
-        let is_one_sided = shape.is_one_sided;
-        let mut columns = [shape.accounts, shape.amounts].concat();
-        if self.needs_direction(shape) {
-            columns.push(Column::Direction);
-        }
-        let needs_keys = !layout.lists_accounts && layout.key_columns.is_none();
-        if needs_keys {
-            columns.push(Column::Key);
-        }
-        if !layout.lists_accounts {
-            columns.extend([Column::Date, Column::Memo]);
-        }
-        columns.retain(|column| *column != Column::Account || layout.statement_of.is_none());
-        let mut flags = Vec::new();
-        for column in &columns {
-            match self.find(*column) {
-                Some(index) if *column == Column::Amount && shape.has_charges => {
-                    flags.push(format!("--column debit={}", shell_word(&self.header.label(index))));
-                }
-                _ => flags.extend(self.rename_flag(*column)),
+        for (column, index) in [Amount, Debit, Credit, Direction].into_iter().zip(indexes) {
+            if index.is_some() || column != Direction && !indexes.contains(&file.find(column)) {
+                self.read(column, index);
             }
         }
-        if is_one_sided && !layout.is_one_sided() {
-            flags.push("--counter-account world".into());
+        if !self.layout.is_one_sided() {
+            self.add("--counter-account world").counter_account = Some("world".into());
         }
-        for column in columns.into_iter().filter(|column| self.find(*column).is_none()) {
-            match column {
-                Column::From | Column::To if layout.name_of(column).is_none() => {
-                    flags.push(format!("--column {column}=<name>"))
-                }
-                Column::Account => flags.push("--statement-of <account>".into()),
-                Column::Key => flags.push(self.derive_keys_flag()),
-                _ => {}
+        if self.layout.statement_of.is_some() {
+            self.read(Account, None);
+        } else if !file.has(Account) {
+            self.add("--statement-of <account>").statement_of = Some("account".into());
+        }
+    }
+
+    fn add_key_and_texts(&mut self) {
+        let file = self.file;
+        self.read_guessed(&[Column::Date, Column::Memo]);
+        let time = file.names.iter().position(|name| TIMES.contains(&&name[..]) && !file.has(Column::Date));
+        match (file.find(Column::Key), time.map(|index| file.header.label(index))) {
+            _ if self.layout.key_columns.is_some() || file.header.has(Column::Key) => {}
+            (index @ Some(_), _) if !self.culprits.contains(&Cell(Column::Key)) => {
+                self.read(Column::Key, index)
+            }
+            (_, None) => self.add("--derive-keys").key_columns = Some(Vec::new()),
+            (_, Some(name)) => {
+                let flag = format!("--derive-keys={}", shell_word(&name));
+                self.add(flag).key_columns = Some(vec![name]);
             }
         }
-        flags
     }
 
-    /// Returns the `--column` flag that gives `column` its name in the file, if that flag is
-    /// needed.
-    fn rename_flag(&self, column: Column) -> Option<String> {
-        let index = self.find(column)?;
-        let name = &self.row.cells.get(index)?.text;
-        if name.trim().is_empty() {
-            return Some(format!("--column {column}={}", shell_word(&self.header.label(index))));
-        }
-        let twins = self.indexes_of(&self.names[index]);
-        let number = match twins.iter().position(|twin| *twin == index) {
-            Some(rank) if twins.len() > 1 => format!("#{}", rank + 1),
-            _ => String::new(),
-        };
-        let is_needed = self.header.index_of(column) != Some(index) && normalized(name) != column.name();
-        is_needed.then(|| format!("--column {column}={}{number}", shell_word(name)))
-    }
-
-    fn derive_keys_flag(&self) -> String {
-        match self.names.iter().position(|name| TIMES.contains(&name.as_str())) {
-            Some(index) if self.find(Column::Date).is_none() => {
-                format!("--derive-keys={}", shell_word(&self.row.cells[index].text))
+    /// Adds the currency and the decimals.
+    fn add_unit(&mut self, lacks_columns: bool) {
+        let file = self.file;
+        let parties = if self.layout.is_one_sided() { Column::Account } else { Column::From };
+        let mut names = file.cells_of(&[Column::Account, parties]);
+        names.extend(file.layout.statement_of.as_deref());
+        let mut codes: Vec<&str> = names.iter().filter_map(|name| Some(name.rsplit_once('/')?.1)).collect();
+        let numbers = file.cells_of(&Column::NUMBERS);
+        let has_bare_names = codes.is_empty() && !numbers.is_empty();
+        let next_to_amount = numbers.iter().find_map(|text| {
+            let code = text.trim_matches(|c: char| !c.is_ascii_uppercase());
+            currency_of_symbol(text).or(Some(code).filter(|code| code.len() == 3))
+        });
+        if self.layout.currency.is_none() && has_bare_names {
+            if file.has(Column::Currency) {
+                self.read_guessed(&[Column::Currency]);
+            } else {
+                let flag = format!("--currency {}", next_to_amount.unwrap_or("<code>"));
+                self.add(flag).currency = Some(next_to_amount.unwrap_or("XXX").into());
             }
-            _ => "--derive-keys".into(),
+        }
+        let is_unreadable = Column::NUMBERS.iter().any(|column| self.culprits.contains(&Cell(*column)));
+        if self.layout.decimals.is_empty() && is_unreadable {
+            codes.extend(
+                file.cells_of(&[Column::Currency]).into_iter().chain(self.layout.currency.as_deref()),
+            );
+            let mut value = String::from("2");
+            for (others, decimals) in OTHER_DECIMALS {
+                let is_used = |other: &&str| codes.iter().any(|code| code.eq_ignore_ascii_case(other));
+                value.extend(others.split(' ').filter(is_used).map(|code| format!(",{code}={decimals}")));
+            }
+            self.add(format!("--decimals {value}")).decimals =
+                value.split(',').flat_map(str::parse).collect();
+        } else if self.layout.decimals.is_empty() && lacks_columns && has_bare_names {
+            self.add("--decimals <2 for whole euros or dollars, 0 for cents>");
         }
     }
 
-    /// Returns the flag that two-digit years need, unless the order of day and month is ambiguous.
-    fn date_flag(&self) -> Option<&'static str> {
-        let dates = self.cells_of(&[Column::Date]);
-        if DateParser::new(self.layout.date_order).parse(dates.first()?) != Err(DateError::ShortYear) {
-            return None;
-        }
+    fn add_date_order(&mut self) {
+        let dates = self.file.cells_of(&[Column::Date]);
         let fits = |order| dates.iter().all(|text| DateParser::new(Some(order)).parse(text).is_ok());
-        match (fits(DateOrder::DayFirst), fits(DateOrder::MonthFirst)) {
-            (true, false) => Some("--day-first"),
-            (true, true) if dates[0].contains(char::is_alphabetic) && !dates[0].contains(':') => {
-                Some("--day-first")
-            }
-            (false, true) => Some("--month-first"),
-            _ => None,
-        }
+        let (flag, order) = match [DateOrder::DayFirst, DateOrder::MonthFirst].map(fits) {
+            _ if self.layout.date_order.is_some() || !self.culprits.contains(&Cell(Column::Date)) => return,
+            [true, false] => ("--day-first", DateOrder::DayFirst),
+            [false, true] => ("--month-first", DateOrder::MonthFirst),
+            [false, false] => return,
+            _ => ("<--day-first or --month-first>", DateOrder::DayFirst),
+        };
+        self.add(flag).date_order = Some(order);
     }
 }

@@ -7,7 +7,7 @@ use smol_str::{SmolStr, StrExt};
 use super::amount::{AmountError, AmountUnit};
 use super::balances::SKIP_CHECK;
 use super::layout::{Column, CsvLayout};
-use super::mistake::ImportMistake;
+use super::mistake::{Culprit, ImportMistake};
 use super::source::{InputFile, SAVE_AS_UTF8};
 use super::survey::{CsvSurvey, inexact_digits, sign_of_direction};
 use super::table::CsvHeader;
@@ -21,7 +21,7 @@ pub(super) struct RowParser<'s> {
     pub source: &'s InputFile,
     pub layout: &'s CsvLayout,
     pub header: CsvHeader,
-    survey: CsvSurvey,
+    pub survey: CsvSurvey,
 }
 
 impl<'s> RowParser<'s> {
@@ -34,7 +34,7 @@ impl<'s> RowParser<'s> {
     /// Returns notes for the user on how the file is read.
     pub(super) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
-        let others = joined(self.header.unused_columns().map(|(_, name)| excerpt(name)));
+        let others = joined(self.header.unused_columns().map(excerpt));
         if !others.is_empty() {
             notes.push(format!("these columns are ignored: {others}"));
         }
@@ -46,29 +46,7 @@ impl<'s> RowParser<'s> {
                 "line {line}: numbers such as {text} are read as minor units, such as cents; --decimals 2 reads them as euros or dollars"
             ));
         }
-        if self.layout.is_one_sided()
-            && self.header.has(Column::Amount)
-            && !self.header.has(Column::Direction)
-            && !self.survey.has_negative_amount
-        {
-            notes.push("no amount is negative, so every row pays into its account; --column debit=NAME reads a column of charges".into());
-        }
         notes
-    }
-
-    /// Returns a warning for each ignored column that may change what the rows mean.
-    pub(super) fn warnings(&self) -> Vec<String> {
-        self.survey.ignored.warnings(&self.header, self.layout, self.header.index_of(Column::Amount))
-    }
-
-    /// The indexes of the ignored columns that contain amounts.
-    pub(super) fn ignored_amounts(&self) -> &[usize] {
-        &self.survey.ignored_amounts
-    }
-
-    /// Parses a cell as minor units. Returns `None` if it is not an amount.
-    pub(super) fn figure(&self, text: &str, unit: AmountUnit) -> Option<i64> {
-        self.survey.amounts.parse_signed(text, unit).ok()
     }
 
     /// Returns the running balance, if the row has one. It may end with a direction, as in `20.00
@@ -94,19 +72,15 @@ impl<'s> RowParser<'s> {
 
     /// Returns the mistake for a cell. `what` continues a sentence about the cell.
     pub(super) fn cell_mistake(&self, row: &CsvRow, column: Column, what: impl Display) -> ImportMistake {
-        ImportMistake::at(row.line, format!("the {column} {} {what}", excerpt(self.text(row, column))))
+        let what = format!("the {column} {} {what}", excerpt(self.text(row, column)));
+        ImportMistake::blaming(Culprit::Cell(column), row.line, what)
     }
 
     fn required<'a>(&self, row: &'a CsvRow, column: Column) -> Result<&'a str, ImportMistake> {
-        match self.text(row, column) {
-            "" => Err(ImportMistake::at(
-                row.line,
-                format!(
-                    "the column {column} is empty; fill it in, or delete the row if it is a total or a remark"
-                ),
-            )),
-            text => Ok(text),
-        }
+        let what = "is empty; fill it in, or delete the row if it is a total or a remark";
+        Some(self.text(row, column)).filter(|text| !text.is_empty()).ok_or_else(|| {
+            ImportMistake::blaming(Culprit::Cell(column), row.line, format!("the column {column} {what}"))
+        })
     }
 
     /// The currency of a row, if its cell or a flag gives one.
@@ -138,11 +112,8 @@ impl<'s> RowParser<'s> {
             return Err(self.cell_mistake(row, Column::Key, what));
         }
         if self.source.first_non_utf8_line.is_some() && !key.is_ascii() {
-            return Err(self.cell_mistake(
-                row,
-                Column::Key,
-                format!("is in an unknown encoding; {SAVE_AS_UTF8}"),
-            ));
+            let what = format!("is in an unknown encoding; {SAVE_AS_UTF8}");
+            return Err(self.cell_mistake(row, Column::Key, what));
         }
         Ok(key)
     }
@@ -174,10 +145,8 @@ impl<'s> RowParser<'s> {
         let currency = account.currency();
         let decimals = self.layout.decimals_of(currency);
         if decimals.is_none() && !self.layout.decimals.is_empty() {
-            return Err(ImportMistake::at(
-                row.line,
-                format!("--decimals does not cover {currency}; add it, as in --decimals {currency}=2"),
-            ));
+            let what = format!("--decimals does not cover {currency}; add it, as in --decimals {currency}=2");
+            return Err(ImportMistake::at(row.line, what));
         }
         Ok(AmountUnit { currency, decimals })
     }

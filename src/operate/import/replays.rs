@@ -147,13 +147,8 @@ impl<'a> Replays<'a> {
             // A statement line has only the transfers of its own account, so fetch the complete
             // entry.
             Kind::Transfer | Kind::Post => {
-                entry.kind.moves_money()
-                    && self
-                        .bank
-                        .entry(entry.stamp)
-                        .ok()
-                        .flatten()
-                        .is_some_and(|full_entry| full_entry.transfers == *request.transfers)
+                let whole = || self.bank.entry(entry.stamp).ok().flatten();
+                entry.kind.moves_money() && whole().is_some_and(|whole| whole.transfers == *request.transfers)
             }
             // These two are refused if a block of their key or a late `POST` came after them.
             Kind::Hold { .. } => entry.kind == EntryKind::Hold && entry.transfers == *request.transfers,

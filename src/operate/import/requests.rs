@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, HashMap};
 use super::balances::BalanceChecker;
 use super::keys::{DerivedKeys, KeyUses, Reuse};
 use super::layout::{Column, CsvLayout, SkippedRows};
-use super::mistake::{ImportMistake, MAX_LISTED, Mistakes, Occurrences, repeats};
+use super::mistake::{Culprit, ImportMistake, MAX_LISTED, Mistakes, Occurrences, repeats};
 use super::plan::{FileKind, ImportPlan, ImportStep};
 use super::reading::RowParser;
 use super::source::InputFile;
@@ -41,7 +41,7 @@ pub(super) fn plan(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan,
     loop {
         let added = match body.read(&mut row) {
             Ok(true) if parser.header.is_skipped(&row) => {
-                builder.skip(&row);
+                builder.skip(&row, body.header_line);
                 Ok(())
             }
             Ok(true) if layout.lists_accounts => builder.add_account(&row),
@@ -149,14 +149,12 @@ impl PlanBuilder<'_> {
     }
 
     /// Skips a row that matches `--skip-rows`.
-    fn skip(&mut self, row: &CsvRow) {
+    fn skip(&mut self, row: &CsvRow, header_line: usize) {
         self.remarks.skipped.add(|| format!("line {} is left out by --skip-rows", row.line));
         self.remarks.found_values.extend(self.parser.header.skips(row));
         self.skipped_legs.add(self.parser, row);
-        // A skipped row that has a balance may have changed the balance.
-        if !self.parser.text(row, Column::Balance).trim().is_empty() {
-            self.balances.restart();
-        }
+        // The row need not be valid. If it has moved money, the next balance still shows a gap.
+        let _ = self.balances.add(self.parser, row, header_line);
     }
 
     fn add_account(&mut self, row: &CsvRow) -> Result<(), ImportMistake> {
@@ -206,19 +204,19 @@ impl PlanBuilder<'_> {
         let key = layout.key_columns.is_none().then(|| parser.key(row)).transpose()?;
         self.remarks.suspects.check_quotes(&parser.header, row)?;
         let transfer = parser.transfer(row)?;
-        self.remarks.suspects.check_total(parser, row, &transfer)?;
-        self.balances.add(parser, row, header_line)?;
+        if layout.is_one_sided() {
+            self.remarks.suspects.check_one_sided(parser, row)?;
+            self.balances.add(parser, row, header_line)?;
+        }
         let NamedTransfer { from, to, amount } = &transfer;
         if layout.skips_no_ops && (*amount == Amount(0) || from == to) {
             self.remarks.no_ops.add(|| format!("line {line} moves no money, and is skipped"));
             self.skipped_legs.add(parser, row);
             return Ok(None);
         }
-        if layout.is_one_sided() || !layout.decimals.is_empty() || !layout.renamed.is_empty() || key.is_none()
-        {
-            self.remarks.example.get_or_insert_with(|| {
-                format!("line {line} is read as {amount} minor units from {from} to {to}")
-            });
+        if !layout.decimals.is_empty() || !layout.renamed.is_empty() || key.is_none() {
+            let example = || format!("line {line} is read as {amount} minor units from {from} to {to}");
+            self.remarks.example.get_or_insert_with(example);
         }
         let mut step = ImportStep { line, request: Request::single(Kind::Transfer, transfer) };
         step.request.date = parser.date(row)?;
@@ -230,9 +228,11 @@ impl PlanBuilder<'_> {
         }
         match step.request.check_fields() {
             Ok(()) => Ok(Some(step)),
-            Err(invalid @ (Invalid::ZeroAmount | Invalid::SameAccount(_))) => {
-                Err(ImportMistake::at(line, format!("{invalid} (--skip-no-ops skips such rows)")))
-            }
+            Err(invalid @ (Invalid::ZeroAmount | Invalid::SameAccount(_))) => Err(ImportMistake::blaming(
+                Culprit::NoOp,
+                line,
+                format!("{invalid} (--skip-no-ops skips such rows)"),
+            )),
             Err(invalid) => Err(ImportMistake::at(line, invalid)),
         }
     }
@@ -340,13 +340,7 @@ impl PlanBuilder<'_> {
             Err(invalid) => Err(ImportMistake::at(step.line, invalid)),
         };
         self.transaction.lines.clear();
-        match checked {
-            Ok(()) => self.push(&step),
-            Err(mistake) => {
-                self.mistakes.add(mistake);
-                Ok(())
-            }
-        }
+        self.mistakes.record(checked).map_or(Ok(()), |()| self.push(&step))
     }
 
     /// Checks for two equal legs without numbers, which may be intended, or may be one row that was
@@ -399,7 +393,8 @@ impl PlanBuilder<'_> {
                 remarks.repeated_lines.add(|| repeats(line, earlier));
                 copies.push(line);
             } else {
-                mistakes.add(ImportMistake::at(line, format!("line {earlier} {conflict}")));
+                let what = format!("line {earlier} {conflict}");
+                mistakes.add(ImportMistake::blaming(Culprit::Cell(Column::Key), line, what));
             }
         }
         mistakes.into_result()?;
@@ -411,9 +406,9 @@ impl PlanBuilder<'_> {
 impl Remarks {
     fn add_to(mut self, plan: &mut ImportPlan, parser: &RowParser) {
         plan.notes = parser.notes();
-        plan.notes.extend(self.example);
-        plan.warnings.extend(self.suspects.warnings());
-        plan.warnings.extend(parser.warnings());
+        plan.notes.extend(self.suspects.note(parser).into_iter().chain(self.example));
+        plan.warnings.extend(self.suspects.warnings(parser));
+        plan.warnings.extend(parser.survey.ignored.warnings(parser));
         let occurrences = [self.repeated_lines, self.equal_rows, self.no_ops, self.skipped];
         plan.notes.extend(occurrences.into_iter().filter_map(Occurrences::note));
         for (number, SkippedRows { name, value }) in parser.layout.skipped_rows.iter().enumerate() {

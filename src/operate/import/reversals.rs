@@ -1,42 +1,62 @@
 //! Rewrites the reversals of a journal so that they refer to the stamps that their originals get in
 //! the importing bank.
 //!
-//! A reversal whose original is in another file keeps the old stamp, which readers then omit. Its
-//! idempotency key still prevents a second reversal (L8).
+//! An original from an earlier file is found in its payer's statement, by the reversal's key (L8).
+//! If the bank lacks it, the reversal keeps the old stamp, which readers then omit.
 
 use std::collections::HashMap;
+use std::io;
 
 use super::plan::{ImportPlan, ImportStep};
-use crate::client::{Error, Executed};
-use crate::ledger::{Request, Stamp};
+use crate::client::{Bank, Error, Executed};
+use crate::ledger::{Account, Request, Selection, Stamp, reversal};
 
 type StepResults = Vec<Result<Executed, Error>>;
 
-/// The steps that later steps reverse.
-pub(super) struct Originals {
-    /// The line of each original, by its stamp in the file.
-    lines: HashMap<Stamp, usize>,
-    /// The stamp of each original in the importing bank, by its line. It is the stamp from the file
-    /// until the step is executed.
-    stamps: HashMap<usize, Stamp>,
+/// The entries that steps reverse, by their stamps in the file.
+pub(super) struct Originals<'a> {
+    plan: &'a ImportPlan,
+    /// The stamp of each original in the importing bank, or the old one as long as it has none.
+    stamps: HashMap<Stamp, Stamp>,
 }
 
-impl Originals {
-    pub(super) fn of(plan: &ImportPlan) -> Originals {
-        let index_of = |stamp| plan.stamps.binary_search_by_key(stamp, |(stamp, _)| *stamp).ok();
-        let lines: HashMap<_, _> =
-            plan.reversed.iter().filter_map(index_of).map(|index| plan.stamps[index]).collect();
-        Originals { stamps: lines.iter().map(|(stamp, line)| (*line, *stamp)).collect(), lines }
+impl<'a> Originals<'a> {
+    pub(super) fn of(bank: &Bank, plan: &'a ImportPlan) -> io::Result<Originals<'a>> {
+        let mut stamps = HashMap::new();
+        let mut earlier: HashMap<&Account, HashMap<&str, Stamp>> = HashMap::new();
+        for (stamp, request) in &plan.reversals {
+            stamps.insert(*stamp, *stamp);
+            if plan.line_of(*stamp).is_none() {
+                let (payer, stem) = reversal::trace_of_original(request);
+                earlier.entry(payer).or_default().insert(stem, *stamp);
+            }
+        }
+        for (payer, mut wanted) in earlier {
+            let mut selection = Selection::ALL.reversed().count(200);
+            while !wanted.is_empty() {
+                let lines = match bank.statement(payer, selection) {
+                    Err(Error::Declined { .. } | Error::Denied(_)) => break,
+                    lines => lines.map_err(io::Error::other)?,
+                };
+                let Some(oldest) = lines.last() else { break };
+                selection = selection.to(oldest.stamp.previous());
+                for line in lines.iter().filter(|line| line.kind.moves_money()) {
+                    let old = reversal::key_stem(line).and_then(|stem| wanted.remove(stem.as_str()));
+                    stamps.extend(old.map(|old| (old, line.stamp)));
+                }
+            }
+        }
+        Ok(Originals { plan, stamps })
     }
 
     fn line_of_original(&self, step: &ImportStep) -> Option<usize> {
-        self.lines.get(&step.request.labels.reverses()?).copied()
+        self.plan.line_of(step.request.labels.reverses()?)
     }
 
     fn request(&self, step: &ImportStep) -> Request {
         let mut request = step.request.clone();
-        if let Some(line) = self.line_of_original(step) {
-            request.labels.set_reverses(Some(self.stamps[&line]));
+        if let Some(old) = request.labels.reverses() {
+            request.labels.set_reverses(Some(self.stamps[&old]));
         }
         request
     }
@@ -58,10 +78,9 @@ impl Originals {
             steps = rest;
             for (step, result) in ready.iter().zip(&results) {
                 match result {
+                    Ok(_) if self.stamps.is_empty() => {}
                     Ok(executed) => {
-                        if let Some(stamp) = self.stamps.get_mut(&step.line) {
-                            *stamp = executed.stamp;
-                        }
+                        self.stamps.entry(self.plan.stamp_of(step)).and_modify(|new| *new = executed.stamp);
                     }
                     Err(error) if may_continue(error) => {}
                     Err(_) => steps = &[],

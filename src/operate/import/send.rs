@@ -44,11 +44,8 @@ pub(super) struct ImportTally {
 
 impl ImportTally {
     fn add(&mut self, executed: Executed) {
-        if executed.is_repeated {
-            self.repeated += 1;
-        } else {
-            self.new += 1;
-        }
+        self.repeated += u64::from(executed.is_repeated);
+        self.new += u64::from(!executed.is_repeated);
         self.late += u64::from(executed.is_late);
     }
 }
@@ -111,10 +108,8 @@ pub(super) fn send(
                 Ok(executed) => {
                     tally.add(executed);
                     if executed.is_late {
-                        remarks.push(format!(
-                            "out of order: line {}, stamp {}: {LATE}",
-                            step.line, executed.stamp
-                        ));
+                        let Executed { stamp, .. } = executed;
+                        remarks.push(format!("out of order: line {}, stamp {stamp}: {LATE}", step.line));
                     }
                 }
                 Err(error) if keeps_going && may_continue(plan, &error) => {

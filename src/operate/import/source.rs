@@ -91,18 +91,12 @@ fn from_utf16(mut input: impl BufRead, unit: Utf16) -> Result<File, ImportMistak
     let mut failure = Ok(());
     let units = std::iter::from_fn(|| {
         let mut pair = [0; 2];
-        let read = match input.fill_buf() {
+        failure = match input.fill_buf() {
             Ok([]) => return None,
             Ok(_) => input.read_exact(&mut pair),
             Err(e) => Err(e),
         };
-        match read {
-            Ok(()) => Some(unit(pair)),
-            Err(e) => {
-                failure = Err(e);
-                None
-            }
-        }
+        failure.is_ok().then(|| unit(pair))
     });
     let broken = || ImportMistake::File(format!("is damaged or incomplete UTF-16; {SAVE_AS_UTF8}"));
     let copy = write_utf8(char::decode_utf16(units).map(|c| c.map_err(|_| broken())))?;

@@ -6,8 +6,9 @@ use super::ignored::IgnoredColumns;
 use super::layout::{Column, CsvLayout};
 use super::mistake::ImportMistake;
 use super::source::InputFile;
-use super::table::{CsvHeader, shell_word};
+use super::table::CsvHeader;
 use crate::base::print::progress::counter;
+use crate::operate::configuration::shell_word;
 use crate::operate::csv::{CsvRow, EXACT_DIGITS, is_digits};
 
 /// The words with which bank statements give an amount its direction.
@@ -33,10 +34,12 @@ pub(super) struct CsvSurvey {
     /// others only the reversals of debits.
     pub has_positive_debit: bool,
     pub has_positive_fee: bool,
-    pub has_negative_amount: bool,
     pub ignored: IgnoredColumns,
     /// The indexes of the ignored columns that contain amounts.
     pub ignored_amounts: Vec<usize>,
+    /// The indexes of the ignored columns whose few, unknown values may decide the sign.
+    pub possible_signs: Vec<usize>,
+    pub has_row_without_balance: bool,
 }
 
 impl CsvSurvey {
@@ -70,6 +73,9 @@ impl CsvSurvey {
             bar.set_position(row.line as u64);
         }
         survey.ignored_amounts = survey.ignored.amounts(header);
+        if reads_only_signs(header, layout) {
+            survey.possible_signs = survey.ignored.with_few_unknown_values(header);
+        }
         contradiction.map_or(Ok(survey), Err)
     }
 
@@ -88,10 +94,10 @@ impl CsvSurvey {
         self.is_ragged |= width != *self.first_width.get_or_insert(width)
             || !(header.named_width()..=header.width()).contains(&width);
         self.ignored.observe(row);
+        self.has_row_without_balance |= !text(Column::Balance).contains(char::is_numeric);
         self.has_exact_long_key |= inexact_digits(text(Column::Key)).contains(|c| c != '0');
         if layout.is_one_sided() {
             let sign = sign_of(text(Column::Amount));
-            self.has_negative_amount |= sign < 0;
             self.has_positive_fee |= sign_of(text(Column::Fee)) > 0;
             for number in [Column::Fee, Column::Balance].map(text) {
                 self.amounts.observe(number);
@@ -102,16 +108,18 @@ impl CsvSurvey {
     }
 }
 
+/// Whether the direction of a row depends on nothing but its sign, and the user has not said so.
+pub(super) fn reads_only_signs(header: &CsvHeader, layout: &CsvLayout) -> bool {
+    let has_direction = header.has(Column::Direction) || layout.name_of(Column::Direction).is_some();
+    layout.is_one_sided() && !has_direction && !(header.has(Column::Debit) && header.has(Column::Credit))
+}
+
 /// Returns a mistake if the row's only amount is positive, and an ignored cell gives it the
 /// opposite direction to the one in which it would be booked.
 fn contradicting_direction(row: &CsvRow, header: &CsvHeader, layout: &CsvLayout) -> Option<ImportMistake> {
-    if !layout.is_one_sided() || header.has(Column::Direction) || layout.name_of(Column::Direction).is_some()
-    {
-        return None;
-    }
     let (column, sign, [marked, booked]) = match (header.has(Column::Debit), header.has(Column::Credit)) {
-        (true, true) => return None,
-        (true, false) => (Column::Debit, -1, ["credit", "debit"]),
+        _ if !reads_only_signs(header, layout) => return None,
+        (true, _) => (Column::Debit, -1, ["credit", "debit"]),
         (false, true) => (Column::Credit, 1, ["debit", "credit"]),
         (false, false) => (Column::Amount, 1, ["debit", "credit"]),
     };

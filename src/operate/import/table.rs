@@ -26,7 +26,7 @@ const OLD_EXPORT: [&str; 11] =
 /// A row, interpreted as the header of a CSV file.
 pub(super) struct CsvHeader {
     pub separator: u8,
-    line: usize,
+    pub line: usize,
     /// The names of all columns, in lower case.
     names: Vec<String>,
     /// The column names, spelled as in the file.
@@ -43,12 +43,6 @@ pub(super) struct CsvHeader {
 /// Returns the form in which column names are compared.
 pub(super) fn normalized(name: &str) -> String {
     plain(name).trim().to_lowercase()
-}
-
-/// Quotes a text from the file, so that it is safe to paste into a shell.
-pub(super) fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|c| c.is_alphanumeric() || c == '_');
-    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Whether `cell` equals `text`, which must be [`normalized`] already.
@@ -133,7 +127,7 @@ impl CsvHeader {
     }
 
     /// Returns the index of the column of running balances, if exactly one column has such a name.
-    pub(super) fn index_of_balances(&self) -> Option<usize> {
+    fn index_of_balances(&self) -> Option<usize> {
         let mut indexes = self.indexes_of(Column::Balance.name());
         if indexes.is_empty() {
             indexes.extend((0..self.width()).filter(|index| is_balance_name(&self.names[*index])));
@@ -143,7 +137,7 @@ impl CsvHeader {
 
     /// Returns the indexes of the columns called `name`. `name#2` means the second column with that
     /// name, and `#2` the second column of the file.
-    fn indexes_of(&self, name: &str) -> Vec<usize> {
+    pub(super) fn indexes_of(&self, name: &str) -> Vec<usize> {
         let name = normalized(name);
         let indexes: Vec<usize> =
             (0..self.width()).filter(|index| !name.is_empty() && self.names[*index] == name).collect();
@@ -305,18 +299,11 @@ impl CsvHeader {
         self.index_of(column).and_then(|index| row.cells.get(index)).unwrap_or(&EMPTY)
     }
 
-    /// Returns the indexes and names of the columns that have a name and are not used at all.
-    pub(super) fn unused_columns(&self) -> impl Iterator<Item = (usize, &str)> {
-        let is_used = |index| {
-            self.column_indexes.contains(&Some(index))
-                || self.key_indexes.contains(&index)
-                || self.skipped_values.iter().any(|(indexes, _)| indexes.contains(&index))
-        };
-        self.names
-            .iter()
-            .map(String::as_str)
-            .enumerate()
-            .filter(move |(index, name)| !name.is_empty() && !is_used(*index))
+    /// Returns the names of the columns that are not used at all.
+    pub(super) fn unused_columns(&self) -> impl Iterator<Item = &str> {
+        let skips = |index: &usize| self.skipped_values.iter().any(|(indexes, _)| indexes.contains(index));
+        let unused = self.ignored().filter(move |index| !self.key_indexes.contains(index) && !skips(index));
+        unused.map(|index| self.name(index)).filter(|name| !name.is_empty())
     }
 
     /// Starts a pass over the rows of data.
@@ -391,11 +378,8 @@ impl DataRowReader<'_> {
                 self.full_width = self.full_width.max(row.cells.len().min(width));
                 return Ok(true);
             };
-            let cells = row.cells.len();
-            return Err(ImportMistake::at(
-                row.line,
-                format!("the header has {width} cells, and this row {cells}; {what}"),
-            ));
+            let what = format!("the header has {width} cells, and this row {}; {what}", row.cells.len());
+            return Err(ImportMistake::at(row.line, what));
         }
         Ok(false)
     }

@@ -129,31 +129,6 @@ fn a_row_has_the_same_derived_key_in_every_file_and_release() {
 }
 
 #[test]
-fn the_error_proposes_the_flags() {
-    for (file, flags) in [
-        ("key,from,to,amount,currency\nk,a,b,1.25,EUR\n", "--decimals 2"),
-        ("key,from,to,amount,currency\nk,a,b,1.25,EUR\nl,a,b,5,jpy\n", "--decimals 2,JPY=0"),
-        ("key,Account,Account,amount\nk,a/E,b/E,1\n", "--column from=Account#1 --column to=Account#2"),
-        (
-            "Payments\nstep,Sender,Receiver,amount\n1,a,b,£1.25\n",
-            "--column from=Sender --column to=Receiver --derive-keys=step --currency GBP --decimals 2",
-        ),
-        (
-            "Konto;Datum;Betrag $(x)'s;Währung\n17;30.11.26;-1,25;EUR\n",
-            "--column account=Konto --column amount='Betrag $(x)'\\''s' --column date=Datum --counter-account world \
-             --derive-keys --column currency=Währung --decimals 2 --day-first",
-        ),
-        (
-            "Txn ID,Amount,Kind\nt1,1.25,DR\n",
-            "--column direction=Kind --column key='Txn ID' --counter-account world --statement-of <account> \
-             --currency <code> --decimals 2",
-        ),
-    ] {
-        assert_eq!(error(file, &CsvLayout::default()).lines().last().map(str::trim), Some(flags));
-    }
-}
-
-#[test]
 fn doubtful_rows_get_a_warning() {
     for (rows, start) in [
         ("2026-01-02,-2,Total\n", "line 2 may be a total"),

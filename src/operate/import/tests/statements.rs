@@ -30,10 +30,6 @@ fn newest_first(file: &str) -> String {
     lines.concat()
 }
 
-fn proposal(file: &str) -> String {
-    error(file, &CsvLayout::default())
-}
-
 #[track_caller]
 fn assert_has(text: &str, parts: &[&str]) {
     for part in parts {
@@ -134,24 +130,6 @@ fn ignored_amounts_marks_and_states_get_a_warning_each() {
 fn a_mark_decides_over_a_column_of_charges() {
     assert_starts(&error(CARD, &with_columns(&["debit=Amount"])), "line 3: the column \"#3\" marks a credit");
     assert_eq!(booked(CARD, &with_columns(&["debit=Amount", "direction=#3"])), (-2000, String::new()));
-    assert_has(&proposal(CARD), &["--column debit=Amount --column direction='#3'"]);
-}
-
-#[test]
-fn no_proposal_passes_over_a_column_that_matters() {
-    assert_has(&proposal(FEES), &["--column fee=<Fee, or nothing if"]);
-    assert_has(&proposal(STATES), &["--skip-rows Status=Declined --skip-rows Status=Pending"]);
-    assert_has(&proposal("Gross,Fee,Net\n-5.00,-0.20,-5.20\n"), &["--column amount=Net"]);
-    assert_has(&proposal("Amount,Fee,Net\n5.00,0.20,4.80\n"), &["--column amount=Net"]);
-    assert_has(&proposal("Amount,Fee\n-5.00,0.20\n"), &["--column fee=<Fee, or nothing if"]);
-    assert_has(&proposal("Amount,Tax\n-5.00,0.20\n"), &["the column \"Tax\" is not read"]);
-}
-
-#[test]
-fn the_other_party_is_not_proposed_as_the_account() {
-    let message = proposal("Account Number,Amount\n71,9.00\n72,-4.00\n");
-    let flags = message.lines().last().expect("flags");
-    assert!(flags.contains("--statement-of <account>") && !flags.contains("account="), "{message}");
 }
 
 #[test]

@@ -1,0 +1,132 @@
+//! The flags that `bank import` proposes, pasted into a shell as a user would.
+
+use std::process::Command;
+
+use crate::support::{Ran, put, run, temp};
+
+const STATEMENT: &str = "--counter-account world --statement-of me/EUR --decimals 2 --derive-keys";
+
+fn dry_run(file: &str, flags: &str) -> Ran {
+    let split = Command::new("sh").args(["-c", &format!("printf '%s\\n' --dry-run {flags}")]).output();
+    let words = String::from_utf8(split.expect("a shell").stdout).expect("text");
+    let dir = temp();
+    let path = put(dir.path(), "file.csv", file);
+    run(&["import", &path].into_iter().chain(words.lines()).collect::<Vec<_>>())
+}
+
+/// Checks that the proposal for `file` has `flags`, and books the `totals` that it announces.
+#[track_caller]
+fn assert_proposed(file: &str, flags: &str, totals: &str) -> Ran {
+    let message = dry_run(file, "").with_code(2).err;
+    let proposal = message.lines().last().expect("a line");
+    assert!(proposal.contains(flags) && message.contains(totals), "{message}");
+    let filled = proposal[proposal.find("--").expect("a flag")..].replace("<account>", "me");
+    let filled = filled.replace("<code>", "EUR").replace("<--day-first or --month-first>", "--day-first");
+    let ran = dry_run(file, &filled).with_code(0);
+    let last_line = ran.err.lines().last().unwrap_or_default();
+    assert!(!filled.contains("--counter-account") || last_line.ends_with(totals), "{ran:?}");
+    ran
+}
+
+fn in_both_orders(file: &str) -> [String; 2] {
+    let mut lines: Vec<&str> = file.split_inclusive('\n').collect();
+    lines[1..].reverse();
+    [file.into(), lines.concat()]
+}
+
+#[test]
+fn a_proposal_books_what_it_announces() {
+    for (file, flags, totals) in [
+        ("key,from,to,amount,currency\nk,a,b,1.25,EUR\nl,a,b,5,jpy\n", "--decimals 2,JPY=0", "b/JPY: in 5,"),
+        ("key,Account,Account,amount\nk,a/E,b/E,1\n", "--column to='Account#2'", "a/E: in 0, out 1"),
+        ("Payments\nstep,Sender,Receiver,amount\n1,a,b,£1.25\n", "=step --currency GBP", "net -1.25"),
+        ("Datum;Betrag $(x)'s;Währung\n30.11.26;-1,25;EUR\n", "--decimals 2 --day-first", "net -1.25"),
+        ("Date,Amount\n03/04/2026,2.00 CHF\n", "--currency CHF", "net 2.00"),
+        ("Txn ID,Amount,Kind\nt1,1.25,DR\n", "--column direction=Kind", "in 0.00, out 1.25, net -1.25"),
+        ("Amount,\n30.00,\n10.00,CR\n", "--column debit=Amount", "net -20.00"),
+        ("Amount,Paid Out,Paid In\n7.00,,7.00\n-2.00,-2.00,\n", "--column amount=''", "net 5.00"),
+        ("Amount,Debit,Credit\n7.00,,7.00\n2.00,2.00,\n", "--column amount=''", "net 5.00"),
+        ("Amount,Fee,Net\n5.00,0.20,4.80\n", "--column amount=Net", "net 4.80"),
+        ("Amount,Fee,Balance\n9.00,0,9.00\n0,0.50,8.50\n-1,0.50,7\n", "--column fee=Fee", "net 7.00"),
+        ("Amount,Fee,Balance\n9.00,0,9.00\n-1,0.50,8\n", "--derive-keys", "net 8.00"),
+        ("Amount,State\n9.00,Done\n0.00,Done\n-1.00,Failed\n", "--skip-rows State=Failed", "net 9.00"),
+    ] {
+        assert_proposed(file, flags, totals);
+    }
+}
+
+#[test]
+fn flags_that_fail_on_a_later_row_are_not_proposed() {
+    let file = format!("Amount,Details\n{}many,tea\n", "-1.50,tea\n".repeat(300));
+    let message = dry_run(&file, "").with_code(2).err;
+    assert!(message.contains("no flags were found") && message.contains("line 302"), "{message}");
+}
+
+#[test]
+fn a_proposal_warns_of_the_amounts_that_it_ignores() {
+    for name in ["Fee", "Tax"] {
+        let message = dry_run(&format!("Amount,{name}\n-5.00,0.20\n"), "").with_code(2).err;
+        assert!(message.contains(&format!("the column {name:?} is not read")), "{message}");
+    }
+}
+
+#[test]
+fn running_balances_outrank_states() {
+    for (rows, net) in [
+        ("-4.00,Done,-4\n4.00,Pending,0\n3.00,Done,3\n", "net 3.00"),
+        ("-4.00,Done,-4\n4.00,Pending,\n3.00,Done,3\n", "net 3.00"),
+        ("4.00,Pending,4\n-4.00,Done,0\n3.00,Done,3\n", "net 3.00"),
+        ("3.00,Done,3\n-7.00,Done,-4\n4.00,Pending,0\n", "net 0.00"),
+        ("3.00,Done,3\n-9.00,Failed,3\n5.00,Pending,8\n-2.00,Done,6\n", "net 6.00"),
+    ] {
+        for file in in_both_orders(&format!("Amount,State,Balance\n{rows}")) {
+            assert_proposed(&file, "--derive-keys", net);
+            let skipping = format!("{STATEMENT} --skip-rows State=Pending --skip-rows State=Failed");
+            let message = dry_run(&file, &skipping).with_code(2).err;
+            assert!(message.contains("so remove --skip-rows State=Pending"), "{message}");
+        }
+    }
+    for balance in ["", "0.00", "1.00", "open"] {
+        let file = format!("Amount,State,Balance\n3.00,Done,3\n-2.00,Done,1\n-5.00,Pending,{balance}\n");
+        for file in in_both_orders(&file) {
+            assert_proposed(&file, "--skip-rows State=Pending", "net 1.00");
+        }
+    }
+}
+
+#[test]
+fn unique_ids_become_keys_but_neither_parties_nor_row_numbers_do() {
+    for (name, ids, flag) in [
+        ("Tunnus", ["p_71", "p_9a", "p_3c"], "--column key=Tunnus"),
+        ("id", ["880000017", "880000018", "x"], "--column key=id"),
+        ("id", ["1", "2", "3"], "--derive-keys"),
+        ("Tunnus", ["p_71", "p_71", "p_3c"], "--derive-keys"),
+        ("Tunnus", ["FLAT12", "GAS7", "PHONE2"], "--derive-keys"),
+        ("Client ID", ["c_1", "c_2", "c_3"], "--statement-of <account> --derive-keys"),
+        ("Account Number", ["71000001"; 3], "--statement-of <account> --derive-keys"),
+        ("Tili", ["FI2112345600000785", "FI4950009420028730", "FI1410093000123458"], "--derive-keys"),
+    ] {
+        let rows = ids.map(|id| format!("{id},2.00\n")).concat();
+        assert_proposed(&format!("{name},Amount\n{rows}"), flag, "net 6.00");
+    }
+    let rows: String = (0..300).map(|number| format!("p{number:03},1.00\n")).collect();
+    assert_proposed(&format!("Tunnus,Amount\n{rows}p007,2.00\n"), "--derive-keys", "net 302.00");
+}
+
+#[test]
+fn a_column_that_may_decide_the_sign_gets_totals_for_each_value() {
+    for (rows, totals) in [
+        ("5.00,Otto\n3.00,Otto\n1.00,Pano\n", Some("\"Otto\": in 8.00, out 0.00")),
+        ("5.00,Otto\n3.00,Otto\n-1.00,Pano\n", Some("\"Pano\": in 0.00, out 1.00")),
+        ("5.00,\n3.00,\n1.00,2\n", Some("\"2\": in 1.00")),
+        ("5.00,Otto\n-3.00,Otto\n-1.00,Pano\n", None),
+    ] {
+        let file = format!("Amount,Laji\n{rows}");
+        for message in [dry_run(&file, "").err, dry_run(&file, STATEMENT).with_code(0).err] {
+            assert_eq!(message.contains("may decide the sign"), totals.is_some(), "{message}");
+            assert!(totals.is_none_or(|totals| message.contains(totals)), "{message}");
+        }
+        let dismissed = dry_run(&file, &format!("{STATEMENT} --column direction=")).with_code(0);
+        assert!(!dismissed.err.contains("may decide"), "{dismissed:?}");
+    }
+}
