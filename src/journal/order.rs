@@ -19,6 +19,9 @@ use crate::bank::named::{EventLine, IndexRecord, JournalEvent, LATE_NANOS, Topic
 use crate::ledger::{Entry, EntryKind, Page, Scope, Selection, Stamp, reversal};
 use crate::wal::Disk;
 
+/// The number of events that [`OrderedReader::precedes_import`] searches for a payment.
+const MAX_EVENTS_BEFORE_PAYMENT: usize = 10_000;
+
 /// Selects the events that a reader visits.
 #[derive(Clone, Copy)]
 pub(super) enum EventFilter<'a> {
@@ -259,6 +262,37 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
             let request = event.entry?;
             Some((!request.has_all_transfers()).then(|| request.request_hash()))
         })
+    }
+
+    /// Whether the first payment after `stamp` is a replay, and this shard has no entry with the
+    /// time of `stamp` (L9). A stamp before the whole journal also counts if any early payment
+    /// is a replay, or if the journal begins without payments.
+    pub(super) fn precedes_import(&mut self, stamp: Stamp) -> Result<bool, ReadFailure> {
+        let start = self.start_of(stamp.nanos())?;
+        let mut position = start;
+        let mut is_imported = start == 0;
+        for _ in 0..MAX_EVENTS_BEFORE_PAYMENT {
+            if position >= self.head {
+                return Ok(false);
+            }
+            let event = self.source.event(position)?;
+            // J5: a cursor from before a restore leads to the entry of that restore.
+            if event.details.backup.is_some() {
+                return Ok(false);
+            }
+            if let Some(request) = event.entry.filter(|request| request.kind.max_transfers() > 0)
+                && event.stamp.nanos() >= stamp.nanos()
+            {
+                is_imported = request.is_replayed;
+                // Somebody may have tried the new bank before the import.
+                if is_imported || start > 0 {
+                    break;
+                }
+            }
+            position += event.bytes.len() as u64;
+        }
+        let same_time = Selection::at_time(stamp.nanos());
+        Ok(is_imported && self.page(EventFilter::All, same_time, same_time.to)?.entries.is_empty())
     }
 
     /// Whether this shard has blocked a key (R4).

@@ -355,13 +355,16 @@ impl<D: Disk + Clone> JournalReader<D> {
                 self.take_break(task.query.cost(), wake);
             }
         };
-        let reading = covered.and_then(|()| read(&mut journal, task, shard, &mut progress));
+        let reading = covered.and_then(|()| match task.checked_stamp {
+            Some(stamp) if journal.precedes_import(stamp)? => Ok(Err(Unread::Copied)),
+            _ => read(&mut journal, task, shard, &mut progress).map(Ok),
+        });
         drop(journal);
         let answer = match reading {
-            Ok(Reading::Books(books)) if books.currencies.len() > Query::MAX_CURRENCIES => {
+            Ok(Ok(Reading::Books(books))) if books.currencies.len() > Query::MAX_CURRENCIES => {
                 Err(Unread::TooManyCurrencies)
             }
-            Ok(reading) => Ok(reading),
+            Ok(answer) => answer,
             Err(failure) => {
                 if let Some(is_queued) =
                     self.forwarder.as_ref().and_then(|cold| cold.forward_task(&disk, view, failure, task))
@@ -489,7 +492,7 @@ fn missed_restore<D: Disk>(
 ) -> Result<Option<Entry>, ReadFailure> {
     let Some(position) = journal.previous(Topic::Restore, journal.head)? else { return Ok(None) };
     let restore = journal.source.event(position)?.to_entry(None).ok_or(ReadFailure::Event(position))?;
-    let same_time = Selection::ALL.from(Stamp::new(cursor, ShardId(0))).to(Stamp::last_of(cursor)).count(1);
+    let same_time = Selection::at_time(cursor);
     let is_missed =
         restore.stamp.nanos() < cursor && journal.page(EventFilter::All, same_time, at)?.entries.is_empty();
     Ok(is_missed.then_some(restore))

@@ -26,6 +26,11 @@ impl Selection {
     pub const ALL: Selection =
         Selection { from: Stamp::ZERO, to: Stamp::MAX, count: usize::MAX, is_reversed: false };
 
+    /// The first entry of a nanosecond.
+    pub(crate) fn at_time(nanos: u64) -> Selection {
+        Selection::ALL.from(Stamp::new(nanos, ShardId(0))).to(Stamp::last_of(nanos)).count(1)
+    }
+
     /// Leaves out the entries before this stamp.
     #[must_use]
     pub fn from(self, from: Stamp) -> Selection {
@@ -209,6 +214,18 @@ impl Query {
         (to >= Stamp::MAX && (1..u16::MAX).contains(&from.shard().0)).then_some(from)
     }
 
+    /// Returns the stamp of an entry on which the answer depends: the entry that is asked for, the
+    /// point at which balances are read, or the only bound of a range. Only its time is exact.
+    pub(crate) fn named_stamp(&self) -> Option<Stamp> {
+        let stamp = match (self, self.selection()) {
+            (Query::Search(Subject::Entry(stamp) | Subject::Original(stamp), _), _) => return Some(*stamp),
+            (_, Some(Selection { from: Stamp::ZERO, to, .. })) => Some(to.next()),
+            (_, Some(selection)) => Some(selection.from).filter(|_| selection.to >= Stamp::MAX),
+            (_, None) => self.at(),
+        };
+        stamp.filter(|stamp| !stamp.is_time())
+    }
+
     /// The stamp at which the query reads, if it specifies one.
     pub(crate) fn at(&self) -> Option<Stamp> {
         match self {
@@ -386,12 +403,22 @@ pub enum Unread {
     Incomplete(ShardId),
     #[error("shard {0} has too many queries on its journal; ask again later")]
     Busy(ShardId),
+    /// No entry has the stamp, and imported entries follow it.
+    #[error(
+        "this stamp belongs to the bank from which this one was copied; for a payment, LOOKUP of its account and \
+         key returns the new stamp; for a cursor, read the original to its end, and continue here after the last \
+         imported entry"
+    )]
+    Copied,
 }
 
 impl Unread {
     /// Whether the cause lies in the bank and will pass, so that the same query is worth repeating.
     /// It is false for a time in the future, which is treated as a mistake.
     pub fn is_temporary(&self) -> bool {
-        !matches!(self, Unread::UnknownAccount(_) | Unread::Future | Unread::TooManyCurrencies)
+        !matches!(
+            self,
+            Unread::UnknownAccount(_) | Unread::Future | Unread::TooManyCurrencies | Unread::Copied
+        )
     }
 }

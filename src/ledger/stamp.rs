@@ -38,6 +38,13 @@ impl Stamp {
         Stamp { nanos, shard }
     }
 
+    /// Whether a user has given this stamp as a time. That includes the stamp after the start of a
+    /// millisecond, as in `AFTER 0`.
+    pub(crate) fn is_time(self) -> bool {
+        matches!(self.shard.0, 0 | u16::MAX)
+            || self.shard.0 == 1 && self.nanos.is_multiple_of(NANOS_PER_MILLI)
+    }
+
     /// The highest stamp of a nanosecond. No shard issues it.
     pub(crate) const fn last_of(nanos: u64) -> Stamp {
         Stamp { nanos, shard: ShardId(u16::MAX) }

@@ -75,6 +75,10 @@ pub enum QueryRound {
     /// follows the last restore and is not a stamp in this shard's journal, the page begins with
     /// that restore (J5).
     Resume { query: Arc<Query>, at: Stamp },
+    /// Like `Read` or `Resume`, for a query that [names a stamp](Query::named_stamp), from level 8
+    /// on. The answer is [`Unread::Copied`] if this shard has no entry with that stamp, and
+    /// imported entries follow it (L9).
+    CheckedRead { query: Arc<Query>, at: Option<Stamp> },
 }
 
 impl QueryRound {
@@ -83,7 +87,9 @@ impl QueryRound {
             QueryRound::Watch { .. } => true,
             QueryRound::Time(query) => query.is_valid(),
             QueryRound::Resume { query, at } => query.cursor().is_some() && *at <= Stamp::MAX,
-            QueryRound::Read { query, at } => query.is_valid() && at.is_none_or(|at| at <= Stamp::MAX),
+            QueryRound::Read { query, at } | QueryRound::CheckedRead { query, at } => {
+                query.is_valid() && at.is_none_or(|at| at <= Stamp::MAX)
+            }
         }
     }
 }

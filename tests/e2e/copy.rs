@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use shardpaxosbank::client::{Bank, Error};
 use shardpaxosbank::ledger::{
-    Account, Amount, Direction, Entry, EntryKind, Kind, Limit, Request, Selection, Stamp,
+    Account, Amount, Direction, Entry, EntryKind, Kind, Limit, Request, Selection, Stamp, Unread,
 };
 
 use crate::import::{export, import_text, old_lines, sorted_accounts};
@@ -66,6 +66,54 @@ fn an_overtaken_transfer_and_a_late_post_can_be_repeated() {
     }
     assert_eq!(sorted_accounts(&all), ["c:p/E,-8,99,open"]);
     run(&["audit", "--config", &all.path]).with_code(0);
+}
+
+#[test]
+fn a_copy_from_continuing_exports_links_its_refunds_and_refuses_the_old_stamps() {
+    let [first, second] = [1, 2].map(|clusters| Processes::start_clusters(clusters, |text| text));
+    let [original, copy] = [&first, &second].map(|all| connect(&all.path));
+    let accounts: Vec<Account> = (0..6).map(|number| account(&format!("a{number}/E"))).collect();
+    let mut paid = Vec::new();
+    for payer in &accounts {
+        original.execute(Request::open(payer, Limit::NONE)).expect("it opens");
+        let request = match *payer == accounts[0] {
+            true => Request::deposit("k", payer, Amount(5)),
+            false => Request::transfer("k", payer, &accounts[0], Amount(5)),
+        };
+        paid.push(original.execute(request).expect("it pays"));
+    }
+    let tester = account("tester/E");
+    copy.execute(Request::open(&tester, Limit::ZERO)).expect("it opens");
+    copy.execute(Request::deposit("test", &tester, Amount(1))).expect("it pays");
+    let start = export(&first, &["--json"]);
+    import_text(&second, &start, &[]).with_code(0);
+    // These stamps are later than the beginning of the copy.
+    let refunds: Vec<Stamp> = paid.iter().map(|stamp| original.reverse(*stamp).expect("a refund")).collect();
+    import_text(&second, &export(&first, &["--json"])[start.len()..], &[]).with_code(0);
+
+    let stamp_at_copy = |payer| copy.lookup_key(payer, "k").expect("the payment")[0].stamp;
+    let linked: BTreeSet<Stamp> = journal(&copy).iter().filter_map(Entry::reverses).collect();
+    assert_eq!(linked, accounts.iter().map(stamp_at_copy).collect());
+
+    let errors_for = |stamp| {
+        [
+            copy.entry(stamp).err(),
+            copy.journal(Selection::ALL.after(stamp)).err(),
+            copy.follow(Selection::ALL.from(stamp).count(1), LIMIT).err(),
+            copy.statement(&accounts[1], Selection::ALL.after(stamp)).err(),
+            copy.statement(&accounts[2], Selection::ALL.to(stamp).reversed()).err(),
+            copy.balances(&accounts, Some(stamp)).err(),
+        ]
+    };
+    for stamp in paid.into_iter().chain(refunds) {
+        for error in errors_for(stamp).into_iter().chain([copy.reverse(stamp).err()]) {
+            assert!(matches!(error, Some(Error::Unread(Unread::Copied))), "L9: {error:?}");
+        }
+    }
+    for entry in journal(&copy) {
+        assert!(errors_for(entry.stamp).iter().all(Option::is_none), "L9: {entry:?}");
+    }
+    assert_eq!(copy.journal(Selection::ALL.after(Stamp::ZERO)).expect("the start"), journal(&copy));
 }
 
 #[test]

@@ -92,6 +92,8 @@ pub(crate) enum Feature {
     AboveHold,
     /// A child of a restored bank refuses the sessions from before the restore (G10).
     InheritedFloors,
+    /// A copy of a bank refuses the stamps of its original (L9).
+    StampChecks,
 }
 
 impl Feature {
@@ -113,7 +115,7 @@ impl Feature {
             | HeldTexts
             | ColdFileReports
             | SteadyConfirmations => LEVEL_OF_0_5,
-            RequestKeys | AboveHold | InheritedFloors => 8,
+            RequestKeys | AboveHold | InheritedFloors | StampChecks => 8,
         }
     }
 

@@ -99,7 +99,7 @@ impl RelayReply {
         interpret: impl FnOnce(Outcome, Option<Reason>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         match self.denied {
-            Some(why) => Err(Failure::Denied(why)),
+            Some(why) => Err(CallResult::failure_of_denial(why)),
             None => interpret(self.outcome, self.obstacle),
         }
     }

@@ -110,9 +110,12 @@ fn status_of(failure: &Failure) -> Status {
         Code::NoAuth | Code::WrongPass => Status::Unauthorized,
         Code::NoPerm => Status::Forbidden,
         Code::NoEntry => Status::NotFound,
-        Code::IdReused | Code::Cancelled | Code::Exists | Code::Expired | Code::SessionFull => {
-            Status::Conflict
-        }
+        Code::IdReused
+        | Code::Cancelled
+        | Code::Copied
+        | Code::Exists
+        | Code::Expired
+        | Code::SessionFull => Status::Conflict,
         Code::UnknownAccount
         | Code::AboveHold
         | Code::Insufficient

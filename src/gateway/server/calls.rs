@@ -164,7 +164,7 @@ impl Gateway {
             login.redact(&mut outcome);
         }
         let obstacle = self.obstacle(now, op, &outcome);
-        let result = CallResult::Done(outcome, obstacle);
+        let result = CallResult::done(outcome, obstacle);
         conns.answer_call(token, CallAnswer { tag, result });
     }
 }

@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::config::{Cut, Timeouts};
 use crate::base::types::Reason;
+use crate::gateway::failure::{Code, Failure};
+use crate::ledger::Unread;
 use crate::two_phase::{Op, Outcome};
 
 /// An operation for the gateway of a server. The program chooses `tag`, and the answer repeats it.
@@ -56,4 +58,26 @@ pub(crate) enum CallResult {
     /// The answer to [`Call::ROLE`]: whether the server leads, and the cuts of the splits that its
     /// gateway knows.
     Leads(bool, Vec<Cut>),
+}
+
+impl CallResult {
+    /// Returns the result for an outcome. A program below version 16 cannot decode
+    /// [`Unread::Copied`], so that refusal travels as a denial that begins with its code, as in
+    /// RESP.
+    pub(crate) fn done(outcome: Outcome, obstacle: Option<Reason>) -> CallResult {
+        match outcome {
+            Outcome::Read(result) if *result == Err(Unread::Copied) => {
+                CallResult::Denied(format!("{} {}", Code::Copied, Unread::Copied))
+            }
+            outcome => CallResult::Done(outcome, obstacle),
+        }
+    }
+
+    /// Returns the failure that the text of a denial stands for.
+    pub(crate) fn failure_of_denial(text: String) -> Failure {
+        match text.split(' ').next().and_then(Code::from_name) {
+            Some(Code::Copied) => Failure::QueryRefused(Unread::Copied),
+            _ => Failure::Denied(text),
+        }
+    }
 }

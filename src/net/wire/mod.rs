@@ -32,6 +32,8 @@
 //! * **15:** the admin commands `HandOver`, `Locks` and `Wal`, the ballots of a `FullLog`, and an
 //!   audit's `Verify`. Replays, `Subject::HeldTexts` and a peer's `IndexedWithoutColdFiles` need
 //!   level 7.
+//! * **16:** the admin commands that steer a cluster. Request keys and `QueryRound::CheckedRead`
+//!   need level 8.
 //!
 //! # Splits
 //!

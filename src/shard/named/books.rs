@@ -33,6 +33,8 @@ pub(crate) struct JournalReadTask {
     pub at: Stamp,
     /// See [`QueryRound::Resume`].
     pub checks_cursor: bool,
+    /// See [`QueryRound::CheckedRead`].
+    pub checked_stamp: Option<Stamp>,
     /// The index of each account of the query in the ledger's table of accounts, or `None` if this
     /// shard does not have the account. These are not positions in the journal.
     pub positions: Vec<Option<u32>>,
@@ -107,15 +109,14 @@ impl HistoryQuery {
             // Every acknowledged transaction of these accounts already has this shard's vote. Once
             // its outcome is applied, the shard's time has reached its stamp.
             QueryRound::Time(query) => (query, (time.min(query.end().nanos()), false)),
-            QueryRound::Read { query, at: Some(at) } | QueryRound::Resume { query, at } => {
-                (query, (at.nanos(), false))
-            }
-            QueryRound::Read { query, .. } if query.end().nanos() <= time.max(wall) => {
-                (query, (query.end().nanos(), false))
-            }
-            // The first wait raises the shard's time as for `QueryRound::Time`, and the second wait
-            // lasts until that time is settled.
-            QueryRound::Read { query, .. } => (query, (time, true)),
+            QueryRound::Resume { query, at } => (query, (at.nanos(), false)),
+            QueryRound::Read { query, at } | QueryRound::CheckedRead { query, at } => match at {
+                Some(at) => (query, (at.nanos(), false)),
+                None if query.end().nanos() <= time.max(wall) => (query, (query.end().nanos(), false)),
+                // The first wait raises the shard's time as for `QueryRound::Time`, and the second
+                // wait lasts until that time is settled.
+                None => (query, (time, true)),
+            },
         };
         let query = query.clone();
         let (goal, waits_again) = *self.goal.get_or_insert(first_goal);
@@ -136,13 +137,14 @@ impl HistoryQuery {
         if settled(ledger, query.accounts().and(Some(positions))) < goal {
             return HistoryQueryStep::Wait;
         }
-        let (at, checks_cursor) = match self.ask {
-            QueryRound::Read { .. } if waits_again => {
+        let (at, checks_cursor, checked_stamp) = match self.ask {
+            _ if waits_again => {
                 self.goal = Some((time, false));
                 return self.advance(now, client, request, view, journal);
             }
-            QueryRound::Read { at, .. } => (at.unwrap_or(Stamp::last_of(goal)), false),
-            QueryRound::Resume { at, .. } => (at, true),
+            QueryRound::Read { at, .. } => (at, false, None),
+            QueryRound::Resume { at, .. } => (Some(at), true, None),
+            QueryRound::CheckedRead { at, .. } => (at, query.cursor().is_some(), query.named_stamp()),
             _ => return HistoryQueryStep::Respond(Ok(QueryRoundAnswer::Time { time, wall })),
         };
         let positions = std::mem::take(positions);
@@ -162,8 +164,9 @@ impl HistoryQuery {
             client,
             request,
             query,
-            at,
+            at: at.unwrap_or(Stamp::last_of(goal)),
             checks_cursor,
+            checked_stamp,
             positions,
             rows,
             holds,

@@ -204,6 +204,7 @@ fn needs_more_than_level_6(packet: &Packet) -> bool {
     let is_replay =
         |block| matches!(block, Command::Ledger(block) if block.entries().any(|entry| entry.is_replayed));
     match packet {
+        Packet::Request(_, ShardRequest::Books { ask: QueryRound::CheckedRead { .. }, .. }) => true,
         Packet::Request(_, ShardRequest::Books { ask: QueryRound::Read { query, .. }, .. }) => {
             query.feature().level() > LEVEL_OF_0_4
         }

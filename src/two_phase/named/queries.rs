@@ -19,7 +19,7 @@ use crate::bank::command::hash_of_payment;
 use crate::base::config::BucketMap;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
-use crate::ledger::{Balances, Books, ListCursor, Page, Query, Reading, Stamp, Subject, Unread};
+use crate::ledger::{Balances, Books, ListCursor, Page, Query, Reading, Selection, Stamp, Subject, Unread};
 use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::TaskKind;
 use crate::two_phase::message::{QueryRound, QueryRoundAnswer, ShardRequest};
@@ -35,6 +35,7 @@ struct PendingQuery {
     /// The shards that the query concerns, according to `map`.
     shards: Participants,
     round: QueryRound,
+    stamp_check: StampCheck,
     /// The number of shards that were queried in this round.
     queried: usize,
     /// The number of shards that have not answered in this round.
@@ -43,6 +44,30 @@ struct PendingQuery {
     time: u64,
     wall: u64,
     parts: Vec<Reading>,
+}
+
+/// The state of the check that [the stamp of a query](Query::named_stamp) belongs to this bank.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+enum StampCheck {
+    Due,
+    Searching,
+    Passed,
+}
+
+impl PendingQuery {
+    /// Returns the round that reads the answer, with the checks that all `shards` support.
+    fn read_round(&self, at: Option<Stamp>, shards: &[ShardId], links: &ShardLinks) -> QueryRound {
+        let have = |feature| shards.iter().all(|shard| links[shard.index()].level.has(feature));
+        let query = self.query.clone();
+        let needs_check = self.stamp_check == StampCheck::Due && query.named_stamp().is_some();
+        match at {
+            _ if needs_check && have(Feature::StampChecks) => QueryRound::CheckedRead { query, at },
+            Some(at) if query.cursor().is_some() && have(Feature::ResumedStreams) => {
+                QueryRound::Resume { query, at }
+            }
+            _ => QueryRound::Read { query, at },
+        }
+    }
 }
 
 pub(crate) type QueryResult = Result<Reading, Unread>;
@@ -65,28 +90,54 @@ impl Queries {
         query: Arc<Query>,
         links: &mut ShardLinks,
     ) -> Option<QueryResult> {
-        let map = links.map().clone();
+        self.begin_with(now, tag, query, StampCheck::Due, links)
+    }
+
+    fn begin_with(
+        &mut self,
+        now: Time,
+        tag: u64,
+        query: Arc<Query>,
+        stamp_check: StampCheck,
+        links: &mut ShardLinks,
+    ) -> Option<QueryResult> {
         let shards = shards_of_query(&query, links);
-        let round = match *query {
-            _ if is_statement_or_lookup(&query) && links[shards[0].index()].has_spare_weight() => {
-                QueryRound::Read { query: query.clone(), at: None }
-            }
-            Query::Stream { selection, wait_ms: wait_ms @ 1.. } => {
-                QueryRound::Watch { from: selection.from, wait_ms }
-            }
-            _ => QueryRound::Time(query.clone()),
-        };
-        let pending = PendingQuery {
+        let mut pending = PendingQuery {
+            round: QueryRound::Time(query.clone()),
             query,
-            map,
+            map: links.map().clone(),
             shards: shards.clone(),
-            round,
+            stamp_check,
             queried: 0,
             missing: 0,
             time: 0,
             wall: 0,
             parts: Vec::new(),
         };
+        if is_statement_or_lookup(&pending.query) && links[shards[0].index()].has_spare_weight() {
+            pending.round = pending.read_round(None, &shards, links);
+        } else if let Query::Stream { selection, wait_ms: wait_ms @ 1.. } = *pending.query {
+            pending.round = QueryRound::Watch { from: selection.from, wait_ms };
+        }
+        self.begin_round(now, tag, pending, &shards, links)
+    }
+
+    /// Asks all shards for an entry with the time of `stamp`, after one of them has taken it for a
+    /// stamp of another bank (L9).
+    fn search_stamp(
+        &mut self,
+        now: Time,
+        tag: u64,
+        mut pending: PendingQuery,
+        stamp: Stamp,
+        links: &mut ShardLinks,
+    ) -> Option<QueryResult> {
+        let selection = Selection::at_time(stamp.nanos());
+        let query = Arc::new(Query::Stream { selection, wait_ms: 0 });
+        pending.round = QueryRound::Read { query, at: Some(selection.to) };
+        pending.stamp_check = StampCheck::Searching;
+        pending.parts.clear();
+        let shards = Participants::among(pending.map.owners());
         self.begin_round(now, tag, pending, &shards, links)
     }
 
@@ -103,7 +154,7 @@ impl Queries {
         }
         pending.queried = shards.len();
         pending.missing = shards.len();
-        let reads = matches!(pending.round, QueryRound::Read { .. } | QueryRound::Resume { .. });
+        let reads = !matches!(pending.round, QueryRound::Watch { .. } | QueryRound::Time(_));
         let read_kind = ReadKind::Books { cost: reads.then(|| pending.query.cost()) };
         self.0.insert(tag, pending);
         for shard in shards {
@@ -136,6 +187,9 @@ impl Queries {
                 }
                 return self.begin(now, tag, pending.query, links);
             }
+            Err(Unread::Copied) if let Some(stamp) = pending.query.named_stamp() => {
+                return self.search_stamp(now, tag, pending, stamp, links);
+            }
             Err(why) => return Some(Err(why)),
             Ok(QueryRoundAnswer::Time { time, wall }) => {
                 pending.time = pending.time.max(time);
@@ -154,12 +208,22 @@ impl Queries {
                 self.begin_round(now, tag, PendingQuery { round, ..pending }, &shards, links)
             }
             QueryRound::Time(_) if is_statement_or_lookup(&pending.query) => {
-                let round = QueryRound::Read { query: pending.query.clone(), at: None };
+                let round = pending.read_round(None, &pending.shards, links);
                 let shards = pending.shards.clone();
                 self.begin_round(now, tag, PendingQuery { round, ..pending }, &shards, links)
             }
             QueryRound::Time(_) => self.choose_stamp(now, tag, pending, links),
-            QueryRound::Read { .. } | QueryRound::Resume { .. } => Some(join(pending)),
+            _ if pending.stamp_check == StampCheck::Searching => {
+                let has_entry =
+                    |part: &Reading| matches!(part, Reading::Page(page) if !page.entries.is_empty());
+                match pending.parts.iter().any(has_entry) {
+                    true => self.begin_with(now, tag, pending.query, StampCheck::Passed, links),
+                    false => Some(Err(Unread::Copied)),
+                }
+            }
+            QueryRound::Read { .. } | QueryRound::Resume { .. } | QueryRound::CheckedRead { .. } => {
+                Some(join(pending))
+            }
         }
     }
 
@@ -193,13 +257,7 @@ impl Queries {
         let at = if is_reached { end } else { Stamp::last_of(pending.time) };
         let mut shards = pending.shards.to_vec();
         shards.retain(|shard| !lists::skips(&pending.query, &pending.map, *shard));
-        let query = pending.query.clone();
-        pending.round = match query.cursor().is_some()
-            && shards.iter().all(|shard| links[shard.index()].level.has(Feature::ResumedStreams))
-        {
-            true => QueryRound::Resume { query, at },
-            false => QueryRound::Read { query, at: Some(at) },
-        };
+        pending.round = pending.read_round(Some(at), &shards, links);
         self.begin_round(now, tag, pending, &shards, links)
     }
 }

@@ -51,7 +51,8 @@ impl NamedRead {
                 Needs { feature: Feature::NamedAccounts, preferred: None, is_everywhere: true }
             }
             NamedRead::Query(query) => {
-                let preferred = query.cursor().map(|_| Feature::ResumedStreams);
+                let preferred = query.named_stamp().map(|_| Feature::StampChecks);
+                let preferred = preferred.or(query.cursor().map(|_| Feature::ResumedStreams));
                 Needs { feature: query.feature(), preferred, is_everywhere: true }
             }
         }

@@ -94,6 +94,9 @@ impl Past<'_> {
                 !known.any(|stamp| self.transactions[stamp].request.account == *account)
             }
             Unread::Future => query.at().is_some_and(|at| known.all(|stamp| stamp.nanos() < at.nanos())),
+            Unread::Copied => {
+                query.named_stamp().is_some_and(|named| known.all(|stamp| stamp.nanos() != named.nanos()))
+            }
             other => other.is_temporary(),
         };
         ensure!(is_true, "J4", "{query:?} is refused for a cause that did not hold: {why}");
