@@ -1,7 +1,7 @@
 //! A crowd sends every request and every route, and reads no reply (Q4, Q8).
 
 use std::collections::BTreeSet;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
@@ -12,7 +12,7 @@ use super::client::{DESCRIPTION, Http, encode, operation};
 use super::crowds::make_room_for_a_crowd;
 use super::{hold, payment};
 use crate::support::processes::{Guest, Processes};
-use crate::support::{eventually, peak_memory_kb, resident_memory_kb};
+use crate::support::{LIMIT, eventually, peak_memory_kb, resident_memory_kb};
 
 /// The number of connections for each request.
 const COPIES: usize = 12;
@@ -119,6 +119,18 @@ fn send_unread(address: &str, request: &str) -> TcpStream {
     stream
 }
 
+/// Whether the server lacks the memory for 1000 large replies at once. A single one proves nothing:
+/// after the last connection has filled the memory, the kernel takes megabytes of its replies.
+fn refuses_a_burst(address: &str) -> bool {
+    let mut stream = TcpStream::connect(address).expect("a connection");
+    stream.set_read_timeout(Some(LIMIT)).expect("a socket");
+    let requests = "COMMAND DOCS\r\n".repeat(1000) + "QUIT\r\n";
+    let mut replies = Vec::new();
+    // The server may close this connection too.
+    let _ = stream.write_all(requests.as_bytes()).and_then(|()| stream.read_to_end(&mut replies));
+    String::from_utf8_lossy(&replies).contains("\n-BUSY")
+}
+
 /// Starts a cluster whose servers abort if they need more than half of the memory that the
 /// Kubernetes file gives them.
 fn start_with_capped_memory() -> Processes {
@@ -154,12 +166,10 @@ fn a_crowd_that_reads_nothing_keeps_out_neither_a_follower_nor_a_client() {
     let address = all.client_address(leader);
     let repeated = requests.iter().cycle().take(COPIES * requests.len());
     let mut crowd: Vec<TcpStream> = repeated.map(|request| send_unread(&address, request)).collect();
-    let long_reply = || Guest::at(&address).ask("XRANGE journal - +");
-    // The kernel takes some replies, and the server closes some connections. Both free memory, so
-    // the crowd grows until a refusal is seen.
+    // The server closes some connections, so the crowd grows until a refusal is seen.
     eventually("the crowd has used up its memory", || {
         crowd.push(send_unread(&address, &largest_form("command", &paid)));
-        long_reply().starts_with("-BUSY").then_some(())
+        refuses_a_burst(&address).then_some(())
     });
 
     all.launch_all(&[follower]);
@@ -181,5 +191,6 @@ fn a_crowd_that_reads_nothing_keeps_out_neither_a_follower_nor_a_client() {
     drop(crowd);
     let is_returned = || resident_memory_kb(process) < before + 128 * 1024;
     eventually("the memory returns to the system", || is_returned().then_some(()));
-    eventually("a long reply", || long_reply().starts_with('*').then_some(()));
+    eventually("room for a burst", || (!refuses_a_burst(&address)).then_some(()));
+    assert!(Guest::at(&address).ask("XRANGE journal - +").starts_with('*'));
 }
