@@ -97,7 +97,12 @@ fn each_kind_of_file_is_replaced_or_reported() {
                 bank.lose(*server, kind, loss);
             }
             if (kind, loss) == (Index, Loss::Removed) {
-                bank.status_says(0, "missing; the next start builds the index again");
+                // The server may still be rebuilding its index after the previous loss.
+                eventually("J10: a report, or a new index", || {
+                    let damage = bank.all.status(3)?.metrics.damage;
+                    let is_reported = damage.iter().any(|what| what.contains("builds the index again"));
+                    (is_reported || !bank.files(3, Index).is_empty()).then_some(())
+                });
                 continue;
             }
             for server in servers {

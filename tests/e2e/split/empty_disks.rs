@@ -2,6 +2,8 @@
 
 use shardpaxosbank::internal::admin::command::AdminReport;
 use shardpaxosbank::internal::bank::command::{Parent, SplitStep};
+use shardpaxosbank::internal::shard::witness::Memory;
+use shardpaxosbank::internal::wal::{ExpectedIdentity, FileDisk, Overlay, Wal};
 use shardpaxosbank::types::ShardId;
 
 use super::*;
@@ -189,7 +191,14 @@ fn a_child_that_keeps_one_of_three_disks_before_its_cut_needs_no_recovery() {
         let others = (1..=6).filter(|server| !servers.contains(server));
         (replaced, others.map(|server| bank.format(&NodeId(server).to_string())).collect::<Vec<_>>())
     };
-    eventually("a decision", || (bank.statuses()[5]["applied"].as_u64()? > 0).then_some(()));
+    let topology =
+        config_file::load(bank.file("cluster.toml").as_ref()).expect("a configuration").context.topology;
+    eventually("a decision that S6 remembers as a witness", || {
+        let expected = ExpectedIdentity { cluster_id: None, topology, server: NodeId(6) };
+        let (wal, _) = Wal::open(Overlay::new(FileDisk::open_read_only(bank.file("S6"))), expected).ok()?;
+        let remembered = Memory::decode(None, wal.witness_memory().1).shard(ShardId(2)).decided;
+        (remembered.0 > 0 && bank.statuses()[5]["applied"].as_u64()? > 0).then_some(())
+    });
     let running = replace(&[4, 5]);
     bank.eventually_says("status", 1, "C2 has lost most of its directories, but no accounts; start all");
     assert!(!bank.run("status", &[]).out.contains("recover"));
