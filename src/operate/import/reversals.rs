@@ -4,7 +4,7 @@
 //! An original from an earlier file is found in its payer's statement, by the reversal's key (L8).
 //! If the bank lacks it, the reversal keeps the old stamp, which readers then omit.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 
 use super::plan::{ImportPlan, ImportStep};
@@ -23,7 +23,7 @@ pub(super) struct Originals<'a> {
 impl<'a> Originals<'a> {
     pub(super) fn of(bank: &Bank, plan: &'a ImportPlan) -> io::Result<Originals<'a>> {
         let mut stamps = HashMap::new();
-        let mut earlier: HashMap<&Account, HashMap<&str, Stamp>> = HashMap::new();
+        let mut earlier: BTreeMap<&Account, HashMap<&str, Stamp>> = BTreeMap::new();
         for (stamp, request) in &plan.reversals {
             stamps.insert(*stamp, *stamp);
             if plan.line_of(*stamp).is_none() {
