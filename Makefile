@@ -107,7 +107,7 @@ help:
 	@echo 'make overload         send these servers far more requests than they can handle, and measure throughput and memory'
 	@echo 'make fuzz             feed broken input to the decoders that face strangers     MINUTES=$(MINUTES)'
 	@echo 'make model            check every schedule within fixed bounds; takes about a quarter of an hour on two cores'
-	@echo 'make mutants          check that the simulator detects each planted bug     MUTANT=   MUTANT_ARGS="--with sim|tests|model --seeds 0..1000 --from NAME"'
+	@echo 'make mutants          run each planted bug against the check that must catch it     MUTANT=   MUTANT_ARGS="--seeds 0..2000 --jobs N"'
 	@echo 'make mutation         run cargo-mutants on sample k of n     SHARD=k/n   SIM_SEEDS=$(SIM_SEEDS)'
 	@echo 'make mutation-report  summarize the finished samples by module'
 	@echo 'make bench            measure throughput, latencies, start times and 50 million transfers; writes a page with plots     REPORT=$(REPORT)'
@@ -194,7 +194,7 @@ overload:
 fuzz:
 	$(CARGO) bench --bench torture -- fuzz --minutes $(MINUTES)
 
-# Builds the executable once per planted bug. MUTANT selects a single one by name.
+# MUTANT selects planted bugs by name.
 mutants:
 	tests/mutants/run.sh $(MUTANT_ARGS) $(MUTANT)
 

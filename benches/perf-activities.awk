@@ -13,7 +13,7 @@ BEGIN {
     rule("own", "log and sync", "src/wal")
     rule("own", "network", "src/net send() sendmsg() recv() recvmsg() connect() accept4()")
     rule("own", "Paxos", "src/paxos src/shard")
-    rule("own", "two-phase commit and locks", "src/two_phase src/bank/participant src/runner/coordinator_thread")
+    rule("own", "two-phase commit and locks", "src/two_phase src/coordinator src/bank/participant src/runner/coordinator_thread")
     rule("own", "two-phase commit and locks", "src/shard/recovery src/shard/reads/lock_barrier src/shard/reads/drain")
     rule("own", "two-phase commit and locks", "src/bank/numbered/lock src/bank/numbered/locked")
     rule("own", "two-phase commit and locks", "src/bank/named/claims src/bank/named/locked_keys src/bank/named/prepared src/bank/named/votes")

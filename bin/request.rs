@@ -4,8 +4,8 @@
 use clap::Subcommand;
 use shardpaxosbank::internal::bank::command::Intent;
 use shardpaxosbank::internal::cli::client::ClientRequest;
+use shardpaxosbank::internal::coordinator::Op;
 use shardpaxosbank::internal::grammar::{DEFAULT_HISTORY_COUNT, Numbered, parse_key};
-use shardpaxosbank::internal::two_phase::Op;
 use shardpaxosbank::testset;
 use shardpaxosbank::types::{AccountId, KeyText, MAX_HISTORY, MAX_RESERVATION_SECONDS, Transfer, TxnId};
 

@@ -8,15 +8,16 @@
 //!
 //! # Map
 //!
-//! `docs/internals/code-walk.md` lists the files to read first, in order.
+//! `docs/internals/code-walk.md` follows one transfer, and marks the files to read first.
 //!
 //! The core is pure. It has no socket, file, thread, clock or random number, so the server, the
 //! simulator and the model checker run the same functions.
 //!
 //! * `paxos`: Multi-Paxos, which agrees on the log of one shard.
-//! * `two_phase`: the coordinator of two-phase commit across shards.
+//! * `two_phase`: two-phase commit across shards.
+//! * `coordinator`: what clients need around it, such as leaders, order, retries and reads.
 //! * `bank`: the state that a log drives: the participant's votes and locks, and the accounts.
-//! * `shard`: one server's core, made of these three, and `drive::turn`, which runs it.
+//! * `shard`: one server's core, made of these, and `drive::turn`, which runs it.
 //!
 //! A server adds disks and sockets:
 //!
@@ -54,6 +55,7 @@ mod bank;
 mod base;
 mod bench;
 mod cli;
+mod coordinator;
 mod gateway;
 mod journal;
 mod node;
@@ -95,7 +97,7 @@ pub mod internal {
             })*
         };
     }
-    expose!(bank, bench, cli, journal, node, operate, paxos, runner, shard, sim, two_phase, wal);
+    expose!(bank, bench, cli, journal, node, operate, paxos, runner, shard, sim, coordinator, wal);
     expose!(clock in base, codec in base, data_files in base, exit in base, metrics in base, print in base);
     expose!(admin in net, security in net, relay in client, resp in gateway, trace in runner);
     pub mod grammar {

@@ -9,10 +9,10 @@ use std::time::Instant;
 use shardpaxosbank::config::{Keep, Limits, Topology};
 use shardpaxosbank::internal::bank::Bank;
 use shardpaxosbank::internal::bank::command::{self, TxnRange};
+use shardpaxosbank::internal::coordinator::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::internal::paxos;
 use shardpaxosbank::internal::shard::drive::{self, Ports, ServerConfig};
 use shardpaxosbank::internal::shard::{self, Input, PeerMessage, Shard};
-use shardpaxosbank::internal::two_phase::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::internal::wal::{
     CommitStats, DirectoryIdentity, Disk, DiskFile, ExpectedIdentity, FileDisk, Retention, Wal,
 };

@@ -12,12 +12,12 @@ use shardpaxosbank::config::{Timeouts, Topology, limits};
 use shardpaxosbank::internal::bank::command::{self, TxnRange};
 use shardpaxosbank::internal::bank::{Bank, SlotEffects};
 use shardpaxosbank::internal::codec::{self, kind};
+use shardpaxosbank::internal::coordinator::message::ShardRequest;
 use shardpaxosbank::internal::metrics::{Latencies, quantile};
 use shardpaxosbank::internal::net;
 use shardpaxosbank::internal::paxos::message::{Accept, Accepted, PreVoteReply, Promise};
 use shardpaxosbank::internal::paxos::{DurableState, Message, Replica};
 use shardpaxosbank::internal::shard::{Input, Output, PeerMessage, Shard};
-use shardpaxosbank::internal::two_phase::message::ShardRequest;
 use shardpaxosbank::internal::wal::{DirectoryIdentity, FileDisk, Wal};
 use shardpaxosbank::types::{
     AccountId, Ballot, ClientId, Incarnation, NodeId, Origin, Record, Session, ShardId, Slot, Time, Transfer,

@@ -22,13 +22,13 @@ use rustix::time::{ClockId, clock_gettime};
 use shardpaxosbank::config::{Timeouts, Topology};
 use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::codec::{self, Capabilities, Hello, Opener};
+use shardpaxosbank::internal::coordinator::Op;
+use shardpaxosbank::internal::coordinator::message::ShardRequest;
 use shardpaxosbank::internal::net::call::Call;
 use shardpaxosbank::internal::net::{FrameReader, encode};
 use shardpaxosbank::internal::node::http;
 use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::shard::witness::Testimony;
-use shardpaxosbank::internal::two_phase::Op;
-use shardpaxosbank::internal::two_phase::message::ShardRequest;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer, Value};
@@ -302,11 +302,11 @@ fn hello(random: &mut SplitMix64) -> bool {
                 let [from, to] = ["a/EUR", "b/EUR"].map(|name| name.parse().expect("a name"));
                 let request = ledger::Request::transfer("k", &from, &to, ledger::Amount(3)).memo("rent");
                 let op = Op::Ledger { request: request.into(), user: "".into() };
-                codec::encode(&Call { tag: 1, op }, &mut bytes);
+                codec::encode(&Call::Op { tag: 1, op }, &mut bytes);
             }
             _ => {
                 let op = Op::Transaction { id: None, transfers: transfers(below(random, 9)).into() };
-                codec::encode(&Call { tag: 1, op }, &mut bytes);
+                codec::encode(&Call::Op { tag: 1, op }, &mut bytes);
             }
         }
         bytes
@@ -325,8 +325,8 @@ fn hello(random: &mut SplitMix64) -> bool {
     let others = [
         codec::decode_prefix::<(Capabilities, Option<Testimony>)>(&bytes).is_ok(),
         codec::decode::<ShardRequest>(&bytes).is_ok(),
-        codec::decode::<Call>(&bytes).is_ok_and(|call| match call.op {
-            Op::Ledger { request, .. } => request.decode().check().is_ok(),
+        codec::decode::<Call>(&bytes).is_ok_and(|call| match call {
+            Call::Op { op: Op::Ledger { request, .. }, .. } => request.decode().check().is_ok(),
             _ => true,
         }),
         codec::decode::<AdminCommand>(&bytes).is_ok(),

@@ -19,7 +19,7 @@
 //! other. `apply` joins all of them into a [`Bank`], and `image` serializes a bank for a snapshot.
 //!
 //! This module deliberately has no clocks, timeouts or messages. [`crate::shard`] and
-//! [`crate::two_phase`] handle requests and responses.
+//! [`crate::coordinator`] handle requests and responses.
 
 pub(crate) mod apply;
 pub mod command;

@@ -100,9 +100,9 @@ pub mod kind {
     pub const HELLO: u8 = 1;
     /// A [`crate::shard::PeerMessage`].
     pub const PEER: u8 = 2;
-    /// A [`crate::two_phase::message::Request`].
+    /// A [`crate::coordinator::message::ShardRequest`].
     pub const REQUEST: u8 = 3;
-    /// A [`crate::two_phase::message::Response`].
+    /// A [`crate::coordinator::message::ShardResponse`].
     pub const RESPONSE: u8 = 4;
     /// The reason for which the acceptor closes the connection, as text.
     pub const REJECT: u8 = 5;

@@ -7,11 +7,11 @@ use std::net::TcpStream;
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, TIMEOUT};
+use crate::coordinator::WriteOutcome;
 use crate::gateway::resp::reply_reader::{Token, read_token};
 use crate::ledger::grammar::word::number;
 use crate::ledger::{Account, Amount, Cause, Request};
 use crate::net::connections::Endpoints;
-use crate::two_phase::Outcome;
 
 /// The most requests that a connection sends before it reads their replies. A server reads no
 /// further requests while this many are unanswered.
@@ -105,17 +105,17 @@ impl BenchClient {
     /// # Errors
     ///
     /// A transfer has ended in a way that load alone cannot cause.
-    pub(super) fn pay(&mut self, payments: &[KeyedTransfer]) -> Result<Vec<Outcome>, CommandError> {
+    pub(super) fn pay(&mut self, payments: &[KeyedTransfer]) -> Result<Vec<WriteOutcome>, CommandError> {
         match self {
             BenchClient::Library(bank) => {
                 let results = bank.execute_all(payments.iter().map(KeyedTransfer::request));
                 let outcome = |result| match result {
-                    Ok(_) => Ok(Outcome::Committed),
+                    Ok(_) => Ok(WriteOutcome::Committed),
                     // The outcome is unknown, not the key.
-                    Err(Error::UnknownKey { .. }) => Ok(Outcome::Unknown),
-                    Err(Error::Aborted { reason, .. }) => Ok(Outcome::Aborted(reason)),
+                    Err(Error::UnknownKey { .. }) => Ok(WriteOutcome::Unknown),
+                    Err(Error::Aborted { reason, .. }) => Ok(WriteOutcome::Aborted(reason)),
                     Err(Error::Declined { cause: Cause::Insufficient, .. }) => {
-                        Ok(Outcome::Aborted(Reason::InsufficientBalance))
+                        Ok(WriteOutcome::Aborted(Reason::InsufficientBalance))
                     }
                     Err(e) => Err(e),
                 };
@@ -134,7 +134,7 @@ impl BenchClient {
 const FAILED: &str = "a transfer has failed";
 const CLOSED: &str = "the server has closed the connection";
 
-fn pipeline(stream: &mut BufReader<TcpStream>, payments: &[KeyedTransfer]) -> io::Result<Vec<Outcome>> {
+fn pipeline(stream: &mut BufReader<TcpStream>, payments: &[KeyedTransfer]) -> io::Result<Vec<WriteOutcome>> {
     let mut outcomes = Vec::with_capacity(payments.len());
     let mut bytes = Vec::new();
     for part in payments.chunks(PIPELINE) {
@@ -155,7 +155,7 @@ fn pipeline(stream: &mut BufReader<TcpStream>, payments: &[KeyedTransfer]) -> io
 }
 
 /// Sends one transfer over HTTP, and waits for its response.
-fn post(stream: &mut BufReader<TcpStream>, payment: &KeyedTransfer) -> io::Result<Outcome> {
+fn post(stream: &mut BufReader<TcpStream>, payment: &KeyedTransfer) -> io::Result<WriteOutcome> {
     let mut bytes = Vec::with_capacity(512);
     payment.put_http(&mut bytes);
     stream.get_mut().write_all(&bytes)?;
@@ -172,7 +172,7 @@ fn post(stream: &mut BufReader<TcpStream>, payment: &KeyedTransfer) -> io::Resul
     let mut body = vec![0; length.and_then(|header| number(header.value)).unwrap_or_default() as usize];
     stream.read_exact(&mut body)?;
     if response.code == Some(201) {
-        return Ok(Outcome::Committed);
+        return Ok(WriteOutcome::Committed);
     }
     let problem: serde_json::Value = serde_json::from_slice(&body)?;
     problem["code"].as_str().and_then(outcome_of_code).ok_or_else(|| io::Error::other(problem.to_string()))
@@ -180,20 +180,20 @@ fn post(stream: &mut BufReader<TcpStream>, payment: &KeyedTransfer) -> io::Resul
 
 /// Returns the outcome that a stamp or an error code stands for, or `None` for a reply that load
 /// alone cannot cause.
-fn outcome_of(reply: Token<'_>) -> Option<Outcome> {
+fn outcome_of(reply: Token<'_>) -> Option<WriteOutcome> {
     let Token::Error(text) = reply else {
-        return matches!(reply, Token::Bulk(_)).then_some(Outcome::Committed);
+        return matches!(reply, Token::Bulk(_)).then_some(WriteOutcome::Committed);
     };
     outcome_of_code(text.split(' ').next()?)
 }
 
-fn outcome_of_code(code: &str) -> Option<Outcome> {
+fn outcome_of_code(code: &str) -> Option<WriteOutcome> {
     match code {
-        "UNKNOWN" => Some(Outcome::Unknown),
-        "INSUFFICIENT" => Some(Outcome::Aborted(Reason::InsufficientBalance)),
+        "UNKNOWN" => Some(WriteOutcome::Unknown),
+        "INSUFFICIENT" => Some(WriteOutcome::Aborted(Reason::InsufficientBalance)),
         // A refusal because of overload is reported like a shard that cannot be reached in time.
-        "NOQUORUM" | "BUSY" => Some(Outcome::Aborted(Reason::NoQuorum)),
-        "LOCKED" => Some(Outcome::Aborted(Reason::LockContention)),
+        "NOQUORUM" | "BUSY" => Some(WriteOutcome::Aborted(Reason::NoQuorum)),
+        "LOCKED" => Some(WriteOutcome::Aborted(Reason::LockContention)),
         _ => None,
     }
 }

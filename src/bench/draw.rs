@@ -18,7 +18,7 @@ use rand_distr::{Distribution, Zipf};
 
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Transfer};
-use crate::two_phase::{Detail, Op};
+use crate::coordinator::{Detail, Op};
 
 /// The largest amount; the smallest is 1.
 const MAX_AMOUNT: u32 = 9;

@@ -20,9 +20,11 @@ use crate::base::os::Timer;
 use crate::base::types::{Reason, Slot, Time};
 use crate::bench::draw::{OpGenerator, OpKind, Submitted};
 use crate::bench::floor::wait;
+use crate::coordinator::{
+    self, ControlOutcome, Coordinator, Op, OpAnswer, Outcome, Output, ReadOutcome, ShardReach, WriteOutcome,
+};
 use crate::net::connections::coordinator_io::CoordinatorIo;
 use crate::net::connections::{Conns, Context, ReceivedItem};
-use crate::two_phase::{self, Coordinator, Op, OpAnswer, Outcome, Output, ShardReach};
 
 const WAKER: Token = Token(0);
 const TIMER: Token = Token(1);
@@ -66,6 +68,13 @@ pub struct Load {
     pub end: EndCondition,
 }
 
+/// The numbers of transfers within a shard, of transfers across shards, and of reads.
+pub(crate) struct OpCounts {
+    pub within: u64,
+    pub across: u64,
+    pub reads: u64,
+}
+
 /// The results of the measurement. Latencies are in microseconds.
 #[derive(Clone, Default)]
 pub(crate) struct Measured {
@@ -98,21 +107,23 @@ impl Measured {
     }
 
     /// Records operations that share an outcome and a latency. `at` is the time since the start of
-    /// the measurement. `kinds` holds the numbers of transfers within a shard, of transfers across
-    /// shards, and of reads.
-    pub(crate) fn record(&mut self, outcome: &Outcome, at: Duration, latency: Duration, kinds: [u64; 3]) {
-        let [.., reads] = kinds;
-        let count = kinds.iter().sum::<u64>();
+    /// the measurement.
+    pub(crate) fn record(&mut self, outcome: &Outcome, at: Duration, latency: Duration, counts: OpCounts) {
+        let OpCounts { within, across, reads } = counts;
+        let count = within + across + reads;
         match outcome {
-            Outcome::Unknown => self.unknown += count,
-            Outcome::Committed => self.committed += count,
-            Outcome::Balance(_) => self.reads += count,
-            _ if reads > 0 => self.refused_reads += count,
-            Outcome::Aborted(reason) => *self.aborted.entry(*reason).or_default() += count,
+            Outcome::Write(WriteOutcome::Unknown) => self.unknown += count,
+            Outcome::Write(WriteOutcome::Committed) => self.committed += count,
+            Outcome::Read(ReadOutcome::Balance(_)) => self.reads += count,
+            Outcome::Unserved(_) => self.refused_reads += count,
+            Outcome::Write(WriteOutcome::Aborted(reason)) => {
+                *self.aborted.entry(*reason).or_default() += count
+            }
             _ => {}
         }
-        self.add_commits(at, if *outcome == Outcome::Committed { count } else { 0 });
-        let all = [&mut self.within, &mut self.across, &mut self.read].into_iter().zip(kinds);
+        self.add_commits(at, if outcome.is_committed() { count } else { 0 });
+        let all =
+            [(&mut self.within, within), (&mut self.across, across), (&mut self.read, reads)].into_iter();
         for (latencies, count) in all.filter(|(_, count)| *count > 0) {
             latencies.record_many(latency, count);
         }
@@ -281,7 +292,7 @@ impl LoadClient {
 
     #[inline]
     fn submit(&mut self, now: Time, tag: u64, op: Op) {
-        self.io.coordinator.step(now, two_phase::Input::Submit { tag, op }, &mut self.out);
+        self.io.coordinator.step(now, coordinator::Input::Submit { tag, op }, &mut self.out);
     }
 }
 
@@ -297,7 +308,10 @@ pub(crate) fn add_changes<'a>(changes: &mut [i64], committed: impl Iterator<Item
 /// Whether two answers can be recorded together: both are commits of one batch, as nearly all are.
 fn are_alike(one: &OpAnswer, next: &OpAnswer) -> bool {
     one.tag >> INDEX_BITS == next.tag >> INDEX_BITS
-        && matches!((&one.outcome, &next.outcome), (Outcome::Committed, Outcome::Committed))
+        && matches!(
+            (&one.outcome, &next.outcome),
+            (Outcome::Write(WriteOutcome::Committed), Outcome::Write(WriteOutcome::Committed))
+        )
 }
 
 /// The progress of a control operation, which every client's coordinator executes before or after
@@ -483,7 +497,7 @@ impl LoadDriver<'_> {
     /// not know one for each repeats its `Confirm`.
     fn record_control_answer(&mut self, n: usize, outcome: &Outcome, control: Option<&mut ControlProgress>) {
         let Some(control) = control else { return };
-        if let Outcome::Confirmed(reaches) = outcome {
+        if let Outcome::Control(ControlOutcome::Confirmed(reaches)) = outcome {
             let decided =
                 |reach| if let ShardReach::Leader { decided, .. } = reach { Some(decided) } else { None };
             let Some(decided) = reaches.iter().copied().map(decided).collect() else {
@@ -522,8 +536,8 @@ impl LoadDriver<'_> {
         let outcome = &run[0].outcome;
         let place = (run[0].tag >> INDEX_BITS).checked_sub(client.first).map(|place| place as usize);
         let Some(batch) = place.and_then(|place| client.batches.get_mut(place)) else { return };
-        let is_committed = *outcome == Outcome::Committed;
-        let is_unknown = *outcome == Outcome::Unknown;
+        let is_committed = outcome.is_committed();
+        let is_unknown = outcome.is_unknown();
         let mut count = 0;
         let mut across = 0;
         let mut reads = 0;
@@ -559,7 +573,7 @@ impl LoadDriver<'_> {
                 outcome,
                 now.since(self.measured_from),
                 latency,
-                [count - across - reads, across, reads],
+                OpCounts { within: count - across - reads, across, reads },
             );
             batch.counted += count;
             if is_finished {

@@ -15,13 +15,13 @@ use crate::base::config::{Settings, Topology};
 use crate::base::exit::{CommandError, ResultExt};
 use crate::bench::callers::{BenchClient, Interface, KeyedTransfer, connect};
 use crate::bench::draw::{OpGenerator, OpKind, Submitted};
-use crate::bench::drive::{EndCondition, Finished, Load, MAX_SLEEP, Measured, add_changes};
+use crate::bench::drive::{EndCondition, Finished, Load, MAX_SLEEP, Measured, OpCounts, add_changes};
 use crate::bench::figures::CLIENTS;
 use crate::bench::usage;
 use crate::client::{Bank, ClusterConfig};
+use crate::coordinator::WriteOutcome;
 use crate::ledger::{Account, Amount, Limit, Query, Request};
 use crate::net::connections::Context;
-use crate::two_phase::Outcome;
 
 /// The most batches that all clients together may have in flight.
 pub(crate) const MAX_THREADS: usize = 1024;
@@ -253,25 +253,30 @@ impl NamedLoad<'_> {
     }
 
     /// Records the outcomes of a batch, which a call returns all at once.
-    fn record(&self, shared: &mut SharedState, due: Instant, batch: &[Submitted], outcomes: &[Outcome]) {
+    fn record(&self, shared: &mut SharedState, due: Instant, batch: &[Submitted], outcomes: &[WriteOutcome]) {
         let Finished { measured, changes, unresolved, .. } = &mut shared.finished;
         let now = Instant::now();
         let at = now.checked_duration_since(self.measured_from).filter(|_| !shared.is_over);
         let mut rest = batch;
-        for run in
-            outcomes.chunk_by(|one, next| matches!((one, next), (Outcome::Committed, Outcome::Committed)))
+        for run in outcomes
+            .chunk_by(|one, next| matches!((one, next), (WriteOutcome::Committed, WriteOutcome::Committed)))
         {
             let asked = rest.split_off(..run.len()).unwrap_or_default();
             let count = run.len() as u64;
-            if run[0] == Outcome::Committed {
+            if run[0] == WriteOutcome::Committed {
                 add_changes(changes, asked.iter());
                 measured.committed_in_all += count;
             }
-            *unresolved += u64::from(run[0] == Outcome::Unknown);
+            *unresolved += u64::from(run[0] == WriteOutcome::Unknown);
             measured.transfers_in_all += count;
             let across = asked.iter().filter(|asked| asked.kind == OpKind::Across).count() as u64;
             if let Some(at) = at {
-                measured.record(&run[0], at, now - due, [count - across, across, 0]);
+                measured.record(
+                    &run[0].into(),
+                    at,
+                    now - due,
+                    OpCounts { within: count - across, across, reads: 0 },
+                );
             }
         }
         if at.is_some() {

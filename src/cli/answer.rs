@@ -7,11 +7,11 @@ use crate::base::exit::{CommandError, Exit};
 use crate::base::print::layout::{Tone, key_text};
 use crate::base::types::Reason;
 use crate::cli::output::tables;
+use crate::coordinator::Op;
 use crate::gateway::failure::{Advice, Failure};
 use crate::gateway::results::{self, ReadResult, Success, WriteResult};
 use crate::ledger::{Cause, Reading, Unread};
 use crate::runner::set_file::Letters;
-use crate::two_phase::Op;
 
 pub(super) fn unknown(what: impl Display) -> CommandError {
     CommandError::new(Exit::Unknown, format!("unknown: {what}"))
@@ -91,7 +91,7 @@ pub(super) fn next_step(op: &Op) -> String {
     let with_key = |key: &[u8]| format!("send it again with the key {}", key_text(key));
     match (results::advice(op), op) {
         (Advice::SameId(id), _) => format!("send it again under the id {id}, or ask with txn {id}"),
-        (Advice::SameKey, Op::Keyed { key, .. }) => with_key(key),
+        (Advice::SameKey, _) if let Some(key) = op.numbered_key() => with_key(key),
         (Advice::SameKey, Op::Ledger { request, .. }) if let Some(key) = request.decode().own_key() => {
             with_key(key.as_bytes())
         }

@@ -15,13 +15,13 @@ use crate::cli::request::{BegunRequest, TypedRequest};
 use crate::client::config_file::ClusterConfig;
 use crate::client::relay::{Relay, RelayReply, shuffled_servers};
 use crate::client::retry::{AttemptHistory, CallerKind};
+use crate::coordinator::{Detail, Op};
 use crate::gateway::failure::Failure;
 use crate::gateway::results::{self, ReadResult, Success};
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection;
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::poll::is_down;
-use crate::two_phase::{Detail, Op};
 
 /// Longer than the sum of the bank's own timeouts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -112,12 +112,14 @@ fn ask<T>(
 /// sender's balance, which it reads from the bank.
 fn explain(config: &ClusterConfig, op: &Op, failure: &Failure) -> Option<String> {
     let transfer = match op {
-        Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => transfer,
-        Op::Keyed { transfers, .. } if transfers.len() == 1 => &transfers[0],
+        Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => Some(transfer),
+        Op::Keyed { transfers, .. } if transfers.len() == 1 => Some(&transfers[0]),
+        Op::Void { .. } | Op::Cancel { .. } => None,
         _ => return None,
     };
     match failure {
         Failure::Aborted(Reason::InsufficientBalance) => {
+            let transfer = transfer?;
             match submit(config, &Op::Read(transfer.from, Detail::Balance)) {
                 // Money may have arrived meanwhile, and then the balance explains nothing.
                 Ok(SubmitResult { result: Ok(Success::Read(ReadResult::Balance(balance))), .. }) => {

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use crate::base::types::MAX_KEY_BYTES;
 use crate::client::{Bank, Error};
+use crate::coordinator::Op;
 use crate::gateway::results::ReadResult;
 use crate::ledger::read::Read;
 use crate::ledger::{
     Account, Balances, Books, Entry, Invalid, ListCursor, ListedAccount, Page, Query, Reading, Selection,
     Stamp,
 };
-use crate::two_phase::Op;
 
 impl Bank {
     /// Returns the statement lines of an account. They include every transaction that was

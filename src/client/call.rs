@@ -14,9 +14,9 @@ use crate::client::relay::{MAX_IN_FLIGHT, RelayReply};
 use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::client::schedule::Scheduler;
 use crate::client::{Bank, Error, Receipt};
+use crate::coordinator::{Op, Outcome, Unserved, WriteOutcome};
 use crate::gateway::failure::Failure;
 use crate::gateway::results::{self, ReadResult};
-use crate::two_phase::{Op, Outcome};
 
 /// The backoff before an operation is retried. A gateway probes for a majority at about the same
 /// interval.
@@ -148,7 +148,10 @@ impl Bank {
                 let number = reply.number;
                 let op = ops[number].borrow();
                 // A lane has returned the operation without sending it.
-                if matches!(reply.outcome, Outcome::Skipped) {
+                if matches!(
+                    reply.outcome,
+                    Outcome::Write(WriteOutcome::Skipped) | Outcome::Unserved(Unserved::Skipped)
+                ) {
                     backing_off.push_front((now, number));
                     continue;
                 }
@@ -185,7 +188,7 @@ impl Bank {
     /// the timeout, to leave time for a definite answer.
     #[inline]
     fn may_have_met_own_lock(&self, op: &Op, reply: &RelayReply, began: Instant, deadline: Instant) -> bool {
-        matches!(reply.outcome, Outcome::Aborted(Reason::LockContention))
+        matches!(reply.outcome, Outcome::Write(WriteOutcome::Aborted(Reason::LockContention)))
             && matches!(op, Op::Ledger { .. })
             && self.now() - began + RETRY_BACKOFF < (deadline - began) / 2
             && self.shared.lanes.as_ref().is_some_and(|lanes| lanes.may_have_overtaken(began))
@@ -218,7 +221,7 @@ fn schedule(ops: &[impl Borrow<Op>]) -> Scheduler {
     let mut accounts = Vec::new();
     for op in ops {
         accounts.clear();
-        accounts.extend(op.borrow().transfers().iter().flat_map(|transfer| [transfer.from, transfer.to]));
+        accounts.extend(op.borrow().numbered_accounts());
         scheduler.push(&accounts);
     }
     scheduler

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use crate::base::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
+use crate::coordinator::Op;
 use crate::gateway::failure::Failure;
 use crate::ledger::{Account, Cause, Invalid, Unread};
-use crate::two_phase::Op;
 
 /// The reason why a call failed, or why its outcome is unknown. [`Error::is_definite`] says whether
 /// the call has certainly changed nothing.
@@ -179,7 +179,7 @@ impl Error {
 /// Builds the error for an operation without an id whose outcome is unknown.
 fn unknown_outcome_error(op: &Op, obstacle: Option<Reason>, detail: Option<String>) -> Error {
     let key = match op {
-        Op::Keyed { key, .. } => String::from_utf8_lossy(key).into_owned(),
+        _ if let Some(key) = op.numbered_key() => String::from_utf8_lossy(key).into_owned(),
         Op::Ledger { request, .. } => request.decode().own_key().unwrap_or_default().into(),
         _ => String::new(),
     };

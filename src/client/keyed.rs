@@ -7,9 +7,9 @@ use crate::bank::command::{Intent, Ttl};
 use crate::base::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 use crate::client::call::{Expiry, check_size};
 use crate::client::{Bank, Error};
+use crate::coordinator::Op;
 use crate::gateway::results;
 use crate::ledger::grammar::check_numbered;
-use crate::two_phase::Op;
 
 /// How far the wall clock may be set forward while a transfer is in progress. A longer jump is
 /// treated as a suspension of the machine.
@@ -81,7 +81,7 @@ impl Bank {
     ///
     /// The same as for [`Bank::post`].
     pub fn void(&self, key: impl AsRef<[u8]>, from: AccountId) -> Result<(), Error> {
-        self.write_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Void)
+        self.execute_keyed(key.as_ref(), &Op::Void { account: from, key: key.as_ref().into() })
     }
 
     /// Cancels an unused key of the account `from`, for as long as the bank remembers keys. Every
@@ -93,7 +93,7 @@ impl Bank {
     /// [`Reason::IdReused`](crate::base::types::Reason) means that a request with the key has
     /// already taken effect.
     pub fn cancel(&self, key: impl AsRef<[u8]>, from: AccountId) -> Result<(), Error> {
-        self.write_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Cancel)
+        self.execute_keyed(key.as_ref(), &Op::Cancel { account: from, key: key.as_ref().into() })
     }
 
     /// Like [`Bank::transact`], but the key belongs to the payer `account` instead of the payer

@@ -28,9 +28,9 @@ use super::relay::{Relay, ReplySender, shuffled_servers};
 use crate::base::config::BucketMap;
 use crate::base::config::rules::Locks;
 use crate::base::types::ShardId;
+use crate::coordinator::Op;
+use crate::coordinator::named::owner_home;
 use crate::net::connections::Context;
-use crate::two_phase::Op;
-use crate::two_phase::named::owner_home;
 
 /// Lanes are used once at least this many payments are in progress.
 const BUSY_PAYMENTS: usize = 128;

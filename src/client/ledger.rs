@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use crate::bank::command::RequestPacker;
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, Executed};
+use crate::coordinator::{Op, Outcome};
 use crate::gateway::failure::Failure;
 use crate::gateway::results::{self, ReadResult, WriteResult};
 use crate::ledger::{Account, AccountInfo, Request, Stamp};
-use crate::two_phase::{Op, Outcome};
 
 impl Bank {
     /// Executes a transaction of named accounts, and returns its stamp.

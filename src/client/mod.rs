@@ -128,15 +128,15 @@ use crate::client::config_reload::ReloadedConfig;
 use crate::client::lanes::Lanes;
 use crate::client::relay::{Relay, RelayReply};
 use crate::client::transport::{RelayTransport, Transport};
+use crate::coordinator::{Detail, Op};
 use crate::gateway::results::ReadResult;
-use crate::two_phase::{Detail, Op};
 
 pub use crate::bank::numbered::statement::{End as StatementEnd, Movement, Statement};
 pub use crate::base::types::{AccountId, Reason, Transfer, TxnId};
 pub use crate::client::config_file::ClusterConfig;
+pub use crate::coordinator::Found;
 #[doc(hidden)]
 pub use crate::net::admin::connection as admin;
-pub use crate::two_phase::Found;
 pub use error::Error;
 pub use ordered::Executed;
 pub use session::Session;

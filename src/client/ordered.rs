@@ -16,10 +16,10 @@ use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::client::turns::{RequestEffect, overtaken};
 use crate::client::window::BatchWindow;
 use crate::client::{Bank, Error};
+use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::gateway::failure::Failure;
 use crate::ledger::{Request, Stamp};
 use crate::net::call::named::encode_sequence;
-use crate::two_phase::{Op, Outcome, StepOutcome};
 
 /// The number of requests in the first sequence. It is small because each transaction may need a
 /// round trip of its own, and the gateway answers the whole sequence at once.
@@ -268,20 +268,22 @@ impl<'a> OrderedCall<'a> {
         match self.bank.attempt(op, deadline) {
             Some(RelayReply { denied: Some(why), .. }) => self.record_results([Err(Failure::Denied(why))]),
             Some(RelayReply { outcome: Outcome::Sequence(steps), .. }) => self.record_steps(&steps),
-            Some(RelayReply { outcome: Outcome::Unsupported, .. }) => self.execute_first(),
+            Some(RelayReply { outcome: Outcome::Write(WriteOutcome::Unsupported), .. }) => {
+                self.execute_first()
+            }
             lost => {
                 self.rejection = lost.and_then(|reply| reply.refusal).or(self.rejection.take());
-                self.record_steps(&vec![StepOutcome::Unknown; count]);
+                self.record_steps(&vec![WriteOutcome::Unknown; count]);
             }
         }
     }
 
     /// Records the outcomes of a sequence. If its first request needs newer rules, all pending
     /// requests may fail as well.
-    fn record_steps(&mut self, steps: &[StepOutcome]) {
-        self.has_new_lost_answer |= steps.contains(&StepOutcome::Unknown);
-        let needs_newer_rules = steps.first() == Some(&StepOutcome::Unsupported)
-            && steps.iter().all(|step| matches!(step, StepOutcome::Unsupported | StepOutcome::Skipped));
+    fn record_steps(&mut self, steps: &[WriteOutcome]) {
+        self.has_new_lost_answer |= steps.contains(&WriteOutcome::Unknown);
+        let needs_newer_rules = steps.first() == Some(&WriteOutcome::Unsupported)
+            && steps.iter().all(|step| matches!(step, WriteOutcome::Unsupported | WriteOutcome::Skipped));
         let first_has_no_unknown_attempt =
             self.pending.front().is_some_and(|first| !first.attempts.has_unknown_attempt());
         let results = self

@@ -12,10 +12,10 @@
 //! [`AttemptHistory::has_unknown_attempt`] is true.
 
 use crate::base::types::Reason;
+use crate::coordinator::Op;
 use crate::gateway::failure::Failure;
 use crate::gateway::results::advice;
 use crate::ledger::Cause;
-use crate::two_phase::Op;
 
 const REFUSED_AFTER_LOSS: &str = "the answer to an attempt was lost, and the next one was refused";
 
@@ -162,9 +162,9 @@ mod tests {
     use super::*;
     use crate::bank::command::{Intent, Ttl};
     use crate::base::types::{AccountId, Transfer};
+    use crate::coordinator::{Detail, Outcome, Unserved, WriteOutcome};
     use crate::gateway::results;
     use crate::ledger::{Account, Amount, Decline, Mention, Request};
-    use crate::two_phase::{Detail, Outcome};
 
     const CALLERS: [CallerKind; 3] = [CallerKind::Independent, CallerKind::Ordered, CallerKind::Command];
     const TRANSFER: Transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 3 };
@@ -183,7 +183,7 @@ mod tests {
     }
 
     fn declined(cause: Cause, mention: Mention) -> Outcome {
-        Outcome::Declined(Decline { cause, mention })
+        Outcome::Write(WriteOutcome::Declined(Decline { cause, mention }))
     }
 
     /// The number of attempts that a caller makes if they have these outcomes, and its failure.
@@ -204,30 +204,34 @@ mod tests {
     #[test]
     fn after_an_unknown_attempt_only_a_lasting_refusal_is_definite() {
         let with_id = Op::WithClientId { id: "D1-2:7".parse().expect("an id"), transfer: TRANSFER };
-        let insufficient = Outcome::Aborted(Reason::InsufficientBalance);
+        let insufficient = Outcome::Write(WriteOutcome::Aborted(Reason::InsufficientBalance));
         let cases = [
             (payment(), declined(Cause::Cancelled, Mention::OWNER), true),
             (payment(), declined(Cause::Closed, Mention::sender(0)), true),
             (payment(), declined(Cause::Closed, Mention::receiver(0)), false),
             (payment(), declined(Cause::Insufficient, Mention::sender(0)), false),
-            (payment(), Outcome::Aborted(Reason::LockContention), false),
-            (payment(), Outcome::Unsupported, false),
-            (keyed(), Outcome::NotReserved, true),
-            (keyed(), Outcome::Aborted(Reason::IdReused), true),
-            (with_intent(Intent::Post), Outcome::Aborted(Reason::IdReused), true),
-            (with_intent(Intent::Post), Outcome::Aborted(Reason::InvalidAmount), true),
-            (with_intent(Intent::Cancel), Outcome::Aborted(Reason::IdReused), true),
-            (payment(), Outcome::Declined(Decline::ABOVE_HOLD), true),
-            (payment(), Outcome::Declined(Decline::POSTED_WITHOUT_KEY), true),
+            (payment(), Outcome::Write(WriteOutcome::Aborted(Reason::LockContention)), false),
+            (payment(), Outcome::Write(WriteOutcome::Unsupported), false),
+            (keyed(), Outcome::Write(WriteOutcome::NotReserved), true),
+            (keyed(), Outcome::Write(WriteOutcome::Aborted(Reason::IdReused)), true),
+            (with_intent(Intent::Post), Outcome::Write(WriteOutcome::Aborted(Reason::IdReused)), true),
+            (with_intent(Intent::Post), Outcome::Write(WriteOutcome::Aborted(Reason::InvalidAmount)), true),
+            (
+                Op::Cancel { account: TRANSFER.from, key: b"k"[..].into() },
+                Outcome::Write(WriteOutcome::Aborted(Reason::IdReused)),
+                true,
+            ),
+            (payment(), Outcome::Write(WriteOutcome::Declined(Decline::ABOVE_HOLD)), true),
+            (payment(), Outcome::Write(WriteOutcome::Declined(Decline::POSTED_WITHOUT_KEY)), true),
             (keyed(), insufficient.clone(), false),
-            (keyed(), Outcome::KeysFull, false),
+            (keyed(), Outcome::Write(WriteOutcome::KeysFull), false),
             (with_id.clone(), insufficient, true),
-            (with_id, Outcome::Unsupported, false),
+            (with_id, Outcome::Write(WriteOutcome::Unsupported), false),
         ];
         for (op, refusal, is_permanent) in cases {
             for caller in CALLERS {
                 assert!(is_definite(caller, &op, std::slice::from_ref(&refusal)), "{caller:?}: {refusal:?}");
-                let outcomes = [Outcome::Unknown, refusal.clone()];
+                let outcomes = [Outcome::Write(WriteOutcome::Unknown), refusal.clone()];
                 assert_eq!(is_definite(caller, &op, &outcomes), is_permanent, "T8: {caller:?}: {refusal:?}");
             }
         }
@@ -238,7 +242,14 @@ mod tests {
         for caller in CALLERS {
             let op = keyed();
             let mut attempts = AttemptHistory::default();
-            assert_eq!(attempts.record(caller, &op, results::of_write(&op, &Outcome::Unknown, None)), None);
+            assert_eq!(
+                attempts.record(
+                    caller,
+                    &op,
+                    results::of_write(&op, &Outcome::Write(WriteOutcome::Unknown), None)
+                ),
+                None
+            );
             let result = attempts.record::<()>(caller, &op, Err(Failure::Denied("no right".into())));
             assert!(matches!(result, Some(Err(Failure::Unknown { detail: Some(_), .. }))), "{result:?}");
         }
@@ -247,16 +258,19 @@ mod tests {
     #[test]
     fn a_transfer_without_key_or_id_is_not_repeated_after_an_unknown_attempt() {
         for caller in CALLERS {
-            let (made, failure) =
-                run(caller, &Op::Transfer(TRANSFER), &[Outcome::Unknown, Outcome::Committed]);
+            let (made, failure) = run(
+                caller,
+                &Op::Transfer(TRANSFER),
+                &[Outcome::Write(WriteOutcome::Unknown), Outcome::Write(WriteOutcome::Committed)],
+            );
             assert!(made == 1 && failure.is_some_and(|failure| !failure.is_definite()), "{caller:?}");
         }
     }
 
     #[test]
     fn the_library_waits_for_a_shard_and_the_command_tries_one_more_server() {
-        let down = vec![Outcome::Aborted(Reason::NoQuorum); 5];
         for op in [payment(), Op::Read(AccountId(1), Detail::Balance)] {
+            let down = vec![op.failed(Unserved::Refused(Reason::NoQuorum)); 5];
             assert_eq!(CALLERS.map(|caller| run(caller, &op, &down).0), [5, 5, 2]);
         }
     }

@@ -10,8 +10,8 @@ use crate::base::config::Limits;
 use crate::base::types::{self, AccountId, Time, Transfer, TxnId};
 use crate::client::call::ClientIdOp;
 use crate::client::{Bank, Error, Receipt};
+use crate::coordinator::{Found, Op, Outcome, ReadOutcome};
 use crate::gateway::results::ReadResult;
-use crate::two_phase::{Found, Op, Outcome};
 
 /// Assigns ids to transfers and executes them. Clones share the session and never hand out the same
 /// id twice.
@@ -225,6 +225,6 @@ impl Ids {
         let next = TxnId { session: self.session, seq: self.next };
         let reply = bank.attempt(Op::Lookup(next), bank.now() + SESSION_CHECK_TIMEOUT);
         let outcome = reply.map(|reply| reply.outcome);
-        !matches!(outcome, Some(Outcome::Found(Found::Finished | Found::Aborted(_))))
+        !matches!(outcome, Some(Outcome::Read(ReadOutcome::Found(Found::Finished | Found::Aborted(_)))))
     }
 }

@@ -9,7 +9,7 @@ use crate::base::clock::Clock;
 use crate::base::config::Timeouts;
 use crate::base::types::Time;
 use crate::client::relay::{Relay, RelayReply, ReplySender};
-use crate::two_phase::Op;
+use crate::coordinator::Op;
 
 pub(crate) trait Transport: Send + Sync {
     /// Submits operations, each with a number that the caller chooses. Each operation gets one

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::client::Bank;
+use crate::coordinator::Op;
 use crate::gateway::results;
 use crate::ledger::Page;
 use crate::ledger::{Account, Entry, Query, Reading, Request, Stamp};
-use crate::two_phase::Op;
 
 /// Whether a request has taken effect, as far as the client knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,7 +1,7 @@
 //! The results of writes and reads, in the form in which clients get them.
 //!
-//! A coordinator reports the end of every operation as an [`Outcome`], and a gateway sends the same
-//! type to programs that use the library. This module translates an outcome into either a success
+//! A coordinator reports the end of every operation as an [`Outcome`], and a gateway passes it
+//! on to programs that use the library. This module translates an outcome into either a success
 //! or a [`Failure`] of its operation.
 
 use crate::bank::client_id_window;
@@ -9,10 +9,10 @@ use crate::bank::command::Intent;
 use crate::bank::numbered::statement::Statement;
 use crate::base::config::Limits;
 use crate::base::types::{Reason, Session};
+use crate::coordinator::{ControlOutcome, Found, Op, Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::gateway::failure::{Advice, Code, Failure};
 use crate::ledger::follow_up::FollowUp;
 use crate::ledger::{AccountInfo, Cause, Decline, Reading, Request, Stamp};
-use crate::two_phase::{Found, Op, Outcome};
 
 /// The result of a write that has taken effect, in this attempt or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,11 +63,11 @@ pub(crate) fn of_any(op: &Op, outcome: Outcome, obstacle: Option<Reason>) -> Res
 /// becomes [`Failure::Unknown`].
 #[inline]
 pub(crate) fn of_write(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> Result<WriteResult, Failure> {
-    match *outcome {
-        Outcome::Committed => Ok(WriteResult::Committed),
-        Outcome::Stamped(stamp) => Ok(WriteResult::Stamped { stamp, is_replay: false }),
-        Outcome::Repeated(stamp) => Ok(WriteResult::Stamped { stamp, is_replay: true }),
-        _ => Err(refusal(op, outcome).unwrap_or(Failure::Unknown {
+    match outcome.of_write() {
+        WriteOutcome::Committed => Ok(WriteResult::Committed),
+        WriteOutcome::Stamped(stamp) => Ok(WriteResult::Stamped { stamp, is_replay: false }),
+        WriteOutcome::Repeated(stamp) => Ok(WriteResult::Stamped { stamp, is_replay: true }),
+        outcome => Err(refusal(op, outcome).unwrap_or(Failure::Unknown {
             advice: advice(op),
             obstacle,
             detail: None,
@@ -77,10 +77,10 @@ pub(crate) fn of_write(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> 
 
 /// Returns the failure for an unsuccessful outcome of a transaction, or `None` if the outcome is
 /// unknown.
-fn refusal(op: &Op, outcome: &Outcome) -> Option<Failure> {
-    Some(match *outcome {
-        Outcome::Declined(Decline::ABOVE_HOLD) => Failure::AboveHold,
-        Outcome::Declined(decline) if let Op::Ledger { request, .. } = op => {
+fn refusal(op: &Op, outcome: WriteOutcome) -> Option<Failure> {
+    Some(match outcome {
+        WriteOutcome::Declined(Decline::ABOVE_HOLD) => Failure::AboveHold,
+        WriteOutcome::Declined(decline) if let Op::Ledger { request, .. } = op => {
             let request = &request.decode();
             let account = request.account_at(decline.mention).clone();
             match decline.cause {
@@ -92,29 +92,33 @@ fn refusal(op: &Op, outcome: &Outcome) -> Option<Failure> {
             }
         }
         // A shard refuses no other valid amount.
-        Outcome::Aborted(Reason::InvalidAmount)
+        WriteOutcome::Aborted(Reason::InvalidAmount)
             if let Op::Keyed { intent: Intent::Post, transfers, .. } = op
                 && transfers.iter().all(|transfer| transfer.amount > 0) =>
         {
             Failure::AboveHold
         }
-        Outcome::Aborted(Reason::IdReused) => match op.intent() {
+        WriteOutcome::Aborted(Reason::IdReused) => match op.intent() {
             None | Some(Intent::Pay) => Failure::Aborted(Reason::IdReused),
             Some(Intent::Cancel) => Failure::CancelTooLate,
             Some(_) => Failure::KeyMismatch,
         },
-        Outcome::Aborted(reason) => Failure::Aborted(reason),
-        Outcome::NotReserved if op.intent().is_some_and(Intent::takes_key) => Failure::Cancelled,
-        Outcome::NotReserved => Failure::NotReserved,
-        Outcome::KeysFull => Failure::KeysFull,
-        Outcome::Unsupported => Failure::Unsupported,
-        Outcome::SessionFull => {
+        WriteOutcome::Aborted(reason) => Failure::Aborted(reason),
+        WriteOutcome::NotReserved if op.intent().is_some_and(Intent::takes_key) => Failure::Cancelled,
+        WriteOutcome::NotReserved => Failure::NotReserved,
+        WriteOutcome::KeysFull => Failure::KeysFull,
+        WriteOutcome::Unsupported => Failure::Unsupported,
+        WriteOutcome::SessionFull => {
             Failure::SessionFull { last: client_id_window(Limits::default().session_window) }
         }
-        Outcome::Closed => Failure::SessionClosed,
-        Outcome::Forgotten => Failure::SessionForgotten,
-        Outcome::Skipped => Failure::Overloaded(op.id()),
-        _ => return None,
+        WriteOutcome::Closed => Failure::SessionClosed,
+        WriteOutcome::Forgotten => Failure::SessionForgotten,
+        WriteOutcome::Skipped => Failure::Overloaded(op.id()),
+        WriteOutcome::Committed
+        | WriteOutcome::Stamped(_)
+        | WriteOutcome::Repeated(_)
+        | WriteOutcome::Declined(_)
+        | WriteOutcome::Unknown => return None,
     })
 }
 
@@ -132,24 +136,28 @@ pub(crate) fn advice(op: &Op) -> Advice {
 /// Interprets the outcome of an operation that is not a transaction.
 pub(crate) fn of_read(op: &Op, outcome: Outcome) -> Result<ReadResult, Failure> {
     match outcome {
-        Outcome::Balance(balance) => Ok(ReadResult::Balance(balance)),
-        Outcome::FullBalance { balance, reserved } => Ok(ReadResult::FullBalance { balance, reserved }),
-        Outcome::History(statement) => Ok(ReadResult::Statement(statement)),
-        Outcome::Account(info) => Ok(ReadResult::Account(info)),
-        Outcome::Read(answer) => {
+        Outcome::Read(ReadOutcome::Balance(balance)) => Ok(ReadResult::Balance(balance)),
+        Outcome::Read(ReadOutcome::FullBalance { balance, reserved }) => {
+            Ok(ReadResult::FullBalance { balance, reserved })
+        }
+        Outcome::Read(ReadOutcome::History(statement)) => Ok(ReadResult::Statement(statement)),
+        Outcome::Read(ReadOutcome::Account(info)) => Ok(ReadResult::Account(info)),
+        Outcome::Read(ReadOutcome::Query(answer)) => {
             answer.map(|reading| ReadResult::Query(reading.into())).map_err(Failure::QueryRefused)
         }
-        Outcome::Found(found) => Ok(ReadResult::Found(found)),
-        Outcome::Opened(session) => Ok(ReadResult::Session(session)),
-        Outcome::Unsupported => Err(Failure::Unsupported),
-        Outcome::Skipped => Err(Failure::Overloaded(None)),
-        Outcome::Aborted(Reason::UnknownAccount) if let Op::Account(account) = op => {
+        Outcome::Read(ReadOutcome::Found(found)) => Ok(ReadResult::Found(found)),
+        Outcome::Control(ControlOutcome::Opened(session)) => Ok(ReadResult::Session(session)),
+        Outcome::Unserved(Unserved::Unsupported) => Err(Failure::Unsupported),
+        Outcome::Unserved(Unserved::Skipped) => Err(Failure::Overloaded(None)),
+        Outcome::Unserved(Unserved::Refused(Reason::UnknownAccount)) if let Op::Account(account) = op => {
             Err(Failure::Declined { cause: Cause::UnknownAccount, account: account.clone() })
         }
         _ if matches!(op, Op::Query(_)) => Err(Failure::ReadUnanswered),
-        Outcome::Aborted(reason) => Err(Failure::Aborted(reason)),
-        Outcome::NoAnswer => Err(Failure::LookupUnanswered),
-        Outcome::Unknown => Err(Failure::ReadUnanswered),
+        Outcome::Unserved(Unserved::Refused(reason)) => Err(Failure::Aborted(reason)),
+        Outcome::Unserved(Unserved::NoAnswer) if matches!(op, Op::Lookup(_)) => {
+            Err(Failure::LookupUnanswered)
+        }
+        Outcome::Unserved(Unserved::NoAnswer) => Err(Failure::ReadUnanswered),
         _ => Err(mismatched_answer()),
     }
 }

@@ -4,8 +4,8 @@
 use super::view::{EventSource, JournalView, ReadFailure};
 use crate::bank::command::MAX_COPY_BYTES;
 use crate::base::types::Value;
+use crate::coordinator::message::ShardResponse;
 use crate::shard::ExcerptRequest;
-use crate::two_phase::message::ShardResponse;
 use crate::wal::Disk;
 
 /// Reads as many bytes as the child can copy in one block of its log. Every event is checked, so

@@ -22,8 +22,8 @@ use super::view::{JournalView, ReadFailure};
 use crate::base::codec;
 use crate::base::config::Stagger;
 use crate::base::types::{ClientId, NodeId, Time, Value};
+use crate::coordinator::message::ShardResponse;
 use crate::shard::{EventChunk, JournalProgress, ListedEvents, Notice, Shard};
-use crate::two_phase::message::ShardResponse;
 use crate::wal::{Disk, is_full};
 
 /// The backoff after running out of disk space.
@@ -69,6 +69,12 @@ enum WorkKind {
     Index,
 }
 
+/// The next thing to do to the active file.
+enum QueuedWrite {
+    Events(EventChunk),
+    Sync,
+}
+
 /// The only writer of a server's journal and index.
 pub struct Keeper<D: Disk> {
     me: NodeId,
@@ -79,9 +85,9 @@ pub struct Keeper<D: Disk> {
     pub(super) mover: Option<Mover>,
     jobs: Receiver<KeeperJob>,
     updates: Sender<JournalOutput<D::File>>,
-    /// The pieces (batches of events) that wait to be written. `None` stands for a sync between
-    /// them.
-    writes: VecDeque<Option<EventChunk>>,
+    writes: VecDeque<QueuedWrite>,
+    /// The peers whose last message could not be decoded. Only the first of a series is reported.
+    garbled: BTreeSet<NodeId>,
     messages: Vec<(NodeId, Value)>,
     /// The positions of events that a reader could not read.
     read_failures: BTreeSet<u64>,
@@ -125,6 +131,7 @@ impl<D: Disk + Clone> Keeper<D> {
             jobs,
             updates,
             writes: VecDeque::new(),
+            garbled: BTreeSet::new(),
             messages: Vec::new(),
             read_failures: BTreeSet::new(),
             durable: SyncProgress::new(
@@ -213,12 +220,12 @@ impl<D: Disk + Clone> Keeper<D> {
     fn accept(&mut self, job: KeeperJob) {
         match job {
             KeeperJob::Write(pieces, listed) => {
-                self.writes.extend(join_small(&pieces).map(Some));
+                self.writes.extend(join_small(&pieces).map(QueuedWrite::Events));
                 for events in listed {
                     self.index.unindexed.push(events);
                 }
             }
-            KeeperJob::Sync => self.writes.push_back(None),
+            KeeperJob::Sync => self.writes.push_back(QueuedWrite::Sync),
             KeeperJob::Message(from, bytes) => self.messages.push((from, bytes)),
             KeeperJob::Check(ReadFailure::Event(position)) => _ = self.read_failures.insert(position),
             KeeperJob::Check(ReadFailure::Run(bad)) => self.index.discard_from(bad),
@@ -314,8 +321,8 @@ impl<D: Disk + Clone> Keeper<D> {
     fn write(&mut self) -> io::Result<()> {
         while let Some(next) = self.writes.front() {
             match next {
-                Some(piece) => self.files.write(piece)?,
-                None => self.durable.wanted = self.sync(u64::MAX)?,
+                QueuedWrite::Events(piece) => self.files.write(piece)?,
+                QueuedWrite::Sync => self.durable.wanted = self.sync(u64::MAX)?,
             }
             self.writes.pop_front();
         }
@@ -394,7 +401,11 @@ impl<D: Disk + Clone> Keeper<D> {
     /// Handles the messages of peers. If there is no space for a file, it is fetched again later.
     fn handle_messages(&mut self, now: Time) -> io::Result<()> {
         for (from, bytes) in std::mem::take(&mut self.messages) {
-            match codec::decode(&bytes.0) {
+            let message = codec::decode(&bytes.0);
+            if message.is_ok() {
+                self.garbled.remove(&from);
+            }
+            match message {
                 Ok(KeeperMessage::Sync(end)) => {
                     let synced = self.sync(end)?;
                     self.fetcher.outbox.push((from, KeeperMessage::Synced(synced)));
@@ -404,7 +415,11 @@ impl<D: Disk + Clone> Keeper<D> {
                     Err(e) if is_full(&e) => self.fetcher.due = now + CHECK_INTERVAL,
                     done => done?,
                 },
-                Err(_) => {}
+                Err(error) => {
+                    if self.garbled.insert(from) {
+                        self.files.notices.push(Notice::Undecodable { from, why: error.to_string() });
+                    }
+                }
             }
         }
         Ok(())

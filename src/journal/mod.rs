@@ -67,10 +67,10 @@ use std::sync::Arc;
 use crossbeam::channel::{Receiver, Sender, unbounded};
 
 use crate::base::types::Time;
+use crate::coordinator::message::ShardResponse;
 use crate::ledger::Unread;
 use crate::shard::drive::Ports;
 use crate::shard::{Event, JournalProgress, NamedMessage, Shard};
-use crate::two_phase::message::ShardResponse;
 use crate::wal::Disk;
 
 pub use audit_view::{AuditAnswer, AuditRequest};

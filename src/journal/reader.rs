@@ -23,13 +23,13 @@ use super::{MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS, excerpt, scans};
 use crate::bank::command::{KeyFinding, LedgerEntry};
 use crate::bank::named::{IndexRecord, Topic, index_hash, mark_index_hash, reference_hash};
 use crate::base::types::ShardId;
+use crate::coordinator::message::{QueryRoundAnswer, ServerRefusal, ShardResponse};
 use crate::ledger::cost::QueryCost;
 use crate::ledger::{
     Account, Balances, Entry, List, ListCursor, Page, Query, Reading, Scope, Selection, Stamp, Subject,
     Unread,
 };
 use crate::shard::{ExcerptRequest, JournalReadTask};
-use crate::two_phase::message::{QueryRoundAnswer, ServerRefusal, ShardResponse};
 use crate::wal::Disk;
 
 /// The maximum number of bytes after the last sorted run that a reader indexes by itself. An index

@@ -15,11 +15,11 @@ use crossbeam::select;
 use super::{BARRIER_TIMEOUT, CoordinatorCommand, Runner, SetRun, start_coordinator};
 use crate::base::exit::{CommandError, Exit};
 use crate::base::types::{AccountId, ShardId, TxnId};
+use crate::coordinator::ShardReach;
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::runner::coordinator_thread::PlannedCrash;
 use crate::runner::report::{CoordinatorFailure, RowOutcome, RowRefusal, Scope};
 use crate::runner::set_file::{CrashPoint, accounts_of};
-use crate::two_phase::ShardReach;
 
 /// The interval at which the runner asks the leaders whether they still hold an orphan's locks.
 const POLL: Duration = Duration::from_millis(10);

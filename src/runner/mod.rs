@@ -37,6 +37,9 @@ use crate::base::config::Topology;
 use crate::base::exit::{CommandError, Exit, ResultExt};
 use crate::base::print::progress::row_bar;
 use crate::base::types::{AccountId, NodeId, ShardId, Time, Transfer, TxnId};
+use crate::coordinator::{
+    ControlOutcome, Op, Outcome, ReadOutcome, Retries, ShardReach, Unserved, WriteOutcome,
+};
 use crate::gateway::failure::Failure;
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::runner::cluster::{ChangeResult, Fleet};
@@ -50,7 +53,6 @@ use crate::runner::set_file::{Letters, RowKey, Set, SetCommand, SetFile, SetRow,
 use crate::runner::trace::Recorder;
 use crate::runner::trace::story::RowSubject;
 use crate::runner::tracing::Tracing;
-use crate::two_phase::{Op, Outcome, Retries, ShardReach};
 
 use coordinator_failure::Orphan;
 use failover::Stopwatch;
@@ -474,8 +476,12 @@ impl Runner {
     fn resolve(&mut self, tag: u64, outcome: Outcome) {
         match (self.unknown_transfers.get(&tag), outcome) {
             (None, outcome) => self.unknown_requests.resolve(tag, &outcome),
-            (Some(_), Outcome::Committed) => self.resolve_row(tag, RowOutcome::Committed),
-            (Some(_), Outcome::Aborted(reason)) => self.resolve_row(tag, RowOutcome::Aborted(reason)),
+            (Some(_), Outcome::Write(WriteOutcome::Committed)) => {
+                self.resolve_row(tag, RowOutcome::Committed)
+            }
+            (Some(_), Outcome::Write(WriteOutcome::Aborted(reason))) => {
+                self.resolve_row(tag, RowOutcome::Aborted(reason))
+            }
             (Some(unknown), other) => {
                 let transfers = self.letters.written(&unknown.transfers);
                 log::error!("{transfers} ended as {other:?}, which is not an outcome");
@@ -529,8 +535,8 @@ impl Runner {
     /// did not provide them.
     pub fn history(&mut self, account: AccountId) -> Result<Result<Statement, String>, CommandError> {
         Ok(match self.execute_op(Op::History(account, MAX_HISTORY))? {
-            Outcome::History(statement) => Ok(statement),
-            Outcome::Aborted(reason) => Err(reason.to_string()),
+            Outcome::Read(ReadOutcome::History(statement)) => Ok(statement),
+            Outcome::Unserved(Unserved::Refused(reason)) => Err(reason.to_string()),
             _ => Err(Failure::Unsupported.to_string()),
         })
     }
@@ -577,7 +583,7 @@ impl Runner {
     /// Returns the state of each shard: its leader, or that it has no majority.
     fn shard_reaches(&mut self) -> Result<Vec<ShardReach>, CommandError> {
         match self.execute_op(Op::Confirm { anew: false })? {
-            Outcome::Confirmed(reaches) => Ok(reaches),
+            Outcome::Control(ControlOutcome::Confirmed(reaches)) => Ok(reaches),
             _ => Err(CommandError::failure("the coordinator sent an unexpected answer")),
         }
     }

@@ -9,11 +9,11 @@ use std::time::Duration;
 pub use crate::base::config::Scope;
 use crate::base::metrics::{Latencies, ServerMetrics, per_second};
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId};
+use crate::coordinator::Retries;
 use crate::ledger::NamedTransfer;
 pub use crate::net::admin::status::ServerRole;
 use crate::runner::set_file::{CrashPoint, Letters, RowKey, SetCommand};
 use crate::shard::history::committed_log::PhaseEntry;
-use crate::two_phase::Retries;
 use crate::wal::Ballots;
 
 /// The balances of accounts on each server of their clusters. A balance is `None` if its server has

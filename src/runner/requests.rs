@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::Runner;
 
 use crate::base::exit::CommandError;
+use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorUpdate, TaggedOp};
-use crate::two_phase::{Op, Outcome};
 
 /// The operations whose first answer was that their outcome is unknown.
 #[derive(Default)]
@@ -24,7 +24,7 @@ impl UnknownRequests {
 
     /// Records a late outcome, if `tag` belongs to one of the open operations.
     pub(super) fn resolve(&mut self, tag: u64, outcome: &Outcome) {
-        if *outcome != Outcome::Unknown
+        if !outcome.is_unknown()
             && let Some(op) = self.open.remove(&tag)
         {
             self.late.push((op, outcome.clone()));
@@ -34,7 +34,7 @@ impl UnknownRequests {
 
 impl Runner {
     /// Executes an operation, and waits until all live servers have applied it. Returns its first
-    /// answer. If that is [`Outcome::Unknown`], [`Runner::take_late_outcomes`] may provide the
+    /// answer. If that is [`WriteOutcome::Unknown`], [`Runner::take_late_outcomes`] may provide the
     /// outcome later.
     pub(crate) fn request(&mut self, op: &Op) -> Result<Outcome, CommandError> {
         self.catch_up()?;
@@ -45,10 +45,10 @@ impl Runner {
         self.next_tag += 1;
         let rows = vec![TaggedOp { tag, op: op.clone() }];
         self.coordinator.send(CoordinatorCommand::Rows { rows, in_flight: 1, race: false });
-        let mut first = Outcome::Unknown;
+        let mut first = Outcome::Write(WriteOutcome::Unknown);
         loop {
             match self.next_update()? {
-                CoordinatorUpdate::RowAnswered { outcome: Outcome::Unknown, .. } => {
+                CoordinatorUpdate::RowAnswered { outcome: Outcome::Write(WriteOutcome::Unknown), .. } => {
                     _ = self.unknown_requests.open.insert(tag, op.clone())
                 }
                 CoordinatorUpdate::RowAnswered { outcome, .. } => first = outcome,
@@ -57,7 +57,10 @@ impl Runner {
                 CoordinatorUpdate::Op(_) | CoordinatorUpdate::TurnedAway(_) => {}
             }
         }
-        if matches!(first, Outcome::Committed | Outcome::Stamped(_) | Outcome::Repeated(_)) {
+        if matches!(
+            first,
+            Outcome::Write(WriteOutcome::Committed | WriteOutcome::Stamped(_) | WriteOutcome::Repeated(_))
+        ) {
             // Earlier attempts of the same request have this outcome too, so they are no longer
             // unknown.
             self.unknown_requests.open.retain(|_, earlier| earlier != op);

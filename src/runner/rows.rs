@@ -1,10 +1,10 @@
 //! Translates between the rows of a report and those of the coordinator thread.
 
 use crate::bank::command::{Intent, Ttl};
+use crate::coordinator::{Detail, Op, Outcome, ReadOutcome, WriteOutcome};
 use crate::runner::coordinator_thread::{BatchMeasurements, TaggedOp};
 use crate::runner::report::{Performance, RowOutcome, RowRefusal, RowReport};
 use crate::runner::set_file::{Action, RowKey, SetCommand};
-use crate::two_phase::{Detail, Op, Outcome};
 
 /// Converts a transfer or a read into a row for the coordinator thread.
 pub(super) fn for_coordinator(row: &RowReport, tag: u64) -> TaggedOp {
@@ -18,7 +18,7 @@ fn op_of(row: &RowReport) -> Op {
             Action::Pay => Intent::Pay,
             Action::Hold { seconds } => Intent::Hold(Ttl(seconds * 1000)),
             Action::Post => Intent::Post,
-            Action::Void => Intent::Void,
+            Action::Void => return Op::Void { account: transfers[0].from, key: key.as_bytes().into() },
         };
         return Op::Keyed {
             owner: None,
@@ -39,12 +39,12 @@ fn op_of(row: &RowReport) -> Op {
 
 pub(super) fn outcome_of(outcome: &Outcome) -> RowOutcome {
     match *outcome {
-        Outcome::Committed => RowOutcome::Committed,
-        Outcome::Aborted(reason) => RowOutcome::Aborted(reason),
-        Outcome::Balance(balance) => RowOutcome::Balance(balance),
-        Outcome::NotReserved => RowOutcome::Refused(RowRefusal::NotReserved),
-        Outcome::KeysFull => RowOutcome::Refused(RowRefusal::KeysFull),
-        Outcome::Unsupported => RowOutcome::Refused(RowRefusal::OlderRules),
+        Outcome::Write(WriteOutcome::Committed) => RowOutcome::Committed,
+        _ if let Some(reason) = outcome.reason() => RowOutcome::Aborted(reason),
+        Outcome::Read(ReadOutcome::Balance(balance)) => RowOutcome::Balance(balance),
+        Outcome::Write(WriteOutcome::NotReserved) => RowOutcome::Refused(RowRefusal::NotReserved),
+        Outcome::Write(WriteOutcome::KeysFull) => RowOutcome::Refused(RowRefusal::KeysFull),
+        Outcome::Write(WriteOutcome::Unsupported) => RowOutcome::Refused(RowRefusal::OlderRules),
         _ => RowOutcome::Unknown,
     }
 }

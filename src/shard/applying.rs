@@ -2,10 +2,9 @@
 
 use crate::bank::{SlotEffects, command};
 use crate::base::types::{Slot, Time, Value};
-use crate::shard::hooks::Hooks;
+use crate::coordinator::message::ShardResponse;
 use crate::shard::proposing::requests::{ProposedBatch, ResponseTarget};
 use crate::shard::{Event, Output, Shard};
-use crate::two_phase::message::ShardResponse;
 
 impl Shard {
     /// Applies all decided slots to the bank, and answers the requests in them.

@@ -8,11 +8,11 @@ use crate::bank::{ImageError, NewerRules, StateImage};
 use crate::base::config::{Rules, Timeouts};
 use crate::base::types::records::Records;
 use crate::base::types::{AccountId, Ballot, ClientId, NodeId, Reason, Slot, SnapshotInfo, TxnId, Value};
+use crate::coordinator::message::{ShardRequest, ShardResponse};
+use crate::coordinator::{self, LinkEvent};
 use crate::paxos::{self, ReadPurpose};
 use crate::shard::witness::Testimony;
 use crate::shard::{Digests, Divergence, Notice, ReadPiece, UnlistedCluster};
-use crate::two_phase;
-use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Input {
@@ -40,7 +40,7 @@ pub enum Input {
     },
     /// An input for the recoverer: a change in a connection to a server of another cluster, or a
     /// response from that server.
-    Remote(two_phase::Input),
+    Remote(LinkEvent),
     /// Another server of the cluster has reported the highest level of rules that it supports.
     Supports {
         server: NodeId,
@@ -153,7 +153,7 @@ pub enum Event {
     Recovering {
         id: TxnId,
     },
-    Recovery(two_phase::CoordinatorEvent),
+    Recovery(coordinator::CoordinatorEvent),
     /// A read waits for the outcome of a transaction that locks its numbered account (T6).
     ReadWaits {
         account: AccountId,

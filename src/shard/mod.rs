@@ -9,7 +9,7 @@
 //! [`Shard`] is composed of parts that keep their state private and receive their dependencies as
 //! arguments. `Shard` only connects the parts: this file does so for a turn as a whole, and
 //! `serving`, `proposing`, `applying`, `leadership` and `recovery` do the rest. The read-only
-//! methods are in `status`, and `hooks` lists the points at which named accounts add work.
+//! methods are in `status`, and `named` has the work that named accounts add.
 //!
 //! A *witness* is a server that remembers the progress of other servers, so that it can detect a
 //! disk that was restored from an old copy (W4).
@@ -21,7 +21,6 @@ mod digests;
 mod disk_reads;
 pub mod drive;
 pub mod history;
-mod hooks;
 mod io;
 mod jitter;
 mod leadership;
@@ -41,6 +40,7 @@ pub mod witness;
 use crate::bank::{Bank, SlotEffects};
 use crate::base::config::{Limits, Roster, Stagger, Timeouts, Topology, limits};
 use crate::base::types::{Ballot, Incidental, NodeId, Slot, SnapshotInfo, Time, Value};
+use crate::coordinator::{self, LinkEvent, Recoverer, RecoveryInput};
 use crate::paxos::{Message, Replica};
 use crate::shard::digests::DigestComparison;
 use crate::shard::disk_reads::DiskReads;
@@ -50,7 +50,7 @@ use crate::shard::leadership::learners::Readmissions;
 use crate::shard::leadership::peer_timeouts::SharedTimeouts;
 use crate::shard::leadership::rule_upgrade::RuleChanges;
 use crate::shard::leadership::slow_leader::SlowLeaderDetector;
-use crate::shard::named::hooks::propose_split;
+use crate::shard::named::turn::propose_split;
 use crate::shard::numbered::growth::propose_growth;
 use crate::shard::numbered::key_clock::KeyClock;
 use crate::shard::proposing::requests::{ProposalQueue, ResponseTarget};
@@ -63,7 +63,6 @@ use crate::shard::settings::CoreSettings;
 use crate::shard::snapshots::transfer::SnapshotTransfer;
 use crate::shard::witness::rollback_detection::RollbackDetector;
 use crate::shard::witness::{Witness, WitnessStart};
-use crate::two_phase::{self, Coordinator};
 
 pub(crate) use crate::shard::history::commit_list::{CommitBatch, CommitList};
 pub(crate) use crate::shard::named::books::JournalReadTask;
@@ -75,11 +74,10 @@ pub(crate) use crate::shard::snapshots::schedule::SnapshotSchedule;
 pub(crate) use crate::shard::snapshots::transfer::ReadPiece;
 pub(crate) use crate::shard::witness::rollback_detection::DetectedRollback;
 pub use digests::{Digests, Divergence};
-use hooks::Hooks;
 pub use io::{Event, Input, NamedMessage, Output, PeerMessage};
 use named::NamedServices;
-pub(crate) use named::hooks::STEP_DOWN_FOR_INDEX;
 pub(crate) use named::journal::ListedEvents;
+pub(crate) use named::turn::STEP_DOWN_FOR_INDEX;
 
 /// The core of one server. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -97,7 +95,7 @@ pub struct Shard {
     snapshot_schedule: SnapshotSchedule,
     snapshots: SnapshotTransfer,
     disk_reads: DiskReads,
-    recoverer: Coordinator,
+    recoverer: Recoverer,
     rule_changes: RuleChanges,
     rollback: RollbackDetector,
     /// Whether this server is about to stop.
@@ -137,7 +135,7 @@ impl Shard {
         assert_eq!(bank.applied(), replica.decided(), "P4: a restart applies everything decided");
         let shard = topology.roster().shard_of(me);
         let roster = topology.roster().with_clusters(shard.0);
-        let recoverer = Coordinator::recoverer(topology, timeouts, now);
+        let recoverer = Recoverer::new(topology, timeouts, now);
         let servers = topology.roster().servers_of(shard).collect();
         Shard {
             settings: CoreSettings {
@@ -180,7 +178,11 @@ impl Shard {
     /// server becomes a witness.
     pub fn with_roster(self, roster: Roster, now: Time) -> Shard {
         let mut recoverer = self.recoverer.with_roster(roster, now);
-        recoverer.step(now, two_phase::Input::Connected(self.settings.me), &mut two_phase::Output::default());
+        recoverer.step(
+            now,
+            LinkEvent::Connected(self.settings.me).into(),
+            &mut coordinator::Output::default(),
+        );
         Shard { settings: CoreSettings { roster, ..self.settings }, recoverer, ..self }
     }
 
@@ -287,7 +289,7 @@ impl Shard {
         self.handle_leadership_change(now, out);
         self.apply_decided(now, out);
         if is_turn_end {
-            self.after_turn(now);
+            self.confirm_for_journal(now);
             self.digest_comparison.turn_end(now, out);
             self.rollback.testify(now, &self.replica, self.bank.ledger().map(), out);
             self.begin_snapshot(now, out);
@@ -420,7 +422,7 @@ impl Shard {
         if let Some(input) = ask_levels {
             self.recovery_step(now, input, out);
         }
-        self.recovery_step(now, two_phase::Input::TurnEnd, out);
+        self.recovery_step(now, RecoveryInput::TurnEnd, out);
         let role = self.leader_status(now);
         self.key_clock.propose_tick(now, role, &self.bank, &self.settings, &mut self.requests);
         self.before_proposing(now, role, out);

@@ -1,13 +1,12 @@
 //! Routes each request to the part that handles it, and each response to its requester.
 
 use crate::base::types::{Reason, Time};
+use crate::coordinator::LinkEvent;
+use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::paxos::Standing;
-use crate::shard::hooks::Hooks;
 use crate::shard::proposing::requests::ResponseTarget;
 use crate::shard::reads::drain::{DrainConditions, ReadAccounts};
 use crate::shard::{Event, Output, Shard};
-use crate::two_phase;
-use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 
 impl Shard {
     /// Handles a request. Returns the response if it is known at once, and `None` if the request
@@ -87,7 +86,7 @@ impl Shard {
         match to {
             ResponseTarget::Client(client) => out.replies.push((client, response)),
             ResponseTarget::Recoverer => {
-                let input = two_phase::Input::Response { from: self.settings.me, response };
+                let input = LinkEvent::Response { from: self.settings.me, response }.into();
                 self.recovery_step(now, input, out);
             }
             ResponseTarget::Clock => self.key_clock.on_tick_response(now, &response),

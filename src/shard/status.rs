@@ -78,7 +78,7 @@ impl Shard {
     /// recoveries, which are small.
     pub(crate) fn space_demand(&self) -> u64 {
         let queued: u64 = self.requests.blocks().map(record_bytes).sum();
-        let sessions = self.recoverer.retiring_bytes() + self.session_expiry.space_demand();
+        let sessions = self.recoverer.expiry_bytes() + self.session_expiry.space_demand();
         let own = sessions + self.commit_list.space_demand() + self.replica.space_demand();
         self.settings.limits.reserve_bytes + queued + own
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use crate::base::config::Limits;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId, Value};
+use crate::coordinator::{Detail, Op, Outcome, WriteOutcome};
 use crate::runner::trace::Recorder;
 use crate::sim::checks::recovery::Disasters;
 use crate::sim::coverage::{Coverage, Seen};
@@ -23,7 +24,6 @@ use crate::sim::serializability::ledger::Transcript;
 use crate::sim::world::network::{Endpoint, Weather};
 use crate::sim::world::trace::TraceSink;
 use crate::sim::world::{Options, World};
-use crate::two_phase::{Detail, Op, Outcome};
 
 /// The virtual time within which the world must become quiescent after it has healed.
 pub(crate) const QUIESCENCE_LIMIT_US: u64 = 60_000_000;
@@ -554,15 +554,15 @@ impl Simulation {
                 return;
             }
             let is_tiny = self.world.options.limits.unwritten_bytes < Limits::default().unwritten_bytes;
-            if is_tiny && outcomes == [Outcome::Aborted(Reason::StorageFull)] {
+            if is_tiny && outcomes == [Outcome::Write(WriteOutcome::Aborted(Reason::StorageFull))] {
                 // The events of a single slot may exceed such a limit until they are written (J2).
                 return;
             }
-            if outcomes == [Outcome::Aborted(Reason::NoSession)] {
+            if outcomes == [Outcome::Write(WriteOutcome::Aborted(Reason::NoSession))] {
                 // All sessions that the bank can hold were in use for long enough.
                 return;
             }
-            assert_eq!(outcomes, [Outcome::Committed], "T3: {transfer} in a calm world");
+            assert_eq!(outcomes, [Outcome::Write(WriteOutcome::Committed)], "T3: {transfer} in a calm world");
         }
     }
 

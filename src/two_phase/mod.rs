@@ -1,4 +1,4 @@
-//! Two-phase commit across shards: the coordinator. The other half of the protocol is the
+//! Two-phase commit across shards, as a pure state machine. The other half of the protocol is the
 //! [participant](crate::bank::participant), which is a part of each shard's replicated state.
 //!
 //! In textbook two-phase commit, the coordinator logs the decision, and participants that have
@@ -6,101 +6,84 @@
 //! write-once *register* in the Paxos log of its shard, and **a transaction is committed if and
 //! only if every participant's register is YES (T1, T2).** The coordinator only collects the votes
 //! and distributes the result, and any other coordinator can do the same. The design follows J.
-//! Gray and L. Lamport, "Consensus on Transaction Commit" (2006).
+//! Gray and L. Lamport, "Consensus on Transaction Commit" (2006). Labels such as T1 name the rules
+//! in `docs/internals/safety/`.
 //!
 //! # The two phases
 //!
-//! **Prepare.** Unless its client chose an id, a transaction gets one, which is the next sequence
-//! number of the coordinator's *session*. Consecutive transactions with the same participants form
-//! a *group*, and share their messages. The coordinator asks the leader of each participant for its
-//! votes (`prepare.rs`). The leader puts that request into its log. When the slot is decided, each
-//! server of the shard checks the accounts, and either locks them and votes YES, or votes NO. A
-//! request that is sent again finds the register, and gets the same answer.
+//! **Prepare.** A transaction's id is a sequence number in a *session*, which one shard, the
+//! *issuer*, has opened for the coordinator. Consecutive transactions with the same participants
+//! form a *group*, and share their messages (`group.rs`). The machine asks each participant for its
+//! votes (`prepare.rs`). The shard puts that request into its log. When the slot is decided, the
+//! shard either takes locks and votes YES, or votes NO. A request that is sent again finds the
+//! register, and changes nothing.
 //!
-//! **Commit.** With all votes, the coordinator knows the decision (`group.rs`). The votes are
-//! durable, so it answers the client at once (T3). It then sends the *outcome* to each participant,
-//! which logs it, moves or returns the money, and releases the locks (`commit.rs`). A transaction
-//! inside one shard takes the same path, but its one vote already executes it.
+//! **Commit.** The votes determine the decision (`decision.rs`). They are durable, so the machine
+//! reports it at once (T3). It then sends the *outcome* to each participant, which logs it, applies
+//! it, and releases the locks (`commit.rs`). A transaction inside one shard needs no second phase,
+//! because its one vote already executes it.
+//!
+//! A shard replies with a [status](crate::bank::TxnStatus) for each transaction:
+//!
+//! | status | meaning |
+//! |---|---|
+//! | `Yes` | The vote is YES, and the locks wait for the outcome. |
+//! | `YesCommitted`, `YesAborted` | The vote was YES, and this outcome is applied. |
+//! | `Committed` | The shard was the only participant, and has executed the transaction. |
+//! | `Aborted` and other causes | The vote is NO. |
+//! | `Closed` | The session was closed before any vote. This is a NO, too. |
+//! | `Finished`, `Expired` | The register is forgotten, because of a mark or with its session. |
+//! | `Busy` | The shard has no capacity yet, and the register stays empty. |
+//! | `Done`, `Invalid` | An outcome is applied, or contradicts the register. |
 //!
 //! # When somebody dies
 //!
 //! **A leader.** Its shard elects a new leader, which has every decided vote and lock, because they
-//! follow from the log. The coordinator finds the new leader, and resends the unanswered requests
-//! (`responses.rs`).
+//! follow from the log. The open requests are sent again, and the machine counts the copies that
+//! may take effect (`requests.rs`).
 //!
 //! **The coordinator.** Its transactions stay *in doubt*: the shards keep their locks, and never
-//! abort on a timeout. After a while, the leader of such a shard lets its own coordinator, the
-//! *recoverer*, finish them (`recovery.rs`). The recoverer puts a *fence* into the log of each
-//! participant. A fence returns the vote, and turns an empty register into NO (T4). So the
-//! recoverer either finds all YES and commits, or has a NO that nothing can overturn, and aborts.
-//! If the old coordinator was only slow, it reads the same registers and reaches the same decision.
+//! abort on a timeout. After a while, the leader of such a shard lets a machine of its own finish
+//! them (`recovery.rs`). That puts a *fence* into the log of each participant. A fence returns the
+//! vote, and turns an empty register into NO (T4). So the recovery either finds all YES and
+//! commits, or has a NO that nothing can overturn, and aborts. If the old coordinator was only
+//! slow, it reads the same registers and reaches the same decision.
 //!
 //! **A majority of a shard.** The shard's registers cannot be read, so a transaction that it may
-//! have voted on stays in doubt until the shard returns. The client gets *no quorum*, which is a
-//! definite abort, only if the transaction was never proposed anywhere or has a decided NO.
-//! Otherwise the client gets *unknown*, and the coordinator sends only fences for the transaction
-//! from then on (T8, `unavailable.rs`).
+//! have voted on stays in doubt until the shard returns, unless another one votes NO. The machine
+//! reports that, and sends only fences for the transaction from then on (T8, `fencing.rs`).
 //!
 //! # Forgetting
 //!
 //! A shard must keep a register as long as a coordinator may ask for it. When all participants have
-//! confirmed an outcome, the coordinator moves its low-water *mark* past the transaction, and the
-//! shards forget everything below the mark. The session of a dead coordinator expires once every
-//! shard has closed it and has none of its transactions in doubt (T7, `sessions/`).
+//! confirmed an outcome, the session's low-water *mark* may pass the transaction, and the shards
+//! forget everything below the mark (`marks.rs`). The session of a dead coordinator expires once
+//! every shard has closed it and has none of its transactions in doubt (T7, `expiry.rs`).
 //!
-//! # The other files
+//! # The boundary
 //!
-//! The steps above access a transaction only through the traits in `transaction.rs`. The folders
-//! `numbered` and `named` implement them for the two kinds of accounts, and `kinds.rs` turns each
-//! [`Op`] into a transaction of one kind.
-//!
-//! | file or folder | job |
-//! |---|---|
-//! | `coordinator.rs`, `turn.rs` | the state, the single entry point, and the end of a turn |
-//! | `admission/` | keeps operations until their shards are ready for them |
-//! | `links/`, `send.rs` | each shard's leader, and the *tasks* that become requests to it |
-//! | `retry.rs` | gives a new id to a transaction that met locks |
-//! | `order/` | keeps the order among the operations of one client |
-//! | `reads/` | operations that change nothing |
-//!
-//! [`Coordinator`] is a pure state machine. It runs in the coordinator thread, in the simulator,
-//! and twice inside every server: in the gateway and in the recoverer. It deliberately has no
-//! sockets and no clocks. It learns from the servers themselves whether a shard has a majority; an
-//! operator's list of absent servers only shortens the search for leaders.
+//! [`CommitMachine`] takes groups and the replies of shards. Its caller carries out the
+//! [`Action`]s and reads the [`Report`]s (`machine.rs`). The machine does not know what a
+//! transaction does, which server leads a shard, or how long to wait. [`crate::coordinator`] adds
+//! all that.
 
-mod admission;
 mod commit;
-mod coordinator;
+mod decision;
+mod expiry;
+mod fencing;
 mod group;
-mod groups;
-mod io;
-mod kinds;
-mod links;
-pub mod message;
-pub(crate) mod named;
-pub(crate) mod numbered;
-mod op;
-mod order;
+mod machine;
+mod marks;
 mod prepare;
-mod reads;
 mod recovery;
-mod responses;
-mod retry;
-mod send;
-pub(crate) mod sessions;
-mod transaction;
-mod turn;
-mod unavailable;
-
-pub use coordinator::Coordinator;
-pub(crate) use io::OpAnswer;
-pub use io::{CoordinatorEvent, Input, Output, PipelineId, PipelineMode, Retries};
-pub use message::Detail;
-pub use op::{Found, Op, Outcome, StepOutcome};
-pub(crate) use order::PipelinePosition;
-
-pub(crate) use crate::two_phase::links::servers::ShardReach;
-pub(crate) use crate::two_phase::sessions::clients::TOUCHES_PER_IDLE_TIMEOUT;
-
+mod requests;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use commit::Contradiction;
+pub(crate) use decision::Decision;
+pub(crate) use expiry::Expiry;
+pub(crate) use group::{Group, GroupId};
+pub(crate) use machine::{Action, CommitMachine, Report};
+pub(crate) use recovery::InDoubtTxn;
+pub(crate) use requests::{Delivery, OpenRequest, Request};

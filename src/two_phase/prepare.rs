@@ -1,168 +1,92 @@
 //! The prepare phase: asks every participant to vote, and collects the votes (T1).
-//!
-//! Transactions with the same participants get consecutive sequence numbers in the coordinator's
-//! session, and form a *group*. Each participant gets one task for the group, which `send.rs`
-//! delivers. A shard that is the only participant executes the transactions at once. `commit.rs`
-//! acts on the votes.
 
-use crate::bank::command::TxnRange;
-use crate::bank::{BlockResult, TxnStatus, VoteNote};
-use crate::base::config::Limits;
-use crate::base::types::{Reason, ShardId, Time, TxnId};
-use crate::two_phase::admission::batch::TxnBatch;
-use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::TxnGroup;
-use crate::two_phase::groups::TxnGroups;
-use crate::two_phase::io::Output;
-use crate::two_phase::kinds::{AnyTxn, GroupContents};
-use crate::two_phase::links::ShardLinks;
-use crate::two_phase::links::link::{ShardTask, TaskKind};
-use crate::two_phase::responses::BUSY_BACKOFF;
-use crate::two_phase::sessions::own::OwnSession;
-use crate::two_phase::transaction::{Transaction, TxnBlock};
+use super::{CommitMachine, Delivery, Group, GroupId, OpenRequest, Report, Request};
+use crate::bank::{BlockResult, TxnStatus};
+use crate::base::types::{Reason, ShardId};
 
-impl Coordinator {
-    /// Turns the admitted batches into groups, with one task for each participant, and refuses the
-    /// batches that cannot be executed. Also opens or replaces the coordinator's session if the
-    /// waiting transactions need that.
-    pub(super) fn form_groups(&mut self, now: Time, out: &mut Output) {
-        let Coordinator { admission, session, groups, links, timeouts, limits, .. } = self;
-        if admission.wants_session() {
-            session.probe_for_added_issuers(now, links, timeouts, out);
+impl<P> CommitMachine<P> {
+    /// Asks each participant of a group for its votes.
+    pub(crate) fn begin(&mut self, group: Group<P>) -> GroupId {
+        let id = self.next_id();
+        self.marks.hold(id, &group);
+        for shard in &group.participants {
+            self.requests.send(*shard, Request::Prepare(id));
         }
-        let mut refused = Vec::new();
-        let mut needs_founder = false;
-        let form = |participants: &[ShardId], uses_reserve: bool, batch: &mut dyn TxnBatch| {
-            let obstacle =
-                links.obstacle(now, participants).filter(|why| !uses_reserve || *why != Reason::StorageFull);
-            let obstacle = obstacle.or(session.lacks_issuer(participants, links).then_some(Reason::NoQuorum));
-            if let Some(why) = obstacle.or(session.obstacle(now, timeouts.read(), participants, links)) {
-                refused.extend(batch.take_all(participants).into_iter().map(|(tag, txn)| (tag, txn, why)));
-            } else if session.is_accepted(participants, links) {
-                begin_batch(participants, batch, session, groups, links, limits);
-            } else {
-                needs_founder = true;
-            }
-        };
-        admission.offer_batches(form);
-        if !refused.is_empty() {
-            // `refuse` queues urgent transactions again, with a claim to the space that a full log
-            // reserves for them. Another pass forms their groups.
-            for (tag, txn, why) in refused {
-                self.refuse(now, tag, txn, why, out);
-            }
-            return self.form_groups(now, out);
+        self.add(group)
+    }
+
+    /// Removes and returns a group that was never sent. Its ids stay unused.
+    pub(crate) fn withdraw(&mut self, id: GroupId) -> Box<Group<P>> {
+        assert!(self[id].first_sent.is_none(), "T8: a group that was sent may take effect");
+        self.cancel_requests(id);
+        self.remove(id)
+    }
+
+    /// Handles the reply of `shard` to a request for votes, or to a fence.
+    pub(super) fn on_votes(&mut self, shard: ShardId, id: GroupId, result: &BlockResult) {
+        let Some(mut votes) = self[id].votes_in(result) else { return self.ask_again(shard, id, result) };
+        let request = self.requests.answered(shard, id);
+        let is_usual =
+            |vote: &TxnStatus| matches!(vote, TxnStatus::Yes | TxnStatus::Committed | TxnStatus::Aborted(_));
+        if !self[id].is_recovery() && !votes.iter().all(is_usual) {
+            self.interpret(shard, id, request, &mut votes);
         }
-        session.set_needs_founder(needs_founder);
-        let wants_session = admission.wants_session();
-        if !wants_session {
-            session.not_wanted();
+        let group = &mut self[id];
+        let position = group.position_of(shard);
+        group.votes[position] = Some(votes);
+        if group.keeps_notes {
+            group.notes.resize(group.votes.len(), Vec::new());
+            group.notes[position] = result.notes().collect();
         }
-        let is_stuck = |current| session.is_window_stuck(now, current, groups, links, timeouts, limits);
-        match session.current() {
-            Some(current) if admission.has_waiting() && is_stuck(current) => session.renew(now, links, out),
-            _ if wants_session => session.open(now, links),
-            _ => {}
+        if group.is_recovery() {
+            self.advance_recovery(id);
+        } else if group.all_voted() {
+            self.decide(id);
+        } else {
+            self.reports.push_back(Report::Waiting(id));
         }
     }
 
-    /// Handles the answer of the shard of link `index` to a request for votes. The shard has either
-    /// voted on the group, or refused to vote.
-    pub(super) fn on_votes(
-        &mut self,
-        now: Time,
-        index: usize,
-        group_id: u64,
-        task: ShardTask,
-        result: &BlockResult,
-        out: &mut Output,
-    ) {
-        let Some(group) = self.groups.get(&group_id) else { return };
-        let shard = self.links[index].shard;
-        let participant_index = group.position_of(shard);
-        match result.unpack() {
-            Some(votes)
-                if votes.len() == group.range.count as usize
-                    && votes.iter().all(|v| TxnGroup::is_vote(*v)) =>
-            {
-                let session = self.session.current();
-                let votes = self.interpret_votes(group_id, participant_index, task, votes, out);
-                if self.session.current() != session {
-                    self.withdraw_unsent(now);
+    /// Handles a reply without all votes: the shard has no capacity yet, or the reply is invalid.
+    /// Another copy is safe, because the shard answers a duplicate from its registers.
+    fn ask_again(&mut self, shard: ShardId, id: GroupId, result: &BlockResult) {
+        let had_no_effect = result.unpack().is_some_and(|all| all.iter().all(|one| *one == TxnStatus::Busy));
+        let request = self.requests.send_later(shard, id);
+        self.on_failed(shard, request, if had_no_effect { Delivery::Refused } else { Delivery::Uncertain });
+    }
+
+    /// Interprets votes that show that the session has ended in `shard`, or that another client has
+    /// used the same ids, as a restored bank or a faulty client may cause. Their meaning depends on
+    /// whether the shard may have had an earlier copy.
+    fn interpret(&mut self, shard: ShardId, id: GroupId, open: OpenRequest, votes: &mut [TxnStatus]) {
+        let is_only_copy =
+            open.request == Request::Prepare(id) && open.copies == 1 && !self[id].has_client_id();
+        let expired = votes.contains(&TxnStatus::Expired);
+        if expired || votes.contains(&TxnStatus::Closed) {
+            self.reports.push_back(Report::SessionEnded { session: self[id].range.session, expired });
+        }
+        if expired && is_only_copy {
+            // T8: the only copy arrived too late, so nothing was executed.
+            votes.fill(TxnStatus::Closed);
+        } else if expired {
+            self.fence_others(shard, id);
+        } else if is_only_copy {
+            // An outcome from before the only copy arrived belongs to another transaction.
+            for vote in votes {
+                if matches!(vote, TxnStatus::YesCommitted | TxnStatus::YesAborted) {
+                    *vote = TxnStatus::Aborted(Reason::IdReused);
                 }
-                if let Some(group) = self.groups.get_mut(&group_id) {
-                    let notes: Vec<Option<VoteNote>> = result.notes().collect();
-                    self.links[index].note_votes(&notes);
-                    group.set_votes(participant_index, votes, notes);
-                }
-                self.evaluate(now, group_id, out);
-            }
-            votes => {
-                // The transactions lie beyond the session's window, or the answer is invalid. A
-                // retry is safe, because the shard answers a duplicate from its registers. T8: if
-                // nothing of this copy took effect, it is subtracted from `copies`. Earlier copies
-                // may still take effect.
-                let had_no_effect = votes.is_some_and(|votes| votes.iter().all(|v| *v == TxnStatus::Busy));
-                self.links[index].backoff_until = now + BUSY_BACKOFF;
-                let id = self.links.add_task(shard, task.kind);
-                self.links[index].set_copies(id, task.copies.saturating_sub(u32::from(had_no_effect)));
-                self.reconsider(now, index, id, out);
             }
         }
     }
 }
 
-/// Forms groups until the batch is empty, or the session's window of sequence numbers is full. The
-/// rest of the batch waits until the low-water mark advances, or until another session replaces
-/// this one.
-fn begin_batch(
-    participants: &[ShardId],
-    batch: &mut dyn TxnBatch,
-    session: &mut OwnSession,
-    groups: &mut TxnGroups,
-    links: &mut ShardLinks,
-    limits: &Limits,
-) {
-    let Some(current) = session.current() else { return };
-    loop {
-        let limit = limits.group_max.min(session.window_left(current, participants, links, limits));
-        let Some((contents, tags)) = batch.take_group(limit, limits.frame_bytes) else { return };
-        let range = session.take_range(current, tags.len());
-        begin_in_own_session(TxnGroup::new(range, participants.to_vec(), contents, tags), groups, links);
+impl<P> Group<P> {
+    /// Returns the statuses in `result`, if there is one for each transaction, and each reports the
+    /// value of a register or that the register is closed or forgotten.
+    pub(super) fn votes_in(&self, result: &BlockResult) -> Option<Vec<TxnStatus>> {
+        let is_vote =
+            |status: &TxnStatus| !matches!(status, TxnStatus::Busy | TxnStatus::Done | TxnStatus::Invalid);
+        result.unpack().filter(|statuses| statuses.len() == self.len() && statuses.iter().all(is_vote))
     }
-}
-
-/// Begins a group whose ids the coordinator chose. No low-water mark passes the group until it is
-/// finished (T7).
-pub(super) fn begin_in_own_session(group: TxnGroup, groups: &mut TxnGroups, links: &mut ShardLinks) {
-    let group_id = begin_group(group, groups, links);
-    let group = &groups[&group_id];
-    for shard in &group.participants {
-        links[shard.index()].add_unfinished(group_id, group);
-    }
-}
-
-/// Begins a transaction with a client-chosen id, as a group of its own. Returns the id of the
-/// group.
-pub(super) fn begin_with_client_id(
-    tag: u64,
-    id: TxnId,
-    txn: AnyTxn,
-    groups: &mut TxnGroups,
-    links: &mut ShardLinks,
-) -> u64 {
-    let participants = txn.participants().to_vec();
-    let group = TxnGroup::new(TxnRange::one(id), participants, GroupContents::of(vec![txn]), vec![tag]);
-    begin_group(group, groups, links)
-}
-
-/// Adds a group, and for each participant a task that asks it to execute or to vote. Returns the id
-/// of the group.
-fn begin_group(mut group: TxnGroup, groups: &mut TxnGroups, links: &mut ShardLinks) -> u64 {
-    group.contents.seal(&group.participants, links);
-    let group_id = groups.add(group);
-    for shard in &groups[&group_id].participants {
-        links.add_task(*shard, TaskKind::Execute { group: group_id });
-    }
-    group_id
 }

@@ -3,11 +3,11 @@
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::internal::bank::command::{self, TxnRange};
+use shardpaxosbank::internal::coordinator::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::internal::paxos;
 use shardpaxosbank::internal::shard::drive::{self, Ports, ServerConfig};
 use shardpaxosbank::internal::shard::history::committed_log::{CommitLister, Listing};
 use shardpaxosbank::internal::shard::{self, Input, PeerMessage, Shard};
-use shardpaxosbank::internal::two_phase::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::internal::wal::{CommitStats, DirectoryIdentity, ExpectedIdentity, MemDisk, Wal};
 use shardpaxosbank::types::{
     AccountId, Ballot, ClientId, NodeId, Origin, Record, Session, ShardId, Slot, Time, Transfer, Value,

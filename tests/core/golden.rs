@@ -46,10 +46,10 @@ use goldenscript::{ArgumentConsumer, Command, Context};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
 use shardpaxosbank::internal::bank::command::{Intent, Ttl};
+use shardpaxosbank::internal::coordinator::{Detail, Op};
 use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::sim::releases::Releases;
 use shardpaxosbank::internal::sim::{Endpoint, Harm, Options, TraceSink, Weather, World};
-use shardpaxosbank::internal::two_phase::{Detail, Op};
 use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer, TxnId};
 
@@ -270,10 +270,7 @@ fn operation(name: &str, args: &mut Arguments) -> Result<Op, Box<dyn Error>> {
         }
         "reserve" => keyed(args.transfer()?, args.word()?, Intent::Hold(Ttl(args.micros()? / 1000))),
         "post" => keyed(args.transfer()?, args.word()?, Intent::Post),
-        "void" => {
-            let payer = args.account()?;
-            keyed(Transfer { from: payer, to: payer, amount: 0 }, args.word()?, Intent::Void)
-        }
+        "void" => Op::Void { account: args.account()?, key: args.word()?.as_bytes().into() },
         "ask" => ledger_operation(args.word()?)?,
         "read" => Op::Read(args.account()?, Detail::Balance),
         "reserved" => Op::Read(args.account()?, Detail::WithReserved),

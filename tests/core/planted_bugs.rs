@@ -1,6 +1,6 @@
 //! Each record in `tests/mutants` adds one bug to the product, which a check must detect.
 //!
-//! `make mutants` builds each of them and runs that check, which takes long. These tests check only
+//! `make mutants` runs that check for each of them, which takes long. These tests check only
 //! the records: each names the rules that it breaks, explains how, and fits the sources, and every
 //! rule has one.
 
@@ -12,6 +12,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::LazyLock;
 
+use crate::tidy::SOURCES;
 use plant::Product;
 
 /// The numbers of the rules in the manual.
@@ -28,16 +29,25 @@ fn rules() -> BTreeSet<&'static str> {
         .collect()
 }
 
+/// Whether the last part of a test's path names a function in the sources or the tests.
+fn is_function(test: &str) -> bool {
+    static NAMES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
+        let lines = SOURCES.iter().flat_map(|source| source.text.lines());
+        lines.filter_map(|line| line.trim_start().strip_prefix("fn ")?.split('(').next()).collect()
+    });
+    test.rsplit("::").next().is_some_and(|name| NAMES.contains(name))
+}
+
 /// Checks a record. Returns the rules that it breaks, and whether the model must detect it.
 fn check<'a>(record: &'a str, product: &Product) -> Result<(Vec<&'a str>, bool), String> {
     let (head, edits) = plant::parse(record)?;
     let (header, story) = head.split_once("\n\n").ok_or("no story behind the rules")?;
     let header = header.strip_prefix("Rules: ").ok_or("does not begin with `Rules: `")?;
-    let (broken, is_for_model) = match header.split_once('\n') {
-        None => (header, false),
-        Some((broken, "Model: yes")) => (broken, true),
-        Some((broken, "Tests: yes")) => (broken, false),
-        Some((_, other)) => return Err(format!("what is `{other}` behind the rules?")),
+    let (broken, catcher) = header.split_once("\nCaught by: ").ok_or("no `Caught by: ` behind the rules")?;
+    let is_for_model = match catcher.split_once(' ') {
+        Some(("seed", seed)) if seed.parse::<u64>().is_ok() => false,
+        Some((target @ ("lib" | "core" | "e2e" | "model"), test)) if is_function(test) => target == "model",
+        _ => return Err(format!("there is no check `{catcher}`")),
     };
     let broken: Vec<&str> = broken.split_whitespace().collect();
     if let Some(rule) = broken.iter().find(|rule| !rules().contains(*rule)) {
@@ -86,7 +96,8 @@ fn every_planted_bug_fits_the_sources_and_every_rule_has_one() {
 
 fn product(text: &str) -> Product {
     let mut product = Product::default();
-    product.add("anywhere.rs".into(), text.into());
+    product
+        .add("anywhere.rs".into(), format!("const C: u8 = 1;\nfn f() {{\n{text}\n}}\nmod tests {{ g() }}"));
     product
 }
 
@@ -95,10 +106,15 @@ fn an_edit_survives_formatting_and_comments() {
     for (before, after) in [
         ("{ A => f(a, b), B => g() }", "{ A => f(b, a), B => h() }"),
         ("// g()\nA => f(\n  a, // Why.\n  b,\n),\ng()", "// g()\nA => f(b, a),\nh()"),
-        ("g(); A => f(a, b) } mod tests { g() }", "h(); A => f(b, a), } mod tests { g() }"),
+        ("{ g(); A => f(a, b) }", "{ h(); A => f(b, a), }"),
     ] {
         let edits = [("A => f(a, b),", "A => f(b, a),\n"), ("g()", "h()\n")];
-        assert_eq!(product(before).edited(&edits).expect(before)[0].1, after);
+        let product = product(before);
+        let plant::Addition { path, start, code, is_body } = &product.edited(&edits).expect(before)[0];
+        assert_eq!(
+            (path.to_str(), *start, code.trim_end(), *is_body),
+            (Some("anywhere.rs"), 26, after, true)
+        );
     }
 }
 
@@ -106,9 +122,9 @@ fn an_edit_survives_formatting_and_comments() {
 fn a_record_that_does_not_fit_is_named() {
     let product = product("one(); two(); two();");
     let story = "word ".repeat(15);
-    let good = format!("Rules: P1\n\n{story}\n\n--- find\none();\n--- replace\nnone();\n");
+    let good = format!("Rules: P1\nCaught by: seed 7\n\n{story}\n\n--- find\none();\n--- replace\nnone();\n");
     assert_eq!(check(&good, &product), Ok((vec!["P1"], false)));
-    assert_eq!(check(&good.replace("P1", "P1\nModel: yes"), &product), Ok((vec!["P1"], true)));
+    assert_eq!(check(&good.replace("seed 7", "model replicated_shards"), &product), Ok((vec!["P1"], true)));
     for (from, to, why) in [
         ("\none", "\nthree", "0 times"),
         ("\none", "\ntwo", "2 times"),
@@ -118,8 +134,10 @@ fn a_record_that_does_not_fit_is_named() {
         ("--- find", "", "changes nothing"),
         ("P1", "P9", "no rule P9"),
         ("P1", "", "breaks no rule"),
-        ("P1", "P1\nModel: no", "behind the rules"),
-        ("P1", "T7\nModel: yes", "the model does not know"),
+        ("Caught", "Found", "behind the rules"),
+        ("seed 7", "lib no_such_test", "no check"),
+        ("\none();", "\nu8 = 1", "not inside the body"),
+        ("P1\nCaught by: seed 7", "T7\nCaught by: model replicated_shards", "the model does not know"),
         ("Rules", "Rule", "does not begin"),
         (&story, "short", "too short"),
     ] {

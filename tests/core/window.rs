@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use shardpaxosbank::config::limits::SESSION_WINDOW;
 use shardpaxosbank::config::{Limits, Timeouts, Topology};
+use shardpaxosbank::internal::coordinator::{Op, Outcome, WriteOutcome};
 use shardpaxosbank::internal::sim::releases::Releases;
 use shardpaxosbank::internal::sim::{Options, TraceSink, Weather, World};
-use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer};
 
@@ -43,7 +43,7 @@ fn a_partner_without_a_majority_does_not_use_up_the_window() {
     while outcome(&world, first).is_none() {
         assert!(world.step(), "the first transfer is answered");
     }
-    assert_eq!(outcome(&world, first), Some(Outcome::Committed));
+    assert_eq!(outcome(&world, first), Some(Outcome::Write(WriteOutcome::Committed)));
     world.fail(NodeId(2));
     let soon = world.now + Duration::from_secs(3);
     world.run_until(soon);
@@ -53,7 +53,10 @@ fn a_partner_without_a_majority_does_not_use_up_the_window() {
     let more: Vec<u64> = amounts.map(|amount| world.submit(client, transfer(3, 4, amount))).collect();
     let later = world.now + Duration::from_secs(10);
     world.run_until(later);
-    let open = more.iter().filter(|tag| outcome(&world, **tag) != Some(Outcome::Committed)).count();
+    let open = more
+        .iter()
+        .filter(|tag| outcome(&world, **tag) != Some(Outcome::Write(WriteOutcome::Committed)))
+        .count();
     assert_eq!(open, 0, "{open} of {} transfers inside D1 wait for D2", more.len());
 
     world.recover(NodeId(2));

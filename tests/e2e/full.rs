@@ -19,6 +19,7 @@ use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::status::{ServerRole, Status};
 use shardpaxosbank::internal::bank::command::Intent;
 use shardpaxosbank::internal::clock::Clock;
+use shardpaxosbank::internal::coordinator::{Detail, Op, Outcome, ReadOutcome, WriteOutcome};
 use shardpaxosbank::internal::net::connections::{Audience, Context};
 use shardpaxosbank::internal::net::{Address, listen};
 use shardpaxosbank::internal::node::event_loop::{self, Control, poll_and_waker};
@@ -26,7 +27,6 @@ use shardpaxosbank::internal::runner::cluster::{LoopResources, prepare};
 use shardpaxosbank::internal::runner::coordinator_thread::{
     CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp,
 };
-use shardpaxosbank::internal::two_phase::{Detail, Op, Outcome};
 use shardpaxosbank::internal::wal::{
     DirectoryIdentity, Disk, DiskFile, ExpectedIdentity, FileDisk, RealFile, WITNESS, Wal,
 };
@@ -219,7 +219,7 @@ impl Bank {
         self.next_tag += count as u64;
         let rows = (first..).zip(ops).map(|(tag, op)| TaggedOp { tag, op });
         self.client.send(CoordinatorCommand::Rows { rows: rows.collect(), in_flight: 8192, race: false });
-        let mut outcomes = vec![Outcome::Unknown; count];
+        let mut outcomes = vec![Outcome::Write(WriteOutcome::Unknown); count];
         loop {
             match self.client.updates.recv_timeout(LIMIT).expect("news") {
                 CoordinatorUpdate::RowAnswered { tag, outcome, .. } => {
@@ -268,7 +268,7 @@ impl Bank {
     /// Waits until a transfer commits after space has become available.
     fn recovers(&mut self) {
         let begun = Instant::now();
-        while self.transfers(1) != [Outcome::Committed] {
+        while self.transfers(1) != [Outcome::Write(WriteOutcome::Committed)] {
             assert!(begun.elapsed() < LIMIT, "it does not recover");
         }
     }
@@ -287,7 +287,7 @@ impl Drop for Bank {
     }
 }
 
-const FULL: Outcome = Outcome::Aborted(Reason::StorageFull);
+const FULL: Outcome = Outcome::Write(WriteOutcome::Aborted(Reason::StorageFull));
 
 #[cfg_attr(feature = "full", test)]
 fn full_disks_refuse_new_work_and_nothing_else() {
@@ -296,20 +296,23 @@ fn full_disks_refuse_new_work_and_nothing_else() {
     bank.fill(true, |_| true);
     let outcomes = bank.transfers(ROWS);
     let refused = outcomes.iter().filter(|o| **o == FULL).count();
-    let committed = outcomes.iter().filter(|o| **o == Outcome::Committed).count();
+    let committed = outcomes.iter().filter(|o| o.is_committed()).count();
     assert!(refused > 0 && committed > 0, "{refused} refused, {committed} committed");
     assert_eq!(refused + committed, outcomes.len(), "nothing else");
     assert!((1..=3).any(|id| bank.status(id).room.is_some()));
     // Refused transfers had no effect, committed ones did, and reads still work.
     let reads = bank.run((1..=ACCOUNTS).map(|a| Op::Read(AccountId(a), Detail::Balance)).collect());
     let mut balances = vec![1_000_000; ACCOUNTS as usize];
-    for (i, outcome) in (0..).zip(&outcomes).chain([(0, &Outcome::Committed)]) {
-        if *outcome == Outcome::Committed {
+    for (i, outcome) in (0..).zip(&outcomes).chain([(0, &Outcome::Write(WriteOutcome::Committed))]) {
+        if outcome.is_committed() {
             balances[(i * 7 % ACCOUNTS) as usize] -= 1;
             balances[((i * 7 + 1) % ACCOUNTS) as usize] += 1;
         }
     }
-    assert_eq!(reads, balances.into_iter().map(Outcome::Balance).collect::<Vec<_>>());
+    assert_eq!(
+        reads,
+        balances.into_iter().map(|balance| Outcome::Read(ReadOutcome::Balance(balance))).collect::<Vec<_>>()
+    );
     assert_eq!(bank.transfers(3), [FULL, FULL, FULL]);
     bank.fill(false, |_| true);
     bank.recovers();
@@ -324,7 +327,7 @@ fn one_full_disk_stops_nothing() {
     let leader = bank.leader();
     bank.fill(true, |id| id.0 == leader);
     let outcomes = bank.transfers(2 * ROWS);
-    assert!(outcomes.iter().all(|outcome| *outcome == Outcome::Committed));
+    assert!(outcomes.iter().all(|outcome| outcome.is_committed()));
     assert!(!bank.leads(leader) && bank.status(leader).room.is_some());
     let decided = (1..=3).map(|id| bank.status(id).decided).max().expect("three");
     let report = bank.ask(NodeId(leader), AdminCommand::AwaitApplied(decided));
@@ -353,7 +356,7 @@ fn no_answer_waits_for_space_that_is_not_needed_yet() {
     let before = *growths.number.lock();
     while *growths.number.lock() == before {
         let held = growths.number.lock();
-        assert_eq!(bank.transfers(1), [Outcome::Committed]);
+        assert_eq!(bank.transfers(1), [Outcome::Write(WriteOutcome::Committed)]);
         drop(held);
         // The server answers when it has finished its turn and all writes that it began.
         bank.status(needed.0);
@@ -374,20 +377,28 @@ fn full_disks_give_keys_a_definite_answer_and_allow_books_and_freezing() {
     };
     bank.recovers();
     bank.run(vec![named(Request::open(&account, Limit::ZERO))]);
-    assert!(matches!(bank.run(payments("used"))[..], [Outcome::Stamped(_), Outcome::Committed]));
+    assert!(matches!(
+        bank.run(payments("used"))[..],
+        [Outcome::Write(WriteOutcome::Stamped(_)), Outcome::Write(WriteOutcome::Committed)]
+    ));
     bank.fill(true, |_| true);
     assert!(bank.transfers(ROWS).contains(&FULL));
     assert_eq!(bank.run(payments("new")), [FULL, FULL]);
-    assert_eq!(bank.run(payments("used")), [Outcome::Unknown, Outcome::Unknown], "B4");
+    assert_eq!(
+        bank.run(payments("used")),
+        [Outcome::Write(WriteOutcome::Unknown), Outcome::Write(WriteOutcome::Unknown)],
+        "B4"
+    );
     // The shard has to raise its time for this moment, as it has for the books of a busy bank.
     let at = Some(Stamp::new(UNIX_EPOCH.elapsed().expect("a date").as_nanos() as u64, ShardId(0)));
     let query = Op::Query(Query::Balances { accounts: vec![account.clone()], at }.into());
     eventually("the balances", || {
-        matches!(&bank.run(vec![query.clone()])[0], Outcome::Read(read) if read.is_ok()).then_some(())
+        matches!(&bank.run(vec![query.clone()])[0], Outcome::Read(ReadOutcome::Query(read)) if read.is_ok())
+            .then_some(())
     });
     let present =
         bank.run(vec![Op::Query(Query::Balances { accounts: vec![account.clone()], at: None }.into())]);
-    let [Outcome::Read(read)] = &present[..] else { panic!("{present:?}") };
+    let [Outcome::Read(ReadOutcome::Query(read))] = &present[..] else { panic!("{present:?}") };
     let Ok(Reading::Balances(present)) = &**read else { panic!("{read:?}") };
     assert_eq!(
         Some(present.at.nanos()),
@@ -395,5 +406,14 @@ fn full_disks_give_keys_a_definite_answer_and_allow_books_and_freezing() {
         "two full shards would raise each other for ever"
     );
     let both = bank.run(vec![payments("beside").remove(0), named(Request::freeze(&account, Direction::Out))]);
-    assert!(matches!(both[..], [Outcome::Aborted(Reason::StorageFull), Outcome::Stamped(_)]), "{both:?}");
+    assert!(
+        matches!(
+            both[..],
+            [
+                Outcome::Write(WriteOutcome::Aborted(Reason::StorageFull)),
+                Outcome::Write(WriteOutcome::Stamped(_))
+            ]
+        ),
+        "{both:?}"
+    );
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::client::{AccountId, Bank, Error, Found, Reason, Receipt, Transfer, TxnId, config_file};
+use shardpaxosbank::internal::coordinator::{self, Op};
 use shardpaxosbank::internal::relay::Relay;
-use shardpaxosbank::internal::two_phase::{self, Op};
 use shardpaxosbank::ledger::{
     Account, Amount, Cause, Direction, Invalid, Limit, NamedTransfer, Request, Stamp, State,
 };
@@ -362,7 +362,9 @@ fn a_program_leaves_a_server_that_is_disconnected_from_the_others() {
     all.listens(1);
     let relay = Relay::start_at(&context, [1, 2, 3].map(NodeId).into()).expect("a thread");
     let open = || relay.ask(Op::Open, LIMIT).expect("a reply").outcome;
-    eventually("another server answers", || matches!(open(), two_phase::Outcome::Opened(_)).then_some(()));
+    eventually("another server answers", || {
+        matches!(open(), coordinator::Outcome::Control(coordinator::ControlOutcome::Opened(_))).then_some(())
+    });
 }
 
 #[cfg_attr(feature = "full", test)]

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
+use shardpaxosbank::internal::coordinator::{ControlOutcome, Op, Outcome, WriteOutcome};
 use shardpaxosbank::internal::net::connections::Endpoints;
 use shardpaxosbank::internal::net::{Address, BlockingConnection};
 use shardpaxosbank::internal::relay::Relay;
@@ -20,7 +21,6 @@ use shardpaxosbank::internal::runner::coordinator_thread::{
     CoordinatorCommand, CoordinatorThread, CoordinatorUpdate,
 };
 use shardpaxosbank::internal::security::certificate::CertificateSubject;
-use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use shardpaxosbank::types::NodeId;
 
 use crate::support::browser::Browser;
@@ -151,14 +151,14 @@ fn a_coordinator_needs_the_rights_of_an_operator() {
             }
         }
     };
-    assert_eq!(outcome("operator"), Outcome::Committed);
-    assert_ne!(outcome("shop"), Outcome::Committed);
+    assert_eq!(outcome("operator"), Outcome::Write(WriteOutcome::Committed));
+    assert_ne!(outcome("shop"), Outcome::Write(WriteOutcome::Committed));
     assert_eq!(connect(&all, "shop").balance(AccountId(2)), Ok(105));
     // Its server forgets for nobody which leaders the others use.
     let config = config_of(&all, "shop");
     let program = Relay::start(&config.context).expect("a thread");
     let told = program.ask(Op::Confirm { anew: true }, LIMIT).expect("an answer").outcome;
-    assert_eq!(told, Outcome::Idle);
+    assert_eq!(told, Outcome::Control(ControlOutcome::Idle));
     // A set file and the prompt need one as well.
     let mut command = bank(&["client", "--config", &all.path]);
     command.env("BANK_USER", "shop");
@@ -403,13 +403,14 @@ fn a_transfer_whose_answer_is_damaged_is_made_once() {
         let client = Relay::start(&config.context).expect("a thread");
         let pay = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 1 });
         let outcome = client.ask(pay, LIMIT).expect("an outcome").outcome;
-        expected += u64::from(matches!(outcome, Outcome::Committed | Outcome::Unknown));
-        was_unknown |= outcome == Outcome::Unknown;
+        expected +=
+            u64::from(matches!(outcome, Outcome::Write(WriteOutcome::Committed | WriteOutcome::Unknown)));
+        was_unknown |= outcome.is_unknown();
         // The damage may have hit the answer to a ping while the transfer was still in progress.
         let balance = || honest.balance(AccountId(2)).expect("a balance");
         let found = eventually("the transfer is made", || Some(balance()).filter(|found| *found >= expected));
         assert_eq!(found, expected, "{outcome:?} after {sound} records");
-        if outcome == Outcome::Committed {
+        if outcome.is_committed() {
             break;
         }
     }

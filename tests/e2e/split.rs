@@ -15,9 +15,9 @@ use shardpaxosbank::client::config_file;
 use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::codec::{self, Capabilities, Opener, kind};
+use shardpaxosbank::internal::coordinator::message::ShardRequest;
 use shardpaxosbank::internal::journal::AuditRequest;
 use shardpaxosbank::internal::net::encode;
-use shardpaxosbank::internal::two_phase::message::ShardRequest;
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;
 

@@ -10,11 +10,11 @@ use std::time::Duration;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Locks, Rules, Timeouts, Topology};
 use shardpaxosbank::internal::bank::command;
+use shardpaxosbank::internal::coordinator::LinkEvent;
 use shardpaxosbank::internal::paxos::Message;
 use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
 use shardpaxosbank::internal::shard::{Input, PeerMessage, Shard};
 use shardpaxosbank::internal::sim::{Outbox, Sent, TimedOutput};
-use shardpaxosbank::internal::two_phase;
 use shardpaxosbank::types::{NodeId, Slot, Time, Value};
 
 use super::disk::{Fault, ModelLog};
@@ -143,7 +143,7 @@ impl Node {
         // Connections to other clusters open at once and never fail.
         let own = topology.roster().shard_of(id);
         let others = topology.roster().servers().filter(|server| topology.roster().shard_of(*server) != own);
-        let connected = others.map(|server| Input::Remote(two_phase::Input::Connected(server)));
+        let connected = others.map(|server| Input::Remote(LinkEvent::Connected(server)));
         let turned = node.turn(connected.collect(), None);
         assert!(turned.sent.is_empty(), "a server that starts has nothing to say: {:?}", turned.sent);
         node

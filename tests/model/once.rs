@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use shardpaxosbank::internal::bank::command::{Intent, Ttl};
-use shardpaxosbank::internal::two_phase::Outcome::{Aborted, Committed, NotReserved};
-use shardpaxosbank::internal::two_phase::{Op, Outcome};
+use shardpaxosbank::internal::coordinator::WriteOutcome::{Aborted, Committed, NotReserved};
+use shardpaxosbank::internal::coordinator::{ControlOutcome, Op, Outcome, WriteOutcome};
 use shardpaxosbank::types::Reason::IdReused;
 use shardpaxosbank::types::{AccountId, Time, Transfer, TxnId};
 use stateright::{Model, Property};
@@ -22,7 +22,7 @@ use super::state::first_of_each_connection;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The outcomes of both clients, and the balances of payer and payee. Reserved money is in neither.
-type Ending = ([Outcome; 2], [u64; 2]);
+type Ending = ([WriteOutcome; 2], [u64; 2]);
 
 struct Race {
     start: Pair,
@@ -41,7 +41,7 @@ enum Step {
 
 fn ending(pair: &Pair) -> Option<Ending> {
     let [Some(one), Some(other)] = pair.told.clone() else { return None };
-    pair.net.is_empty().then(|| ([one, other], pair.balances()))
+    pair.net.is_empty().then(|| ([one.of_write(), other.of_write()], pair.balances()))
 }
 
 impl Race {
@@ -121,7 +121,7 @@ fn ready() -> Pair {
     let mut pair = Pair::new();
     for client in [0, 1] {
         let too_much = keyed("first", Intent::Pay, transfer(11));
-        assert!(matches!(pair.complete(client, too_much), Aborted(_)));
+        assert!(matches!(pair.complete(client, too_much).of_write(), Aborted(_)));
     }
     pair
 }
@@ -139,7 +139,7 @@ fn post(amount: i64) -> Op {
 }
 
 fn void() -> Op {
-    keyed("order", Intent::Void, Transfer { from: AccountId(1), to: AccountId(1), amount: 0 })
+    Op::Void { account: AccountId(1), key: b"order"[..].into() }
 }
 
 #[test]
@@ -154,7 +154,9 @@ fn two_clients_with_one_key() {
 #[test]
 fn two_clients_with_one_id() {
     let mut start = ready();
-    let Outcome::Opened(session) = start.complete(0, Op::Open) else { panic!("there is room for a session") };
+    let Outcome::Control(ControlOutcome::Opened(session)) = start.complete(0, Op::Open) else {
+        panic!("there is room for a session")
+    };
     let pay = |amount| Op::WithClientId { id: TxnId { session, seq: 1 }, transfer: transfer(amount) };
     race("One transfer twice", start.clone(), [pay(3), pay(3)], vec![([Committed, Committed], [7, 13])]);
     let endings = vec![
@@ -175,7 +177,7 @@ fn two_clients_with_one_reservation() {
         [reserve(5), reserve(5)],
         vec![([Committed, Committed], [5, 10])],
     );
-    assert_eq!(start.complete(0, reserve(5)), Committed);
+    assert_eq!(start.complete(0, reserve(5)).of_write(), Committed);
     race("One post twice", start.clone(), [post(3), post(3)], vec![([Committed, Committed], [7, 13])]);
     let endings = vec![([Committed, Aborted(IdReused)], [7, 13]), ([Aborted(IdReused), Committed], [6, 14])];
     race("Two posts of one reservation", start.clone(), [post(3), post(4)], endings);

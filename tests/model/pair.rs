@@ -1,9 +1,9 @@
 //! Two clients and two shards of one server each, whose messages arrive in any order.
 
 use shardpaxosbank::config::{Timeouts, Topology};
+use shardpaxosbank::internal::coordinator::{self, Coordinator, LinkEvent, Op, Outcome};
 use shardpaxosbank::internal::shard::Input;
 use shardpaxosbank::internal::sim::Sent;
-use shardpaxosbank::internal::two_phase::{self, Coordinator, Op, Outcome};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Time, Transfer};
 
 use super::node::{Node, Shared};
@@ -44,13 +44,16 @@ impl Pair {
             net: Vec::new(),
         };
         for client in [0, 1] {
-            pair.client_turn(client, TOPOLOGY.roster().servers().map(two_phase::Input::Connected).collect());
+            pair.client_turn(
+                client,
+                TOPOLOGY.roster().servers().map(|server| LinkEvent::Connected(server).into()).collect(),
+            );
         }
         pair
     }
 
     pub fn submit(&mut self, client: usize, op: Op) {
-        self.client_turn(client, vec![two_phase::Input::Submit { tag: 1, op }]);
+        self.client_turn(client, vec![coordinator::Input::Submit { tag: 1, op }]);
     }
 
     /// Carries out an operation while nothing else happens.
@@ -83,18 +86,18 @@ impl Pair {
                 }
             }
             Packet::Response { from, to, response } => {
-                self.client_turn(to.0 as usize, vec![two_phase::Input::Response { from, response }]);
+                self.client_turn(to.0 as usize, vec![LinkEvent::Response { from, response }.into()]);
             }
             Packet::Peer { .. } => unreachable!("each cluster has one server"),
         }
     }
 
-    fn client_turn(&mut self, index: usize, inputs: Vec<two_phase::Input>) {
+    fn client_turn(&mut self, index: usize, inputs: Vec<coordinator::Input>) {
         let mut client = Client::clone(&self.clients[index]);
         let out = client.turn(inputs);
         self.clients[index] = Shared::new(client);
-        let is_repeat = |event: &two_phase::CoordinatorEvent| {
-            matches!(event, two_phase::CoordinatorEvent::Repeating { .. })
+        let is_repeat = |event: &coordinator::CoordinatorEvent| {
+            matches!(event, coordinator::CoordinatorEvent::Repeating { .. })
         };
         self.repeats[index] += u8::from(out.events.iter().any(is_repeat));
         if let Some(answer) = out.answers.into_iter().next() {

@@ -4,8 +4,8 @@
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::bank::command::{self, Command, TxnRange};
 use shardpaxosbank::internal::bank::{Bank, SlotEffects, TxnStatus};
-use shardpaxosbank::internal::two_phase::message::ShardResponse;
-use shardpaxosbank::internal::two_phase::{self, Outcome};
+use shardpaxosbank::internal::coordinator::message::ShardResponse;
+use shardpaxosbank::internal::coordinator::{self, LinkEvent, Outcome, WriteOutcome};
 use shardpaxosbank::internal::{paxos, shard};
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId, Slot, Transfer, TxnId, Value};
 
@@ -257,8 +257,12 @@ fn check_transfer(world: &World, state: &mut State) {
         state.breaks(Rule::T2, &*text);
     }
     match state.told {
-        Some(Outcome::Committed) if !all_yes || any_aborted => state.breaks(Rule::T3, &*text),
-        Some(Outcome::Aborted(_)) if committed || all_yes => state.breaks(Rule::T8, &*text),
+        Some(Outcome::Write(WriteOutcome::Committed)) if !all_yes || any_aborted => {
+            state.breaks(Rule::T3, &*text)
+        }
+        Some(Outcome::Write(WriteOutcome::Aborted(_))) if committed || all_yes => {
+            state.breaks(Rule::T8, &*text)
+        }
         _ => {}
     }
     if all_yes && registers.iter().all(|r| *r == Some(TxnStatus::Yes)) {
@@ -314,11 +318,11 @@ fn check_money(world: &World, state: &mut State) {
 /// Handles the outcome of the client's transfer.
 pub fn note_told(world: &World, state: &mut State, outcome: Outcome) {
     world.saw(match outcome {
-        Outcome::Committed => Seen::ToldCommitted,
-        Outcome::Unknown => Seen::ToldUnknown,
+        Outcome::Write(WriteOutcome::Committed) => Seen::ToldCommitted,
+        Outcome::Write(WriteOutcome::Unknown) => Seen::ToldUnknown,
         _ => Seen::ToldAborted,
     });
-    if state.told.as_ref().is_some_and(|told| *told != Outcome::Unknown) {
+    if state.told.as_ref().is_some_and(|told| !told.is_unknown()) {
         state.breaks(Rule::T3, format!("told {:?}, then {outcome:?}", state.told));
     }
     state.told = Some(outcome);
@@ -383,9 +387,9 @@ pub fn note_paxos(world: &World, event: &paxos::Event) {
 pub fn note_shard(world: &World, event: &shard::Event) {
     let shard::Event::Recovery(event) = event else { return };
     match event {
-        two_phase::CoordinatorEvent::Recovered { commit: true, .. } => world.saw(Seen::RecoveryCommits),
-        two_phase::CoordinatorEvent::Recovered { commit: false, .. } => world.saw(Seen::RecoveryAborts),
-        two_phase::CoordinatorEvent::RecoveryDropped { .. } => world.saw(Seen::RecoveryDropped),
+        coordinator::CoordinatorEvent::Recovered { commit: true, .. } => world.saw(Seen::RecoveryCommits),
+        coordinator::CoordinatorEvent::Recovered { commit: false, .. } => world.saw(Seen::RecoveryAborts),
+        coordinator::CoordinatorEvent::RecoveryDropped { .. } => world.saw(Seen::RecoveryDropped),
         _ => {}
     }
 }
@@ -420,7 +424,7 @@ impl World {
                 aside.deliver_all(&mut state);
             }
             for server in std::mem::take(&mut state.cut) {
-                aside.client_turn(&mut state, vec![two_phase::Input::Connected(server)]);
+                aside.client_turn(&mut state, vec![LinkEvent::Connected(server).into()]);
             }
             aside.wait(&mut state);
             aside.deliver_all(&mut state);
@@ -429,8 +433,7 @@ impl World {
     }
 
     fn is_resolved(&self, state: &State) -> bool {
-        let answered =
-            state.client.is_none() || state.told.as_ref().is_some_and(|told| *told != Outcome::Unknown);
+        let answered = state.client.is_none() || state.told.as_ref().is_some_and(|told| !told.is_unknown());
         state.net.is_empty() && answered && state.truth.iter().all(|t| t.bank().locks().is_empty())
     }
 }

@@ -4,7 +4,7 @@
 //! No client dies, and no time passes: T2 promises no more for sessions that were shared by
 //! mistake.
 
-use shardpaxosbank::internal::two_phase::{Op, Outcome};
+use shardpaxosbank::internal::coordinator::{Op, Outcome, WriteOutcome};
 use stateright::{Model, Property};
 
 use super::check::explore_all;
@@ -18,7 +18,7 @@ const AMOUNTS: [i64; 2] = [2, 5];
 /// A client has opened a session and then exists twice.
 fn twins() -> Pair {
     let mut pair = Pair::new();
-    assert_eq!(pair.complete(0, Op::Transfer(transfer(FIRST))), Outcome::Committed);
+    assert_eq!(pair.complete(0, Op::Transfer(transfer(FIRST))), Outcome::Write(WriteOutcome::Committed));
     pair.clients[1] = pair.clients[0].clone();
     for (client, amount) in AMOUNTS.into_iter().enumerate() {
         pair.submit(client, Op::Transfer(transfer(amount)));
@@ -28,7 +28,11 @@ fn twins() -> Pair {
 
 /// Whether the accounts hold what follows from the outcomes that the clients were told.
 fn adds_up(pair: &Pair) -> bool {
-    let committed = pair.told.iter().zip(AMOUNTS).filter(|(told, _)| **told == Some(Outcome::Committed));
+    let committed = pair
+        .told
+        .iter()
+        .zip(AMOUNTS)
+        .filter(|(told, _)| **told == Some(Outcome::Write(WriteOutcome::Committed)));
     let moved = FIRST + committed.map(|(_, amount)| amount).sum::<i64>();
     pair.balances() == [10 - moved, 10 + moved].map(|balance| balance as u64)
 }
@@ -66,7 +70,7 @@ impl Model for SameSession {
                 },
             ),
             Property::sometimes("one transfer commits", |_, state: &Pair| {
-                state.told.contains(&Some(Outcome::Committed))
+                state.told.contains(&Some(Outcome::Write(WriteOutcome::Committed)))
             }),
             Property::sometimes("each shard votes for another client", |_, state: &Pair| {
                 let amounts = state.nodes.each_ref().map(|node| {

@@ -8,10 +8,10 @@
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::bank::command::{self, TxnRange};
 use shardpaxosbank::internal::bank::{BlockResult, TxnStatus};
+use shardpaxosbank::internal::coordinator::Detail;
+use shardpaxosbank::internal::coordinator::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::internal::shard::Input;
 use shardpaxosbank::internal::sim::Sent;
-use shardpaxosbank::internal::two_phase::Detail;
-use shardpaxosbank::internal::two_phase::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Session, ShardId, Transfer, Value};
 use stateright::{Model, Property};
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use shardpaxosbank::config::{Timeouts, Topology};
 use shardpaxosbank::internal::bank::command::{self, TxnRange};
+use shardpaxosbank::internal::coordinator::message::{ShardRequest, ShardResponse};
+use shardpaxosbank::internal::coordinator::{self, Coordinator, Outcome};
 use shardpaxosbank::internal::paxos::Message;
 use shardpaxosbank::internal::shard::PeerMessage;
-use shardpaxosbank::internal::two_phase::message::{ShardRequest, ShardResponse};
-use shardpaxosbank::internal::two_phase::{self, Coordinator, Outcome};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Session, ShardId, Slot, Time, Transfer, Value};
 
 use super::disk::Fault;
@@ -108,17 +108,17 @@ pub struct Client {
 
 impl Client {
     /// Runs a turn, and those that the coordinator's timers request within a millisecond.
-    pub fn turn(&mut self, inputs: Vec<two_phase::Input>) -> two_phase::Output {
-        let mut out = two_phase::Output::default();
+    pub fn turn(&mut self, inputs: Vec<coordinator::Input>) -> coordinator::Output {
+        let mut out = coordinator::Output::default();
         for input in inputs {
             self.coordinator.step(self.clock, input, &mut out);
         }
-        self.coordinator.step(self.clock, two_phase::Input::TurnEnd, &mut out);
+        self.coordinator.step(self.clock, coordinator::Input::TurnEnd, &mut out);
         let soon = self.clock + Duration::from_millis(1);
         while let Some(due) = self.coordinator.next_deadline().filter(|due| *due <= soon && *due > self.clock)
         {
             self.clock = due;
-            self.coordinator.step(self.clock, two_phase::Input::TurnEnd, &mut out);
+            self.coordinator.step(self.clock, coordinator::Input::TurnEnd, &mut out);
         }
         out
     }

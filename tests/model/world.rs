@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use shardpaxosbank::config::Timeouts;
 use shardpaxosbank::internal::bank::TxnStatus;
+use shardpaxosbank::internal::coordinator::message::{ShardRequest, ShardResponse};
+use shardpaxosbank::internal::coordinator::{self, Coordinator, LinkEvent, Op};
 use shardpaxosbank::internal::paxos::Message;
 use shardpaxosbank::internal::shard::drive::ServerConfig;
 use shardpaxosbank::internal::shard::{Input, PeerMessage};
 use shardpaxosbank::internal::sim::Sent;
-use shardpaxosbank::internal::two_phase::message::{ShardRequest, ShardResponse};
-use shardpaxosbank::internal::two_phase::{self, Coordinator, Op};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Session, ShardId, Slot, Time, Transfer, TxnId};
 
 use super::disk::Fault;
@@ -101,8 +101,8 @@ impl World {
             [transfer] => Op::Transfer(transfer),
             ref transfers => Op::Transaction { id: None, transfers: transfers.into() },
         };
-        let inputs = topology.roster().servers().map(two_phase::Input::Connected);
-        self.client_turn(&mut state, inputs.chain([two_phase::Input::Submit { tag: 1, op }]).collect());
+        let inputs = topology.roster().servers().map(|server| LinkEvent::Connected(server).into());
+        self.client_turn(&mut state, inputs.chain([coordinator::Input::Submit { tag: 1, op }]).collect());
         self.settle(&mut state);
         assert!(state.broken.is_empty(), "the beginning is sound: {:?}", state.broken);
         state
@@ -255,12 +255,12 @@ impl World {
                 let lost =
                     |p: &Packet| matches!(p, Packet::Response { from, to: CLIENT, .. } if *from == server);
                 state.net.retain(|p| !lost(p));
-                self.client_turn(state, vec![two_phase::Input::Disconnected(server)]);
+                self.client_turn(state, vec![LinkEvent::Disconnected(server).into()]);
                 true
             }
             Action::Join { server } => {
                 state.cut.retain(|s| *s != server);
-                self.client_turn(state, vec![two_phase::Input::Connected(server)]);
+                self.client_turn(state, vec![LinkEvent::Connected(server).into()]);
                 true
             }
             Action::Wait => {
@@ -372,13 +372,13 @@ impl World {
                 self.turn(state, to, vec![Input::Request { client: from, request }], fault)
             }
             Packet::Response { from, to: CLIENT, response } => {
-                self.client_turn(state, vec![two_phase::Input::Response { from, response }]);
+                self.client_turn(state, vec![LinkEvent::Response { from, response }.into()]);
                 true
             }
             Packet::Response { from, to, response } => {
                 let caller = state.nodes.iter().find(|n| recoverer(n) == to).map(|n| n.shard.id());
                 let Some(server) = caller else { return false };
-                let input = Input::Remote(two_phase::Input::Response { from, response });
+                let input = Input::Remote(LinkEvent::Response { from, response });
                 let done = self.turn(state, server, vec![input], fault);
                 if fault.is_none() {
                     // The recoverer asks its own shard in the next turn, or with a heartbeat.
@@ -459,7 +459,7 @@ impl World {
         }
     }
 
-    pub fn client_turn(&self, state: &mut State, inputs: Vec<two_phase::Input>) {
+    pub fn client_turn(&self, state: &mut State, inputs: Vec<coordinator::Input>) {
         let Some(client) = &state.client else { return };
         let mut client = Client::clone(client);
         let out = client.turn(inputs);

@@ -1,5 +1,7 @@
-//! Reads the record of a planted bug, and applies it to the sources. `docs/internals/testing.md`
-//! has the format.
+//! Reads the records of the planted bugs, and puts all of them into the sources behind a switch.
+//! `docs/internals/testing.md` has the format.
+//!
+//! A function that a bug edits gets a second, edited body, which runs if that bug is switched on.
 //!
 //! The tests include this file. `run.sh` compiles it alone, so it uses only the standard library.
 
@@ -101,8 +103,8 @@ impl Product {
         self.0.push((path, text, bare));
     }
 
-    /// The files that these edits change, with their new texts.
-    pub fn edited(&self, edits: &[(&str, &str)]) -> Result<Vec<(&Path, String)>, String> {
+    /// The code that these edits add.
+    pub fn edited(&self, edits: &[(&str, &str)]) -> Result<Vec<Addition<'_>>, String> {
         let mut places = Vec::new();
         for (find, replace) in edits {
             let part = Bare::of(find).bytes;
@@ -122,25 +124,111 @@ impl Product {
         if places.windows(2).any(|pair| pair[0].0 == pair[1].0 && pair[0].2 > pair[1].1) {
             return Err("two edits overlap".into());
         }
-        let files = places.chunk_by(|one, other| one.0 == other.0).map(|places| {
-            let (path, text, _) = &self.0[places[0].0];
-            let mut text = text.clone();
-            for (_, start, end, new) in places.iter().rev() {
-                text.replace_range(start..end, new);
+        let mut additions = Vec::new();
+        let mut in_bodies = Vec::new();
+        for (file, start, end, new) in places {
+            let (path, text, _) = &self.0[file];
+            match function_bodies(text).find(|body| body.start <= start && end <= body.end) {
+                Some(body) => in_bodies.push((file, body, start..end, new)),
+                None if let Some(items) = new.strip_suffix(&text[start..end]) => {
+                    additions.push(Addition { path, start, code: items.into(), is_body: false })
+                }
+                None => {
+                    return Err(format!(
+                        "this text is not inside the body of a function:\n{}",
+                        &text[start..end]
+                    ));
+                }
             }
-            (path.as_path(), text)
+        }
+        let functions = in_bodies.chunk_by(|one, other| one.0 == other.0 && one.1 == other.1).map(|edits| {
+            let (file, original, ..) = &edits[0];
+            let (path, text, _) = &self.0[*file];
+            let mut body = text[original.clone()].to_string();
+            for (.., at, new) in edits.iter().rev() {
+                body.replace_range(at.start - original.start..at.end - original.start, new);
+            }
+            Addition { path, start: original.start, code: body, is_body: true }
         });
-        Ok(files.collect())
+        additions.extend(functions);
+        Ok(additions)
     }
 }
 
-/// Plants the bug on standard input in `src`, and prints the paths of the changed files.
+pub struct Addition<'a> {
+    pub path: &'a Path,
+    /// The offset in the file.
+    pub start: usize,
+    pub code: String,
+    /// Whether the code is the second body of a function. Otherwise it has new items, which only
+    /// such bodies use.
+    pub is_body: bool,
+}
+
+/// Returns the places of the outermost function bodies, without their braces. rustfmt gives the
+/// lines of both braces the indentation of the `fn`.
+fn function_bodies(text: &str) -> impl Iterator<Item = Range<usize>> {
+    let mut lines = text
+        .split_inclusive('\n')
+        .scan(0, |end, line| {
+            *end += line.len();
+            Some((*end - line.len()..*end, line.len() - line.trim_start().len(), line.trim()))
+        })
+        .peekable();
+    let is_header = |line: &str| line.starts_with("fn ") || line.starts_with("pub") && line.contains(" fn ");
+    std::iter::from_fn(move || {
+        loop {
+            while lines.next_if(|(.., line)| !is_header(line)).is_some() {}
+            let (_, own, _) = *lines.peek()?;
+            let (opening, _, line) = lines.find(|(_, indent, line)| {
+                line.ends_with(';') || *indent == own && line.ends_with(['{', '}'])
+            })?;
+            if line.ends_with('{') {
+                let (closing, ..) = lines.find(|(_, indent, line)| *indent == own && *line == "}")?;
+                return Some(opening.end..closing.start);
+            }
+        }
+    })
+}
+
+/// Plants all bugs in `src` below the current directory.
 #[cfg(not(test))]
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let record = std::io::read_to_string(std::io::stdin())?;
-    for (path, text) in Product::read(Path::new("src")).edited(&parse(&record)?.1)? {
-        fs::write(path, text)?;
-        println!("{}", path.display());
+    let product = Product::read(Path::new("src"));
+    let mut planted = Vec::new();
+    for entry in fs::read_dir("tests/mutants")? {
+        let entry = entry?;
+        let Some(bug) = entry.file_name().to_string_lossy().strip_suffix(".bug").map(String::from) else {
+            continue;
+        };
+        let record = fs::read_to_string(entry.path())?;
+        let additions = product.edited(&parse(&record)?.1).map_err(|why| format!("{bug}: {why}"))?;
+        for Addition { path, start, code, is_body } in additions {
+            if !is_body {
+                planted.push((path, start, code));
+                continue;
+            }
+            let switch = format!(
+                "static ON: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| crate::switch::is_on({bug:?}));"
+            );
+            planted.push((path, start, format!("{{ {switch}\nif *ON {{ return {{\n{code}}}; }} }}\n")));
+        }
     }
+    planted.sort();
+    for (path, start, code) in planted.into_iter().rev() {
+        let mut text = fs::read_to_string(path)?;
+        text.insert_str(start, &code);
+        fs::write(path, text)?;
+    }
+    // Each copy of a body would inline all copies of the bodies that it calls, and overflow the
+    // stack.
+    for (path, ..) in &product.0 {
+        fs::write(path, fs::read_to_string(path)?.replace("#[inline(always)]", "#[inline]"))?;
+    }
+    fs::copy("tests/mutants/switch.rs", "src/switch.rs")?;
+    fs::write(
+        "src/lib.rs",
+        format!("#![allow(warnings)]\n{}mod switch;\n", fs::read_to_string("src/lib.rs")?),
+    )?;
     Ok(())
 }

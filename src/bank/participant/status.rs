@@ -51,6 +51,18 @@ pub enum TxnStatus {
 }
 
 impl TxnStatus {
+    /// Whether this vote is a NO, for whatever cause.
+    pub(crate) fn is_no(self) -> bool {
+        matches!(
+            self,
+            TxnStatus::Aborted(_)
+                | TxnStatus::Contended
+                | TxnStatus::Closed
+                | TxnStatus::Keyed(_)
+                | TxnStatus::Declined
+        )
+    }
+
     /// Whether this vote is *firm*: it gives its coordinator no cause for a retry, so a successor
     /// in a pipeline may rely on it (O2). With `needs_success`, it must not be a refusal either
     /// (O4).

@@ -20,10 +20,10 @@ use crate::base::types::{NodeId, ShardId};
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
 use crate::cli::local::{cut_off, directions};
 use crate::client::config_file::{self, ClusterConfig};
+use crate::coordinator::{ControlOutcome, Op, Outcome, ShardReach};
 use crate::operate::configuration;
 use crate::runner::cluster::server_dir;
 use crate::runner::coordinator_thread::{self, CoordinatorThread, CoordinatorUpdate};
-use crate::two_phase::{Op, Outcome, ShardReach};
 
 /// How long to wait until every cluster has a leader, or until all servers have stopped.
 const START_STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -225,7 +225,7 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
             print::note(format_args!("waiting for {awaited}"));
         }
         match client.updates.recv_timeout(POLL_INTERVAL) {
-            Ok(CoordinatorUpdate::Op(Outcome::Confirmed(reaches))) => {
+            Ok(CoordinatorUpdate::Op(Outcome::Control(ControlOutcome::Confirmed(reaches)))) => {
                 let led = |(_, reach): &(ShardId, ShardReach)| matches!(reach, ShardReach::Leader { .. });
                 let asked = all.roster.shards().zip(reaches);
                 all.leaderless = asked.filter(|shard| !led(shard)).map(|(shard, _)| shard).collect();

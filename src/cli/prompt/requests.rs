@@ -7,9 +7,9 @@ use crate::base::print::layout::{Tone, fold, key_text, stack};
 use crate::base::types::Reason;
 use crate::cli::answer;
 use crate::cli::request::{BegunRequest, TypedRequest};
+use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::gateway::results;
 use crate::runner::Runner;
-use crate::two_phase::{Op, Outcome};
 
 /// Executes a request, and describes the result.
 pub(super) fn execute(runner: &mut Runner, typed: &TypedRequest) -> Result<String, CommandError> {
@@ -28,9 +28,9 @@ pub(super) fn execute(runner: &mut Runner, typed: &TypedRequest) -> Result<Strin
         print::remark(note);
     }
     let outcome = runner.request(&op)?;
-    let outages = match outcome {
-        Outcome::Unknown | Outcome::Aborted(Reason::NoQuorum) => runner.servers.health().outages(),
-        _ => Vec::new(),
+    let outages = match outcome.is_unknown() || outcome.reason() == Some(Reason::NoQuorum) {
+        true => runner.servers.health().outages(),
+        false => Vec::new(),
     };
     let result =
         format_result(&op, &outcome, typed.describe(&op, results::of_any(&op, outcome.clone(), None)));
@@ -43,7 +43,7 @@ pub(super) fn late_outcomes(runner: &mut Runner) -> String {
     stack(runner.take_late_outcomes().into_iter().map(|(op, outcome)| {
         let what = match &op {
             Op::Ledger { request, .. } => request.decode().to_string(),
-            Op::Keyed { key, .. } => format!("the key {}", key_text(key)),
+            _ if let Some(key) = op.numbered_key() => format!("the key {}", key_text(key)),
             _ => "an earlier request".into(),
         };
         let result =
@@ -56,7 +56,9 @@ pub(super) fn late_outcomes(runner: &mut Runner) -> String {
 /// client` prints it bare, because scripts read it.
 fn format_result(op: &Op, outcome: &Outcome, described: Result<String, CommandError>) -> String {
     match described {
-        Ok(stamp) if matches!(outcome, Outcome::Stamped(_) | Outcome::Repeated(_)) => {
+        Ok(stamp)
+            if matches!(outcome, Outcome::Write(WriteOutcome::Stamped(_) | WriteOutcome::Repeated(_))) =>
+        {
             format!("{} with the stamp {stamp}", Tone::Good.paint("committed"))
         }
         Ok(text) if op.is_transaction() => Tone::Good.paint(text),

@@ -21,12 +21,12 @@ use crate::base::exit::CommandError;
 use crate::base::print::layout::stack;
 use crate::cli::answer;
 use crate::client::ledger::with_random_key_if_missing;
+use crate::coordinator::Op;
 use crate::gateway::failure::Failure;
 use crate::gateway::results::{self, ReadResult, Success};
 use crate::ledger::grammar::{self, Command};
 use crate::ledger::read::Read;
 use crate::ledger::{Invalid, Reading, Request};
-use crate::two_phase::Op;
 
 /// A request that a user has typed. It is valid, except that its key may still have to be
 /// generated.

@@ -7,9 +7,9 @@ use std::time::Instant;
 use crate::base::exit::CommandError;
 use crate::base::print::layout::{Grid, key_text, stack};
 use crate::cli::answer;
+use crate::coordinator::Op;
 use crate::ledger::read::Read;
 use crate::ledger::{Account, Balances, Books, Entry, Listed, ListedAccount, Reading, Stamp, json};
-use crate::two_phase::Op;
 
 /// Sends queries until the answer is complete, and formats it. `execute` runs one query.
 pub(super) fn run(

@@ -15,9 +15,9 @@ use super::{GatewayInfo, RelayLoop, RelayReply, ReplySender, Submission, shuffle
 use crate::base::config::{BucketMap, Timeouts};
 use crate::base::types::NodeId;
 use crate::client::config_reload::ReloadedConfig;
+use crate::coordinator::Op;
 use crate::net::connections::Context;
 use crate::net::connections::client_loop::{ClientThread, Poller};
-use crate::two_phase::Op;
 
 /// The relay's thread takes a lent loop back after this time, so that it notices a broken
 /// connection.

@@ -33,20 +33,21 @@ use crossbeam::channel::{Receiver, Sender, TryRecvError};
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
-use crate::bank::command::{Intent, LedgerEntry};
+use crate::bank::command::LedgerEntry;
 use crate::base::codec::{OLDEST_VERSION, Opener, VERSION, WireFeature, kind};
 use crate::base::config::rules::Feature;
 use crate::base::config::{Cut, Timeouts};
 use crate::base::types::{NodeId, Reason, Time};
 use crate::client::config_reload::ReloadedConfig;
+use crate::coordinator::{Op, Outcome, Unserved, WriteOutcome};
 use crate::gateway::failure::Failure;
 use crate::ledger::Query;
 use crate::net::call::named::{self, Stamped};
-use crate::net::call::{Call, CallAnswer, CallResult};
+use crate::net::call::outcome::FrozenOutcome;
+use crate::net::call::{Call, CallAnswer, CallId, CallResult};
 use crate::net::connections::client_loop::Poller;
 use crate::net::connections::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::net::connections::{ConnectionRole, Conns, Context, Received, ReceivedItem};
-use crate::two_phase::{Op, Outcome, StepOutcome};
 
 pub use handle::Relay;
 
@@ -71,8 +72,7 @@ const TICK: Duration = Duration::from_millis(10);
 /// The interval at which the relay wakes up while it is idle.
 const IDLE_TICK: Duration = Duration::from_secs(60);
 
-/// The tags of the relay's own calls. The tags of operations lie between `PROBE` and `PING`.
-const PING: u64 = Call::PING.tag;
+/// The tag of a probe. The tags of other operations are higher.
 const PROBE: u64 = 1;
 
 /// The answer to one operation.
@@ -148,16 +148,14 @@ pub(crate) fn shuffled_servers(context: &Context) -> Vec<NodeId> {
 
 /// Whether the outcome may be due to a shard that could not be reached.
 fn suggests_unreachable_shard(outcome: &Outcome) -> bool {
-    matches!(
-        outcome,
-        Outcome::Unknown | Outcome::NoAnswer | Outcome::Aborted(Reason::NoQuorum | Reason::NoSession)
-    )
+    matches!(outcome, Outcome::Write(WriteOutcome::Unknown) | Outcome::Unserved(Unserved::NoAnswer))
+        || matches!(outcome.reason(), Some(Reason::NoQuorum | Reason::NoSession))
 }
 
 /// Whether it is safe to send `op` again after `outcome`. For a transaction, it is safe only if the
 /// outcome is unknown and an id or a key identifies the transaction.
 fn is_safe_to_retry(op: &Op, outcome: &Outcome) -> bool {
-    !op.is_transaction() || op.is_identified() && *outcome == Outcome::Unknown
+    !op.is_transaction() || op.is_identified() && outcome.is_unknown()
 }
 
 /// The first wire version whose gateways can decode a request of named accounts. The *replays* here
@@ -181,9 +179,7 @@ fn first_version(op: &Op) -> u32 {
         Op::Ledger { request, .. } => version_of(request.entry()),
         Op::Query(query) if matches!(**query, Query::Search(..)) => WireFeature::Searches.version(),
         Op::Account(_) | Op::Query(_) => WireFeature::NamedAccounts.version(),
-        Op::Keyed { owner: Some(_), .. } | Op::Keyed { intent: Intent::Cancel, .. } => {
-            WireFeature::KeyOperations.version()
-        }
+        Op::Keyed { owner: Some(_), .. } | Op::Cancel { .. } => WireFeature::KeyOperations.version(),
         _ => OLDEST_VERSION,
     }
 }
@@ -202,7 +198,7 @@ fn version_in(answer: &CallResult) -> u32 {
 fn probe_for(op: &Op, outcome: &Outcome) -> Option<Op> {
     match (op, outcome) {
         (Op::Sequence { calls, .. }, Outcome::Sequence(steps))
-            if steps.first() == Some(&StepOutcome::Unknown) =>
+            if steps.first() == Some(&WriteOutcome::Unknown) =>
         {
             named::decode_calls(&calls.0)?.swap_remove(0).1.map(Op::from)
         }
@@ -378,7 +374,10 @@ impl RelayLoop {
                     }
                     self.on_answer(
                         now,
-                        CallAnswer { tag, result: CallResult::Done(Outcome::Stamped(stamp), None) },
+                        CallAnswer {
+                            call: CallId::Op(tag),
+                            result: CallResult::Done(FrozenOutcome::Stamped(stamp), None),
+                        },
                     );
                 }
             }
@@ -389,12 +388,12 @@ impl RelayLoop {
     }
 
     #[inline(always)]
-    fn on_answer(&mut self, now: Time, CallAnswer { tag, result }: CallAnswer) {
+    fn on_answer(&mut self, now: Time, CallAnswer { call, result }: CallAnswer) {
         // Any answer shows that the gateway is alive. The ping itself may not have fitted into the
         // send buffer after many calls.
         self.gateway.silent_since = now;
         self.gateway.is_pinged = false;
-        if tag == PING {
+        if call == CallId::Ping {
             self.gateway.is_ready = true;
             self.failures = 0;
             self.gateway.version = version_in(&result);
@@ -416,20 +415,20 @@ impl RelayLoop {
             self.gateway_info.lock().suitable_until =
                 (!self.gateway.leads).then(|| Instant::now() + 3 * ROLE_INTERVAL);
         }
+        let CallId::Op(tag) = call else { return };
         let Some(pending) = self.sent.remove(tag) else { return };
         self.sent_replays -= usize::from(pending.caller.is_none());
         match result {
             CallResult::Done(outcome, obstacle) => {
+                let outcome = outcome.into_outcome_of(&pending.op);
                 if let Some(probe) = probe_for(&pending.op, &outcome) {
                     self.begin_probe(now, &probe);
                 }
                 self.remember_for_replay(now, &pending, &outcome);
                 self.reply(pending, outcome, obstacle, None);
             }
-            CallResult::Denied(why) => self.reply(pending, Outcome::Unknown, None, Some(why)),
-            CallResult::Version(..) | CallResult::Leads(..) => {
-                self.reply(pending, Outcome::Unknown, None, None)
-            }
+            CallResult::Denied(why) => self.fail(pending, Unserved::NoAnswer, Some(why)),
+            CallResult::Version(..) | CallResult::Leads(..) => self.fail(pending, Unserved::NoAnswer, None),
             CallResult::Busy => {
                 self.busy_limit = (now + BUSY_BACKOFF, self.sent.len());
                 self.unsent.push_front(pending);
@@ -444,7 +443,10 @@ impl RelayLoop {
     /// Adds a transaction to `decided` if its locks may still be held. Only outcomes for which the
     /// shards have recorded their votes qualify, so that a replay cannot change anything.
     fn remember_for_replay(&mut self, now: Time, pending: &PendingOp, outcome: &Outcome) {
-        let has_votes = matches!(outcome, Outcome::Committed | Outcome::Aborted(Reason::InsufficientBalance));
+        let has_votes = matches!(
+            outcome,
+            Outcome::Write(WriteOutcome::Committed | WriteOutcome::Aborted(Reason::InsufficientBalance))
+        );
         if has_votes && pending.op.id().is_some() && pending.caller.is_some() {
             if self.decided.len() == MAX_IN_FLIGHT {
                 self.decided.pop_front();
@@ -474,6 +476,11 @@ impl RelayLoop {
         }
     }
 
+    fn fail(&mut self, pending: PendingOp, cause: Unserved, denied: Option<String>) {
+        let outcome = pending.op.failed(cause);
+        self.reply(pending, outcome, None, denied);
+    }
+
     /// Prepares a probe of the next server with `op`, which has failed at the gateway.
     fn begin_probe(&mut self, now: Time, op: &Op) {
         let is_probing = self.probe.as_ref().is_some_and(|(until, _)| now < *until);
@@ -491,18 +498,18 @@ impl RelayLoop {
     fn on_probe_event(&mut self, now: Time, token: usize, received: Received) {
         let Some((until, op)) = self.probe.as_mut().filter(|(until, _)| now < *until) else { return };
         match received {
-            Received::Established(_) => _ = self.conns.send(token, kind::CALL, &Call::PING),
+            Received::Established(_) => _ = self.conns.send(token, kind::CALL, &<Call>::Ping),
             // Send the copy only after the ping is answered. A suspended server would execute it
             // when it resumes, however late that is.
-            Received::CallAnswer(CallAnswer { tag: PING, result }) => {
+            Received::CallAnswer(CallAnswer { call: CallId::Ping, result }) => {
                 if first_version(op) <= version_in(&result) {
-                    self.conns.send(token, kind::CALL, &Call { tag: PROBE, op: op.clone() });
+                    self.conns.send(token, kind::CALL, &Call::Op { tag: PROBE, op: op.clone() });
                 } else {
                     *until = now;
                 }
             }
             Received::CallAnswer(CallAnswer { result: CallResult::Done(outcome, _), .. })
-                if !suggests_unreachable_shard(&outcome) =>
+                if !suggests_unreachable_shard(&outcome.clone().into_outcome_of(op)) =>
             {
                 self.gateway.leave_by = Some(now + self.conns.context.timeouts.unreachable());
             }
@@ -542,7 +549,7 @@ impl RelayLoop {
         for pending in self.sent.take_all() {
             match pending.caller {
                 None => self.unsent.push_front(pending),
-                Some(_) if pending.op.is_transaction() => self.reply(pending, Outcome::Unknown, None, None),
+                Some(_) if pending.op.is_transaction() => self.fail(pending, Unserved::NoAnswer, None),
                 Some(_) => self.unsent.push_back(pending),
             }
         }
@@ -605,14 +612,14 @@ impl RelayLoop {
         let gateway = &mut self.gateway;
         let is_quiet = now.since(gateway.silent_since) >= self.conns.context.timeouts.election();
         if !gateway.is_pinged && (is_quiet || !gateway.is_ready) {
-            self.conns.send(token, kind::CALL, &Call::PING);
+            self.conns.send(token, kind::CALL, &<Call>::Ping);
             gateway.is_pinged = true;
             gateway.silent_since = now;
         }
         if !gateway.is_ready || gateway.leave_by.is_some() {
             return;
         }
-        if self.is_lane && gateway.role_due <= now && self.conns.send(token, kind::CALL, &Call::ROLE) {
+        if self.is_lane && gateway.role_due <= now && self.conns.send(token, kind::CALL, &<Call>::Role) {
             gateway.role_due = now + ROLE_INTERVAL;
         }
         let version = self.gateway.version;
@@ -621,7 +628,7 @@ impl RelayLoop {
                 self.unsent.drain(..).partition(|next| first_version(&next.op) > version);
             self.unsent = supported;
             for pending in too_new {
-                self.reply(pending, Outcome::Unsupported, None, None);
+                self.fail(pending, Unserved::Unsupported, None);
             }
         }
         while self.sent.len() < self.window(now)
@@ -646,7 +653,7 @@ impl RelayLoop {
             self.unsent.drain(..).partition(|next| next.op.is_transaction());
         self.unsent = others;
         for pending in payments {
-            self.reply(pending, Outcome::Skipped, None, None);
+            self.fail(pending, Unserved::Skipped, None);
         }
     }
 
@@ -659,7 +666,8 @@ impl RelayLoop {
     /// Sends the first unsent operation. Returns `false` if the connection's send buffer is full.
     fn send_next(&mut self, token: usize) -> bool {
         let tag = self.sent.next_tag();
-        let is_sent = |next: &mut PendingOp| self.conns.send(token, kind::CALL, &Call { tag, op: &next.op });
+        let is_sent =
+            |next: &mut PendingOp| self.conns.send(token, kind::CALL, &Call::Op { tag, op: &next.op });
         let Some(next) = self.unsent.pop_front_if(is_sent) else { return false };
         self.sent_replays += usize::from(next.caller.is_none());
         self.sent.insert(next);

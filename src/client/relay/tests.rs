@@ -10,14 +10,14 @@ use crate::base::codec;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::client::{Bank, ClusterConfig};
+use crate::coordinator::{ControlOutcome, Detail, ReadOutcome};
 use crate::ledger::{Account, Request, Stamp};
 use crate::net::{Address, FrameReader, encode};
-use crate::two_phase::Detail;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const PAYMENT: Transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 3 };
 const READ: Op = Op::Read(AccountId(1), Detail::Balance);
-const NO_QUORUM: Outcome = Outcome::Aborted(Reason::NoQuorum);
+const NO_QUORUM: Outcome = Outcome::Write(WriteOutcome::Aborted(Reason::NoQuorum));
 
 fn with_client_id(seq: u64) -> Op {
     Op::WithClientId { id: format!("D1-1:{seq}").parse().expect("an id"), transfer: PAYMENT }
@@ -79,7 +79,7 @@ impl Program {
     /// Accepts a connection and answers its ping.
     fn gateway(&self, server: usize) -> Server {
         let mut gateway = self.accept(server);
-        gateway.serve(Op::AwaitIdle, Outcome::Idle);
+        gateway.serve_call(Call::Ping, CallResult::done(Outcome::Control(ControlOutcome::Idle), None));
         gateway
     }
 
@@ -87,10 +87,9 @@ impl Program {
     fn lane_gateway(&self, server: usize, leads: bool) -> Server {
         self.submit(&[READ]);
         let mut gateway = self.gateway(server);
-        let role = gateway.expect(Op::AwaitIdle);
-        gateway.answer(role, CallResult::Leads(leads, Vec::new()));
-        gateway.serve(READ, Outcome::Balance(1));
-        assert_eq!(self.outcomes(), [Outcome::Balance(1)]);
+        gateway.serve_call(Call::Role, CallResult::Leads(leads, Vec::new()));
+        gateway.serve(READ, Outcome::Read(ReadOutcome::Balance(1)));
+        assert_eq!(self.outcomes(), [Outcome::Read(ReadOutcome::Balance(1))]);
         gateway
     }
 
@@ -113,7 +112,7 @@ impl Program {
         let program = Program::start();
         program.submit(&[READ]);
         let mut first = program.gateway(1);
-        first.serve(READ, Outcome::Balance(1));
+        first.serve(READ, Outcome::Read(ReadOutcome::Balance(1)));
         program.outcomes();
         (program, first)
     }
@@ -131,8 +130,7 @@ impl Server {
         loop {
             while let Some(frame) = self.reader.next_frame(1 << 20).expect("frames of our own") {
                 if frame.kind == kind::NAMED_CALLS {
-                    let (tag, request) = named::decode_calls(frame.payload).expect("calls").swap_remove(0);
-                    return Some(Call { tag, op: request.expect("a valid request").into() });
+                    return Some(named::decode_calls(frame.payload).expect("calls").swap_remove(0).into());
                 }
                 if frame.kind == kind::CALL {
                     return Some(codec::decode(frame.payload).expect("a call"));
@@ -145,22 +143,27 @@ impl Server {
         }
     }
 
-    /// Returns the tag of the next call, which must be for this operation.
-    fn expect(&mut self, op: Op) -> u64 {
+    /// Returns the id of the next call, which must be for this operation.
+    fn expect(&mut self, op: Op) -> CallId {
         let call = self.call().expect("an open connection");
-        assert_eq!(call.op, op);
-        call.tag
+        assert!(matches!(&call, Call::Op { op: sent, .. } if *sent == op), "{call:?} instead of {op:?}");
+        call.id()
     }
 
-    fn answer(&mut self, tag: u64, result: CallResult) {
+    fn serve_call(&mut self, call: Call, result: CallResult) {
+        assert_eq!(self.call().as_ref(), Some(&call));
+        self.answer(call.id(), result);
+    }
+
+    fn answer(&mut self, call: CallId, result: CallResult) {
         let mut bytes = Vec::new();
-        encode(kind::CALL_ANSWER, &mut bytes, |out| codec::encode(&CallAnswer { tag, result }, out));
+        encode(kind::CALL_ANSWER, &mut bytes, |out| codec::encode(&CallAnswer { call, result }, out));
         self.stream.write_all(&bytes).expect("room for an answer");
     }
 
     fn serve(&mut self, op: Op, outcome: Outcome) {
         let tag = self.expect(op);
-        self.answer(tag, CallResult::Done(outcome, None));
+        self.answer(tag, CallResult::done(outcome, None));
     }
 }
 
@@ -173,10 +176,10 @@ fn transactions_at_a_lost_gateway_are_unknown_and_only_reads_are_sent_again() {
         first.expect(op);
     }
     drop(first);
-    assert_eq!(program.outcomes(), vec![Outcome::Unknown; 3]);
+    assert_eq!(program.outcomes(), vec![Outcome::Write(WriteOutcome::Unknown); 3]);
     let mut second = program.gateway(2);
-    second.serve(READ, Outcome::Balance(7));
-    assert_eq!(program.outcomes(), [Outcome::Balance(7)]);
+    second.serve(READ, Outcome::Read(ReadOutcome::Balance(7)));
+    assert_eq!(program.outcomes(), [Outcome::Read(ReadOutcome::Balance(7))]);
     drop(program);
     assert!(second.call().is_none());
 }
@@ -185,9 +188,9 @@ fn transactions_at_a_lost_gateway_are_unknown_and_only_reads_are_sent_again() {
 fn a_server_that_leaves_its_ping_unanswered_puts_no_transfer_in_doubt() {
     let program = Program::start();
     program.submit(&[Op::Transfer(PAYMENT)]);
-    program.accept(1).expect(Op::AwaitIdle);
-    program.gateway(2).serve(Op::Transfer(PAYMENT), Outcome::Committed);
-    assert_eq!(program.outcomes(), [Outcome::Committed]);
+    assert_eq!(program.accept(1).call(), Some(Call::Ping));
+    program.gateway(2).serve(Op::Transfer(PAYMENT), Outcome::Write(WriteOutcome::Committed));
+    assert_eq!(program.outcomes(), [Outcome::Write(WriteOutcome::Committed)]);
 }
 
 /// The locks of the first transfer could abort the last one. The aborted transfer with an unknown
@@ -195,41 +198,45 @@ fn a_server_that_leaves_its_ping_unanswered_puts_no_transfer_in_doubt() {
 #[test]
 fn the_next_gateway_finishes_decided_transactions_before_it_gets_new_ones() {
     let (program, mut first) = Program::connected();
-    program.execute(&mut first, with_client_id(1), Outcome::Committed);
-    program.execute(&mut first, with_client_id(2), Outcome::Aborted(Reason::UnknownAccount));
-    program.execute(&mut first, Op::Transfer(PAYMENT), Outcome::Committed);
-    program.execute(&mut first, keyed(), Outcome::Aborted(Reason::InsufficientBalance));
+    program.execute(&mut first, with_client_id(1), Outcome::Write(WriteOutcome::Committed));
+    program.execute(
+        &mut first,
+        with_client_id(2),
+        Outcome::Write(WriteOutcome::Aborted(Reason::UnknownAccount)),
+    );
+    program.execute(&mut first, Op::Transfer(PAYMENT), Outcome::Write(WriteOutcome::Committed));
+    program.execute(&mut first, keyed(), Outcome::Write(WriteOutcome::Aborted(Reason::InsufficientBalance)));
     drop(first);
     let mut second = program.accept(2);
     program.submit(&[with_client_id(3)]);
-    second.serve(Op::AwaitIdle, Outcome::Idle);
+    second.serve_call(Call::Ping, CallResult::done(Outcome::Control(ControlOutcome::Idle), None));
     second.expect(with_client_id(1));
     drop(second);
     // The new transfer would be unknown if the second server had received it.
     let mut third = program.gateway(3);
-    third.serve(with_client_id(1), Outcome::Aborted(Reason::IdReused));
-    third.serve(with_client_id(3), Outcome::Committed);
-    assert_eq!(program.outcomes(), [Outcome::Committed], "nobody hears of a replay");
+    third.serve(with_client_id(1), Outcome::Write(WriteOutcome::Aborted(Reason::IdReused)));
+    third.serve(with_client_id(3), Outcome::Write(WriteOutcome::Committed));
+    assert_eq!(program.outcomes(), [Outcome::Write(WriteOutcome::Committed)], "nobody hears of a replay");
 }
 
 #[test]
 fn a_gateway_without_a_majority_is_left_only_for_a_server_that_has_one() {
     let (program, mut first) = Program::connected();
     // A copy of either would be a payment that the caller does not expect.
-    program.execute(&mut first, Op::Transfer(PAYMENT), Outcome::Unknown);
+    program.execute(&mut first, Op::Transfer(PAYMENT), Outcome::Write(WriteOutcome::Unknown));
     program.execute(&mut first, keyed(), NO_QUORUM);
-    program.execute(&mut first, READ, NO_QUORUM);
+    program.execute(&mut first, READ, Unserved::Refused(Reason::NoQuorum).into());
     let mut second = program.gateway(2);
-    second.serve(READ, NO_QUORUM);
+    second.serve(READ, Unserved::Refused(Reason::NoQuorum).into());
     second.stream.shutdown(std::net::Shutdown::Write).expect("a socket");
     assert!(second.call().is_none());
 
-    program.execute(&mut first, with_client_id(1), Outcome::Unknown);
+    program.execute(&mut first, with_client_id(1), Outcome::Write(WriteOutcome::Unknown));
     let mut third = program.gateway(3);
-    third.serve(with_client_id(1), Outcome::Committed);
+    third.serve(with_client_id(1), Outcome::Write(WriteOutcome::Committed));
     assert!(first.call().is_none());
     program.submit(&[with_client_id(1)]);
-    third.serve(Op::AwaitIdle, Outcome::Idle);
+    third.serve_call(Call::Ping, CallResult::done(Outcome::Control(ControlOutcome::Idle), None));
     third.expect(with_client_id(1));
 }
 
@@ -239,8 +246,8 @@ fn a_call_that_a_stopping_server_refuses_goes_to_the_next_one() {
     program.submit(&[Op::Transfer(PAYMENT)]);
     let tag = first.expect(Op::Transfer(PAYMENT));
     first.answer(tag, CallResult::Busy);
-    program.gateway(2).serve(Op::Transfer(PAYMENT), Outcome::Committed);
-    assert_eq!(program.outcomes(), [Outcome::Committed]);
+    program.gateway(2).serve(Op::Transfer(PAYMENT), Outcome::Write(WriteOutcome::Committed));
+    assert_eq!(program.outcomes(), [Outcome::Write(WriteOutcome::Committed)]);
 }
 
 #[test]
@@ -250,7 +257,7 @@ fn a_lane_leaves_a_leader_and_returns_the_payments_that_it_has_no_gateway_for() 
     while leader.call().is_some() {}
     assert!(!lane.relay.is_suitable());
     lane.submit(&[keyed()]);
-    assert_eq!(lane.outcomes(), [Outcome::Skipped]);
+    assert_eq!(lane.outcomes(), [Outcome::Write(WriteOutcome::Skipped)]);
     lane.lane_gateway(2, false);
 }
 
@@ -260,7 +267,7 @@ fn a_lane_is_suitable_only_for_a_while_after_a_follower_has_answered() {
     let before = Instant::now();
     relay.on_answer(
         Time::default(),
-        CallAnswer { tag: Call::ROLE.tag, result: CallResult::Leads(false, Vec::new()) },
+        CallAnswer { call: CallId::Role, result: CallResult::Leads(false, Vec::new()) },
     );
     let until = relay.gateway_info.lock().suitable_until.expect("a follower");
     assert!((before + ROLE_INTERVAL..=Instant::now() + 3 * ROLE_INTERVAL).contains(&until));
@@ -272,16 +279,16 @@ fn a_lane_is_suitable_only_for_a_while_after_a_follower_has_answered() {
 fn the_thread_finishes_a_call_whose_caller_has_stopped_helping() {
     let (program, mut first) = Program::connected();
     program.help(Duration::ZERO);
-    first.serve(Op::Transfer(PAYMENT), Outcome::Committed);
-    assert_eq!(program.outcomes(), [Outcome::Committed]);
+    first.serve(Op::Transfer(PAYMENT), Outcome::Write(WriteOutcome::Committed));
+    assert_eq!(program.outcomes(), [Outcome::Write(WriteOutcome::Committed)]);
 }
 
 #[test]
 fn a_caller_leaves_new_connections_to_the_thread() {
     let program = Program::start();
     program.help(Duration::from_secs(3600));
-    program.gateway(1).serve(Op::Transfer(PAYMENT), Outcome::Committed);
-    assert_eq!(program.outcomes(), [Outcome::Committed]);
+    program.gateway(1).serve(Op::Transfer(PAYMENT), Outcome::Write(WriteOutcome::Committed));
+    assert_eq!(program.outcomes(), [Outcome::Write(WriteOutcome::Committed)]);
 }
 
 fn unconnected() -> RelayLoop {
@@ -301,7 +308,7 @@ fn a_busy_gateway_gets_a_call_for_each_one_that_it_answers() {
     let mut relay = unconnected();
     let now = Time::default();
     let [.., last] = [now; 3].map(|since| relay.sent.insert(pending(since)));
-    relay.on_answer(now, CallAnswer { tag: last, result: CallResult::Busy });
+    relay.on_answer(now, CallAnswer { call: CallId::Op(last), result: CallResult::Busy });
     assert_eq!([now, now + BUSY_BACKOFF].map(|now| relay.window(now)), [2, MAX_IN_FLIGHT]);
 }
 
@@ -311,7 +318,7 @@ fn a_call_that_comes_back_keeps_its_age() {
     let hour = Time::default() + Duration::from_secs(3600);
     let tag = relay.sent.insert(pending(Time::default()));
     relay.give_up_unsent(hour);
-    relay.on_answer(hour, CallAnswer { tag, result: CallResult::Busy });
+    relay.on_answer(hour, CallAnswer { call: CallId::Op(tag), result: CallResult::Busy });
     relay.give_up_unsent(hour);
     assert!(relay.unsent.is_empty());
 }
@@ -325,7 +332,7 @@ fn an_operation_that_has_waited_for_too_long_is_never_sent() {
     relay.unsent.extend([after, before].map(pending));
     relay.give_up_unsent(after);
     assert_eq!(relay.unsent.iter().map(|pending| pending.since).collect::<Vec<_>>(), [after]);
-    assert_eq!(relay.replies[0].1[0].outcome, Outcome::Unknown);
+    assert_eq!(relay.replies[0].1[0].outcome, Outcome::Write(WriteOutcome::Unknown));
 }
 
 /// Such a gateway would close the connection, and the outcomes of all other calls would be unknown.
@@ -334,14 +341,13 @@ fn a_gateway_of_release_0_2_0_gets_no_call_that_it_cannot_decode() {
     let read = Op::Account("alice/EUR".parse().expect("a name"));
     let (program, mut old) = Program::connected();
     program.submit(&[read.clone(), READ]);
-    assert_eq!(program.outcomes(), [Outcome::Unsupported]);
+    assert_eq!(program.outcomes(), [Unserved::Unsupported.into()]);
     old.expect(READ);
 
     let program = Program::start();
     program.submit(std::slice::from_ref(&read));
     let mut new = program.accept(1);
-    let ping = new.expect(Op::AwaitIdle);
-    new.answer(ping, CallResult::Version(codec::VERSION, Timeouts::default()));
+    new.serve_call(Call::Ping, CallResult::Version(codec::VERSION, Timeouts::default()));
     new.expect(read);
 }
 
@@ -357,7 +363,7 @@ fn a_lane_keeps_the_cuts_whose_children_its_program_can_reach() {
     });
     relay.on_answer(
         Time::default(),
-        CallAnswer { tag: Call::ROLE.tag, result: CallResult::Leads(false, cuts.to_vec()) },
+        CallAnswer { call: CallId::Role, result: CallResult::Leads(false, cuts.to_vec()) },
     );
     assert_eq!(relay.gateway_info.lock().cuts, cuts[..1]);
 }
@@ -380,14 +386,15 @@ fn a_request_that_may_have_met_the_lock_of_its_own_lane_is_repeated() {
         [alone, bank.execute(Request::close(&account))]
     });
     let mut gateway = program.accept(1);
-    let locked = Outcome::Aborted(Reason::LockContention);
-    let mut outcomes = [locked.clone(), locked, Outcome::Stamped(Stamp::ZERO)].into_iter();
+    let locked = Outcome::Write(WriteOutcome::Aborted(Reason::LockContention));
+    let mut outcomes =
+        [locked.clone(), locked, Outcome::Write(WriteOutcome::Stamped(Stamp::ZERO))].into_iter();
     while let Some(call) = gateway.call() {
-        let result = match call.op {
-            Op::AwaitIdle => CallResult::Version(VERSION, timeouts),
-            _ => CallResult::Done(outcomes.next().expect("three attempts"), None),
+        let result = match call {
+            Call::Ping | Call::Role => CallResult::Version(VERSION, timeouts),
+            _ => CallResult::done(outcomes.next().expect("three attempts"), None),
         };
-        gateway.answer(call.tag, result);
+        gateway.answer(call.id(), result);
     }
     let [alone, repeated] = calls.join().expect("results");
     assert!(alone.is_err() && repeated.is_ok(), "{alone:?}, {repeated:?}");

@@ -4,6 +4,7 @@
 //! send them together with the login.
 
 use crate::base::types::Time;
+use crate::coordinator::Op;
 use crate::gateway::failure::{Code, Failure};
 use crate::gateway::passwords::PasswordResult;
 use crate::gateway::resp::codec::MAX_WORD_BYTES;
@@ -16,7 +17,6 @@ use crate::net::connections::login::{Denied, Login};
 use crate::net::connections::refusals;
 use crate::net::security::users::PASSWORD_BYTES;
 use crate::shard::Shard;
-use crate::two_phase::Op;
 
 const _: () = assert!(PASSWORD_BYTES <= MAX_WORD_BYTES, "AUTH must be able to carry every password");
 

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use crate::bank::command::{Intent, Ttl};
 use crate::base::codec::VERSION;
 use crate::base::types::{MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Time, Transfer};
+use crate::coordinator::{ControlOutcome, Input, Op, Outcome, WriteOutcome};
 use crate::gateway::server::Sockets;
 use crate::gateway::server::{Gateway, OutcomeRecipient, ReplyShape};
 use crate::ledger::read::MAX_WAIT_MS;
 use crate::ledger::{Query, grammar};
 use crate::net::call::named::{MAX_STAMPS, NamedCall, Stamped};
-use crate::net::call::{Call, CallAnswer, CallResult};
+use crate::net::call::{Call, CallAnswer, CallId, CallResult};
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::refusals;
-use crate::two_phase::{Input, Op, Outcome};
 
 /// A batch of stamps for one program, which is sent as a single frame. A stamp is the answer to a
 /// successful transaction of named accounts.
@@ -45,9 +45,9 @@ impl Gateway {
     /// Executes a call of the program on connection `token`.
     pub(crate) fn call(&mut self, now: Time, conns: &mut dyn Sockets, token: usize, call: Call) {
         let login = conns.login(token);
-        match call.op {
-            Op::Sequence { calls, stops_at_refusal } => {
-                self.call_sequence(now, conns, token, call.tag, &calls.0, stops_at_refusal)
+        match call {
+            Call::Op { tag, op: Op::Sequence { calls, stops_at_refusal } } => {
+                self.call_sequence(now, conns, token, tag, &calls.0, stops_at_refusal)
             }
             _ => self.call_as(now, conns, token, &login, call),
         }
@@ -62,14 +62,8 @@ impl Gateway {
         calls: Vec<NamedCall>,
     ) {
         let login = conns.login(token);
-        for (tag, request) in calls {
-            self.call_as(
-                now,
-                conns,
-                token,
-                &login,
-                Call { tag, op: request.map_or_else(Op::malformed, Op::from) },
-            );
+        for call in calls {
+            self.call_as(now, conns, token, &login, call.into());
         }
     }
 
@@ -82,15 +76,15 @@ impl Gateway {
         login: &Result<Login, LoginError>,
         call: Call,
     ) {
-        let tag = call.tag;
-        let from = OutcomeRecipient::Program { token, tag };
+        let id = call.id();
+        let from = |tag| OutcomeRecipient::Program { token, tag };
         if let Some(result) = self.begin_call(now, conns, token, login, call, from) {
-            conns.answer_call(token, CallAnswer { tag, result });
+            conns.answer_call(token, CallAnswer { call: id, result });
         }
     }
 
     /// Passes a call to the coordinator, and returns `None`. Returns `Some` result instead if the
-    /// call is refused or can be answered without the coordinator.
+    /// call is refused or can be answered without the coordinator. `from` gets the call's tag.
     #[inline(always)]
     pub(super) fn begin_call(
         &mut self,
@@ -98,39 +92,46 @@ impl Gateway {
         conns: &mut dyn Sockets,
         token: usize,
         login: &Result<Login, LoginError>,
-        Call { tag, mut op }: Call,
-        from: OutcomeRecipient,
+        call: Call,
+        from: impl FnOnce(u64) -> OutcomeRecipient,
     ) -> Option<CallResult> {
-        Some(match login {
-            Err(why) => CallResult::Denied(why.to_string()),
+        let login = match login {
+            Ok(login) => login,
+            Err(why) => return Some(CallResult::Denied(why.to_string())),
+        };
+        let right = match &call {
             // The coordinator relies on well-formed operations. The RESP parser and the library run
             // the same check themselves.
-            Ok(_) if !is_well_formed(&op) => CallResult::Denied("no such operation exists".into()),
-            Ok(login) => match login.check(&op) {
-                Err(denied) => {
-                    refusals::LOGINS.log(format_args!("refused {}: {denied}", conns.name(token)));
-                    CallResult::Denied(denied.to_string())
-                }
-                Ok(()) if tag == Call::PING.tag => CallResult::Version(VERSION, self.settings.timeouts),
-                Ok(()) if tag == Call::ROLE.tag && !self.is_stopping && !conns.is_user_unconfirmed(token) => {
-                    CallResult::Leads(self.leads, self.coordinator.map().cuts().to_vec())
-                }
-                // Programs send these two operations only to confirm that this server serves them.
-                // Executing them would search for all leaders, and delay the transfers of other
-                // clients.
-                Ok(()) if matches!(op, Op::Confirm { .. } | Op::AwaitIdle) => {
-                    CallResult::Done(Outcome::Idle, None)
-                }
-                Ok(()) if conns.is_user_unconfirmed(token) => CallResult::Busy,
-                Ok(()) if self.is_stopping || !self.has_room(token, &op) => CallResult::Busy,
-                Ok(()) => {
-                    shorten_wait(&mut op);
-                    self.programs.record_start(token, &op);
-                    login.attach_user(&mut op);
-                    self.begin(now, from, op, ReplyShape::Single);
-                    return None;
-                }
-            },
+            Call::Op { op, .. } if is_well_formed(op) => login.check(op),
+            Call::Op { .. } | Call::Invalid { .. } => {
+                return Some(CallResult::Denied("no such operation exists".into()));
+            }
+            Call::Ping | Call::Role => login.check_known(),
+        };
+        if let Err(denied) = right {
+            refusals::LOGINS.log(format_args!("refused {}: {denied}", conns.name(token)));
+            return Some(CallResult::Denied(denied.to_string()));
+        }
+        let accepts_calls = !self.is_stopping && !conns.is_user_unconfirmed(token);
+        Some(match call {
+            Call::Ping => CallResult::Version(VERSION, self.settings.timeouts),
+            Call::Role if accepts_calls => {
+                CallResult::Leads(self.leads, self.coordinator.map().cuts().to_vec())
+            }
+            // Programs send these two operations only to confirm that this server serves them.
+            // Executing them would search for all leaders, and delay the transfers of other
+            // clients.
+            Call::Role | Call::Op { op: Op::Confirm { .. } | Op::AwaitIdle, .. } => {
+                CallResult::done(ControlOutcome::Idle.into(), None)
+            }
+            Call::Op { tag, mut op } if accepts_calls && self.has_room(token, &op) => {
+                shorten_wait(&mut op);
+                self.programs.record_start(token, &op);
+                login.attach_user(&mut op);
+                self.begin(now, from(tag), op, ReplyShape::Single);
+                return None;
+            }
+            _ => CallResult::Busy,
         })
     }
 
@@ -153,10 +154,10 @@ impl Gateway {
         mut outcome: Outcome,
     ) {
         self.programs.record_end(token, op);
-        if let Outcome::Stamped(stamp) | Outcome::Repeated(stamp) = outcome {
+        if let Outcome::Write(WriteOutcome::Stamped(stamp) | WriteOutcome::Repeated(stamp)) = outcome {
             return self.stamps.push(conns, token, Stamped::new(tag, stamp));
         }
-        if let Outcome::Opened(session) = outcome {
+        if let Outcome::Control(ControlOutcome::Opened(session)) = outcome {
             self.coordinator.step(now, Input::Claim(session), &mut self.out);
         }
         // If there is no login, the connection has closed.
@@ -165,7 +166,7 @@ impl Gateway {
         }
         let obstacle = self.obstacle(now, op, &outcome);
         let result = CallResult::done(outcome, obstacle);
-        conns.answer_call(token, CallAnswer { tag, result });
+        conns.answer_call(token, CallAnswer { call: CallId::Op(tag), result });
     }
 }
 
@@ -185,11 +186,12 @@ fn is_well_formed(op: &Op) -> bool {
         Op::Transaction { transfers, .. } => (1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()),
         Op::Keyed { owner: None, key, transfers, intent } => {
             let max_transfers = if *intent == Intent::Pay { Transfer::MAX_PER_TRANSACTION } else { 1 };
-            let has_valid_ttl = match intent {
+            let has_valid_intent = match intent {
+                Intent::Void | Intent::Cancel => false,
                 Intent::Hold(Ttl(ms)) => (1..=MAX_RESERVATION_SECONDS * 1000).contains(ms),
                 _ => true,
             };
-            has_valid_ttl
+            has_valid_intent
                 && (1..=MAX_KEY_BYTES).contains(&key.len())
                 && (1..=max_transfers).contains(&transfers.len())
         }
@@ -198,7 +200,8 @@ fn is_well_formed(op: &Op) -> bool {
                 && (1..=MAX_KEY_BYTES).contains(&key.len())
                 && grammar::check_numbered(*account, transfers, *intent == Intent::Post).is_ok()
         }
-        // The decoder has replaced an invalid request with `Op::malformed`.
+        Op::Void { key, .. } | Op::Cancel { key, .. } => (1..=MAX_KEY_BYTES).contains(&key.len()),
+        // The decoder has checked the request.
         Op::Ledger { .. } => true,
         Op::Query(query) => query.is_valid(),
         Op::History(_, count) => *count <= MAX_HISTORY,
@@ -232,7 +235,8 @@ mod tests {
             transaction(1001),
             keyed(0, 1, Intent::Pay),
             keyed(129, 1, Intent::Pay),
-            keyed(1, 0, Intent::Void),
+            keyed(1, 1, Intent::Void),
+            Op::Void { account: AccountId(1), key: b""[..].into() },
             keyed(1, 2, Intent::Post),
             keyed(1, 1, hold(0)),
             keyed(1, 1, hold(u64::MAX)),

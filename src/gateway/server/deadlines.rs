@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::types::{Reason, Time};
+use crate::coordinator::{Input, Op, Outcome, Unserved, WriteOutcome};
 use crate::gateway::server::Sockets;
 use crate::gateway::server::{Gateway, OutcomeRecipient};
 use crate::net::admin::findings::{Finding, FindingKind};
-use crate::two_phase::{Input, Op, Outcome};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -24,10 +24,9 @@ pub(super) struct GatewayProgress {
 /// Returns the outcome that is reported for an operation that has timed out.
 fn timeout_outcome(op: &Op) -> Outcome {
     match op {
-        Op::Lookup(_) => Outcome::NoAnswer,
-        Op::Ledger { .. } => Outcome::Unknown,
-        _ if op.transfers().is_empty() => Outcome::Aborted(Reason::NoQuorum),
-        _ => Outcome::Unknown,
+        Op::Lookup(_) => Outcome::Unserved(Unserved::NoAnswer),
+        _ if op.is_transaction() => Outcome::Write(WriteOutcome::Unknown),
+        _ => Outcome::Unserved(Unserved::Refused(Reason::NoQuorum)),
     }
 }
 

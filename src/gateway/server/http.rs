@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use crate::base::types::Time;
+use crate::coordinator::Op;
 use crate::gateway::api::decoder::HttpMessage;
 use crate::gateway::api::exchange::{Exchange, ExchangeStep};
 use crate::gateway::api::head::{Authorization, RequestHead};
@@ -17,7 +18,6 @@ use crate::gateway::server::client::ClientState;
 use crate::gateway::server::{Gateway, ReplyShape, RequestId};
 use crate::net::connections::login::{Login, LoginError, Visitor};
 use crate::net::connections::refusals;
-use crate::two_phase::Op;
 
 /// The maximum number of event streams. Further ones are refused before they begin; the limit never
 /// ends a stream that has begun.

@@ -17,6 +17,9 @@ use crate::base::config::{Settings, Topology};
 use crate::base::hash::DenseMap;
 use crate::base::metrics::Served;
 use crate::base::types::{AccountId, Reason, Time};
+use crate::coordinator::{
+    Coordinator, Detail, Input, Op, Outcome, Output, PipelineId, PipelineMode, WriteOutcome,
+};
 use crate::gateway::failure::ErrorCounts;
 use crate::gateway::failure::{Code, Failure};
 use crate::gateway::passwords::Passwords;
@@ -32,7 +35,6 @@ use crate::net::connections::login::Visitor;
 use crate::net::connections::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::net::security::Security;
 use crate::shard::Shard;
-use crate::two_phase::{Coordinator, Detail, Input, Op, Outcome, Output, PipelineId, PipelineMode};
 
 mod access;
 mod budget;
@@ -555,7 +557,11 @@ impl Gateway {
     /// knows a reason.
     #[inline]
     fn obstacle(&self, now: Time, op: &Op, outcome: &Outcome) -> Option<Reason> {
-        if matches!(outcome, Outcome::Unknown) { self.coordinator.obstacle_for(now, op) } else { None }
+        if matches!(outcome, Outcome::Write(WriteOutcome::Unknown)) {
+            self.coordinator.obstacle_for(now, op)
+        } else {
+            None
+        }
     }
 
     /// Runs one turn: sends requests to servers through `links`, and replies to clients through

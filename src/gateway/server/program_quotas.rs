@@ -2,9 +2,9 @@
 //! that no program starves the others.
 
 use crate::base::hash::DenseMap;
+use crate::coordinator::Op;
 use crate::gateway::server::reads::is_blocking;
 use crate::gateway::server::{GUARANTEED_REQUESTS, MAX_STATEMENTS};
-use crate::two_phase::Op;
 
 #[derive(Clone, Copy, Default)]
 struct OpCount {
@@ -69,9 +69,9 @@ impl Programs {
 mod tests {
     use super::*;
     use crate::base::types::AccountId;
+    use crate::coordinator::Detail;
     use crate::gateway::server::Budget;
     use crate::ledger::{Query, Selection};
-    use crate::two_phase::Detail;
 
     #[test]
     fn consumers_are_limited_and_do_not_keep_a_server_from_stopping() {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::types::Time;
+use crate::coordinator::{Coordinator, Op, Outcome, PipelinePosition};
 use crate::gateway::api::exchange::ExchangeStep;
 use crate::gateway::failure::{Code, Failure};
 use crate::gateway::resp::Reply;
@@ -30,7 +31,6 @@ use crate::ledger::read::Read;
 use crate::ledger::{Query, Reading, Request, Unread};
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::refusals;
-use crate::two_phase::{Coordinator, Op, Outcome, PipelinePosition};
 
 /// The maximum number of accounts in all queued reads of one connection.
 const MAX_QUEUED_ACCOUNTS: usize = 16 * Query::MAX_ACCOUNTS;
@@ -418,9 +418,9 @@ impl Gateway {
 mod tests {
     use super::*;
     use crate::base::config::{Settings, Timeouts, Topology};
+    use crate::coordinator::{Input, Output, WriteOutcome};
     use crate::ledger::Amount;
     use crate::ledger::grammar::{self, Command};
-    use crate::two_phase::{Input, Output};
 
     const TOPOLOGY: Topology =
         Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
@@ -510,6 +510,10 @@ mod tests {
         coordinator.step(now, Input::Enqueue { pipeline, tag: 1, op }, &mut out);
         reads.abandon(&mut coordinator);
         coordinator.step(now, Input::TurnEnd, &mut out);
-        assert_eq!(out.answers.pop().map(|answer| answer.outcome), Some(Outcome::Skipped), "O1");
+        assert_eq!(
+            out.answers.pop().map(|answer| answer.outcome),
+            Some(Outcome::Write(WriteOutcome::Skipped)),
+            "O1"
+        );
     }
 }

@@ -2,12 +2,12 @@
 
 use crate::bank::numbered::statement::{End, Movement, Statement};
 use crate::base::types::{AccountId, Reason};
+use crate::coordinator::Op;
 use crate::gateway::failure::{Code, Failure};
 use crate::gateway::resp::Reply;
 use crate::gateway::results::{ReadResult, Success, WriteResult};
 use crate::gateway::server::{ReplyShape, own_failures};
 use crate::shard::Shard;
-use crate::two_phase::Op;
 
 /// Returns the reply for a successful operation.
 #[inline]

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use crate::base::types::Time;
+use crate::coordinator::{Op, Outcome, PipelineId, PipelineMode, WriteOutcome};
 use crate::gateway::server::Sockets;
 use crate::gateway::server::{Gateway, OutcomeRecipient};
-use crate::net::call::{Call, CallAnswer, CallResult, named};
-use crate::two_phase::{Op, Outcome, PipelineId, PipelineMode, StepOutcome};
+use crate::net::call::{CallAnswer, CallId, CallResult, named};
 
 /// The pipelines of sequences are numbered above this. A RESP connection uses its token, which is
 /// lower.
@@ -16,7 +16,7 @@ const FIRST_PIPELINE: u64 = 1 << 63;
 struct Sequence {
     token: usize,
     tag: u64,
-    outcomes: Vec<StepOutcome>,
+    outcomes: Vec<WriteOutcome>,
     /// The number of transactions that have no outcome yet.
     missing: usize,
 }
@@ -57,10 +57,10 @@ impl Gateway {
         let login = conns.login(token);
         let mut begun = 0;
         let mut refusal = None;
-        for (_, request) in named::decode_calls(calls).into_iter().flatten() {
-            let from = OutcomeRecipient::Sequence { pipeline, index: begun as u32 };
-            let call = Call { tag, op: request.map_or_else(Op::malformed, Op::from) };
-            refusal = self.begin_call(now, conns, token, &login, call, from);
+        for call in named::decode_calls(calls).into_iter().flatten() {
+            let from = |_| OutcomeRecipient::Sequence { pipeline, index: begun as u32 };
+
+            refusal = self.begin_call(now, conns, token, &login, call.into(), from);
             if refusal.is_some() {
                 break;
             }
@@ -68,10 +68,10 @@ impl Gateway {
         }
         if begun == 0 {
             let result = refusal.unwrap_or_else(|| CallResult::Denied("no such operation exists".into()));
-            conns.answer_call(token, CallAnswer { tag, result });
+            conns.answer_call(token, CallAnswer { call: CallId::Op(tag), result });
             return;
         }
-        let outcomes = vec![StepOutcome::Unknown; begun];
+        let outcomes = vec![WriteOutcome::Unknown; begun];
         self.sequences.in_progress.insert(pipeline.number, Sequence { token, tag, outcomes, missing: begun });
     }
 
@@ -86,14 +86,14 @@ impl Gateway {
     ) {
         let Some(sequence) = self.sequences.in_progress.get_mut(&pipeline.number) else { return };
         self.programs.record_end(sequence.token, op);
-        sequence.outcomes[index as usize] = outcome.into();
+        sequence.outcomes[index as usize] = outcome.of_write();
         sequence.missing -= 1;
         if sequence.missing == 0
             && let Some(Sequence { token, tag, outcomes, .. }) =
                 self.sequences.in_progress.remove(&pipeline.number)
         {
-            let result = CallResult::Done(Outcome::Sequence(outcomes), None);
-            conns.answer_call(token, CallAnswer { tag, result });
+            let result = CallResult::done(Outcome::Sequence(outcomes), None);
+            conns.answer_call(token, CallAnswer { call: CallId::Op(tag), result });
         }
     }
 }

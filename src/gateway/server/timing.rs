@@ -3,9 +3,9 @@
 use crate::bank::numbered::transaction::validate;
 use crate::base::config::{BucketMap, Scope, Topology};
 use crate::base::metrics::{Durations, Served};
+use crate::coordinator::Op;
+use crate::coordinator::named::spans_shards;
 use crate::gateway::server::reads;
-use crate::two_phase::Op;
-use crate::two_phase::named::spans_shards;
 
 #[derive(Clone, Copy)]
 pub(super) enum Timing {
@@ -36,7 +36,13 @@ impl Timing {
             Op::Read(_, _) | Op::History(..) | Op::Account(_) | Op::Query(_) => {
                 return Some(Timing::Read);
             }
-            Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Sequence { .. } | Op::AwaitIdle => {
+            Op::Void { .. }
+            | Op::Cancel { .. }
+            | Op::Open
+            | Op::Lookup(_)
+            | Op::Confirm { .. }
+            | Op::Sequence { .. }
+            | Op::AwaitIdle => {
                 return None;
             }
         };

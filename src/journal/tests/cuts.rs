@@ -7,11 +7,11 @@ use super::*;
 use crate::bank::named::split_plan::{self, NextStep};
 use crate::bank::{Bank, SlotEffects, begin_restored};
 use crate::base::config::{BucketMap, Timeouts};
+use crate::coordinator::message::ServerRefusal;
+use crate::coordinator::{self, Coordinator, LinkEvent, Op, Outcome, ReadOutcome};
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{AccountCursor, Entry, Filter, HoldCursor, ListCursor, Listed, Selection, Subject};
-use crate::two_phase::message::ServerRefusal;
-use crate::two_phase::{self, Coordinator, Op, Outcome};
 
 const CLUSTERS: u16 = 5;
 /// The parent and the child of each split: a child, a grandchild, and a second child.
@@ -23,7 +23,7 @@ struct Growing {
     coordinator: Coordinator,
     /// The coordinator as it was before the first split.
     stale: Coordinator,
-    out: two_phase::Output,
+    out: coordinator::Output,
     now: Time,
     is_copying: bool,
     accounts: Vec<Account>,
@@ -39,7 +39,7 @@ impl Growing {
             server.shard = server.shard.with_roster(roster, server.now);
             server.range.session = Session::new(BOTH[usize::from(me == ME)], 1);
             for other in roster.servers() {
-                server.turn(Input::Remote(two_phase::Input::Connected(other)));
+                server.turn(Input::Remote(LinkEvent::Connected(other)));
             }
             server
         };
@@ -59,11 +59,11 @@ impl Growing {
             stamps,
         };
         for server in roster.servers() {
-            bank.step(two_phase::Input::Connected(server));
+            bank.step(LinkEvent::Connected(server).into());
         }
         bank.for_all(|account| ledger::Request::open(account, Limit::NONE));
         bank.deposit("first");
-        bank.step(two_phase::Input::Submit { tag: 1, op: Op::Query(Query::Books.into()) });
+        bank.step(coordinator::Input::Submit { tag: 1, op: Op::Query(Query::Books.into()) });
         bank.outcome();
         bank.stale = bank.coordinator.clone();
         bank
@@ -113,14 +113,14 @@ impl Growing {
         self.for_all(|account| ledger::Request::deposit(key, account, Amount(1)).reference("deposit"))
     }
 
-    fn step(&mut self, input: two_phase::Input) {
+    fn step(&mut self, input: coordinator::Input) {
         self.coordinator.step(self.now, input, &mut self.out);
     }
 
     /// Gives the coordinator and each server a turn.
     fn tick(&mut self) {
         self.now = self.now + TICK;
-        self.step(two_phase::Input::TurnEnd);
+        self.step(coordinator::Input::TurnEnd);
         for server in &mut self.servers {
             server.now = self.now;
             server.turn(Input::Timer { random: 1 });
@@ -130,7 +130,7 @@ impl Growing {
         }
         for from in (1..=CLUSTERS).map(NodeId) {
             for response in std::mem::take(&mut self.servers[from.index()].outbox.responses) {
-                self.step(two_phase::Input::Response { from, response });
+                self.step(LinkEvent::Response { from, response }.into());
             }
         }
         for child in 0..self.servers.len() {
@@ -139,7 +139,7 @@ impl Growing {
             {
                 if matches!(request, ShardRequest::Journal { .. }) {
                     let response = self.servers[from.index()].ask(request).expect("an answer");
-                    self.servers[child].turn(Input::Remote(two_phase::Input::Response { from, response }));
+                    self.servers[child].turn(Input::Remote(LinkEvent::Response { from, response }));
                 }
             }
         }
@@ -168,7 +168,7 @@ impl Growing {
 
     fn submit(&mut self, op: Op) {
         self.coordinator = self.stale.clone();
-        self.step(two_phase::Input::Submit { tag: 1, op });
+        self.step(coordinator::Input::Submit { tag: 1, op });
     }
 
     fn outcome(&mut self) -> Outcome {
@@ -182,7 +182,7 @@ impl Growing {
 
     fn reading(&mut self) -> Result<Reading, Unread> {
         match self.outcome() {
-            Outcome::Read(result) => *result,
+            Outcome::Read(ReadOutcome::Query(result)) => *result,
             other => panic!("G7: {other:?}"),
         }
     }
@@ -199,7 +199,7 @@ impl Growing {
     fn balance(&mut self, account: &Account) -> i128 {
         self.submit(Op::Account(account.clone()));
         match self.outcome() {
-            Outcome::Account(info) => info.balance,
+            Outcome::Read(ReadOutcome::Account(info)) => info.balance,
             other => panic!("G7: {other:?}"),
         }
     }
@@ -331,7 +331,7 @@ fn a_cut_in_any_round_hides_no_entry_from_a_waiting_consumer() {
         let last = bank.execute(&hold("in the child", &bank.account_of(3)));
         bank.coordinator = waiting;
         for response in answers {
-            bank.step(two_phase::Input::Response { from: ME, response });
+            bank.step(LinkEvent::Response { from: ME, response }.into());
         }
         let page = reading::page(Some(bank.reading()));
         assert_eq!(stamps(&page.entries).last(), Some(&last), "G7: a cut in round {rounds}");
@@ -350,7 +350,7 @@ fn a_child_holds_a_question_until_its_cut_and_never_calls_an_account_unknown() {
     for _ in 0..10 {
         bank.tick();
     }
-    bank.step(two_phase::Input::TurnEnd);
+    bank.step(coordinator::Input::TurnEnd);
     assert!(bank.out.answers.is_empty() && bank.out.send.is_empty(), "G7: {:?}", bank.out);
     bank.is_copying = true;
     assert_eq!(reading::page(Some(bank.reading())).entries.len(), 1, "G7");
@@ -447,7 +447,7 @@ fn a_child_reports_a_copied_restore_to_a_consumer_that_has_missed_it() {
     journal.extend_from_slice(effects.events.bytes());
     let bytes = Value::from_slice(&journal);
     let response = ShardResponse::Journal { request: 0, position: 0, bytes, boundary: journal.len() as u64 };
-    child.turn(Input::Remote(two_phase::Input::Response { from: ME, response }));
+    child.turn(Input::Remote(LinkEvent::Response { from: ME, response }));
 
     let selection = Selection::ALL.after(Stamp::new(TODAY - 1, BOTH[0]));
     let ask = QueryRound::Resume {

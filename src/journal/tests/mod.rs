@@ -17,11 +17,11 @@ use crate::bank::command::{self, TxnRange};
 use crate::bank::{BlockResult, TxnStatus, VoteNote};
 use crate::base::config::{Limits, Topology};
 use crate::base::types::{ClientId, NodeId, Origin, Session, ShardId, Time, Value};
+use crate::coordinator::message::{QueryRound, QueryRoundAnswer, ShardRequest, ShardResponse};
 use crate::ledger::{self, Account, Amount, Limit, NamedTransfer, Query, Reading, Stamp, Unread};
 use crate::paxos;
 use crate::shard::drive::{self, Ports, ServerConfig};
 use crate::shard::{self, EventChunk, Input, Notice, PeerMessage, Shard};
-use crate::two_phase::message::{QueryRound, QueryRoundAnswer, ShardRequest, ShardResponse};
 use crate::wal::{CommitStats, DirectoryIdentity, Disk, ExpectedIdentity, MemDisk, Wal};
 
 const ME: NodeId = NodeId(1);

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::bank::named::Anchor;
+use crate::coordinator::message::ServerRefusal;
 use crate::journal::Files;
-use crate::two_phase::message::ServerRefusal;
 use crate::wal::{Kept, Unsynced};
 
 #[test]
@@ -118,4 +118,14 @@ fn a_merge_without_space_waits_for_the_index_to_grow() {
     server.disk.set_capacity(None);
     server.fill(12);
     assert!(server.files("index-").len() < 8);
+}
+
+#[test]
+fn a_series_of_undecodable_messages_is_reported_once() {
+    let mut server = Server::new(2, limits());
+    for _ in 0..3 {
+        let message = shard::NamedMessage::Journal(Value::from_slice(&[0xff; 3])).into();
+        server.turn(Input::Peer { from: NodeId(2), message });
+    }
+    assert!(matches!(server.outbox.notices[..], [Notice::Undecodable { from: NodeId(2), .. }]));
 }

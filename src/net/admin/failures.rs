@@ -7,8 +7,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::Reason;
+use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::gateway::results;
-use crate::two_phase::{Op, Outcome};
 
 /// The reasons for which a transaction aborts, besides those of [`Reason`].
 const OTHER_REASONS: [&str; 11] = [
@@ -41,7 +41,7 @@ impl Failures {
     /// Counts `outcome`, the first answer to `op`, if `op` is a transaction and did not commit.
     #[inline]
     pub fn count(&mut self, op: &Op, outcome: &Outcome) {
-        if matches!(outcome, Outcome::Skipped) || !op.is_transaction() {
+        if matches!(outcome, Outcome::Write(WriteOutcome::Skipped)) || !op.is_transaction() {
             return;
         }
         let Err(failure) = results::of_write(op, outcome, None) else { return };
@@ -89,18 +89,23 @@ fn index_of(reason: &str) -> usize {
 mod tests {
     use super::*;
     use crate::base::types::{AccountId, Transfer};
-    use crate::two_phase::Detail;
+    use crate::coordinator::Detail;
 
     #[test]
     fn only_transactions_that_do_not_commit_count() {
         let transfer = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 3 });
-        let no_quorum = Outcome::Aborted(Reason::NoQuorum);
+        let no_quorum = Outcome::Write(WriteOutcome::Aborted(Reason::NoQuorum));
         let mut failures = Failures::default();
         failures.count(&Op::Read(AccountId(1), Detail::Balance), &no_quorum);
-        failures.count(&transfer, &Outcome::Committed);
+        failures.count(&transfer, &Outcome::Write(WriteOutcome::Committed));
         assert_eq!(failures, Failures::default());
 
-        for outcome in [no_quorum, Outcome::KeysFull, Outcome::KeysFull, Outcome::Unknown] {
+        for outcome in [
+            no_quorum,
+            Outcome::Write(WriteOutcome::KeysFull),
+            Outcome::Write(WriteOutcome::KeysFull),
+            Outcome::Write(WriteOutcome::Unknown),
+        ] {
             failures.count(&transfer, &outcome);
         }
         assert_eq!(failures.aborted().collect::<Vec<_>>(), [("no-quorum", 1), ("keys-full", 2)]);
@@ -118,7 +123,7 @@ mod tests {
         let special = [Decline::ABOVE_HOLD, Decline::POSTED_WITHOUT_KEY];
         for decline in Cause::ALL.map(Decline::from).into_iter().chain(special) {
             let mut failures = Failures::default();
-            failures.count(&op, &Outcome::Declined(decline));
+            failures.count(&op, &Outcome::Write(WriteOutcome::Declined(decline)));
             assert_eq!(failures.aborted().count(), 1, "{decline:?}");
         }
     }
@@ -127,8 +132,8 @@ mod tests {
     fn a_repetition_and_a_skipped_request_are_no_failures() {
         let op = Op::ledger(crate::ledger::Request::close(&"a/EUR".parse().expect("a name")));
         let mut failures = Failures::default();
-        failures.count(&op, &Outcome::Repeated(crate::ledger::Stamp::ZERO));
-        failures.count(&op, &Outcome::Skipped);
+        failures.count(&op, &Outcome::Write(WriteOutcome::Repeated(crate::ledger::Stamp::ZERO)));
+        failures.count(&op, &Outcome::Write(WriteOutcome::Skipped));
         assert_eq!(failures, Failures::default());
     }
 }

@@ -70,7 +70,7 @@ impl UsersConnection {
     /// Connects to `server`. Each of its answers may take up to `timeout`.
     pub(crate) fn open(context: &Context, server: NodeId, timeout: Duration) -> Result<Self, AskError> {
         let mut connection = AdminConnection::open_as(context, server, Opener::Client, timeout)?;
-        let CallAnswer { result, .. } = connection.exchange(kind::CALL, &Call::PING, kind::CALL_ANSWER)?;
+        let CallAnswer { result, .. } = connection.exchange(kind::CALL, &<Call>::Ping, kind::CALL_ANSWER)?;
         let is_of_older_release =
             !matches!(result, CallResult::Version(version, _) if WireFeature::Users.is_in(version));
         Ok(UsersConnection { connection, is_of_older_release })

@@ -3,44 +3,69 @@
 //! A call has a tag that its answer repeats. Up to 8192 calls are in progress on a connection, and
 //! their answers come in any order. An *ordered* call carries up to 256 KiB of entries of named
 //! accounts. Its answer lists their outcomes, and marks the retries among them.
-//!
-//! The gateway answers `Op::AwaitIdle` (`Settle` on the wire) itself, so clients use it as a ping.
-//! If the ping has the highest tag, the answer names the gateway's wire version and timeouts. A
-//! server of version 11 answers it like any other ping, and the library then refuses the calls that
-//! this server cannot decode. The answer to `Call::ROLE` includes the cuts that the gateway knows.
 
 pub(crate) mod named;
+pub(crate) mod outcome;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::config::{Cut, Timeouts};
 use crate::base::types::Reason;
+use crate::coordinator::{Op, Outcome, ReadOutcome};
 use crate::gateway::failure::{Code, Failure};
 use crate::ledger::Unread;
-use crate::two_phase::{Op, Outcome};
+use crate::net::call::named::NamedCall;
+use crate::net::call::outcome::FrozenOutcome;
 
-/// An operation for the gateway of a server. The program chooses `tag`, and the answer repeats it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Call<O = Op> {
-    pub tag: u64,
-    pub op: O,
+/// A request to the gateway of a server.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Call<O = Op> {
+    /// The program chooses `tag`, and the answer repeats it.
+    Op { tag: u64, op: O },
+    /// A request of named accounts that has failed its check. The gateway refuses it.
+    Invalid { tag: u64 },
+    /// Checks whether a gateway serves this program. It answers with [`CallResult::Version`]. A
+    /// gateway of release 0.2.0 answers *idle*, and the library then refuses the calls that this
+    /// server cannot decode.
+    Ping,
+    /// Checks whether the server leads its shard. A server that accepts no payments answers *idle*,
+    /// and so do servers of earlier releases.
+    Role,
 }
 
-impl Call {
-    /// Checks whether a gateway serves this program. A gateway of release 0.2.0 answers *settled*,
-    /// and later ones answer with [`CallResult::Version`]. Programs of that release never use this
-    /// tag.
-    pub(crate) const PING: Call = Call { tag: u64::MAX, op: Op::AwaitIdle };
+impl<O> Call<O> {
+    #[inline]
+    pub(crate) fn id(&self) -> CallId {
+        match self {
+            Call::Op { tag, .. } | Call::Invalid { tag } => CallId::Op(*tag),
+            Call::Ping => CallId::Ping,
+            Call::Role => CallId::Role,
+        }
+    }
+}
 
-    /// Checks whether the server leads its shard. A server that accepts no payments answers
-    /// *settled*. So do servers of earlier releases, whose programs never use this tag.
-    pub(crate) const ROLE: Call = Call { tag: u64::MAX - 1, op: Op::AwaitIdle };
+impl From<NamedCall> for Call {
+    #[inline(always)]
+    fn from((tag, request): NamedCall) -> Call {
+        match request {
+            Some(request) => Call::Op { tag, op: request.into() },
+            None => Call::Invalid { tag },
+        }
+    }
+}
+
+/// Identifies the call that an answer belongs to.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(crate) enum CallId {
+    Op(u64),
+    Ping,
+    Role,
 }
 
 /// The answer to a [`Call`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct CallAnswer {
-    pub tag: u64,
+    pub call: CallId,
     pub result: CallResult,
 }
 
@@ -48,14 +73,14 @@ pub(crate) struct CallAnswer {
 pub(crate) enum CallResult {
     /// The outcome. If it is *unknown*, the second field has the reason why a shard cannot answer,
     /// when that reason is known.
-    Done(Outcome, Option<Reason>),
+    Done(FrozenOutcome, Option<Reason>),
     /// The user has no right to do that. Nothing was done.
     Denied(String),
     /// The server is overloaded. Nothing was done.
     Busy,
     /// The newest wire version of the gateway, and its timeouts.
     Version(u32, Timeouts),
-    /// The answer to [`Call::ROLE`]: whether the server leads, and the cuts of the splits that its
+    /// The answer to [`Call::Role`]: whether the server leads, and the cuts of the splits that its
     /// gateway knows.
     Leads(bool, Vec<Cut>),
 }
@@ -66,10 +91,10 @@ impl CallResult {
     /// RESP.
     pub(crate) fn done(outcome: Outcome, obstacle: Option<Reason>) -> CallResult {
         match outcome {
-            Outcome::Read(result) if *result == Err(Unread::Copied) => {
+            Outcome::Read(ReadOutcome::Query(result)) if *result == Err(Unread::Copied) => {
                 CallResult::Denied(format!("{} {}", Code::Copied, Unread::Copied))
             }
-            outcome => CallResult::Done(outcome, obstacle),
+            outcome => CallResult::Done(outcome.into(), obstacle),
         }
     }
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use crate::base::codec::{Opener, kind};
 use crate::base::types::{NodeId, Time};
+use crate::coordinator::message::ShardRequest;
+use crate::coordinator::{Coordinator, Input, LinkEvent, OpAnswer, Output};
 use crate::net::connections::{ConnectionRole, Conns, Received, ReceivedItem};
-use crate::two_phase::message::ShardRequest;
-use crate::two_phase::{Coordinator, Input, OpAnswer, Output};
 
 /// A coordinator and the connections that it dials.
 pub(crate) struct CoordinatorIo {
@@ -49,15 +49,15 @@ impl CoordinatorIo {
 
 /// The connections that a coordinator dials. The simulator has its own implementation.
 pub(crate) trait CoordinatorLinks {
-    /// Queues a request, or returns the input that tells the coordinator why it was not sent.
-    fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<Input>>;
+    /// Queues a request, or returns the event that tells the coordinator why it was not sent.
+    fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<LinkEvent>>;
 
     /// Begins to connect to `to`, unless there is a connection already.
     fn connect(&mut self, now: Time, to: NodeId);
 }
 
 impl CoordinatorLinks for Conns {
-    fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<Input>> {
+    fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<LinkEvent>> {
         self.send_request(to, &request)
     }
 
@@ -71,9 +71,9 @@ impl CoordinatorLinks for Conns {
 pub(crate) fn input_of(item: ReceivedItem) -> Option<Input> {
     let ConnectionRole::Dialled(from) = item.role else { return None };
     match item.received {
-        Received::Established(server) => Some(Input::Connected(server)),
-        Received::Closed => Some(Input::Disconnected(from)),
-        Received::Response(response) => Some(Input::Response { from, response }),
+        Received::Established(server) => Some(LinkEvent::Connected(server).into()),
+        Received::Closed => Some(LinkEvent::Disconnected(from).into()),
+        Received::Response(response) => Some(LinkEvent::Response { from, response }.into()),
         _ => None,
     }
 }
@@ -94,7 +94,7 @@ pub(crate) fn end_turn(
     }
     for (to, request) in turn.send {
         if let Err(failure) = links.send(to, request) {
-            coordinator.step(now, *failure, out);
+            coordinator.step(now, Input::Link(*failure), out);
         }
     }
     for server in turn.connect {
@@ -108,14 +108,14 @@ impl Conns {
     ///
     /// # Errors
     ///
-    /// The error is the input that tells the coordinator why the request was not sent. A full send
+    /// The error is the event that tells the coordinator why the request was not sent. A full send
     /// buffer does not close the connection (Q1).
-    pub(crate) fn send_request(&mut self, to: NodeId, request: &ShardRequest) -> Result<(), Box<Input>> {
-        let token = self.dialled(to).ok_or(Input::Disconnected(to))?;
+    pub(crate) fn send_request(&mut self, to: NodeId, request: &ShardRequest) -> Result<(), Box<LinkEvent>> {
+        let token = self.dialled(to).ok_or(LinkEvent::Disconnected(to))?;
         if self.send(token, kind::REQUEST, request) {
             Ok(())
         } else {
-            Err(Input::Unsent { to, request: request.number() }.into())
+            Err(LinkEvent::Unsent { to, request: request.number() }.into())
         }
     }
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use crate::base::types::NodeId;
+use crate::coordinator::{Op, Outcome, ReadOutcome};
 use crate::ledger::{Reading, Scope};
 use crate::net::connections::{Conn, Conns};
 use crate::net::security::certificate::{Certificate, CertificateSubject};
 use crate::net::security::rights::{self, MissingRight};
 use crate::net::security::users::{User, UserRole, Users};
 use crate::net::security::{Security, SecurityError};
-use crate::two_phase::{Op, Outcome};
 
 /// Why a connection is refused, or ends.
 #[derive(Debug, Error)]
@@ -136,6 +136,11 @@ impl Login {
         self.check_with(|user| rights::check(user, op))
     }
 
+    /// Checks that the other end has logged in, if the bank requires that.
+    pub(crate) fn check_known(&self) -> Result<(), Denied> {
+        self.check_with(|_| Ok(()))
+    }
+
     /// Checks whether the other end may see numbered accounts, for a read that is not an [`Op`].
     ///
     /// # Errors
@@ -174,7 +179,7 @@ impl Login {
 
     /// Removes the account names that the user may not see from `outcome` (U3).
     pub(crate) fn redact(&self, outcome: &mut Outcome) {
-        if let Outcome::Read(result) = outcome
+        if let Outcome::Read(ReadOutcome::Query(result)) = outcome
             && let Ok(Reading::Page(page)) = &mut **result
             && let Some(scope) = self.scope()
         {

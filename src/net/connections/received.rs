@@ -2,6 +2,7 @@
 
 use crate::base::codec::{Capabilities, Hello};
 use crate::base::types::NodeId;
+use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::gateway::{api, resp};
 use crate::net::admin::command::AdminCommand;
 use crate::net::admin::failures::Failures;
@@ -11,7 +12,6 @@ use crate::net::call::{Call, CallAnswer};
 use crate::net::connections::{TURN_CATALOGS, TURN_COMMANDS, TURN_REQUESTS};
 use crate::shard::PeerMessage;
 use crate::shard::witness::Testimony;
-use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 /// The other end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

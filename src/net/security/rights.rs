@@ -6,12 +6,12 @@
 
 use thiserror::Error;
 
-use crate::bank::command::{Intent, LedgerEntry};
+use crate::bank::command::LedgerEntry;
 use crate::base::types::AccountId;
+use crate::coordinator::Op;
 use crate::ledger::{Account, Kind, Limit, Query, Subject, is_world};
 use crate::net::security::names::NamePatterns;
 use crate::net::security::users::{User, UserRole};
-use crate::two_phase::Op;
 
 /// A right that a user does not have. The message is meant to follow the name of the user.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -53,8 +53,9 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), MissingRight> {
         Op::Query(query) => check_query(user, query),
         Op::Ledger { request, .. } => check_named(user, &request.entry()),
         Op::Read(_, _) | Op::History(..) | Op::Lookup(_) | Op::Open => check_numbered(user),
-        Op::Keyed { intent: Intent::Void | Intent::Cancel, .. } if user.has_treasury() => {
-            check_numbered(user)
+        Op::Void { account, .. } | Op::Cancel { account, .. } => {
+            check_numbered(user)?;
+            require(user.has_treasury() || user.may_debit(*account), || MissingRight::Debit(*account))
         }
         // The account that owns an idempotency key is one of the payers, so this covers the right
         // to use the key.
@@ -143,10 +144,11 @@ fn act_of_treasury(request: &LedgerEntry<'_>) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use crate::two_phase::Detail;
+    use crate::coordinator::Detail;
     use std::time::Duration;
 
     use super::*;
+    use crate::bank::command::Intent;
     use crate::base::types::Transfer;
     use crate::ledger::Request;
     use crate::ledger::{Amount, Direction, ListCursor, Query, Selection};
@@ -289,8 +291,8 @@ mod tests {
             assert_eq!(check(&user(None, Some("bob/*")), &op), Err(missing));
             assert_eq!(check(&treasurer(None, Some("bob/*")), &op), Ok(()));
         }
-        for intent in [Intent::Void, Intent::Cancel] {
-            let op = Op::on_key(AccountId(5), b"k"[..].into(), intent);
+        let account = AccountId(5);
+        for op in [Op::Void { account, key: b"k"[..].into() }, Op::Cancel { account, key: b"k"[..].into() }] {
             assert_eq!(check(&user(Some("1-4"), None), &op), Err(MissingRight::Debit(AccountId(5))));
             assert_eq!(check(&user(Some("5"), None), &op), Ok(()));
             assert_eq!(check(&treasurer(Some("1-4"), None), &op), Ok(()));

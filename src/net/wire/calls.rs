@@ -1,18 +1,19 @@
-//! The frozen wire layout of the operations that programs send to a gateway.
+//! The frozen wire layout of the calls that programs send to a gateway.
 
-use std::borrow::Cow;
+use std::borrow::{Borrow, Cow};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::encode_as;
 use crate::bank::command::Intent;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers, TxnId, Value, decode_small};
+use crate::coordinator::{Detail, Op};
 use crate::ledger::{Account, Query, Request};
-use crate::two_phase::{Detail, Op};
+use crate::net::call::{Call, CallId};
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum FrozenOp<'a> {
+enum FrozenOp<'a> {
     Transfer(Transfer),
     Read(AccountId),
     /// Opens a session, not an account.
@@ -26,7 +27,8 @@ pub(super) enum FrozenOp<'a> {
         #[serde(deserialize_with = "decode_small")]
         transfers: Transfers,
     },
-    /// An operation with an idempotency key.
+    /// An operation with an idempotency key. A void or a cancellation names its account by a
+    /// transfer of 0 to itself.
     Keyed {
         #[serde(deserialize_with = "decode_small")]
         key: KeyText,
@@ -63,11 +65,70 @@ pub(super) enum FrozenOp<'a> {
     },
 }
 
-encode_as!(Op => FrozenOp);
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct FrozenCall<'a> {
+    tag: u64,
+    op: FrozenOp<'a>,
+}
+
+/// A ping and a question for the role travel as `Settle`, which every gateway answers itself, with
+/// these tags. No program of an earlier release uses them.
+const PING_TAG: u64 = u64::MAX;
+const ROLE_TAG: u64 = u64::MAX - 1;
+
+encode_as!(CallId => u64);
+
+impl From<&CallId> for u64 {
+    fn from(id: &CallId) -> u64 {
+        match id {
+            CallId::Op(tag) => *tag,
+            CallId::Ping => PING_TAG,
+            CallId::Role => ROLE_TAG,
+        }
+    }
+}
+
+impl From<u64> for CallId {
+    fn from(tag: u64) -> CallId {
+        match tag {
+            PING_TAG => CallId::Ping,
+            ROLE_TAG => CallId::Role,
+            tag => CallId::Op(tag),
+        }
+    }
+}
+
+impl<O: Borrow<Op>> Serialize for Call<O> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let op = match self {
+            Call::Op { op, .. } => op.borrow().into(),
+            Call::Invalid { .. } => return Err(serde::ser::Error::custom("an invalid call is never sent")),
+            Call::Ping | Call::Role => FrozenOp::Settle,
+        };
+        FrozenCall { tag: u64::from(&self.id()), op }.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Call {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Call, D::Error> {
+        let FrozenCall { tag, op } = FrozenCall::deserialize(deserializer)?;
+        Ok(match CallId::from(tag) {
+            CallId::Op(tag) => op.into_op().map_or(Call::Invalid { tag }, |op| Call::Op { tag, op }),
+            CallId::Ping => Call::Ping,
+            CallId::Role => Call::Role,
+        })
+    }
+}
 
 impl<'a> From<&'a Op> for FrozenOp<'a> {
     fn from(message: &'a Op) -> FrozenOp<'a> {
+        let on_key = |from, key: &KeyText, intent| {
+            let transfers = [Transfer { from, to: from, amount: 0 }].into();
+            FrozenOp::Keyed { key: key.clone(), transfers, intent }
+        };
         match message {
+            Op::Void { account, key } => on_key(*account, key, Intent::Void),
+            Op::Cancel { account, key } => on_key(*account, key, Intent::Cancel),
             Op::Read(account, Detail::Balance) => FrozenOp::Read(*account),
             Op::Read(account, Detail::WithReserved) => FrozenOp::ReadFull(*account),
             &Op::Keyed { owner, ref key, ref transfers, intent } => match owner {
@@ -96,17 +157,22 @@ impl<'a> From<&'a Op> for FrozenOp<'a> {
     }
 }
 
-impl From<FrozenOp<'_>> for Op {
-    fn from(frozen: FrozenOp<'_>) -> Op {
-        match frozen {
+impl FrozenOp<'_> {
+    /// Returns `None` for an invalid request of named accounts.
+    fn into_op(self) -> Option<Op> {
+        Some(match self {
             FrozenOp::Read(account) => Op::Read(account, Detail::Balance),
             FrozenOp::ReadFull(account) => Op::Read(account, Detail::WithReserved),
-            FrozenOp::Keyed { key, transfers, intent } => Op::Keyed { owner: None, key, transfers, intent },
+            FrozenOp::Keyed { key, transfers, intent } => match (intent, &transfers[..]) {
+                (Intent::Void, [only]) => Op::Void { account: only.from, key },
+                (Intent::Cancel, [only]) => Op::Cancel { account: only.from, key },
+                _ => Op::Keyed { owner: None, key, transfers, intent },
+            },
             FrozenOp::KeyedBy { account, key, transfers, intent } => {
                 Op::Keyed { owner: Some(account), key, transfers, intent }
             }
             FrozenOp::Ledger { request } if request.check().is_ok() => Op::ledger(request),
-            FrozenOp::Ledger { .. } => Op::malformed(),
+            FrozenOp::Ledger { .. } => return None,
             FrozenOp::Transfer(transfer) => Op::Transfer(transfer),
             FrozenOp::Open => Op::Open,
             FrozenOp::WithClientId { id, transfer } => Op::WithClientId { id, transfer },
@@ -118,6 +184,6 @@ impl From<FrozenOp<'_>> for Op {
             FrozenOp::Account(account) => Op::Account(account.into_owned()),
             FrozenOp::Query(query) => Op::Query(query),
             FrozenOp::Sequence { calls, stops_at_refusal } => Op::Sequence { calls, stops_at_refusal },
-        }
+        })
     }
 }

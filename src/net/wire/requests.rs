@@ -10,10 +10,10 @@ use crate::bank::numbered::statement::Statement;
 use crate::bank::{BlockResult, Fingerprint};
 use crate::base::config::Cut;
 use crate::base::types::{AccountId, Ballot, Reason, ShardId, Slot, TxnId, Value};
-use crate::ledger::{Account, AccountInfo, Stamp, Unread};
-use crate::two_phase::message::{
+use crate::coordinator::message::{
     Detail, QueryRound, QueryRoundAnswer, ServerRefusal, ShardRequest, ShardResponse,
 };
+use crate::ledger::{Account, AccountInfo, Stamp, Unread};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FrozenRequest {

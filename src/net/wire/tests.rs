@@ -7,19 +7,21 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::admin::{FrozenCommand, FrozenReport};
-use super::calls::FrozenOp;
+use super::calls::FrozenCall;
 use super::peers::FrozenPeer;
 use super::report_for;
 use super::requests::{FrozenRequest, FrozenResponse};
 use crate::base::codec::{self, Capabilities, Hello, WireFeature};
-use crate::base::types::NodeId;
+use crate::base::types::{AccountId, NodeId, Transfers};
+use crate::coordinator::Op;
+use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::net::admin::activity::{Activity, Sample, Tally};
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::status::{LedgerStatus, Status};
 use crate::net::admin::users::{UsersAnswer, UsersRequest};
-use crate::net::call::{Call, CallAnswer};
+use crate::net::call::outcome::FrozenOutcome;
+use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::shard::PeerMessage;
-use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 /// The newest wire version of each release, and its messages.
 const RELEASES: [(u32, &str); 2] = [
@@ -84,6 +86,10 @@ impl Recorded {
         let printed = printed.replace("op: Named {", "op: WithClientId {");
         // Both releases had other names for these. Names are not sent.
         let printed = printed
+            .replace("Call {", "FrozenCall {")
+            .replace("CallAnswer { tag: 18446744073709551615", "CallAnswer { call: Ping")
+            .replace("CallAnswer { tag: 18446744073709551614", "CallAnswer { call: Role")
+            .replace("CallAnswer { tag:", "CallAnswer { call:")
             .replace("is_cut:", "is_truncated:")
             .replace("Done(Settled,", "Done(Idle,")
             .replace("Done(Statement(", "Done(History(");
@@ -169,7 +175,10 @@ fn twins_become_the_variants_that_they_stand_for() {
     assert_becomes::<ShardResponse>("response", "FullBalance", "reserved: Some");
     assert_becomes::<Call>("call", "op: Read(", ", Balance)");
     assert_becomes::<Call>("call", "op: ReadFull(", ", WithReserved)");
-    assert_becomes::<Call>("call", "op: Keyed {", "owner: None");
+    assert_becomes::<Call>("call", "intent: Hold", "owner: None");
+    assert_becomes::<Call>("call", "intent: Void", "op: Void {");
+    assert_becomes::<Call>("call", "intent: Cancel", "op: Cancel {");
+    assert_becomes::<Call>("call", "615, op: Settle", "Ping");
     assert_becomes::<Call>("call", "op: KeyedBy {", "owner: Some");
     assert_becomes::<AdminCommand>("admin", "KeyedLog", "Log(Keys)");
     assert_becomes::<PeerMessage>("peer", "Indexed(", "has_cold_files: true");
@@ -177,8 +186,39 @@ fn twins_become_the_variants_that_they_stand_for() {
 
 #[test]
 fn calls_and_their_answers_keep_their_bytes() {
-    assert_compatible::<Call<FrozenOp<'_>>, Call>(recorded("call"));
+    assert_compatible::<FrozenCall<'_>, Call>(recorded("call"));
     assert_compatible::<CallAnswer, CallAnswer>(recorded("answer"));
+    let write = Op::Void { account: AccountId(1), key: b"k"[..].into() };
+    for message in recorded("answer") {
+        let CallAnswer { result: CallResult::Done(frozen, _), .. } = message.decode() else { continue };
+        let ops: &[&Op] = match frozen {
+            FrozenOutcome::Unknown => &[&write],
+            FrozenOutcome::NoAnswer => &[&Op::Open],
+            _ => &[&write, &Op::Open],
+        };
+        for op in ops {
+            let again = FrozenOutcome::from(frozen.clone().into_outcome_of(op));
+            assert_eq!(encoded(&again), encoded(&frozen), "{}", message.printed);
+        }
+    }
+}
+
+/// A decoder that reserved the memory first would fail for another reason, or exhaust it.
+#[test]
+fn an_announced_length_reserves_no_memory() {
+    let error = |length: u64| {
+        let mut bytes = Vec::new();
+        codec::encode(
+            &Call::Op { tag: 1, op: Op::Transaction { id: None, transfers: Transfers::new() } },
+            &mut bytes,
+        );
+        let mut empty = Vec::new();
+        codec::encode(&0_u64, &mut empty);
+        bytes.truncate(bytes.len() - empty.len());
+        codec::encode(&length, &mut bytes);
+        codec::decode::<Call>(&bytes).expect_err("the transfers are missing").to_string()
+    };
+    assert_eq!(error(1 << 50), error(2));
 }
 
 #[test]

@@ -68,6 +68,8 @@ use crate::base::codec::{Capabilities, Hello, Opener, kind};
 use crate::base::config::Settings;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ClientId, NodeId, Time};
+use crate::coordinator::LinkEvent;
+use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::gateway::server::Gateway;
 use crate::journal::Journal;
 use crate::journal::cold::Volume;
@@ -86,8 +88,6 @@ use crate::paxos::Message;
 use crate::runner::trace::{Recorder, ServerTap, TraceEventKind};
 use crate::shard::witness::Testimony;
 use crate::shard::{Input, UnlistedCluster, drive};
-use crate::two_phase;
-use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::wal::SharedDisk;
 
 use admin::PendingCommands;
@@ -207,7 +207,7 @@ struct Node<D: SharedDisk> {
     statements: Statements<D>,
     /// Inputs that report requests to other clusters which could not be sent. The core gets them in
     /// the next turn.
-    unsent: Vec<two_phase::Input>,
+    unsent: Vec<LinkEvent>,
     users: Option<UserKeeper>,
     tap: Option<ServerTap>,
 }
@@ -548,7 +548,7 @@ impl<D: SharedDisk> Node<D> {
             Received::Closed => return self.handle_closed(token, role, inputs),
             Received::Established(server) if self.peers.contains(&server) => return,
             Received::Established(server) => {
-                inputs.push(Input::Remote(two_phase::Input::Connected(server)));
+                inputs.push(Input::Remote(LinkEvent::Connected(server)));
             }
             Received::Reject(why) => {
                 let ConnectionRole::Dialled(from) = role else { return };
@@ -575,7 +575,7 @@ impl<D: SharedDisk> Node<D> {
             Received::Request(request) => self.handle_request(state, token, request, inputs),
             Received::Response(response) => {
                 let ConnectionRole::Dialled(from) = role else { return };
-                inputs.push(Input::Remote(two_phase::Input::Response { from, response }));
+                inputs.push(Input::Remote(LinkEvent::Response { from, response }));
             }
             Received::Resp(_) | Received::Http(_) if self.is_disconnected => {
                 return self.conns.close(token, "the server is disconnected", &mut Vec::new());
@@ -720,7 +720,7 @@ impl<D: SharedDisk> Node<D> {
                 inputs.push(Input::ClientGone(ClientId(token as u64)));
             }
             ConnectionRole::Dialled(server) if !self.peers.contains(&server) => {
-                inputs.push(Input::Remote(two_phase::Input::Disconnected(server)));
+                inputs.push(Input::Remote(LinkEvent::Disconnected(server)));
             }
             _ => {}
         }

@@ -6,6 +6,7 @@ use crate::base::clock::{Clock, uptime, wall_time};
 use crate::base::codec::{Opener, kind};
 use crate::base::config::Rules;
 use crate::base::types::{ClientId, NodeId, Time};
+use crate::coordinator::{LinkEvent, message};
 use crate::net::admin::status::{Won, lost_slots_message};
 use crate::net::connections::Conns;
 use crate::node::event_loop::statements::StatementRequests;
@@ -14,7 +15,6 @@ use crate::paxos;
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
 use crate::shard::{self, DetectedRollback, Notice, PeerMessage, Shard};
-use crate::two_phase::{self, message};
 use crate::wal::CommitStats;
 
 /// The [`Ports`] through which the core's output leaves during one turn.
@@ -26,7 +26,7 @@ pub(super) struct NodePorts<'a> {
     pub conns: &'a mut Conns,
     pub turn: &'a mut TurnLog,
     /// Collects the inputs that report requests to other clusters which could not be sent.
-    pub unsent: &'a mut Vec<two_phase::Input>,
+    pub unsent: &'a mut Vec<LinkEvent>,
     pub statement_requests: &'a mut StatementRequests,
     /// The time at which the sockets were last flushed, which is when the sync of this turn began.
     pub flushed: Instant,
@@ -156,6 +156,10 @@ impl Ports for NodePorts<'_> {
             Journal(Notice::Fetched { from, start, end }) => {
                 log::info!("{me} has fetched bytes {start} to {end} of its journal from {from}")
             }
+            Journal(Notice::Undecodable { from, why }) => log::warn!(
+                "{me} cannot decode a message about the journal from {from} ({why}), so snapshots and repairs may \
+                 stall; check that both servers run releases that work together"
+            ),
             Journal(Notice::Blocked(why)) => log::warn!(
                 "{me}: a file of its journal or index cannot be written for now ({why}); it keeps trying, so \
                  free some space, or raise the limit of open files if that is the cause"

@@ -15,9 +15,9 @@ use mio::Waker;
 use crate::bank::numbered::statement::{End, Statement};
 use crate::base::types::{AccountId, ClientId, MAX_HISTORY, NodeId, Slot};
 use crate::base::worker::{ResultSender, Worker};
+use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::shard::history::statement::{StatementQuery, StatementReader};
 use crate::shard::{CommitBatch, Shard};
-use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::wal::{LogReader, SharedDisk, Wal};
 
 /// The time limit for reading a statement. After it, the statement contains the transfers found so

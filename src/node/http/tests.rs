@@ -15,6 +15,7 @@ use crate::base::clock::Clock;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::metrics::Durations;
 use crate::base::types::{AccountId, Ballot, NodeId, Origin, Reason, ShardId, Slot, Transfer};
+use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::net::Address;
 use crate::net::admin::command::AdminCommand;
 use crate::net::admin::status::{ClockDifferences, JournalStatus, LedgerStatus, ServerRole, Status, Won};
@@ -22,7 +23,6 @@ use crate::net::connections::{Audience, Context};
 use crate::node::event_loop::{self, Control, poll_and_waker};
 use crate::runner::cluster::{IfUnformatted, LoopResources, open_log, prepare};
 use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp};
-use crate::two_phase::{Op, Outcome};
 
 /// A limit for anything that must happen eventually.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -591,7 +591,7 @@ impl Alone {
         let op = Op::Transfer(Transfer { from, to, amount });
         let rows = vec![TaggedOp { tag, op }];
         self.client.send(CoordinatorCommand::Rows { rows, in_flight: 1, race: false });
-        let mut outcome = Outcome::Unknown;
+        let mut outcome = Outcome::Write(WriteOutcome::Unknown);
         loop {
             match self.client.updates.recv_timeout(LIMIT).expect("news") {
                 CoordinatorUpdate::RowAnswered { outcome: this, .. } => outcome = this,
@@ -627,9 +627,9 @@ impl Drop for Alone {
 #[test]
 fn the_pages_of_a_running_server_are_true() {
     let bank = Alone::start();
-    assert_eq!(bank.transfer(1, 4), Outcome::Committed);
+    assert_eq!(bank.transfer(1, 4), Outcome::Write(WriteOutcome::Committed));
     bank.until("/readyz", (200, "ok: leads in ballot "));
-    assert_eq!(bank.transfer(2, 99), Outcome::Aborted(Reason::InsufficientBalance));
+    assert_eq!(bank.transfer(2, 99), Outcome::Write(WriteOutcome::Aborted(Reason::InsufficientBalance)));
     bank.command(AdminCommand::Status);
     let (_, text) = get(bank.http.address(), "/metrics");
     let page = Scrape::parse(text.lines().map(|line| Ok(line.to_string()))).expect("a page of metrics");
@@ -653,6 +653,6 @@ fn the_pages_of_a_running_server_are_true() {
     bank.until("/readyz", (503, "failed: "));
     bank.until("/livez", (200, "ok: the loop turned "));
     bank.command(AdminCommand::Recover);
-    assert_eq!(bank.transfer(3, 1), Outcome::Committed);
+    assert_eq!(bank.transfer(3, 1), Outcome::Write(WriteOutcome::Committed));
     bank.until("/readyz", (200, "ok: leads in ballot "));
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::client::relay::Relay;
-use crate::two_phase::{Op, Outcome};
+use crate::coordinator::{ControlOutcome, Op, Outcome};
 
 /// Creates the directories of three servers, each the only one of its cluster.
 fn three_clusters() -> (TempDir, Topology) {
@@ -55,7 +55,7 @@ fn a_server_without_peers_tells_how_long_its_slots_take() {
     let mut cluster = ThreadFleet::start(topology, Settings::default(), data).expect("it starts");
     let relay = Relay::start(cluster.context()).expect("a thread");
     let reply = relay.ask(Op::Open, ADMIN_TIMEOUT).expect("an answer");
-    assert!(matches!(reply.outcome, Outcome::Opened(_)), "{:?}", reply.outcome);
+    assert!(matches!(reply.outcome, Outcome::Control(ControlOutcome::Opened(_))), "{:?}", reply.outcome);
     let Ok(AdminReport::Status(status)) = cluster.ask(NodeId(1), AdminCommand::Status) else {
         panic!("no status")
     };

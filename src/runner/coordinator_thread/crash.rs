@@ -3,8 +3,8 @@
 use crate::bank::command::{self, Command};
 use crate::base::config::Roster;
 use crate::base::types::{NodeId, ShardId, TxnId};
-use crate::two_phase::message::{ShardRequest, ShardResponse};
-use crate::two_phase::{Coordinator, OpAnswer};
+use crate::coordinator::message::{ShardRequest, ShardResponse};
+use crate::coordinator::{Coordinator, OpAnswer};
 
 /// Follows the requests of one row, to find the moment at which its coordinator dies.
 pub struct PlannedCrash {

@@ -14,13 +14,13 @@ use self::reporter::Reporter;
 use crate::base::clock::until;
 use crate::base::metrics::Latencies;
 use crate::base::types::{NodeId, Time, TxnId};
+use crate::coordinator::{
+    Coordinator, Input, Op, OpAnswer, Outcome, Output, PipelineId, PipelineMode, Retries, WriteOutcome,
+};
 use crate::net::connections::client_loop::{ClientThread, Poller};
 use crate::net::connections::coordinator_io::CoordinatorIo;
 use crate::net::connections::{ConnectionRole, Context, Received};
 use crate::runner::trace::{Actor, Recorder, TraceEventKind, TracePacket, coordinator_sends};
-use crate::two_phase::{
-    Coordinator, Input, Op, OpAnswer, Outcome, Output, PipelineId, PipelineMode, Retries,
-};
 
 /// The first tag for [`CoordinatorCommand::Op`], far above the tags of rows.
 const FIRST_OP_TAG: u64 = 1 << 63;
@@ -275,7 +275,7 @@ impl CoordinatorLoop {
         let Some(batch) = &mut self.batch else { return };
         batch.measurements.died_with = crash.id;
         if std::mem::take(&mut batch.left) > 0 {
-            let outcome = Outcome::Unknown;
+            let outcome = Outcome::Write(WriteOutcome::Unknown);
             let retries = Retries::default();
             self.emit(CoordinatorUpdate::RowAnswered { tag: crash.tag, outcome, latency: None, retries });
         }

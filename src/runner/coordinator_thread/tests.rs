@@ -9,8 +9,8 @@ use crate::bank::{BlockResult, TxnStatus};
 use crate::base::codec::{self, kind};
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{AccountId, Ballot, Session, ShardId, Slot, Transfer};
+use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::net::{Address, FrameReader, encode};
-use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 10 };
@@ -104,5 +104,5 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
         }
         turn();
     };
-    assert_eq!(outcome, Outcome::Committed);
+    assert_eq!(outcome, Outcome::Write(WriteOutcome::Committed));
 }

@@ -7,8 +7,8 @@ use super::recorder::Actor;
 use super::step::{Role, RowStep, TraceStep};
 use crate::base::config::Roster;
 use crate::base::types::{NodeId, ShardId, Time};
+use crate::coordinator::message::ShardResponse;
 use crate::paxos::Message;
-use crate::two_phase::message::ShardResponse;
 
 /// A period in which a server was down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

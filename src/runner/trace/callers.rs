@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::recorder::{Actor, TraceEvent, TraceEventKind, TracePacket};
 use crate::base::types::ClientId;
-use crate::two_phase::message::ShardRequest;
+use crate::coordinator::message::ShardRequest;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct TracedConnection {

@@ -9,7 +9,7 @@ use super::story::RowSubject;
 use crate::bank::command::Intent;
 use crate::base::config::{Scope, Topology};
 use crate::base::types::{ShardId, Time, Transfer};
-use crate::two_phase::{Op, Outcome};
+use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
 
 /// Returns all transactions and balance reads of numbered accounts in the order in which they
 /// began, in the format of `bank run --json`.
@@ -28,10 +28,13 @@ pub fn operations(topology: &Topology, record: &TraceRecording) -> Vec<(Value, R
         let Some(mut row) = described(topology, op) else { continue };
         row["n"] = json!(rows.len() + 1);
         let (outcome, reason) = match ends.get(&tag) {
-            Some((_, Outcome::Committed)) => ("committed", None),
-            Some((_, Outcome::Aborted(reason))) => ("aborted", Some(reason.name())),
-            Some((_, Outcome::NotReserved)) => ("aborted", Some("not-reserved")),
-            Some((_, Outcome::Balance(balance) | Outcome::FullBalance { balance, .. })) => {
+            Some((_, Outcome::Write(WriteOutcome::Committed))) => ("committed", None),
+            Some((_, outcome)) if let Some(reason) = outcome.reason() => ("aborted", Some(reason.name())),
+            Some((_, Outcome::Write(WriteOutcome::NotReserved))) => ("aborted", Some("not-reserved")),
+            Some((
+                _,
+                Outcome::Read(ReadOutcome::Balance(balance) | ReadOutcome::FullBalance { balance, .. }),
+            )) => {
                 row["balance"] = json!(balance);
                 ("ok", None)
             }
@@ -55,7 +58,7 @@ fn described(topology: &Topology, op: &Op) -> Option<Value> {
     let transfers = op.transfers();
     let key = match op {
         Op::Transfer(_) | Op::WithClientId { .. } | Op::Transaction { .. } => None,
-        Op::Keyed { key, intent, .. } => Some((key, intent)),
+        Op::Keyed { key, .. } | Op::Void { key, .. } | Op::Cancel { key, .. } => Some(key),
         Op::Read(account, _) => {
             return Some(json!({"kind": "balance", "account": account.0}));
         }
@@ -68,18 +71,22 @@ fn described(topology: &Topology, op: &Op) -> Option<Value> {
         Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => return None,
     };
     let fields = |t: &Transfer| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount});
-    let (kind, mut row) = match (key, transfers) {
-        (Some((_, Intent::Void)), [one, ..]) => ("void", json!({"from": one.from.0})),
-        (Some((_, Intent::Hold(_))), [one, ..]) => ("hold", fields(one)),
-        (Some((_, Intent::Post)), [one, ..]) => ("post", fields(one)),
+    let (kind, mut row) = match (op, transfers) {
+        (Op::Void { account, .. }, _) => ("void", json!({"from": account.0})),
+        // The rows of `bank run` have no kind for a cancellation.
+        (&Op::Cancel { account: from, .. }, _) => {
+            ("transfer", fields(&Transfer { from, to: from, amount: 0 }))
+        }
+        (Op::Keyed { intent: Intent::Hold(_), .. }, [one, ..]) => ("hold", fields(one)),
+        (Op::Keyed { intent: Intent::Post, .. }, [one, ..]) => ("post", fields(one)),
         (_, [one]) => ("transfer", fields(one)),
         _ => ("transaction", json!({"transfers": transfers.iter().map(fields).collect::<Vec<_>>()})),
     };
     row["kind"] = json!(kind);
-    if let Some((key, _)) = key {
+    if let Some(key) = key {
         row["key"] = json!(String::from_utf8_lossy(key));
     }
-    let accounts = transfers.iter().flat_map(|t| [t.from, t.to]);
+    let accounts = op.numbered_accounts();
     let homes: Option<BTreeSet<ShardId>> =
         accounts.map(|account| topology.placement().home_of(account)).collect();
     if let Some(homes) = homes {

@@ -9,10 +9,10 @@ use crossbeam::channel::{Receiver, Sender, unbounded};
 use crate::bank::Bank;
 use crate::bank::command::{self, Command, TxnRange};
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
+use crate::coordinator::message::{ShardRequest, ShardResponse};
+use crate::coordinator::{self, Coordinator, LinkEvent, Op, Outcome};
 use crate::paxos::{self, Message};
 use crate::shard;
-use crate::two_phase::message::{ShardRequest, ShardResponse};
-use crate::two_phase::{self, Coordinator, Op, Outcome};
 
 /// The number of events after which a recording ends.
 pub const MAX_EVENTS: usize = 200_000;
@@ -201,12 +201,12 @@ impl Recorder {
 }
 
 /// Converts an input of a coordinator into an event, if the page can show it.
-pub(crate) fn coordinator_input(at: Time, actor: Actor, input: &two_phase::Input) -> Option<TraceEvent> {
+pub(crate) fn coordinator_input(at: Time, actor: Actor, input: &coordinator::Input) -> Option<TraceEvent> {
     let what = match input {
-        two_phase::Input::Submit { tag, op } | two_phase::Input::Enqueue { tag, op, .. } => {
+        coordinator::Input::Submit { tag, op } | coordinator::Input::Enqueue { tag, op, .. } => {
             TraceEventKind::Submitted { tag: *tag, op: op.clone() }
         }
-        two_phase::Input::Response { from, response } => TraceEventKind::Received {
+        coordinator::Input::Link(LinkEvent::Response { from, response }) => TraceEventKind::Received {
             from: Actor::Server(*from),
             packet: TracePacket::Response(response.clone()),
         },

@@ -5,12 +5,12 @@ use std::io;
 
 use super::recorder::{Actor, Recorder, TraceEvent, TraceEventKind, TracePacket};
 use crate::base::types::{Ballot, ClientId, NodeId, Slot, Time};
+use crate::coordinator::LinkEvent;
+use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::paxos::{self, Message};
 use crate::shard::drive::{self, Ports};
 use crate::shard::witness::Testimony;
 use crate::shard::{self, Input, PeerMessage, Shard};
-use crate::two_phase;
-use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::wal::{CommitStats, StableLog};
 
 /// The recorder of one server, with the part of the server's state that it has already recorded.
@@ -118,7 +118,7 @@ impl<P: Ports, C: Fn(&P) -> Time> Tapped<'_, P, C> {
             Input::Request { client, request } => {
                 (Actor::Connection(*client), TracePacket::Request(request.clone()))
             }
-            Input::Remote(two_phase::Input::Response { from, response }) => {
+            Input::Remote(LinkEvent::Response { from, response }) => {
                 (Actor::Server(*from), TracePacket::Response(response.clone()))
             }
             _ => return,

@@ -2,8 +2,8 @@
 
 use super::recorder::Actor;
 use crate::base::types::{Ballot, Time, named_enum};
+use crate::coordinator::message::{ServerRefusal, ShardResponse};
 use crate::paxos::Message;
-use crate::two_phase::message::{ServerRefusal, ShardResponse};
 
 /// A message, or work inside one server or coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -14,10 +14,10 @@ use super::replay::{self, Purpose, ReplayedTxn, TxnEffect};
 use super::step::{Role, RowStep, TraceStep, ballot_of};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Time, TxnId};
+use crate::coordinator::message::ShardRequest;
+use crate::coordinator::{Op, Outcome};
 use crate::paxos::{self, Message};
 use crate::shard;
-use crate::two_phase::message::ShardRequest;
-use crate::two_phase::{Op, Outcome};
 
 /// The subject of a row of the page, which selects the steps that the row shows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -249,7 +249,7 @@ impl<'a> StoryBuilder<'a> {
             operation.ids.push(*id);
         }
         let read = if let Op::Read(account, _) = op { Some(*account) } else { None };
-        let accounts = op.transfers().iter().flat_map(|t| [t.from, t.to]).chain(read);
+        let accounts = op.numbered_accounts().chain(read);
         operation.shards.extend(accounts.filter_map(|account| self.topology.placement().home_of(account)));
     }
 
@@ -257,7 +257,7 @@ impl<'a> StoryBuilder<'a> {
     fn answered(&mut self, at: Time, actor: Actor, tag: u64, outcome: &Outcome) {
         let operation = self.operations.entry(tag).or_default();
         operation.answered = Some(at);
-        if *outcome == Outcome::Aborted(Reason::NoQuorum) {
+        if outcome.reason() == Some(Reason::NoQuorum) {
             let search = |shard: &ShardId| self.background.failed_search(actor, *shard);
             operation.failed_search = operation.shards.iter().flat_map(search).collect();
         }

@@ -16,11 +16,11 @@ use crate::bank::command::{Intent, Ttl};
 use crate::bank::{KeyAnswer, TxnStatus};
 use crate::base::config::{Limits, Locks, Timeouts, Topology};
 use crate::base::types::{AccountId, ClientId, NodeId, Reason, ShardId, Time, Transfer};
+use crate::coordinator::message::{self, ShardResponse};
+use crate::coordinator::{Detail, Op, Outcome, WriteOutcome};
 use crate::ledger::{Account, Amount, Limit, Request};
 use crate::sim::world::releases::Releases;
 use crate::sim::{self, Options, TraceSink, Weather, World};
-use crate::two_phase::message::{self, ShardResponse};
-use crate::two_phase::{Detail, Op, Outcome};
 use crate::wal::Retention;
 
 /// D1 has the accounts 1 to 4, and D2 the accounts 5 to 8.
@@ -206,7 +206,7 @@ fn balances_follow_reserved_money_until_its_time_is_over() {
         hold("b", (1, 5, 6)),
         keyed("b", (1, 5, 4), Intent::Post),
         hold("c", (1, 2, 2)),
-        keyed("c", (1, 1, 0), Intent::Void),
+        Op::Void { account: AccountId(1), key: b"c"[..].into() },
         keyed("d", (1, 2, 1), Intent::Hold(Ttl(1000))),
     ];
     let mut tags: Vec<u64> =
@@ -358,7 +358,7 @@ fn the_shards_finish_the_transfer_of_a_dead_coordinator_while_a_read_waits() {
 fn a_recording_holds_so_many_events_and_says_if_there_were_more() {
     let recorder = Recorder::default();
     let add = |at| {
-        let what = TraceEventKind::Answered { tag: at, outcome: Outcome::Committed };
+        let what = TraceEventKind::Answered { tag: at, outcome: Outcome::Write(WriteOutcome::Committed) };
         recorder.add_one(Time(at), Actor::Coordinator(1), what);
     };
     add(1);

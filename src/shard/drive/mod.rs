@@ -20,11 +20,11 @@ mod restart;
 use crate::bank::NewerRules;
 use crate::base::config::limits;
 use crate::base::types::{ClientId, NodeId, Origin, Record, Time};
+use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::paxos::disk_space::record_bytes;
 use crate::paxos::{self, Message};
 use crate::shard::witness::{DiskMark, Memory, Testimony, WitnessStart};
 use crate::shard::{self, Divergence, Input, Output, PeerMessage, Shard};
-use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::wal::{CensusStep, CommitStats, Disk, StableLog, Wal};
 
 pub(crate) use catch_up::VerifiedImage;

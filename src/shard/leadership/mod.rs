@@ -8,17 +8,16 @@ pub(crate) mod slow_leader;
 
 use crate::bank::command::TxnRange;
 use crate::base::types::{NodeId, Time};
+use crate::coordinator::RecoveryInput;
+use crate::coordinator::message::{ServerRefusal, ShardResponse};
 use crate::paxos::Standing;
 use crate::paxos::leadership_transfer::{
     STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS, STEP_DOWN_ON_REQUEST,
 };
-use crate::shard::hooks::Hooks;
 use crate::shard::leadership::learners::Readmissions;
 use crate::shard::numbered::key_clock::KeyClock;
 use crate::shard::recovery::session_expiry::SessionExpiry;
 use crate::shard::{Event, Output, Shard};
-use crate::two_phase;
-use crate::two_phase::message::{ServerRefusal, ShardResponse};
 
 /// A server's current leadership status, for the parts of the core that propose blocks of their
 /// own.
@@ -159,7 +158,7 @@ impl Shard {
         let withheld = self.reads.reset_drain();
         self.send_withheld_votes(now, withheld, out);
         self.session_expiry = SessionExpiry::default();
-        self.recovery_step(now, two_phase::Input::Abandon, out);
+        self.recovery_step(now, RecoveryInput::Abandon, out);
         if leading.is_some() {
             self.session_expiry =
                 SessionExpiry::begin(now, self.settings.shared_timeouts.session_idle, &self.bank);

@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use crate::bank::{Bank, command};
 use crate::base::config::rules::{Feature, Rules};
 use crate::base::types::{NodeId, Time};
+use crate::coordinator::{Recoverer, RecoveryInput};
 use crate::paxos::Replica;
 use crate::shard::proposing::requests::ProposalQueue;
 use crate::shard::settings::CoreSettings;
 use crate::shard::{Event, Output};
-use crate::two_phase::{self, Coordinator, Op};
 
 /// The levels that the servers of the cluster support, and the times of this server's proposals to
 /// change the rules.
@@ -96,10 +96,10 @@ impl RuleChanges {
         now: Time,
         bank: &Bank,
         replica: &Replica,
-        recoverer: &Coordinator,
+        recoverer: &Recoverer,
         settings: &CoreSettings,
         queue: &mut ProposalQueue,
-    ) -> Option<two_phase::Input> {
+    ) -> Option<RecoveryInput> {
         if !bank.rules().has(Feature::Transactions)
             || bank.sessions().issues_more()
             || !replica.phase1_decided()
@@ -121,7 +121,7 @@ impl RuleChanges {
             queue.push_own(bytes);
             None
         } else {
-            Some(two_phase::Input::Submit { tag: 0, op: Op::Confirm { anew: true } })
+            Some(RecoveryInput::AskLevels)
         }
     }
 }

@@ -12,12 +12,12 @@ use crate::bank::command;
 use crate::bank::named::{AccountRows, Ledger, OpenHolds};
 use crate::base::config::BucketMap;
 use crate::base::types::{ClientId, Time};
+use crate::coordinator::message::{QueryRound, QueryRoundAnswer};
 use crate::ledger::{Account, Query, Stamp, Subject, Unread};
 use crate::shard::EventChunk;
 use crate::shard::named::journal::JournalState;
 use crate::shard::proposing::requests::ProposalQueue;
 use crate::shard::reads::ReadView;
-use crate::two_phase::message::{QueryRound, QueryRoundAnswer};
 
 /// The maximum number of times per read timeout that a shard with full disks raises its time.
 const RAISES_PER_READ_TIMEOUT: u32 = 5;

@@ -13,11 +13,11 @@ use crate::bank::named::CopyStatus;
 use crate::base::config::Limits;
 use crate::base::patience::Patience;
 use crate::base::types::{NodeId, Time, Value};
+use crate::coordinator::LinkEvent;
+use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::shard::Output;
 use crate::shard::proposing::requests::ProposalQueue;
 use crate::shard::settings::CoreSettings;
-use crate::two_phase::Input;
-use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 /// The request number of all of the copier's requests. The recoverer shares the connections, and
 /// its request numbers begin at 1.
@@ -72,16 +72,24 @@ impl Copier {
     }
 
     /// Consumes an input from another cluster, or returns the input if the recoverer needs it.
-    pub(crate) fn receive(&mut self, now: Time, input: Input, settings: &CoreSettings) -> Option<Input> {
+    pub(crate) fn receive(
+        &mut self,
+        now: Time,
+        input: LinkEvent,
+        settings: &CoreSettings,
+    ) -> Option<LinkEvent> {
         let soon = now + settings.timeouts.heartbeat() / POLLS_PER_HEARTBEAT;
         match input {
-            Input::Connected(server) => _ = self.connected.insert(server),
-            Input::Disconnected(server) => {
+            LinkEvent::Connected(server) => _ = self.connected.insert(server),
+            LinkEvent::Disconnected(server) => {
                 self.connected.remove(&server);
                 self.give_up_on(server, soon);
             }
-            Input::Unsent { request: REQUEST_NUMBER, .. } => return None,
-            Input::Response { from, response: ShardResponse::Journal { position, bytes, boundary, .. } } => {
+            LinkEvent::Unsent { request: REQUEST_NUMBER, .. } => return None,
+            LinkEvent::Response {
+                from,
+                response: ShardResponse::Journal { position, bytes, boundary, .. },
+            } => {
                 self.boundary = boundary;
                 self.last_answer = Some(now);
                 self.patience.record_answer(now);
@@ -91,7 +99,10 @@ impl Copier {
                 self.received = Some((position, bytes));
                 return None;
             }
-            Input::Response { from, response: ShardResponse::Refused { request: REQUEST_NUMBER, .. } } => {
+            LinkEvent::Response {
+                from,
+                response: ShardResponse::Refused { request: REQUEST_NUMBER, .. },
+            } => {
                 self.patience.record_answer(now);
                 self.give_up_on(from, soon);
                 return None;
@@ -201,7 +212,7 @@ mod tests {
         settings.limits.batch_bytes = 1500;
         let bytes = Value::from_slice(&[1; 18_020]);
         let response = ShardResponse::Journal { request: REQUEST_NUMBER, position: 0, bytes, boundary: 0 };
-        let input = Input::Response { from: NodeId(1), response };
+        let input = LinkEvent::Response { from: NodeId(1), response };
         let demand = crate::shard::Input::Remote(input.clone()).space_demand(&settings.limits);
         let mut copier = Copier::default();
         let mut queue = ProposalQueue::default();
@@ -224,15 +235,15 @@ mod tests {
             let (to, ShardRequest::Journal { position, .. }) = out.remote.pop()? else { return None };
             Some((to.0, position))
         };
-        assert_eq!(turn(Input::Connected(NodeId(1))), Some((1, 0)));
+        assert_eq!(turn(LinkEvent::Connected(NodeId(1))), Some((1, 0)));
         let response = ShardResponse::Journal {
             request: REQUEST_NUMBER,
             position: 0,
             bytes: Value::from_slice(&[1; 9]),
             boundary: 9,
         };
-        assert_eq!(turn(Input::Response { from: NodeId(1), response }), None);
-        assert_eq!(turn(Input::Connected(NodeId(2))), Some((1, 9)));
-        assert_eq!(turn(Input::TurnEnd), Some((2, 0)));
+        assert_eq!(turn(LinkEvent::Response { from: NodeId(1), response }), None);
+        assert_eq!(turn(LinkEvent::Connected(NodeId(2))), Some((1, 9)));
+        assert_eq!(turn(LinkEvent::Connected(NodeId(2))), Some((2, 0)));
     }
 }

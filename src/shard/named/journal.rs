@@ -95,6 +95,8 @@ pub enum Notice {
     Blocked(String),
     /// A file of the journal's index is damaged. The text names it.
     IndexDamaged(String),
+    /// A message from the keeper of the peer `from` could not be decoded, and was dropped.
+    Undecodable { from: NodeId, why: String },
 }
 
 /// The core's requests to the keeper and to the reader of its journal.

@@ -1,13 +1,12 @@
 //! The parts of a server's core that only named accounts need: the newest events of the journal
 //! (their history), queries about that history, the wall clocks of the cluster, and the copying of
-//! the journal that starts a split. The core calls these parts through
-//! [`Hooks`](super::hooks::Hooks).
+//! the journal that starts a split. `turn.rs` connects these parts to a server's turn.
 
 pub(crate) mod books;
 pub(crate) mod copying;
-pub(super) mod hooks;
 pub(crate) mod journal;
 mod status;
+pub(super) mod turn;
 pub(crate) mod wall_clock;
 
 use crate::base::types::Incidental;

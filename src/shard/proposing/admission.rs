@@ -13,9 +13,9 @@ use crate::bank::numbered::transaction::validate;
 use crate::base::config::limits::VALUE_BYTES;
 use crate::base::config::{Roster, Topology};
 use crate::base::types::{ShardId, Transfer, Value};
+use crate::coordinator::message::ServerRefusal;
 use crate::shard::proposing::requests::ProposalQueue;
 use crate::shard::recovery::session_expiry::reserved_for_coordinators;
-use crate::two_phase::message::ServerRefusal;
 
 /// Returns the refusal of a request that no correct coordinator sends.
 pub(crate) fn malformed<T>(what: impl Display) -> Result<T, ServerRefusal> {

@@ -6,11 +6,10 @@ pub(crate) mod space;
 pub(crate) mod users;
 
 use crate::base::types::{Time, Value};
-use crate::shard::hooks::Hooks;
+use crate::coordinator::message::{ServerRefusal, ShardResponse};
 use crate::shard::proposing::admission::{Admission, free_client_sessions};
 use crate::shard::proposing::requests::{BatchBuilder, ProposedBatch, QueuedRequest, ResponseTarget};
 use crate::shard::{Output, Shard};
-use crate::two_phase::message::{ServerRefusal, ShardResponse};
 
 impl Shard {
     /// Queues blocks for a slot, unless they are malformed or the queue is full.

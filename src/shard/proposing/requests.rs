@@ -8,10 +8,10 @@ use crate::bank::Bank;
 use crate::bank::command::{self, KeyFinding, ShardTime};
 use crate::base::config::Limits;
 use crate::base::types::{ClientId, Slot, Time, Value};
+use crate::coordinator::message::{ServerRefusal, ShardResponse};
 use crate::paxos::Replica;
 use crate::shard::numbered::key_clock::have_reservations_ended;
 use crate::shard::numbered::key_limit::{admit_keys, keys_in_use};
-use crate::two_phase::message::{ServerRefusal, ShardResponse};
 
 /// The recipient of the response to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -21,7 +21,7 @@ pub(crate) enum ResponseTarget {
     Recoverer,
     /// The leader's key clock, which has proposed to advance the shard's time.
     Clock,
-    /// One of the leader's [hooks](crate::shard::hooks), which needs no response.
+    /// The leader's upkeep of named accounts, which needs no response.
     Upkeep,
     /// No recipient: the leader itself made the request, or its client has disconnected.
     Nobody,
@@ -183,7 +183,7 @@ impl ProposalQueue {
         true
     }
 
-    /// Queues a block of one of the leader's hooks, such as one that raises the shard's time or
+    /// Queues a block of the leader's own upkeep, such as one that raises the shard's time or
     /// forgets keys. Unlike the blocks of [`ProposalQueue::push_own`], it may be proposed while a
     /// slot is open, so it delays no other request.
     pub(crate) fn push_upkeep(&mut self, block: Vec<u8>) {

@@ -4,12 +4,11 @@ use crate::bank::command::{self, Command};
 use crate::base::config::Limits;
 use crate::base::config::limits::RECORD_BYTES;
 use crate::base::types::{Time, Value};
+use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::paxos::Replica;
 use crate::paxos::disk_space::record_bytes;
-use crate::shard::hooks::Hooks;
 use crate::shard::proposing::requests::{ProposalQueue, ResponseTarget};
 use crate::shard::{Input, Output, PeerMessage, Shard};
-use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 
 impl Input {
     /// Returns the maximum number of bytes that this input can make a server write.

@@ -31,12 +31,12 @@ use std::time::Duration;
 use crate::bank::command::{self, Command};
 use crate::bank::{AccountRef, Bank, SlotEffects};
 use crate::base::types::{ClientId, Time, TxnId, Value};
+use crate::coordinator::message::ShardResponse;
 use crate::shard::jitter::Jitter;
 use crate::shard::leadership::peer_timeouts::SharedTimeouts;
 use crate::shard::proposing::requests::ResponseTarget;
 use crate::shard::reads::lock_barrier::LaterLocks;
 use crate::shard::{Event, Output};
-use crate::two_phase::message::ShardResponse;
 
 /// The lower bound for the time limit of a drain, before doubling. It matters for shards that have
 /// not seen a transaction end yet.

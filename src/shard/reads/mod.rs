@@ -15,6 +15,8 @@ use crate::bank::command::{Command, ShardTime};
 use crate::bank::{AccountRef, Bank, SlotEffects, TxnStatus};
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ClientId, Reason, ShardId, Slot, Time, TxnId, Value};
+use crate::coordinator::Detail;
+use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::ledger::{Account, AccountInfo, Stamp, Unread};
 use crate::paxos::Replica;
 use crate::shard::jitter::Jitter;
@@ -27,8 +29,6 @@ use crate::shard::proposing::requests::{ProposalQueue, ResponseTarget};
 use crate::shard::reads::drain::{Drain, DrainConditions, ReadAccounts};
 use crate::shard::settings::CoreSettings;
 use crate::shard::{Event, Input, Output, Shard};
-use crate::two_phase::Detail;
-use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 
 /// A query that a leader answers from its state.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

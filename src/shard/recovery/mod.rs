@@ -1,6 +1,6 @@
 //! Recovery (T4): a leader finishes transactions that stay *in doubt*, that is, for which its shard
-//! has voted YES and received no outcome. The leader's *recoverer* is the same coordinator code
-//! that clients use.
+//! has voted YES and received no outcome. The leader's *recoverer* runs the same commit machine
+//! as a coordinator.
 
 pub(crate) mod in_doubt;
 pub(crate) mod session_expiry;
@@ -8,11 +8,11 @@ pub(crate) mod timers;
 
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Time};
-use crate::shard::hooks::Hooks;
+use crate::coordinator::{self, LinkEvent, RecoveryInput};
 use crate::shard::proposing::requests::ResponseTarget;
 use crate::shard::recovery::session_expiry::blocks_to_forget;
 use crate::shard::{Event, Output, Shard};
-use crate::two_phase;
+use crate::two_phase::Expiry;
 
 impl Shard {
     /// Pauses or resumes recovery. While it is paused, an expired timer is only restarted. Set
@@ -50,7 +50,11 @@ impl Shard {
             let uses_spans = self.bank.sessions().issues_more() || self.bank.added_clusters() > 0;
             let expired = uses_spans.then(|| self.bank.sessions().expired_around(session));
             let clusters = self.bank.joined_clusters();
-            self.recovery_step(now, two_phase::Input::Retire { session, live, expired, clusters }, out);
+            self.recovery_step(
+                now,
+                RecoveryInput::Expire(session, Expiry::new(clusters, expired, live)),
+                out,
+            );
         }
         // No other cluster knows these sessions, so the close is also valid for a cluster that is
         // about to join.
@@ -63,15 +67,15 @@ impl Shard {
     }
 
     /// Handles an input from the connections to other clusters.
-    pub(super) fn remote_input(&mut self, now: Time, input: two_phase::Input, out: &mut Output) {
+    pub(super) fn remote_input(&mut self, now: Time, input: LinkEvent, out: &mut Output) {
         if let Some(input) = self.take_remote(now, input) {
-            self.recovery_step(now, input, out);
+            self.recovery_step(now, input.into(), out);
         }
     }
 
     /// Steps the recoverer, and directly serves the requests that it sends to this server.
-    pub(super) fn recovery_step(&mut self, now: Time, input: two_phase::Input, out: &mut Output) {
-        let mut recoverer_output = two_phase::Output::default();
+    pub(super) fn recovery_step(&mut self, now: Time, input: RecoveryInput, out: &mut Output) {
+        let mut recoverer_output = coordinator::Output::default();
         self.recoverer.step(now, input, &mut recoverer_output);
         out.events.extend(recoverer_output.events.into_iter().map(Event::Recovery));
         // The recoverer reaches its own shard only through this server. Peers do not expect a

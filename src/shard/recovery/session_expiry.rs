@@ -28,9 +28,9 @@ use std::time::Duration;
 use crate::bank::{Bank, command};
 use crate::base::config::limits::RECOVERIES;
 use crate::base::types::{Session, Slot, Time, Value};
+use crate::coordinator::TOUCHES_PER_IDLE_TIMEOUT;
 use crate::paxos::Replica;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::two_phase::TOUCHES_PER_IDLE_TIMEOUT;
 
 /// If capacity is needed, an unused session expires after the idle timeout divided by this number:
 /// 9 s instead of ten minutes.

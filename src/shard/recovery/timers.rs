@@ -6,11 +6,12 @@ use std::time::Duration;
 use crate::bank::command::TxnRange;
 use crate::bank::{Bank, SlotEffects};
 use crate::base::types::Time;
+use crate::coordinator::RecoveryInput;
 use crate::shard::jitter::Jitter;
 use crate::shard::recovery::in_doubt::InDoubtTracker;
 use crate::shard::settings::CoreSettings;
 use crate::shard::{Event, Output};
-use crate::two_phase;
+use crate::two_phase::InDoubtTxn;
 
 /// A timer for each in-doubt YES vote of a leader.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -94,7 +95,7 @@ impl RecoveryTimers {
         settings: &CoreSettings,
         jitter: &mut Jitter,
         out: &mut Output,
-    ) -> Option<two_phase::Input> {
+    ) -> Option<RecoveryInput> {
         if self.is_paused {
             self.watch(now, range, settings, jitter);
             return None;
@@ -114,6 +115,6 @@ impl RecoveryTimers {
         let fingerprint = lock.fingerprint();
         out.events.push(Event::Recovering { id });
         self.watch(now, range, settings, jitter);
-        Some(two_phase::Input::Recover { id, fingerprint, participants, home: settings.shard })
+        Some(RecoveryInput::Recover(InDoubtTxn { id, fingerprint, participants, home: settings.shard }))
     }
 }

@@ -5,7 +5,6 @@ pub(crate) mod transfer;
 
 use crate::bank::Bank;
 use crate::base::types::{Slot, SnapshotInfo, Time};
-use crate::shard::hooks::Hooks;
 use crate::shard::{Event, Output, Shard};
 
 impl Shard {

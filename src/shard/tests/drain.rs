@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::bank::TxnStatus;
 use crate::base::config::Locks;
-use crate::two_phase::Detail;
+use crate::coordinator::Detail;
 
 const SESSION: Session = Session(2 << 48 | 1);
 

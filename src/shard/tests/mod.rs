@@ -19,12 +19,13 @@ use std::time::Duration;
 
 use super::*;
 use crate::bank::command::{self, TxnRange};
+use crate::coordinator::Detail;
 use crate::paxos::message::{Accepted, Heartbeat, HeartbeatReply, PreVoteReply, Promise};
 use crate::paxos::{DurableState, Message};
-use crate::two_phase::Detail;
 
 use crate::base::types::{AccountId, ClientId, Incarnation, Reason, Session, ShardId, Transfer, TxnId};
-use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
+use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
+use crate::two_phase::InDoubtTxn;
 
 const DISK: Incarnation = Incarnation(0);
 const S1: NodeId = NodeId(1);
@@ -349,7 +350,7 @@ fn a_deposed_leader_abandons_its_recoveries() {
     let out = turn(&mut shard, now, from_s2(Message::Heartbeat(heartbeat)));
     assert!(!shard.replica().is_leader());
     assert!(
-        out.events.contains(&Event::Recovery(two_phase::CoordinatorEvent::RecoveryDropped { id })),
+        out.events.contains(&Event::Recovery(coordinator::CoordinatorEvent::RecoveryDropped { id })),
         "{:?}",
         out.events
     );
@@ -367,11 +368,13 @@ fn a_recoverer_connects_to_no_peer() {
     let one = ShardId(1);
     let two = ShardId(2);
     for (home, connects) in [(two, vec![]), (one, vec![NodeId(4), NodeId(5), NodeId(6)])] {
-        let recover = two_phase::Input::Recover { id, fingerprint: None, participants: vec![one, two], home };
-        let mut out = turn(&mut shard, now, Input::Remote(recover));
+        let txn = InDoubtTxn { id, fingerprint: None, participants: vec![one, two], home };
+        let mut out = Output::default();
+        for input in [RecoveryInput::Recover(txn), RecoveryInput::TurnEnd, RecoveryInput::Abandon] {
+            shard.recovery_step(now, input, &mut out);
+        }
         out.connect.sort_unstable();
         assert_eq!(out.connect, connects);
-        turn(&mut shard, now, Input::Remote(two_phase::Input::Abandon));
     }
 }
 

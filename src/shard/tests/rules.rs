@@ -79,15 +79,15 @@ fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
         now = now + shard.settings.timeouts.unreachable() * 8;
         let out = turn(&mut shard, now, Input::Timer { random: 1 });
         assert_eq!(out.connect, [S2], "the leader of the other shard");
-        turn(&mut shard, now, Input::Remote(two_phase::Input::Connected(S2)));
+        turn(&mut shard, now, Input::Remote(LinkEvent::Connected(S2)));
         // The recoverer numbers its requests, and a leader may answer any of them.
         let ballot = Ballot::new(1, S2);
         let decided = Slot(1);
         for request in 1..20 {
             let response = ShardResponse::Leading { request, ballot, decided, level, cuts: Vec::new() };
-            turn(&mut shard, now, Input::Remote(two_phase::Input::Response { from: S2, response }));
+            turn(&mut shard, now, Input::Remote(LinkEvent::Response { from: S2, response }));
         }
-        turn(&mut shard, now, Input::Remote(two_phase::Input::Disconnected(S2)));
+        turn(&mut shard, now, Input::Remote(LinkEvent::Disconnected(S2)));
         assert_eq!(shard.bank().sessions().issues_more(), level > 0);
     }
     assert_eq!(shard.bank().sessions().capacity(), limits::MORE_SESSIONS);

@@ -1,9 +1,9 @@
 //! Tests the wall time in a leader's slots (L4), and answers that wait for a settled account (L6).
 
 use super::*;
+use crate::coordinator::message::QueryRound;
 use crate::ledger::{self, Account, Amount, Limit, Query, Stamp, Unread};
 use crate::paxos::message::Prepare;
-use crate::two_phase::message::QueryRound;
 
 const S3: NodeId = NodeId(3);
 const SECOND: u64 = 1_000_000_000;

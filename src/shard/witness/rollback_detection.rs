@@ -17,11 +17,11 @@ use std::fmt;
 
 use crate::base::config::BucketMap;
 use crate::base::types::{Ballot, NodeId, ShardId, Slot, Time};
+use crate::coordinator::message::ServerRefusal;
 use crate::paxos::{Replica, Standing};
 use crate::shard::settings::CoreSettings;
 use crate::shard::witness::{RollbackCondition, Testimony, Witness};
 use crate::shard::{Event, Output, PeerMessage};
-use crate::two_phase::message::ServerRefusal;
 
 /// The maximum number of messages that are deferred while a server is suspended.
 const MAX_DEFERRED_MESSAGES: usize = 32;

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::predictor::Predictor;
 use crate::base::config::rules::Feature;
+use crate::coordinator::{Op, Outcome, PipelineMode, ReadOutcome, WriteOutcome};
 use crate::ledger::Account;
 use crate::sim::coverage::Seen;
 use crate::sim::serializability::ledger::AppliedEvent;
 use crate::sim::world::World;
 use crate::sim::world::clients::SubmittedOp;
-use crate::two_phase::{Op, Outcome, PipelineMode};
 
 /// The events of each submission, by the memo that identifies the submission.
 type EventsByMemo<'a> = BTreeMap<&'a str, Vec<&'a AppliedEvent>>;
@@ -45,7 +45,7 @@ impl World {
             }
         }
         for (_, submission) in self.all_submissions() {
-            if let (Op::Account(account), Some(Outcome::Account(info))) =
+            if let (Op::Account(account), Some(Outcome::Read(ReadOutcome::Account(info)))) =
                 (&submission.op, definite(submission))
             {
                 let has_had = balances.get(account).is_none_or(|all| all.contains(&info.balance));
@@ -65,7 +65,7 @@ fn events_of<'a>(submission: &SubmittedOp, events: &'a EventsByMemo<'_>) -> &'a 
 
 /// Returns the first answer to an operation, unless that answer is *unknown*.
 pub(super) fn definite(submission: &SubmittedOp) -> Option<&Outcome> {
-    submission.outcomes.first().filter(|outcome| **outcome != Outcome::Unknown)
+    submission.outcomes.first().filter(|outcome| !outcome.is_unknown())
 }
 
 /// Checks that on each account, no transaction gets its YES before an earlier transaction of the
@@ -89,7 +89,7 @@ fn check_order(pipeline: &[&SubmittedOp], events: &EventsByMemo<'_>, has_guards:
                         earlier.request
                     );
                 }
-                if submission.outcomes.first() != Some(&Outcome::Unknown) {
+                if submission.outcomes.first() != Some(&Outcome::Write(WriteOutcome::Unknown)) {
                     last.insert(account, event);
                 }
             }
@@ -100,8 +100,9 @@ fn check_order(pipeline: &[&SubmittedOp], events: &EventsByMemo<'_>, has_guards:
 /// Checks that nothing in the pipeline takes effect from its first refused request on (O4).
 fn check_stop(pipeline: &[&SubmittedOp], events: &EventsByMemo<'_>) {
     let has_failed = |submission: &SubmittedOp| {
-        definite(submission)
-            .is_some_and(|outcome| !matches!(outcome, Outcome::Stamped(_) | Outcome::Repeated(_)))
+        definite(submission).is_some_and(|outcome| {
+            !matches!(outcome, Outcome::Write(WriteOutcome::Stamped(_) | WriteOutcome::Repeated(_)))
+        })
     };
     for submission in pipeline.iter().skip_while(|submission| !has_failed(submission)) {
         assert!(

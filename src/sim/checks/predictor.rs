@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::pipelines::definite;
 use crate::base::types::{AccountId, Reason, Transfer};
+use crate::coordinator::{Op, Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::ledger::{Account, Amount, Cause, Limit, NamedTransfer, Request};
 use crate::sim::serializability::ledger::{ModelAnswer, NamedAccountsModel};
 use crate::sim::world::clients::{SubmittedOp, WithKey};
-use crate::two_phase::{Op, Outcome};
 
 /// Runs the operations of one client on the sequential model, in their order.
 #[derive(Default)]
@@ -50,13 +50,13 @@ impl Predictor {
     /// opposed to another one with its key, has or may have taken effect.
     pub(crate) fn check(&mut self, submission: &SubmittedOp, has_effect: bool) -> bool {
         match (&submission.op, definite(submission)) {
-            (Op::Account(account), Some(Outcome::Account(info))) => {
+            (Op::Account(account), Some(Outcome::Read(ReadOutcome::Account(info)))) => {
                 self.check_balance(account, Some(info.balance))
             }
-            (Op::Account(account), Some(Outcome::Aborted(Reason::UnknownAccount))) => {
+            (Op::Account(account), Some(Outcome::Unserved(Unserved::Refused(Reason::UnknownAccount)))) => {
                 self.check_balance(account, None)
             }
-            (Op::Read(account, _), Some(Outcome::Balance(balance))) => {
+            (Op::Read(account, _), Some(Outcome::Read(ReadOutcome::Balance(balance)))) => {
                 self.check_balance(&as_named(*account), Some(i128::from(*balance)))
             }
             (Op::Ledger { request, .. }, outcome) => self.check_write(&request.decode(), outcome, has_effect),
@@ -90,23 +90,27 @@ impl Predictor {
             return false;
         }
         let possible: &[ModelAnswer] = match outcome {
-            Some(Outcome::Stamped(_) | Outcome::Repeated(_)) if has_effect => &[ModelAnswer::New],
-            Some(Outcome::Stamped(_) | Outcome::Repeated(_)) => &[ModelAnswer::Repeated],
+            Some(Outcome::Write(WriteOutcome::Stamped(_) | WriteOutcome::Repeated(_))) if has_effect => {
+                &[ModelAnswer::New]
+            }
+            Some(Outcome::Write(WriteOutcome::Stamped(_) | WriteOutcome::Repeated(_))) => {
+                &[ModelAnswer::Repeated]
+            }
             // With numbered accounts, a retry gets the same answer as the first attempt.
-            Some(Outcome::Committed) => &[ModelAnswer::New, ModelAnswer::Repeated],
+            Some(Outcome::Write(WriteOutcome::Committed)) => &[ModelAnswer::New, ModelAnswer::Repeated],
             // A request that finds its work done leaves its own key unused (L10). If that answer is
             // lost, the retry may follow a later `CANCEL` of the key, whose existence the verdict
             // checks.
-            Some(Outcome::Declined(decline))
+            Some(Outcome::Write(WriteOutcome::Declined(decline)))
                 if decline.cause == Cause::Cancelled
                     && !request.kind.pays()
                     && !request.labels.request_key().is_empty() =>
             {
                 &[ModelAnswer::Declined, ModelAnswer::Repeated]
             }
-            Some(Outcome::Declined(_) | Outcome::Aborted(Reason::InsufficientBalance)) => {
-                &[ModelAnswer::Declined]
-            }
+            Some(Outcome::Write(
+                WriteOutcome::Declined(_) | WriteOutcome::Aborted(Reason::InsufficientBalance),
+            )) => &[ModelAnswer::Declined],
             _ => return false,
         };
         let expected = self.model.execute(request);

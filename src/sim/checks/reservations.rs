@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bank::command::Intent;
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, KeyText, Transfer};
+use crate::coordinator::Op;
 use crate::sim::serializability::{Call, Operation, Reply};
-use crate::sim::world::clients::{SubmittedOp, accounts_of};
-use crate::two_phase::Op;
+use crate::sim::world::clients::{SubmittedOp, WithKey, accounts_of};
 
 /// The extra account of one reservation, the reserved transfer, and the logical time at which a
 /// client first requested it.
@@ -68,15 +68,15 @@ impl ReservationAccounts {
 
     /// Translates a request with a key into transfers. Returns `None` for a cancellation, and for a
     /// post or void whose reservation nobody has requested.
-    pub(crate) fn call(&self, key: &KeyText, transfers: &[Transfer], intent: Intent) -> Option<Call> {
-        let transfer = transfers[0];
-        let reserved = || self.all.get(&(transfer.from, key.clone()));
+    pub(crate) fn call(&self, WithKey { account, key, transfers, intent }: WithKey<'_>) -> Option<Call> {
+        let reserved = || self.all.get(&(account, key.clone()));
         Some(match intent {
             Intent::Pay => Call::Transaction(transfers.into()),
-            Intent::Hold(_) => Call::Transfer(Transfer { to: reserved()?.account, ..transfer }),
+            Intent::Hold(_) => Call::Transfer(Transfer { to: reserved()?.account, ..transfers[0] }),
             Intent::Cancel => return None,
             Intent::Void => Call::Transfer(reserved()?.refund()),
             Intent::Post => {
+                let transfer = transfers[0];
                 let Reserved { account, transfer: held, .. } = *reserved()?;
                 let spent = Transfer { from: account, ..transfer };
                 let rest = Transfer { from: account, to: held.from, amount: held.amount - transfer.amount };
@@ -91,8 +91,8 @@ impl ReservationAccounts {
     /// returned. The reservation may have expired before the client's request, and the bank gives
     /// the same answer in that case.
     pub(crate) fn released_since(&self, op: &Op) -> Option<u64> {
-        let Op::Keyed { owner: None, key, transfers, intent: Intent::Void } = op else { return None };
-        self.all.get(&(transfers[0].from, key.clone())).map(|reserved| reserved.invoked)
+        let Op::Void { account, key } = op else { return None };
+        self.all.get(&(*account, key.clone())).map(|reserved| reserved.invoked)
     }
 
     /// Returns the transfers that no client requests: those into the sink, and the possible expiry

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::TxnStatus;
 use crate::bank::command::SessionSpan;
+use crate::bank::participant::ShardSessions;
 use crate::base::types::{Session, ShardId, TxnId};
 use crate::sim::coverage::{Coverage, Seen};
 
@@ -13,6 +14,8 @@ use crate::sim::coverage::{Coverage, Seen};
 #[derive(Default)]
 pub(crate) struct SessionHistory {
     opened: BTreeSet<Session>,
+    /// The last session of each span that was reported as expired.
+    span_ends: BTreeSet<Session>,
     /// The sessions that were opened for client-chosen ids.
     for_client_ids: BTreeSet<Session>,
     closed: BTreeSet<(ShardId, Session)>,
@@ -65,13 +68,18 @@ impl SessionHistory {
     }
 
     /// Checks the range of sessions around the expiring `session` that its issuer reports as
-    /// expired.
-    pub(crate) fn check_expired_span(&self, session: Session, span: Option<SessionSpan>) {
+    /// expired. The range may end with numbers that the issuer has skipped.
+    pub(crate) fn check_expired_span(
+        &mut self,
+        session: Session,
+        span: Option<SessionSpan>,
+        of_issuer: &ShardSessions,
+    ) {
         let Some(SessionSpan { first, last }) = span else { return };
         let issuer = session.shard();
         let [first, last] = [first, last].map(|number| Session::new(issuer, number));
-        let mut later = self.opened.range(last..=Session::new(issuer, Session::MAX_NUMBER));
-        assert!(later.next().is_some(), "T7: {issuer} takes {last} for expired, which it may still open");
+        self.span_ends.insert(last);
+        assert!(of_issuer.has_opened(last), "T7: {issuer} takes {last} for expired, which it may still open");
         for &other in self.opened.range(first..=last).filter(|other| **other != session) {
             assert!(self.is_expired(issuer, other), "T7: {issuer} takes {other} for expired, which it knows");
         }
@@ -89,6 +97,9 @@ impl SessionHistory {
     /// Records a new session. `has_client_ids` says that it is for client-chosen ids.
     pub(crate) fn opened(&mut self, session: Session, has_client_ids: bool) {
         assert!(self.opened.insert(session), "T7: {session} was issued twice");
+        let mut later_ends =
+            self.span_ends.range(session..=Session::new(session.shard(), Session::MAX_NUMBER));
+        assert!(later_ends.next().is_none(), "T7: {session} was issued after it was taken for expired");
         if has_client_ids {
             self.for_client_ids.insert(session);
         }

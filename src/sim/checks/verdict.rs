@@ -6,13 +6,13 @@ use std::collections::HashMap;
 use crate::bank::command::Intent;
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, KeyText, Reason, TxnId};
+use crate::coordinator::{Op, Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::ledger::Request;
 use crate::sim::checks::reservations::ReservationAccounts;
 use crate::sim::serializability::ledger::{self, AnsweredQuery, AnsweredRead, Transcript, Write};
 use crate::sim::serializability::{self, Call, Failure, Operation, Reply};
 use crate::sim::world::World;
 use crate::sim::world::clients::{SubmittedOp, WithKey};
-use crate::two_phase::{Op, Outcome};
 
 /// The number of steps that the search for a serial order may take in one run. Nearly all runs need
 /// far fewer.
@@ -34,11 +34,13 @@ fn operation(client: u32, submitted: &SubmittedOp, reservations: &ReservationAcc
         Op::Read(account, _) => Call::Read(*account),
         // A refused request with an idempotency key is an operation of its own. `joint_operation`
         // handles the other requests with keys.
-        Op::Keyed { key, transfers, intent, .. } if submitted.was_refused() => {
-            reservations.call(key, transfers, *intent)?
-        }
+        op if submitted.was_refused() => reservations.call(WithKey::of(op)?)?,
         // `joint_operation` handles the transactions with client-chosen ids or with keys.
-        Op::WithClientId { .. } | Op::Transaction { .. } | Op::Keyed { .. } => {
+        Op::WithClientId { .. }
+        | Op::Transaction { .. }
+        | Op::Keyed { .. }
+        | Op::Void { .. }
+        | Op::Cancel { .. } => {
             return None;
         }
         Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => return None,
@@ -50,12 +52,12 @@ fn operation(client: u32, submitted: &SubmittedOp, reservations: &ReservationAcc
         | Op::AwaitIdle => return None,
     };
     let reply = match submitted.outcomes.last() {
-        Some(Outcome::Committed) => Some(Reply::Committed),
-        Some(Outcome::Aborted(reason)) => Some(aborted(*reason)),
-        Some(Outcome::Unsupported | Outcome::KeysFull | Outcome::NotReserved) => {
-            Some(Reply::Aborted(Reason::NoQuorum))
-        }
-        Some(Outcome::Balance(balance) | Outcome::FullBalance { balance, .. }) => {
+        Some(Outcome::Write(WriteOutcome::Committed)) => Some(Reply::Committed),
+        Some(outcome) if let Some(reason) = outcome.reason() => Some(aborted(reason)),
+        Some(Outcome::Write(
+            WriteOutcome::Unsupported | WriteOutcome::KeysFull | WriteOutcome::NotReserved,
+        )) => Some(Reply::Aborted(Reason::NoQuorum)),
+        Some(Outcome::Read(ReadOutcome::Balance(balance) | ReadOutcome::FullBalance { balance, .. })) => {
             Some(Reply::Balance(*balance))
         }
         _ => None,
@@ -82,11 +84,8 @@ fn joint_call(submitted: &SubmittedOp, reservations: &ReservationAccounts) -> Op
             if submitted.was_refused() {
                 return None;
             }
-            let WithKey { account, key, transfers, intent } = WithKey::of(op)?;
-            Some((
-                OperationKey::Key(account, key.clone(), intent),
-                reservations.call(key, transfers, intent)?,
-            ))
+            let keyed @ WithKey { account, key, intent, .. } = WithKey::of(op)?;
+            Some((OperationKey::Key(account, key.clone(), intent), reservations.call(keyed)?))
         }
     }
 }
@@ -102,9 +101,11 @@ fn joint_operation(
     let (client, first) = submitted.iter().min_by_key(|(_, submitted)| submitted.invoked)?;
     let final_reply = |submitted: &SubmittedOp| {
         let reply = match submitted.outcomes.last()? {
-            Outcome::Committed => Reply::Committed,
-            Outcome::Aborted(reason) => aborted(*reason),
-            Outcome::Closed | Outcome::SessionFull => Reply::Aborted(Reason::NoQuorum),
+            Outcome::Write(WriteOutcome::Committed) => Reply::Committed,
+            Outcome::Write(WriteOutcome::Aborted(reason)) => aborted(*reason),
+            Outcome::Write(WriteOutcome::Closed | WriteOutcome::SessionFull) => {
+                Reply::Aborted(Reason::NoQuorum)
+            }
             _ => return None,
         };
         Some((submitted.answered?, reply))
@@ -123,13 +124,13 @@ fn named_write(submitted: &SubmittedOp) -> Option<Write> {
     let Op::Ledger { request, .. } = &submitted.op else { return None };
     let request = request.decode();
     let reply = match submitted.outcomes.last() {
-        None | Some(Outcome::Unknown) => None,
-        Some(Outcome::Stamped(stamp)) => Some(ledger::WriteReply::Executed(*stamp)),
-        Some(Outcome::Repeated(stamp)) => Some(ledger::WriteReply::Stamped(*stamp)),
-        Some(Outcome::Declined(decline)) => Some(ledger::WriteReply::Declined(*decline)),
-        Some(Outcome::Aborted(_)) => Some(ledger::WriteReply::Aborted),
-        Some(Outcome::Unsupported) => Some(ledger::WriteReply::Unsupported),
-        Some(Outcome::Skipped) => Some(ledger::WriteReply::Unsent),
+        None | Some(Outcome::Write(WriteOutcome::Unknown)) => None,
+        Some(Outcome::Write(WriteOutcome::Stamped(stamp))) => Some(ledger::WriteReply::Executed(*stamp)),
+        Some(Outcome::Write(WriteOutcome::Repeated(stamp))) => Some(ledger::WriteReply::Stamped(*stamp)),
+        Some(Outcome::Write(WriteOutcome::Declined(decline))) => Some(ledger::WriteReply::Declined(*decline)),
+        Some(Outcome::Write(WriteOutcome::Aborted(_))) => Some(ledger::WriteReply::Aborted),
+        Some(Outcome::Write(WriteOutcome::Unsupported)) => Some(ledger::WriteReply::Unsupported),
+        Some(Outcome::Write(WriteOutcome::Skipped)) => Some(ledger::WriteReply::Unsent),
         Some(other) => panic!("T3: {other:?} is no answer to {request}"),
     };
     Some(Write { request, invoked: submitted.invoked, replied: submitted.answered.zip(reply) })
@@ -139,8 +140,8 @@ fn named_write(submitted: &SubmittedOp) -> Option<Write> {
 fn named_read(submitted: &SubmittedOp) -> Option<AnsweredRead> {
     let Op::Account(account) = &submitted.op else { return None };
     let info = match submitted.outcomes.last()? {
-        Outcome::Account(info) => Some((**info).clone()),
-        Outcome::Aborted(Reason::UnknownAccount) => None,
+        Outcome::Read(ReadOutcome::Account(info)) => Some((**info).clone()),
+        Outcome::Unserved(Unserved::Refused(Reason::UnknownAccount)) => None,
         _ => return None,
     };
     Some(AnsweredRead {
@@ -153,7 +154,9 @@ fn named_read(submitted: &SubmittedOp) -> Option<AnsweredRead> {
 
 /// Returns a query about the past, if it was answered.
 fn answered_query(submitted: &SubmittedOp) -> Option<AnsweredQuery> {
-    let (Op::Query(query), Outcome::Read(answer)) = (&submitted.op, submitted.outcomes.last()?) else {
+    let (Op::Query(query), Outcome::Read(ReadOutcome::Query(answer))) =
+        (&submitted.op, submitted.outcomes.last()?)
+    else {
         return None;
     };
     Some(AnsweredQuery { query: (**query).clone(), invoked: submitted.invoked, answer: (**answer).clone() })

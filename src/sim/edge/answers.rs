@@ -2,9 +2,9 @@
 
 use super::steps::CustomerStep;
 use crate::base::types::Reason;
+use crate::coordinator::{Outcome, WriteOutcome};
 use crate::gateway::failure::{Code, Failure};
 use crate::ledger::{Account, Cause, Decline, Mention, Request, Stamp};
-use crate::two_phase::Outcome;
 
 /// The answer that a customer has received for one step.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,17 +17,20 @@ pub(super) enum CustomerAnswer {
 }
 
 impl CustomerAnswer {
-    pub(super) const UNKNOWN: CustomerAnswer = CustomerAnswer::Outcome(Outcome::Unknown);
+    pub(super) const UNKNOWN: CustomerAnswer = CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Unknown));
     /// The request had no effect, and the bank may not even have checked its idempotency key.
-    pub(super) const NOT_DONE: CustomerAnswer = CustomerAnswer::Outcome(Outcome::Skipped);
+    pub(super) const NOT_DONE: CustomerAnswer =
+        CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Skipped));
 
     pub(super) const ABOVE_HOLD: CustomerAnswer =
-        CustomerAnswer::Outcome(Outcome::Declined(Decline::ABOVE_HOLD));
+        CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Declined(Decline::ABOVE_HOLD)));
 
     /// The stamp of a write that has taken effect in order.
     pub(super) fn stamp(&self) -> Option<Stamp> {
         match self {
-            CustomerAnswer::Outcome(Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => Some(*stamp),
+            CustomerAnswer::Outcome(Outcome::Write(
+                WriteOutcome::Stamped(stamp) | WriteOutcome::Repeated(stamp),
+            )) => Some(*stamp),
             _ => None,
         }
     }
@@ -43,7 +46,7 @@ impl CustomerAnswer {
         let mention = mentions.find(|mention| is_blamed(request.account_at(*mention)));
         let mention =
             mention.unwrap_or_else(|| panic!("T8: {request} was refused as {cause} for another account"));
-        CustomerAnswer::Outcome(Outcome::Declined(Decline { cause, mention }))
+        CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Declined(Decline { cause, mention })))
     }
 
     /// Converts an error of RESP or HTTP. For named accounts, the message of a refusal begins with
@@ -61,7 +64,7 @@ impl CustomerAnswer {
             (_, Code::Err, _) if message == Failure::Unsupported.to_string() => CustomerAnswer::NOT_DONE,
             (CustomerStep::Write(_), Code::AboveHold, _) => CustomerAnswer::ABOVE_HOLD,
             (CustomerStep::Write(_), Code::IdReused, _) => {
-                CustomerAnswer::Outcome(Outcome::Declined(Cause::KeyReused.into()))
+                CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Declined(Cause::KeyReused.into())))
             }
             (CustomerStep::Write(request), _, Some(cause)) => {
                 CustomerAnswer::declined(request, cause, |account| {
@@ -69,7 +72,7 @@ impl CustomerAnswer {
                 })
             }
             (CustomerStep::Numbered(_), Code::Insufficient, _) => {
-                CustomerAnswer::Outcome(Outcome::Aborted(Reason::InsufficientBalance))
+                CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Aborted(Reason::InsufficientBalance)))
             }
             _ => panic!("T8: {step:?} was told {code} {message}"),
         }

@@ -20,6 +20,7 @@ use super::wires::Wires;
 use super::{GatewayClient, http};
 use crate::base::types::Time;
 use crate::client::Bank;
+use crate::coordinator::{Op, Outcome, PipelineId, PipelineMode, WriteOutcome};
 use crate::ledger::{Cause, Decline, Request, Stamp};
 use crate::ledger::{Kind, PostKey};
 use crate::sim::checks::predictor::Predictor;
@@ -27,7 +28,6 @@ use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
 use crate::sim::world::clients::SubmittedOp;
-use crate::two_phase::{Op, Outcome, PipelineId, PipelineMode};
 
 pub(super) const MAX_CUSTOMERS: u64 = 24;
 /// The number of numbered accounts of each customer.
@@ -242,7 +242,7 @@ impl Customer {
                 // request's successor.
                 (
                     CustomerProtocol::Library(Calls::InOrder),
-                    &CustomerAnswer::Outcome(Outcome::Stamped(stamp)),
+                    &CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Stamped(stamp))),
                 ) => {
                     let mut successors =
                         self.history[index..].iter().take_while(|later| later.interval == answered.interval);
@@ -256,7 +256,10 @@ impl Customer {
                 // `NotReserved` even if its key is cancelled.
                 (
                     CustomerProtocol::Http,
-                    CustomerAnswer::Outcome(Outcome::Declined(Decline { cause: Cause::NotReserved, .. })),
+                    CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Declined(Decline {
+                        cause: Cause::NotReserved,
+                        ..
+                    }))),
                 ) => {
                     let key = |one: &Answered| {
                         one.request().map(|request| (request.account.clone(), request.key.clone()))
@@ -297,13 +300,13 @@ impl Customer {
                 matches!(&step, CustomerStep::Write(request) if effects.contains_key(&request.memo));
             // Only HTTP marks every retry.
             let stamped = |stamp| match has_effect || self.protocol == CustomerProtocol::Http {
-                true => Outcome::Stamped(stamp),
-                false => Outcome::Repeated(stamp),
+                true => Outcome::Write(WriteOutcome::Stamped(stamp)),
+                false => Outcome::Write(WriteOutcome::Repeated(stamp)),
             };
             let outcomes = match answer {
-                CustomerAnswer::Outcome(Outcome::Stamped(stamp)) => vec![stamped(stamp)],
+                CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Stamped(stamp))) => vec![stamped(stamp)],
                 CustomerAnswer::Outcome(outcome) => vec![outcome],
-                CustomerAnswer::Late(stamp) => vec![Outcome::Unknown, stamped(stamp)],
+                CustomerAnswer::Late(stamp) => vec![Outcome::Write(WriteOutcome::Unknown), stamped(stamp)],
                 CustomerAnswer::Numbers(numbers) => {
                     let CustomerStep::Read(read) = step else { unreachable!("only a read gets numbers") };
                     if let Some(expected) = read.expected(&predictor, &self.generator.accounts) {
@@ -316,14 +319,16 @@ impl Customer {
                     continue;
                 }
             };
-            let is_unknown = outcomes == [Outcome::Unknown];
+            let is_unknown = outcomes == [Outcome::Write(WriteOutcome::Unknown)];
             let (op, has_effect, situation) = match step {
                 CustomerStep::Read(_) => continue,
-                CustomerStep::Numbered(_) if outcomes == [Outcome::Skipped] => continue,
+                CustomerStep::Numbered(_) if outcomes == [Outcome::Write(WriteOutcome::Skipped)] => continue,
                 // No event records whether a transaction of numbered accounts has taken effect.
-                CustomerStep::Numbered(op) => {
-                    (op, !matches!(outcomes[0], Outcome::Aborted(_)), Seen::PredictedNumbered)
-                }
+                CustomerStep::Numbered(op) => (
+                    op,
+                    !matches!(outcomes[0], Outcome::Write(WriteOutcome::Aborted(_))),
+                    Seen::PredictedNumbered,
+                ),
                 CustomerStep::Write(request) => {
                     world.coverage.see_if(is_unknown && has_effect, Seen::UnknownTookEffect);
                     let situation = match request.kind {

@@ -5,6 +5,8 @@ use super::GatewayClient;
 use super::wires::{ToGateway, Wires};
 use crate::base::config::Settings;
 use crate::base::types::{NodeId, Time};
+use crate::coordinator::message::ShardRequest;
+use crate::coordinator::{Coordinator, LinkEvent};
 use crate::gateway::api::decoder::{Decoded, Decoder};
 use crate::gateway::resp;
 use crate::gateway::server::{Budget, Gateway};
@@ -14,8 +16,6 @@ use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::network::Endpoint;
 use crate::sim::world::{SPIN_LIMIT, World};
-use crate::two_phase::message::ShardRequest;
-use crate::two_phase::{Coordinator, Input};
 
 const GATEWAYS: usize = 2;
 /// The event loop of a server takes a turn at least this often.
@@ -49,7 +49,7 @@ struct GatewayOutput {
 }
 
 impl CoordinatorLinks for GatewayOutput {
-    fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<Input>> {
+    fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<LinkEvent>> {
         self.requests.push((to, request));
         Ok(())
     }

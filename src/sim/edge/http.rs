@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use super::answers::CustomerAnswer;
 use super::steps::{CustomerStep, ReadStep};
 use super::wires::{ToClient, ToGateway, Wires};
+use crate::coordinator::WriteOutcome;
 use crate::ledger::{Kind, NamedTransfer, Request};
-use crate::two_phase::Outcome;
 
 pub(super) fn send(wires: &mut Wires, connection: usize, step: &CustomerStep) {
     let request = match step {
@@ -103,9 +103,12 @@ fn interpret(step: &CustomerStep, response: &str) -> CustomerAnswer {
         (CustomerStep::Read(read), None) => CustomerAnswer::Numbers(numbers(read, &body)),
         (_, None) => {
             let stamp = body["stamp"].as_str().and_then(|stamp| stamp.parse().ok());
-            let outcome =
-                if head.contains("Idempotent-Replayed: true") { Outcome::Repeated } else { Outcome::Stamped };
-            CustomerAnswer::Outcome(outcome(stamp.expect("a stamp")))
+            let outcome = if head.contains("Idempotent-Replayed: true") {
+                WriteOutcome::Repeated
+            } else {
+                WriteOutcome::Stamped
+            };
+            CustomerAnswer::Outcome(outcome(stamp.expect("a stamp")).into())
         }
     }
 }

@@ -5,9 +5,9 @@ use super::answers::CustomerAnswer;
 use super::steps::{CustomerStep, ReadStep};
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, Executed};
+use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
 use crate::gateway::failure::Failure;
 use crate::ledger::{AccountCursor, Filter, HoldCursor, Request, Selection};
-use crate::two_phase::{Op, Outcome};
 
 /// The size of a page, which exceeds the number of accounts and reservations of any customer.
 const PAGE: usize = 100;
@@ -60,15 +60,18 @@ fn run_one(bank: &Bank, step: &CustomerStep) -> CustomerAnswer {
             };
             of_write(expected, bank.execute(request).map(|stamp| Executed::new(stamp, false)))
         }
-        CustomerStep::Numbered(Op::Read(account, _)) => bank
-            .balance(*account)
-            .map_or_else(of_read_error, |balance| CustomerAnswer::Outcome(Outcome::Balance(balance))),
+        CustomerStep::Numbered(Op::Read(account, _)) => {
+            bank.balance(*account).map_or_else(of_read_error, |balance| {
+                CustomerAnswer::Outcome(Outcome::Read(ReadOutcome::Balance(balance)))
+            })
+        }
         CustomerStep::Numbered(Op::Keyed { owner, key, transfers, .. }) => {
             let result = match owner {
                 Some(owner) => bank.transact_for(*owner, key, transfers),
                 None => bank.transact(key, transfers),
             };
-            result.map_or_else(of_error, |()| CustomerAnswer::Outcome(Outcome::Committed))
+            result
+                .map_or_else(of_error, |()| CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Committed)))
         }
         CustomerStep::Numbered(op) => unreachable!("no customer draws {op:?}"),
         CustomerStep::Read(read) => numbers(bank, read).map_or_else(of_read_error, CustomerAnswer::Numbers),
@@ -78,7 +81,7 @@ fn run_one(bank: &Bank, step: &CustomerStep) -> CustomerAnswer {
 fn of_write(request: &Request, result: Result<Executed, Error>) -> CustomerAnswer {
     match result {
         Ok(Executed { stamp, is_late: true, .. }) => CustomerAnswer::Late(stamp),
-        Ok(Executed { stamp, .. }) => CustomerAnswer::Outcome(Outcome::Stamped(stamp)),
+        Ok(Executed { stamp, .. }) => CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Stamped(stamp))),
         Err(Error::Declined { cause, account }) => {
             CustomerAnswer::declined(request, cause, |other| *other == account)
         }
@@ -89,7 +92,7 @@ fn of_write(request: &Request, result: Result<Executed, Error>) -> CustomerAnswe
 fn of_error(error: Error) -> CustomerAnswer {
     match error {
         Error::Aborted { reason: reason @ Reason::InsufficientBalance, .. } => {
-            CustomerAnswer::Outcome(Outcome::Aborted(reason))
+            CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Aborted(reason)))
         }
         Error::Aborted { reason: Reason::InvalidAmount, .. } => CustomerAnswer::ABOVE_HOLD,
         Error::Aborted { .. } => CustomerAnswer::NOT_DONE,

@@ -22,11 +22,11 @@ use crate::base::types::{Reason, Time};
 use crate::client::Bank;
 use crate::client::relay::{RelayReply, ReplySender};
 use crate::client::transport::Transport;
-use crate::net::call::{Call, CallAnswer, CallResult};
+use crate::coordinator::{Op, Outcome, WriteOutcome};
+use crate::net::call::{Call, CallAnswer, CallId, CallResult};
 use crate::sim::faults::wall_clocks::EPOCH_US;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
-use crate::two_phase::{Op, Outcome};
 
 /// The backoff after a gateway was busy, or no gateway could be reached.
 const BACKOFF_US: u64 = 50_000;
@@ -201,21 +201,25 @@ impl<T> Program<T> {
 
     fn handle_message(&mut self, now: Time, message: ToClient) {
         match message {
-            ToClient::Answer(CallAnswer { tag, result }) => match (self.sent.remove(&tag), result) {
-                (Some(pending), CallResult::Done(outcome, trouble)) => {
-                    self.reply(now, pending, outcome, trouble)
+            ToClient::Answer(CallAnswer { call: CallId::Op(tag), result }) => {
+                match (self.sent.remove(&tag), result) {
+                    (Some(pending), CallResult::Done(outcome, trouble)) => {
+                        let outcome = outcome.into_outcome_of(&pending.op);
+                        self.reply(now, pending, outcome, trouble)
+                    }
+                    (Some(pending), CallResult::Busy) => {
+                        self.unsent.push_back(pending);
+                        self.sends_at = Time(now.0 + BACKOFF_US);
+                    }
+                    (_, result) => panic!("T3: {result:?} is no answer to the call {tag}"),
                 }
-                (Some(pending), CallResult::Busy) => {
-                    self.unsent.push_back(pending);
-                    self.sends_at = Time(now.0 + BACKOFF_US);
-                }
-                (_, result) => panic!("T3: {result:?} is no answer to the call {tag}"),
-            },
+            }
+            ToClient::Answer(answer) => panic!("nobody has asked for {answer:?}"),
             ToClient::Closed => {
                 self.connection = None;
                 for pending in std::mem::take(&mut self.sent).into_values() {
                     if pending.op.is_transaction() {
-                        self.reply(now, pending, Outcome::Unknown, None);
+                        self.reply(now, pending, Outcome::Write(WriteOutcome::Unknown), None);
                     } else {
                         self.unsent.push_back(pending);
                     }
@@ -234,7 +238,7 @@ impl<T> Program<T> {
         let mut calls = Vec::new();
         for pending in self.unsent.drain(..) {
             self.last_tag += 1;
-            calls.push(Call { tag: self.last_tag, op: pending.op.clone() });
+            calls.push(Call::Op { tag: self.last_tag, op: pending.op.clone() });
             self.sent.insert(self.last_tag, pending);
         }
         wires.send(token, ToGateway::Calls(calls));

@@ -4,10 +4,10 @@ use super::answers::CustomerAnswer;
 use super::steps::{CustomerStep, ReadStep};
 use super::wires::{ToClient, ToGateway, Wires};
 use crate::base::types::Transfer;
+use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
 use crate::gateway::resp::Reply;
 use crate::gateway::resp::reply_reader::read_reply;
 use crate::ledger::{Direction, Kind, NamedTransfer, Request};
-use crate::two_phase::{Op, Outcome};
 
 pub(super) struct RespPipeline {
     connection: usize,
@@ -105,14 +105,14 @@ fn interpret(step: &CustomerStep, reply: &Reply) -> CustomerAnswer {
             let (code, message) = text.split_once(' ').unwrap_or((text, ""));
             CustomerAnswer::error(step, code, message)
         }
-        (CustomerStep::Write(_), stamp) => {
-            CustomerAnswer::Outcome(Outcome::Stamped(stamp.to_string().parse().expect("a stamp")))
-        }
+        (CustomerStep::Write(_), stamp) => CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Stamped(
+            stamp.to_string().parse().expect("a stamp"),
+        ))),
         (CustomerStep::Numbered(Op::Read(..)), Reply::Integer(balance)) => {
-            CustomerAnswer::Outcome(Outcome::Balance(balance.unsigned_abs()))
+            CustomerAnswer::Outcome(Outcome::Read(ReadOutcome::Balance(balance.unsigned_abs())))
         }
         (CustomerStep::Numbered(Op::Keyed { .. }), ok) if *ok == Reply::OK => {
-            CustomerAnswer::Outcome(Outcome::Committed)
+            CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Committed))
         }
         (CustomerStep::Read(read), reply) => CustomerAnswer::Numbers(numbers(read, reply)),
         _ => panic!("T3: {reply} is no answer to {step:?}"),

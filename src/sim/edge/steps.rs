@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::customer::{MAX_CUSTOMERS, NUMBERED_ACCOUNTS};
 use crate::bank::command::Intent;
 use crate::base::types::{AccountId, Transfer};
+use crate::coordinator::{Detail, Op};
 use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Request, Stamp};
 use crate::sim::checks::predictor::Predictor;
 use crate::sim::serializability::ledger::reversal_of;
 use crate::sim::workload::SplitMix64;
-use crate::two_phase::{Detail, Op};
 
 const ACCOUNTS: u64 = 3;
 /// The lifetime of a reservation, which is long enough that none expires during a run.

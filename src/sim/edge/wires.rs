@@ -7,12 +7,12 @@ use crate::base::types::Time;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::server::Sockets;
 use crate::net::call::named::Stamped;
-use crate::net::call::{Call, CallAnswer, CallResult};
+use crate::net::call::outcome::FrozenOutcome;
+use crate::net::call::{Call, CallAnswer, CallId, CallResult};
 use crate::net::connections::login::{Login, LoginError, Visitor};
 use crate::net::memory::Charge;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::workload::SplitMix64;
-use crate::two_phase::Outcome;
 
 const MAX_DELAY_US: u64 = 2_000;
 /// The longest time for which a stalled server leaves a request in its socket.
@@ -225,7 +225,10 @@ impl Sockets for Wires {
         for (tag, stamp) in stamps.iter().map(Stamped::get) {
             self.answer_call(
                 token,
-                CallAnswer { tag, result: CallResult::Done(Outcome::Stamped(stamp), None) },
+                CallAnswer {
+                    call: CallId::Op(tag),
+                    result: CallResult::Done(FrozenOutcome::Stamped(stamp), None),
+                },
             );
         }
     }

@@ -199,6 +199,7 @@ impl World {
                     });
                 }
             }
+            Notice::Undecodable { from, why } => panic!("J1: {id} cannot decode a message of {from}: {why}"),
             Notice::Blocked(_) => self.coverage.see(Seen::JournalBlocked),
         }
     }

@@ -3,8 +3,8 @@
 //! transaction.
 
 use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId};
+use crate::coordinator::Op;
 use crate::sim::chaos::Simulation;
-use crate::two_phase::Op;
 
 /// The number of latest transactions from which clients pick one to retry.
 const RECENT: u64 = 6;

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use crate::bank::command::{Intent, ShardTime, Ttl};
 use crate::bank::numbered::transaction;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers};
+use crate::coordinator::Op;
 use crate::sim::chaos::Simulation;
-use crate::two_phase::Op;
 
 /// The number of latest transactions from which clients pick one to retry.
 const RECENT: u64 = 5;
@@ -70,7 +70,7 @@ impl Simulation {
         let key = key.clone();
         let mut other = transfers.to_vec();
         if self.world.rng.one_in(15) {
-            return Some(Op::on_key(account, key, Intent::Cancel));
+            return Some(Op::Cancel { account, key });
         }
         if let Some(ttl_ms) = *ttl_ms {
             return Some(self.continue_reservation(client, key, &other, ttl_ms));
@@ -91,7 +91,7 @@ impl Simulation {
             0..25 => (Intent::Hold(Ttl(ttl_ms)), transfer),
             25..40 if part.amount < transfer.amount && is_new() => (Intent::Post, part),
             25..80 => (Intent::Post, transfer),
-            _ => (Intent::Void, Transfer { to: transfer.from, amount: 0, ..transfer }),
+            _ => return Op::Void { account: transfer.from, key },
         };
         let further = if intent == Intent::Post && !self.world.rng.one_in(8) { &transfers[1..] } else { &[] };
         with_key(transfer.from, key, [transfer].iter().chain(further).copied().collect(), intent)
@@ -122,7 +122,7 @@ impl Simulation {
             ttl_ms,
         });
         Some(match ttl_ms {
-            _ if self.world.rng.one_in(15) => Op::on_key(account, key, Intent::Cancel),
+            _ if self.world.rng.one_in(15) => Op::Cancel { account, key },
             Some(ttl_ms) => with_key(account, key, [transfers[0]].into(), Intent::Hold(Ttl(ttl_ms))),
             None => with_key(account, key, transfers, Intent::Pay),
         })

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use crate::base::config::rules::Feature;
+use crate::coordinator::Op;
 use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Request, State};
 use crate::sim::chaos::Simulation;
 use crate::sim::serializability::ledger::reversal_of;
-use crate::two_phase::Op;
 
 /// The number of latest requests from which clients often pick one to revisit.
 const RECENT: u64 = 6;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::base::types::{NodeId, Reason, ShardId, Time};
+use crate::coordinator::{Op, Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::ledger::{
     Account, Filter, ListCursor, Query, Reading, Request, Selection, Stamp, Subject, Unread,
 };
@@ -12,7 +13,6 @@ use crate::sim::chaos::{QUIESCENCE_LIMIT_US, Simulation};
 use crate::sim::coverage::Seen;
 use crate::sim::faults::wall_clocks::YEAR_NANOS;
 use crate::sim::world::World;
-use crate::two_phase::{Op, Outcome};
 
 /// The number of old requests that are retried at the end of a run.
 const FINAL_RETRIES: usize = 4;
@@ -52,9 +52,9 @@ impl World {
     /// Checks the answer to a query, and counts it for the coverage.
     pub(crate) fn check_reading(&mut self, query: &Query, outcome: &Outcome) {
         let answer = match outcome {
-            Outcome::Read(answer) if matches!(**answer, Ok(Reading::List(_))) => return,
-            Outcome::Read(answer) => answer.as_ref(),
-            Outcome::Unsupported => return,
+            Outcome::Read(ReadOutcome::Query(answer)) if matches!(**answer, Ok(Reading::List(_))) => return,
+            Outcome::Read(ReadOutcome::Query(answer)) => answer.as_ref(),
+            Outcome::Unserved(Unserved::Unsupported) => return,
             other => panic!("J4: {other:?} is no answer to {query:?}"),
         };
         if let Ok(reading) = answer {
@@ -108,7 +108,9 @@ impl World {
 
     pub(crate) fn reading(&self, (client, tag): Ticket) -> Option<(&Query, &Reading)> {
         let submission = &self.clients.get(&client)?.submissions[&tag];
-        let (Op::Query(query), Outcome::Read(answer)) = (&submission.op, submission.outcomes.last()?) else {
+        let (Op::Query(query), Outcome::Read(ReadOutcome::Query(answer))) =
+            (&submission.op, submission.outcomes.last()?)
+        else {
             return None;
         };
         Some((query, answer.as_ref().as_ref().ok()?))
@@ -277,10 +279,10 @@ impl Simulation {
         loop {
             let op = op(self);
             match self.submit_and_wait(client, op.clone()).last() {
-                Some(Outcome::Stamped(_) | Outcome::Repeated(_)) => return,
-                Some(Outcome::Read(answer)) if answer.is_ok() => return,
+                Some(Outcome::Write(WriteOutcome::Stamped(_) | WriteOutcome::Repeated(_))) => return,
+                Some(Outcome::Read(ReadOutcome::Query(answer))) if answer.is_ok() => return,
                 // The bank may have no session left for this client.
-                Some(Outcome::Aborted(Reason::NoSession)) => return,
+                Some(Outcome::Write(WriteOutcome::Aborted(Reason::NoSession))) => return,
                 last => assert!(self.world.now < end, "{rule}: {op:?} gets {last:?} in a healthy world"),
             }
             self.pass_time(200_000);

@@ -11,6 +11,7 @@ use crate::bank::named::split_plan::{self, NextStep};
 use crate::base::config::rules::{Feature, LEVEL_OF_0_4, LEVEL_OF_0_5};
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::{NodeId, Reason, ShardId, Time};
+use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::ledger::{Account, Limit, Request};
 use crate::shard::Input;
 use crate::sim::chaos::{QUIESCENCE_LIMIT_US, Simulation};
@@ -20,7 +21,6 @@ use crate::sim::plan::Plan;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
 use crate::sim::world::network::Endpoint;
-use crate::two_phase::{Op, Outcome};
 
 /// Mixed into the seed. It is chosen so that no shard splits in the older seeds of `data/seeds.txt`
 /// and of the tests.
@@ -287,10 +287,13 @@ impl Simulation {
             self.pass_time(10_000);
         }
         let outcome = self.world.clients[&client].submissions[&tag].outcomes.first();
-        let is_excused = matches!(outcome, Some(Outcome::Aborted(Reason::NoSession | Reason::StorageFull)))
-            || self.world.coverage.count(Seen::Crashed) > crashes
+        let is_excused = matches!(
+            outcome,
+            Some(Outcome::Write(WriteOutcome::Aborted(Reason::NoSession | Reason::StorageFull)))
+        ) || self.world.coverage.count(Seen::Crashed) > crashes
             || !self.world.has_every_part(shard);
-        let has_succeeded = matches!(outcome, Some(Outcome::Stamped(_) | Outcome::Repeated(_)));
+        let has_succeeded =
+            matches!(outcome, Some(Outcome::Write(WriteOutcome::Stamped(_) | WriteOutcome::Repeated(_))));
         assert!(
             has_succeeded || is_excused || !is_expected,
             "G11: {shard} is healthy, and a write gets {outcome:?}"

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::types::{NodeId, Slot, Time, Value};
+use crate::coordinator::message::ShardResponse;
 use crate::paxos::Message;
 use crate::shard::{NamedMessage, PeerMessage};
 use crate::sim::world::network::{Endpoint, Packet};
-use crate::two_phase::message::ShardResponse;
 
 /// A peer's message is dropped if it would wait longer than this, as when a send buffer is full.
 const MAX_WAIT_US: u64 = 3_000_000;

@@ -8,6 +8,11 @@ use crate::bank::Fingerprint;
 use crate::bank::command::Intent;
 use crate::bank::numbered::transaction;
 use crate::base::types::{AccountId, KeyText, NodeId, Reason, Slot, Time, Transfer, TxnId};
+use crate::coordinator::message::ShardRequest;
+use crate::coordinator::{
+    self, ControlOutcome, Coordinator, Detail, Found, LinkEvent, Op, Outcome, PipelineId, PipelineMode,
+    ReadOutcome, Unserved, WriteOutcome,
+};
 use crate::ledger::Cause;
 use crate::runner::trace;
 use crate::sim::coverage::Seen;
@@ -15,8 +20,6 @@ use crate::sim::world::clock::SimClock;
 use crate::sim::world::network::{Endpoint, Packet};
 use crate::sim::world::text;
 use crate::sim::world::{Options, SPIN_LIMIT, World};
-use crate::two_phase::message::ShardRequest;
-use crate::two_phase::{self, Coordinator, Detail, Found, Op, Outcome, PipelineId, PipelineMode};
 
 /// The size of a request without its blocks, roughly.
 const REQUEST_BYTES: usize = 30;
@@ -54,14 +57,12 @@ pub(crate) struct WithKey<'a> {
 
 impl WithKey<'_> {
     pub(crate) fn of(op: &Op) -> Option<WithKey<'_>> {
-        let (account, key, transfers, intent) = match op {
-            Op::Keyed { owner: None, key, transfers, intent } => {
-                (transaction::payer(transfers), key, transfers, *intent)
-            }
-            Op::Keyed { owner: Some(account), key, transfers, intent } => (*account, key, transfers, *intent),
+        let account = match op {
+            Op::Keyed { owner, transfers, .. } => owner.unwrap_or_else(|| transaction::payer(transfers)),
+            Op::Void { account, .. } | Op::Cancel { account, .. } => *account,
             _ => return None,
         };
-        Some(WithKey { account, key, transfers, intent })
+        Some(WithKey { account, key: op.numbered_key()?, transfers: op.transfers(), intent: op.intent()? })
     }
 }
 
@@ -69,7 +70,9 @@ impl WithKey<'_> {
 pub(crate) fn fingerprint_of(op: &Op) -> Option<Fingerprint> {
     match op {
         Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => Some((*transfer).into()),
-        Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => Some(Fingerprint::of(transfers)),
+        Op::Transaction { .. } | Op::Keyed { .. } | Op::Void { .. } | Op::Cancel { .. } => {
+            Some(Fingerprint::of(op.transfers()))
+        }
         Op::Ledger { .. }
         | Op::Account(_)
         | Op::Query(_)
@@ -87,7 +90,7 @@ pub(crate) fn fingerprint_of(op: &Op) -> Option<Fingerprint> {
 pub(crate) fn accounts_of(op: &Op) -> Vec<AccountId> {
     match op {
         Op::Read(account, _) | Op::History(account, _) => vec![*account],
-        op => op.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to]).collect(),
+        op => op.numbered_accounts().collect(),
     }
 }
 
@@ -100,7 +103,7 @@ impl SubmittedOp {
         outcomes: Vec<Outcome>,
         interval: Range<u64>,
     ) -> SubmittedOp {
-        let is_answered = outcomes.last().is_some_and(|outcome| *outcome != Outcome::Unknown);
+        let is_answered = outcomes.last().is_some_and(|outcome| !outcome.is_unknown());
         SubmittedOp {
             op,
             pipeline,
@@ -132,20 +135,28 @@ impl SubmittedOp {
     /// take effect.
     pub(crate) fn was_refused(&self) -> bool {
         let refused = |o: &Outcome| {
-            matches!(o, Outcome::Aborted(_) | Outcome::Unsupported | Outcome::KeysFull | Outcome::NotReserved)
+            matches!(
+                o,
+                Outcome::Write(
+                    WriteOutcome::Aborted(_)
+                        | WriteOutcome::Unsupported
+                        | WriteOutcome::KeysFull
+                        | WriteOutcome::NotReserved
+                )
+            )
         };
         self.is_keyed() && self.outcomes.last().is_some_and(refused)
     }
 
     /// Whether the operation has a final answer, which is any outcome but *unknown*.
     pub(crate) fn is_answered(&self) -> bool {
-        self.outcomes.last().is_some_and(|o| *o != Outcome::Unknown)
+        self.outcomes.last().is_some_and(|o| !o.is_unknown())
     }
 }
 
 pub struct SimClient {
     coordinator: Coordinator,
-    pub(crate) inbox: Vec<two_phase::Input>,
+    pub(crate) inbox: Vec<coordinator::Input>,
     /// The coordinator is suspended; its input waits.
     pub paused: bool,
     pub submissions: BTreeMap<u64, SubmittedOp>,
@@ -206,8 +217,8 @@ impl World {
     /// account is not suspended.
     pub fn pause_client(&mut self, id: u32, paused: bool) {
         if let Some(client) = self.clients.get_mut(&id) {
-            let is_keyed = |input: &two_phase::Input| match input {
-                two_phase::Input::Submit { op, .. } | two_phase::Input::Enqueue { op, .. } => {
+            let is_keyed = |input: &coordinator::Input| match input {
+                coordinator::Input::Submit { op, .. } | coordinator::Input::Enqueue { op, .. } => {
                     op.intent().is_some()
                 }
                 _ => false,
@@ -232,7 +243,7 @@ impl World {
     pub(crate) fn is_waiting(&self, id: u32, submission: &SubmittedOp) -> bool {
         let forgotten =
             submission.unique_fingerprint().is_some_and(|transfer| self.checker.is_forgotten(id, transfer));
-        let unknown = submission.outcomes.last() == Some(&Outcome::Unknown);
+        let unknown = submission.outcomes.last() == Some(&Outcome::Write(WriteOutcome::Unknown));
         // With a client-chosen id or a key, a coordinator cannot exclude that another coordinator
         // has sent the transaction, so *unknown* is final and the client retries. The same holds
         // for named accounts, where even a freeze that took effect may stay unknown.
@@ -295,8 +306,8 @@ impl World {
             },
         );
         client.inbox.push(match pipeline {
-            Some(pipeline) => two_phase::Input::Enqueue { pipeline, tag, op },
-            None => two_phase::Input::Submit { tag, op },
+            Some(pipeline) => coordinator::Input::Enqueue { pipeline, tag, op },
+            None => coordinator::Input::Submit { tag, op },
         });
         self.wake(Endpoint::Client(id), self.now);
         tag
@@ -304,7 +315,7 @@ impl World {
 
     /// Suggests to coordinator `id` that `server` leads its cluster.
     pub fn hint(&mut self, id: u32, server: NodeId) {
-        self.pass_to_coordinator(Endpoint::Client(id), two_phase::Input::Hint(server));
+        self.pass_to_client(id, coordinator::Input::Hint(server));
     }
 
     pub(crate) fn client_turn(&mut self, id: u32) {
@@ -313,7 +324,7 @@ impl World {
         let clock = client.clock;
         let successor = client.successor;
         let local = clock.local(now);
-        let mut out = two_phase::Output::default();
+        let mut out = coordinator::Output::default();
         client.spinning = if client.inbox.is_empty() { client.spinning + 1 } else { 0 };
         let place = trace::Actor::Coordinator(id);
         for input in std::mem::take(&mut client.inbox) {
@@ -322,7 +333,7 @@ impl World {
             }
             client.coordinator.step(local, input, &mut out);
         }
-        client.coordinator.step(local, two_phase::Input::TurnEnd, &mut out);
+        client.coordinator.step(local, coordinator::Input::TurnEnd, &mut out);
         if let Some(recorder) = &self.recorder {
             recorder.add(trace::coordinator_sends(now, place, &client.coordinator, &out.send));
         }
@@ -336,19 +347,20 @@ impl World {
         );
         let me = Endpoint::Client(id);
         for event in out.events {
-            let opened = matches!(event, two_phase::CoordinatorEvent::SessionOpened(_));
+            let opened = matches!(event, coordinator::CoordinatorEvent::SessionOpened(_));
             self.coverage.see_if(successor && opened, Seen::ReplacementOpenedSession);
-            self.coverage.see_if(event == two_phase::CoordinatorEvent::SessionRenewed, Seen::SessionRenewed);
+            self.coverage
+                .see_if(event == coordinator::CoordinatorEvent::SessionRenewed, Seen::SessionRenewed);
             match event {
-                two_phase::CoordinatorEvent::SessionLost { expired: false, .. } => {
+                coordinator::CoordinatorEvent::SessionLost { expired: false, .. } => {
                     self.coverage.see(Seen::LiveClientToldClosed)
                 }
-                two_phase::CoordinatorEvent::SessionLost { expired: true, .. } => {
+                coordinator::CoordinatorEvent::SessionLost { expired: true, .. } => {
                     self.coverage.see(Seen::LiveClientToldExpired)
                 }
-                two_phase::CoordinatorEvent::Forgotten { .. } => self.coverage.see(Seen::Forgotten),
-                two_phase::CoordinatorEvent::PutOff { .. } => self.coverage.see(Seen::PutOff),
-                two_phase::CoordinatorEvent::Repeating { .. } => {
+                coordinator::CoordinatorEvent::Forgotten { .. } => self.coverage.see(Seen::Forgotten),
+                coordinator::CoordinatorEvent::PutOff { .. } => self.coverage.see(Seen::PutOff),
+                coordinator::CoordinatorEvent::Repeating { .. } => {
                     self.coverage.see(Seen::RetriedAfterConflict)
                 }
                 _ => {}
@@ -359,7 +371,7 @@ impl World {
         for to in out.connect {
             self.connect(me, to);
         }
-        for two_phase::OpAnswer { tag, outcome, .. } in out.answers {
+        for coordinator::OpAnswer { tag, outcome, .. } in out.answers {
             self.record_answer(id, tag, outcome);
         }
         if let Some(at) = deadline {
@@ -377,7 +389,7 @@ impl World {
                 self.coverage.see(Seen::BufferFull);
                 self.note(|| format!("K{id} has no buffer space for {}", text::request(&request)));
 
-                let unsent = two_phase::Input::Unsent { to, request: request.number() };
+                let unsent = LinkEvent::Unsent { to, request: request.number() };
                 self.pass_to_coordinator(me, unsent);
                 continue;
             }
@@ -398,10 +410,7 @@ impl World {
     pub(crate) fn give_up(&mut self, id: u32) {
         self.coverage.see(Seen::GaveUp);
         self.note(|| format!("K{id} gives up"));
-        self.pass_to_coordinator(
-            Endpoint::Client(id),
-            two_phase::Input::GiveUp((0..self.next_tag).collect()),
-        );
+        self.pass_to_client(id, coordinator::Input::GiveUp((0..self.next_tag).collect()));
     }
 
     fn record_answer(&mut self, id: u32, tag: u64, outcome: Outcome) {
@@ -413,7 +422,14 @@ impl World {
             submission.op,
             submission.outcomes
         );
-        let was_unknown = submission.outcomes.last() == Some(&Outcome::Unknown);
+        let is_write = matches!(outcome, Outcome::Write(_));
+        assert_eq!(
+            is_write,
+            submission.op.is_transaction(),
+            "T3: {outcome:?} is no answer to {:?}",
+            submission.op
+        );
+        let was_unknown = submission.outcomes.last() == Some(&Outcome::Write(WriteOutcome::Unknown));
         submission.outcomes.push(outcome.clone());
         if let Some(recorder) = &self.recorder {
             let what = trace::TraceEventKind::Answered { tag, outcome: outcome.clone() };
@@ -422,22 +438,22 @@ impl World {
         if submission.is_answered() {
             submission.answered = Some(self.checker.next_logical_time());
             self.coverage.see_if(was_unknown, Seen::UnknownResolved);
-            let is_read = matches!(&outcome, Outcome::Read(answer) if answer.is_ok());
+            let is_read = matches!(&outcome, Outcome::Read(ReadOutcome::Query(answer)) if answer.is_ok());
             self.coverage
                 .see_if(is_read && self.checker.has_cut_since(submission.invoked), Seen::ReadAcrossCut);
         }
         let op = submission.op.clone();
         let since = submission.since;
         let committed = submission.committed;
-        if outcome == Outcome::Aborted(Reason::UnknownAccount) && !matches!(op, Op::Account(_)) {
+        if outcome.reason() == Some(Reason::UnknownAccount) && !matches!(op, Op::Account(_)) {
             let is_true = !submission.had_accounts;
             assert!(is_true, "B5: K{id} was told that an account of {op:?} does not exist");
             self.coverage.see(Seen::AccountNotYetAdded);
         }
-        if let Outcome::Aborted(reason) = outcome {
+        if let Some(reason) = outcome.reason() {
             self.see_reason(&op, reason);
         }
-        if outcome == Outcome::Committed {
+        if outcome.is_committed() {
             let is_true = accounts_of(&op).into_iter().all(|account| self.checker.exists(account));
             assert!(is_true, "B5: K{id} was told of a success, but an account of {op:?} does not exist");
         }
@@ -455,6 +471,14 @@ impl World {
                 let key = String::from_utf8_lossy(key);
                 format!("K{id} {intent:?} {key} {transfers:?} {}", outcome_text(&outcome))
             }
+            Op::Void { account, key } => {
+                format!("K{id} Void {} ({account}) {}", String::from_utf8_lossy(key), outcome_text(&outcome))
+            }
+            Op::Cancel { account, key } => format!(
+                "K{id} Cancel {} ({account}) {}",
+                String::from_utf8_lossy(key),
+                outcome_text(&outcome)
+            ),
             Op::Query(query) => format!("K{id} {query:?} {}", outcome_text(&outcome)),
             Op::Read(a, Detail::Balance) => format!("K{id} ({a}) {}", outcome_text(&outcome)),
             Op::WithClientId { id: txn, transfer } => {
@@ -470,22 +494,33 @@ impl World {
     /// [`SubmittedOp`].
     fn check_answer(&mut self, id: u32, op: &Op, outcome: Outcome, since: Slot, committed: bool) {
         if let Some(keyed) = WithKey::of(op) {
-            let denies = matches!(outcome, Outcome::Aborted(_) | Outcome::NotReserved) && committed;
+            let denies =
+                matches!(outcome, Outcome::Write(WriteOutcome::Aborted(_) | WriteOutcome::NotReserved))
+                    && committed;
             let is_true = !denies || !self.checker.has_paid(keyed);
             assert!(is_true, "B4: K{id} was told that nothing was done for {op:?}, which had committed");
             return self.checker.check_keyed_outcome(id, keyed, &outcome);
         }
         match (op, outcome) {
-            (_, Outcome::Skipped) => self.coverage.see(Seen::Skipped),
-            (Op::Ledger { request, .. }, Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => {
+            (_, Outcome::Write(WriteOutcome::Skipped) | Outcome::Unserved(Unserved::Skipped)) => {
+                self.coverage.see(Seen::Skipped)
+            }
+            (
+                Op::Ledger { request, .. },
+                Outcome::Write(WriteOutcome::Stamped(stamp) | WriteOutcome::Repeated(stamp)),
+            ) => {
                 let request = &request.decode();
                 self.checker.check_acknowledgement(request, stamp);
                 self.read_back(id, request);
             }
-            (Op::Ledger { .. }, Outcome::Declined(decline)) => self.coverage.see(declined(decline.cause)),
-            (Op::Ledger { .. }, Outcome::Unsupported) => self.coverage.see(Seen::LedgerUnsupported),
+            (Op::Ledger { .. }, Outcome::Write(WriteOutcome::Declined(decline))) => {
+                self.coverage.see(declined(decline.cause))
+            }
+            (Op::Ledger { .. }, Outcome::Write(WriteOutcome::Unsupported)) => {
+                self.coverage.see(Seen::LedgerUnsupported)
+            }
             (Op::Query(query), outcome) => self.check_reading(query, &outcome),
-            (Op::Account(account), Outcome::Account(_)) => {
+            (Op::Account(account), Outcome::Read(ReadOutcome::Account(_))) => {
                 self.coverage.see_if(account.is_world(), Seen::WorldRead)
             }
             (Op::Transfer(_) | Op::WithClientId { .. } | Op::Transaction { .. }, outcome) => {
@@ -495,10 +530,15 @@ impl World {
                     Some(txn) => self.checker.check_outcome_with_client_id(id, txn, transfer, &outcome),
                 }
             }
-            (Op::Lookup(txn), Outcome::Found(found)) => self.check_lookup(*txn, committed, found),
-            (Op::Open, Outcome::Opened(session)) => self.opened.push(session),
-            (Op::Read(account, Detail::Balance), Outcome::Balance(balance))
-            | (Op::Read(account, Detail::WithReserved), Outcome::FullBalance { balance, .. }) => {
+            (Op::Lookup(txn), Outcome::Read(ReadOutcome::Found(found))) => {
+                self.check_lookup(*txn, committed, found)
+            }
+            (Op::Open, Outcome::Control(ControlOutcome::Opened(session))) => self.opened.push(session),
+            (Op::Read(account, Detail::Balance), Outcome::Read(ReadOutcome::Balance(balance)))
+            | (
+                Op::Read(account, Detail::WithReserved),
+                Outcome::Read(ReadOutcome::FullBalance { balance, .. }),
+            ) => {
                 self.checker.check_read(*account, balance, since);
             }
             _ => {}
@@ -546,14 +586,17 @@ fn declined(cause: Cause) -> Seen {
 
 fn outcome_text(outcome: &Outcome) -> String {
     match outcome {
-        Outcome::Committed => "committed".into(),
-        Outcome::Aborted(reason) => format!("aborted: {reason}"),
-        Outcome::Unknown => "unknown".into(),
-        Outcome::Balance(balance) => format!("balance {balance}"),
-        Outcome::Confirmed(_) => "leaders confirmed".into(),
-        Outcome::Idle => "settled".into(),
-        Outcome::Opened(session) => format!("opened {session}"),
-        Outcome::Found(found) => found.to_string(),
-        other => format!("{other:?}"),
+        Outcome::Write(WriteOutcome::Committed) => "committed".into(),
+        _ if let Some(reason) = outcome.reason() => format!("aborted: {reason}"),
+        Outcome::Write(WriteOutcome::Unknown) => "unknown".into(),
+        Outcome::Read(ReadOutcome::Balance(balance)) => format!("balance {balance}"),
+        Outcome::Control(ControlOutcome::Confirmed(_)) => "leaders confirmed".into(),
+        Outcome::Control(ControlOutcome::Idle) => "settled".into(),
+        Outcome::Control(ControlOutcome::Opened(session)) => format!("opened {session}"),
+        Outcome::Read(ReadOutcome::Found(found)) => found.to_string(),
+        Outcome::Write(other) => format!("{other:?}"),
+        Outcome::Read(other) => format!("{other:?}"),
+        Outcome::Unserved(other) => format!("{other:?}"),
+        Outcome::Sequence(other) => format!("{other:?}"),
     }
 }

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::types::{ClientId, NodeId};
+use crate::coordinator::message::ShardRequest;
 use crate::sim::world::network::Endpoint;
-use crate::two_phase::message::ShardRequest;
 
 struct SimConnection {
     id: ClientId,

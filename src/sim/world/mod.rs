@@ -24,6 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::config::limits::CLIENT_BUFFER_BYTES;
 use crate::base::config::{Limits, Roster, Timeouts, Topology};
 use crate::base::types::{AccountId, ClientId, NodeId, Origin, Session, Time, TxnId};
+use crate::coordinator::message::ShardRequest;
+use crate::coordinator::{self, LinkEvent};
 use crate::paxos::Message;
 use crate::runner::trace::{Recorder, ServerTap};
 use crate::shard::{Input, PeerMessage};
@@ -39,8 +41,6 @@ use crate::sim::world::releases::Releases;
 use crate::sim::world::schedule::{Schedule, WorldEvent};
 use crate::sim::world::server::{RunningServer, SimServer};
 use crate::sim::world::trace::{TraceHash, TraceSink, keep_recent};
-use crate::two_phase;
-use crate::two_phase::message::ShardRequest;
 use crate::wal::{DirectoryIdentity, Retention, Wal};
 
 /// The time that a connection attempt waits for an answer.
@@ -93,7 +93,7 @@ pub struct World {
     pub clients: BTreeMap<u32, SimClient>,
     /// The unread inputs of the coordinators in gateways, whose turns `edge` runs instead of the
     /// world.
-    pub(crate) mailboxes: BTreeMap<u32, Vec<two_phase::Input>>,
+    pub(crate) mailboxes: BTreeMap<u32, Vec<coordinator::Input>>,
     /// The operations of coordinators that have died, and of the clients of gateways, each with its
     /// client's number.
     pub departed: Vec<(u32, SubmittedOp)>,
@@ -346,12 +346,12 @@ impl World {
             }
             (Packet::Opened(connection), _, Endpoint::Server(server)) => {
                 if self.connections.mark_accepted(to, server, connection) {
-                    self.pass_to_coordinator(to, two_phase::Input::Connected(server));
+                    self.pass_to_coordinator(to, LinkEvent::Connected(server));
                 }
             }
             (Packet::Response(connection, response), _, Endpoint::Server(server)) => {
                 if self.connections.get_open(to, server) == Some(connection) {
-                    self.pass_to_coordinator(to, two_phase::Input::Response { from: server, response });
+                    self.pass_to_coordinator(to, LinkEvent::Response { from: server, response });
                 }
             }
             (Packet::Reset(connection), _, Endpoint::Server(server)) => {
@@ -371,24 +371,26 @@ impl World {
         self.wake(Endpoint::Server(id), at);
     }
 
-    /// Passes an input to a coordinator, which belongs to a client or to a server.
-    pub(crate) fn pass_to_coordinator(&mut self, owner: Endpoint, input: two_phase::Input) {
+    /// Passes an event to the coordinator of a client, or to the recoverer of a server.
+    pub(crate) fn pass_to_coordinator(&mut self, owner: Endpoint, event: LinkEvent) {
         match owner {
-            Endpoint::Server(id) => self.push(id, Input::Remote(input)),
-            Endpoint::Client(id) => {
-                if let Some(client) = self.clients.get_mut(&id) {
-                    client.inbox.push(input);
-                    self.wake(owner, self.now);
-                } else if let Some(mailbox) = self.mailboxes.get_mut(&id) {
-                    mailbox.push(input);
-                }
-            }
+            Endpoint::Server(id) => self.push(id, Input::Remote(event)),
+            Endpoint::Client(id) => self.pass_to_client(id, event.into()),
+        }
+    }
+
+    pub(crate) fn pass_to_client(&mut self, id: u32, input: coordinator::Input) {
+        if let Some(client) = self.clients.get_mut(&id) {
+            client.inbox.push(input);
+            self.wake(Endpoint::Client(id), self.now);
+        } else if let Some(mailbox) = self.mailboxes.get_mut(&id) {
+            mailbox.push(input);
         }
     }
 
     pub(crate) fn disconnected(&mut self, owner: Endpoint, server: NodeId) {
         self.connections.remove(owner, server);
-        self.pass_to_coordinator(owner, two_phase::Input::Disconnected(server));
+        self.pass_to_coordinator(owner, LinkEvent::Disconnected(server));
     }
 
     pub(crate) fn connect(&mut self, owner: Endpoint, server: NodeId) {
@@ -418,7 +420,7 @@ impl World {
             let Some(connection) = self.connections.remove(owner, server) else { continue };
             let packet = Packet::Close(connection);
             self.schedule(self.now, WorldEvent::Arrive { from: owner, to: end, packet: Box::new(packet) });
-            self.pass_to_coordinator(owner, two_phase::Input::Disconnected(server));
+            self.pass_to_coordinator(owner, LinkEvent::Disconnected(server));
         }
     }
 

@@ -13,13 +13,13 @@ use std::fmt;
 use crate::base::codec::{self, kind};
 use crate::base::config::limits;
 use crate::base::types::{ClientId, NodeId, Time};
+use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::net;
 use crate::shard::PeerMessage;
 use crate::shard::witness::Testimony;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::bandwidth::Bandwidth;
-use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 /// An end of a link.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -4,11 +4,11 @@
 use std::rc::Rc;
 
 use crate::base::types::{ClientId, NodeId, Time};
+use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::shard::PeerMessage;
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
 use crate::sim::world::read_meter::ReadMeter;
-use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::wal::CommitStats;
 use crate::{paxos, shard};
 

@@ -7,13 +7,13 @@ use crate::bank::command::{self, Command, Intent};
 use crate::base::config::rules::{Feature, HIGHEST_LEVEL, LEVEL_OF_0_2, LEVEL_OF_0_3, LEVEL_OF_0_4};
 use crate::base::config::{Limits, Locks, Timeouts};
 use crate::base::types::{NodeId, Time, Value};
+use crate::coordinator::message::{QueryRound, ShardRequest};
 use crate::paxos::Message;
 use crate::shard::PeerMessage;
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
 use crate::sim::world::network::Packet;
-use crate::two_phase::message::{QueryRound, ShardRequest};
 
 /// A rolling upgrade, and configurations that differ between servers. By default, every server runs
 /// the newest release with the same configuration, and none is a witness.

@@ -4,6 +4,7 @@
 use std::io;
 
 use crate::base::types::{NodeId, SnapshotInfo};
+use crate::coordinator::message::{ServerRefusal, ShardResponse};
 use crate::paxos::leadership_transfer::{STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS};
 use crate::paxos::membership::{LOST_DISK_PROMISED, LOST_DISK_VOTED};
 use crate::paxos::replica::{STEP_DOWN_FOR_FORGOTTEN_VOTES, STEP_DOWN_FOR_NO_QUORUM, STEP_DOWN_FOR_SPACE};
@@ -14,9 +15,8 @@ use crate::sim::world::World;
 use crate::sim::world::disk::SimDisk;
 use crate::sim::world::outbox::{Outbox, Sent};
 use crate::sim::world::server::RunningServer;
-use crate::two_phase::message::{ServerRefusal, ShardResponse};
 use crate::wal::Wal;
-use crate::{shard, two_phase};
+use crate::{coordinator, shard};
 
 /// The state of a server before a turn, from which `see_turn` detects the situations of the turn.
 pub(crate) struct BeforeTurn {
@@ -177,13 +177,15 @@ impl World {
             }
             shard::Event::Recovery(event) => {
                 let (txn, situation) = match event {
-                    two_phase::CoordinatorEvent::Recovered { id, commit: true } => {
+                    coordinator::CoordinatorEvent::Recovered { id, commit: true } => {
                         (id, Seen::RecovererCommitted)
                     }
-                    two_phase::CoordinatorEvent::Recovered { id, commit: false } => {
+                    coordinator::CoordinatorEvent::Recovered { id, commit: false } => {
                         (id, Seen::RecovererAborted)
                     }
-                    two_phase::CoordinatorEvent::RecoveryDropped { id } => (id, Seen::RecovererFoundFinished),
+                    coordinator::CoordinatorEvent::RecoveryDropped { id } => {
+                        (id, Seen::RecovererFoundFinished)
+                    }
                     _ => return,
                 };
                 self.coverage.see(situation);

@@ -4,10 +4,10 @@ use crate::bank::command::{self, Command, SessionSpan, TxnRange};
 use crate::bank::{BlockResult, Fingerprint, TxnStatus, VoteNote};
 use crate::base::config::Rules;
 use crate::base::types::{ShardId, Slot, TxnId, Value, Vote};
+use crate::coordinator::Detail;
+use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::paxos::Message;
 use crate::shard::{NamedMessage, PeerMessage};
-use crate::two_phase::Detail;
-use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 
 /// Describes the blocks of a slot's value.
 pub(crate) fn value(value: &Value) -> String {

@@ -6,6 +6,8 @@ use std::ops::ControlFlow;
 
 use crate::base::config::rules::LEVEL_OF_0_5;
 use crate::base::types::{NodeId, Origin, Slot, Time};
+use crate::coordinator::LinkEvent;
+use crate::coordinator::message::{ServerRefusal, ShardResponse};
 use crate::shard::{self, Input, PeerMessage, drive};
 use crate::sim::checks::checker::Observed;
 use crate::sim::coverage::Seen;
@@ -16,8 +18,6 @@ use crate::sim::world::server::SimServer;
 use crate::sim::world::situations::{BeforeTurn, LogFiles};
 use crate::sim::world::text;
 use crate::sim::world::{SPIN_LIMIT, World};
-use crate::two_phase;
-use crate::two_phase::message::{ServerRefusal, ShardResponse};
 
 /// The number of consecutive turns without input in which a server may read its log.
 const READING_LIMIT: u32 = 10_000;
@@ -301,7 +301,7 @@ impl World {
                 } else {
                     // The event loop does the same: it answers a request that it cannot send by
                     // reporting the lost connection.
-                    self.pass_to_coordinator(me, two_phase::Input::Disconnected(to));
+                    self.pass_to_coordinator(me, LinkEvent::Disconnected(to));
                 }
             }
             Sent::Testimony(to, testimony) => {

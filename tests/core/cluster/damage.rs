@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::world::{S1, S2, S3, TOPOLOGY, World, expected, wal};
 use shardpaxosbank::config::Limits;
+use shardpaxosbank::internal::coordinator::message::ShardResponse;
 use shardpaxosbank::internal::paxos::Event;
 use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
-use shardpaxosbank::internal::two_phase::message::ShardResponse;
 use shardpaxosbank::internal::wal::{MemDisk, StorageError, Wal, survey};
 use shardpaxosbank::types::{NodeId, Slot, Time};
 

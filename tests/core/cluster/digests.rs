@@ -6,9 +6,9 @@ use super::world::{CLIENT, S1, S2, S3, TOPOLOGY, World, wal};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Limits, Timeouts, Topology};
 use shardpaxosbank::internal::bank::Bank;
+use shardpaxosbank::internal::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use shardpaxosbank::internal::paxos::{DurableState, Replica};
 use shardpaxosbank::internal::shard::{Input, Shard};
-use shardpaxosbank::internal::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 use shardpaxosbank::internal::wal::MemDisk;
 use shardpaxosbank::types::{AccountId, NodeId, ShardId, Slot, Time};
 

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use shardpaxosbank::config::{Limits, Timeouts, Topology};
+use shardpaxosbank::internal::coordinator::Op;
 use shardpaxosbank::internal::sim::releases::Releases;
 use shardpaxosbank::internal::sim::{Harm, Options, TraceSink, Weather, World};
-use shardpaxosbank::internal::two_phase::Op;
 use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer};
 

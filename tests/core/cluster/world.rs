@@ -8,10 +8,10 @@ use std::time::Duration;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::internal::bank::command;
+use shardpaxosbank::internal::coordinator::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::internal::paxos;
 use shardpaxosbank::internal::shard::{Divergence, Input, PeerMessage, Shard, drive};
 use shardpaxosbank::internal::sim::{Outbox, Sent};
-use shardpaxosbank::internal::two_phase::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::internal::wal::{DirectoryIdentity, ExpectedIdentity, MemDisk, Wal};
 use shardpaxosbank::types::{ClientId, NodeId, Origin, Time, Value};
 

@@ -14,12 +14,12 @@ use anstream::adapter::strip_str;
 use serde_json::json;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::cli::output::tables::{self, RowLimit};
+use shardpaxosbank::internal::coordinator::Retries;
 use shardpaxosbank::internal::metrics::{Latencies, ServerMetrics, Summary};
 use shardpaxosbank::internal::print::layout;
 use shardpaxosbank::internal::runner::json::SetJson;
 use shardpaxosbank::internal::runner::report::*;
 use shardpaxosbank::internal::runner::reshard::ReshardPlan;
-use shardpaxosbank::internal::two_phase::Retries;
 use shardpaxosbank::testset::{Action, CrashPoint, RowKey, SetCommand};
 use shardpaxosbank::types::*;
 

@@ -30,7 +30,8 @@ const LAYERS: &[&[&str]] = &[
     &["bank::participant"],
     &["bank::numbered", "bank::named"],
     &["paxos", "bank", "wal", "gateway::resp", "net::security", "runner::set_file", "sim::serializability"],
-    &["two_phase", "net", "gateway::api", "sim::workload", "operate::reconcile"],
+    &["two_phase"],
+    &["coordinator", "net", "gateway::api", "sim::workload", "operate::reconcile"],
     &["shard", "net::security::rights", "net::call", "gateway::results"],
     &["shard::drive", "shard::history::committed_log", "shard::history::statement"],
     &["journal", "runner::trace"],
@@ -74,6 +75,7 @@ const PURE: &[&str] = &[
     "bank::numbered",
     "bank::named",
     "two_phase",
+    "coordinator",
     "shard",
     "operate::reconcile",
     "sim::serializability",
@@ -324,7 +326,7 @@ fn relative(path: &Path) -> String {
 }
 
 /// All Rust sources, read once for all tests.
-static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(|| {
+pub static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(|| {
     let places = ["src", "bin", "tests", "benches", "examples"];
     let all = places.iter().flat_map(|place| files(&root().join(place)));
     all.filter(|path| path.extension().is_some_and(|e| e == "rs"))

@@ -4,11 +4,12 @@
 use super::source::{Source, paths};
 use super::{SOURCES, assert_sources_pass, complaints, root};
 
-const CORE: [&str; 5] = ["src/paxos/", "src/wal/", "src/two_phase/", "src/shard/", "src/bank/"];
+const CORE: [&str; 6] =
+    ["src/paxos/", "src/two_phase/", "src/wal/", "src/coordinator/", "src/shard/", "src/bank/"];
 
 /// The only files of the core, outside its folders `named`, that may import from those or from
 /// `ledger`. Each joins both kinds of accounts in one type.
-const JUNCTIONS: [&str; 14] = [
+const JUNCTIONS: [&str; 16] = [
     "src/bank/apply/effects.rs",
     "src/bank/apply/kinds.rs",
     "src/bank/apply/parts.rs",
@@ -19,23 +20,42 @@ const JUNCTIONS: [&str; 14] = [
     "src/shard/history/committed_log.rs",
     "src/shard/mod.rs",
     "src/shard/reads/mod.rs",
-    "src/two_phase/kinds.rs",
-    "src/two_phase/message.rs",
-    "src/two_phase/op.rs",
-    "src/two_phase/reads/mod.rs",
+    "src/coordinator/front/intake.rs",
+    "src/coordinator/kinds.rs",
+    "src/coordinator/message.rs",
+    "src/coordinator/op.rs",
+    "src/coordinator/outcome.rs",
+    "src/coordinator/reads/mod.rs",
 ];
 
-/// The steps of two-phase commit in the coordinator. They know numbered accounts no better than
+/// The coordinator's way to and from the commit machine. It knows numbered accounts no better than
 /// named ones.
-const PROTOCOL: [&str; 8] = [
-    "src/two_phase/commit.rs",
-    "src/two_phase/group.rs",
-    "src/two_phase/prepare.rs",
-    "src/two_phase/recovery.rs",
-    "src/two_phase/retry.rs",
-    "src/two_phase/send.rs",
-    "src/two_phase/transaction.rs",
-    "src/two_phase/unavailable.rs",
+const PROTOCOL: [&str; 10] = [
+    "src/coordinator/driver/blocks.rs",
+    "src/coordinator/driver/mod.rs",
+    "src/coordinator/driver/responses.rs",
+    "src/coordinator/driver/send.rs",
+    "src/coordinator/front/answer.rs",
+    "src/coordinator/front/groups.rs",
+    "src/coordinator/payload.rs",
+    "src/coordinator/retry.rs",
+    "src/coordinator/transaction.rs",
+    "src/coordinator/verdict.rs",
+];
+
+/// Everything that the commit machine imports: ids, and the replies of participants.
+const MACHINE_IMPORTS: [&str; 11] = [
+    "BlockResult",
+    "Fingerprint",
+    "Reason",
+    "Session",
+    "SessionSpan",
+    "ShardId",
+    "Time",
+    "TxnId",
+    "TxnRange",
+    "TxnStatus",
+    "VoteNote",
 ];
 
 /// The lines of shipped code with a path through this module, or with one of these methods.
@@ -75,6 +95,17 @@ fn check_seam(source: &Source) -> Vec<String> {
         complaints
             .push(format!("{path}:{line}: knows numbered accounts; go through `Transaction` or `Block`"));
     }
+    if source.is_in("src/two_phase/") {
+        for named in paths(&source.shipped) {
+            if let [root, .., item] = &named.path[..]
+                && root == "crate"
+                && !MACHINE_IMPORTS.contains(&item.as_str())
+            {
+                complaints
+                    .push(format!("{path}:{}: {item} belongs in front of the commit machine", named.line));
+            }
+        }
+    }
     complaints
 }
 
@@ -99,22 +130,23 @@ fn the_lists_of_the_seam_name_only_what_there_is() {
 #[test]
 fn the_check_of_the_seam_complains() {
     for (path, text, expected) in [
-        ("src/two_phase/commit.rs", "use crate::two_phase::named::block::NamedTxns;", 1),
-        ("src/two_phase/commit.rs", "use crate::two_phase::numbered::keyed;", 1),
-        ("src/two_phase/commit.rs", "fn f() { txn.as_named() }", 1),
+        ("src/coordinator/verdict.rs", "use crate::coordinator::named::block::NamedTxns;", 1),
+        ("src/coordinator/verdict.rs", "use crate::coordinator::numbered::keyed;", 1),
+        ("src/coordinator/verdict.rs", "fn f() { txn.as_named() }", 1),
+        ("src/two_phase/commit.rs", "use crate::bank::{KeyAnswer, TxnStatus};", 1),
         ("src/shard/applying.rs", "// The journal waits.\nfn f() {}", 0),
         ("src/shard/applying.rs", "fn f() { self.bank.ledger() }", 1),
         ("src/paxos/message.rs", "use crate::ledger::Stamp;", 1),
         ("src/shard/named/books.rs", "use crate::ledger::Stamp;", 0),
-        ("src/two_phase/kinds.rs", "use crate::ledger::Stamp;", 0),
-        ("src/two_phase/commit.rs", "use crate::two_phase::transaction::Block;", 0),
+        ("src/coordinator/kinds.rs", "use crate::ledger::Stamp;", 0),
+        ("src/coordinator/verdict.rs", "use crate::coordinator::transaction::Block;", 0),
     ] {
         assert_eq!(complaints(check_seam, path, text), expected, "{path}: {text}");
     }
 }
 
 #[test]
-fn src_has_at_most_18_entries() {
+fn src_has_at_most_19_entries() {
     let entries = std::fs::read_dir(root().join("src")).expect("the sources").count();
-    assert!(entries <= 18, "src has {entries} entries; a new module belongs into one of them");
+    assert!(entries <= 19, "src has {entries} entries; a new module belongs into one of them");
 }

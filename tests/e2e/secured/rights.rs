@@ -7,8 +7,8 @@ use shardpaxosbank::client::{AccountId, Error};
 use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::bank::command::{self, Command};
+use shardpaxosbank::internal::coordinator::{Op, Outcome, WriteOutcome};
 use shardpaxosbank::internal::relay::Relay;
-use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use shardpaxosbank::internal::wal::{FileDisk, survey};
 use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Request, State};
 use shardpaxosbank::types::NodeId;
@@ -105,7 +105,7 @@ fn programs_and_redis_clients_get_their_rights_and_the_log_names_them() {
     let request = Request::withdraw("claim", alice, Amount(2)).into();
     let outcome =
         program.ask(Op::Ledger { request, user: "operator".into() }, LIMIT).expect("an answer").outcome;
-    assert!(matches!(outcome, Outcome::Stamped(_)), "{outcome:?}");
+    assert!(matches!(outcome, Outcome::Write(WriteOutcome::Stamped(_))), "{outcome:?}");
     assert_eq!(Encrypted::of(&all, "app").ask("BALANCE alice/EUR\n"), [":40"]);
     let log = eventually("S1 has the last request", || Some(recorded(&all)).filter(|log| log.len() >= 4));
     assert_eq!(Vec::from_iter(log), ["claim by app", "in by hook", "out by app", "pay by app"]);

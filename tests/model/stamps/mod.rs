@@ -15,9 +15,9 @@ mod server;
 use std::collections::{BTreeMap, BTreeSet};
 
 use shardpaxosbank::internal::bank::TxnStatus;
+use shardpaxosbank::internal::coordinator::message::ShardResponse;
+use shardpaxosbank::internal::coordinator::{self, LinkEvent, Op, Outcome, WriteOutcome};
 use shardpaxosbank::internal::shard::Input;
-use shardpaxosbank::internal::two_phase::message::ShardResponse;
-use shardpaxosbank::internal::two_phase::{self, Op, Outcome};
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
 use shardpaxosbank::types::{ClientId, ShardId};
 use stateright::{Model, Property};
@@ -87,7 +87,7 @@ impl State {
 
     fn told_stamp(&self, client: usize) -> Option<Stamp> {
         match self.told[client] {
-            Some(Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => Some(stamp),
+            Some(Outcome::Write(WriteOutcome::Stamped(stamp) | WriteOutcome::Repeated(stamp))) => Some(stamp),
             _ => None,
         }
     }
@@ -129,7 +129,10 @@ impl Stamps {
         let [open_alice, open_bob] = [&alice, &bob].map(|account| Request::open(account, Limit::ZERO));
         let deposit = Request::deposit("deposit", &alice, Amount(2 * AMOUNT.0));
         for (client, request) in [(0, open_alice), (1, open_bob), (0, deposit)] {
-            assert!(matches!(pair.complete(client, Op::ledger(request)), Outcome::Stamped(_)));
+            assert!(matches!(
+                pair.complete(client, Op::ledger(request)),
+                Outcome::Write(WriteOutcome::Stamped(_))
+            ));
         }
         let payment = Request::transfer(PAYMENT, &alice, &bob, AMOUNT);
         let second = if bounds.second == PAYMENT {
@@ -175,7 +178,7 @@ impl Stamps {
                 None => self.client_turn(
                     state,
                     to.0 as usize,
-                    two_phase::Input::Response { from: *from, response: response.clone() },
+                    LinkEvent::Response { from: *from, response: response.clone() }.into(),
                 ),
             },
             Packet::Request { to, .. } | Packet::Peer { to, .. } => {
@@ -184,11 +187,11 @@ impl Stamps {
         }
     }
 
-    fn client_turn(&self, state: &mut State, index: usize, input: two_phase::Input) {
+    fn client_turn(&self, state: &mut State, index: usize, input: coordinator::Input) {
         let mut client = Client::clone(&state.clients[index]);
         let mut out = client.turn(vec![input]);
         let pauses =
-            out.events.iter().any(|event| matches!(event, two_phase::CoordinatorEvent::Repeating { .. }));
+            out.events.iter().any(|event| matches!(event, coordinator::CoordinatorEvent::Repeating { .. }));
         if index == 1 && pauses && std::mem::take(&mut state.will_retry) {
             client.wait();
             out.send.extend(client.turn(Vec::new()).send);
@@ -288,10 +291,11 @@ impl Stamps {
             !state.will_retry && state.told_stamp(1).is_some()
         });
         add(second == SPENDING, "the money is wanted before it comes", |_, state| {
-            matches!(state.told[1], Some(Outcome::Declined(_))) && state.told_stamp(0).is_some()
+            matches!(state.told[1], Some(Outcome::Write(WriteOutcome::Declined(_))))
+                && state.told_stamp(0).is_some()
         });
         add(second == PAYMENT && recover.contains(&true), "a repetition pays after an abort", |_, state| {
-            matches!(state.told[0], Some(Outcome::Aborted(_) | Outcome::Unknown))
+            matches!(state.told[0], Some(Outcome::Write(WriteOutcome::Aborted(_) | WriteOutcome::Unknown)))
                 && state.told_stamp(1).is_some()
         });
         all

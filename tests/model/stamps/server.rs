@@ -9,9 +9,9 @@ use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex};
 
 use shardpaxosbank::internal::bank::{Bank, SlotEffects};
+use shardpaxosbank::internal::coordinator::{self, LinkEvent};
 use shardpaxosbank::internal::shard::{Event, Input};
 use shardpaxosbank::internal::sim::Sent;
-use shardpaxosbank::internal::two_phase;
 use shardpaxosbank::ledger::{Account, Stamp};
 use shardpaxosbank::types::{ClientId, Slot};
 
@@ -165,7 +165,7 @@ fn run(node: &mut Node, turn: &Turn) -> (Vec<Packet>, Option<bool>) {
             Packet::Request { from, request, .. } => vec![Input::Request { client: from, request }],
             // The recoverer asks its own shard in the next turn.
             Packet::Response { from, response, .. } => {
-                vec![Input::Remote(two_phase::Input::Response { from, response }), timer]
+                vec![Input::Remote(LinkEvent::Response { from, response }), timer]
             }
             Packet::Peer { .. } => unreachable!("each cluster has one server"),
         },
@@ -178,7 +178,7 @@ fn run(node: &mut Node, turn: &Turn) -> (Vec<Packet>, Option<bool>) {
         match sent {
             Sent::Client(to, response) => packets.push(Packet::Response { from: server, to, response }),
             Sent::Remote(to, request) => packets.push(Packet::Request { from: client, to, request }),
-            Sent::Shard(Event::Recovery(two_phase::CoordinatorEvent::Recovered { commit, .. })) => {
+            Sent::Shard(Event::Recovery(coordinator::CoordinatorEvent::Recovered { commit, .. })) => {
                 recovered = Some(commit)
             }
             _ => {}

@@ -4,10 +4,10 @@
 use std::time::Instant;
 
 use crossbeam::channel::RecvTimeoutError;
+use shardpaxosbank::internal::coordinator::{Detail, Op, Outcome, ReadOutcome, WriteOutcome};
 use shardpaxosbank::internal::runner::coordinator_thread::{
     CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp,
 };
-use shardpaxosbank::internal::two_phase::{Detail, Op, Outcome};
 use shardpaxosbank::lab::workload::SplitMix64;
 
 use super::record::{Answer, Entry, Identity, Record, Request};
@@ -32,7 +32,11 @@ pub fn run(shared: &Shared, mut rng: SplitMix64) -> Record {
             next_at = Instant::now() + shared.interval() * count as u32;
         }
         match client.updates.recv_timeout(POLL) {
-            Ok(CoordinatorUpdate::RowAnswered { tag, outcome: Outcome::Unknown, .. }) => {
+            Ok(CoordinatorUpdate::RowAnswered {
+                tag,
+                outcome: Outcome::Write(WriteOutcome::Unknown),
+                ..
+            }) => {
                 record.entries[tag as usize].was_unknown = true;
                 unresolved += 1;
             }
@@ -69,10 +73,10 @@ fn draw_row(shared: &Shared, rng: &mut SplitMix64, record: &mut Record) -> Tagge
 fn take(shared: &Shared, record: &mut Record, tag: u64, outcome: &Outcome, is_resolution: bool) {
     let entry = &mut record.entries[tag as usize];
     let answer = match outcome {
-        Outcome::Committed => Some(Answer::Done),
-        Outcome::Aborted(reason) => Some(Answer::Refused(*reason)),
-        Outcome::Balance(balance) => Some(Answer::Balance(*balance)),
-        _ => None,
+        Outcome::Write(WriteOutcome::Committed) => Some(Answer::Done),
+
+        Outcome::Read(ReadOutcome::Balance(balance)) => Some(Answer::Balance(*balance)),
+        _ => outcome.reason().map(Answer::Refused),
     };
     match answer.filter(|_| entry.answer.is_none() && entry.was_unknown == is_resolution) {
         Some(answer) => shared.answer(entry, answer),

@@ -6,6 +6,7 @@ use super::SearchTarget;
 use super::books::ConsoleAnswer;
 use crate::base::types::{AccountId, NodeId};
 use crate::client::relay::Relay;
+use crate::coordinator::Op;
 use crate::gateway::failure::{Code, Failure};
 use crate::gateway::results::{self, ReadResult};
 use crate::net::admin::activity::{Activity, Sample};
@@ -13,7 +14,6 @@ use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
-use crate::two_phase::Op;
 
 /// The timeout for connecting, and for each answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::ask::ConsoleResult;
+use crate::coordinator::Op;
 use crate::gateway::failure::{Code, Failure};
 use crate::gateway::results::mismatched_answer;
 use crate::ledger::read::Read;
@@ -15,7 +16,6 @@ use crate::ledger::{
     Account, AccountCursor, Entry, EntryKind, Filter, HoldCursor, Invalid, Listed, Query, Reading, Scope,
     Selection, Stamp, Subject, reversal,
 };
-use crate::two_phase::Op;
 
 /// The number of rows on a page of a statement or a list.
 const PAGE_ROWS: usize = 10;

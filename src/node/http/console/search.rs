@@ -5,9 +5,9 @@ use std::str::FromStr;
 
 use super::books::LedgerLookup;
 use crate::base::types::{AccountId, MAX_KEY_BYTES, TxnId};
+use crate::coordinator::{Detail, Op};
 use crate::ledger::{Account, AccountCursor, HoldCursor, Moment, Request, Stamp};
 use crate::net::connections::login::{Denied, Login};
-use crate::two_phase::{Detail, Op};
 
 /// The searches in the query string of a URL.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

@@ -15,11 +15,11 @@ use super::*;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::metrics::Durations;
 use crate::base::types::{AccountId, Reason, Slot, Transfer};
+use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::net::admin::activity::{Activity, Sample, Tally};
 use crate::net::admin::connection::AskError;
 use crate::net::admin::status::{ServerRole, Status};
 use crate::net::security::users::{User, UserRole};
-use crate::two_phase::{Op, Outcome};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// The accounts of a bank that began with 100,000 and has got 1500 more.
@@ -274,7 +274,7 @@ fn busy(seconds: u64) -> Sample {
     status.metrics.counts.committed = 20 * seconds;
     let transfer = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 3 });
     for _ in 0..seconds {
-        tally.failures.count(&transfer, &Outcome::Aborted(Reason::NoQuorum));
+        tally.failures.count(&transfer, &Outcome::Write(WriteOutcome::Aborted(Reason::NoQuorum)));
         tally.syncs.record(Duration::from_millis(2));
     }
     Sample::of(&status, Some(tally))

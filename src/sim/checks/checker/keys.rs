@@ -7,10 +7,10 @@ use crate::bank::numbered::keys::hash_key;
 use crate::bank::numbered::transaction;
 use crate::bank::{KeyAnswer, TxnStatus};
 use crate::base::types::{AccountId, ShardId, TxnId};
+use crate::coordinator::{Outcome, WriteOutcome};
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::Seen;
 use crate::sim::world::clients::WithKey;
-use crate::two_phase::Outcome;
 
 type AccountKey = (AccountId, Vec<u8>);
 
@@ -144,7 +144,7 @@ impl Checker {
         let WithKey { account, key, transfers, intent } = op;
         let key = (account, key.to_vec());
         match outcome {
-            Outcome::Committed if intent == Intent::Cancel => {
+            Outcome::Write(WriteOutcome::Committed) if intent == Intent::Cancel => {
                 assert!(
                     self.keys.cancelled.contains(&key),
                     "B4: K{client} was told that {key:?} is cancelled"
@@ -152,8 +152,8 @@ impl Checker {
                 self.coverage.see(Seen::KeyCancelled);
             }
             // A reservation has moved no money yet, and a void never moves any.
-            Outcome::Committed if intent.is_local() => {}
-            Outcome::Committed => {
+            Outcome::Write(WriteOutcome::Committed) if intent.is_local() => {}
+            Outcome::Write(WriteOutcome::Committed) => {
                 let contents = hash_contents(transfers);
                 let attempts = self
                     .keys
@@ -169,7 +169,9 @@ impl Checker {
             }
             // If the client used the key only once, no attempt that its coordinator sent may take
             // effect.
-            Outcome::Aborted(_) if self.keys.request_counts.get(&(client, key.clone())) == Some(&1) => {
+            Outcome::Write(WriteOutcome::Aborted(_))
+                if self.keys.request_counts.get(&(client, key.clone())) == Some(&1) =>
+            {
                 for id in self.keys.sent.remove(&(client, key)).unwrap_or_default() {
                     let txn = self.txns.entry((id, None)).or_default();
                     assert!(

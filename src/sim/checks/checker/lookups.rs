@@ -1,7 +1,7 @@
 //! Checks the answers to lookups of transaction ids against the logs (T2).
 
 use super::*;
-use crate::two_phase::Found;
+use crate::coordinator::Found;
 
 impl Checker {
     fn all_of(&self, id: TxnId) -> impl Iterator<Item = &TxnHistory> {

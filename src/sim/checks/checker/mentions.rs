@@ -125,7 +125,11 @@ impl Checker {
                 return;
             }
             Command::Expire { session, live, expired } => {
-                self.sessions.check_expired_span(session, expired);
+                self.sessions.check_expired_span(
+                    session,
+                    expired,
+                    self.logs[session.shard().index()].bank.sessions(),
+                );
                 let several = expired.is_some_and(|span| span.first < span.last);
                 self.coverage.see_if(several && shard != session.shard(), Seen::SpanExpired);
                 let live = live.iter().map(|number| Session::new(session.shard(), number.get()));

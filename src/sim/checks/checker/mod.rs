@@ -24,6 +24,8 @@ use crate::base::config::{BucketMap, Limits, Roster, Topology};
 use crate::base::types::{
     AccountId, ClientId, NodeId, Session, ShardId, Slot, Transfer, Transfers, TxnId, Value,
 };
+use crate::coordinator::message::{ShardRequest, ShardResponse};
+use crate::coordinator::{Outcome, WriteOutcome};
 use crate::shard::{Divergence, Shard};
 use crate::sim::checks::acceptances::Acceptances;
 use crate::sim::checks::checker::journal::ExpectedJournal;
@@ -37,8 +39,6 @@ use crate::sim::checks::sessions::SessionHistory;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::serializability::ledger::AppliedEvent;
 use crate::sim::world::text;
-use crate::two_phase::Outcome;
-use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 /// Identifies a transaction as its client knows it: the client's number, and the fingerprint of its
 /// transfers. Without a key or a client-chosen id, a client never submits the same transfers twice.
@@ -513,16 +513,16 @@ impl Checker {
     pub(crate) fn check_outcome(&mut self, client: u32, fingerprint: Fingerprint, outcome: &Outcome) {
         let client_transfer = (client, fingerprint);
         let (commit, id) = match (outcome, self.ids.get(&client_transfer)) {
-            (Outcome::Committed, Some(id)) => (true, *id),
-            (Outcome::Committed, None) => {
+            (Outcome::Write(WriteOutcome::Committed), Some(id)) => (true, *id),
+            (Outcome::Write(WriteOutcome::Committed), None) => {
                 panic!("T2: K{client} was told that {fingerprint} committed, but it was never sent")
             }
-            (Outcome::Aborted(_), Some(id)) => (false, *id),
-            (Outcome::Aborted(_) | Outcome::Unsupported, None) => {
+            (Outcome::Write(WriteOutcome::Aborted(_)), Some(id)) => (false, *id),
+            (Outcome::Write(WriteOutcome::Aborted(_) | WriteOutcome::Unsupported), None) => {
                 self.never_sent.insert(client_transfer);
                 return;
             }
-            (Outcome::Unknown, _) => {
+            (Outcome::Write(WriteOutcome::Unknown), _) => {
                 self.unknown.insert(client_transfer);
                 return;
             }
@@ -540,8 +540,8 @@ impl Checker {
         outcome: &Outcome,
     ) {
         let commit = match outcome {
-            Outcome::Committed => true,
-            Outcome::Aborted(_) | Outcome::Closed => false,
+            Outcome::Write(WriteOutcome::Committed) => true,
+            Outcome::Write(WriteOutcome::Aborted(_) | WriteOutcome::Closed) => false,
             _ => return,
         };
         self.check_final_outcome(client, id, true, fingerprint, commit);

@@ -10,8 +10,8 @@ use std::fmt::Display;
 use crate::bank::command::{self, Command};
 use crate::bank::{AccountRef, TxnStatus};
 use crate::base::types::{ClientId, NodeId, ShardId, TxnId};
+use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::shard::Shard;
-use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 struct ArrivedRequest {
     request: ShardRequest,

@@ -7,10 +7,10 @@
 
 mod slow_payee;
 
+use crate::coordinator::{Op, PipelineId, PipelineMode};
 use crate::ledger::{Account, Amount, Direction, Limit, Request};
 use crate::sim::chaos::{MAX_OPEN_OPERATIONS, Simulation};
 use crate::sim::workload::SplitMix64;
-use crate::two_phase::{Op, PipelineId, PipelineMode};
 
 const ACCOUNTS: u64 = 4;
 const MAX_PIPELINES: u64 = 4;

@@ -5,9 +5,9 @@
 use super::MAX_PIPELINES;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
+use crate::coordinator::{PipelineId, PipelineMode};
 use crate::ledger::{Account, Amount, Limit, Request};
 use crate::sim::chaos::{QUIESCENCE_LIMIT_US, Simulation};
-use crate::two_phase::{PipelineId, PipelineMode};
 
 const PIPELINE: PipelineId = PipelineId { number: MAX_PIPELINES + 1, mode: PipelineMode::Overlapping };
 /// The time for which the payee's shard stalls, which is longer than a round trip in the healed

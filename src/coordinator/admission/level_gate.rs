@@ -1,0 +1,253 @@
+//! Makes an operation wait until its shards have a sufficient *level*, the version of the rules by
+//! which a shard applies its log.
+//!
+//! A leader reports the level of its shard, but the level may rise later: servers are upgraded, and
+//! a new bank leaves its first level shortly after it starts. A coordinator therefore relies on a
+//! low level only if a leader has reported it since the operation arrived, and keeps probing while
+//! the operation waits.
+//!
+//! Operations on named accounts wait until all founding shards have the required level, so that no
+//! account is refused merely because of the shard that its name maps to. A shard without a majority
+//! is not awaited. A request may therefore take effect, and its retry may later find a shard with
+//! older rules. `reads/key_checks.rs` lets such a retry through.
+
+use std::slice;
+
+use crate::base::config::Timeouts;
+use crate::base::config::rules::Feature;
+use crate::base::types::{Reason, ShardId, Time};
+use crate::coordinator::admission::queue::{NotAdmitted, Unsent, ValidOp};
+use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
+use crate::coordinator::io::Output;
+use crate::coordinator::kinds::AnyTxn;
+use crate::coordinator::links::ShardLinks;
+use crate::coordinator::links::link::ShardLink;
+use crate::coordinator::links::servers::ShardReach;
+use crate::coordinator::message::ShardRequest;
+use crate::coordinator::transaction::Transaction;
+
+/// The level of one shard's rules, as far as its leaders have reported it.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct KnownLevel {
+    highest: u32,
+    /// The request number of the latest probe that a leader answered with its level.
+    last_probe: u64,
+    /// When the oldest unanswered probe for the level was sent.
+    waiting_since: Option<Time>,
+    /// The earliest time at which the leader may be probed again.
+    next_probe_at: Time,
+    /// Whether, since its last report, the shard has had no majority or has left an operation's
+    /// probes unanswered until the timeout.
+    was_unreachable: bool,
+}
+
+impl KnownLevel {
+    /// Whether the shard is known to have a feature.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        feature.is_in(self.highest)
+    }
+
+    pub(crate) fn raise(&mut self, level: u32) {
+        self.highest = self.highest.max(level);
+    }
+
+    /// Records that a leader has answered the probe with the request number `probe`.
+    pub(crate) fn reported(&mut self, probe: u64, level: u32) {
+        self.raise(level);
+        self.last_probe = self.last_probe.max(probe);
+        self.was_unreachable = false;
+        self.forget_pending_probe();
+    }
+
+    pub(crate) fn mark_unreachable(&mut self) {
+        self.was_unreachable = true;
+    }
+
+    pub(crate) fn forget_pending_probe(&mut self) {
+        self.waiting_since = None;
+    }
+}
+
+/// The level that the next step of an operation needs.
+#[derive(Clone, Copy)]
+struct Requirement<'a> {
+    shards: &'a [ShardId],
+    feature: Feature,
+    preferred: Option<Feature>,
+    /// Whether the operation continues without the feature once it is certain that the level is
+    /// lower.
+    is_optional: bool,
+    /// Whether all other founding shards need the level, too, unless they cannot be reached.
+    is_everywhere: bool,
+}
+
+impl Requirement<'_> {
+    /// Returns the requirement for the next step of `unsent`, or `None` if every level supports the
+    /// step.
+    fn of(unsent: &Unsent) -> Option<Requirement<'_>> {
+        if let Some(check) = &unsent.check {
+            // A shard with older rules cannot have added accounts.
+            let shards = slice::from_ref(check.shard());
+            return Some(Requirement {
+                shards,
+                feature: Feature::Growth,
+                preferred: None,
+                is_optional: true,
+                is_everywhere: false,
+            });
+        }
+        let (shards, Needs { feature, preferred, is_everywhere }) = match &unsent.work {
+            ValidOp::Txn(txn) => (&txn.participants()[..], txn.needs()?),
+            ValidOp::Read(read) => (read.shards(), read.needs()?),
+        };
+        Some(Requirement { shards, feature, preferred, is_optional: false, is_everywhere })
+    }
+}
+
+/// Returns the requirement that an operation currently waits for. Once all relevant shards have the
+/// needed feature, this is the operation's preferred feature, if it has one.
+fn requirement<'a>(unsent: &'a Unsent, links: &ShardLinks) -> Option<Requirement<'a>> {
+    let needed = Requirement::of(unsent)?;
+    if let Some(feature) = needed.preferred
+        && links_below(needed, links).next().is_none()
+    {
+        return Some(Requirement { feature, is_optional: true, is_everywhere: false, ..needed });
+    }
+    Some(needed)
+}
+
+/// Whether all participants of `txn` are known to have the feature that it needs. Whatever lets a
+/// transaction bypass [`await_level`], or gives it other participants afterwards, must check this.
+#[inline]
+pub(crate) fn is_supported(txn: &AnyTxn, links: &ShardLinks) -> bool {
+    let has = |feature| txn.participants().iter().all(|shard| links[shard.index()].level.has(feature));
+    txn.needs().is_none_or(|needs| has(needs.feature))
+}
+
+/// Whether a transaction waits only to find out whether its shards have its preferred feature, and
+/// has waited for less than an election timeout.
+pub(crate) fn awaits_preferred_feature(
+    now: Time,
+    unsent: &Unsent,
+    links: &ShardLinks,
+    timeouts: &Timeouts,
+) -> bool {
+    unsent.work.txn().is_some()
+        && now.since(unsent.since) < timeouts.election()
+        && unsent.check.is_none()
+        && requirement(unsent, links).is_some_and(|needed| needed.is_optional)
+}
+
+/// Returns the links to the shards that are not known to have the level that an operation needs.
+pub(crate) fn links_below_level<'a>(
+    unsent: &'a Unsent,
+    links: &'a ShardLinks,
+) -> impl Iterator<Item = &'a ShardLink> + Clone {
+    requirement(unsent, links).into_iter().flat_map(|needed| links_below(needed, links))
+}
+
+fn links_below<'a>(
+    Requirement { shards, feature, is_everywhere, .. }: Requirement<'_>,
+    links: &'a ShardLinks,
+) -> impl Iterator<Item = &'a ShardLink> + Clone {
+    let all = if is_everywhere { links.founders() } else { &[] };
+    let is_below = move |link: &&ShardLink| !link.level.has(feature);
+    let others =
+        all.iter().filter(is_below).filter(|l| !l.level.was_unreachable && !shards.contains(&l.shard));
+    shards.iter().map(|shard| &links[shard.index()]).filter(is_below).chain(others)
+}
+
+/// Returns `Ok` if the operation's shards have the level that it needs, or if it can do without.
+/// Otherwise probes their leaders again and returns `NotYet`, or another error if the operation
+/// cannot wait any longer.
+pub(crate) fn await_level(
+    now: Time,
+    unsent: &Unsent,
+    links: &mut ShardLinks,
+    timeouts: &Timeouts,
+    out: &mut Output,
+) -> Result<(), NotAdmitted> {
+    let Some(Requirement { feature, is_optional, is_everywhere, .. }) = requirement(unsent, links) else {
+        return Ok(());
+    };
+    let is_overdue = now.since(unsent.since) >= timeouts.read();
+    if is_overdue && is_everywhere {
+        // Mark the silent shards as unreachable. The search for a leader may need longer to show
+        // that a shard has no majority, and it would start over with each operation.
+        let silent = links.iter_mut().filter(|link| link.level.last_probe < unsent.first_probe);
+        for link in silent {
+            link.level.mark_unreachable();
+        }
+    }
+    let below = || links_below_level(unsent, links);
+    let is_current = below().all(|link| link.level.last_probe >= unsent.first_probe);
+    if below().next().is_none() || is_current && is_optional {
+        return Ok(());
+    }
+    // HTTP does without a request key during an upgrade, so it should learn of that at once. Only a
+    // shard that has just been created is about to leave its level.
+    let is_settled =
+        feature == Feature::RequestKeys && below().all(|link| link.level.has(Feature::NamedAccounts));
+    if is_current && (is_overdue || is_settled) {
+        return Err(NotAdmitted::OlderRules);
+    }
+    let lost = below().find(|link| link.servers.reach == ShardReach::NoQuorum);
+    if let (Some(link), ValidOp::Read(read), None) = (lost, &unsent.work, &unsent.check) {
+        return Err(NotAdmitted::Answer(read.without_majority(link.shard)));
+    }
+    if lost.is_some() || is_overdue && unsent.txn_on_known_accounts().is_some() {
+        return Err(NotAdmitted::Answer(unsent.work.outcome_if_unsent(Reason::NoQuorum)));
+    }
+    for shard in below().map(|link| link.shard).collect::<Vec<_>>() {
+        // Each operation that needs this level requires a report from after its arrival, so probe
+        // at once instead of waiting for the next interval.
+        let known = &mut links[shard.index()].level;
+        if (feature.level() == Feature::WholeEntries.level() || feature == Feature::RequestKeys)
+            && known.waiting_since.is_none()
+            && known.last_probe < unsent.first_probe
+        {
+            known.next_probe_at = now;
+        }
+        ask_for_level(now, shard, feature, links, timeouts, out);
+    }
+    Err(NotAdmitted::NotYet)
+}
+
+/// Whether an operation requires a level, and all shards below that level have reported theirs in
+/// answer to the request number `probe` or a later one.
+pub(crate) fn lacks_level_since(probe: u64, unsent: &Unsent, links: &ShardLinks) -> bool {
+    let Some(needed) = Requirement::of(unsent) else { return false };
+    let oldest_report = links_below(needed, links).map(|link| link.level.last_probe).min();
+    !needed.is_optional && oldest_report.is_some_and(|oldest| oldest >= probe)
+}
+
+/// Probes the leader of `shard` for its level, if the shard is not known to have `feature` and a
+/// probe is due.
+pub(crate) fn ask_for_level(
+    now: Time,
+    shard: ShardId,
+    feature: Feature,
+    links: &mut ShardLinks,
+    timeouts: &Timeouts,
+    out: &mut Output,
+) {
+    let link = &mut links[shard.index()];
+    if link.level.has(feature) || now < link.level.next_probe_at {
+        return;
+    }
+    let Some(leader) = link.leader() else { return };
+    // The leader may hang, and another server may lead by now.
+    if *link.level.waiting_since.get_or_insert(now) + timeouts.unreachable() <= now {
+        return links.search(now, shard.index());
+    }
+    link.level.next_probe_at = now + timeouts.heartbeat();
+    out.send.push((leader, ShardRequest::Probe { request: links.take_request_number(), campaign: false }));
+}
+
+/// Returns the time of the next probe for the levels that an operation waits for.
+pub(crate) fn next_level_request(unsent: &Unsent, links: &ShardLinks) -> Option<Time> {
+    links_below_level(unsent, links)
+        .filter(|link| link.leader().is_some())
+        .map(|link| link.level.next_probe_at)
+        .min()
+}

@@ -1,0 +1,223 @@
+//! Turns tasks into requests, and decides when they are sent.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::bank::{BlockResult, command};
+use crate::base::types::{NodeId, ShardId, Time, TxnId, Value};
+use crate::coordinator::admission::flow_control;
+use crate::coordinator::driver::{Clients, Driver};
+use crate::coordinator::io::Output;
+use crate::coordinator::links::link::{BlockCount, SentRequest, TaskId, TaskKind};
+use crate::coordinator::message::ShardRequest;
+use crate::coordinator::reads::{Quota, ShardRead};
+use crate::two_phase::{GroupId, Request};
+
+/// How long outcomes wait to be sent together with the next request to the same shard (T3).
+const OUTCOME_DELAY: Duration = Duration::from_millis(1);
+
+impl Driver {
+    /// Sends the tasks that are due, and probes the shards whose leader is needed and not known.
+    pub(in crate::coordinator) fn send(&mut self, now: Time, clients: &mut dyn Clients, out: &mut Output) {
+        let deferred =
+            flow_control::deferred_groups(now, &self.machine, &self.links, &self.timeouts, &self.limits);
+        for index in 0..self.links.len() {
+            self.flush(now, index, &deferred, clients, out);
+            if self.is_idle(&self.links[index], clients.wanted_leaders()) {
+                self.links[index].was_idle = true;
+            } else {
+                self.probe_for_leader(now, index, out);
+            }
+        }
+    }
+
+    /// Sends the waiting tasks of one shard to its leader, in as few requests as possible. Groups
+    /// in `deferred`, which wait for flow control, are not sent.
+    fn flush(
+        &mut self,
+        now: Time,
+        index: usize,
+        deferred: &BTreeSet<GroupId>,
+        clients: &mut dyn Clients,
+        out: &mut Output,
+    ) {
+        if self.links[index].backoff_until > now {
+            return;
+        }
+        self.links[index].backoff_until = Time::default();
+        let Some(leader) = self.links[index].leader() else { return };
+        let due = self.due(now, index, deferred);
+        if due.is_empty() {
+            return;
+        }
+        let mut frame = SubmitFrame::default();
+        let groups = due.iter().filter_map(|(kind, _)| Some(&self.machine[kind.group()?]));
+        frame
+            .blocks
+            .reserve(groups.map(|group| group.block_bytes()).sum::<usize>().min(self.limits.frame_bytes));
+        self.put_marks(now, index, clients.next_id(), &mut frame);
+        for (kind, id) in due {
+            self.links[index].ready.remove(&(kind, id));
+            if let TaskKind::Read { tag, question: read_kind } = kind {
+                // The read follows the outcomes on the same connection.
+                self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
+                let read = ShardRead { shard: self.links[index].shard, tag, read_kind };
+                self.send_read(now, leader, id, read, clients, out);
+                continue;
+            }
+            // A leader without capacity for a session or for new work refuses the whole request.
+            // Opening a client's session, and a group that uses the reserved space of a full log,
+            // therefore each get a request of their own.
+            let alone = match kind {
+                TaskKind::Commit(Request::Prepare(group)) => {
+                    self.machine[group].payload.contents.uses_reserve()
+                }
+                kind => matches!(kind, TaskKind::OpenFor { .. }),
+            };
+            if alone
+                || frame.blocks.len() + frame.fence_answer_bytes + self.task_bytes(kind)
+                    > self.limits.frame_bytes
+            {
+                self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
+            }
+            frame.counts.push(self.put_blocks(&self.links[index], kind, &mut frame.blocks));
+            frame.tasks.push(id);
+            if let TaskKind::Commit(request) = kind {
+                self.machine.on_sent(now, self.links[index].shard, request);
+            }
+            if let TaskKind::Commit(Request::Fence(group)) = kind {
+                frame.fence_answer_bytes += self.machine[group].len() * BlockResult::NOTED_BYTES;
+            }
+            if alone {
+                self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
+            }
+        }
+        self.send_frame(now, index, leader, frame, out);
+    }
+
+    /// Appends the low-water marks that have advanced since they were last sent (T7). `next_id` is
+    /// the first unused id of the current session.
+    fn put_marks(&mut self, now: Time, index: usize, next_id: Option<TxnId>, frame: &mut SubmitFrame) {
+        let shard = self.links[index].shard;
+        let mut sessions = self.machine.marks().sessions(shard);
+        sessions.extend(next_id.map(|id| id.session).filter(|session| self.links.may_use(shard, *session)));
+        let link = &mut self.links[index];
+        link.sent_marks.retain(|session, _| sessions.contains(session));
+        for session in sessions {
+            let mark = self.machine.marks().mark(shard, session, next_id.map_or(1, |id| id.seq));
+            let sent = link.sent_marks.entry(session).or_insert(1);
+            // Marks only free memory, so they must not take the last space of a full log.
+            if mark > *sent && link.full_until <= now {
+                *sent = mark;
+                command::put_mark(&mut frame.blocks, session, mark);
+                frame.marks += 1;
+            }
+        }
+    }
+
+    /// Returns the tasks of one shard that may be sent now, outcomes first. If there are only
+    /// outcomes, they wait up to [`OUTCOME_DELAY`] for other tasks.
+    fn due(&mut self, now: Time, index: usize, deferred: &BTreeSet<GroupId>) -> Vec<(TaskKind, TaskId)> {
+        let link = &self.links[index];
+        let mut quota = Quota::default();
+        let (outcomes, others): (Vec<_>, Vec<_>) = link
+            .ready
+            .iter()
+            .copied()
+            .filter(|(kind, _)| self.may_send(*kind, link.shard, deferred) && quota.admits(*kind, link))
+            .partition(|(kind, _)| matches!(kind, TaskKind::Commit(Request::Outcome(_))));
+        let link = &mut self.links[index];
+        if outcomes.is_empty() {
+            // The outcomes that set this time may have been dropped.
+            link.outcomes_due = None;
+            return others;
+        }
+        let outcomes_due = *link.outcomes_due.get_or_insert(now + OUTCOME_DELAY);
+        if others.is_empty() && outcomes_due > now {
+            return Vec::new();
+        }
+        link.outcomes_due = None;
+        [outcomes, others].concat()
+    }
+
+    fn may_send(&self, kind: TaskKind, shard: ShardId, deferred: &BTreeSet<GroupId>) -> bool {
+        let has_leader = |shard: &ShardId| self.links[shard.index()].leader().is_some();
+        match kind {
+            TaskKind::Commit(Request::Prepare(id)) => {
+                let group = &self.machine[id];
+                // T8: no part of a transaction is sent until every participant is known to have a
+                // majority.
+                let is_reachable = group.first_sent().is_some() || group.participants.iter().all(has_leader);
+                let is_held_back = deferred.contains(&id) || group.shut_gate() == Some(shard);
+                is_reachable && !is_held_back && !group.lacks_quorum(&self.links)
+            }
+            // A session cannot expire while any shard is unreachable or does not accept it, and
+            // closing it would only fill the logs. The check ends once a shard has closed the
+            // session, because the coordinator does not search for the leader of a shard that has
+            // already answered.
+            TaskKind::Commit(Request::Close(session)) => {
+                let expiry = &self.machine.expiries()[&session];
+                let is_ready = |shard| has_leader(&shard) && self.links.accepts(shard, session.shard());
+                expiry.has_clean_shard() || expiry.shards().all(is_ready)
+            }
+            _ => true,
+        }
+    }
+
+    fn send_frame(&mut self, now: Time, index: usize, to: NodeId, frame: SubmitFrame, out: &mut Output) {
+        let SubmitFrame { blocks, tasks, counts, marks, .. } = frame;
+        if tasks.is_empty() && blocks.is_empty() {
+            return;
+        }
+        let request = self.links.take_request_number();
+        out.send.push((to, ShardRequest::Submit { request, blocks: Value::from_slice(&blocks) }));
+        let deadline = now + self.timeouts.unreachable();
+        let sent = SentRequest { to, deadline, leader_check_at: None, tasks, marks, blocks: counts };
+        self.links[index].sent.insert(request, sent);
+    }
+
+    fn send_read(
+        &mut self,
+        now: Time,
+        to: NodeId,
+        id: TaskId,
+        read: ShardRead,
+        clients: &mut dyn Clients,
+        out: &mut Output,
+    ) {
+        let request = self.links.take_request_number();
+        let link = &mut self.links[read.shard.index()];
+        out.send.push((to, clients.read_request(now, read, request, link)));
+        let leader_check_at = Some(now + self.timeouts.unreachable());
+        let deadline = now + self.timeouts.read() + self.timeouts.unreachable();
+        let sent =
+            SentRequest { to, deadline, leader_check_at, tasks: vec![id], marks: 0, blocks: Vec::new() };
+        link.sent_reads.insert(request, sent);
+    }
+
+    fn probe_for_leader(&mut self, now: Time, index: usize, out: &mut Output) {
+        for (server, connected) in self.links[index].servers.take_due_probes(now, &self.timeouts) {
+            if connected {
+                let campaign = self.links[index].servers.may_campaign(now, server, &self.timeouts);
+                let request = self.links.take_request_number();
+                out.send.push((server, ShardRequest::Probe { request, campaign }));
+            } else if self.links.has_address(server) {
+                out.connect.push(server);
+            }
+        }
+    }
+}
+
+/// A `Submit` request that is being assembled.
+#[derive(Default)]
+struct SubmitFrame {
+    blocks: Vec<u8>,
+    tasks: Vec<TaskId>,
+    /// The number of blocks of each task.
+    counts: Vec<BlockCount>,
+    /// The number of low-water marks, which precede the blocks of the tasks.
+    marks: usize,
+    /// An upper bound for the size of the answers to the fences in this request. The answers are
+    /// much longer than the fences, and the response also has to fit into a frame.
+    fence_answer_bytes: usize,
+}

@@ -1,0 +1,287 @@
+//! Leads an operation through the checks of [admission](crate::coordinator::admission).
+
+use crate::bank::client_id_window;
+use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
+use crate::coordinator::admission::level_gate;
+use crate::coordinator::admission::queue::{NotAdmitted, Unsent, ValidOp, Wait};
+use crate::coordinator::admission::readiness::{LogReserve, TxnReadiness};
+use crate::coordinator::driver::Driver;
+use crate::coordinator::front::Front;
+use crate::coordinator::io::Output;
+use crate::coordinator::numbered::account_discovery::AccountCheck;
+use crate::coordinator::order::DeferredOp;
+use crate::coordinator::outcome::{Unserved, WriteOutcome};
+use crate::coordinator::payload::TxnGroup;
+use crate::coordinator::reads::{self, RefusalCause};
+use crate::coordinator::transaction::Transaction;
+
+impl Front {
+    /// Accepts an operation, as soon as its accounts are known to exist.
+    pub(super) fn check_accounts_exist(
+        &mut self,
+        now: Time,
+        tag: u64,
+        work: ValidOp,
+        driver: &mut Driver,
+        out: &mut Output,
+    ) {
+        match self.accounts.last_unknown(&driver.topology, &work) {
+            Some((account, shard)) => {
+                self.await_account(now, Unsent::new(now, tag, work, &driver.links), account, shard, driver)
+            }
+            None => self.accept(now, tag, work, driver, out),
+        }
+    }
+
+    fn await_account(
+        &mut self,
+        now: Time,
+        unsent: Unsent,
+        account: AccountId,
+        shard: ShardId,
+        driver: &mut Driver,
+    ) {
+        self.find_leaders(now, &[shard], driver);
+        self.admission.push(AccountCheck::attach(unsent, account, shard, &driver.links));
+    }
+
+    /// Asks a shard whether an account exists. If `check` is already answered, lets the operation
+    /// continue.
+    fn check_account(
+        &mut self,
+        now: Time,
+        unsent: Unsent,
+        check: AccountCheck,
+        driver: &mut Driver,
+        out: &mut Output,
+    ) {
+        if !check.is_answered() {
+            let Front { accounts, admission, reads, .. } = self;
+            return accounts.ask(unsent, check, admission, reads, &mut driver.links, out);
+        }
+        // The operation may have another unknown account in another shard.
+        let next = self.accounts.last_unknown(&driver.topology, &unsent.work);
+        match next.filter(|(account, _)| *account != check.account()) {
+            Some((account, shard)) => self.await_account(now, unsent, account, shard, driver),
+            None => self.accept(now, unsent.tag, unsent.work, driver, out),
+        }
+    }
+
+    /// Accepts an operation without asking whether its accounts exist.
+    pub(super) fn accept(
+        &mut self,
+        now: Time,
+        tag: u64,
+        mut work: ValidOp,
+        driver: &mut Driver,
+        out: &mut Output,
+    ) {
+        match &mut work {
+            ValidOp::Read(read) if read.needs().is_none() => {
+                return self.reads.begin(now, tag, read.clone(), &mut driver.links, out);
+            }
+            ValidOp::Read(read) => self.find_leaders(now, read.shards(), driver),
+            ValidOp::Txn(txn) => {
+                if let Some(id) = txn.client_id() {
+                    let unsent = Unsent::new(now, tag, work, &driver.links);
+                    return self.accept_with_client_id(now, id, unsent, driver, out);
+                }
+                txn.accepted(&driver.links);
+                txn.reroute(driver.links.map());
+                self.find_leaders(now, txn.participants(), driver);
+            }
+        }
+        let mut unsent = Unsent::new(now, tag, work, &driver.links);
+        // Usually a transaction is ready at once. It may skip an empty queue, because it overtakes
+        // nothing there.
+        let may_skip = unsent.work.txn().is_some() && !self.admission.has_queue();
+        if may_skip && self.check_ready(now, &mut unsent, driver, out).is_ok() {
+            return self.dispatch(now, unsent, driver, out);
+        }
+        self.admission.push(unsent);
+    }
+
+    /// Accepts a transaction whose id the client chose, once its session is known to exist.
+    fn accept_with_client_id(
+        &mut self,
+        now: Time,
+        id: TxnId,
+        unsent: Unsent,
+        driver: &mut Driver,
+        out: &mut Output,
+    ) {
+        let tag = unsent.tag;
+        if id.seq == 0 || id.seq > client_id_window(driver.limits.session_window) {
+            return out.answer(tag, WriteOutcome::SessionFull);
+        }
+        if !driver.links.may_have_issued(id.session) {
+            return out.answer(tag, WriteOutcome::Forgotten);
+        }
+        let session = id.session;
+        let Front { client_sessions, admission, .. } = self;
+        let Driver { links, timeouts, .. } = driver;
+        if !client_sessions.is_known(session) {
+            // A shard allocates state for another shard's session when it is first used. If that
+            // session was never opened, nothing would ever close it, so its issuer is asked first.
+            admission.park(Wait::Issuer(session), unsent);
+            return client_sessions.keep_alive(now, session, admission, links, timeouts, out);
+        }
+        client_sessions.keep_alive(now, session, admission, links, timeouts, out);
+        self.execute_with_client_id(now, unsent, driver, out);
+    }
+
+    /// Continues a transaction with a client-chosen id whose session is known to exist.
+    pub(super) fn execute_with_client_id(
+        &mut self,
+        now: Time,
+        unsent: Unsent,
+        driver: &mut Driver,
+        out: &mut Output,
+    ) {
+        let Unsent { tag, work: ValidOp::Txn(txn), .. } = unsent else { unreachable!("reads have no ids") };
+        for shard in txn.participants().iter() {
+            driver.links.search_unless_watched(now, *shard);
+        }
+        match txn.client_id() {
+            // Every shard supports a single transfer, so it needs nothing else.
+            Some(id) if txn.needs().is_none() => {
+                let group = driver.begin(now, TxnGroup::with_client_id(tag, id, txn));
+                driver.give_up_if_blocked(now, group, self, out);
+            }
+            _ => self.admission.push(Unsent::new(now, tag, ValidOp::Txn(txn), &driver.links)),
+        }
+    }
+
+    /// Advances every queued operation as far as it can go.
+    pub(super) fn admit(&mut self, now: Time, driver: &mut Driver, out: &mut Output) {
+        self.admission.end_backoffs(now);
+        while let Some((tag, txn)) = self.reads.pop_duplicate() {
+            self.accept(now, tag, ValidOp::Txn(txn), driver, out);
+        }
+        let mut still_waiting = Vec::new();
+        // Set once a transaction waits only for a probe of the shards' level. Later transactions of
+        // named accounts must not overtake it.
+        let mut holds_later_txns = false;
+        // An operation whose accounts turn out to exist is queued again, and continues in this
+        // turn.
+        while let Some(mut unsent) = self.admission.pop() {
+            unsent.is_deferred =
+                holds_later_txns && unsent.txn_on_known_accounts().is_some_and(|txn| txn.buckets().is_some());
+            let result = match unsent.check {
+                Some(check) if check.is_answered() => {
+                    check.ensure_fresh(now, &unsent, &driver.links, &driver.limits)
+                }
+                Some(check) => {
+                    self.accounts.await_shard(now, &unsent, check, &mut driver.links, &driver.timeouts, out)
+                }
+                None if unsent.is_deferred => Err(NotAdmitted::NotYet),
+                None => self.check_ready(now, &mut unsent, driver, out),
+            };
+            match result {
+                Ok(()) => self.dispatch(now, unsent, driver, out),
+                Err(NotAdmitted::NotYet) => {
+                    holds_later_txns |=
+                        level_gate::awaits_preferred_feature(now, &unsent, &driver.links, &driver.timeouts);
+                    still_waiting.push(unsent);
+                }
+                Err(NotAdmitted::Refused(why)) => match unsent.work {
+                    ValidOp::Txn(txn) => self.refuse(now, unsent.tag, txn, why, &driver.links, out),
+                    work => out.answer(unsent.tag, work.outcome_if_unsent(why)),
+                },
+                Err(NotAdmitted::OlderRules) => self.refuse_for_older_rules(now, unsent, driver, out),
+                Err(NotAdmitted::Answer(outcome)) => out.answer(unsent.tag, outcome),
+            }
+        }
+        self.admission.put_back(still_waiting);
+    }
+
+    /// Checks whether the shards of an operation on known accounts are ready for it, and requests
+    /// the first thing that is missing. Also reroutes a transaction, and lets an urgent one claim
+    /// the reserved space of a full log.
+    fn check_ready(
+        &mut self,
+        now: Time,
+        unsent: &mut Unsent,
+        driver: &mut Driver,
+        out: &mut Output,
+    ) -> Result<(), NotAdmitted> {
+        let needs_session = unsent.needs_session();
+        if let ValidOp::Txn(txn) = &mut unsent.work {
+            txn.reroute(driver.links.map());
+            let obstacle = driver.links.obstacle(now, txn.participants());
+            let obstacle = obstacle.filter(|why| {
+                *why != Reason::StorageFull
+                    || !(txn.claim_reserve() || txn.log_reserve() == LogReserve::Claimed)
+            });
+            let session_obstacle = self
+                .session
+                .obstacle(now, driver.timeouts.read(), txn.participants(), &driver.links)
+                .filter(|_| needs_session);
+            if let Some(why) = obstacle.or(session_obstacle) {
+                return Err(NotAdmitted::Refused(why));
+            }
+        }
+        let awaited = level_gate::await_level(now, unsent, &mut driver.links, &driver.timeouts, out);
+        // The operations of a pipeline would otherwise wait for newer rules one after the other.
+        if let Err(NotAdmitted::NotYet) = awaited
+            && let Some(probe) = self.pipelines.0.first_probe_of_failed_wait(unsent.tag)
+            && level_gate::lacks_level_since(probe, unsent, &driver.links)
+        {
+            return Err(NotAdmitted::OlderRules);
+        }
+        awaited?;
+        let ValidOp::Txn(txn) = &mut unsent.work else { return Ok(()) };
+        txn.await_ready(now, unsent.since, &mut driver.links, &driver.timeouts, &driver.limits, out)
+    }
+
+    /// Refuses an operation that needs newer rules. If its idempotency key may have been used, the
+    /// key is read first (T8).
+    fn refuse_for_older_rules(&mut self, now: Time, unsent: Unsent, driver: &mut Driver, out: &mut Output) {
+        self.pipelines.0.note_failed_wait(unsent.tag);
+        match unsent.work {
+            ValidOp::Txn(txn)
+                if txn.needs().is_some_and(|needs| needs.is_everywhere)
+                    && reads::can_read_key(&txn, &driver.links) =>
+            {
+                self.reads.queue_key_check(now, unsent.tag, txn, RefusalCause::OlderRules)
+            }
+            ValidOp::Txn(_) => out.answer(unsent.tag, WriteOutcome::Unsupported),
+            ValidOp::Read(_) => out.answer(unsent.tag, Unserved::Unsupported),
+        }
+    }
+
+    /// Starts the next step of an operation that is ready for it.
+    fn dispatch(&mut self, now: Time, unsent: Unsent, driver: &mut Driver, out: &mut Output) {
+        if let Some(check) = unsent.check {
+            return self.check_account(now, unsent, check, driver, out);
+        }
+        match unsent.work {
+            ValidOp::Read(read) => self.reads.begin(now, unsent.tag, read, &mut driver.links, out),
+            ValidOp::Txn(txn) => match txn.client_id() {
+                Some(id) => _ = driver.begin(now, TxnGroup::with_client_id(unsent.tag, id, txn)),
+                None if self.pipelines.0.is_arriving(unsent.tag) => {
+                    self.pipelines.0.defer(unsent.tag, DeferredOp::Txn(txn))
+                }
+                None => self.admission.push_ready(unsent.tag, txn),
+            },
+        }
+    }
+
+    /// Starts the search for the leaders of `participants`, if this coordinator searches only on
+    /// demand.
+    pub(super) fn find_leaders(&mut self, now: Time, participants: &[ShardId], driver: &mut Driver) {
+        if driver.links.is_lazy() {
+            // Without a session, search all founding shards. The first one that answers opens the
+            // session.
+            let opens = self.session().is_none() && !self.admission.has_waiting();
+            let founders = driver.topology.roster();
+            let all = driver
+                .links
+                .shards()
+                .filter(|shard| opens && founders.has_shard(*shard) || participants.contains(shard));
+            for shard in all {
+                driver.links.search_unless_watched(now, shard);
+            }
+        }
+    }
+}

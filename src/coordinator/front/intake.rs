@@ -1,0 +1,202 @@
+//! The way in: validates an operation, finds the shards of its accounts, and passes it to its
+//! pipeline or to admission.
+
+use smol_str::SmolStr;
+
+use crate::bank::command::EncodedRequest;
+use crate::bank::numbered::transaction::check_form;
+use crate::base::config::Placement;
+use crate::base::types::{AccountId, Reason, ShardId, Time, Transfer};
+use crate::coordinator::admission::level_gate;
+use crate::coordinator::admission::queue::ValidOp;
+use crate::coordinator::admission::readiness::TxnReadiness;
+use crate::coordinator::driver::Driver;
+use crate::coordinator::front::Front;
+use crate::coordinator::io::{Output, PipelineId};
+use crate::coordinator::kinds::AnyTxn;
+use crate::coordinator::links::link::ShardLink;
+use crate::coordinator::named::reads::NamedRead;
+use crate::coordinator::named::transaction::NamedTxn;
+use crate::coordinator::numbered::transaction::NumberedTxn;
+use crate::coordinator::op::Op;
+use crate::coordinator::order::DeferredOp;
+use crate::coordinator::outcome::{Found, ReadOutcome, Unserved, WriteOutcome};
+use crate::coordinator::reads::{ReadKind, ReadOp};
+use crate::coordinator::transaction::{Participants, Transaction};
+
+impl Front {
+    /// Submits an operation, unless it has to wait for earlier ones of its pipeline (O1).
+    pub(in crate::coordinator) fn enqueue(
+        &mut self,
+        now: Time,
+        pipeline: PipelineId,
+        tag: u64,
+        op: Op,
+        driver: &mut Driver,
+        out: &mut Output,
+    ) {
+        let may_start = self.pipelines.0.push(pipeline, tag, &op, driver.links.next_request());
+        let txn = match op {
+            Op::Transfer(transfer) if may_start => {
+                return self.submit_transfer(now, tag, transfer, driver, out);
+            }
+            // B4: the time limit for an attempt with a key starts now, so such a transaction passes
+            // admission before it waits in the pipeline.
+            op if may_start || op.intent().is_some() => return self.submit(now, tag, op, driver, out),
+            Op::Transfer(transfer)
+                if let Some((from, to)) = initial_account_shards(&driver.placement, transfer) =>
+            {
+                Ok(AnyTxn::Numbered(NumberedTxn::plain(transfer, Participants::pair(from, to))))
+            }
+            Op::Transfer(transfer) => {
+                NumberedTxn::transfer(&driver.topology, None, transfer).map(AnyTxn::Numbered)
+            }
+            Op::Transaction { id: None, transfers } => {
+                NumberedTxn::transfers(&driver.topology, None, transfers).map(AnyTxn::Numbered)
+            }
+            Op::Ledger { request, user } => {
+                Ok(AnyTxn::Named(NamedTxn::new(driver.links.map(), request, user)))
+            }
+            op => return self.pipelines.0.defer(tag, DeferredOp::Op(op)),
+        };
+        match txn {
+            Ok(txn) => self.pipelines.0.defer(tag, DeferredOp::Txn(txn)),
+            Err(reason) => out.answer(tag, WriteOutcome::Aborted(reason)),
+        }
+    }
+
+    /// Submits an [`Op::Transfer`]. The fast path is a transfer between accounts with which the
+    /// bank was created, which needs nothing but a sequence number.
+    #[inline(always)]
+    pub(in crate::coordinator) fn submit_transfer(
+        &mut self,
+        now: Time,
+        tag: u64,
+        transfer: Transfer,
+        driver: &mut Driver,
+        out: &mut Output,
+    ) {
+        match initial_account_shards(&driver.placement, transfer) {
+            Some((from, to)) => {
+                if driver.links.is_lazy() {
+                    self.find_leaders(now, &[from, to], driver);
+                }
+                self.admission.push_plain(tag, transfer, from, to);
+            }
+            None => self.submit(now, tag, Op::Transfer(transfer), driver, out),
+        }
+    }
+
+    /// Like [`Front::submit_transfer`], for an [`Op::Ledger`]. The fast path applies if its
+    /// participants and all founding shards are known to support the request, and no earlier
+    /// operation waits for anything but a sequence number.
+    pub(in crate::coordinator) fn submit_request(
+        &mut self,
+        now: Time,
+        tag: u64,
+        request: EncodedRequest,
+        user: SmolStr,
+        driver: &mut Driver,
+        out: &mut Output,
+    ) {
+        let txn = AnyTxn::Named(NamedTxn::new(driver.links.map(), request, user));
+        let is_supported = |link: &ShardLink| {
+            txn.needs().is_none_or(|needs| {
+                link.level.has(needs.feature) && needs.preferred.is_none_or(|later| link.level.has(later))
+            })
+        };
+        if self.admission.has_queue()
+            || !driver.links.founders().iter().all(is_supported)
+            || !level_gate::is_supported(&txn, &driver.links)
+        {
+            return self.accept(now, tag, ValidOp::Txn(txn), driver, out);
+        }
+        self.find_leaders(now, txn.participants(), driver);
+        self.admission.push_ready(tag, txn);
+    }
+
+    /// Like [`Front::submit`], for an operation outside any pipeline, which may take a fast
+    /// path.
+    #[inline(always)]
+    pub(in crate::coordinator) fn submit_alone(
+        &mut self,
+        now: Time,
+        tag: u64,
+        op: Op,
+        driver: &mut Driver,
+        out: &mut Output,
+    ) {
+        match op {
+            Op::Transfer(transfer) => self.submit_transfer(now, tag, transfer, driver, out),
+            Op::Ledger { request, user } => self.submit_request(now, tag, request, user, driver, out),
+            op => self.submit(now, tag, op, driver, out),
+        }
+    }
+
+    /// Accepts an operation, or answers it at once if no shard is needed.
+    fn submit(&mut self, now: Time, tag: u64, op: Op, driver: &mut Driver, out: &mut Output) {
+        let topology = &driver.topology;
+        let read = |account: AccountId, read_kind| {
+            let shard = topology.placement().home_of(account).ok_or(Reason::UnknownAccount)?;
+            Ok(ValidOp::Read(ReadOp::Numbered { account, shard, read_kind }))
+        };
+        let numbered = |txn| ValidOp::Txn(AnyTxn::Numbered(txn));
+        let named =
+            |read: NamedRead| Ok(ValidOp::Read(ReadOp::Named { shards: read.shards(&driver.links), read }));
+        let is_transaction = op.is_transaction();
+        let work = match op {
+            Op::Transfer(transfer) => NumberedTxn::transfer(topology, None, transfer).map(numbered),
+            Op::WithClientId { id, transfer } => {
+                NumberedTxn::transfer(topology, Some(id), transfer).map(numbered)
+            }
+            Op::Transaction { id, transfers } => {
+                NumberedTxn::transfers(topology, id, transfers).map(numbered)
+            }
+            Op::Keyed { owner, key, transfers, intent } => {
+                NumberedTxn::keyed(topology, owner, key, transfers, intent).map(numbered)
+            }
+            Op::Void { account, key } => NumberedTxn::void(topology, account, key).map(numbered),
+            Op::Cancel { account, key } => NumberedTxn::cancel(topology, account, key).map(numbered),
+            Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, driver, out),
+            Op::Account(account) => named(NamedRead::Account(account, None)),
+            Op::Query(query) => named(NamedRead::Query(query)),
+            Op::Read(account, detail) => read(account, ReadKind::Balance(account, detail)),
+            Op::History(account, count) => read(account, ReadKind::History(account, count)),
+            Op::Open => return self.client_sessions.open(now, tag, &mut driver.links, out),
+            Op::Lookup(id) if id.seq == 0 || !driver.links.may_have_issued(id.session) => {
+                return out.answer(tag, ReadOutcome::Found(Found::NeverSeen));
+            }
+            Op::Lookup(id) => return self.reads.begin_lookup(now, tag, id, &mut driver.links, out),
+            Op::Confirm { anew } => return self.waiters.confirm(now, tag, anew, &mut driver.links),
+            Op::Sequence { .. } => return out.answer(tag, WriteOutcome::Unsupported),
+            Op::AwaitIdle => return self.waiters.await_idle(tag),
+        };
+        match work {
+            Ok(work) => self.check_accounts_exist(now, tag, work, driver, out),
+            Err(reason) if is_transaction => out.answer(tag, WriteOutcome::Aborted(reason)),
+            Err(reason) => out.answer(tag, Unserved::Refused(reason)),
+        }
+    }
+
+    /// Submits the operations in the pipelines whose predecessors are all answered.
+    pub(super) fn start_unblocked(&mut self, now: Time, driver: &mut Driver, out: &mut Output) {
+        while let Some((tag, deferred)) = self.pipelines.0.next_unblocked(out) {
+            match deferred {
+                DeferredOp::Op(op) => self.submit(now, tag, op, driver, out),
+                DeferredOp::Txn(mut txn) => {
+                    txn.resume();
+                    self.check_accounts_exist(now, tag, ValidOp::Txn(txn), driver, out);
+                }
+            }
+        }
+    }
+}
+
+/// Returns the shards of the payer and the payee, if the transfer is valid and the bank was
+/// created with both accounts.
+#[inline(always)]
+fn initial_account_shards(placement: &Placement, transfer: Transfer) -> Option<(ShardId, ShardId)> {
+    let shards = placement.first_homes_of(transfer.from, transfer.to)?;
+    check_form(&transfer).ok()?;
+    Some(shards)
+}

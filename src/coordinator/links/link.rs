@@ -1,0 +1,370 @@
+//! The coordinator's view of one shard: its leader, its tasks, and the requests in flight.
+//!
+//! A *task* is one piece of work that the shard has to answer. A *mark* is the low-water mark of a
+//! session.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::bank::{BlockResult, TxnStatus, VoteNote};
+use crate::base::config::Timeouts;
+use crate::base::types::{Incidental, NodeId, Session, ShardId, Time};
+use crate::coordinator::admission::level_gate::KnownLevel;
+use crate::coordinator::links::servers::ShardServers;
+use crate::coordinator::numbered::clock::ShardClock;
+use crate::coordinator::reads::{ReadKind, ShardRead};
+use crate::two_phase::{GroupId, Request};
+
+pub(crate) type TaskId = u64;
+
+/// The kinds of tasks, in the order in which they are sent. Outcomes go ahead of all others.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) enum TaskKind {
+    /// Opens the coordinator's own session.
+    Open,
+    /// Opens a session for a client of this coordinator.
+    OpenFor {
+        tag: u64,
+    },
+    /// Reports to the issuer of a client's session that the session is in use.
+    Touch {
+        session: Session,
+    },
+    /// A request of the commit machine.
+    Commit(Request),
+    Read {
+        tag: u64,
+        question: ReadKind,
+    },
+}
+
+impl TaskKind {
+    /// The [weight](ReadKind::weight) of a read, and 0 for all other tasks.
+    pub(crate) fn weight(self) -> usize {
+        if let TaskKind::Read { question, .. } = self { question.weight() } else { 0 }
+    }
+
+    pub(crate) fn group(self) -> Option<GroupId> {
+        if let TaskKind::Commit(request) = self { request.group() } else { None }
+    }
+}
+
+/// A request that was sent to a server and has no answer yet.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct SentRequest {
+    pub to: NodeId,
+    /// The time at which the request times out.
+    pub deadline: Time,
+    /// When to check that the server still leads. Only reads have this check, because they may take
+    /// long.
+    pub leader_check_at: Option<Time>,
+    pub tasks: Vec<TaskId>,
+    /// The number of blocks with low-water marks, which precede the blocks of the tasks.
+    pub marks: usize,
+    /// The number of blocks of each task. The task itself may be gone when the response arrives.
+    pub blocks: Vec<BlockCount>,
+}
+
+/// The number of blocks of one task. The `guards` blocks come first, and their results are ignored.
+/// The `own` blocks carry the task itself.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct BlockCount {
+    pub guards: usize,
+    pub own: usize,
+}
+
+impl SentRequest {
+    /// The number of results that the response must have.
+    pub(crate) fn block_count(&self) -> usize {
+        self.marks + self.blocks.iter().map(|count| count.guards + count.own).sum::<usize>()
+    }
+
+    /// Pairs each task with its result. A task with one block for each of its transactions gets the
+    /// result that a single block for all of them would have.
+    pub(crate) fn results_by_task(
+        &self,
+        results: Vec<BlockResult>,
+    ) -> impl Iterator<Item = (TaskId, BlockResult)> {
+        let mut results = results.into_iter().skip(self.marks);
+        self.tasks.iter().zip(&self.blocks).map_while(move |(id, blocks)| {
+            for _ in 0..blocks.guards {
+                results.next();
+            }
+            if blocks.own == 1 {
+                return Some((*id, results.next()?));
+            }
+            let statuses: Vec<TxnStatus> =
+                results.by_ref().take(blocks.own).map(|r| only_status(&r)).collect();
+            Some((*id, BlockResult::pack(*statuses.first()?, &statuses)))
+        })
+    }
+}
+
+/// Returns the status in the result of a block with one transaction, and `TxnStatus::Invalid` for
+/// any other result.
+fn only_status(result: &BlockResult) -> TxnStatus {
+    let BlockResult::Statuses { count: 1, common, bits, rest } = result else { return TxnStatus::Invalid };
+    match (&bits[..], common, &rest[..]) {
+        ([1], code, []) | ([0], _, [code]) => TxnStatus::from_code(*code).unwrap_or(TxnStatus::Invalid),
+        _ => TxnStatus::Invalid,
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct ShardLink {
+    pub shard: ShardId,
+    pub servers: ShardServers,
+    pub level: KnownLevel,
+    pub clock: ShardClock,
+    /// The latest stamp that the shard has voted with, or that its next votes have to exceed, in
+    /// nanoseconds (O3). Only pipelines read it.
+    pub latest_stamp: Incidental<u64>,
+    /// The latest stamp that the shard has voted with, in nanoseconds.
+    voted_stamp: Incidental<u64>,
+    /// Whether the shard is known to own buckets.
+    pub is_owner: bool,
+    /// The earliest time at which the shard's leader may be probed for cuts again.
+    pub next_cut_probe: Time,
+    /// The number of connections to servers of this shard that have been lost.
+    pub lost_connections: u64,
+    pub tasks: BTreeMap<TaskId, TaskKind>,
+    /// Tasks that wait to be sent, ordered by kind and then by age.
+    pub ready: BTreeSet<(TaskKind, TaskId)>,
+    /// The total [weight](ReadKind::weight) of all tasks.
+    weight: usize,
+    /// The requests in flight, by number. In each of the two maps, later requests time out later.
+    /// Reads may wait for a lock (T6), so they have a longer timeout than all other requests.
+    pub sent: BTreeMap<u64, SentRequest>,
+    pub sent_reads: BTreeMap<u64, SentRequest>,
+    /// The requests that have timed out or were resent, by number. A late answer to one of them is
+    /// still accepted.
+    pub late: BTreeMap<u64, SentRequest>,
+    /// The end of a backoff, for example after the server was busy. Nothing is sent before this
+    /// time.
+    pub backoff_until: Time,
+    /// Until this time, the shard is assumed to have no disk space for new work.
+    pub full_until: Time,
+    /// When waiting outcomes are sent even without other tasks (T3).
+    pub outcomes_due: Option<Time>,
+    /// Whether no operation needed this shard when the last turn ended, so that its servers were
+    /// not probed.
+    pub was_idle: bool,
+    /// The last mark that was sent for each session. An old session with unfinished transactions
+    /// still needs its window to move.
+    pub sent_marks: BTreeMap<Session, u64>,
+}
+
+/// The maximum size of `ShardLink::late`.
+const LATE_MAX: usize = 1024;
+
+impl ShardLink {
+    pub(crate) fn new(shard: ShardId, servers: impl Iterator<Item = NodeId>, now: Time) -> ShardLink {
+        ShardLink {
+            shard,
+            servers: ShardServers::new(servers, now),
+            level: KnownLevel::default(),
+            clock: ShardClock::default(),
+            latest_stamp: Incidental(0),
+            voted_stamp: Incidental(0),
+            is_owner: true,
+            next_cut_probe: Time::default(),
+            lost_connections: 0,
+            tasks: BTreeMap::new(),
+            ready: BTreeSet::new(),
+            weight: 0,
+            sent: BTreeMap::new(),
+            sent_reads: BTreeMap::new(),
+            late: BTreeMap::new(),
+            backoff_until: Time::default(),
+            full_until: Time::default(),
+            outcomes_due: None,
+            was_idle: true,
+            sent_marks: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, id: TaskId, kind: TaskKind) {
+        self.tasks.insert(id, kind);
+        self.ready.insert((kind, id));
+        self.weight += kind.weight();
+    }
+
+    /// Removes a task that was answered or that nobody waits for.
+    pub(crate) fn remove(&mut self, id: TaskId) -> Option<TaskKind> {
+        let kind = self.tasks.remove(&id)?;
+        self.weight -= kind.weight();
+        self.ready.remove(&(kind, id));
+        Some(kind)
+    }
+
+    /// Removes every task that `should_remove` selects.
+    pub(crate) fn remove_all(&mut self, should_remove: impl Fn(TaskKind) -> bool) {
+        let ids: Vec<TaskId> =
+            self.tasks.iter().filter(|(_, kind)| should_remove(**kind)).map(|(id, _)| *id).collect();
+        for id in ids {
+            self.remove(id);
+        }
+    }
+
+    /// Removes and returns those tasks of a request that `should_remove` selects.
+    pub(crate) fn remove_of(
+        &mut self,
+        sent: &SentRequest,
+        should_remove: impl Fn(TaskKind) -> bool,
+    ) -> Vec<TaskKind> {
+        let mut removed = Vec::new();
+        for id in &sent.tasks {
+            if self.tasks.get(id).is_some_and(|kind| should_remove(*kind)) {
+                removed.extend(self.remove(*id));
+            }
+        }
+        removed
+    }
+
+    /// Removes the task of a request of the commit machine, if there is one.
+    pub(crate) fn cancel(&mut self, request: Request) {
+        if let Some(id) = self.find(request) {
+            self.remove(id);
+        }
+    }
+
+    /// Gives a waiting task another request. It keeps its id, so that a late answer still counts.
+    pub(crate) fn replace(&mut self, old: Request, new: Request) {
+        if let Some(id) = self.find(old) {
+            self.remove(id);
+            self.add(id, TaskKind::Commit(new));
+        }
+    }
+
+    /// Unless the task is waiting, this searches all tasks. Only recoveries and ended sessions
+    /// cancel others, and they go from the oldest on.
+    fn find(&self, request: Request) -> Option<TaskId> {
+        let kind = TaskKind::Commit(request);
+        let waiting = self.ready.range((kind, 0)..=(kind, TaskId::MAX)).next().map(|(_, id)| *id);
+        waiting.or_else(|| self.tasks.iter().find(|(_, other)| **other == kind).map(|(id, _)| *id))
+    }
+
+    /// Requires the next votes of the shard to have stamps later than `nanos`.
+    pub(crate) fn raise_stamp(&mut self, nanos: Option<u64>) {
+        self.latest_stamp.0 = self.latest_stamp.0.max(nanos.unwrap_or_default());
+    }
+
+    /// Records the latest stamp in the notes of the shard's votes.
+    pub(crate) fn note_votes(&mut self, notes: &[Option<VoteNote>]) {
+        let latest = notes.iter().flatten().filter_map(|note| note.nanos()).max();
+        self.voted_stamp.0 = self.voted_stamp.0.max(latest.unwrap_or_default());
+        self.raise_stamp(latest);
+    }
+
+    /// Whether no vote has shown yet that the time of the shard has reached the latest stamp.
+    pub(crate) fn may_lag(&self) -> bool {
+        self.voted_stamp.0 < self.latest_stamp.0
+    }
+
+    /// Queues a sent task again and returns it, unless it has ended.
+    pub(crate) fn requeue(&mut self, id: TaskId) -> Option<TaskKind> {
+        let kind = *self.tasks.get(&id)?;
+        self.ready.insert((kind, id));
+        Some(kind)
+    }
+
+    /// Returns the read that a request carries, unless that has ended. Each read has a request of
+    /// its own.
+    pub(crate) fn read_of(&self, sent: &SentRequest) -> Option<ShardRead> {
+        let TaskKind::Read { tag, question } = *self.tasks.get(sent.tasks.first()?)? else { return None };
+        Some(ShardRead { shard: self.shard, tag, read_kind: question })
+    }
+
+    pub(crate) fn reads_in_flight(&self) -> impl Iterator<Item = ReadKind> {
+        self.sent_reads.values().filter_map(|sent| Some(self.read_of(sent)?.read_kind))
+    }
+
+    /// Whether a weighted read may wait for locks at the leader. Half of the maximum weight is kept
+    /// for reads that have already waited for locks in an earlier, weightless round (Q3).
+    pub(crate) fn has_spare_weight(&self) -> bool {
+        self.weight < ReadKind::MAX_WEIGHT / 2
+    }
+
+    /// Whether the shard has no known leader, or one that has left a request unanswered for an
+    /// election timeout.
+    pub(crate) fn has_stalled(&self, now: Time, timeouts: &Timeouts) -> bool {
+        let is_old = |sent: &SentRequest| sent.deadline + timeouts.election() <= now + timeouts.unreachable();
+        self.leader().is_none() || self.sent.values().next().is_some_and(is_old)
+    }
+
+    /// Removes and returns a request that was answered or given up.
+    pub(crate) fn take_sent(&mut self, request: u64) -> Option<SentRequest> {
+        self.sent.remove(&request).or_else(|| self.sent_reads.remove(&request))
+    }
+
+    /// Remembers a request that was given up, so that a late answer is still accepted. The oldest
+    /// requests are forgotten first.
+    pub(crate) fn keep_late(&mut self, request: u64, sent: SentRequest) {
+        self.late.insert(request, sent);
+        while self.late.len() > LATE_MAX {
+            self.late.pop_first();
+        }
+    }
+
+    /// Returns the numbers of all requests in flight to `server`, or, if it is `None`, of the
+    /// requests that have timed out.
+    pub(crate) fn lost_requests(&self, now: Time, server: Option<NodeId>) -> Vec<u64> {
+        let if_timed_out = |(request, s): (&u64, &SentRequest)| (s.deadline <= now).then_some(*request);
+        match server {
+            Some(server) => {
+                let all = self.sent.iter().chain(&self.sent_reads);
+                all.filter(|(_, s)| s.to == server).map(|(request, _)| *request).collect()
+            }
+            None => [&self.sent, &self.sent_reads]
+                .into_iter()
+                .flat_map(|sent| sent.iter().map_while(if_timed_out))
+                .collect(),
+        }
+    }
+
+    /// Starts a search for the leader. `next_request` is the number of the next request.
+    pub(crate) fn search(&mut self, now: Time, next_request: u64) {
+        self.sent_marks.clear();
+        self.level.forget_pending_probe();
+        self.servers.search(now, next_request);
+    }
+
+    /// Records that the connection to `server` was opened or closed.
+    pub(crate) fn set_connected(&mut self, server: NodeId, connected: bool) {
+        if !connected {
+            self.late.retain(|_, sent| sent.to != server);
+            self.clock.forget(|_, _| true);
+            // A failed attempt to connect is not a loss.
+            self.lost_connections += u64::from(self.servers.is_connected(server));
+        }
+        self.servers.set_connected(server, connected);
+    }
+
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        self.servers.leader()
+    }
+
+    /// Whether there is no task for this shard, no request in flight, and no timer.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.tasks.is_empty()
+            && self.sent.is_empty()
+            && self.sent_reads.is_empty()
+            && self.outcomes_due.is_none()
+            && self.backoff_until == Time::default()
+    }
+
+    /// The time at which this link needs a turn even if no input arrives. `idle` links do not
+    /// probe.
+    pub(crate) fn next_deadline(&self, idle: bool) -> Option<Time> {
+        let lost = [&self.sent, &self.sent_reads]
+            .into_iter()
+            .filter_map(|s| s.values().next())
+            .map(|s| s.deadline)
+            .min();
+        let probe = if idle { None } else { self.servers.next_probe() };
+        let check = self.sent_reads.values().filter_map(|s| s.leader_check_at).min();
+        let outcomes =
+            self.outcomes_due.filter(|_| self.leader().is_some()).map(|due| due.max(self.backoff_until));
+        let pause = (self.backoff_until > Time::default()).then_some(self.backoff_until);
+        [lost, check, probe, outcomes, pause].into_iter().flatten().min()
+    }
+}

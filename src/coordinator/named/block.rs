@@ -1,0 +1,97 @@
+//! Encodes the transactions of a group on named accounts. They all share one block in the log.
+
+use crate::bank::{TxnStatus, VoteNote, command};
+use crate::base::config::rules::Feature;
+use crate::base::types::ShardId;
+use crate::coordinator::links::ShardLinks;
+use crate::coordinator::named::transaction::NamedTxn;
+use crate::coordinator::outcome::WriteOutcome;
+use crate::coordinator::transaction::{
+    BlockAddress, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
+};
+use crate::coordinator::verdict::AbortCause;
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct NamedTxns {
+    pub txns: Vec<NamedTxn>,
+    /// Whether every participant gets all transfers of each transaction (R2).
+    pub sends_all_transfers: bool,
+    /// The range of buckets that is assumed for each participant (G6). Empty while no cut is known.
+    range_codes: Vec<u16>,
+}
+
+impl NamedTxns {
+    pub(crate) fn new(txns: Vec<NamedTxn>) -> NamedTxns {
+        NamedTxns { txns, sends_all_transfers: false, range_codes: Vec::new() }
+    }
+}
+
+impl TxnBlock for NamedTxns {
+    /// Fixes the ranges of buckets, so that all copies state the same ranges even if the
+    /// coordinator's map changes later. Otherwise a parent shard would leave an account to a child
+    /// that is not a participant (G6).
+    fn seal(&mut self, participants: &[ShardId], links: &ShardLinks) {
+        self.sends_all_transfers =
+            participants.iter().all(|shard| links[shard.index()].level.has(Feature::WholeEntries));
+        let map = links.map();
+        if !map.cuts().is_empty() {
+            assert!(
+                self.txns.iter().all(|txn| txn.is_routed_by(map)),
+                "G6: participants and ranges come from one map"
+            );
+            self.range_codes = participants.iter().map(|shard| map.range_code(*shard)).collect();
+        }
+    }
+
+    fn put(&self, address: &BlockAddress<'_>, out: &mut Vec<u8>) -> usize {
+        let BlockAddress { range, participants, link, topology } = *address;
+        let start = out.len();
+        let only_for_shard = (participants.len() > 1 && !self.sends_all_transfers).then_some(link.shard);
+        command::put_ledger(out, range, participants, |out| {
+            for txn in &self.txns {
+                txn.put(topology, only_for_shard, out);
+            }
+        });
+        if let Some((_, code)) =
+            participants.iter().zip(&self.range_codes).find(|(shard, _)| **shard == link.shard)
+        {
+            command::set_range_code(&mut out[start..], *code);
+        }
+        1
+    }
+
+    fn bytes(&self) -> usize {
+        self.txns.iter().map(NamedTxn::block_bytes).sum()
+    }
+
+    fn identity(&self, i: usize) -> RetryIdentity {
+        self.txns[i].identity()
+    }
+
+    fn has_notes(&self) -> bool {
+        true
+    }
+
+    /// Returns the stamp as the outcome, or *unknown* if the stamp is missing. That happens only if
+    /// another client has used the same id.
+    fn success(&self, note: Option<VoteNote>) -> WriteOutcome {
+        note.and_then(VoteNote::stamp).map_or(WriteOutcome::Unknown, WriteOutcome::Stamped)
+    }
+
+    /// Returns the cause for which a shard has declined the transaction. Of several causes, the
+    /// lowest is reported.
+    fn refusal(&self, _: usize, cause: AbortCause, votes: Votes<'_>) -> Option<WriteOutcome> {
+        if cause != AbortCause::Declined {
+            return None;
+        }
+        let causes = votes.notes(|vote| vote == TxnStatus::Declined).filter_map(VoteNote::decline);
+        causes.min().map(WriteOutcome::Declined)
+    }
+
+    /// If all shards consent to a dry run, the transaction is submitted again to take effect (L7).
+    fn retry(&self, i: usize, votes: Votes<'_>) -> Option<RetryReason> {
+        let txn = &self.txns[i];
+        let consents = || votes.notes(|_| true).filter(|note| *note == VoteNote::NO_OBJECTION).count();
+        (txn.needs_dry_run && consents() == txn.participants().len()).then_some(RetryReason::DryRunPassed)
+    }
+}

@@ -1,0 +1,176 @@
+//! Tracks the reads of named accounts that are in progress. Each step of [`NamedReads`] returns the
+//! outcome if the read has ended.
+
+use std::sync::Arc;
+
+use super::accounts::{AccountReads, shards_of_account};
+use super::held_texts::HeldTexts;
+use super::queries::{Queries, shards_of_query};
+use super::transaction::NamedTxn;
+use crate::base::config::rules::Feature;
+use crate::base::types::{Reason, ShardId, Time};
+use crate::coordinator::admission::readiness::Needs;
+use crate::coordinator::io::Output;
+use crate::coordinator::links::ShardLinks;
+use crate::coordinator::links::link::ShardLink;
+use crate::coordinator::message::{QueryRoundAnswer, ShardRequest, ShardResponse};
+use crate::coordinator::named::accounts::AccountChange;
+use crate::coordinator::outcome::{Outcome, ReadOutcome, Unserved};
+use crate::coordinator::reads::{KeyUse, ReadKind, ShardRead};
+use crate::coordinator::transaction::Participants;
+use crate::ledger::{Account, Entry, EntryKind, Kind, Query, Reading, Unread};
+
+/// A read that has not begun.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum NamedRead {
+    /// Reads an account. With a change, the read waits until the account is settled up to it (L6).
+    Account(Account, Option<AccountChange>),
+    /// A query about the history of named accounts.
+    Query(Arc<Query>),
+}
+
+impl NamedRead {
+    /// Returns the read that shows whether the idempotency key of `txn` is used.
+    pub(crate) fn of_key(txn: &NamedTxn) -> NamedRead {
+        let request = txn.request.decode();
+        let key = request.key.as_deref().unwrap_or_default().into();
+        NamedRead::Query(Arc::new(Query::Lookup { account: request.account().clone(), key }))
+    }
+
+    /// The shards that have a part of the answer.
+    pub(crate) fn shards(&self, links: &ShardLinks) -> Participants {
+        match self {
+            NamedRead::Account(account, _) => shards_of_account(account, links.map()),
+            NamedRead::Query(query) => shards_of_query(query, links),
+        }
+    }
+
+    pub(crate) fn needs(&self) -> Needs {
+        match self {
+            NamedRead::Account(..) => {
+                Needs { feature: Feature::NamedAccounts, preferred: None, is_everywhere: true }
+            }
+            NamedRead::Query(query) => {
+                let preferred = query.named_stamp().map(|_| Feature::StampChecks);
+                let preferred = preferred.or(query.cursor().map(|_| Feature::ResumedStreams));
+                Needs { feature: query.feature(), preferred, is_everywhere: true }
+            }
+        }
+    }
+
+    /// The outcome of the read if `shard` has no majority.
+    pub(crate) fn without_majority(&self, shard: ShardId) -> Outcome {
+        match self {
+            NamedRead::Account(..) => Outcome::Unserved(Unserved::Refused(Reason::NoQuorum)),
+            NamedRead::Query(_) => {
+                Outcome::Read(ReadOutcome::Query(Box::new(Err(Unread::NoMajority(shard)))))
+            }
+        }
+    }
+}
+
+/// Whether the idempotency key of `txn` is used, according to the outcome of [its
+/// read](NamedRead::of_key). For a post or a void, the reservation that it ends does not count as a
+/// use of the key.
+pub(in crate::coordinator) fn key_use(txn: &NamedTxn, read: &Outcome) -> KeyUse {
+    let ends_hold = matches!(txn.request.entry().kind, Kind::Post | Kind::Void);
+    let key = txn.request.entry().key;
+    let is_use = |entry: &Entry| entry.key.as_bytes() == key && !(ends_hold && entry.kind == EntryKind::Hold);
+    let Outcome::Read(ReadOutcome::Query(result)) = read else { return KeyUse::Unknown };
+    match &**result {
+        Ok(Reading::Page(page)) if page.entries.iter().any(is_use) => KeyUse::Used,
+        Ok(Reading::Page(_)) | Err(Unread::UnknownAccount(_)) => KeyUse::Unused,
+        _ => KeyUse::Unknown,
+    }
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct NamedReads {
+    accounts: AccountReads,
+    queries: Queries,
+    held_texts: HeldTexts,
+}
+
+impl NamedReads {
+    pub(crate) fn begin(
+        &mut self,
+        now: Time,
+        tag: u64,
+        read: NamedRead,
+        links: &mut ShardLinks,
+    ) -> Option<Outcome> {
+        match read {
+            NamedRead::Account(account, settled) => self.accounts.begin(now, tag, account, settled, links),
+            NamedRead::Query(query) => self
+                .queries
+                .begin(now, tag, query, links)
+                .map(|result| Outcome::Read(ReadOutcome::Query(Box::new(result)))),
+        }
+    }
+
+    /// Builds the request for the read `tag` to the shard of `link`. `request` is its number.
+    pub(crate) fn request(
+        &self,
+        tag: u64,
+        read_kind: ReadKind,
+        request: u64,
+        link: &ShardLink,
+    ) -> ShardRequest {
+        match read_kind {
+            ReadKind::Account => self.accounts.request(tag, request, link.shard),
+            _ if self.held_texts.awaits(tag) => self.held_texts.request(tag, request, link),
+            _ => self.queries.request(tag, request, link.shard),
+        }
+    }
+
+    /// Handles the response of a shard. `response` is `None` if the shard has no majority.
+    pub(crate) fn on_response(
+        &mut self,
+        now: Time,
+        read: ShardRead,
+        response: Option<ShardResponse>,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) -> Option<Outcome> {
+        let ShardRead { shard, tag, read_kind } = read;
+        let failure = match response {
+            Some(ShardResponse::Account { info, .. }) => {
+                return self.accounts.on_answer(now, tag, info.map(|info| *info), links);
+            }
+            Some(ShardResponse::Books { told: answer, .. }) => {
+                return self.on_query(now, tag, shard, *answer, links, out);
+            }
+            // G7: the read starts over with the new map. It fails only at a child shard that does
+            // not have its cut yet.
+            Some(ShardResponse::Moved { cuts, .. }) => {
+                links.add_cuts(&cuts);
+                Unread::Incomplete(shard)
+            }
+            _ => Unread::NoMajority(shard),
+        };
+        match read_kind {
+            ReadKind::Account => self.accounts.on_answer(now, tag, Err(Reason::NoQuorum), links),
+            _ => self.on_query(now, tag, shard, Err(failure), links, out),
+        }
+    }
+
+    fn on_query(
+        &mut self,
+        now: Time,
+        tag: u64,
+        shard: ShardId,
+        answer: Result<QueryRoundAnswer, Unread>,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) -> Option<Outcome> {
+        let page = if self.held_texts.awaits(tag) {
+            self.held_texts.on_answer(now, tag, shard, answer, links, out)?
+        } else {
+            match self.queries.on_answer(now, tag, answer, links)? {
+                Ok(Reading::Page(page)) => self.held_texts.begin(now, tag, page, shard, links, out)?,
+                result => return Some(Outcome::Read(ReadOutcome::Query(Box::new(result)))),
+            }
+        };
+        Some(Outcome::Read(ReadOutcome::Query(Box::new(Ok(Reading::Page(page))))))
+    }
+}

@@ -1,0 +1,217 @@
+//! Finds out whether a numbered account exists, if the bank was not created with it and this
+//! coordinator does not know it yet.
+//!
+//! Accounts may be added at any time, and only an account's own shard knows whether it exists (B5).
+//! The coordinator asks that shard before it does anything else. Otherwise, the answer to a
+//! mistyped number would depend on whether the other participants have a majority.
+//!
+//! The first request is a local read, which does not wait for transactions that have locked the
+//! account (T6). It may be stale, but accounts never disappear, so only a negative answer needs a
+//! linearizable read to confirm it (P5).
+
+use std::collections::BTreeMap;
+
+use crate::base::config::{Limits, Timeouts, Topology};
+use crate::base::types::{AccountId, Reason, ShardId, Time};
+use crate::coordinator::admission::level_gate;
+use crate::coordinator::admission::queue::{AdmissionQueue, NotAdmitted, Unsent, ValidOp, Wait};
+use crate::coordinator::io::Output;
+use crate::coordinator::kinds::AnyTxn;
+use crate::coordinator::links::ShardLinks;
+use crate::coordinator::links::link::TaskKind;
+use crate::coordinator::numbered::clock::ClockAges;
+use crate::coordinator::outcome::{Outcome, WriteOutcome};
+use crate::coordinator::reads::{PendingReads, ReadKind};
+use crate::coordinator::transaction::Transaction;
+
+/// The check whether one account of an operation exists.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct AccountCheck {
+    account: AccountId,
+    shard: ShardId,
+    /// The number of [lost connections](crate::coordinator::links::ShardLinks::lost_connections) to
+    /// all shards when the operation was submitted.
+    lost_connections: u64,
+    /// Whether the check is complete: the account exists, or it does not and the shards have to
+    /// refuse the operation.
+    is_answered: bool,
+}
+
+impl AccountCheck {
+    /// Makes an operation wait for the check of `account`.
+    pub(crate) fn attach(unsent: Unsent, account: AccountId, shard: ShardId, links: &ShardLinks) -> Unsent {
+        let lost_connections =
+            unsent.check.map_or(links.lost_connections(), |earlier| earlier.lost_connections);
+        let check = Some(AccountCheck { account, shard, lost_connections, is_answered: false });
+        Unsent { first_probe: links.next_request(), check, ..unsent }
+    }
+
+    pub(crate) fn account(&self) -> AccountId {
+        self.account
+    }
+
+    pub(crate) fn shard(&self) -> &ShardId {
+        &self.shard
+    }
+
+    pub(crate) fn is_answered(&self) -> bool {
+        self.is_answered
+    }
+
+    /// Stops a transaction with an idempotency key if the check may have taken too long.
+    pub(crate) fn ensure_fresh(
+        &self,
+        now: Time,
+        unsent: &Unsent,
+        links: &ShardLinks,
+        limits: &Limits,
+    ) -> Result<(), NotAdmitted> {
+        // This machine may have been suspended until the bank forgot the key (B4).
+        let is_old = links.lost_connections() != self.lost_connections
+            || now.since(unsent.since) >= ClockAges::new(limits).usable;
+        let has_key = unsent.work.txn().is_some_and(|txn| txn.identity().key_home().is_some());
+        if has_key && is_old {
+            Err(NotAdmitted::Answer(Outcome::Write(WriteOutcome::Unknown)))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The numbered accounts that were added after the bank was created, as far as this coordinator
+/// knows them.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct KnownAccounts {
+    /// The highest known account of each shard with added accounts. The shards add their accounts
+    /// at different times.
+    last: BTreeMap<ShardId, AccountId>,
+    /// Whether no accounts are added while this coordinator runs.
+    is_fixed: bool,
+}
+
+impl KnownAccounts {
+    pub(crate) fn fixed() -> KnownAccounts {
+        KnownAccounts { is_fixed: true, ..KnownAccounts::default() }
+    }
+
+    /// Returns the highest account of an operation that is not known to exist, and its shard.
+    pub(crate) fn last_unknown(&self, topology: &Topology, work: &ValidOp) -> Option<(AccountId, ShardId)> {
+        let unknown = |account| self.unknown(topology, account);
+        match work {
+            ValidOp::Txn(txn) => txn.as_numbered()?.accounts().filter_map(unknown).max(),
+            ValidOp::Read(read) => unknown(read.numbered_account()?),
+        }
+    }
+
+    /// Whether all accounts of a transaction are known to exist.
+    pub(crate) fn has_all(&self, topology: &Topology, txn: &AnyTxn) -> bool {
+        txn.as_numbered()
+            .is_none_or(|txn| txn.accounts().all(|account| self.unknown(topology, account).is_none()))
+    }
+
+    fn unknown(&self, topology: &Topology, account: AccountId) -> Option<(AccountId, ShardId)> {
+        let (shard, _) = topology.placement().later_place(account)?;
+        self.last.get(&shard).is_none_or(|last| account > *last).then_some((account, shard))
+    }
+
+    fn note_exists(&mut self, account: AccountId, shard: ShardId) {
+        let last = self.last.entry(shard).or_insert(account);
+        *last = account.max(*last);
+    }
+
+    /// The outcome of an operation if the shard of its unknown account cannot be reached.
+    fn outcome_if_unreachable(&self, work: &ValidOp) -> Outcome {
+        if self.is_fixed {
+            work.refusal(Reason::UnknownAccount)
+        } else {
+            work.outcome_if_unsent(Reason::NoQuorum)
+        }
+    }
+
+    /// Returns `Ok` once the shard of `check` can be asked whether the account exists.
+    pub(crate) fn await_shard(
+        &self,
+        now: Time,
+        unsent: &Unsent,
+        check: AccountCheck,
+        links: &mut ShardLinks,
+        timeouts: &Timeouts,
+        out: &mut Output,
+    ) -> Result<(), NotAdmitted> {
+        if links.lacks_quorum(check.shard) {
+            return Err(NotAdmitted::Answer(self.outcome_if_unreachable(&unsent.work)));
+        }
+        level_gate::await_level(now, unsent, links, timeouts, out)
+    }
+
+    /// Asks whether an account exists. Operations on the same account share the first read.
+    pub(crate) fn ask(
+        &mut self,
+        unsent: Unsent,
+        check: AccountCheck,
+        admission: &mut AdmissionQueue,
+        reads: &mut PendingReads,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) {
+        let tag = unsent.tag;
+        if level_gate::links_below_level(&unsent, links).next().is_some() {
+            // A shard at this level cannot have added accounts.
+            self.conclude_check(unsent, check, Some(false), admission, reads, out);
+        } else if admission.park(Wait::LocalRead(check.account), unsent) {
+            ask_existence(tag, check, true, links);
+        }
+    }
+
+    /// Handles a shard's answer to whether an account exists. `exists` is `None` if the shard
+    /// cannot answer.
+    pub(crate) fn on_answer(
+        &mut self,
+        wait: Wait,
+        exists: Option<bool>,
+        admission: &mut AdmissionQueue,
+        reads: &mut PendingReads,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) {
+        let local = matches!(wait, Wait::LocalRead(_));
+        for unsent in admission.release(wait) {
+            let check = unsent.check.expect("only operations with an unknown account wait for reads");
+            if local && exists == Some(false) {
+                ask_existence(unsent.tag, check, false, links);
+                admission.park(Wait::ConfirmedRead(unsent.tag), unsent);
+            } else {
+                self.conclude_check(unsent, check, exists, admission, reads, out);
+            }
+        }
+    }
+
+    /// Continues or ends an operation after the final answer about its account.
+    fn conclude_check(
+        &mut self,
+        unsent: Unsent,
+        check: AccountCheck,
+        exists: Option<bool>,
+        admission: &mut AdmissionQueue,
+        reads: &mut PendingReads,
+        out: &mut Output,
+    ) {
+        let tag = unsent.tag;
+        // Nothing of the operation itself was sent.
+        reads.forget(tag);
+        match exists {
+            Some(true) => self.note_exists(check.account, check.shard),
+            // T8: the account may exist by the time that another copy arrives. The shards therefore
+            // decide, and remember that they refused this id.
+            Some(false) if unsent.work.txn().is_some_and(|txn| txn.client_id().is_some()) => {}
+            Some(false) => return out.answer(tag, unsent.work.refusal(Reason::UnknownAccount)),
+            None => return out.answer(tag, self.outcome_if_unreachable(&unsent.work)),
+        }
+        admission.push(Unsent { check: Some(AccountCheck { is_answered: true, ..check }), ..unsent });
+    }
+}
+
+fn ask_existence(tag: u64, check: AccountCheck, local: bool, links: &mut ShardLinks) {
+    let read_kind = ReadKind::Exists { account: check.account, local };
+    links.add_task(check.shard, TaskKind::Read { tag, question: read_kind });
+}

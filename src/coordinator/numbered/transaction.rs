@@ -1,0 +1,330 @@
+//! A transaction of numbered accounts: its effect on the accounts, and its identity.
+
+use std::borrow::Cow;
+
+use crate::bank::command::{self, Deadline, Fingerprint, Intent, ShardTime, Ttl, TxnRange};
+use crate::bank::numbered::transaction::{self, validate};
+use crate::base::config::rules::Feature;
+use crate::base::config::{Limits, Timeouts, Topology};
+use crate::base::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer, Transfers, TxnId};
+use crate::coordinator::admission::queue::NotAdmitted;
+use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
+use crate::coordinator::io::Output;
+use crate::coordinator::links::ShardLinks;
+use crate::coordinator::message;
+use crate::coordinator::numbered::keyed::{self, IdempotencyKey};
+use crate::coordinator::transaction::{Participants, RetryIdentity, RetryReason, Transaction};
+
+/// The effect of a transaction on the accounts.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum NumberedBody {
+    Transfer(Transfer),
+    /// Two or more transfers that take effect atomically.
+    Transfers(Transfers),
+    /// Reserves the money of a transfer for a limited time.
+    Hold {
+        transfer: Transfer,
+        ttl: Ttl,
+    },
+    /// Executes one or more transfers. The first is paid with reserved money, and the rest of that
+    /// reservation is released.
+    Post(Transfers),
+    /// Releases money that is reserved in the account.
+    Void(AccountId),
+    /// Cancels an idempotency key of the account.
+    Cancel(AccountId),
+}
+
+impl NumberedBody {
+    fn new(transfers: Transfers, intent: Intent) -> NumberedBody {
+        match (intent, &transfers[..]) {
+            (Intent::Pay, &[transfer]) => NumberedBody::Transfer(transfer),
+            (Intent::Pay, all) if (2..=Transfer::MAX_PER_TRANSACTION).contains(&all.len()) => {
+                NumberedBody::Transfers(transfers)
+            }
+            (Intent::Hold(ttl), &[transfer]) => NumberedBody::Hold { transfer, ttl },
+            (Intent::Post, all) if (1..=Transfer::MAX_PER_TRANSACTION).contains(&all.len()) => {
+                NumberedBody::Post(transfers)
+            }
+            (Intent::Void | Intent::Cancel, _) => panic!("{intent:?} is an operation of its own"),
+            (_, all) => panic!("callers limit the number of transfers, but {intent:?} has {}", all.len()),
+        }
+    }
+
+    /// The transfers as the log stores them. Its layout has no other place for an account, so a
+    /// void or a cancellation gets a transfer of 0 from the account to itself.
+    fn logged_transfers(&self) -> Cow<'_, [Transfer]> {
+        match self {
+            NumberedBody::Transfer(one) | NumberedBody::Hold { transfer: one, .. } => {
+                std::slice::from_ref(one).into()
+            }
+            NumberedBody::Transfers(all) | NumberedBody::Post(all) => all[..].into(),
+            &(NumberedBody::Void(from) | NumberedBody::Cancel(from)) => {
+                vec![Transfer { from, to: from, amount: 0 }].into()
+            }
+        }
+    }
+
+    /// Returns the intent as the log stores it. A reservation's TTL becomes a deadline, starting at
+    /// `now`, the time of the payer's shard.
+    pub(crate) fn intent(&self, now: ShardTime) -> Intent<Deadline> {
+        match self {
+            NumberedBody::Transfer(_) | NumberedBody::Transfers(_) => Intent::Pay,
+            NumberedBody::Hold { ttl, .. } => Intent::Hold(Deadline(now + ttl.0)),
+            NumberedBody::Post(_) => Intent::Post,
+            NumberedBody::Void(_) => Intent::Void,
+            NumberedBody::Cancel(_) => Intent::Cancel,
+        }
+    }
+
+    /// Checks the body without looking at any state, and returns the shards that take part.
+    fn route(&self, topology: &Topology) -> Result<Participants, Reason> {
+        let alone = |shard| Participants::of(&[shard]);
+        match self {
+            NumberedBody::Transfer(one) => {
+                validate(topology, one).map(|(from, to)| Participants::pair(from, to))
+            }
+            NumberedBody::Transfers(all) | NumberedBody::Post(all) => {
+                Ok(Participants::of(&transaction::participants(topology, all)?))
+            }
+            NumberedBody::Hold { transfer, .. } => {
+                validate(topology, transfer).map(|(payer, _)| alone(payer))
+            }
+            NumberedBody::Void(account) | NumberedBody::Cancel(account) => {
+                topology.placement().home_of(*account).map(alone).ok_or(Reason::UnknownAccount)
+            }
+        }
+    }
+}
+
+/// The identity that a client gives a transaction, so that it can submit it again.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+enum ClientIdentity {
+    Nothing,
+    Id(TxnId),
+    Key(Box<IdempotencyKey>),
+}
+
+/// A valid transaction of numbered accounts.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct NumberedTxn {
+    body: NumberedBody,
+    client_identity: ClientIdentity,
+    participants: Participants,
+}
+
+impl NumberedTxn {
+    /// Validates a single transfer. `id` is its client-chosen id, if it has one.
+    pub(crate) fn transfer(
+        topology: &Topology,
+        id: Option<TxnId>,
+        transfer: Transfer,
+    ) -> Result<NumberedTxn, Reason> {
+        NumberedTxn::without_key(topology, id, NumberedBody::Transfer(transfer))
+    }
+
+    /// Wraps a valid transfer that has neither a client-chosen id nor a key. Nothing is checked.
+    pub(crate) fn plain(transfer: Transfer, participants: Participants) -> NumberedTxn {
+        NumberedTxn {
+            body: NumberedBody::Transfer(transfer),
+            client_identity: ClientIdentity::Nothing,
+            participants,
+        }
+    }
+
+    /// Validates one or more transfers that take effect atomically. `id` is their client-chosen id,
+    /// if they have one.
+    pub(crate) fn transfers(
+        topology: &Topology,
+        id: Option<TxnId>,
+        all: Transfers,
+    ) -> Result<NumberedTxn, Reason> {
+        NumberedTxn::without_key(topology, id, NumberedBody::new(all, Intent::Pay))
+    }
+
+    fn without_key(
+        topology: &Topology,
+        id: Option<TxnId>,
+        body: NumberedBody,
+    ) -> Result<NumberedTxn, Reason> {
+        let participants = body.route(topology)?;
+        Ok(NumberedTxn {
+            body,
+            client_identity: id.map_or(ClientIdentity::Nothing, ClientIdentity::Id),
+            participants,
+        })
+    }
+
+    /// Validates a transaction with an idempotency key. Only such a transaction may concern a
+    /// reservation. The key belongs to `owner`, which pays in one of the transfers, or else to the
+    /// payer with the lowest number.
+    pub(crate) fn keyed(
+        topology: &Topology,
+        owner: Option<AccountId>,
+        key: KeyText,
+        transfers: Transfers,
+        intent: Intent,
+    ) -> Result<NumberedTxn, Reason> {
+        NumberedTxn::with_key(topology, owner, key, NumberedBody::new(transfers, intent))
+    }
+
+    pub(crate) fn void(topology: &Topology, account: AccountId, key: KeyText) -> Result<NumberedTxn, Reason> {
+        NumberedTxn::with_key(topology, Some(account), key, NumberedBody::Void(account))
+    }
+
+    pub(crate) fn cancel(
+        topology: &Topology,
+        account: AccountId,
+        key: KeyText,
+    ) -> Result<NumberedTxn, Reason> {
+        NumberedTxn::with_key(topology, Some(account), key, NumberedBody::Cancel(account))
+    }
+
+    fn with_key(
+        topology: &Topology,
+        owner: Option<AccountId>,
+        key: KeyText,
+        body: NumberedBody,
+    ) -> Result<NumberedTxn, Reason> {
+        let participants = body.route(topology)?;
+        let key = IdempotencyKey::new(topology, owner, key, &body.logged_transfers());
+        Ok(NumberedTxn { body, client_identity: ClientIdentity::Key(Box::new(key)), participants })
+    }
+
+    /// Builds the request that asks whether the transaction's key is used. Returns `None` if it has
+    /// no key.
+    pub(crate) fn key_request(&self, request: u64) -> Option<message::ShardRequest> {
+        let ends_reservation = matches!(self.body, NumberedBody::Post(_) | NumberedBody::Void(_));
+        Some(message::ShardRequest::Key { request, key: self.key()?.hashed(), ends_reservation })
+    }
+
+    /// The numbered accounts that have to exist.
+    pub(crate) fn accounts(&self) -> impl Iterator<Item = AccountId> + '_ {
+        let transfers = self.body.logged_transfers();
+        (0..transfers.len()).flat_map(move |i| [transfers[i].from, transfers[i].to])
+    }
+
+    /// The fingerprint of the transfers, if the client chose the id (T1).
+    pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
+        self.client_id().map(|_| Fingerprint::of(&self.body.logged_transfers()))
+    }
+
+    pub(crate) fn key(&self) -> Option<&IdempotencyKey> {
+        if let ClientIdentity::Key(key) = &self.client_identity { Some(key) } else { None }
+    }
+
+    /// The key, whose state changes from attempt to attempt, and the body of the transaction.
+    pub(crate) fn key_mut(&mut self) -> Option<(&mut IdempotencyKey, &NumberedBody)> {
+        if let ClientIdentity::Key(key) = &mut self.client_identity { Some((key, &self.body)) } else { None }
+    }
+
+    /// The transfer, if this transaction is *plain*: a single transfer with neither a client-chosen
+    /// id nor an idempotency key.
+    pub(crate) fn as_plain(&self) -> Option<Transfer> {
+        match (&self.body, &self.client_identity) {
+            (NumberedBody::Transfer(transfer), ClientIdentity::Nothing) => Some(*transfer),
+            _ => None,
+        }
+    }
+
+    /// Appends the block that asks a participant to execute the transaction, or to vote on it.
+    pub(super) fn put(&self, topology: &Topology, id: TxnId, shard: ShardId, out: &mut Vec<u8>) {
+        let shards = &self.participants[..];
+        let fingerprint = self.fingerprint();
+        let key = self.key().filter(|key| key.home() == shard).map(IdempotencyKey::encoded);
+        match (&self.body, fingerprint, shards) {
+            (NumberedBody::Transfer(one), Some(_), &[a, b]) => {
+                command::with_client_id::put_prepare(out, TxnRange::one(id), [a, b], &[*one]);
+            }
+            (NumberedBody::Transfer(one), Some(_), _) => {
+                command::with_client_id::put_transfers(out, TxnRange::one(id), &[*one])
+            }
+            (NumberedBody::Transfers(all) | NumberedBody::Post(all), ..) => {
+                let is_own = |account| topology.placement().home_of(account) == Some(shard);
+                let own: Vec<_> = all.iter().copied().filter(|t| is_own(t.from) || is_own(t.to)).collect();
+                command::put_transaction(out, id, shards, &own, fingerprint, key);
+            }
+            (single, ..) => {
+                command::put_transaction(out, id, shards, &single.logged_transfers(), fingerprint, key)
+            }
+        }
+    }
+}
+
+impl Transaction for NumberedTxn {
+    fn participants(&self) -> &Participants {
+        &self.participants
+    }
+
+    fn identity(&self) -> RetryIdentity {
+        match &self.client_identity {
+            ClientIdentity::Nothing => RetryIdentity::Anonymous,
+            ClientIdentity::Id(id) => RetryIdentity::ClientId(*id),
+            ClientIdentity::Key(key) => RetryIdentity::Key(key.home()),
+        }
+    }
+
+    fn block_bytes(&self) -> usize {
+        command::transaction_bytes(self.participants.len(), self.body.logged_transfers().len())
+    }
+}
+
+impl TxnReadiness for NumberedTxn {
+    fn needs(&self) -> Option<Needs> {
+        Some(Needs::only(match (&self.body, &self.client_identity) {
+            (body, ClientIdentity::Key(_)) => body.intent(0).feature(body.logged_transfers().len()),
+            (NumberedBody::Transfer(_), _) => return None,
+            _ => Feature::Transactions,
+        }))
+    }
+
+    fn key_read_feature(&self) -> Feature {
+        Feature::KeyReads
+    }
+
+    fn accepted(&mut self, links: &ShardLinks) {
+        if let Some((key, _)) = self.key_mut() {
+            key.accepted(links);
+        }
+    }
+
+    fn await_ready(
+        &mut self,
+        now: Time,
+        since: Time,
+        links: &mut ShardLinks,
+        timeouts: &Timeouts,
+        limits: &Limits,
+        out: &mut Output,
+    ) -> Result<(), NotAdmitted> {
+        keyed::await_clock(now, self, since, links, timeouts, limits, out)
+    }
+
+    fn next_request_at(&self, links: &ShardLinks) -> Option<Time> {
+        keyed::next_clock_request(self.key()?, links)
+    }
+
+    fn retried(&mut self, reason: Option<RetryReason>) {
+        if let Some((key, _)) = self.key_mut() {
+            key.refused(reason == Some(RetryReason::NoCapacityForKey));
+        }
+    }
+
+    fn resume(&mut self) {
+        self.restart_ttl(None);
+    }
+
+    /// The TTL of a reservation starts when it is sent. It must not wait at a gate, which opens at
+    /// an unknown time.
+    fn may_send_ahead(&self, now: Time, has_gate: bool, links: &ShardLinks, limits: &Limits) -> bool {
+        let home = &links[self.participants[0].index()];
+        !self.has_deadline() || !has_gate && keyed::exact_clock(now, home, limits).is_some()
+    }
+
+    fn on_sent_ahead(&mut self, now: Time, links: &ShardLinks, limits: &Limits) {
+        if self.has_deadline() {
+            let clock = keyed::exact_clock(now, &links[self.participants[0].index()], limits);
+            self.restart_ttl(clock.map(|clock| clock.estimate(now)));
+        }
+    }
+}

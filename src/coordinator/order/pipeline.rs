@@ -1,0 +1,347 @@
+//! One pipeline: the state of each of its operations, and the dependencies between them.
+//!
+//! An operation waits for its *predecessors*, the earlier operations on the same accounts. A
+//! transaction may be *sent ahead* of their answers with *guards*. If a guard fails, the
+//! transaction is *put off*, and returns to the pipeline.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Index;
+
+use super::predecessors::{LastUses, Numbers};
+use super::{Agenda, PipelinePosition};
+use crate::base::config::BucketMap;
+use crate::coordinator::admission::readiness::TxnReadiness;
+use crate::coordinator::io::{PipelineId, PipelineMode};
+use crate::coordinator::kinds::AnyTxn;
+use crate::coordinator::op::Op;
+use crate::coordinator::outcome::{Outcome, WriteOutcome};
+
+/// The initial and maximum [budget](Pipeline::budget) of a pipeline.
+const MAX_BUDGET: u32 = 8192;
+
+/// An operation that waits in its pipeline.
+#[derive(Clone, Debug)]
+pub(in crate::coordinator) enum DeferredOp {
+    /// A transaction that the coordinator may retry, and therefore send ahead.
+    Txn(AnyTxn),
+    Op(Op),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum OpState {
+    /// The operation has predecessors, and has not been passed to [`Pipeline::defer`] yet.
+    Arriving,
+    /// The pipeline defers the operation until it may start or be sent ahead.
+    Waiting,
+    /// The transaction was put off. It waits until no guarded transaction is in progress, because
+    /// the locks of its successors could make it fail.
+    PutOff,
+    /// The operation has started on the ordinary path through admission, and has no id yet.
+    Started,
+    /// The transaction is about to be sent ahead in the batch with this index.
+    Planned(usize),
+    /// The transaction's latest attempt has the sequence number `seq` in `group`.
+    Sent {
+        group: u64,
+        seq: u64,
+    },
+    /// The operation is answered, but one of its predecessors has not ended. Its successors wait
+    /// for that predecessor, too.
+    Answered,
+    Ended,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct PipelineEntry {
+    pub tag: u64,
+    pub state: OpState,
+    /// The number of predecessors that have not ended.
+    pub awaited: u32,
+    predecessors: Numbers,
+    successors: Numbers,
+    deferred: Option<DeferredOp>,
+    /// The number of the first request after the operation arrived. Probes from this number on are
+    /// recent enough for it.
+    first_probe: u64,
+    is_guarded: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Pipeline {
+    id: PipelineId,
+    /// The operations from the oldest one that has not ended. That one has the number `first`.
+    entries: VecDeque<PipelineEntry>,
+    first: u64,
+    uses: LastUses,
+    /// The number of entries whose operation is stored in `deferred`.
+    waiting: usize,
+    /// The number of guarded transactions in progress.
+    guarded: usize,
+    put_off: Vec<u64>,
+    /// How many more transactions may be sent ahead. Each costs one, and earns two unless it is put
+    /// off. Contention therefore wastes at most about one attempt for each transaction.
+    budget: u32,
+    is_stopped: bool,
+    /// The operations below this number were already in the pipeline when one of them timed out
+    /// waiting for newer rules.
+    failed_wait_end: u64,
+}
+
+impl Index<u64> for Pipeline {
+    type Output = PipelineEntry;
+
+    fn index(&self, number: u64) -> &PipelineEntry {
+        &self.entries[(number - self.first) as usize]
+    }
+}
+
+impl Pipeline {
+    pub(super) fn new(id: PipelineId, salt: u64) -> Pipeline {
+        Pipeline {
+            id,
+            entries: VecDeque::new(),
+            first: 1,
+            uses: LastUses::new(salt),
+            waiting: 0,
+            guarded: 0,
+            put_off: Vec::new(),
+            budget: MAX_BUDGET,
+            is_stopped: false,
+            failed_wait_end: 0,
+        }
+    }
+
+    pub(super) fn mode(&self) -> PipelineMode {
+        self.id.mode
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.is_stopped
+    }
+
+    /// Records that the operation `number` has timed out waiting for newer rules. All operations
+    /// that are now in the pipeline are considered to have waited with it.
+    pub(super) fn note_failed_wait(&mut self, number: u64) {
+        if number >= self.failed_wait_end {
+            self.failed_wait_end = self.numbers().end;
+        }
+    }
+
+    /// Returns the `first_probe` of the operation `number` if a [failed
+    /// wait](Self::note_failed_wait) covers it.
+    pub(super) fn first_probe_of_failed_wait(&self, number: u64) -> Option<u64> {
+        (number < self.failed_wait_end).then(|| self[number].first_probe)
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting
+    }
+
+    fn numbers(&self) -> std::ops::Range<u64> {
+        self.first..self.first + self.entries.len() as u64
+    }
+
+    fn state(&self, number: u64) -> OpState {
+        self.entries.get(number.wrapping_sub(self.first) as usize).map_or(OpState::Ended, |entry| entry.state)
+    }
+
+    fn entry(&mut self, number: u64) -> &mut PipelineEntry {
+        &mut self.entries[(number - self.first) as usize]
+    }
+
+    /// The states of the operation's predecessors that have not ended.
+    pub(super) fn awaited(&self, number: u64) -> impl Iterator<Item = OpState> {
+        self[number]
+            .predecessors
+            .iter()
+            .map(|earlier| self.state(*earlier))
+            .filter(|state| *state != OpState::Ended)
+    }
+
+    pub(super) fn push(&mut self, tag: u64, op: &Op, first_probe: u64) -> PipelinePosition {
+        let unfinished = self.numbers();
+        let number = unfinished.end;
+        let mut predecessors = match self.id.mode {
+            PipelineMode::UntilRefused => self.uses.add_in_sequence(op, unfinished),
+            _ => self.uses.add(op, unfinished),
+        };
+        predecessors.retain(|earlier| self.state(*earlier) != OpState::Ended);
+        for earlier in &predecessors {
+            self.entry(*earlier).successors.push(number);
+        }
+        self.entries.push_back(PipelineEntry {
+            tag,
+            state: if predecessors.is_empty() { OpState::Started } else { OpState::Arriving },
+            awaited: predecessors.len() as u32,
+            predecessors,
+            successors: Numbers::new(),
+            deferred: None,
+            first_probe,
+            is_guarded: false,
+        });
+        PipelinePosition { pipeline: self.id.number, number }
+    }
+
+    pub(super) fn defer(&mut self, number: u64, deferred: DeferredOp, agenda: &mut Agenda) {
+        self.store(number, deferred, OpState::Waiting);
+        self.wake(number, agenda);
+    }
+
+    fn store(&mut self, number: u64, deferred: DeferredOp, state: OpState) {
+        self.waiting += 1;
+        let entry = self.entry(number);
+        entry.deferred = Some(deferred);
+        entry.state = state;
+    }
+
+    fn take(&mut self, number: u64, state: OpState) -> (u64, DeferredOp) {
+        self.waiting -= 1;
+        let entry = self.entry(number);
+        entry.state = state;
+        (entry.tag, entry.deferred.take().expect("O1: an operation starts once"))
+    }
+
+    fn is_unblocked(&self, number: u64) -> bool {
+        self.state(number) == OpState::Waiting && (self[number].awaited == 0 || self.is_stopped)
+    }
+
+    fn wake(&self, number: u64, agenda: &mut Agenda) {
+        if self.state(number) == OpState::Waiting {
+            let list = if self.is_unblocked(number) { &mut agenda.unblocked } else { &mut agenda.candidates };
+            list.push_back(PipelinePosition { pipeline: self.id.number, number });
+        }
+    }
+
+    pub(super) fn wake_successors(&self, number: u64, agenda: &mut Agenda) {
+        for later in &self[number].successors {
+            self.wake(*later, agenda);
+        }
+    }
+
+    /// Removes and returns an operation and its tag, if it does not have to wait any longer.
+    pub(super) fn start(&mut self, number: u64) -> Option<(u64, DeferredOp)> {
+        if !self.is_unblocked(number) {
+            return None;
+        }
+        Some(self.take(number, OpState::Started))
+    }
+
+    /// Reroutes the transaction `number` according to `map`, if it is waiting (G6).
+    pub(super) fn reroute(&mut self, number: u64, map: &BucketMap) {
+        if !map.cuts().is_empty()
+            && self.state(number) == OpState::Waiting
+            && let Some(DeferredOp::Txn(txn)) = &mut self.entry(number).deferred
+        {
+            txn.reroute(map);
+        }
+    }
+
+    /// Returns the transaction `number` if it is waiting and the pipeline may send a transaction
+    /// ahead.
+    pub(super) fn candidate(&self, number: u64) -> Option<&AnyTxn> {
+        let may_send = self.budget > 0 && self.put_off.is_empty() && !self.is_stopped;
+        if !may_send || self.state(number) != OpState::Waiting {
+            return None;
+        }
+        if let Some(DeferredOp::Txn(txn)) = &self[number].deferred { Some(txn) } else { None }
+    }
+
+    /// Removes a [candidate](Pipeline::candidate) to send it ahead in the batch with the index
+    /// `batch`. Returns it with its tag.
+    pub(super) fn plan(&mut self, number: u64, batch: usize) -> (u64, AnyTxn) {
+        self.budget -= 1;
+        self.guarded += 1;
+        self.entry(number).is_guarded = true;
+        let (tag, DeferredOp::Txn(txn)) = self.take(number, OpState::Planned(batch)) else {
+            unreachable!("candidates are transactions")
+        };
+        (tag, txn)
+    }
+
+    pub(super) fn set_id(&mut self, number: u64, group: u64, seq: u64) {
+        self.entry(number).state = OpState::Sent { group, seq };
+    }
+
+    /// Stores a guarded transaction that was put off at its position again.
+    pub(super) fn take_back(&mut self, number: u64, txn: AnyTxn, agenda: &mut Agenda) {
+        self.store(number, DeferredOp::Txn(txn), OpState::PutOff);
+        self.put_off.push(number);
+        self.end_guarded(number, agenda);
+    }
+
+    fn end_guarded(&mut self, number: u64, agenda: &mut Agenda) {
+        self.entry(number).is_guarded = false;
+        self.guarded -= 1;
+        if self.guarded > 0 {
+            return;
+        }
+        for number in std::mem::take(&mut self.put_off) {
+            if self.state(number) == OpState::PutOff {
+                self.entry(number).state = OpState::Waiting;
+                self.wake(number, agenda);
+            }
+        }
+    }
+
+    /// Removes and returns the waiting operations whose tags are in `given_up`.
+    pub(super) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, DeferredOp)> {
+        let is_overdue =
+            |number: &u64| self[*number].deferred.is_some() && given_up.contains(&self[*number].tag);
+        let overdue: Vec<u64> = self.numbers().filter(is_overdue).collect();
+        overdue.into_iter().map(|number| self.take(number, OpState::Started)).collect()
+    }
+
+    /// In a mode that can stop, stops the pipeline at a failure (O4). `UntilUnknown` continues
+    /// after a declined transaction.
+    pub(super) fn check_outcome(&mut self, outcome: &Outcome, agenda: &mut Agenda) {
+        match (self.id.mode, outcome) {
+            (PipelineMode::Overlapping | PipelineMode::LocalOverlap, _) => {}
+            (_, Outcome::Write(WriteOutcome::Stamped(_) | WriteOutcome::Repeated(_))) => {}
+            (PipelineMode::UntilUnknown, Outcome::Write(WriteOutcome::Declined(_))) => {}
+            _ if self.is_stopped => {}
+            _ => self.stop(agenda),
+        }
+    }
+
+    /// Stops the pipeline, so that all operations that have not started are skipped.
+    pub(super) fn stop(&mut self, agenda: &mut Agenda) {
+        self.is_stopped = true;
+        for number in self.numbers() {
+            self.wake(number, agenda);
+        }
+    }
+
+    /// Records that an operation is answered. It ends when all of its predecessors have ended.
+    pub(super) fn mark_answered(&mut self, number: u64, agenda: &mut Agenda) {
+        if self[number].is_guarded {
+            self.budget = MAX_BUDGET.min(self.budget + 2);
+            self.end_guarded(number, agenda);
+        }
+        self.budget = self.budget.max(1);
+        self.entry(number).state = OpState::Answered;
+        let mut answered = Numbers::new();
+        answered.push(number);
+        while let Some(number) = answered.pop() {
+            let entry = self.entry(number);
+            if entry.awaited > 0 {
+                continue;
+            }
+            entry.state = OpState::Ended;
+            for later in std::mem::take(&mut entry.successors) {
+                let entry = self.entry(later);
+                entry.awaited -= 1;
+                match entry.state {
+                    OpState::Answered => answered.push(later),
+                    _ => self.wake(later, agenda),
+                }
+            }
+        }
+        while self.entries.pop_front_if(|entry| entry.state == OpState::Ended).is_some() {
+            self.first += 1;
+        }
+    }
+}

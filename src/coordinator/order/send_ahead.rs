@@ -1,0 +1,256 @@
+//! Sends transactions before their predecessors in the pipeline are answered. They form groups with
+//! *guards*, which make a shard refuse a transaction whose predecessors have to be retried. A
+//! *gate* is a participant that gets the group only after the predecessors' other shards have voted
+//! (see `guards.rs`).
+//!
+//! This is only an optimisation. A transaction that does not qualify waits for the answers, and
+//! then takes the ordinary path through admission.
+
+use super::guards::{Guards, MAX_PARTICIPANTS};
+use super::pipeline::{OpState, Pipeline};
+use super::{PipelinePosition, Pipelines, pipeline_at};
+use crate::bank::command::{self, GuardBlock};
+use crate::base::config::Limits;
+use crate::base::config::limits::VALUE_BYTES;
+use crate::base::config::rules::Feature;
+use crate::base::types::{Session, ShardId, Time};
+use crate::coordinator::admission::level_gate;
+use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
+use crate::coordinator::io::{Output, PipelineMode};
+use crate::coordinator::kinds::{AnyTxn, BlockKind, GroupContents};
+use crate::coordinator::numbered::account_discovery::KnownAccounts;
+
+use crate::coordinator::driver::Driver;
+use crate::coordinator::payload::TxnGroup;
+use crate::coordinator::sessions::own::OwnSession;
+use crate::coordinator::transaction::{Participants, Transaction};
+
+/// The maximum number of unanswered predecessors of a guarded transaction.
+const MAX_PREDECESSORS: u32 = 32;
+/// The number of most recent batches that are searched for one that a transaction can join.
+const SEARCHED_BATCHES: usize = 64;
+
+/// The parts of a coordinator that are needed to begin groups.
+pub(in crate::coordinator) struct SendContext<'a> {
+    pub session: &'a mut OwnSession,
+    pub accounts: &'a KnownAccounts,
+    pub driver: &'a mut Driver,
+}
+
+/// The properties that the transactions of a group share.
+#[derive(PartialEq)]
+struct GroupShape {
+    participants: Participants,
+    kind: BlockKind,
+    needs_success: bool,
+    /// The gate, with the number of the pipeline, so that no other client waits at this gate (Q3).
+    gate: Option<(ShardId, u64)>,
+}
+
+/// The transactions of a future group. Batches become groups in their order.
+struct PlannedBatch {
+    shape: GroupShape,
+    positions: Vec<PipelinePosition>,
+    tags: Vec<u64>,
+    contents: GroupContents,
+    bytes: usize,
+}
+
+/// Builds the batches of one turn.
+struct Planner<'a> {
+    context: SendContext<'a>,
+    session: Session,
+    batches: Vec<PlannedBatch>,
+    /// The number of transactions in all batches.
+    count: usize,
+    /// The number of further sequence numbers that all participants of the batches accept.
+    window: usize,
+}
+
+impl Pipelines {
+    /// Begins guarded groups for the transactions whose predecessors all have ids.
+    pub(in crate::coordinator) fn send_ahead(
+        &mut self,
+        now: Time,
+        context: SendContext<'_>,
+        out: &mut Output,
+    ) {
+        self.salt = (self.salt.rotate_left(32) ^ now.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let Some(session) = context.session.current() else { return self.agenda.candidates.clear() };
+        let mut planner = Planner { context, session, batches: Vec::new(), count: 0, window: usize::MAX };
+        while let Some(position) = self.agenda.candidates.pop_front() {
+            let Some(pipeline) = self.all.get_mut(&position.pipeline) else { continue };
+            let is_local_only = self.are_locks_exclusive || pipeline.mode() == PipelineMode::LocalOverlap;
+            if planner.plan(now, pipeline, position, is_local_only, out).is_some() {
+                pipeline.wake_successors(position.number, &mut self.agenda);
+            }
+        }
+        for batch in planner.batches {
+            self.begin_guarded(now, batch, session, &mut planner.context);
+        }
+    }
+
+    fn begin_guarded(
+        &mut self,
+        now: Time,
+        batch: PlannedBatch,
+        session: Session,
+        context: &mut SendContext<'_>,
+    ) {
+        let PlannedBatch { shape, positions, tags, contents, .. } = batch;
+        let range = context.session.take_range(session, tags.len());
+        let mut group = TxnGroup::of(range, &shape.participants, contents, tags);
+        let mut guards = Guards::new(shape.gate.map(|(shard, _)| shard), shape.needs_success);
+        let id = context.driver.machine.next_id();
+        for (seq, position) in range.seqs().zip(positions) {
+            let pipeline = pipeline_at(&mut self.all, position);
+            pipeline.set_id(position.number, id, seq);
+            for state in pipeline.awaited(position.number) {
+                let OpState::Sent { group: earlier, seq: earlier_seq } = state else {
+                    unreachable!("O2: a predecessor gets its id first")
+                };
+                guards.add(&mut group, seq, earlier, earlier_seq, &context.driver.machine);
+            }
+        }
+        self.gates.add(id, &guards);
+        group.payload.guards = Some(Box::new(guards));
+        context.driver.begin(now, group);
+    }
+}
+
+impl Planner<'_> {
+    /// Moves the transaction at `position` into a batch. Returns `None` if it cannot be sent ahead.
+    /// With `is_local_only`, it may follow only intra-shard predecessors.
+    fn plan(
+        &mut self,
+        now: Time,
+        pipeline: &mut Pipeline,
+        position: PipelinePosition,
+        is_local_only: bool,
+        out: &mut Output,
+    ) -> Option<()> {
+        pipeline.reroute(position.number, self.context.driver.links.map());
+        let txn = pipeline.candidate(position.number)?;
+        let awaited = pipeline[position.number].awaited;
+        let is_plain = txn.as_plain().is_some();
+        let own_bytes = if is_plain { size_of::<command::TransferRecord>() } else { txn.block_bytes() };
+        let bytes = own_bytes + awaited as usize * size_of::<command::Guard>();
+        let qualifies = awaited <= MAX_PREDECESSORS
+            && bytes <= VALUE_BYTES / 2
+            && self.count < self.window
+            && self.has_level_of(txn)
+            && self.context.accounts.has_all(&self.context.driver.topology, txn);
+        if !qualifies {
+            return None;
+        }
+        let (first_batch, gate) = self.place_after(txn, pipeline.awaited(position.number), is_local_only)?;
+        if !txn.may_send_ahead(now, gate.is_some(), &self.context.driver.links, &self.context.driver.limits) {
+            return None;
+        }
+        let shape = GroupShape {
+            participants: txn.participants().clone(),
+            kind: txn.block_kind(),
+            needs_success: pipeline.mode() == PipelineMode::UntilRefused,
+            gate: gate.map(|shard| (shard, position.pipeline)),
+        };
+        let index =
+            self.find_batch(first_batch, &shape, bytes).or_else(|| self.add_batch(now, shape, out))?;
+        let (tag, mut txn) = pipeline.plan(position.number, index);
+        txn.on_sent_ahead(now, &self.context.driver.links, &self.context.driver.limits);
+        let batch = &mut self.batches[index];
+        batch.positions.push(position);
+        batch.tags.push(tag);
+        batch.bytes += bytes;
+        batch.contents.push(txn);
+        self.count += 1;
+        Some(())
+    }
+
+    /// Whether the participants have the feature that `txn` needs. A feature that is not newer than
+    /// guards is assumed here, because `add_batch` checks for guards.
+    fn has_level_of(&self, txn: &AnyTxn) -> bool {
+        txn.needs().is_some_and(|Needs { feature, .. }| feature.is_in(Feature::Guards.level()))
+            || level_gate::is_supported(txn, &self.context.driver.links)
+    }
+
+    /// Returns the index of the first batch that `txn` may join, and its gate if it needs one.
+    /// Returns `None` if guards cannot order it after `predecessors`.
+    ///
+    /// A transaction shares the gate of its predecessors. All votes that a gate waits for have
+    /// therefore been requested, and no lock is held for more than one additional round trip (O3).
+    fn place_after(
+        &self,
+        txn: &AnyTxn,
+        predecessors: impl Iterator<Item = OpState>,
+        is_local_only: bool,
+    ) -> Option<(usize, Option<ShardId>)> {
+        let own = &txn.participants()[..];
+        let mut first_batch = 0;
+        let mut shared_gate = None;
+        let mut new_gate = None;
+        for state in predecessors {
+            let (shards, gate) = match state {
+                OpState::Planned(index) => {
+                    first_batch = first_batch.max(index);
+                    let GroupShape { participants, gate, .. } = &self.batches[index].shape;
+                    (&participants[..], gate.map(|(shard, _)| shard))
+                }
+                OpState::Sent { group, .. } => {
+                    let awaits_votes = |group: &&TxnGroup| {
+                        group.range.session == self.session && !group.is_fenced() && !group.all_voted()
+                    };
+                    let group = self.context.driver.machine.get(group).filter(awaits_votes)?;
+                    (&group.participants[..], group.shut_gate())
+                }
+                _ => return None,
+            };
+            let has_other_gate =
+                gate.is_some_and(|gate| !own.contains(&gate) || *shared_gate.get_or_insert(gate) != gate);
+            if has_other_gate || is_local_only && shards.len() > 1 {
+                return None;
+            }
+            if shards.iter().any(|shard| !own.contains(shard)) {
+                new_gate = Some(*shards.iter().find(|shard| own.contains(shard))?);
+            }
+        }
+        Some((first_batch, shared_gate.or(new_gate)))
+    }
+
+    fn find_batch(&self, first: usize, shape: &GroupShape, bytes: usize) -> Option<usize> {
+        let Limits { group_max, frame_bytes, .. } = self.context.driver.limits;
+        let fits = |batch: &PlannedBatch| {
+            batch.shape == *shape && batch.tags.len() < group_max && batch.bytes + bytes <= frame_bytes
+        };
+        let end = self.batches.len();
+        (first.max(end.saturating_sub(SEARCHED_BATCHES))..end).find(|index| fits(&self.batches[*index]))
+    }
+
+    /// Adds an empty batch and returns its index, if all of its participants are ready for guarded
+    /// transactions.
+    fn add_batch(&mut self, now: Time, shape: GroupShape, out: &mut Output) -> Option<usize> {
+        let SendContext { session, driver, .. } = &mut self.context;
+        let shards = &shape.participants[..];
+        let window = session.window_left(self.session, shards, driver);
+        let Driver { links, timeouts, .. } = driver;
+        for shard in shards {
+            level_gate::ask_for_level(now, *shard, Feature::Guards, links, timeouts, out);
+        }
+        let is_ready = |shard: &ShardId| {
+            links[shard.index()].level.has(Feature::Guards) && links[shard.index()].leader().is_some()
+        };
+
+        if shards.len() > MAX_PARTICIPANTS
+            || !shards.iter().all(is_ready)
+            || !session.is_accepted(shards, links)
+            || links.obstacle(now, shards).is_some()
+            || window <= self.count
+        {
+            return None;
+        }
+        self.window = self.window.min(window);
+        let contents = GroupContents::empty(shape.kind);
+        let bytes = GuardBlock::bytes(0) + command::transfers_bytes(0);
+        self.batches.push(PlannedBatch { shape, positions: Vec::new(), tags: Vec::new(), contents, bytes });
+        Some(self.batches.len() - 1)
+    }
+}

@@ -1,0 +1,445 @@
+//! Operations that change nothing: balances, statements, lookups of ids, and queries.
+//!
+//! Each kind of read that needs several answers keeps its state in its own module. [`PendingReads`]
+//! builds the requests, routes the responses, and answers the clients.
+
+mod key_checks;
+mod lookup;
+pub(crate) mod waiters;
+
+use std::collections::BTreeMap;
+
+use crate::base::config::Timeouts;
+use crate::base::config::rules::Feature;
+use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
+use crate::coordinator::Detail;
+use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
+use crate::coordinator::io::Output;
+use crate::coordinator::kinds::AnyTxn;
+use crate::coordinator::links::ShardLinks;
+use crate::coordinator::links::link::{ShardLink, TaskKind};
+use crate::coordinator::message::{ShardRequest, ShardResponse};
+use crate::coordinator::named::accounts::AccountChange;
+use crate::coordinator::named::reads::{NamedRead, NamedReads, key_use};
+use crate::coordinator::outcome::{Outcome, ReadOutcome, Unserved, WriteOutcome};
+use crate::coordinator::payload::TxnGroup;
+use crate::coordinator::reads::key_checks::{KeyChecks, Refused};
+use crate::coordinator::reads::lookup::{LookupAnswer, Lookups};
+use crate::coordinator::transaction::{Participants, Transaction};
+use crate::ledger::cost::QueryCost;
+
+pub(super) use key_checks::{KeyUse, RefusalCause};
+
+/// A read that waits for admission.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum ReadOp {
+    Numbered { account: AccountId, shard: ShardId, read_kind: ReadKind },
+    Named { read: NamedRead, shards: Participants },
+}
+
+impl ReadOp {
+    pub(crate) fn shards(&self) -> &[ShardId] {
+        match self {
+            ReadOp::Numbered { shard, .. } => std::slice::from_ref(shard),
+            ReadOp::Named { shards, .. } => shards,
+        }
+    }
+
+    /// The features that the read needs, or `None` if every level supports it.
+    pub(crate) fn needs(&self) -> Option<Needs> {
+        match self {
+            ReadOp::Numbered { read_kind: ReadKind::History(..), .. } => {
+                Some(Needs::only(Feature::Statements))
+            }
+            ReadOp::Numbered { .. } => None,
+            ReadOp::Named { read, .. } => Some(read.needs()),
+        }
+    }
+
+    pub(crate) fn numbered_account(&self) -> Option<AccountId> {
+        if let ReadOp::Numbered { account, .. } = self { Some(*account) } else { None }
+    }
+
+    /// The outcome of the read if `shard` has no majority.
+    pub(crate) fn without_majority(&self, shard: ShardId) -> Outcome {
+        match self {
+            ReadOp::Numbered { .. } => Outcome::Unserved(Unserved::Refused(Reason::NoQuorum)),
+            ReadOp::Named { read, .. } => read.without_majority(shard),
+        }
+    }
+}
+
+/// The kind of a read that is sent to one shard.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) enum ReadKind {
+    Balance(AccountId, Detail),
+    /// Whether `account` exists. A `local` read waits for nothing, but may be stale.
+    Exists {
+        account: AccountId,
+        local: bool,
+    },
+    Status(TxnId),
+    /// The latest transfers of an account, up to the given count.
+    History(AccountId, u32),
+    /// Waits for the locks on an account, as the first round of a `History` with the same
+    /// arguments.
+    Unlocked(AccountId, u32),
+    /// Whether the idempotency key of a numbered account is used: see `reads/key_checks.rs`.
+    Key,
+    /// The state of a named account: see `named/accounts.rs`.
+    Account,
+    /// One round of a query about the history of named accounts: see `named/queries.rs`.
+    Books {
+        /// The work for the shard's journal reader, if there is any. The answer may then fill a
+        /// frame.
+        cost: Option<QueryCost>,
+    },
+}
+
+impl ReadKind {
+    /// The maximum total [weight](Self::weight) of the reads that a coordinator has in flight to
+    /// one leader. The leader produces one answer after the other, and all of them have to fit into
+    /// the connection's buffer.
+    pub(crate) const MAX_WEIGHT: usize = 12;
+
+    /// The maximum numbers of lists and of sums among those reads. The remaining weight is kept for
+    /// statements, which would otherwise wait for every earlier sum (Q3).
+    pub(crate) const MAX_LISTS: usize = 3;
+    pub(crate) const MAX_SUMS: usize = 6;
+
+    /// The load that the read puts on the leader. It is 0 for a read that the shard's core answers
+    /// from memory.
+    pub(crate) fn weight(self) -> usize {
+        match self {
+            ReadKind::History(..) => 3,
+            ReadKind::Books { cost } => cost.is_some().into(),
+            _ => 0,
+        }
+    }
+}
+
+/// One shard's part of a read.
+#[derive(Clone, Copy)]
+pub(crate) struct ShardRead {
+    pub shard: ShardId,
+    /// The caller's tag for the operation.
+    pub tag: u64,
+    pub read_kind: ReadKind,
+}
+
+/// Counts the reads for one leader against the limits in [`ReadKind`] (Q3). Each count is `None`
+/// until a read needs it, and then starts with the reads in flight.
+#[derive(Default)]
+pub(crate) struct Quota {
+    weight: Option<usize>,
+    lists: Option<usize>,
+    sums: Option<usize>,
+}
+
+impl Quota {
+    /// Counts a task, and returns whether it may be sent.
+    pub(crate) fn admits(&mut self, kind: TaskKind, link: &ShardLink) -> bool {
+        let TaskKind::Read { question: read_kind, .. } = kind else { return true };
+        let limited = match read_kind {
+            ReadKind::Books { cost: Some(QueryCost::List) } => Some((&mut self.lists, ReadKind::MAX_LISTS)),
+            ReadKind::Books { cost: Some(QueryCost::Sum) } => Some((&mut self.sums, ReadKind::MAX_SUMS)),
+            _ => None,
+        };
+        if let Some((count, limit)) = limited {
+            let count =
+                count.get_or_insert_with(|| link.reads_in_flight().filter(|sent| *sent == read_kind).count());
+            *count += 1;
+            if *count > limit {
+                return false;
+            }
+        }
+        if read_kind.weight() == 0 {
+            return true;
+        }
+        let weight = self.weight.get_or_insert_with(|| link.reads_in_flight().map(ReadKind::weight).sum());
+        *weight += read_kind.weight();
+        *weight <= ReadKind::MAX_WEIGHT
+    }
+}
+
+/// All reads in progress.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct PendingReads {
+    lookups: Lookups,
+    named: NamedReads,
+    key_checks: KeyChecks,
+    /// When each unanswered read was first sent, by tag.
+    first_sent: BTreeMap<u64, Time>,
+}
+
+impl PendingReads {
+    /// Begins a lookup, which asks the founding shards how the transaction `id` ended.
+    pub(super) fn begin_lookup(
+        &mut self,
+        now: Time,
+        tag: u64,
+        id: TxnId,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) {
+        self.lookups.begin(now, tag, id, links, out);
+    }
+
+    /// Begins a read that has passed admission.
+    pub(super) fn begin(
+        &mut self,
+        now: Time,
+        tag: u64,
+        read: ReadOp,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) {
+        match read {
+            ReadOp::Numbered { shard, read_kind: ReadKind::History(account, count), .. }
+                if !links[shard.index()].has_spare_weight() =>
+            {
+                begin_numbered(now, tag, shard, ReadKind::Unlocked(account, count), links, out);
+            }
+            ReadOp::Numbered { shard, read_kind, .. } => {
+                begin_numbered(now, tag, shard, read_kind, links, out)
+            }
+            ReadOp::Named { read, .. } => self.begin_named(now, tag, read, links, out),
+        }
+    }
+
+    fn begin_named(
+        &mut self,
+        now: Time,
+        tag: u64,
+        read: NamedRead,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) {
+        if let Some(outcome) = self.named.begin(now, tag, read, links) {
+            self.answer(tag, outcome, out);
+        }
+    }
+
+    /// Queues a refused transaction whose answer depends on whether its idempotency key is used.
+    pub(super) fn queue_key_check(&mut self, now: Time, tag: u64, txn: AnyTxn, obstacle: RefusalCause) {
+        self.key_checks.queue(now, tag, Refused { txn, obstacle });
+    }
+
+    /// Removes and returns a transaction that continues despite older rules, because its key is
+    /// used and it is therefore a duplicate.
+    pub(super) fn pop_duplicate(&mut self) -> Option<(u64, AnyTxn)> {
+        self.key_checks.pop_duplicate()
+    }
+
+    /// Begins to read the keys of queued transactions, up to the limit of concurrent key reads.
+    pub(super) fn begin_key_checks(
+        &mut self,
+        now: Time,
+        links: &mut ShardLinks,
+        timeouts: &Timeouts,
+        out: &mut Output,
+    ) {
+        while let Some((tag, refused, since)) = self.key_checks.pop_waiting() {
+            let txn = &refused.txn;
+            let home = match txn.identity().key_home() {
+                Some(home) if now.since(since) < timeouts.read() => home,
+                _ => {
+                    out.answer(tag, WriteOutcome::Unknown);
+                    continue;
+                }
+            };
+            let lookup = txn.as_named().map(NamedRead::of_key);
+            self.key_checks.begin(tag, refused);
+            match lookup {
+                Some(read) => self.begin_named(now, tag, read, links, out),
+                None if links.add_read(now, tag, home, ReadKind::Key) => {}
+                None => self.end_key_check(tag, KeyUse::Unknown, out),
+            }
+        }
+    }
+
+    /// Takes over the answer to transaction `i` of a group and returns `true`, if it has frozen an
+    /// account or changed its limit. That answer waits until no earlier YES on the account is in
+    /// doubt (L6), which takes a read.
+    #[inline]
+    pub(super) fn delay_answer(
+        &mut self,
+        now: Time,
+        group: &mut TxnGroup,
+        i: usize,
+        answer: WriteOutcome,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) -> bool {
+        let Some(stamp) = answer.stamp() else { return false };
+        let Some(account) = group.payload.contents.restricted_account(i) else { return false };
+        if group.hand_over(i) {
+            let tag = group.payload.tags[i];
+            self.first_sent.extend(group.first_sent().map(|sent| (tag, sent)));
+            self.begin_named(
+                now,
+                tag,
+                NamedRead::Account(account, Some(AccountChange { stamp, answer })),
+                links,
+                out,
+            );
+        }
+        true
+    }
+
+    /// Builds the request for the read `tag` to the shard of `link`. `request` is its number.
+    pub(super) fn request(
+        &self,
+        tag: u64,
+        read_kind: ReadKind,
+        request: u64,
+        link: &ShardLink,
+    ) -> ShardRequest {
+        match read_kind {
+            ReadKind::Balance(account, detail) => ShardRequest::Read { request, account, detail },
+            ReadKind::Exists { account, local: true } => ShardRequest::LocalRead { request, account },
+            ReadKind::Exists { account, local: false } => {
+                ShardRequest::Read { request, account, detail: Detail::Balance }
+            }
+            ReadKind::History(account, count) => ShardRequest::Statement { request, account, count },
+            ReadKind::Unlocked(account, _) => {
+                ShardRequest::Read { request, account, detail: Detail::Balance }
+            }
+            ReadKind::Key => self.key_checks.request(tag, request),
+            ReadKind::Account | ReadKind::Books { .. } => self.named.request(tag, read_kind, request, link),
+            ReadKind::Status(id) => ShardRequest::Status { request, id },
+        }
+    }
+
+    pub(super) fn note_sent(&mut self, now: Time, tag: u64) {
+        self.first_sent.entry(tag).or_insert(now);
+    }
+
+    /// Forgets a read whose result no client gets.
+    pub(super) fn forget(&mut self, tag: u64) {
+        self.first_sent.remove(&tag);
+    }
+
+    /// Handles the response to a read. Returns `false` if this kind of response answers no read.
+    pub(super) fn on_response(
+        &mut self,
+        now: Time,
+        read: ShardRead,
+        response: ShardResponse,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) -> bool {
+        let ShardRead { shard, tag, read_kind } = read;
+        match response {
+            ShardResponse::Balance { balance: Ok(_), .. }
+                if let ReadKind::Unlocked(account, count) = read_kind =>
+            {
+                links.add_task(shard, TaskKind::Read { tag, question: ReadKind::History(account, count) });
+            }
+            ShardResponse::Key { is_used, .. } if read_kind == ReadKind::Key => {
+                self.end_key_check(tag, if is_used { KeyUse::Used } else { KeyUse::Unused }, out)
+            }
+            ShardResponse::Key { .. } => self.answer(tag, Unserved::NoAnswer, out),
+            ShardResponse::Balance { balance, reserved, .. } => {
+                let outcome = match (balance, reserved) {
+                    (Ok(balance), Some(reserved)) => {
+                        Outcome::Read(ReadOutcome::FullBalance { balance, reserved })
+                    }
+                    (Ok(balance), None) => Outcome::Read(ReadOutcome::Balance(balance)),
+                    (Err(reason), _) => Outcome::Unserved(Unserved::Refused(reason)),
+                };
+                self.answer(tag, outcome, out);
+            }
+            ShardResponse::Status { status, name, participants, .. } => {
+                self.on_status(tag, shard, LookupAnswer::new(status, name, participants), links, out);
+            }
+            ShardResponse::Statement { statement, .. } => {
+                self.answer(tag, ReadOutcome::History(statement), out)
+            }
+            ShardResponse::Account { .. } | ShardResponse::Books { .. } | ShardResponse::Moved { .. } => {
+                if let Some(outcome) = self.named.on_response(now, read, Some(response), links, out) {
+                    self.answer(tag, outcome, out);
+                }
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Handles a read one of whose shards has no majority. The read fails, unless a newer bucket
+    /// map lets it start over, or it is a statement that can do without that shard.
+    pub(super) fn on_no_quorum(
+        &mut self,
+        now: Time,
+        read: ShardRead,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) {
+        let ShardRead { tag, read_kind, .. } = read;
+        match read_kind {
+            ReadKind::Status(_) => {
+                if self.lookups.abandon(tag, links) {
+                    self.answer(tag, Unserved::NoAnswer, out);
+                }
+            }
+            ReadKind::Account | ReadKind::Books { .. } => {
+                if let Some(outcome) = self.named.on_response(now, read, None, links, out) {
+                    self.answer(tag, outcome, out);
+                }
+            }
+            _ => self.answer(tag, Unserved::Refused(Reason::NoQuorum), out),
+        }
+    }
+
+    fn on_status(
+        &mut self,
+        tag: u64,
+        shard: ShardId,
+        answer: LookupAnswer,
+        links: &ShardLinks,
+        out: &mut Output,
+    ) {
+        if let Some(found) = self.lookups.answered(tag, shard, answer, links.map().founders().into()) {
+            self.answer(tag, ReadOutcome::Found(found), out);
+        }
+    }
+
+    /// Answers a read, with the time at which it was first sent. If the read checks a key, its
+    /// transaction is answered or continues instead.
+    fn answer(&mut self, tag: u64, outcome: impl Into<Outcome>, out: &mut Output) {
+        let outcome = outcome.into();
+        match self.key_checks.txn(tag) {
+            Some(txn) => {
+                let key = txn.as_named().map_or(KeyUse::Unknown, |txn| key_use(txn, &outcome));
+                self.end_key_check(tag, key, out);
+            }
+            None => out.answer_sent(tag, outcome, self.first_sent.remove(&tag)),
+        }
+    }
+
+    fn end_key_check(&mut self, tag: u64, key: KeyUse, out: &mut Output) {
+        let first_sent = self.first_sent.remove(&tag);
+        if let Some(outcome) = self.key_checks.conclude(tag, key) {
+            out.answer_sent(tag, outcome, first_sent);
+        }
+    }
+}
+
+/// Begins a read of a numbered account. Its task holds all of its state.
+fn begin_numbered(
+    now: Time,
+    tag: u64,
+    shard: ShardId,
+    read_kind: ReadKind,
+    links: &mut ShardLinks,
+    out: &mut Output,
+) {
+    if !links.add_read(now, tag, shard, read_kind) {
+        out.answer(tag, Unserved::Refused(Reason::NoQuorum));
+    }
+}
+
+/// Whether the transaction has an idempotency key, and its shard supports reading it.
+pub(super) fn can_read_key(txn: &AnyTxn, links: &ShardLinks) -> bool {
+    txn.identity().key_home().is_some_and(|home| links[home.index()].level.has(txn.key_read_feature()))
+}

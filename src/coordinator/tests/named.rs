@@ -1,0 +1,213 @@
+//! Transactions and reads of named accounts, with the answers of shards given by hand.
+
+use super::*;
+use crate::bank::{KeyAnswer, VoteNote};
+use crate::base::config::rules::{LEVEL_OF_0_3, LEVEL_OF_0_4};
+use crate::ledger::{self, Account, AccountInfo, Amount, Cause, Decline, Direction, Stamp};
+
+pub(super) fn account_in(shard: u16) -> Account {
+    let is_there = |account: &Account| account.home(&TOPOLOGY.placement()) == Some(ShardId(shard));
+    (0..).map(|n| format!("{n}/EUR").parse().expect("a name")).find(is_there).expect("some name")
+}
+
+pub(super) fn client() -> World {
+    let mut world = World::client();
+    for link in world.coordinator.driver.links.iter_mut() {
+        link.level.reported(0, LEVEL_OF_0_3);
+    }
+    world
+}
+
+pub(super) fn execute(request: ledger::Request) -> Input {
+    Input::Submit { tag: 7, op: Op::ledger(request) }
+}
+
+fn pay() -> Input {
+    execute(ledger::Request::transfer("k", &account_in(1), &account_in(2), Amount(1)))
+}
+
+pub(super) fn stamped(status: TxnStatus, nanos: u64, shard: u16) -> BlockResult {
+    noted_result(vec![(status.code(), Some(VoteNote::from(Stamp::new(nanos, ShardId(shard)))))])
+}
+
+/// Answers the last block of the request to a server. Marks may precede it.
+pub(super) fn vote(sent: &[(NodeId, ShardRequest)], from: NodeId, result: BlockResult) -> Input {
+    let mut results = vec![one(TxnStatus::Done); kinds(sent, from).len() - 1];
+    results.push(result);
+    done(sent, from, results)
+}
+
+pub(super) fn outcomes(out: &Output) -> Vec<Outcome> {
+    out.answers.iter().map(|answer| answer.outcome.clone()).collect()
+}
+
+/// The stamps in the outcomes for a server.
+fn stamps_for(sent: &[(NodeId, ShardRequest)], to: NodeId) -> Vec<Stamp> {
+    let stamps = |block| match block {
+        Command::Outcome { stamps, .. } => stamps.iter().map(|stamp| stamp.get()).collect(),
+        _ => Vec::new(),
+    };
+    command::blocks(&frame(sent, to).1.0).flatten().flat_map(stamps).collect()
+}
+
+#[test]
+fn the_stamp_is_the_highest_vote() {
+    for (votes, highest) in [([5, 9], Stamp::new(9, ShardId(2))), ([9, 5], Stamp::new(9, ShardId(1)))] {
+        let mut world = client();
+        let sent = world.turn([pay()]).send;
+        let out =
+            world.turn([S1, S2].map(|s| vote(&sent, s, stamped(TxnStatus::Yes, votes[s.index()], s.0))));
+        assert_eq!(outcomes(&out), [Outcome::Write(WriteOutcome::Stamped(highest))]);
+        let sent = world.later(Duration::from_millis(2), []).send;
+        assert_eq!([S1, S2].map(|server| stamps_for(&sent, server)), [[highest]; 2]);
+    }
+}
+
+#[test]
+fn a_refusal_counts_only_if_the_shard_of_the_key_has_looked_at_it() {
+    let frozen = Decline::from(Cause::Frozen);
+    for (at_home, outcome) in [
+        (
+            stamped(TxnStatus::Keyed(KeyAnswer::Done), 3, 2),
+            Outcome::Write(WriteOutcome::Repeated(Stamp::new(3, ShardId(2)))),
+        ),
+        (stamped(TxnStatus::Yes, 5, 1), Outcome::Write(WriteOutcome::Declined(frozen))),
+        (one(TxnStatus::Contended), Outcome::Write(WriteOutcome::Declined(frozen))),
+        (one(TxnStatus::Aborted(Reason::NoQuorum)), Outcome::Write(WriteOutcome::Unknown)),
+    ] {
+        let mut world = client();
+        let sent = world.turn([pay()]).send;
+        let declined = noted_result(vec![(TxnStatus::Declined.code(), Some(VoteNote::from(frozen)))]);
+        assert_eq!(outcomes(&world.turn([vote(&sent, S1, at_home), vote(&sent, S2, declined)])), [outcome]);
+    }
+}
+
+#[test]
+fn a_freeze_and_its_repetition_are_answered_when_the_account_is_settled() {
+    let stamp = Stamp::new(5, ShardId(1));
+    let answers = [
+        (Ok(Box::new(AccountInfo::WORLD)), Outcome::Write(WriteOutcome::Repeated(stamp))),
+        (Err(Reason::LockContention), Outcome::Write(WriteOutcome::Unknown)),
+    ];
+    for (status, (info, outcome)) in
+        [TxnStatus::Keyed(KeyAnswer::Done), TxnStatus::Committed].into_iter().zip(answers)
+    {
+        let mut world = client();
+        let sent =
+            world.turn([execute(ledger::Request::freeze(&account_in(1), Direction::Out).key("k"))]).send;
+        let out = world.turn([vote(&sent, S1, stamped(status, 5, 1))]);
+        let Some(&(S1, ShardRequest::Account { request, settled, .. })) = out.send.last() else {
+            panic!("{out:?}")
+        };
+        assert_eq!((outcomes(&out), settled), (vec![], Some(stamp)));
+        let out = world.turn([LinkEvent::Response {
+            from: S1,
+            response: ShardResponse::Account { request, info },
+        }
+        .into()]);
+        assert_eq!(outcomes(&out), [outcome]);
+    }
+}
+
+#[test]
+fn world_is_the_sum_of_its_parts() {
+    let part = |balance| Ok(Box::new(AccountInfo { balance, ..AccountInfo::WORLD }));
+    let sum = |balance| {
+        Outcome::Read(ReadOutcome::Account(Box::new(AccountInfo { balance, ..AccountInfo::WORLD })))
+    };
+    for (parts, outcome) in [
+        ([part(-5), part(2)], sum(-3)),
+        ([Err(Reason::UnknownAccount), part(2)], sum(2)),
+        (
+            [Err(Reason::LockContention), part(2)],
+            Outcome::Unserved(Unserved::Refused(Reason::LockContention)),
+        ),
+    ] {
+        let mut world = client();
+        let sent = world.turn([Input::Submit { tag: 7, op: Op::Account(account_in(1).world()) }]).send;
+        let reads = sent.iter().filter(|(_, request)| matches!(request, ShardRequest::Account { .. }));
+        let answers = reads.zip(parts).map(|((from, request), info)| {
+            LinkEvent::Response {
+                from: *from,
+                response: ShardResponse::Account { request: request.number(), info },
+            }
+            .into()
+        });
+        assert_eq!(outcomes(&world.turn(answers)), [outcome]);
+    }
+}
+
+#[test]
+fn named_accounts_wait_for_the_level_of_every_shard_that_can_be_reached() {
+    let open = || execute(ledger::Request::open(&account_in(1), ledger::Limit::ZERO));
+    let mut world = World::client();
+    world.coordinator.driver.links[0].level.reported(0, LEVEL_OF_0_3);
+    assert_eq!(world.turn([open()]).send, []);
+    assert_eq!(
+        outcomes(&world.later(Timeouts::default().read(), [])),
+        [Outcome::Write(WriteOutcome::Unsupported)]
+    );
+    world.lose_s2();
+    assert_eq!(kinds(&world.turn([open()]).send, S1).last(), Some(&"ledger"));
+}
+
+/// The answer to a fence has a stamp for each transaction. A response beyond the size of a frame
+/// would close the connection, again and again.
+#[test]
+fn the_answers_to_the_fences_of_one_request_fit_into_a_frame() {
+    let mut world = client();
+    let count = 24_000;
+    let request = std::sync::Arc::new(ledger::Request::open(&account_in(2), ledger::Limit::ZERO));
+    let submit = |tag| Input::Submit { tag, op: Op::ledger(request.clone()) };
+    world.turn((0..count).map(submit));
+    world.lose_s2();
+    world.leading.push(S2);
+    let mut fenced = 0;
+    for (_, request) in world.later(Timeouts::default().unreachable(), [LinkEvent::Connected(S2).into()]).send
+    {
+        let ShardRequest::Submit { blocks, .. } = request else { continue };
+        let counts = command::blocks(&blocks.0).flatten().filter_map(|block| block.range()).map(|r| r.count);
+        let note = (TxnStatus::Committed.code(), Some(VoteNote::EARLIEST));
+        let results: Vec<_> = counts.map(|count| noted_result(vec![note; count as usize])).collect();
+        assert!(crate::base::codec::encoded_len(&results) < crate::base::config::limits::CLIENT_FRAME_BYTES);
+        fenced += results.iter().map(BlockResult::transactions).sum::<u64>();
+    }
+    assert_eq!(fenced, count);
+}
+
+#[test]
+fn numbered_accounts_ignore_the_notes_of_another_client_with_the_same_ids() {
+    let mut world = client();
+    let sent = world.turn([submit(7, 1, 3)]).send;
+    let declined =
+        noted_result(vec![(TxnStatus::Declined.code(), Some(VoteNote::from(Decline::from(Cause::Frozen))))]);
+    let out = world.turn([vote(&sent, S1, declined), vote(&sent, S2, one(TxnStatus::Yes))]);
+    assert_eq!(outcomes(&out), [Outcome::Write(WriteOutcome::Aborted(Reason::NoQuorum))]);
+    assert_eq!(stamps_for(&world.later(Duration::from_millis(2), []).send, S2), []);
+}
+
+#[test]
+fn a_huge_transfer_gets_locks_only_after_a_dry_run() {
+    let mut world = client();
+    for link in world.coordinator.driver.links.iter_mut() {
+        link.level.reported(0, LEVEL_OF_0_4);
+    }
+    let is_dry_run =
+        |sent: &[(NodeId, ShardRequest)]| match command::blocks(&frame(sent, S2).1.0).flatten().last() {
+            Some(Command::Ledger(block)) => block.entries().all(|entry| entry.is_dry_run()),
+            _ => panic!("no transaction was sent"),
+        };
+    let huge = ledger::Request::transfer("k", &account_in(1), &account_in(2), Amount(1 << 62));
+    let sent = world.turn([execute(huge)]).send;
+    assert!(is_dry_run(&sent), "L7");
+    let consent = || noted_result(vec![(TxnStatus::Contended.code(), Some(VoteNote::NO_OBJECTION))]);
+    world.turn([vote(&sent, S1, one(TxnStatus::Contended)), vote(&sent, S2, consent())]);
+    let sent = world.later(Duration::from_millis(20), []).send;
+    assert!(is_dry_run(&sent), "L7: in-doubt credits do not show that the payer can pay");
+    let out = world.turn([S1, S2].map(|server| vote(&sent, server, consent())));
+    assert!(out.answers.is_empty() && !is_dry_run(&out.send));
+}
+
+fn noted_result(results: Vec<(u8, Option<VoteNote>)>) -> BlockResult {
+    BlockResult::Noted(results.into_iter().collect())
+}

@@ -1,0 +1,210 @@
+//! The rounds of queries about the history of named accounts (J4).
+
+use std::sync::Arc;
+
+use super::named::{account_in, client};
+use super::*;
+use crate::base::config::rules::{LEVEL_OF_0_3, LEVEL_OF_0_4};
+use crate::coordinator::message::{QueryRound, QueryRoundAnswer};
+use crate::ledger::cost::QueryCost;
+use crate::ledger::labels::Annex;
+use crate::ledger::{
+    Amount, Entry, EntryKind, ListCursor, NamedTransfer, Page, Query, Reading, Selection, Stamp, Unread,
+};
+
+fn ask(query: Query) -> Input {
+    Input::Submit { tag: 7, op: Op::Query(Arc::new(query)) }
+}
+
+fn balances(shards: &[u16], at: Option<u64>) -> Input {
+    ask(Query::Balances {
+        accounts: shards.iter().copied().map(account_in).collect(),
+        at: at.map(Stamp::last_of),
+    })
+}
+
+pub(super) fn time(time: u64) -> QueryRoundAnswer {
+    QueryRoundAnswer::Time { time, wall: 0 }
+}
+
+/// The query rounds of a turn, without the marks that precede them.
+fn asks(out: &Output) -> impl Iterator<Item = (NodeId, u64, &QueryRound)> {
+    out.send.iter().filter_map(|(to, request)| match request {
+        ShardRequest::Books { request, ask, .. } => Some((*to, *request, ask)),
+        _ => None,
+    })
+}
+
+/// Answers the first query rounds of a turn.
+pub(super) fn tell<const N: usize>(world: &mut World, out: &Output, told: [QueryRoundAnswer; N]) -> Output {
+    assert!(asks(out).count() >= N, "{out:?}");
+    world.turn(asks(out).zip(told).map(|((from, request, _), told)| {
+        LinkEvent::Response { from, response: ShardResponse::Books { request, told: Box::new(Ok(told)) } }
+            .into()
+    }))
+}
+
+/// The servers that a turn asks to read, each with the time.
+fn reads(out: &Output) -> Vec<(NodeId, u64)> {
+    asks(out)
+        .filter_map(|(to, _, ask)| {
+            if let QueryRound::Read { at, .. } = ask { Some((to, at.as_ref()?.nanos())) } else { None }
+        })
+        .collect()
+}
+
+fn result(out: &Output) -> Result<Reading, Unread> {
+    let [OpAnswer { outcome: Outcome::Read(ReadOutcome::Query(result)), .. }] = &out.answers[..] else {
+        panic!("{out:?}")
+    };
+    (**result).clone()
+}
+
+#[test]
+fn all_shards_answer_for_the_highest_of_their_times() {
+    let mut world = client();
+    let out = world.turn([balances(&[1, 2], None)]);
+    assert_eq!(reads(&tell(&mut world, &out, [time(10), time(50)])), [(S1, 50), (S2, 50)]);
+}
+
+#[test]
+fn a_time_counts_as_past_once_a_clock_or_any_shard_has_reached_it() {
+    let mut world = client();
+    let out = world.turn([balances(&[1], Some(30))]);
+    assert_eq!(reads(&tell(&mut world, &out, [QueryRoundAnswer::Time { time: 10, wall: 30 }])), [(S1, 30)]);
+    for other in [30, 29] {
+        let mut world = client();
+        let out = world.turn([balances(&[1], Some(30))]);
+        let out = tell(&mut world, &out, [time(10)]);
+        let out = tell(&mut world, &out, [time(10), time(other)]);
+        match other {
+            30 => assert_eq!(reads(&out), [(S1, 30)]),
+            _ => assert_eq!((reads(&out), result(&out)), (vec![], Err(Unread::Future))),
+        }
+    }
+}
+
+#[test]
+fn a_waiting_consumer_reads_as_soon_as_one_shard_has_moved() {
+    let mut world = client();
+    let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 100 })]);
+    assert!(asks(&out).all(|(.., ask)| matches!(ask, QueryRound::Watch { .. })));
+    let out = tell(&mut world, &out, [time(5)]);
+    assert_eq!(reads(&tell(&mut world, &out, [time(7), time(0)])), [(S1, 7), (S2, 7)]);
+}
+
+#[test]
+fn the_stream_names_the_shard_without_a_majority() {
+    let mut world = client();
+    world.lose_s2();
+    let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 0 })]);
+    assert_eq!(result(&out), Err(Unread::NoMajority(ShardId(2))));
+    let out = world.turn([ask(Query::Statement { account: account_in(1), selection: Selection::ALL })]);
+    assert!(asks(&out).map(|(to, ..)| to).eq([S1]), "{out:?}");
+}
+
+#[test]
+fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut() {
+    let entry = |nanos, indices: &[u16]| {
+        let transfer =
+            |place: &u16| NamedTransfer::new(&account_in(1), &account_in(2), Amount((*place).into()));
+        let transfers = indices.iter().map(transfer).collect();
+        let indices = indices.to_vec();
+        Entry {
+            transfers,
+            annex: Annex { places: indices, ..Annex::default() },
+            ..Entry::new(Stamp::new(nanos, ShardId(1)), EntryKind::Transfer)
+        }
+    };
+    let page =
+        |entries, is_truncated| Reading::Page(Page { entries, settled: Stamp::last_of(9), is_truncated });
+    let mut world = client();
+    let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 0 })]);
+    let out = tell(&mut world, &out, [time(9), time(9)]);
+    let parts = [
+        page(vec![entry(2, &[1, 2]), entry(3, &[0])], true),
+        page(vec![entry(1, &[0]), entry(2, &[0, 2]), entry(5, &[0])], false),
+    ];
+    let out = tell(&mut world, &out, parts.map(QueryRoundAnswer::Reading));
+    assert_eq!(result(&out), Ok(page(vec![entry(1, &[0]), entry(2, &[0, 1, 2]), entry(3, &[0])], true)));
+}
+
+#[test]
+fn no_time_is_called_future_while_a_shard_was_never_heard() {
+    let mut world = World::client();
+    world.coordinator.driver.links[0].level.reported(0, LEVEL_OF_0_3);
+    world.lose_s2();
+    let out = world.turn([balances(&[1], Some(30))]);
+    assert_eq!(result(&tell(&mut world, &out, [time(10)])), Err(Unread::NoMajority(ShardId(2))));
+}
+
+#[test]
+fn an_original_is_whole_only_if_its_parts_give_the_hash_of_its_request() {
+    let [a, b] = [1, 2].map(account_in);
+    let request =
+        crate::ledger::Request::transfer("k", &a, &b, Amount(100)).and_transfer(&b, &b.world(), Amount(10));
+    let mut bytes = Vec::new();
+    command::put_entry(&mut bytes, &request, "", |_| false);
+    let hash = command::LedgerEntry::decode(&bytes).expect("an entry").request_hash();
+    let stamp = Stamp::new(5, ShardId(1));
+    let part = |count: u16| {
+        let entry = Entry {
+            transfers: request.transfers[..count.into()].to_vec(),
+            annex: Annex { places: (0..count).collect(), ..Annex::default() },
+            ..Entry::new(stamp, EntryKind::Transfer)
+        };
+        QueryRoundAnswer::Reading(Reading::Partial(
+            Page { entries: vec![entry], settled: stamp, is_truncated: false },
+            hash,
+        ))
+    };
+    for count in [1, 2] {
+        let mut world = client();
+        for link in world.coordinator.driver.links.iter_mut() {
+            link.level.reported(0, LEVEL_OF_0_4);
+        }
+        let out = world.turn([ask(crate::ledger::Subject::Original(stamp).into())]);
+        let out = tell(&mut world, &out, [time(9), time(9)]);
+        let joined = result(&tell(&mut world, &out, [part(1), part(count)]));
+        assert_eq!(matches!(joined, Ok(Reading::Partial(..))), count == 1, "L8");
+    }
+}
+
+#[test]
+fn a_page_of_accounts_needs_only_its_shard_in_a_bank_without_added_clusters() {
+    let first = ListCursor { shard: ShardId(2), position: 0 };
+    let out = client().turn([ask(Query::Accounts { first, at: Some(Stamp::last_of(5)) })]);
+    assert_eq!(asks(&out).count(), 1);
+}
+
+#[test]
+fn sums_leave_places_for_a_statement() {
+    let mut world = client();
+    // Returns the costs of the reads that reach S1. The shards answer only with their times.
+    let mut send = |inputs: Vec<Input>| {
+        let mut out = world.turn(inputs);
+        let mut costs = Vec::new();
+        while asks(&out).next().is_some() {
+            let mut times = Vec::new();
+            for (from, request, ask) in asks(&out) {
+                match ask {
+                    QueryRound::Read { query, .. } if from == S1 => costs.push(query.cost()),
+                    QueryRound::Read { .. } => {}
+                    _ => times.push(
+                        LinkEvent::Response {
+                            from,
+                            response: ShardResponse::Books { request, told: Box::new(Ok(time(5))) },
+                        }
+                        .into(),
+                    ),
+                }
+            }
+            out = world.turn(times);
+        }
+        costs
+    };
+    let submit = |tag, query| Input::Submit { tag, op: Op::Query(Arc::new(query)) };
+    assert!(send((0..48).map(|tag| submit(tag, Query::Books)).collect()).contains(&QueryCost::Sum));
+    let statement = Query::Statement { account: account_in(1), selection: Selection::ALL };
+    assert_eq!(send(vec![submit(48, statement)]), [QueryCost::Page], "Q3");
+}
