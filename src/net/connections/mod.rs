@@ -39,7 +39,7 @@ use crate::base::types::{NodeId, Time};
 use crate::net::connections::connection_limit::{ConnectionLimit, Place};
 use crate::net::connections::input_budget::{Allowance, InputBudget, ReadSummary};
 use crate::net::connections::login::Login;
-use crate::net::connections::output_budget::Blocked;
+use crate::net::connections::output_budget::{Blocked, ReleaseSchedule};
 use crate::net::memory::{Charge, OutputMemory};
 use crate::net::security::Security;
 use crate::net::{BufferLimits, Connection, Resolver};
@@ -213,8 +213,7 @@ pub(crate) struct Conns {
     limit: ConnectionLimit,
     input: InputBudget,
     output: OutputMemory,
-    /// The most bytes that the buffers have held since free memory was last returned.
-    peak_bytes: usize,
+    releases: ReleaseSchedule,
     /// The ends of connections that the next [`Conns::flush`] reports.
     unreported: Vec<ReceivedItem>,
     /// The number of messages that were dropped because a send buffer was full.
@@ -248,7 +247,7 @@ impl Conns {
             limit: ConnectionLimit::default(),
             input: InputBudget::default(),
             output: OutputMemory::default(),
-            peak_bytes: 0,
+            releases: ReleaseSchedule::default(),
             unreported: Vec::new(),
             dropped: 0,
         }

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use mimalloc::sys::mi_option_arena_purge_min_size;
+
 use crate::base::types::Time;
 use crate::net::Connection;
 use crate::net::connections::{Conns, ReceivedItem, refusals};
@@ -12,6 +14,8 @@ use crate::net::memory::EXCESSIVE_BYTES;
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// Free memory goes back to the system once the buffers have shrunk by this much.
 const FREED_BYTES: usize = 16 * 1024 * 1024;
+/// The requests of a crowd outlive its buffers, so free memory keeps going back for this long.
+const RELEASE_TIME: Duration = Duration::from_secs(60);
 
 /// The time since which a socket has taken none of its queued bytes.
 #[derive(Clone, Copy, Default)]
@@ -32,12 +36,34 @@ impl Blocked {
     }
 }
 
+/// Decides when free memory goes back to the system.
+#[derive(Default)]
+pub(super) struct ReleaseSchedule {
+    /// The most bytes that the buffers have held since they last shrank.
+    peak_bytes: usize,
+    until: Time,
+}
+
+impl ReleaseSchedule {
+    fn record(&mut self, held_bytes: usize) {
+        self.peak_bytes = self.peak_bytes.max(held_bytes);
+    }
+
+    fn is_due(&mut self, now: Time, held_bytes: usize) -> bool {
+        if held_bytes + FREED_BYTES <= self.peak_bytes && held_bytes <= self.peak_bytes / 2 {
+            self.peak_bytes = held_bytes;
+            self.until = now + RELEASE_TIME;
+        }
+        now < self.until
+    }
+}
+
 impl Conns {
     /// Closes connections while they hold too much together: first those that have stalled, and
     /// among equals those that hold most.
     pub(super) fn limit_output(&mut self, received: &mut Vec<ReceivedItem>) {
         let mut total = self.output.total();
-        self.peak_bytes = self.peak_bytes.max(total + self.input.granted_bytes());
+        self.releases.record(total + self.input.granted_bytes());
         if total <= EXCESSIVE_BYTES {
             return;
         }
@@ -64,9 +90,27 @@ impl Conns {
     /// for further allocations, of which an idle server makes few.
     pub(super) fn release_memory(&mut self) {
         let held = self.output.total() + self.input.granted_bytes();
-        if held + FREED_BYTES <= self.peak_bytes && held <= self.peak_bytes / 2 {
-            self.peak_bytes = held;
+        if self.releases.is_due(self.now, held) {
+            // The allocator normally returns only whole huge pages, and after a crowd most of them
+            // still hold something. The size is in KiB, and 0 restores the default.
+            mimalloc::option_set(mi_option_arena_purge_min_size, 64);
             mimalloc::collect(true);
+            mimalloc::option_set(mi_option_arena_purge_min_size, 0);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_goes_back_for_a_while_after_a_crowd_has_left() {
+        let mut schedule = ReleaseSchedule::default();
+        let start = Time::default();
+        schedule.record(FREED_BYTES);
+        assert!(!schedule.is_due(start, FREED_BYTES));
+        let times = [start, start + RELEASE_TIME / 2, start + RELEASE_TIME];
+        assert_eq!(times.map(|now| schedule.is_due(now, 0)), [true, true, false]);
     }
 }
