@@ -100,7 +100,7 @@ impl Op {
         EncodedRequest::new(request.borrow()).into()
     }
 
-    /// What the operation does under a key of a numbered account, if it has one.
+    /// Returns the intent of an operation that has a key of a numbered account.
     pub(crate) fn intent(&self) -> Option<Intent> {
         match self {
             Op::Keyed { intent, .. } => Some(*intent),

@@ -33,7 +33,7 @@ pub(crate) struct Payload {
     pub is_ordered: bool,
 }
 
-/// What a group has told the client of a transaction.
+/// The answer that the client of a transaction has received so far.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum AnswerState {
     Nothing,

@@ -4,7 +4,7 @@
 use super::Group;
 use crate::bank::TxnStatus;
 
-/// What is known about the end of one transaction.
+/// The outcome of one transaction, as far as the machine knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Decision {
     Commit,

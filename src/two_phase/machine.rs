@@ -27,8 +27,8 @@ pub(crate) enum Action {
 /// News for the caller.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Report {
-    /// What is known about the end of each transaction of a group. Only a group that was given up
-    /// may lack decisions, and be reported several times.
+    /// The decision for each transaction of a group. Only a group that was given up may lack
+    /// decisions, and be reported several times.
     Decided(GroupId, Vec<Decision>),
     /// The group still lacks votes. The caller may [give it up](CommitMachine::give_up).
     Waiting(GroupId),

@@ -34,7 +34,7 @@ impl Request {
     }
 }
 
-/// What is known about a copy of a request that brought no reply.
+/// The delivery status of a copy of a request that got no reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Delivery {
     /// The copy has no effect, now or later.

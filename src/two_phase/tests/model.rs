@@ -264,7 +264,9 @@ impl State {
         }
         for report in reports {
             // A client keeps its first definite answer.
-            if let (Report::Decided(_, decisions), None | Some(Decision::InDoubt)) = (report, self.told) {
+            if let Report::Decided(_, decisions) = report
+                && matches!(self.told, None | Some(Decision::InDoubt))
+            {
                 self.told = Some(decisions[0]);
             }
         }
