@@ -138,7 +138,8 @@ test-interop:
 	$(call threads,2) $(CARGO) test $(FULL) --no-fail-fast --test core --test e2e -- ::interop_ health::; \
 		tests=$$?; promtool test rules $(TARGET_DIR)/tmp/alerts/*.yaml && exit $$tests
 
-test-long: long-loads long-searches
+# The loads come last, so that a failure that may not repeat stands at the end of the output.
+test-long: long-searches long-loads
 
 long-loads:
 	$(CARGO) test $(FULL) --no-run

@@ -16,6 +16,8 @@ use crate::support::{LIMIT, eventually, peak_memory_kb, resident_memory_kb};
 
 /// The number of connections for each request.
 const COPIES: usize = 12;
+/// The connections that join the crowd before each probe. A probe of a busy server takes seconds.
+const REINFORCEMENTS: usize = 32;
 /// The 256 MiB for replies, and the input, the requests in progress and the bank's own growth.
 const MAX_GROWTH_MIB: u64 = 500;
 
@@ -168,7 +170,7 @@ fn a_crowd_that_reads_nothing_keeps_out_neither_a_follower_nor_a_client() {
     let mut crowd: Vec<TcpStream> = repeated.map(|request| send_unread(&address, request)).collect();
     // The server closes some connections, so the crowd grows until a refusal is seen.
     eventually("the crowd has used up its memory", || {
-        crowd.push(send_unread(&address, &largest_form("command", &paid)));
+        crowd.extend((0..REINFORCEMENTS).map(|_| send_unread(&address, &largest_form("command", &paid))));
         refuses_a_burst(&address).then_some(())
     });
 
@@ -192,5 +194,8 @@ fn a_crowd_that_reads_nothing_keeps_out_neither_a_follower_nor_a_client() {
     let is_returned = || resident_memory_kb(process) < before + 128 * 1024;
     eventually("the memory returns to the system", || is_returned().then_some(()));
     eventually("room for a burst", || (!refuses_a_burst(&address)).then_some(()));
-    assert!(Guest::at(&address).ask("XRANGE journal - +").starts_with('*'));
+    // The reads of the crowd outlive its connections.
+    eventually("a long read", || {
+        Guest::at(&address).ask("XRANGE journal - +").starts_with('*').then_some(())
+    });
 }
