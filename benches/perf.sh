@@ -8,6 +8,10 @@
 #
 # The first two profile the release build, or the executable that the variable BANK names. Frame pointers would make call graphs
 # cheaper to record, but cost that build more than 2 % of its throughput.
+#
+# A function's time includes its closures, inlined code and calls into the standard library. Kernel time is charged to its
+# caller, as in `Wal::commit (fdatasync)`. Time spent blocked does not count. A trial recording precedes the build. If perf
+# refuses call graphs, the report has no callers, so much of the kernel's time belongs to no activity.
 set -euo pipefail
 export LC_ALL=C
 usage='usage: perf.sh FOLDER bench|run|attach ...'

@@ -99,11 +99,15 @@ pub struct Restore {
     /// and the directory of --certificates must contain ca.key.
     #[arg(long, value_name = "N")]
     servers: Option<u16>,
+    /// Move numbered accounts to other clusters. Each line of the file is an account, its cluster
+    /// and its new cluster, such as 2007,c3,c1. `reshard --save FILE` at the prompt writes one.
+    #[arg(long, value_name = "FILE")]
+    moves: Option<PathBuf>,
 }
 
 impl Restore {
     pub fn run(self) -> Result<Exit, CommandError> {
-        let Restore { backup, to, cluster_id, certificates, servers } = self;
-        backup::restore(&RestoreArgs { from: backup, to, cluster_id, certificates, servers })
+        let Restore { backup, to, cluster_id, certificates, servers, moves } = self;
+        backup::restore(&RestoreArgs { from: backup, to, cluster_id, certificates, servers, moves })
     }
 }

@@ -315,6 +315,9 @@ struct RunFlags {
     /// Let `performance` and `views` cover all sets, although each starts afresh.
     #[arg(long)]
     whole_run: bool,
+    /// Move the accounts where the set file says `reshard`, instead of only proposing that.
+    #[arg(long)]
+    apply_reshard: bool,
     /// Guess nothing from the set file: the bank is the default one, or that of the other flags.
     #[arg(long)]
     no_guess: bool,
@@ -403,6 +406,8 @@ impl RunFlags {
                 race: self.race,
                 reset_each_set: self.reset_each_set,
                 whole_run: self.whole_run,
+                apply_reshard: self.apply_reshard,
+                has_background_load: false,
                 progress: !self.mode.json,
             },
             keep: Keep {

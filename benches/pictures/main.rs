@@ -70,8 +70,7 @@ fn bank() -> Vec<u8> {
     let Transfer { from, to, amount } = TRANSFER;
     assert_eq!(client.ask(&[format!("TRANSFER {from} {to} {amount}")]), ["+OK"]);
     let describe = |shard| {
-        let own =
-            before.into_iter().find(|(account, _)| topology.placement().home_of(*account) == Some(shard));
+        let own = before.into_iter().find(|(account, _)| topology.unmoved().home_of(*account) == Some(shard));
         // A read waits for the outcome of the transfer.
         if let Some((account, _)) = own {
             client.balance(account);

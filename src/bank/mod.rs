@@ -31,7 +31,8 @@ pub(crate) mod tables;
 
 pub use apply::{AccountRef, Bank, Lock, LockTable, Money, SlotEffects, TxnLock};
 pub(crate) use apply::{
-    NewBankError, NewerRules, StoppedShards, UserRecords, begin_recovered, begin_restored,
+    NewBankError, NewerRules, Resharded, StoppedShards, UserRecords, begin_recovered, begin_resharded,
+    begin_restored,
 };
 pub use command::Fingerprint;
 pub(crate) use image::ImageError;

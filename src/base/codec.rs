@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::base::config::{Timeouts, Topology, limits};
+use crate::base::config::{MovedAccounts, Timeouts, Topology, limits};
 use crate::base::types::NodeId;
 
 /// The first bytes of the first frame on every connection.
@@ -149,7 +149,7 @@ pub struct Hello {
     pub magic: u64,
     /// The version in which the opener speaks on this connection.
     pub version: u32,
-    /// Identifies the whole bank, not one of its clusters.
+    /// Identifies the whole bank, and its [moved accounts](Hello::with_moved_accounts).
     pub cluster_id: u128,
     pub topology: Topology,
     /// The opener's timeouts. They may differ from the acceptor's, unless the acceptor runs release
@@ -169,6 +169,11 @@ pub enum Mismatch {
     Version(u32),
     #[error("it belongs to the bank {theirs:032x}, this is {ours:032x}")]
     Bank { theirs: u128, ours: u128 },
+    #[error(
+        "its table of moved accounts is missing or differs; use release 0.6.0 or later, and the cluster.toml \
+         with the [moved] that the reshard wrote"
+    )]
+    MovedAccounts,
     #[error("its topology is {theirs:?}, here it is {ours:?}")]
     Topology { theirs: Topology, ours: Topology },
     #[error("it looks for {wanted}, this is {me}")]
@@ -195,6 +200,12 @@ impl Hello {
         opener: Opener,
     ) -> Hello {
         Hello { magic: MAGIC, version: OLDEST_VERSION, cluster_id, topology, timeouts, to, opener }
+    }
+
+    /// Mixes the checksum of the table into the lower half of the id. Every release compares ids,
+    /// so no two programs with different tables can talk (B6).
+    pub(crate) fn with_moved_accounts(self, moved: &MovedAccounts) -> Hello {
+        Hello { cluster_id: self.cluster_id ^ u128::from(moved.checksum()), ..self }
     }
 
     /// Checks a received hello against `own`, the hello that the acceptor would send to itself.

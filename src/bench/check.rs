@@ -26,25 +26,32 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// A shard has no running server, or a server does not answer or lacks an account.
 pub(crate) fn balances(fleet: &mut dyn Fleet) -> Result<Vec<u64>, CommandError> {
     let roster = fleet.context().roster();
-    let mut all = Vec::new();
+    let mut all = vec![0; fleet.context().topology.accounts as usize];
     for shard in roster.shards() {
         let up = roster.servers_of(shard).find(|server| fleet.state(*server) == ServerState::Live);
         let server = up.ok_or_else(|| CommandError::failure(format!("no server of {shard} is up")))?;
-        all.extend(of_server(fleet, shard, server)?);
+        for (account, balance) in of_server(fleet, shard, server)? {
+            all[account.0 as usize - 1] = balance;
+        }
     }
     Ok(all)
 }
 
-fn of_server(fleet: &mut dyn Fleet, shard: ShardId, server: NodeId) -> Result<Vec<u64>, CommandError> {
-    let accounts = fleet.context().topology.placement().first_accounts(shard);
+fn of_server(
+    fleet: &mut dyn Fleet,
+    shard: ShardId,
+    server: NodeId,
+) -> Result<Vec<(AccountId, u64)>, CommandError> {
+    let map = fleet.context().account_map();
+    let candidates = map.ranges().first_accounts(shard).map(AccountId).chain(map.moved().arrivals(shard));
+    let accounts = Vec::from_iter(candidates.filter(|account| map.first_home_of(*account) == Some(shard)));
     let mut all = Vec::new();
-    for first in accounts.clone().step_by(AT_ONCE) {
-        let asked = (first..=*accounts.end()).take(AT_ONCE).map(AccountId);
-        let report = fleet.ask(server, AdminCommand::Balances(asked.collect()))?;
+    for asked in accounts.chunks(AT_ONCE) {
+        let report = fleet.ask(server, AdminCommand::Balances(asked.to_vec()))?;
         let AdminReport::Balances(balances) = report else { return Err(unexpected(server, report)) };
-        for (account, balance) in (first..).zip(balances) {
+        for (account, balance) in asked.iter().zip(balances) {
             let absent = || CommandError::failure(format!("{server} does not hold account {account}"));
-            all.push(balance.ok_or_else(absent)?);
+            all.push((*account, balance.ok_or_else(absent)?));
         }
     }
     Ok(all)
@@ -117,8 +124,7 @@ pub(crate) fn check(fleet: &mut dyn Fleet, before: &[u64], finished: &Finished) 
         }
         // While the outcome of a transfer is unknown, the balances cannot be predicted.
         for server in topology.roster().servers_of(shard).filter(|_| finished.unresolved == 0) {
-            let accounts = topology.placement().first_accounts(shard);
-            for (account, balance) in accounts.zip(of_server(fleet, shard, server)?) {
+            for (AccountId(account), balance) in of_server(fleet, shard, server)? {
                 let had = before[account as usize - 1];
                 let change = finished.changes[account as usize - 1];
                 if had.checked_add_signed(change) != Some(balance) {

@@ -16,7 +16,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_distr::{Distribution, Zipf};
 
-use crate::base::config::Topology;
+use crate::base::config::{AccountMap, Topology};
 use crate::base::types::{AccountId, Transfer};
 use crate::coordinator::{Detail, Op};
 
@@ -109,8 +109,9 @@ impl Submitted {
 /// An endless source of operations.
 pub(crate) struct OpGenerator {
     mix: Mix,
-    /// The accounts of each shard.
+    /// The range of each shard. Accounts are drawn from these, whether they have moved or not.
     shards: Vec<RangeInclusive<u64>>,
+    map: AccountMap,
     ranks: Ranks,
     rng: SmallRng,
     /// The operations of the last SmallBank transaction that did not fit into its batch.
@@ -127,7 +128,7 @@ enum Ranks {
 
 impl OpGenerator {
     /// Creates a source. `skew` is between 0 and 1.
-    pub(crate) fn new(topology: &Topology, mix: Mix, skew: f64, seed: u64) -> OpGenerator {
+    pub(crate) fn new(topology: &Topology, map: AccountMap, mix: Mix, skew: f64, seed: u64) -> OpGenerator {
         let ranks = match Zipf::new(topology.accounts as f64, skew / (1.0 - skew)) {
             Ok(zipf) if skew > 0.0 => Ranks::Zipf(zipf),
             Ok(_) => Ranks::Uniform,
@@ -135,7 +136,7 @@ impl OpGenerator {
         };
         let shards =
             topology.roster().shards().map(|shard| topology.placement().first_accounts(shard)).collect();
-        OpGenerator { mix, shards, ranks, rng: SmallRng::seed_from_u64(seed), rest: Vec::new() }
+        OpGenerator { mix, shards, map, ranks, rng: SmallRng::seed_from_u64(seed), rest: Vec::new() }
     }
 
     /// Fills `out` with exactly `count` operations. A load at a fixed rate relies on the exact
@@ -171,8 +172,12 @@ impl OpGenerator {
     fn transfer(&mut self, shard: usize, from: u64, to: u64) -> Submitted {
         let amount = 1 + self.below(MAX_AMOUNT.into()) as u32;
         let own = &self.shards[shard];
-        let kind = if own.contains(&from) & own.contains(&to) { OpKind::Within } else { OpKind::Across };
-        Submitted { from: AccountId(from), to: AccountId(to), amount, kind }
+        let mut is_within = own.contains(&from) & own.contains(&to);
+        let [from, to] = [from, to].map(AccountId);
+        if self.map.moved().contains(from) || self.map.moved().contains(to) {
+            is_within = self.map.home_of(from) == self.map.home_of(to);
+        }
+        Submitted { from, to, amount, kind: if is_within { OpKind::Within } else { OpKind::Across } }
     }
 
     /// Draws an account by its rank, and returns it with the index of its shard.
@@ -290,11 +295,11 @@ mod tests {
         Topology { clusters: 3, servers_per_cluster: 3, accounts: 100, initial_balance: 10 };
 
     fn drawn(mix: Mix, skew: f64, count: usize) -> Vec<Op> {
-        let mut source = OpGenerator::new(&TOPOLOGY, mix, skew, 7);
+        let mut source = OpGenerator::new(&TOPOLOGY, TOPOLOGY.unmoved(), mix, skew, 7);
         let mut ops = Vec::new();
         source.fill(&mut ops, count);
         for asked in ops.iter().filter(|asked| asked.kind != OpKind::Read) {
-            let (from, to) = TOPOLOGY.placement().homes_of(asked.from, asked.to).expect("two accounts");
+            let (from, to) = TOPOLOGY.unmoved().homes_of(asked.from, asked.to).expect("two accounts");
             assert_eq!(asked.kind == OpKind::Within, from == to);
         }
         ops.iter().map(Submitted::op).collect()
@@ -308,7 +313,7 @@ mod tests {
     /// are as requested.
     #[test]
     fn shares_are_kept_and_no_transfer_is_senseless() {
-        let shard = |account| TOPOLOGY.placement().first_home_of(account).expect("an account of the bank");
+        let shard = |account| TOPOLOGY.unmoved().first_home_of(account).expect("an account of the bank");
         let near = |count: usize, of: usize, share: f64| (count as f64 / of as f64 - share).abs() < 0.02;
         for (cross, reads) in [(0.0, 0.0), (0.3, 0.2), (1.0, 0.0)] {
             let ops = drawn(Mix::Plain { cross, reads }, 0.4, 20_000);
@@ -328,8 +333,8 @@ mod tests {
         for t in transfers(&drawn(Mix::SmallBank { cross: 0.5, reads: SMALL_BANK_READS }, 0.0, 20_000)) {
             assert!(
                 t.from != t.to
-                    && TOPOLOGY.placement().first_home_of(t.from).is_some()
-                    && TOPOLOGY.placement().first_home_of(t.to).is_some()
+                    && TOPOLOGY.unmoved().first_home_of(t.from).is_some()
+                    && TOPOLOGY.unmoved().first_home_of(t.to).is_some()
             );
         }
     }
@@ -358,7 +363,7 @@ mod tests {
     #[test]
     fn small_batches_have_their_size_and_lose_nothing() {
         let mix = Mix::SmallBank { cross: 0.5, reads: SMALL_BANK_READS };
-        let mut source = OpGenerator::new(&TOPOLOGY, mix, 0.0, 7);
+        let mut source = OpGenerator::new(&TOPOLOGY, TOPOLOGY.unmoved(), mix, 0.0, 7);
         for expected in drawn(mix, 0.0, 100) {
             let mut batch = Vec::new();
             source.fill(&mut batch, 1);

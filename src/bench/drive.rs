@@ -253,7 +253,8 @@ pub(crate) fn drive(
             poll.registry().try_clone().or_failure(format_args!("client {}: no event loop", n + 1))?;
         let conns = Conns::new(context.clone(), registry, waker.clone(), (n + 1) * STRIDE);
         let coordinator = Coordinator::new(context.topology, context.timeouts, clock.now())
-            .with_roster(context.roster(), clock.now());
+            .with_roster(context.roster(), clock.now())
+            .with_account_map(context.account_map());
         clients.push(LoadClient::new(CoordinatorIo { conns, coordinator }));
     }
     let mut driver = LoadDriver {

@@ -284,7 +284,8 @@ fn measure(args: &BenchArgs, mut bank: BankUnderTest, stop: &AtomicBool) -> Resu
     check::all_agree(&mut *bank.fleet)?;
     let before = check::balances(&mut *bank.fleet)?;
     let costs_before = bank.costs()?;
-    let source = OpGenerator::new(&topology, args.mix, args.skew, args.seed);
+    let source =
+        OpGenerator::new(&topology, bank.fleet.context().account_map(), args.mix, args.skew, args.seed);
     // Writes out dirty pages, which earlier runs or the start of this one have left, so that they
     // do not count as load.
     rustix::fs::sync();

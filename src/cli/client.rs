@@ -182,7 +182,7 @@ fn submit_at(config: &ClusterConfig, servers: Vec<NodeId>, op: &Op) -> Result<Re
 
 fn local_balances(config: &ClusterConfig, path: &Path, account: AccountId) -> Result<String, CommandError> {
     let topology = &config.context.topology;
-    let shard = topology.placement().home_of(account).ok_or_else(|| aborted("unknown-account"))?;
+    let shard = config.context.account_map().home_of(account).ok_or_else(|| aborted("unknown-account"))?;
     let mut lines = Vec::new();
     let mut answered = false;
     let mut absent = 0;

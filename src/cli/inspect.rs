@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::bank::Committed;
-use crate::base::config::Scope;
+use crate::base::config::AccountMap;
 use crate::base::exit::{Exit, after_output};
 use crate::base::print;
 use crate::base::print::layout::{count, joined, key_text};
@@ -298,12 +298,12 @@ fn log(
                 let part;
                 (part, is_last) = lister.advance(&wal, &shard)?;
                 missing.append(Listing { gaps: part.gaps.clone(), ..Listing::default() });
-                list(part, &mut keys, &identity, options, out)?;
+                list(part, &mut keys, &identity, shard.bank().account_map(), options, out)?;
             }
             let lost =
                 loss.as_ref().filter(|loss| loss.known > applied).map(|loss| (applied.next(), loss.known));
             let lost = Listing { gaps: lost.into_iter().collect(), ..Listing::default() };
-            list(lost, &mut keys, &identity, options, out)?;
+            list(lost, &mut keys, &identity, shard.bank().account_map(), options, out)?;
             out.flush()?;
             if !is_damaged && let Some(damage) = lister.damage() {
                 print::note(format_args!("{dir_name}/{damage}"));
@@ -315,12 +315,12 @@ fn log(
             Ok(explain_gaps(dir_name, &missing.gaps, lister.damage().is_some(), loss.as_ref(), applied))
         }
         // The server could not start from this log, but the intact part of its history can still be
-        // listed.
+        // listed. Without its state, the scopes follow the ranges.
         Err(e) => {
             while let Ok(Some(entries)) = reader.advance(disk) {
                 let mut part = Listing::default();
                 part.extend(entries)?;
-                list(part, &mut keys, &identity, options, out)?;
+                list(part, &mut keys, &identity, &topology.unmoved(), options, out)?;
             }
             out.flush()?;
             print::note(format_args!("{dir_name}: the list ends with slot {}, because:", reader.covered()));
@@ -368,6 +368,7 @@ fn list(
     mut part: Listing,
     keys: &mut BTreeMap<TxnId, Vec<u8>>,
     identity: &DirectoryIdentity,
+    map: &AccountMap,
     options: ListOptions,
     out: &mut impl Write,
 ) -> io::Result<()> {
@@ -384,7 +385,7 @@ fn list(
     }
     let concerns = |t: &Transfer| account.is_none_or(|account| [t.from, t.to].contains(&account));
     for Committed { slot, id, transfer: t } in part.committed.iter().filter(|c| concerns(&c.transfer)) {
-        let scope = Scope::of(t, &identity.topology).map(|scope| scope.to_string()).unwrap_or_default();
+        let scope = map.scope_of(t).map(|scope| scope.to_string()).unwrap_or_default();
         let key = keys.get(id);
         if json {
             let slot = slot.0;

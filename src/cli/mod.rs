@@ -29,6 +29,7 @@ mod own_address;
 pub mod prompt;
 pub(crate) mod queries;
 pub mod request;
+mod reshard;
 pub mod run;
 mod run_warnings;
 pub mod status;

@@ -28,6 +28,7 @@ use crate::net::connections::{Audience, Context, Endpoints};
 use crate::net::security::certificate::CertificateSubject;
 use crate::net::security::keep_private;
 use crate::net::{Address, listen};
+use crate::node::event_loop::placement::check_placement;
 use crate::node::event_loop::{self, Control, Directories, poll_and_waker};
 use crate::node::http::{self, ServerPages};
 use crate::runner::capacity::affordable_connections;
@@ -124,6 +125,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let settings = Settings { connections, highest_level, ..config.settings };
     let context = config.context;
     let mut setup = prepare(server, context.clone(), settings, clock, (wal, recovered), resources)?;
+    check_placement(&context, &setup.state.lock().shard).or_usage(server)?;
     setup.directories = directories(&args)?;
     // Serves the pages until this function returns.
     let pages = || ServerPages::new(status.clone(), context.clone(), clock).with_directory(&args.data_dir);

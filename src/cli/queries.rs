@@ -15,6 +15,7 @@ use crate::cli::output::slot::{self, SlotCopy};
 use crate::cli::output::tables::{self, RowLimit};
 use crate::cli::output::total::{Holding, ShardMoney, Total};
 use crate::cli::output::wal;
+use crate::cli::reshard::earlier_logs;
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::status::Status;
 use crate::runner::cluster::unexpected;
@@ -105,7 +106,7 @@ pub(crate) fn logs_of(
     runner.catch_up()?;
     if let [server] = *wanted {
         let log = runner.servers.log_with(server, rows == RowLimit::All, u64::MAX)?;
-        return Ok(logs::one(server, &log, runner.letters));
+        return Ok(stack([logs::one(server, &log, runner.letters), earlier_logs(runner)]));
     }
     Ok(side_by_side(runner, wanted, rows, |_| true))
 }
@@ -136,7 +137,8 @@ fn side_by_side(
         let replicas: Vec<ReplicaLog> = wanted.map(&mut replica).collect();
         (!replicas.is_empty()).then(|| ClusterLog::new(shard, &replicas, *letters))
     };
-    logs::many(&roster.shards().filter_map(cluster).collect::<Vec<_>>(), rows)
+    let table = logs::many(&roster.shards().filter_map(cluster).collect::<Vec<_>>(), rows);
+    stack([table, earlier_logs(runner)])
 }
 
 /// Formats one slot of the log on each server.

@@ -12,15 +12,17 @@ use crate::base::exit::{CommandError, Exit, ResultExt, after_output};
 use crate::base::print::layout;
 use crate::base::{os, print, signals};
 use crate::cli::bank_choice::{BankChoice, BankFlags, stored_identities};
-use crate::cli::demo;
 use crate::cli::output::tables;
 use crate::cli::prompt::{EarlyExit, SKIPPED_TRANSFERS, comment, interact};
-use crate::cli::run_warnings::{note_lock_flags, warn_of_absent_clusters, warn_of_unknown_accounts};
+use crate::cli::run_warnings::{
+    note_lock_flags, warn_of_absent_clusters, warn_of_missing_reshard, warn_of_unknown_accounts,
+};
 use crate::cli::tour::{self, FigureSource, PageDir};
+use crate::cli::{demo, reshard};
 use crate::client::config_file::ClusterConfig;
 use crate::operate::configuration::{self, advise_start};
 use crate::runner::capacity::shared_timeouts;
-use crate::runner::cluster::{DataDir, Fleet, Processes, ThreadFleet, remove_server_dirs};
+use crate::runner::cluster::{DataDir, Fleet, Processes, ThreadFleet, remove_server_dirs, undo_interrupted};
 use crate::runner::json::SetJson;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
 use crate::runner::set_file::{
@@ -154,9 +156,13 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
     let bytes = bytes.or_usage(format_args!("{name}: cannot be read"))?;
     let is_tour = bytes == tour::FILE.as_bytes();
     let needs_page_dir = is_tour && args.trace.is_none() && config.is_none();
+    if let Some(dir) = &args.data_dir {
+        undo_interrupted(dir)?;
+    }
     let choice = BankChoice::new(args, &bytes, config.as_ref().map(|c| c.context.topology))?;
     let topology = choice.topology;
-    let options = RunOptions { reset_each_set: choice.resets_each_set, ..args.options };
+    let options =
+        RunOptions { reset_each_set: choice.resets_each_set, has_background_load: args.load, ..args.options };
     let file = if is_tour { tour::parse(&topology) } else { parse_sets(&bytes, &topology, args.commas) };
     let mut file =
         file.map_err(|fault| CommandError::usage(describe_fault(&name, fault, &topology, config.as_ref())))?;
@@ -182,6 +188,12 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
     if args.options.reset_each_set && (args.data_dir.is_some() || args.config.is_some()) {
         let what = "works only with servers in temporary directories, not with --data-dir or --config";
         return Err(CommandError::usage(what).about("--reset-each-set"));
+    }
+    if options.apply_reshard && config.is_some() {
+        return Err(CommandError::usage(crate::runner::reshard::NEEDS_THREADS).about("--apply-reshard"));
+    }
+    if options.apply_reshard {
+        warn_of_missing_reshard(&name, &file);
     }
     if let Some(dir) = &args.trace {
         if config.is_some() {
@@ -310,6 +322,12 @@ fn run_all(
                 .requested_reports(set)
                 .any(|note| note == ReportNote::Reshard)
                 .then(|| runner.plan_reshard(&report));
+            if let Some(plan) = report.reshard.as_mut().filter(|_| runner.applies_reshards()) {
+                let text = reshard::apply(runner, plan)?;
+                if !plan.is_applied {
+                    print::note(text);
+                }
+            }
             let mut out = print::buffered();
             print::json_line(&mut out, &SetJson(&report))?;
             out.flush()?;

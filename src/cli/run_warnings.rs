@@ -3,7 +3,7 @@
 use crate::base::config::{Locks, Topology};
 use crate::base::print;
 use crate::base::print::layout;
-use crate::runner::set_file::{Conflict, SetFile};
+use crate::runner::set_file::{Conflict, ReportNote, SetFile};
 use crate::runner::{RunOptions, Runner};
 
 /// Warns about clusters that some rows need, but that no set lists as live. Such a file was
@@ -77,4 +77,14 @@ pub(super) fn note_lock_flags(
          they would meet at a lock",
         file.letters.account(account)
     ));
+}
+
+/// Warns if `--apply-reshard` has nothing to apply.
+pub(super) fn warn_of_missing_reshard(name: &str, file: &SetFile) {
+    if !file.sets.iter().flat_map(|set| file.requested_reports(set)).any(|note| note == ReportNote::Reshard) {
+        print::note(format_args!(
+            "warning: {name}: no set asks for a reshard, so --apply-reshard moves nothing; write `reshard` in a cell \
+             after a set's live servers"
+        ));
+    }
 }

@@ -76,7 +76,7 @@ fn to_text(
     let parts = [fold(&health.verdict())]
         .into_iter()
         .chain(release_table(statuses))
-        .chain([health.table()])
+        .chain([health.table(&context.account_map())])
         .chain(health.ledger_table())
         .chain(health.share_table());
     parts.chain([servers]).collect::<Vec<_>>().join("\n")

@@ -11,7 +11,7 @@ use crate::base::print;
 use crate::base::print::layout::{Tone, fold, stack};
 use crate::cli::output::tables;
 use crate::cli::queries::{logs, performance, total};
-use crate::cli::{burst, hints};
+use crate::cli::{burst, hints, reshard};
 use crate::runner::Runner;
 use crate::runner::report::SetReport;
 use crate::runner::set_file::{self, Commas, MistakeAtLine, ReportNote, SetFile};
@@ -88,7 +88,11 @@ pub(super) fn requested_report(
         ReportNote::Log => ("The committed transactions of every server", logs(runner, file)?),
         ReportNote::Performance if figures == FigureSource::UnderLoad => return measure_under_load(runner),
         ReportNote::Performance => (FIGURES_TITLE, performance(runner)?),
-        ReportNote::Reshard => ("The placement of accounts", runner.plan_reshard(report).text()),
+        ReportNote::Reshard if runner.applies_reshards() => {
+            let mut plan = runner.plan_reshard(report);
+            ("The placement of accounts", reshard::apply(runner, &mut plan)?)
+        }
+        ReportNote::Reshard => ("The placement of accounts", reshard::propose(runner, report)),
     };
     Ok(titled(title, note, text))
 }

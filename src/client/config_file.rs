@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use crate::base::config::{Keep, Locks, Roster, Settings, Timeouts, Topology, limits};
-use crate::base::types::NodeId;
+use crate::base::config::{AccountMap, Keep, Locks, Move, Roster, Settings, Timeouts, Topology, limits};
+use crate::base::types::{AccountId, NodeId, ShardId};
 use crate::net::Address;
 use crate::net::connections::{Context, Endpoints};
 use crate::net::security::certificate::CertificateSubject;
@@ -55,6 +55,9 @@ struct File {
     #[serde(default)]
     clients: ClientsTable,
     servers: BTreeMap<String, toml::Value>,
+    /// The accounts that a reshard has moved, by the name of their new cluster.
+    #[serde(default)]
+    moved: BTreeMap<String, Vec<u64>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -240,6 +243,19 @@ fn addresses(
     }
 }
 
+fn account_map(moved: &BTreeMap<String, Vec<u64>>, topology: &Topology) -> Result<AccountMap, Fault> {
+    let ranges = topology.unmoved();
+    let mut moves = Vec::new();
+    for (name, accounts) in moved {
+        let to = name.strip_prefix(['C', 'c']).and_then(|number| number.parse().ok()).map(ShardId);
+        let to = to.ok_or_else(|| Fault::new(format!("{name:?} is no cluster; write one such as C2")))?;
+        for account in accounts.iter().copied().map(AccountId) {
+            moves.push(Move { account, from: ranges.home_of(account).unwrap_or(to), to });
+        }
+    }
+    ranges.after(&moves, Topology::MAX_ACCOUNTS).map_err(Fault::new)
+}
+
 fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
     let file: File = toml::from_str(text).map_err(|e| {
         let line = e.span().map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);
@@ -292,7 +308,9 @@ fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
              \"10.0.0.0/24\""
         ))
     })?;
-    let context = Context { cluster_id, topology, timeouts, addresses };
+    let mut context = Context { cluster_id, topology, timeouts, addresses };
+    let map = account_map(&file.moved, &topology).map_err(|e| Fault::within("[moved]", e))?;
+    context.set_moved_accounts(map.moved());
     let config = ClusterConfig {
         context,
         settings: Settings {

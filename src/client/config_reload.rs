@@ -129,6 +129,7 @@ fn differing_identity_key(one: &Context, other: &Context) -> Option<&'static str
         ("servers_per_cluster", ours.servers_per_cluster != theirs.servers_per_cluster),
         ("accounts", ours.accounts != theirs.accounts),
         ("initial_balance", ours.initial_balance != theirs.initial_balance),
+        ("[moved]", one.account_map() != other.account_map()),
     ];
     keys.into_iter().find_map(|(key, differs)| differs.then_some(key))
 }

@@ -5,7 +5,7 @@
 use crate::bank::VoteNote;
 use crate::bank::command::Fingerprint;
 use crate::base::config::rules::Feature;
-use crate::base::config::{BucketMap, Limits, Placement, Timeouts};
+use crate::base::config::{AccountMap, BucketMap, Limits, Timeouts};
 use crate::base::types::{ShardId, Time, Transfer};
 use crate::coordinator::admission::queue::NotAdmitted;
 use crate::coordinator::admission::readiness::{LogReserve, Needs, TxnReadiness};
@@ -312,9 +312,9 @@ impl GroupContents {
 }
 
 /// Returns the shards of the accounts of a transaction.
-pub(super) fn shards_of(op: &Op, placement: &Placement, map: &BucketMap) -> Vec<ShardId> {
+pub(super) fn shards_of(op: &Op, account_map: &AccountMap, map: &BucketMap) -> Vec<ShardId> {
     match op {
         Op::Ledger { request, .. } => named::transaction::participants(map, request).to_vec(),
-        op => op.numbered_accounts().filter_map(|account| placement.home_of(account)).collect(),
+        op => op.numbered_accounts().filter_map(|account| account_map.home_of(account)).collect(),
     }
 }

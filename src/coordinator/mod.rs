@@ -51,7 +51,7 @@ mod verdict;
 use smol_str::SmolStr;
 
 use crate::bank::command::{EncodedRequest, TxnRange};
-use crate::base::config::{BucketMap, Cut, Limits, Roster, Timeouts, Topology};
+use crate::base::config::{AccountMap, BucketMap, Cut, Limits, Roster, Timeouts, Topology};
 use crate::base::types::{NodeId, Reason, Session, Time, Transfer};
 use driver::Driver;
 use front::Front;
@@ -95,6 +95,13 @@ impl Coordinator {
     /// step.
     pub fn with_roster(self, roster: Roster, now: Time) -> Coordinator {
         Coordinator { driver: self.driver.with_roster(roster, now), ..self }
+    }
+
+    /// Sets the shards of the numbered accounts, which a reshard may have changed (B6). Call this
+    /// before the first step.
+    pub(crate) fn with_account_map(mut self, map: AccountMap) -> Coordinator {
+        self.driver.account_map = map;
+        self
     }
 
     /// Replaces the default limits.
@@ -165,6 +172,10 @@ impl Coordinator {
         self.front.session()
     }
 
+    pub(crate) fn account_map(&self) -> &AccountMap {
+        &self.driver.account_map
+    }
+
     /// The map from buckets to their owning shards, as far as this coordinator knows it.
     pub(crate) fn map(&self) -> &BucketMap {
         self.driver.links.map()
@@ -177,7 +188,7 @@ impl Coordinator {
 
     /// Returns the reason why a shard cannot execute `op` at present, if the coordinator knows one.
     pub(crate) fn obstacle_for(&self, now: Time, op: &Op) -> Option<Reason> {
-        let shards = kinds::shards_of(op, &self.driver.placement, self.map());
+        let shards = kinds::shards_of(op, &self.driver.account_map, self.map());
         self.driver.links.obstacle(now, &shards)
     }
 

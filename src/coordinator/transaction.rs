@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use crate::bank::command::{Fingerprint, TxnRange};
 use crate::bank::{KeyAnswer, TxnStatus, VoteNote};
-use crate::base::config::Topology;
+use crate::base::config::AccountMap;
 use crate::base::types::{Reason, ShardId, TxnId};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::ShardLink;
@@ -87,7 +87,7 @@ pub(crate) struct BlockAddress<'a> {
     pub range: TxnRange,
     pub participants: &'a [ShardId],
     pub link: &'a ShardLink,
-    pub topology: &'a Topology,
+    pub account_map: &'a AccountMap,
 }
 
 /// The means by which the bank recognises a duplicate of a transaction that a client submits again.

@@ -246,7 +246,7 @@ impl Display for Failure {
             }
             Failure::SessionForgotten => f.write_str(
                 "the session was never opened, or nobody used it for so long that the bank has forgotten it and what \
-                 became of its transfers; look at the balances, and open another one with SESSION",
+                 became of its transfers, or a reshard has ended it; look at the balances, and open another one with SESSION",
             ),
             Failure::Unknown { advice, obstacle: None, .. } => write!(f, "it may or may not take effect; {advice}"),
             Failure::Unknown { advice, obstacle: Some(reason), .. } => {

@@ -14,16 +14,19 @@ use std::{fmt, io};
 use mio::Waker;
 use parking_lot::Mutex;
 
+use crate::base::config::MovedAccounts;
 use crate::net::security::Security;
 
 /// A `host:port` address, where the host is a name, an IPv4 address, or an IPv6 address in
-/// brackets. It also carries its TLS settings, and the other names under which clients reach it.
-/// Comparisons and hashes ignore both.
+/// brackets. It also carries settings for which the released `Context`
+/// has no field: TLS, the other names under which clients reach it, and its bank's moved accounts.
+/// Comparisons and hashes ignore them.
 #[derive(Clone)]
 pub struct Address {
     text: String,
     security: Option<Arc<Security>>,
     aliases: Vec<String>,
+    pub(super) moved_accounts: MovedAccounts,
 }
 
 impl PartialEq for Address {
@@ -60,7 +63,7 @@ impl FromStr for Address {
         let is_name = host.len() <= 253
             && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'))
             && host.bytes().any(|b| b.is_ascii_alphabetic());
-        let address = Address { text: text.into(), security: None, aliases: Vec::new() };
+        let address = Address::plain(text.into());
         let is_valid = address.is_literal() || is_name && port.parse::<u16>().is_ok();
         if is_valid {
             Ok(address)
@@ -72,7 +75,7 @@ impl FromStr for Address {
 
 impl From<SocketAddr> for Address {
     fn from(address: SocketAddr) -> Address {
-        Address { text: address.to_string(), security: None, aliases: Vec::new() }
+        Address::plain(address.to_string())
     }
 }
 
@@ -89,6 +92,10 @@ impl fmt::Debug for Address {
 }
 
 impl Address {
+    fn plain(text: String) -> Address {
+        Address { text, security: None, aliases: Vec::new(), moved_accounts: MovedAccounts::default() }
+    }
+
     /// The TLS settings for this address, or `None` for plain connections.
     pub fn security(&self) -> Option<&Arc<Security>> {
         self.security.as_ref()
@@ -108,7 +115,7 @@ impl Address {
         self.aliases = names.to_vec();
     }
 
-    /// Returns the host and port of `other`, with the TLS settings and aliases of this address.
+    /// Returns the host and port of `other`, with the settings of this address.
     pub(crate) fn moved_to(&self, other: &Address) -> Address {
         Address { text: other.text.clone(), ..self.clone() }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::base::codec::{Hello, Opener};
-use crate::base::config::{Placement, Roster, Timeouts, Topology};
+use crate::base::config::{AccountMap, MovedAccounts, Placement, Roster, Timeouts, Topology};
 use crate::base::types::NodeId;
 use crate::net::Address;
 use crate::net::security::Security;
@@ -85,6 +85,18 @@ impl Context {
         self.topology.placement()
     }
 
+    /// The shards of the numbered accounts.
+    pub fn account_map(&self) -> AccountMap {
+        let moved = self.addresses.values().next().map(|at| at.client.moved_accounts.clone());
+        AccountMap::new(&self.topology, moved.unwrap_or_default())
+    }
+
+    pub(crate) fn set_moved_accounts(&mut self, moved: &MovedAccounts) {
+        for endpoints in self.addresses.values_mut() {
+            endpoints.client.moved_accounts = moved.clone();
+        }
+    }
+
     /// The URL of a server's console; `None` if the server has no HTTP pages.
     pub fn console(&self, server: NodeId) -> Option<String> {
         let scheme = if self.security().is_some() { "https" } else { "http" };
@@ -120,5 +132,6 @@ impl Context {
 
     pub fn hello(&self, to: NodeId, opener: Opener) -> Hello {
         Hello::new(self.cluster_id, self.topology, self.timeouts, to, opener)
+            .with_moved_accounts(self.account_map().moved())
     }
 }

@@ -84,7 +84,7 @@ impl Handshake {
         login: &Login,
         hello: &Hello,
     ) -> Result<ConnectionRole, Rejection> {
-        hello.check(&context.hello(self.me, hello.opener))?;
+        hello.check(&context.hello(self.me, hello.opener)).map_err(|mismatch| explain(mismatch, context))?;
         match (hello.opener, audience) {
             (Opener::Peer { .. }, Some(Audience::Clients)) => {
                 Err(Rejection::WrongListener { who: "servers of its cluster", address: "peer" })
@@ -114,6 +114,18 @@ impl Handshake {
             (Opener::Client, _) if login.is_operator() => Ok(ConnectionRole::Client),
             (Opener::Client, _) => Ok(ConnectionRole::Caller),
         }
+    }
+}
+
+/// Tells a different table of moved accounts from a different bank, for which a hello has one
+/// field.
+fn explain(mismatch: Mismatch, context: &Context) -> Mismatch {
+    match mismatch {
+        Mismatch::Bank { theirs, ours } if ours != context.cluster_id && theirs >> 64 == ours >> 64 => {
+            Mismatch::MovedAccounts
+        }
+        Mismatch::Bank { theirs, .. } => Mismatch::Bank { theirs, ours: context.cluster_id },
+        other => other,
     }
 }
 

@@ -9,6 +9,7 @@ use crate::client::config_file::{self, ClusterConfig};
 use crate::net::admin::growth::outdated_file;
 use crate::net::connections::Context;
 use crate::operate::health::poll;
+use crate::runner::cluster::refuse_interrupted;
 
 /// The environment variable that names the configuration.
 pub const VARIABLE: &str = "BANK_CONFIG";
@@ -47,6 +48,9 @@ pub(crate) fn shell_word(text: impl Into<String>) -> String {
 /// Reads and checks a configuration file and, with TLS, the certificate files. If the configuration
 /// file is missing, the error says how to get one.
 pub fn load(path: &Path) -> Result<ClusterConfig, CommandError> {
+    if let Some(dir) = std::path::absolute(path).ok().as_deref().and_then(Path::parent) {
+        refuse_interrupted(dir)?;
+    }
     let config = config_file::load(path).map_err(|what| {
         let advice = match (path.exists(), path.extension()) {
             (true, _) => String::new(),

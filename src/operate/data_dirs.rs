@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::types::Time;
-use crate::runner::cluster::is_server_dir;
+use crate::runner::cluster::{is_server_dir, refuse_interrupted};
 use crate::shard::Shard;
 use crate::shard::drive::{self, ServerConfig};
 use crate::shard::witness::Memory;
@@ -18,6 +18,7 @@ pub(crate) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     if holds_log(&FileDisk::open_read_only(dir)).unwrap_or(false) {
         return Ok(vec![dir.to_path_buf()]);
     }
+    refuse_interrupted(dir)?;
     let entries = std::fs::read_dir(dir).or_usage(cannot_be("read", dir))?;
     // An unreadable directory with a server's name is included, so that the fault gets reported.
     let is_data_dir =

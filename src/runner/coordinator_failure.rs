@@ -14,6 +14,7 @@ use crossbeam::select;
 
 use super::{BARRIER_TIMEOUT, CoordinatorCommand, Runner, SetRun, start_coordinator};
 use crate::base::exit::{CommandError, Exit};
+use crate::base::print;
 use crate::base::types::{AccountId, ShardId, TxnId};
 use crate::coordinator::ShardReach;
 use crate::net::admin::command::{AdminCommand, AdminReport};
@@ -92,9 +93,14 @@ impl Runner {
             self.servers.shard_of(transfers[0].from).filter(|_| point == CrashPoint::AfterOneVote);
         let tag = self.next_tag;
         // The scope is checked again here: only the servers know the accounts that were added to
-        // the bank later, so the parser accepted those unchecked.
+        // the bank later, or have moved.
         if row.scope == Some(Scope::CrossShard) {
             self.coordinator.send(CoordinatorCommand::Crash(PlannedCrash::new(tag, only_shard)));
+        } else if row.scope.is_some() {
+            print::note(format_args!(
+                "warning: row {} stays inside one shard, so it has no two-phase commit, and its coordinator lives",
+                row.n
+            ));
         }
         let Some(id) = self.run_rows(1, run)? else { return Ok(()) };
         let death = Instant::now();

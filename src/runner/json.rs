@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Map, Value, json};
 
+use crate::base::config::Move;
 use crate::base::metrics::Latencies;
 use crate::base::types::{NodeId, Transfer};
 use crate::runner::report::{Performance, Resolved, RowOutcome, RowReport, Scope, ServerBalances, SetReport};
-use crate::runner::reshard::{Move, ReshardPlan};
+use crate::runner::reshard::ReshardPlan;
 use crate::runner::set_file::{Action, RowKey, SetCommand};
 
 /// Serializes a report row by row. A single tree of values for a long set would take far more
@@ -155,7 +156,7 @@ fn performance(performance: &Performance) -> Value {
 fn reshard(plan: &ReshardPlan) -> Value {
     let one = |m: &Move| json!({"account": m.account.0, "from": m.from.to_string(), "to": m.to.to_string()});
     let moves: Value = plan.moves.iter().map(one).collect();
-    json!({"moves": moves, "cross_before": plan.cross_before, "cross_after": plan.cross_after})
+    json!({"moves": moves, "cross_before": plan.cross_before, "cross_after": plan.cross_after, "applied": plan.is_applied})
 }
 
 fn latencies(latencies: &Latencies) -> Value {

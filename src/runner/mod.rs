@@ -48,7 +48,7 @@ use crate::runner::report::{
     CoordinatorFailure, Notation, Performance, Resolved, RowOutcome, RowReport, Scope, ServerChange,
     ServerState, SetReport,
 };
-use crate::runner::reshard::ReshardPlan;
+use crate::runner::reshard::Reshards;
 use crate::runner::set_file::{Letters, RowKey, Set, SetCommand, SetFile, SetRow, accounts_of, cluster_of};
 use crate::runner::trace::Recorder;
 use crate::runner::trace::story::RowSubject;
@@ -79,6 +79,10 @@ pub struct RunOptions {
     pub reset_each_set: bool,
     /// Let reports cover all sets, although each has a bank of its own.
     pub whole_run: bool,
+    /// Make the moves that the `reshard` of a set file proposes.
+    pub apply_reshard: bool,
+    /// Another client of this process uses the bank all the time.
+    pub has_background_load: bool,
     /// Show a progress bar during long sets.
     pub progress: bool,
 }
@@ -147,6 +151,7 @@ pub struct Runner {
     /// The number of the set for which the present bank was started, if each set has its own.
     set_of_bank: Option<u64>,
     earlier: EarlierBanks,
+    reshards: Option<Reshards>,
     /// Whether servers have been started, reconnected or disconnected for a set since the last
     /// [`Runner::catch_up`].
     needs_catch_up: bool,
@@ -184,6 +189,7 @@ impl Runner {
             is_bank_used: false,
             set_of_bank: None,
             earlier: EarlierBanks::default(),
+            reshards: None,
             needs_catch_up: true,
             unknown_transfers: BTreeMap::new(),
             resolved: Vec::new(),
@@ -256,7 +262,7 @@ impl Runner {
         {
             let servers = self.servers.topology().roster().servers();
             let down = servers.filter(|server| self.servers.state(*server) != ServerState::Live);
-            tracing.begin(recorder, set, down.collect());
+            tracing.begin(recorder, set, down.collect(), self.servers.account_map().moved().clone());
         }
         let report = self.run_to_end(file, set, is_typed);
         if let Ok(report) = &report
@@ -340,14 +346,12 @@ impl Runner {
     /// Chooses the server of each cluster that the coordinator should contact first, and tells the
     /// coordinator.
     fn send_server_hints(&mut self, set: &Set) {
-        self.first_choices = self.servers.first_choices(set);
-        self.coordinator.send(CoordinatorCommand::Hints(self.first_choices.clone()));
+        self.send_hints_among(&set.live, &set.contacts);
     }
 
-    /// Proposes accounts to move to other shards, based on the transfers of a set.
-    pub(crate) fn plan_reshard(&mut self, report: &SetReport) -> ReshardPlan {
-        let accounts = self.servers.count_accounts();
-        ReshardPlan::of(report, self.topology(), accounts)
+    fn send_hints_among(&mut self, live: &[NodeId], contacts: &[NodeId]) {
+        self.first_choices = self.servers.first_choices(live, contacts);
+        self.coordinator.send(CoordinatorCommand::Hints(self.first_choices.clone()));
     }
 
     /// Executes the next row, which fails or recovers a server.

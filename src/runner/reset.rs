@@ -37,12 +37,15 @@ impl Runner {
     }
 
     /// Gives `set` a new bank, if each set begins on one. A bank that nobody has changed is kept.
+    /// Accounts that have moved stay in their new shards.
     pub(super) fn reset_for(&mut self, set: &Set) -> Result<(), CommandError> {
         if !self.options.reset_each_set {
             return Ok(());
         }
         if self.is_bank_used {
+            let moves = Vec::from_iter(self.servers.account_map().moves());
             self.replace_bank()?;
+            self.move_again(&moves)?;
         }
         // A server that starts waits for its witnesses (W4), for a whole timeout if one is down. So
         // all servers come up first, and those that stay are asked to lead.

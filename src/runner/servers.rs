@@ -1,13 +1,14 @@
 //! The servers of a run: their states, and the queries that the runner and the prompt send them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::bank::Committed;
 use crate::bank::named::JournalEvent;
 use crate::base::codec::WireFeature;
 use crate::base::config::rules::Feature;
-use crate::base::config::{BucketMap, Roster, Topology};
+use crate::base::config::{AccountMap, BucketMap, Roster, Topology};
 use crate::base::exit::CommandError;
 use crate::base::print::layout::{Tone, fold};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot};
@@ -19,12 +20,12 @@ use crate::net::admin::status::Status;
 use crate::net::connections::Context;
 use crate::operate::health::poll::poll_while_settling;
 use crate::operate::health::{BankHealth, reconnect};
-use crate::runner::cluster::{Fleet, unexpected};
+use crate::runner::cluster::{BankWriter, Fleet, unexpected};
 use crate::runner::report::{
     CommittedLog, ElectionReport, JournalPayment, LogLine, Performance, Scope, ServerBalances, ServerChange,
     ServerRole, ServerRow, ServerState, ServerWork,
 };
-use crate::runner::set_file::Set;
+
 use crate::shard::history::committed_log::{Listing, SlotState};
 use crate::wal::StoredRecord;
 
@@ -32,6 +33,7 @@ use crate::wal::StoredRecord;
 pub struct RunServers {
     pub(super) fleet: Box<dyn Fleet>,
     topology: Topology,
+    account_map: AccountMap,
     /// The largest number of accounts that the servers have reported.
     accounts: u64,
     elections: BTreeMap<(u64, NodeId), ElectionReport>,
@@ -45,6 +47,7 @@ impl RunServers {
         let topology = fleet.context().topology;
         RunServers {
             topology,
+            account_map: fleet.context().account_map(),
             accounts: topology.accounts,
             fleet,
             elections: BTreeMap::new(),
@@ -54,6 +57,10 @@ impl RunServers {
 
     pub fn topology(&self) -> &Topology {
         &self.topology
+    }
+
+    pub(crate) fn account_map(&self) -> &AccountMap {
+        &self.account_map
     }
 
     /// All clusters of the configuration, including added ones. Set files know only the founding
@@ -112,18 +119,30 @@ impl RunServers {
     /// servers count as down from its beginning, so an election that one has won is not listed.
     pub(super) fn begin_with(&mut self, live: &[NodeId]) -> Result<bool, CommandError> {
         let has_changed = self.set_live_servers(live)?;
-        self.collect_elections();
-        self.early_elections =
-            self.elections.keys().filter(|(_, winner)| !live.contains(winner)).copied().collect();
+        self.hide_elections(|won| !live.contains(&won.server));
         Ok(has_changed)
     }
 
-    /// Returns the servers to contact first: for each cluster, the set's contact server if that is
+    /// Leaves the elections so far for which `is_early` is true out of all later lists.
+    pub(super) fn hide_elections(&mut self, is_early: impl Fn(&ElectionReport) -> bool) {
+        self.collect_elections();
+        self.early_elections
+            .extend(self.elections.iter().filter(|(_, won)| is_early(won)).map(|(key, _)| *key));
+    }
+
+    /// See [`Fleet::replace_bank`].
+    pub(super) fn replace_bank(&mut self, write: &BankWriter<'_>) -> Result<PathBuf, CommandError> {
+        let earlier = self.fleet.replace_bank(write);
+        self.account_map = self.context().account_map();
+        earlier
+    }
+
+    /// Returns the servers to contact first: for each cluster, its contact server if that is
     /// live, or else the first live server.
-    pub(super) fn first_choices(&self, set: &Set) -> Vec<NodeId> {
-        let up = |s: &NodeId| set.live.contains(s) && self.fleet.state(*s) == ServerState::Live;
+    pub(super) fn first_choices(&self, live: &[NodeId], contacts: &[NodeId]) -> Vec<NodeId> {
+        let up = |s: &NodeId| live.contains(s) && self.fleet.state(*s) == ServerState::Live;
         let choice = |shard: ShardId| {
-            let contact = set.contacts.iter().copied().find(|c| self.topology.roster().shard_of(*c) == shard);
+            let contact = contacts.iter().copied().find(|c| self.topology.roster().shard_of(*c) == shard);
             contact.filter(up).or_else(|| self.topology.roster().servers_of(shard).find(up))
         };
         self.topology.roster().shards().filter_map(choice).collect()
@@ -179,7 +198,7 @@ impl RunServers {
         if account.0 > self.accounts {
             return None;
         }
-        self.topology.placement().home_of(account)
+        self.account_map.home_of(account)
     }
 
     /// Queries the current health of the clusters.
@@ -348,7 +367,7 @@ impl RunServers {
             other => return Err(unexpected(server, other)),
         };
         let line = |l: Committed| {
-            let scope = Scope::of(&l.transfer, &self.topology)?;
+            let scope = self.account_map.scope_of(&l.transfer)?;
             Some(LogLine { slot: l.slot, id: l.id, transfer: l.transfer, scope })
         };
         Ok(CommittedLog { lines: committed.into_iter().filter_map(line).collect(), gaps, ..rest })

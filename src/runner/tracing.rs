@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use crate::base::config::MovedAccounts;
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::types::NodeId;
 use crate::runner::cluster::Fleet;
@@ -59,11 +60,16 @@ impl Tracing {
 
     /// Begins to record `set`. If a recording is still open, as after a coordinator failure at the
     /// prompt, `set` continues it. `down` lists the servers that are down.
-    pub(crate) fn begin(&mut self, recorder: &Recorder, set: &Set, down: Vec<NodeId>) {
+    pub(crate) fn begin(&mut self, recorder: &Recorder, set: &Set, down: Vec<NodeId>, moved: MovedAccounts) {
         if self.current.is_none() {
             let comment = self.comments.get(&set.line).cloned().unwrap_or_default();
-            self.current =
-                Some(page::TracedSet { name: set.number.to_string(), comment, down, rows: Vec::new() });
+            self.current = Some(page::TracedSet {
+                name: set.number.to_string(),
+                comment,
+                down,
+                moved,
+                rows: Vec::new(),
+            });
             recorder.begin(self.events_left);
         }
     }

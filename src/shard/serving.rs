@@ -55,7 +55,10 @@ impl Shard {
             },
         };
         let decided = self.replica.decided();
-        self.reads.accept(now, from, number, query, decided, &self.settings).err().and_then(refuse)
+        self.reads
+            .accept(now, from, number, query, decided, self.bank.account_map(), &self.settings)
+            .err()
+            .and_then(refuse)
     }
 
     /// Returns the reason to refuse a request that needs a leader: this server does not lead, is

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::runner::trace::Recorder;
 use crate::sim::chaos::{self, SeedSummary};
-use crate::sim::edge;
 use crate::sim::plan::Plan;
 use crate::sim::world::trace::TraceSink;
+use crate::sim::{edge, reshard};
 
 /// The number of log lines in a report: the last ones overall, and the last ones of each server.
 const LAST_LINES: usize = 60;
@@ -110,15 +110,15 @@ pub fn run(seed: u64, trace: TraceSink) -> SeedSummary {
 }
 
 /// Like [`run`]. The recorder receives every message of the seed's first bank, but none of the
-/// further banks that [`edge`] simulates.
+/// further banks that [`edge`] and [`reshard`] simulate.
 fn run_recorded(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> SeedSummary {
     let mut summary = chaos::run_recorded(seed, trace.clone(), recorder);
-    if edge::is_due(seed) {
-        for other in edge::run(seed, &trace) {
-            summary.hash = summary.hash.rotate_left(1) ^ other.hash;
-            summary.is_search_complete &= other.is_search_complete;
-            summary.coverage.merge(&other.coverage);
-        }
+    let with_gateways = edge::is_due(seed).then(|| edge::run(seed, &trace));
+    let resharded = reshard::is_due(seed).then(|| reshard::run(seed, &trace));
+    for other in with_gateways.into_iter().flatten().chain(resharded) {
+        summary.hash = summary.hash.rotate_left(1) ^ other.hash;
+        summary.is_search_complete &= other.is_search_complete;
+        summary.coverage.merge(&other.coverage);
     }
     summary
 }

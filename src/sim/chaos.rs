@@ -207,7 +207,7 @@ impl Simulation {
 
     /// Runs the phase with faults: every ten milliseconds, injects faults, repairs some, and
     /// submits operations.
-    fn run_with_faults(&mut self) {
+    pub(crate) fn run_with_faults(&mut self) {
         if self.plan.swarm.scenario > 0 {
             self.begin_founding_scenario();
         }
@@ -530,14 +530,13 @@ impl Simulation {
 
     /// Checks that a client's next transfer never meets the lock of its previous one (T3), in a
     /// network that preserves order.
-    fn check_consecutive_transfers(&mut self) {
+    pub(crate) fn check_consecutive_transfers(&mut self) {
         let topology = self.world.options.topology;
         let Some(client) = self.world.clients.keys().next().copied() else { return };
         let has_money = |a: &u64| self.world.checker.balance(AccountId(*a)) > 0;
         let Some(from) = (1..=topology.accounts).find(has_money).map(AccountId) else { return };
-        let other = |a: &u64| {
-            topology.placement().first_home_of(AccountId(*a)) != topology.placement().first_home_of(from)
-        };
+        let map = &self.world.checker.account_map;
+        let other = |a: &u64| map.home_of(AccountId(*a)) != map.home_of(from);
         let Some(to) = (1..=topology.accounts).find(other).map(AccountId) else { return };
         self.await_calm_network();
         self.submit_and_wait(client, Op::Confirm { anew: true });

@@ -318,6 +318,10 @@ situations! {
     PostAfterExpiry "an import posted a reservation that had expired in the copy (L9)",
     FreezeOvertook "an import copied a payment after a freeze that had overtaken it (L9)",
     ImportedBankAgreed "a copy answered retries and reversals as its original did (L9)",
+    // Reshards.
+    MovedWithKey "an account moved with a key (B7)",
+    MovedWithReservation "an account moved with a reservation (B7)",
+    MovedInDoubt "an account was to move while a transaction in doubt locked it (B8)",
 }
 
 const COUNT: usize = Seen::ALL.len();

@@ -8,6 +8,7 @@
 //! * `checks` panics with the number of a violated rule. [`serializability`] checks the answers
 //!   that clients received, and has the sequential model of named accounts.
 //! * `edge` adds real gateways with RESP and HTTP clients, the client library, and an import.
+//! * `reshard` moves the accounts of a bank between the phases of its run.
 //! * A *run* is one execution of a seed. A [`Plan`] is drawn from the seed, and `chaos` executes
 //!   it: it injects faults, then *heals* (repairs) them, and then the bank must become quiescent.
 //!   [`attempt`] catches violations. [`Coverage`] counts the situations that runs have met.
@@ -23,6 +24,7 @@ mod edge;
 mod faults;
 mod load;
 mod plan;
+mod reshard;
 pub mod serializability;
 pub mod soak;
 pub mod workload;

@@ -3,6 +3,7 @@
 mod damage;
 mod generations;
 mod journal;
+mod moves;
 mod network;
 
 use std::collections::BTreeMap;

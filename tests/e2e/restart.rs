@@ -174,7 +174,7 @@ fn assert_balances(model: &SetFileModel, runner: &mut Runner) {
     let table =
         runner.servers.balances((1..=TOPOLOGY.accounts).map(AccountId)).unwrap_or_else(|e| panic!("{e:?}"));
     for (account, stored) in &table {
-        let shard = TOPOLOGY.placement().first_home_of(*account).expect("it exists");
+        let shard = TOPOLOGY.unmoved().first_home_of(*account).expect("it exists");
         let expected: BTreeMap<NodeId, Option<u64>> =
             TOPOLOGY.roster().servers_of(shard).map(|s| (s, Some(model.balance(*account)))).collect();
         assert_eq!(*stored, expected, "account {account}");

@@ -6,6 +6,7 @@ mod course;
 mod failures;
 mod locks;
 mod output;
+mod reshard;
 mod tour;
 mod warnings;
 
@@ -78,6 +79,8 @@ files! {
     pending: "pending.csv",
     #[cfg_attr(feature = "full", test)]
     recovery: "recovery.csv",
+    #[cfg_attr(feature = "full", test)]
+    reshard: "reshard.csv",
     #[cfg_attr(feature = "full", test)]
     shape_contacts: "shape-contacts.csv",
     #[cfg_attr(feature = "full", test)]

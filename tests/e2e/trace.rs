@@ -298,7 +298,7 @@ fn interop_every_kind_of_row_has_texts_that_fit() {
         assert!(!is_wide || !text.to_lowercase().contains("both"), "{row} concerns three shards: {text}");
     }
     // A bank may have got accounts after its foundation.
-    let homes = accounts.iter().map(|account| Topology::default().placement().home_of(AccountId(*account)));
+    let homes = accounts.iter().map(|account| Topology::default().unmoved().home_of(AccountId(*account)));
     assert_eq!(said["shards"], json!(homes.collect::<Vec<_>>()));
 }
 

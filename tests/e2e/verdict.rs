@@ -91,7 +91,7 @@ impl Run {
     /// Sets the available and the reserved money of an account on all of its servers.
     fn set(&mut self, (account, available, reserved): (u64, i64, i64)) {
         self.state.funds.insert(account, Funds { available, reserved });
-        let shard = TOPOLOGY.placement().first_home_of(AccountId(account)).expect("an account of the bank");
+        let shard = TOPOLOGY.unmoved().first_home_of(AccountId(account)).expect("an account of the bank");
         self.state
             .local
             .extend(TOPOLOGY.roster().servers_of(shard).map(|server| ((account, server), available)));

@@ -293,7 +293,7 @@ fn check_money(world: &World, state: &mut State) {
     let mut total: i128 = state.truth.iter().map(|t| t.bank().total() as i128).sum();
     if state.amount != 0 {
         let done = |account: AccountId| {
-            let shard = world.bounds.topology.placement().first_home_of(account).expect("the accounts exist");
+            let shard = world.bounds.topology.unmoved().first_home_of(account).expect("the accounts exist");
             i128::from(state.truth[shard.index()].register == Some(TxnStatus::YesCommitted))
         };
         for Transfer { from, to, amount } in world.transfers(state.amount) {

@@ -7,12 +7,13 @@
 //! maintains its accounts.
 //!
 //! `parts.rs` lists the state for digests and snapshots. `restored.rs` turns a copy of a bank into
-//! a new bank, with the help of `stopped.rs`.
+//! a new bank, with the help of `stopped.rs` and `resharded.rs`.
 
 mod effects;
 mod kinds;
 pub(crate) mod money;
 pub(crate) mod parts;
+mod resharded;
 mod restored;
 mod rule_upgrade;
 mod state;
@@ -37,7 +38,7 @@ pub use effects::SlotEffects;
 use kinds::ShardAccounts;
 pub use kinds::{AccountRef, Lock, LockTable, TxnLock};
 pub use money::Money;
-pub(crate) use restored::{NewBankError, begin_recovered, begin_restored};
+pub(crate) use restored::{NewBankError, Resharded, begin_recovered, begin_resharded, begin_restored};
 pub(crate) use stopped::StoppedShards;
 pub(crate) use users::UserRecords;
 

@@ -4,8 +4,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::bank::{Bank, TxnStatus};
-use crate::base::config::Topology;
-use crate::base::types::{AccountId, ShardId, Slot, Transfer, TxnId};
+
+use crate::base::types::{AccountId, Slot, Transfer, TxnId};
 
 /// The maximum number of transactions that a request or a response lists. A list of this length
 /// fits into a client's frame.
@@ -33,8 +33,9 @@ pub struct Money {
 impl Money {
     /// Counts the money of a shard, and looks up the transactions in `about`. This visits every
     /// numbered account.
-    pub fn count(bank: &Bank, topology: &Topology, shard: ShardId, mut about: Vec<TxnId>) -> Money {
-        let is_here = |account: AccountId| i128::from(topology.placement().home_of(account) == Some(shard));
+    pub fn count(bank: &Bank, mut about: Vec<TxnId>) -> Money {
+        let is_here =
+            |account: AccountId| i128::from(bank.account_map().home_of(account) == Some(bank.shard));
         let change = |t: &Transfer| i128::from(t.amount) * (is_here(t.to) - is_here(t.from));
         let locks = bank.locks().iter().take(MAX_LISTED);
         let in_doubt = locks.map(|(id, lock)| (id, lock.transfers().iter().map(change).sum())).collect();

@@ -35,9 +35,9 @@ use crate::bank::tables::hash_table::TableEntry;
 use crate::bank::tables::{ImpossibleState, PART_LENGTH_BYTES, StateTable};
 use crate::base::codec;
 use crate::base::config::rules::HIGHEST_LEVEL;
-use crate::base::config::{Rules, Topology};
+use crate::base::config::{MovedAccounts, Rules, Topology};
 use crate::base::types::records::Records;
-use crate::base::types::{NodeId, Rejoined, Session, ShardId, Slot, SnapshotInfo, TxnId};
+use crate::base::types::{AccountId, NodeId, Rejoined, Session, ShardId, Slot, SnapshotInfo, TxnId};
 
 /// One element of a shard's state, as an image stores it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -70,7 +70,7 @@ pub(crate) enum ImagePart {
     TotalAccounts(u64),
     /// The digest key of an account, and the balances of consecutive accounts from that one on.
     /// They are stored before everything that refers to accounts. An image uses this form only for
-    /// accounts that `bank grow` has added.
+    /// accounts that a reshard or `bank grow` has added.
     Balances(u64, Vec<u64>),
     /// The time of the shard, the end of its journal, and the journal position before which it has
     /// forgotten keys. This part is absent while the time is 0.
@@ -94,6 +94,9 @@ pub(crate) enum ImagePart {
     Users(Arc<Records>),
     /// A bank that has never begun to split has no such part.
     SplitState(Box<SplitState>),
+    /// The accounts outside their ranges (B6). They are stored after all balances, and before
+    /// everything that refers to accounts.
+    Moved(BTreeMap<AccountId, ShardId>),
 }
 
 /// The variant index of [`ImagePart::Rules`]. In the encoding, the level comes directly after it.
@@ -169,6 +172,7 @@ impl ImagePart {
             ImagePart::Notes(session, notes) => notes_contribution(*session, notes),
             ImagePart::Users(records) => records_contribution(records),
             ImagePart::SplitState(split_state) => split_state.contribution(),
+            ImagePart::Moved(homes) => StateTable::contribution(&MovedAccounts::new(homes.clone())),
         }
     }
 }
@@ -237,6 +241,12 @@ impl From<Arc<Records>> for ImagePart {
     }
 }
 
+impl From<BTreeMap<AccountId, ShardId>> for ImagePart {
+    fn from(homes: BTreeMap<AccountId, ShardId>) -> ImagePart {
+        ImagePart::Moved(homes)
+    }
+}
+
 /// A type-erased [`StateTable`] of a bank, with the same methods.
 pub(crate) trait AnyTable: Debug + Send + Sync {
     fn contribution(&self) -> u64;
@@ -300,12 +310,14 @@ impl Bank {
     }
 
     /// Returns the tables in the order in which an image stores them.
-    pub(in crate::bank) fn tables(&self) -> [&dyn AnyTable; 10] {
+    pub(in crate::bank) fn tables(&self) -> [&dyn AnyTable; 11] {
         let Participant { sessions, locks, notes, .. } = &self.participant;
         let (expired, known) = sessions.tables();
         let (rows, named_keys, holds) = self.ledger().tables();
         let reservations = self.reservations().table();
-        [expired, reservations, known, rows, named_keys, holds, locks, &self.keys().table, notes, &self.users]
+        let moved = self.account_map().moved();
+        let keys = &self.keys().table;
+        [moved, expired, reservations, known, rows, named_keys, holds, locks, keys, notes, &self.users]
     }
 
     /// Returns the few parts that an image stores before the tables. Apart from the first two, a
@@ -379,6 +391,12 @@ impl Bank {
             ImagePart::Notes(session, all) => notes.restore(session, &all)?,
             ImagePart::TotalAccounts(total) => numbered.balances.restore_total(total),
             ImagePart::Balances(_, all) => numbered.balances.restore(&all)?,
+            ImagePart::Moved(homes) => {
+                numbered.balances.restore_moved(MovedAccounts::new(homes));
+                if !numbered.balances.is_complete() {
+                    return Err(ImageError::Impossible("it lacks the balances of moved accounts"));
+                }
+            }
             ImagePart::Clock(clock) => numbered.keys.restore_clock(clock),
             ImagePart::Keys(entries) => {
                 for entry in entries {

@@ -25,6 +25,7 @@ use crate::bank::participant::Participant;
 use crate::bank::participant::sessions::first_number_of;
 use crate::bank::{ShardSessions, TxnStatus};
 use crate::base::config::rules::Feature;
+use crate::base::config::{Move, MoveError};
 use crate::base::types::{Session, ShardId, Slot, Value};
 use crate::ledger::Stamp;
 
@@ -47,6 +48,10 @@ pub(crate) enum NewBankError {
         "{0} is missing a split in which it took part, so some accounts would have two owners or none; use another backup"
     )]
     LacksCut(ShardId),
+    #[error("{0} and D1 disagree on the accounts that a reshard has moved; use the directories of one bank")]
+    OtherPlacement(ShardId),
+    #[error(transparent)]
+    Move(#[from] MoveError),
 }
 
 /// Turns all shards of a copy into the initial state of a new bank. `seconds` is the current Unix
@@ -58,6 +63,30 @@ pub(crate) enum NewBankError {
 /// cut.
 pub(crate) fn begin_restored(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>>, NewBankError> {
     begin(banks, seconds, false, |shards| shards.finish_in_doubt()).map(|(events, ())| events)
+}
+
+/// The additions of a reshard to the journals and logs of the old bank.
+pub(crate) struct Resharded {
+    /// The encoded events for the journal of each shard.
+    pub events: Vec<Vec<u8>>,
+    /// The slots that were applied before the accounts moved. The simulator checks them.
+    pub slots: Vec<(ShardId, Value)>,
+}
+
+/// Like [`begin_restored`], and moves numbered accounts to other shards.
+///
+/// # Errors
+///
+/// Also fails if the moves do not fit the bank.
+pub(crate) fn begin_resharded(
+    banks: &mut [Bank],
+    seconds: u64,
+    moves: &[Move],
+) -> Result<Resharded, NewBankError> {
+    let (events, slots) = begin(banks, seconds, false, |shards| {
+        shards.reshard(moves).map(|()| std::mem::take(&mut shards.slots))
+    })?;
+    Ok(Resharded { events, slots: slots? })
 }
 
 /// Like [`begin_restored`], for shards that may be inconsistent with each other. `repair` makes
@@ -83,6 +112,10 @@ fn begin<T>(
     repair: impl FnOnce(&mut StoppedShards<'_>) -> T,
 ) -> Result<(Vec<Vec<u8>>, T), NewBankError> {
     align_clusters(banks)?;
+    let mut founders = banks.iter().filter(|bank| bank.topology.roster().has_shard(bank.shard));
+    if let Some(other) = founders.find(|bank| bank.account_map() != banks[0].account_map()) {
+        return Err(NewBankError::OtherPlacement(other.shard));
+    }
     for bank in banks.iter_mut() {
         // These numbers are also above those of other banks that were restored from the same copy,
         // unless the clock was set back between the two restorations.
@@ -103,7 +136,7 @@ fn begin<T>(
     let settled = owners.map(|bank| bank.accounts.named.all_settled()).min().unwrap_or_default();
     let outage_starts: Vec<Option<u64>> =
         banks.iter().map(|bank| is_recovery.then(|| bank.accounts.named.all_settled())).collect();
-    let repaired = repair(&mut StoppedShards { banks, events: &mut events });
+    let repaired = repair(&mut StoppedShards { banks, events: &mut events, slots: Vec::new() });
     raise_times(banks, seconds, settled, &outage_starts, &mut events);
     let issuers: Vec<ShardSessions> = banks.iter().map(|bank| bank.participant.sessions.clone()).collect();
     for Participant { sessions, locks, rules, notes, .. } in

@@ -7,7 +7,7 @@ use crate::bank::numbered::keys::NumberedKeys;
 use crate::bank::numbered::reservations::ReservationTable;
 use crate::bank::{AccountRef, LockTable, ShardSessions, UserRecords};
 use crate::base::config::rules::HIGHEST_LEVEL;
-use crate::base::config::{Limits, Topology};
+use crate::base::config::{AccountMap, Limits, Topology};
 use crate::base::types::{AccountId, NodeId, Rejoined, ShardId, Slot};
 
 impl Bank {
@@ -42,7 +42,13 @@ impl Bank {
 
     /// The number of numbered accounts in this shard.
     pub(crate) fn own_accounts(&self) -> u64 {
-        self.accounts.numbered.balances.accounts().len() as u64
+        self.accounts.numbered.balances.own_accounts() as u64
+    }
+
+    /// The shards of the numbered accounts. An added shard has none of them, and does not know
+    /// which have moved.
+    pub(crate) fn account_map(&self) -> &AccountMap {
+        self.accounts.numbered.balances.map()
     }
 
     /// Returns the balance of a numbered account, or `None` if the account is not in this shard.

@@ -19,6 +19,8 @@ use crate::ledger::{Account, Stamp};
 pub(crate) struct StoppedShards<'a> {
     pub(super) banks: &'a mut [Bank],
     pub(super) events: &'a mut [Vec<u8>],
+    /// The slots that have been applied here, in order.
+    pub(super) slots: Vec<(ShardId, Value)>,
 }
 
 impl StoppedShards<'_> {
@@ -32,7 +34,9 @@ impl StoppedShards<'_> {
         let mut bytes = Vec::new();
         let mut effects = SlotEffects::default();
         put(&mut bytes);
-        bank.apply(bank.applied.next(), &Value(bytes.into()), &mut effects);
+        let value = Value(bytes.into());
+        bank.apply(bank.applied.next(), &value, &mut effects);
+        self.slots.push((shard, value));
         self.events[shard.index()].extend_from_slice(effects.events.bytes());
         effects.results.remove(0)
     }

@@ -10,6 +10,42 @@
 //!
 //! [`check`] validates untrusted bytes before a leader proposes them, so `apply` can rely on their
 //! shape.
+//!
+//! # Layout
+//!
+//! Every block has a header of 32 bytes:
+//!
+//! ```text
+//! length        u32       of the whole block
+//! kind          u8
+//! client ids    u8        1 if clients chose the transaction ids
+//! participants  2 × u16
+//! widths        u16       the bytes that narrow records save, four bits per column
+//! count         u32
+//! session       u64
+//! first         u64       the first sequence number
+//! ```
+//!
+//! The body depends on the kind:
+//!
+//! * Plain transfers are records of from u64, to u64 and amount i64. From level 5, they may be
+//!   narrow (`records.rs`).
+//! * Outcomes have one bit per transaction, plus the records if clients chose the ids. Named
+//!   accounts add a stamp for each: nanoseconds u64, shard u16.
+//! * Other numbered transactions take a block each. It lists the participants as u16, with their
+//!   number in the header. A record-sized hash of all transfers follows if a client chose the id.
+//!   Then come the key, if this shard stores it, and this shard's records.
+//! * Named transactions (`named/block.rs`) each have 11 bytes for the result of the key search, and
+//!   an entry (`named/entry.rs`).
+//! * Guards (`guards.rs`) and the steps of a split (`named/split.rs`) exist from level 6.
+//! * Changes of users are bincode [`Records`] of a key, a version (2 × u64) and a value.
+//!
+//! Some kinds reuse header fields. Named transactions replace the second participant with a *range
+//! code*: the end of the shard's buckets as the sender knows them, or 0 for an original range. A
+//! block that closes a session has the number of added clusters in `first`.
+//!
+//! A response has one bit per transaction, and lists the exceptions. A named transaction returns
+//! its stamp or the cause of its refusal.
 
 mod encode;
 pub(crate) mod fingerprint;

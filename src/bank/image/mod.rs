@@ -7,8 +7,8 @@
 //!            then the part, encoded with bincode
 //! ```
 //!
-//! `balances` has the numbered accounts with which the bank began. Accounts that were added later
-//! are stored in the rest, a few in each part.
+//! `balances` has the numbered accounts with which the bank began. Accounts that were added later,
+//! or have moved here, are stored in the rest, a few in each part.
 //!
 //! Equal states give equal bytes, so every server produces the same pieces. The receiver computes
 //! the digest from scratch (P4), and refuses an image that was altered or whose state never
@@ -40,7 +40,7 @@ pub struct StateImage {
     balances: VecDeque<Arc<[PackedAccount]>>,
     /// The encoded parts that come before the added accounts.
     first: Vec<u8>,
-    /// The accounts that `bank grow` has added.
+    /// The accounts that a reshard or `bank grow` has added.
     later: VecDeque<Arc<[PackedAccount]>>,
     /// The digest key of the next added account.
     next_later: u64,

@@ -1,9 +1,11 @@
 //! The balances of a shard by account number, and their contribution to the digest.
 //!
-//! The *first* accounts, with which the bank began, never move. *Later* accounts, which `bank grow`
-//! adds (B5), go to the shards in turn, so an account's number alone determines its shard
-//! ([`crate::base::config::Placement`]). Each shard stores the number of accounts in the whole
-//! bank, but is authoritative only for its own.
+//! The *first* accounts are those with which the bank began. *Later* accounts, which `bank grow`
+//! adds (B5), go to the shards in turn. Each shard stores the number of accounts in the whole bank,
+//! but is authoritative only for its own.
+//!
+//! An account that a reshard has moved away (B6) leaves an unused place with a balance of 0, so
+//! that the index of every other account still follows from its number.
 
 use std::collections::VecDeque;
 use std::iter::repeat_n;
@@ -12,11 +14,11 @@ use std::sync::Arc;
 use super::accounts::{AccountArray, PackedAccount};
 use crate::bank::tables::digest::{BALANCE, DigestSum, contribution_of, digest_balances, stem, vectorised};
 use crate::bank::tables::{ImpossibleState, part_bytes};
-use crate::base::config::Topology;
+use crate::base::config::{AccountMap, MovedAccounts, Topology};
 use crate::base::types::{AccountId, ShardId};
 
 /// The numbered accounts of one shard. The *index* of an account is its position in the array,
-/// which has the first accounts followed by the later ones.
+/// which has the first accounts, then those that have moved here, and then the later ones.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NumberedBalances {
     topology: Topology,
@@ -24,6 +26,10 @@ pub(crate) struct NumberedBalances {
     first_account: u64,
     /// The number of accounts with which this shard began.
     first_count: usize,
+    map: AccountMap,
+    /// The numbers of accounts that have moved into this shard, and out of it.
+    arrived: usize,
+    left: usize,
     /// The number of accounts in the whole bank, according to this shard's log.
     total: u64,
     accounts: AccountArray,
@@ -59,11 +65,24 @@ impl NumberedBalances {
             shard,
             first_account,
             first_count,
+            map: topology.unmoved(),
+            arrived: 0,
+            left: 0,
             total,
             accounts: AccountArray::default(),
             digest_sum: DigestSum::default(),
             changes: Vec::new(),
         }
+    }
+
+    #[inline(always)]
+    pub(crate) fn map(&self) -> &AccountMap {
+        &self.map
+    }
+
+    /// The number of accounts in this shard.
+    pub(in crate::bank) fn own_accounts(&self) -> usize {
+        self.accounts.len() - self.left
     }
 
     pub(crate) fn accounts(&self) -> &AccountArray {
@@ -76,8 +95,18 @@ impl NumberedBalances {
     }
 
     /// Returns the index of an account, if it is in this shard.
-    #[inline]
+    #[inline(always)]
     pub(in crate::bank) fn index(&self, account: AccountId) -> Option<usize> {
+        match self.map.moved().get(account) {
+            Some(arrival) => {
+                (arrival.shard == self.shard).then_some(self.first_count + arrival.rank as usize)
+            }
+            None => self.index_by_range(account),
+        }
+    }
+
+    #[inline(always)]
+    fn index_by_range(&self, account: AccountId) -> Option<usize> {
         let index = account.0.checked_sub(self.first_account)? as usize;
         if index < self.first_count {
             Some(index)
@@ -104,7 +133,7 @@ impl NumberedBalances {
     #[cold]
     fn later_index(&self, account: AccountId) -> Option<usize> {
         let (home, offset) = self.topology.placement().later_place(account)?;
-        let index = self.first_count + offset as usize;
+        let index = self.first_count + self.arrived + offset as usize;
         (home == self.shard && index < self.accounts.len()).then_some(index)
     }
 
@@ -168,7 +197,32 @@ impl NumberedBalances {
     }
 
     fn expected(&self) -> usize {
-        self.first_count + self.topology.placement().later_accounts(self.shard, self.total) as usize
+        self.first_count + self.arrived + self.map.ranges().later_accounts(self.shard, self.total) as usize
+    }
+
+    /// Returns these balances under another table. `available` gives the balance of any account.
+    pub(super) fn rearranged(
+        &self,
+        moved: MovedAccounts,
+        available: impl Fn(AccountId) -> u64,
+    ) -> NumberedBalances {
+        let mut new = NumberedBalances::empty(self.topology, self.shard);
+        new.restore_total(self.total);
+        new.restore_moved(moved.clone());
+        let kept = |index| self.get(index).available();
+        new.append((0..self.first_count).map(kept));
+        new.append(repeat_n(0, new.arrived));
+        new.append((self.first_count + self.arrived..self.accounts.len()).map(kept));
+        for &(account, _) in self.map.moved().all().iter().chain(moved.all()) {
+            if let Some(index) = new.index_by_range(account) {
+                new.set(index, 0);
+            }
+            if let Some(index) = new.index(account) {
+                new.set(index, available(account));
+            }
+        }
+        new.flush();
+        new
     }
 
     fn append(&mut self, balances: impl Iterator<Item = u64> + Clone) {
@@ -199,14 +253,21 @@ impl NumberedBalances {
             + later_parts * part_bytes(&(0_u64, Vec::<u64>::new()))
     }
 
-    /// Returns the chunks of the first accounts and of the later accounts, which an image shares
-    /// with the live state, and the digest key of the first later account.
+    /// Returns the chunks of the first accounts and of all other accounts, which an image shares
+    /// with the live state, and the digest key of the first of the others.
     pub(in crate::bank) fn snapshot(&self) -> ([VecDeque<Arc<[PackedAccount]>>; 2], u64) {
         (self.accounts.clone().into_chunks(self.first_count), self.digest_key(self.first_count))
     }
 
     pub(in crate::bank) fn restore_total(&mut self, total: u64) {
         self.total = total;
+    }
+
+    pub(in crate::bank) fn restore_moved(&mut self, moved: MovedAccounts) {
+        self.map = AccountMap::new(&self.topology, moved);
+        let (arrived, left) = self.map.arrived_and_left(self.shard);
+        self.arrived = arrived;
+        self.left = left;
     }
 
     /// Appends balances from an image.

@@ -103,6 +103,11 @@ impl NumberedKeys {
         self.table.get(key).filter(|entry| !entry.is_done_before(self.clock.forgotten))
     }
 
+    /// The entries that are not forgotten.
+    pub(crate) fn remembered(&self) -> impl Iterator<Item = &KeyEntry> {
+        self.table.iter().filter(|entry| !entry.is_done_before(self.clock.forgotten))
+    }
+
     /// Advances the clock, and removes some of the forgotten keys.
     pub fn tick(&mut self, now: ShardTime, forgotten: ShardTime) {
         let ExpiryClock { now: before, forgotten: limit, ticks } = self.clock;

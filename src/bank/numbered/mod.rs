@@ -13,6 +13,7 @@ mod key_rules;
 pub mod keys;
 pub(super) mod lock;
 mod locked;
+pub(super) mod moving;
 pub(super) mod plan;
 pub(super) mod prefetch;
 pub mod reservations;

@@ -233,8 +233,13 @@ impl NumberedAccounts {
     ) -> Result<NumberedLeg, Reason> {
         let leg = self.cross_shard_leg(transfer)?;
         let other = if leg.is_debit() { transfer.to } else { transfer.from };
-        let is_known = partner.first_accounts.contains(&other.0)
-            || self.is_later_account_of(other, partner.participants);
+        let is_known = match self.balances.map().moved().get(other) {
+            Some(arrival) => self.is_partner(arrival.shard, partner.participants),
+            None => {
+                partner.first_accounts.contains(&other.0)
+                    || self.is_later_account_of(other, partner.participants)
+            }
+        };
         if is_known { Ok(leg) } else { Err(Reason::UnknownAccount) }
     }
 
@@ -303,18 +308,22 @@ impl NumberedAccounts {
             return false;
         }
         let home = self.topology.placement().later_place(account);
-        let other = participants.into_iter().find(|shard| *shard != self.shard);
-        participants.contains(&self.shard) && home.is_some_and(|(home, _)| Some(home) == other)
+        home.is_some_and(|(home, _)| self.is_partner(home, participants))
+    }
+
+    /// Whether the `participants` are this shard and `other`.
+    fn is_partner(&self, other: ShardId, participants: [ShardId; 2]) -> bool {
+        other != self.shard && participants.contains(&self.shard) && participants.contains(&other)
     }
 
     /// Whether `account` is in a shard for which `includes` is true, as far as this shard can
     /// determine. Each shard checks the existence of its own accounts only.
     fn takes_part(&self, account: AccountId, includes: impl Fn(ShardId) -> bool) -> bool {
-        let placement = self.topology.placement();
+        let map = self.balances.map();
         let home = if self.rules.has(Feature::AppliesGrowth) {
-            placement.home_of(account)
+            map.home_of(account)
         } else {
-            placement.first_home_of(account)
+            map.first_home_of(account)
         };
         home.is_some_and(|home| {
             includes(home) && (home != self.shard || self.balances.index(account).is_some())

@@ -5,7 +5,7 @@
 //! all participants. It adds up the changes of each account first, as if all transfers happened at
 //! the same time: money that one transfer brings in can pay for another.
 
-use crate::base::config::Topology;
+use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, Reason, ShardId, Transfer};
 
 /// Checks the transfers of a transaction without looking at any state, and returns the shards of
@@ -15,11 +15,11 @@ use crate::base::types::{AccountId, Reason, ShardId, Transfer};
 ///
 /// Returns the first reason, in order of precedence, that [`validate`] gives for any of the
 /// transfers.
-pub(crate) fn participants(topology: &Topology, transfers: &[Transfer]) -> Result<Vec<ShardId>, Reason> {
+pub(crate) fn participants(map: &AccountMap, transfers: &[Transfer]) -> Result<Vec<ShardId>, Reason> {
     let mut shards = Vec::with_capacity(2 * transfers.len());
     let mut refusal = None;
     for transfer in transfers {
-        match validate(topology, transfer) {
+        match validate(map, transfer) {
             Ok((from, to)) => shards.extend([from, to]),
             Err(reason) => refusal = Some(refusal.map_or(reason, |first: Reason| first.min(reason))),
         }
@@ -40,9 +40,9 @@ pub(crate) fn payer(transfers: &[Transfer]) -> AccountId {
 /// result. For an account that `bank grow` may have added, only its own shard can check that it
 /// exists (B5).
 #[inline]
-pub(crate) fn validate(topology: &Topology, transfer: &Transfer) -> Result<(ShardId, ShardId), Reason> {
+pub(crate) fn validate(map: &AccountMap, transfer: &Transfer) -> Result<(ShardId, ShardId), Reason> {
     check_form(transfer)?;
-    topology.placement().homes_of(transfer.from, transfer.to).ok_or(Reason::UnknownAccount)
+    map.homes_of(transfer.from, transfer.to).ok_or(Reason::UnknownAccount)
 }
 
 /// Checks the amount of a transfer, and that its accounts differ. These checks need no topology.
@@ -60,6 +60,7 @@ pub(crate) fn check_form(transfer: &Transfer) -> Result<(), Reason> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::config::Topology;
 
     fn t(from: u64, to: u64, amount: i64) -> Transfer {
         Transfer { from: AccountId(from), to: AccountId(to), amount }
@@ -68,10 +69,11 @@ mod tests {
     #[test]
     fn all_shards_of_all_accounts_take_part() {
         let topology = Topology { clusters: 4, servers_per_cluster: 1, accounts: 8, initial_balance: 1 };
-        let all = participants(&topology, &[t(7, 1, 1), t(2, 1, 1), t(1, 5, 1)]);
+        let all = participants(&topology.unmoved(), &[t(7, 1, 1), t(2, 1, 1), t(1, 5, 1)]);
         assert_eq!(all, Ok(vec![ShardId(1), ShardId(3), ShardId(4)]));
-        let refused =
-            |transfers: &[Transfer]| participants(&topology, transfers).expect_err("an invalid one");
+        let refused = |transfers: &[Transfer]| {
+            participants(&topology.unmoved(), transfers).expect_err("an invalid one")
+        };
         assert_eq!(refused(&[t(1, 2, 1), t(1, 9, 1), t(3, 3, 1)]), Reason::SameAccount);
         assert_eq!(refused(&[t(1, 9, 1), t(1, 2, 0), t(3, 3, 1)]), Reason::InvalidAmount);
     }

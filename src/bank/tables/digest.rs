@@ -51,6 +51,8 @@ pub(crate) const NAMED_LOCK: u64 = 25;
 pub(crate) const NOTE: u64 = 26;
 pub(crate) const USER: u64 = 27;
 pub(crate) const SPLIT_STATE: u64 = 28;
+/// The table of moved accounts.
+pub(crate) const MOVED: u64 = 29;
 
 #[inline]
 pub(crate) fn contribution(tag: u64, key: u64, value: u64) -> u64 {

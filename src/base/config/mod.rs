@@ -3,6 +3,7 @@
 //! This module holds data and arithmetic only. [`crate::client::config_file`] reads `cluster.toml`
 //! and validates it with these types.
 
+mod account_map;
 mod buckets;
 pub mod limits;
 mod placement;
@@ -13,6 +14,8 @@ mod stagger;
 mod timeouts;
 mod topology;
 
+#[doc(hidden)]
+pub use account_map::{AccountMap, Move, MoveError, MovedAccounts};
 pub use buckets::{BucketMap, Buckets, Cut};
 pub use limits::Limits;
 pub use placement::{Placement, Scope};

@@ -1,9 +1,9 @@
 //! The assignment of accounts to shards.
 //!
 //! The *first* accounts, with which a bank is created, are divided into one range per shard. The
-//! *later* ones, which `bank grow` adds, are dealt to the shards round-robin, a block at a time. No
-//! numbered account ever moves. The name of a *named* account decides its bucket, and each shard
-//! has one range of buckets.
+//! *later* ones, which `bank grow` adds, are dealt to the shards round-robin, a block at a time.
+//! The name of a *named* account decides its bucket, and each shard has one range of buckets.
+#![allow(clippy::disallowed_methods)]
 
 use std::ops::RangeInclusive;
 
@@ -11,7 +11,8 @@ use super::Topology;
 use crate::base::config::BucketMap;
 use crate::base::types::{AccountId, ShardId, Transfer, named_enum};
 
-/// Maps numbered accounts to their shards.
+/// Maps numbered accounts to the shards of their ranges. It does not know the accounts that a
+/// reshard has moved, which `[moved]` in `cluster.toml` lists.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Placement {
     shards: u64,
@@ -35,6 +36,10 @@ impl Placement {
         let shards = u64::from(shards);
         let (share, larger) = if shards == 1 { (first, 0) } else { (first / shards, first % shards) };
         Placement { shards, first, share, larger }
+    }
+
+    pub(crate) fn shards(&self) -> u16 {
+        self.shards as u16
     }
 
     /// Returns the shard that holds an account, or will hold it once the bank has grown to include
@@ -120,10 +125,9 @@ named_enum! {
 }
 
 impl Scope {
-    /// Returns `None` if no bank can have one of the accounts.
+    /// Returns the scope by the ranges alone, or `None` if no bank can have one of the accounts.
     pub fn of(transfer: &Transfer, topology: &Topology) -> Option<Scope> {
-        let (from, to) = topology.placement().homes_of(transfer.from, transfer.to)?;
-        Some(if from == to { Scope::IntraShard } else { Scope::CrossShard })
+        topology.unmoved().scope_of(transfer)
     }
 }
 

@@ -94,6 +94,8 @@ pub(crate) enum Feature {
     InheritedFloors,
     /// A copy of a bank refuses the stamps of its original (L9).
     StampChecks,
+    /// A shard's state can hold a table of moved accounts (B6).
+    MovedAccounts,
 }
 
 impl Feature {
@@ -115,7 +117,7 @@ impl Feature {
             | HeldTexts
             | ColdFileReports
             | SteadyConfirmations => LEVEL_OF_0_5,
-            RequestKeys | AboveHold | InheritedFloors | StampChecks => 8,
+            RequestKeys | AboveHold | InheritedFloors | StampChecks | MovedAccounts => 8,
         }
     }
 

@@ -110,15 +110,15 @@ impl Topology {
     /// Returns `None` for an account that `bank grow` added. [`Topology::home_of`] covers those
     /// too.
     pub fn shard_of(&self, account: AccountId) -> Option<ShardId> {
-        self.placement().first_home_of(account)
+        self.unmoved().first_home_of(account)
     }
 
     pub fn shards_of(&self, one: AccountId, other: AccountId) -> Option<(ShardId, ShardId)> {
-        self.placement().first_homes_of(one, other)
+        self.unmoved().first_homes_of(one, other)
     }
 
     pub fn home_of(&self, account: AccountId) -> Option<ShardId> {
-        self.placement().home_of(account)
+        self.unmoved().home_of(account)
     }
 
     pub fn accounts_of(&self, shard: ShardId) -> RangeInclusive<u64> {

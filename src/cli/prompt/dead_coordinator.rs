@@ -28,6 +28,7 @@ pub(super) fn waits_for_recovery(command: &PromptCommand) -> bool {
             | PromptCommand::History(_)
             | PromptCommand::FailCoordinator(..)
             | PromptCommand::Trace(_)
+            | PromptCommand::ApplyReshard
     )
 }
 

@@ -11,8 +11,9 @@ use std::io::{self, ErrorKind, IsTerminal};
 use std::path::Path;
 
 use crate::base::types::text::is_hidden;
-use crate::cli::hints;
 use crate::cli::queries::total;
+use crate::cli::{hints, reshard};
+use crate::runner::set_file::coordinator::check_crosses_shards;
 use pager::Pager;
 
 use crate::cli::output::tables;
@@ -205,13 +206,15 @@ impl PromptSession<'_> {
             }
             PromptCommand::Locks => super::queries::locks(runner)?,
             PromptCommand::Wal(servers) => super::queries::wal(runner, &servers)?,
-            PromptCommand::History(accounts) => super::queries::histories(runner, &accounts)?,
+            PromptCommand::History(accounts) => {
+                stack([super::queries::histories(runner, &accounts)?, reshard::earlier_logs(runner)])
+            }
             PromptCommand::Log(servers, rows) => super::queries::logs_of(runner, &servers, rows)?,
             PromptCommand::Slot(slot) => super::queries::slot(runner, slot)?,
             PromptCommand::Total => total(runner)?,
             PromptCommand::Status => {
                 let health = runner.servers.health();
-                format!("{}\n{}", fold(&health.verdict()), health.table())
+                format!("{}\n{}", fold(&health.verdict()), health.table(runner.servers.account_map()))
             }
             PromptCommand::Db if let Some(report) = &mut self.last => {
                 // Show the current balances, not those at the end of the set.
@@ -229,13 +232,24 @@ impl PromptSession<'_> {
             }
             PromptCommand::Console => format!("open {} in a browser", runner.servers.console()?),
             PromptCommand::Views { wants_whole_run } => super::queries::views(runner, wants_whole_run),
-            PromptCommand::Reshard if let Some(report) = &self.last => runner.plan_reshard(report).text(),
+            PromptCommand::Reshard if let Some(report) = &self.last => reshard::propose(runner, report),
+            PromptCommand::ApplyReshard if let Some(report) = &self.last => {
+                let mut plan = runner.plan_reshard(report);
+                reshard::apply(runner, &mut plan)?
+            }
+            PromptCommand::SaveMoves(path) if let Some(report) = &self.last => {
+                reshard::save(runner, report, &path)?
+            }
             PromptCommand::Save(path) if let Some(report) = &self.last => {
                 std::fs::write(&path, tables::everything(report) + "\n")
                     .or_failure(cannot_be("written", &path))?;
                 format!("saved to {}", path.display())
             }
-            PromptCommand::Db | PromptCommand::Reshard | PromptCommand::Save(_) => {
+            PromptCommand::Db
+            | PromptCommand::Reshard
+            | PromptCommand::ApplyReshard
+            | PromptCommand::SaveMoves(_)
+            | PromptCommand::Save(_) => {
                 "no set has run yet; `transfer A B X` runs as a set of its own".into()
             }
             PromptCommand::Trace(dir) => self.trace(&dir)?,
@@ -346,6 +360,7 @@ impl PromptSession<'_> {
         point: CrashPoint,
         transfers: Vec<Transfer>,
     ) -> Result<String, CommandError> {
+        check_crosses_shards(&transfers, self.runner.servers.account_map()).map_err(CommandError::usage)?;
         let mut file = SetFile::default();
         file.coordinator_failures.insert(TYPED_LINE, point);
         let outcome = self.run_typed(transfers, file)?;
@@ -407,7 +422,12 @@ fn write_trace_page(runner: &Runner) -> String {
 fn describe_new_bank(runner: &Runner, set: &Set) -> String {
     let down = joined(runner.topology().roster().servers().filter(|server| !set.live.contains(server)));
     let without = if down.is_empty() { down } else { format!(", and disconnects {down}") };
-    fold(&format!("The set begins on a new bank{without}."))
+    let moved = if runner.servers.account_map().moved().all().is_empty() {
+        ""
+    } else {
+        " with the same moved accounts"
+    };
+    fold(&format!("The set begins on a new bank{moved}{without}."))
 }
 
 /// Describes which servers a set reconnects (`true`) and disconnects (`false`) before it begins.

@@ -49,7 +49,7 @@ impl Driver {
             range: group.range,
             participants: &group.participants,
             link,
-            topology: &self.topology,
+            account_map: &self.account_map,
         };
         BlockCount { guards, own: group.payload.contents.put(&address, out) }
     }

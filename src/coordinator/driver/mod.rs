@@ -12,7 +12,7 @@ mod send;
 use std::time::Duration;
 
 use crate::bank::BlockResult;
-use crate::base::config::{Limits, Placement, Roster, Timeouts, Topology};
+use crate::base::config::{AccountMap, Limits, Roster, Timeouts, Topology};
 use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::coordinator::io::{CoordinatorEvent, Output};
 use crate::coordinator::links::link::{ShardLink, TaskKind};
@@ -75,7 +75,7 @@ pub(crate) struct Driver {
     pub machine: Machine,
     pub links: ShardLinks,
     pub topology: Topology,
-    pub placement: Placement,
+    pub account_map: AccountMap,
     pub timeouts: Timeouts,
     pub limits: Limits,
     /// Whether nothing is in progress, so that a turn without input has nothing to do. The flag
@@ -93,7 +93,7 @@ impl Driver {
             machine: Machine::default(),
             links: ShardLinks::new(topology.roster(), topology.placement().founding_map(), now),
             topology,
-            placement: topology.placement(),
+            account_map: topology.unmoved(),
             timeouts,
             limits: Limits::default(),
             dormant: false,
@@ -108,7 +108,7 @@ impl Driver {
     }
 
     pub(super) fn with_roster(self, roster: Roster, now: Time) -> Driver {
-        let links = ShardLinks::new(roster, self.placement.founding_map(), now);
+        let links = ShardLinks::new(roster, self.topology.placement().founding_map(), now);
         Driver { links: if self.links.is_lazy() { links.into_lazy() } else { links }, ..self }
     }
 

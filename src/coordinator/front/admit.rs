@@ -25,7 +25,7 @@ impl Front {
         driver: &mut Driver,
         out: &mut Output,
     ) {
-        match self.accounts.last_unknown(&driver.topology, &work) {
+        match self.accounts.last_unknown(&driver.account_map, &work) {
             Some((account, shard)) => {
                 self.await_account(now, Unsent::new(now, tag, work, &driver.links), account, shard, driver)
             }
@@ -60,7 +60,7 @@ impl Front {
             return accounts.ask(unsent, check, admission, reads, &mut driver.links, out);
         }
         // The operation may have another unknown account in another shard.
-        let next = self.accounts.last_unknown(&driver.topology, &unsent.work);
+        let next = self.accounts.last_unknown(&driver.account_map, &unsent.work);
         match next.filter(|(account, _)| *account != check.account()) {
             Some((account, shard)) => self.await_account(now, unsent, account, shard, driver),
             None => self.accept(now, unsent.tag, unsent.work, driver, out),

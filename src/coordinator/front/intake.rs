@@ -5,7 +5,7 @@ use smol_str::SmolStr;
 
 use crate::bank::command::EncodedRequest;
 use crate::bank::numbered::transaction::check_form;
-use crate::base::config::Placement;
+use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, Reason, ShardId, Time, Transfer};
 use crate::coordinator::admission::level_gate;
 use crate::coordinator::admission::queue::ValidOp;
@@ -44,15 +44,15 @@ impl Front {
             // admission before it waits in the pipeline.
             op if may_start || op.intent().is_some() => return self.submit(now, tag, op, driver, out),
             Op::Transfer(transfer)
-                if let Some((from, to)) = initial_account_shards(&driver.placement, transfer) =>
+                if let Some((from, to)) = initial_account_shards(&driver.account_map, transfer) =>
             {
                 Ok(AnyTxn::Numbered(NumberedTxn::plain(transfer, Participants::pair(from, to))))
             }
             Op::Transfer(transfer) => {
-                NumberedTxn::transfer(&driver.topology, None, transfer).map(AnyTxn::Numbered)
+                NumberedTxn::transfer(&driver.account_map, None, transfer).map(AnyTxn::Numbered)
             }
             Op::Transaction { id: None, transfers } => {
-                NumberedTxn::transfers(&driver.topology, None, transfers).map(AnyTxn::Numbered)
+                NumberedTxn::transfers(&driver.account_map, None, transfers).map(AnyTxn::Numbered)
             }
             Op::Ledger { request, user } => {
                 Ok(AnyTxn::Named(NamedTxn::new(driver.links.map(), request, user)))
@@ -76,7 +76,7 @@ impl Front {
         driver: &mut Driver,
         out: &mut Output,
     ) {
-        match initial_account_shards(&driver.placement, transfer) {
+        match initial_account_shards(&driver.account_map, transfer) {
             Some((from, to)) => {
                 if driver.links.is_lazy() {
                     self.find_leaders(now, &[from, to], driver);
@@ -135,9 +135,9 @@ impl Front {
 
     /// Accepts an operation, or answers it at once if no shard is needed.
     fn submit(&mut self, now: Time, tag: u64, op: Op, driver: &mut Driver, out: &mut Output) {
-        let topology = &driver.topology;
+        let map = &driver.account_map;
         let read = |account: AccountId, read_kind| {
-            let shard = topology.placement().home_of(account).ok_or(Reason::UnknownAccount)?;
+            let shard = map.home_of(account).ok_or(Reason::UnknownAccount)?;
             Ok(ValidOp::Read(ReadOp::Numbered { account, shard, read_kind }))
         };
         let numbered = |txn| ValidOp::Txn(AnyTxn::Numbered(txn));
@@ -145,18 +145,14 @@ impl Front {
             |read: NamedRead| Ok(ValidOp::Read(ReadOp::Named { shards: read.shards(&driver.links), read }));
         let is_transaction = op.is_transaction();
         let work = match op {
-            Op::Transfer(transfer) => NumberedTxn::transfer(topology, None, transfer).map(numbered),
-            Op::WithClientId { id, transfer } => {
-                NumberedTxn::transfer(topology, Some(id), transfer).map(numbered)
-            }
-            Op::Transaction { id, transfers } => {
-                NumberedTxn::transfers(topology, id, transfers).map(numbered)
-            }
+            Op::Transfer(transfer) => NumberedTxn::transfer(map, None, transfer).map(numbered),
+            Op::WithClientId { id, transfer } => NumberedTxn::transfer(map, Some(id), transfer).map(numbered),
+            Op::Transaction { id, transfers } => NumberedTxn::transfers(map, id, transfers).map(numbered),
             Op::Keyed { owner, key, transfers, intent } => {
-                NumberedTxn::keyed(topology, owner, key, transfers, intent).map(numbered)
+                NumberedTxn::keyed(map, owner, key, transfers, intent).map(numbered)
             }
-            Op::Void { account, key } => NumberedTxn::void(topology, account, key).map(numbered),
-            Op::Cancel { account, key } => NumberedTxn::cancel(topology, account, key).map(numbered),
+            Op::Void { account, key } => NumberedTxn::void(map, account, key).map(numbered),
+            Op::Cancel { account, key } => NumberedTxn::cancel(map, account, key).map(numbered),
             Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, driver, out),
             Op::Account(account) => named(NamedRead::Account(account, None)),
             Op::Query(query) => named(NamedRead::Query(query)),
@@ -195,8 +191,8 @@ impl Front {
 /// Returns the shards of the payer and the payee, if the transfer is valid and the bank was
 /// created with both accounts.
 #[inline(always)]
-fn initial_account_shards(placement: &Placement, transfer: Transfer) -> Option<(ShardId, ShardId)> {
-    let shards = placement.first_homes_of(transfer.from, transfer.to)?;
+fn initial_account_shards(map: &AccountMap, transfer: Transfer) -> Option<(ShardId, ShardId)> {
+    let shards = map.first_homes_of(transfer.from, transfer.to)?;
     check_form(&transfer).ok()?;
     Some(shards)
 }

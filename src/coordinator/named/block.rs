@@ -44,12 +44,12 @@ impl TxnBlock for NamedTxns {
     }
 
     fn put(&self, address: &BlockAddress<'_>, out: &mut Vec<u8>) -> usize {
-        let BlockAddress { range, participants, link, topology } = *address;
+        let BlockAddress { range, participants, link, account_map } = *address;
         let start = out.len();
         let only_for_shard = (participants.len() > 1 && !self.sends_all_transfers).then_some(link.shard);
         command::put_ledger(out, range, participants, |out| {
             for txn in &self.txns {
-                txn.put(topology, only_for_shard, out);
+                txn.put(account_map.ranges(), only_for_shard, out);
             }
         });
         if let Some((_, code)) =

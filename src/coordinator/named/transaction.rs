@@ -5,7 +5,7 @@ use smol_str::SmolStr;
 
 use crate::bank::command::{self, EncodedRequest, LedgerEntry};
 use crate::base::config::rules::Feature;
-use crate::base::config::{BucketMap, Limits, Placement, Topology};
+use crate::base::config::{BucketMap, Limits, Placement};
 use crate::base::types::{ShardId, Time};
 use crate::coordinator::admission::readiness::{LogReserve, Needs, TxnReadiness};
 use crate::coordinator::links::ShardLinks;
@@ -142,11 +142,11 @@ impl NamedTxn {
     /// transfers, for a participant without [`Feature::WholeEntries`]. With `None`, it has all
     /// transfers (R2). A bank with such a participant has never split, so the founding placement
     /// applies.
-    pub(super) fn put(&self, topology: &Topology, shard: Option<ShardId>, out: &mut Vec<u8>) {
+    pub(super) fn put(&self, placement: &Placement, shard: Option<ShardId>, out: &mut Vec<u8>) {
         let start = out.len();
         match shard {
             Some(shard) if self.request.entry().is_list() => {
-                let is_own = |t: &NamedTransfer| homes(&topology.placement(), t).any(|home| home == shard);
+                let is_own = |t: &NamedTransfer| homes(placement, t).any(|home| home == shard);
                 command::put_entry(out, &self.request.decode(), &self.user, is_own);
             }
             _ => command::put_with_user(out, self.request.bytes(), &self.user),

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::config::{Limits, Timeouts, Topology};
+use crate::base::config::{AccountMap, Limits, Timeouts};
 use crate::base::types::{AccountId, Reason, ShardId, Time};
 use crate::coordinator::admission::level_gate;
 use crate::coordinator::admission::queue::{AdmissionQueue, NotAdmitted, Unsent, ValidOp, Wait};
@@ -95,8 +95,8 @@ impl KnownAccounts {
     }
 
     /// Returns the highest account of an operation that is not known to exist, and its shard.
-    pub(crate) fn last_unknown(&self, topology: &Topology, work: &ValidOp) -> Option<(AccountId, ShardId)> {
-        let unknown = |account| self.unknown(topology, account);
+    pub(crate) fn last_unknown(&self, map: &AccountMap, work: &ValidOp) -> Option<(AccountId, ShardId)> {
+        let unknown = |account| self.unknown(map, account);
         match work {
             ValidOp::Txn(txn) => txn.as_numbered()?.accounts().filter_map(unknown).max(),
             ValidOp::Read(read) => unknown(read.numbered_account()?),
@@ -104,13 +104,13 @@ impl KnownAccounts {
     }
 
     /// Whether all accounts of a transaction are known to exist.
-    pub(crate) fn has_all(&self, topology: &Topology, txn: &AnyTxn) -> bool {
-        txn.as_numbered()
-            .is_none_or(|txn| txn.accounts().all(|account| self.unknown(topology, account).is_none()))
+    pub(crate) fn has_all(&self, map: &AccountMap, txn: &AnyTxn) -> bool {
+        txn.as_numbered().is_none_or(|txn| txn.accounts().all(|account| self.unknown(map, account).is_none()))
     }
 
-    fn unknown(&self, topology: &Topology, account: AccountId) -> Option<(AccountId, ShardId)> {
-        let (shard, _) = topology.placement().later_place(account)?;
+    fn unknown(&self, map: &AccountMap, account: AccountId) -> Option<(AccountId, ShardId)> {
+        // An account that has moved exists.
+        let (shard, _) = map.ranges().later_place(account).filter(|_| !map.moved().contains(account))?;
         self.last.get(&shard).is_none_or(|last| account > *last).then_some((account, shard))
     }
 

@@ -46,7 +46,7 @@ pub(crate) struct NumberedTxns(pub Vec<NumberedTxn>);
 impl TxnBlock for NumberedTxns {
     fn put(&self, address: &BlockAddress<'_>, out: &mut Vec<u8>) -> usize {
         for (seq, txn) in address.range.seqs().zip(&self.0) {
-            txn.put(address.topology, address.range.id(seq), address.link.shard, out);
+            txn.put(address.account_map, address.range.id(seq), address.link.shard, out);
         }
         self.0.len()
     }

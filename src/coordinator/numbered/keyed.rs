@@ -19,7 +19,7 @@ use std::time::Duration;
 use crate::bank::command::{AttemptKey, Deadline, Intent, LOOKUP_ONLY, ShardTime, hash_contents};
 use crate::bank::numbered::keys::hash_key;
 use crate::bank::numbered::transaction;
-use crate::base::config::{Limits, Timeouts, Topology};
+use crate::base::config::{AccountMap, Limits, Timeouts};
 use crate::base::types::{AccountId, KeyText, ShardId, Time, Transfer};
 use crate::coordinator::admission::queue::NotAdmitted;
 use crate::coordinator::io::Output;
@@ -63,14 +63,14 @@ impl IdempotencyKey {
     /// Creates the key for `transfers`, which must be valid. The key belongs to `owner`, or else to
     /// the payer with the lowest number.
     pub(crate) fn new(
-        topology: &Topology,
+        map: &AccountMap,
         owner: Option<AccountId>,
         text: KeyText,
         transfers: &[Transfer],
     ) -> IdempotencyKey {
         let account = owner.unwrap_or_else(|| transaction::payer(transfers));
         let contents = hash_contents(transfers);
-        let home = topology.placement().home_of(account).expect("the transfers are valid");
+        let home = map.home_of(account).expect("the transfers are valid");
         IdempotencyKey {
             account,
             home,

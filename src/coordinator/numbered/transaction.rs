@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::bank::command::{self, Deadline, Fingerprint, Intent, ShardTime, Ttl, TxnRange};
 use crate::bank::numbered::transaction::{self, validate};
 use crate::base::config::rules::Feature;
-use crate::base::config::{Limits, Timeouts, Topology};
+use crate::base::config::{AccountMap, Limits, Timeouts};
 use crate::base::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer, Transfers, TxnId};
 use crate::coordinator::admission::queue::NotAdmitted;
 use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
@@ -78,20 +78,16 @@ impl NumberedBody {
     }
 
     /// Checks the body without looking at any state, and returns the shards that take part.
-    fn route(&self, topology: &Topology) -> Result<Participants, Reason> {
+    fn route(&self, map: &AccountMap) -> Result<Participants, Reason> {
         let alone = |shard| Participants::of(&[shard]);
         match self {
-            NumberedBody::Transfer(one) => {
-                validate(topology, one).map(|(from, to)| Participants::pair(from, to))
-            }
+            NumberedBody::Transfer(one) => validate(map, one).map(|(from, to)| Participants::pair(from, to)),
             NumberedBody::Transfers(all) | NumberedBody::Post(all) => {
-                Ok(Participants::of(&transaction::participants(topology, all)?))
+                Ok(Participants::of(&transaction::participants(map, all)?))
             }
-            NumberedBody::Hold { transfer, .. } => {
-                validate(topology, transfer).map(|(payer, _)| alone(payer))
-            }
+            NumberedBody::Hold { transfer, .. } => validate(map, transfer).map(|(payer, _)| alone(payer)),
             NumberedBody::Void(account) | NumberedBody::Cancel(account) => {
-                topology.placement().home_of(*account).map(alone).ok_or(Reason::UnknownAccount)
+                map.home_of(*account).map(alone).ok_or(Reason::UnknownAccount)
             }
         }
     }
@@ -116,11 +112,11 @@ pub(crate) struct NumberedTxn {
 impl NumberedTxn {
     /// Validates a single transfer. `id` is its client-chosen id, if it has one.
     pub(crate) fn transfer(
-        topology: &Topology,
+        map: &AccountMap,
         id: Option<TxnId>,
         transfer: Transfer,
     ) -> Result<NumberedTxn, Reason> {
-        NumberedTxn::without_key(topology, id, NumberedBody::Transfer(transfer))
+        NumberedTxn::without_key(map, id, NumberedBody::Transfer(transfer))
     }
 
     /// Wraps a valid transfer that has neither a client-chosen id nor a key. Nothing is checked.
@@ -135,19 +131,15 @@ impl NumberedTxn {
     /// Validates one or more transfers that take effect atomically. `id` is their client-chosen id,
     /// if they have one.
     pub(crate) fn transfers(
-        topology: &Topology,
+        map: &AccountMap,
         id: Option<TxnId>,
         all: Transfers,
     ) -> Result<NumberedTxn, Reason> {
-        NumberedTxn::without_key(topology, id, NumberedBody::new(all, Intent::Pay))
+        NumberedTxn::without_key(map, id, NumberedBody::new(all, Intent::Pay))
     }
 
-    fn without_key(
-        topology: &Topology,
-        id: Option<TxnId>,
-        body: NumberedBody,
-    ) -> Result<NumberedTxn, Reason> {
-        let participants = body.route(topology)?;
+    fn without_key(map: &AccountMap, id: Option<TxnId>, body: NumberedBody) -> Result<NumberedTxn, Reason> {
+        let participants = body.route(map)?;
         Ok(NumberedTxn {
             body,
             client_identity: id.map_or(ClientIdentity::Nothing, ClientIdentity::Id),
@@ -159,35 +151,31 @@ impl NumberedTxn {
     /// reservation. The key belongs to `owner`, which pays in one of the transfers, or else to the
     /// payer with the lowest number.
     pub(crate) fn keyed(
-        topology: &Topology,
+        map: &AccountMap,
         owner: Option<AccountId>,
         key: KeyText,
         transfers: Transfers,
         intent: Intent,
     ) -> Result<NumberedTxn, Reason> {
-        NumberedTxn::with_key(topology, owner, key, NumberedBody::new(transfers, intent))
+        NumberedTxn::with_key(map, owner, key, NumberedBody::new(transfers, intent))
     }
 
-    pub(crate) fn void(topology: &Topology, account: AccountId, key: KeyText) -> Result<NumberedTxn, Reason> {
-        NumberedTxn::with_key(topology, Some(account), key, NumberedBody::Void(account))
+    pub(crate) fn void(map: &AccountMap, account: AccountId, key: KeyText) -> Result<NumberedTxn, Reason> {
+        NumberedTxn::with_key(map, Some(account), key, NumberedBody::Void(account))
     }
 
-    pub(crate) fn cancel(
-        topology: &Topology,
-        account: AccountId,
-        key: KeyText,
-    ) -> Result<NumberedTxn, Reason> {
-        NumberedTxn::with_key(topology, Some(account), key, NumberedBody::Cancel(account))
+    pub(crate) fn cancel(map: &AccountMap, account: AccountId, key: KeyText) -> Result<NumberedTxn, Reason> {
+        NumberedTxn::with_key(map, Some(account), key, NumberedBody::Cancel(account))
     }
 
     fn with_key(
-        topology: &Topology,
+        map: &AccountMap,
         owner: Option<AccountId>,
         key: KeyText,
         body: NumberedBody,
     ) -> Result<NumberedTxn, Reason> {
-        let participants = body.route(topology)?;
-        let key = IdempotencyKey::new(topology, owner, key, &body.logged_transfers());
+        let participants = body.route(map)?;
+        let key = IdempotencyKey::new(map, owner, key, &body.logged_transfers());
         Ok(NumberedTxn { body, client_identity: ClientIdentity::Key(Box::new(key)), participants })
     }
 
@@ -228,7 +216,7 @@ impl NumberedTxn {
     }
 
     /// Appends the block that asks a participant to execute the transaction, or to vote on it.
-    pub(super) fn put(&self, topology: &Topology, id: TxnId, shard: ShardId, out: &mut Vec<u8>) {
+    pub(super) fn put(&self, map: &AccountMap, id: TxnId, shard: ShardId, out: &mut Vec<u8>) {
         let shards = &self.participants[..];
         let fingerprint = self.fingerprint();
         let key = self.key().filter(|key| key.home() == shard).map(IdempotencyKey::encoded);
@@ -240,7 +228,7 @@ impl NumberedTxn {
                 command::with_client_id::put_transfers(out, TxnRange::one(id), &[*one])
             }
             (NumberedBody::Transfers(all) | NumberedBody::Post(all), ..) => {
-                let is_own = |account| topology.placement().home_of(account) == Some(shard);
+                let is_own = |account| map.home_of(account) == Some(shard);
                 let own: Vec<_> = all.iter().copied().filter(|t| is_own(t.from) || is_own(t.to)).collect();
                 command::put_transaction(out, id, shards, &own, fingerprint, key);
             }

@@ -139,7 +139,7 @@ impl Planner<'_> {
             && bytes <= VALUE_BYTES / 2
             && self.count < self.window
             && self.has_level_of(txn)
-            && self.context.accounts.has_all(&self.context.driver.topology, txn);
+            && self.context.accounts.has_all(&self.context.driver.account_map, txn);
         if !qualifies {
             return None;
         }

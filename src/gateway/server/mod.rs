@@ -13,7 +13,7 @@ use mio::Waker;
 
 use crate::bank::command::Intent;
 use crate::base::clock::uptime;
-use crate::base::config::{Settings, Topology};
+use crate::base::config::Settings;
 use crate::base::hash::DenseMap;
 use crate::base::metrics::Served;
 use crate::base::types::{AccountId, Reason, Time};
@@ -175,7 +175,6 @@ pub(crate) struct Gateway {
     is_stopping: bool,
     /// Whether this server led its shard in the last turn.
     leads: bool,
-    topology: Topology,
     served: Served,
     errors: ErrorCounts,
     /// Counts the failures of this gateway's clients, and those that programs report to this
@@ -192,14 +191,15 @@ impl Gateway {
     /// has finished.
     pub(crate) fn of_server(context: &Context, settings: Settings, waker: Arc<Waker>, now: Time) -> Gateway {
         let topology = context.topology;
-        let coordinator =
-            Coordinator::hosted(topology, settings.timeouts, now).with_roster(context.roster(), now);
-        let open = Gateway::new(coordinator, topology, settings);
+        let coordinator = Coordinator::hosted(topology, settings.timeouts, now)
+            .with_roster(context.roster(), now)
+            .with_account_map(context.account_map());
+        let open = Gateway::new(coordinator, settings);
         Gateway { security: context.security().cloned(), passwords: Passwords::new(waker), ..open }
     }
 
     /// Creates a gateway that requires no login.
-    pub(crate) fn new(coordinator: Coordinator, topology: Topology, settings: Settings) -> Gateway {
+    pub(crate) fn new(coordinator: Coordinator, settings: Settings) -> Gateway {
         Gateway {
             security: None,
             passwords: Passwords::new(None),
@@ -221,8 +221,6 @@ impl Gateway {
             out: Output::default(),
             ready: Vec::new(),
             backlogged: Vec::new(),
-
-            topology,
             served: Served::default(),
             errors: ErrorCounts::default(),
             failures: Failures::default(),
@@ -402,7 +400,7 @@ impl Gateway {
             Command::Numbered(Numbered::Balance { account, local: true }) => {
                 match self.permission_refusal(from.token, &Op::Read(account, Detail::Balance)) {
                     Some(refusal) => Some(Err(refusal)),
-                    None => Some(replies::local_balance(account, shard)),
+                    None => Some(replies::local_balance(account, shard, self.coordinator.account_map())),
                 }
             }
             Command::Numbered(request) => self.submit(now, from, request.into(), ReplyShape::Single).map(Err),
@@ -486,7 +484,7 @@ impl Gateway {
     #[inline(always)]
     fn begin(&mut self, now: Time, from: OutcomeRecipient, op: Op, form: ReplyShape) {
         self.statements += usize::from(matches!(op, Op::History(..)));
-        let timing = Timing::of(&self.topology, self.coordinator.map(), &op);
+        let timing = Timing::of(self.coordinator.account_map(), self.coordinator.map(), &op);
         let names_bytes = names_bytes(&op);
         self.names_bytes += names_bytes;
         if let Some(count) = self.queries.counter_for(&op) {

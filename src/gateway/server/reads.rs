@@ -473,7 +473,7 @@ mod tests {
     fn later_requests_wait_for_the_write_of_a_reversal() {
         let now = Time::default();
         let coordinator = Coordinator::hosted(TOPOLOGY, Timeouts::default(), now);
-        let mut gateway = Gateway::new(coordinator, TOPOLOGY, Settings::default());
+        let mut gateway = Gateway::new(coordinator, Settings::default());
         let account = "a/EUR".parse().expect("a name");
         let reversal = RequestId { token: 1, number: 0 };
         let read = read("REVERSE 1798236286123-145600000001");

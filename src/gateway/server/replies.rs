@@ -1,6 +1,7 @@
 //! Encodes results as RESP replies.
 
 use crate::bank::numbered::statement::{End, Movement, Statement};
+use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, Reason};
 use crate::coordinator::Op;
 use crate::gateway::failure::{Code, Failure};
@@ -69,14 +70,14 @@ fn statement_reply(statement: &Statement) -> Reply {
 }
 
 /// Returns the balance in this server's applied state, without asking the leader.
-pub(super) fn local_balance(account: AccountId, shard: &Shard) -> Result<Reply, Failure> {
+pub(super) fn local_balance(account: AccountId, shard: &Shard, map: &AccountMap) -> Result<Reply, Failure> {
     if shard.is_silent() {
         return Err(own_failures::disputed());
     }
     if let Some(balance) = shard.bank().balance(account) {
         return Ok(money(balance));
     }
-    match shard.topology().placement().home_of(account) {
+    match map.home_of(account) {
         Some(other) if account.0 <= shard.bank().total_accounts() => Err(Failure::new(
             Code::Err,
             format_args!(
@@ -105,6 +106,9 @@ mod tests {
     /// All other reads wait until a majority has settled whose state is right (P4).
     #[test]
     fn a_disputed_server_tells_no_balance_of_its_own() {
-        assert_eq!(local_balance(AccountId(1), &disputed()), Err(own_failures::disputed()));
+        assert_eq!(
+            local_balance(AccountId(1), &disputed(), disputed().bank().account_map()),
+            Err(own_failures::disputed())
+        );
     }
 }

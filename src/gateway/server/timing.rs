@@ -1,7 +1,7 @@
 //! Chooses the latency histogram in which the duration of a request is recorded.
 
 use crate::bank::numbered::transaction::validate;
-use crate::base::config::{BucketMap, Scope, Topology};
+use crate::base::config::{AccountMap, BucketMap, Scope};
 use crate::base::metrics::{Durations, Served};
 use crate::coordinator::Op;
 use crate::coordinator::named::spans_shards;
@@ -16,16 +16,16 @@ pub(super) enum Timing {
 
 impl Timing {
     /// Classifies an operation. Returns `None` if its duration is not recorded.
-    pub(super) fn of(topology: &Topology, map: &BucketMap, op: &Op) -> Option<Timing> {
+    pub(super) fn of(accounts: &AccountMap, map: &BucketMap, op: &Op) -> Option<Timing> {
         let is_intra_shard = match op {
             Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => {
-                Scope::of(transfer, topology)? == Scope::IntraShard
+                accounts.scope_of(transfer)? == Scope::IntraShard
             }
             Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => {
-                let home = topology.placement().home_of(transfers.first()?.from)?;
+                let home = accounts.home_of(transfers.first()?.from)?;
                 let mut is_intra_shard = true;
                 for transfer in transfers {
-                    is_intra_shard &= validate(topology, transfer).ok()? == (home, home);
+                    is_intra_shard &= validate(accounts, transfer).ok()? == (home, home);
                 }
                 is_intra_shard
             }

@@ -122,15 +122,19 @@ impl<C> ClientThread<C> {
         }
         let _ = self.waker.wake();
     }
-}
 
-impl<C> Drop for ClientThread<C> {
-    fn drop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         // Replacing the sender closes the channel, which ends the thread.
         self.commands = unbounded().0;
         self.wake();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
+    }
+}
+
+impl<C> Drop for ClientThread<C> {
+    fn drop(&mut self) {
+        self.stop();
     }
 }

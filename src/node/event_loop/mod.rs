@@ -44,6 +44,7 @@ mod journal;
 mod levels;
 mod listing;
 mod outputs;
+pub(crate) mod placement;
 mod reachability;
 mod settings;
 mod state;
@@ -67,7 +68,7 @@ use crate::base::clock::{Clock, until, uptime, wall_time};
 use crate::base::codec::{Capabilities, Hello, Opener, kind};
 use crate::base::config::Settings;
 use crate::base::config::rules::Feature;
-use crate::base::types::{ClientId, NodeId, Time};
+use crate::base::types::{ClientId, NodeId, Slot, Time};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::gateway::server::Gateway;
@@ -218,7 +219,7 @@ struct Node<D: SharedDisk> {
 ///
 /// Fails if the server cannot start, or has stopped permanently: its disk or `poll` failed, its
 /// state differs from that of a majority, its cluster has adopted rules that this release does not
-/// know, or the bank has a cluster that its configuration does not list.
+/// know, or the bank has a cluster or moved accounts that its configuration does not list.
 pub fn run<D: SharedDisk>(setup: Setup<D>) -> io::Result<()> {
     run_recorded(setup, None)
 }
@@ -229,8 +230,10 @@ pub(crate) fn run_recorded<D: SharedDisk>(setup: Setup<D>, recorder: Option<Reco
     node.tap = recorder.map(|recorder| ServerTap::new(node.me, recorder));
     let result = node.run(&mut poll);
     if let Err(e) = &result {
-        let is_unlisted = e.get_ref().is_some_and(|cause| cause.is::<UnlistedCluster>());
-        if is_unlisted || drive::divergence(e).is_some() || drive::newer_rules(e).is_some() {
+        let is_misconfigured = e
+            .get_ref()
+            .is_some_and(|cause| cause.is::<UnlistedCluster>() || cause.is::<placement::OtherPlacement>());
+        if is_misconfigured || drive::divergence(e).is_some() || drive::newer_rules(e).is_some() {
             log::error!("{} stops permanently: {e}", node.me);
         } else {
             log::error!("{} stops permanently, its disk failed: {e}", node.me);
@@ -447,6 +450,7 @@ impl<D: SharedDisk> Node<D> {
         };
         let shard = &mut state.shard;
         let wal = &mut state.wal;
+        let was_blank = shard.bank().applied() == Slot::ZERO;
         match self.tap.as_mut().filter(|tap| tap.is_on()) {
             None => drive::turn(now, shard, wal, inputs.drain(..), &mut ports),
             Some(tap) => {
@@ -454,6 +458,9 @@ impl<D: SharedDisk> Node<D> {
                 tap.turn(now, shard, wal, std::mem::take(inputs), &mut ports, |_| recorder.now())
             }
         }?;
+        if was_blank {
+            placement::check_placement(&ports.conns.context, shard).map_err(io::Error::other)?;
+        }
         self.journal.poll(now, shard, &mut ports)
     }
 

@@ -22,7 +22,7 @@ use crate::wal::{SharedDisk, Wal};
 
 /// The replicated state of one server, and the log that makes it durable.
 pub struct NodeState<D: SharedDisk> {
-    pub(super) shard: Shard,
+    pub(crate) shard: Shard,
     pub(super) wal: Wal<D>,
     /// Damage that readers of the log have found, and that the loop has not published yet.
     pub(super) damage: Vec<String>,
@@ -51,9 +51,7 @@ impl<D: SharedDisk> NodeState<D> {
             AdminCommand::Balances(accounts) => AdminReport::Balances(
                 accounts.into_iter().map(|account| shard.bank().balance(account)).collect(),
             ),
-            AdminCommand::Money { about } => {
-                AdminReport::Money(Money::count(shard.bank(), shard.topology(), shard.shard(), about))
-            }
+            AdminCommand::Money { about } => AdminReport::Money(Money::count(shard.bank(), about)),
             AdminCommand::Slot(slot) => match SlotState::read(slot, shard, &self.wal) {
                 Ok(state) => AdminReport::Slot(state),
                 Err(e) => AdminReport::Failed(format!("{} cannot read slot {slot}: {e}", shard.id())),

@@ -12,6 +12,7 @@
 //! A backup that is updated in place also has a `lock` file, and may have the directories that
 //! `place` describes.
 
+mod config_tables;
 pub mod copy;
 pub(crate) mod currencies;
 pub(crate) mod journal;
@@ -20,6 +21,7 @@ mod manifest;
 mod network;
 mod place;
 mod remote;
+mod reshard;
 mod resize;
 pub(crate) mod restore;
 pub(crate) mod settings;
@@ -45,6 +47,7 @@ use self::manifest::{
 };
 pub use self::network::{backup_servers, report_backup};
 use self::place::LayeredDir;
+pub(crate) use self::reshard::write_resharded;
 pub use self::restore::{RestoreArgs, restore, verify};
 use self::settings::OldSettings;
 use self::target::fill;
@@ -129,11 +132,7 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
     let mut backup =
         copy::read(&sources(dirs), ReadOptions { scratch: Some(scratch.into()), ..ReadOptions::default() })?;
     check_complete(&backup, salvage, "name the directories of all servers")?;
-    let is_of_bank = |path: &PathBuf| {
-        config_file::load(path).is_ok_and(|config| config.context.cluster_id == backup.cluster_id)
-    };
-    let beside = dirs.iter().map(|dir| dir.with_file_name(configuration::DEFAULT)).find(is_of_bank);
-    let settings = beside.map(|path| OldSettings::read(&path)).transpose()?.unwrap_or_default();
+    let settings = settings_beside(dirs, backup.cluster_id)?;
     settings.check_clusters(backup.banks.len())?;
     let text = fill(to, |to| {
         write_files(to, &mut backup, made_at, &settings, |shard, head, events| {
@@ -147,6 +146,14 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
         })
     })?;
     Ok(finish(&text, &backup.left_out))
+}
+
+/// Reads the configuration of the bank `cluster_id`, if it lies beside one of its directories.
+fn settings_beside(dirs: &[PathBuf], cluster_id: u128) -> Result<OldSettings, CommandError> {
+    let is_of_bank =
+        |path: &PathBuf| config_file::load(path).is_ok_and(|config| config.context.cluster_id == cluster_id);
+    let beside = dirs.iter().map(|dir| dir.with_file_name(configuration::DEFAULT)).find(is_of_bank);
+    Ok(beside.map(|path| OldSettings::read(&path)).transpose()?.unwrap_or_default())
 }
 
 /// Prints a warning for each faulty disk. Fails if the backup has gaps, unless `salvage` is set.

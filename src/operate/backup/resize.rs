@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use toml::Spanned;
 
+use super::config_tables::without_table;
 use crate::base::config::Topology;
 use crate::base::types::NodeId;
 use crate::net::connections::Context;
@@ -19,7 +20,7 @@ pub(super) fn resize(text: &str, old: &Context, topology: Topology) -> Result<St
     let ClusterSize { servers_per_cluster } = toml::from_str(text)?;
     let mut text = text.to_string();
     text.replace_range(servers_per_cluster.span(), &topology.servers_per_cluster.to_string());
-    let mut lines = without_servers(&text);
+    let mut lines = without_table(&text, "servers");
     lines += "[servers]\n";
     let roster = topology.roster().with_clusters(old.roster().clusters());
     let mut plan = PortPlan::starting_at(&old.addresses[&NodeId(1)]);
@@ -32,21 +33,6 @@ pub(super) fn resize(text: &str, old: &Context, topology: Topology) -> Result<St
         }
     }
     Ok(lines)
-}
-
-/// Returns `text` without the `[servers]` table and its subtables.
-fn without_servers(text: &str) -> String {
-    let mut kept = String::new();
-    let mut is_in_servers = false;
-    for line in text.lines() {
-        if let Some(header) = line.trim_start().strip_prefix('[') {
-            is_in_servers = header.trim_start().starts_with("servers");
-        }
-        if !is_in_servers {
-            kept.extend([line, "\n"]);
-        }
-    }
-    kept
 }
 
 #[cfg(test)]

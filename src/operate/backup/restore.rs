@@ -2,6 +2,7 @@
 //! starts from the states of an old one, which `bank recover` needs too.
 
 use std::fmt::Display;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,17 +10,19 @@ use super::journal::{VerifiedJournal, journal_dir};
 use super::settings::OldSettings;
 use super::target::fill;
 use super::{StoredBackup, currencies, describe, find_manifest, finish, read_backup, unusable, with_shards};
-use crate::bank::{self, Bank};
-use crate::base::config::{Topology, limits};
+use crate::bank::{self, Bank, NewBankError, StateImage};
+use crate::base::config::{Move, MovedAccounts, Topology, limits};
 use crate::base::exit::{CommandError, Exit, ResultExt};
-use crate::base::print::layout::joined;
+use crate::base::print::layout::{count, joined};
 use crate::base::types::{Origin, ShardId, Slot, Time};
 use crate::ledger::Stamp;
 use crate::operate::init::format_founders;
 use crate::runner::cluster::server_dir;
+use crate::runner::reshard::file::MovesFile;
 use crate::shard::drive::{self, ServerConfig, VerifiedImage};
+use crate::shard::numbered::key_limit::keys_in_use;
 use crate::shard::witness::Memory;
-use crate::wal::{DirectoryIdentity, ExpectedIdentity, FileDisk, Wal};
+use crate::wal::{DirectoryIdentity, Disk, ExpectedIdentity, FileDisk, Wal};
 
 /// Arguments of `bank restore`.
 pub struct RestoreArgs {
@@ -32,6 +35,8 @@ pub struct RestoreArgs {
     pub certificates: Option<PathBuf>,
     /// The number of servers in each cluster of the new bank, or `None` to keep the old number.
     pub servers: Option<u16>,
+    /// A file of numbered accounts to move to other shards.
+    pub moves: Option<PathBuf>,
 }
 
 /// `bank restore`: creates the data directories of all servers, and their configuration, from a
@@ -41,7 +46,8 @@ pub fn restore(args: &RestoreArgs) -> Result<Exit, CommandError> {
     if let Some(servers_per_cluster) = args.servers {
         Topology { servers_per_cluster, ..Topology::default() }.validate().or_usage("--servers")?;
     }
-    Ok(write_servers(args).unwrap_or_else(|e| e.report_plain()))
+    let moves = args.moves.as_deref().map(MovesFile::read).transpose()?;
+    Ok(write_servers(args, moves.as_ref()).unwrap_or_else(|e| e.report_plain()))
 }
 
 /// `bank backup verify`: checks the manifest, states, journals and currencies of a backup as a
@@ -50,7 +56,7 @@ pub fn verify(from: &Path) -> Result<Exit, CommandError> {
     find_manifest(from)?;
     let checked = read_backup(from).and_then(|StoredBackup { manifest, topology, mut banks, .. }| {
         let text = describe(&manifest, &banks);
-        begin_anew(from, &topology, &mut banks)?;
+        begin_anew(from, &topology, &mut banks, None)?;
         Ok(finish(&format!("{text}all files are intact"), &manifest.content.left_out))
     });
     Ok(checked.unwrap_or_else(|e| e.report_plain()))
@@ -62,19 +68,26 @@ fn begin_anew(
     from: &Path,
     topology: &Topology,
     banks: &mut [Bank],
+    moves: Option<&MovesFile>,
 ) -> Result<(Vec<VerifiedJournal>, Vec<Vec<u8>>), CommandError> {
     let verify = |(shard, bank): (ShardId, &Bank)| {
         let journal = VerifiedJournal::in_backup(from, shard, bank.ledger().head());
         journal.map_err(|lost| unusable(&journal_dir(from, shard), lost))
     };
     let journals = with_shards(banks).map(verify).collect::<Result<_, _>>()?;
-    let events = bank::begin_restored(banks, seconds_now()).or_failure(from.display())?;
+    let events = match moves {
+        None => bank::begin_restored(banks, seconds_now()).or_failure(from.display())?,
+        Some(file) => match bank::begin_resharded(banks, seconds_now(), &file.moves) {
+            Err(NewBankError::Move(e)) => return Err(file.locate(e)),
+            begun => begun.or_failure(from.display())?.events,
+        },
+    };
     currencies::check(topology, banks).map_err(|e| unusable(from, e))?;
     Ok((journals, events))
 }
 
-fn write_servers(args: &RestoreArgs) -> Result<Exit, CommandError> {
-    let RestoreArgs { from, to, cluster_id, certificates, servers } = args;
+fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, CommandError> {
+    let RestoreArgs { from, to, cluster_id, certificates, servers, .. } = args;
     let cluster_id = cluster_id.unwrap_or_else(rand::random);
     let StoredBackup { manifest, mut topology, mut banks, settings } = read_backup(from)?;
     let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
@@ -86,8 +99,9 @@ fn write_servers(args: &RestoreArgs) -> Result<Exit, CommandError> {
             bank.forget_replaced_disks();
         }
     }
-    let (journals, events) = begin_anew(from, &topology, &mut banks)?;
+    let (journals, events) = begin_anew(from, &topology, &mut banks, moves)?;
     let settings = OldSettings { certificates: certificates.clone(), ..settings };
+    let moved = moves.map_or(String::new(), |file| describe_moves(&file.moves, &banks, settings.key_limit()));
     let instructions =
         NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(to)?;
     let mut text = String::new();
@@ -99,7 +113,29 @@ fn write_servers(args: &RestoreArgs) -> Result<Exit, CommandError> {
     }
     let named = currencies::describe(&banks);
     let made = manifest.describe();
-    Ok(finish(&format!("{text}{named}{made}{instructions}"), &manifest.content.left_out))
+    Ok(finish(&format!("{text}{named}{moved}{made}{instructions}"), &manifest.content.left_out))
+}
+
+fn describe_moves(moves: &[Move], banks: &[Bank], key_limit: usize) -> String {
+    let made = count(moves.iter().filter(|one| one.from != one.to).count() as u64, "account");
+    let outside = banks[0].account_map().moved().all().len();
+    let text = format!(
+        "{made} moved; the table of moved accounts has {outside} of at most {}\n",
+        MovedAccounts::MAX
+    );
+    text + &key_warnings(banks, key_limit)
+}
+
+/// Returns a line for each shard that has too many keys with those that it has copied (B7).
+pub(super) fn key_warnings(banks: &[Bank], key_limit: usize) -> String {
+    let mut text = String::new();
+    for (shard, bank) in with_shards(banks).filter(|(_, bank)| keys_in_use(bank) >= key_limit) {
+        text += &format!(
+            "warning: {shard} now remembers {} keys, and refuses new ones; raise keys in [keep] until they expire\n",
+            keys_in_use(bank)
+        );
+    }
+    text
 }
 
 /// Returns the Unix time for [`bank::begin_anew`]. It need not be accurate: it only has to advance
@@ -127,56 +163,56 @@ impl NewBank<'_> {
     /// must be new or empty, and verifies the directories by reading them back. Returns the
     /// instructions for the operator.
     pub(crate) fn write(self, destination: &Path) -> Result<String, CommandError> {
-        let NewBank { cluster_id, topology, settings, banks, journals, events } = self;
+        let NewBank { cluster_id, topology, banks, .. } = self;
         fill(destination, |to| {
-            let listed = settings.check_clusters(banks.len())?;
-            let instructions = settings.write(to, destination, cluster_id, topology, listed)?;
+            let listed = self.settings.check_clusters(banks.len())?;
+            let instructions =
+                self.settings.write(to, destination, cluster_id, topology, listed, banks[0].account_map())?;
             // G2: a cluster that has not joined has no data, so it starts empty, as after `bank
             // add`.
             let roster = topology.roster().with_clusters(listed);
             let idle = roster.shards().skip(banks.len()).flat_map(|shard| roster.servers_of(shard));
             format_founders(to, cluster_id, topology, idle)?;
-            let marks = marks(banks);
-            for ((shard, bank), (journal, events)) in with_shards(banks).zip(journals.into_iter().zip(events))
-            {
-                // G10: a child without its cut may have copied events that its parent has lost, so
-                // its journal is dropped.
-                let mut journal =
-                    if bank.ledger().has_buckets() { journal } else { VerifiedJournal::empty() };
-                // W4: the founding digest distinguishes these directories from those of the old
-                // bank.
-                let memory = marks.clone().with_founding(bank.digest());
-                let servers = || topology.roster().servers_of(shard);
-                for server in servers() {
-                    // W3: if the server was readmitted with a new disk, only that disk's
-                    // incarnation is valid.
-                    let known = bank.members().get(&server);
-                    let incarnation = known.map_or_else(rand::random, |known| known.incarnation.0);
-                    let identity = DirectoryIdentity {
-                        cluster_id,
-                        topology,
-                        server,
-                        incarnation,
-                        origin: Origin::Founder,
-                    };
-                    write_server(&server_dir(to, server), identity, bank, &memory)?;
-                }
-                journal
-                    .write_to(&servers().map(|server| server_dir(to, server)).collect::<Vec<_>>(), &events)?;
-                for server in servers() {
-                    let expected = ExpectedIdentity { cluster_id: Some(cluster_id), topology, server };
-                    verify_server(&server_dir(to, server), expected, bank)?;
-                }
-            }
+            self.write_directories(to)?;
             Ok(format!("{}cluster id {cluster_id:032x}\n{instructions}", describe_time(banks)))
         })
+    }
+
+    /// Writes the data directories of the servers that have a state, and reads them back.
+    pub(super) fn write_directories(self, to: &Path) -> Result<(), CommandError> {
+        let NewBank { cluster_id, topology, banks, journals, events, .. } = self;
+        let marks = marks(banks);
+        for ((shard, bank), (journal, events)) in with_shards(banks).zip(journals.into_iter().zip(events)) {
+            // G10: a child without its cut may have copied events that its parent has lost, so
+            // its journal is dropped.
+            let mut journal = if bank.ledger().has_buckets() { journal } else { VerifiedJournal::empty() };
+            // W4: the founding digest distinguishes these directories from those of the old
+            // bank.
+            let memory = marks.clone().with_founding(bank.digest());
+            let servers = || topology.roster().servers_of(shard);
+            for server in servers() {
+                // W3: if the server was readmitted with a new disk, only that disk's
+                // incarnation is valid.
+                let known = bank.members().get(&server);
+                let incarnation = known.map_or_else(rand::random, |known| known.incarnation.0);
+                let identity =
+                    DirectoryIdentity { cluster_id, topology, server, incarnation, origin: Origin::Founder };
+                write_server(&server_dir(to, server), identity, bank, &memory)?;
+            }
+            journal.write_to(&servers().map(|server| server_dir(to, server)).collect::<Vec<_>>(), &events)?;
+            for server in servers() {
+                let expected = ExpectedIdentity { cluster_id: Some(cluster_id), topology, server };
+                verify_server(&server_dir(to, server), expected, bank)?;
+            }
+        }
+        Ok(())
     }
 }
 
 /// Returns the witness marks of the shards, which every new directory gets (W4). After a recovery,
 /// a cluster may no longer be part of the bank. It gets no mark, because it can be founded again
 /// (G2).
-fn marks(banks: &[Bank]) -> Memory {
+pub(crate) fn marks(banks: &[Bank]) -> Memory {
     let counted = banks.iter().map(|bank| bank.ledger().joined_clusters()).max().unwrap_or(0);
     with_shards(banks).take(counted.into()).fold(Memory::default(), |memory, (shard, bank)| {
         memory.with_restored(shard, bank.applied(), bank.digest())
@@ -218,23 +254,24 @@ fn write_server(
     bank: &Bank,
     memory: &Memory,
 ) -> Result<(), CommandError> {
-    let DirectoryIdentity { topology, server, .. } = identity;
     let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
-    let mut wal =
-        Wal::format(disk, identity, limits::SEGMENT_BYTES).map_err(|e| error_in_directory(dir, e))?;
-    let image = bank.image(limits::PIECE_BYTES);
-    let info = image.info();
-    let checked = VerifiedImage::new(image, &topology, topology.roster().shard_of(server));
-    wal.begin_snapshot(Box::new(checked), true).map_err(|e| error_in_directory(dir, e))?;
-    while wal.has_work() {
-        wal.prepare_ahead().map_err(|e| error_in_directory(dir, e))?;
-    }
-    if wal.snapshot() != Some(info)
-        || !wal.store_memory(None, &memory.encode()).map_err(|e| error_in_directory(dir, e))?
-    {
+    let wal = Wal::format(disk, identity, limits::SEGMENT_BYTES).map_err(|e| error_in_directory(dir, e))?;
+    if !store_state(wal, bank.image(limits::PIECE_BYTES), memory).map_err(|e| error_in_directory(dir, e))? {
         return Err(error_in_directory(dir, "no space is left for the state; free some and begin again"));
     }
     Ok(())
+}
+
+/// Gives a new log its first snapshot and its witness marks. Returns `false` if the disk is full.
+pub(crate) fn store_state<D: Disk>(mut wal: Wal<D>, image: StateImage, memory: &Memory) -> io::Result<bool> {
+    let topology = wal.identity().topology;
+    let info = image.info();
+    let checked = VerifiedImage::new(image, &topology, topology.roster().shard_of(wal.identity().server));
+    wal.begin_snapshot(Box::new(checked), true)?;
+    while wal.has_work() {
+        wal.prepare_ahead()?;
+    }
+    Ok(wal.snapshot() == Some(info) && wal.store_memory(None, &memory.encode())?)
 }
 
 /// Loads the state from a directory as its server would at startup, and returns the state's digest.

@@ -6,8 +6,9 @@ use std::{fs, io};
 use serde::Deserialize;
 use toml::Spanned;
 
+use super::config_tables::with_moved;
 use super::resize::resize;
-use crate::base::config::{Locks, Topology};
+use crate::base::config::{AccountMap, Locks, Topology};
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::client::config_file;
 use crate::net::security::certificate::AUTHORITY;
@@ -76,6 +77,7 @@ impl OldSettings {
         cluster_id: u128,
         topology: Topology,
         clusters: u16,
+        map: &AccountMap,
     ) -> Result<String, CommandError> {
         let path = dir.join(configuration::DEFAULT);
         let shown = to.join(configuration::DEFAULT);
@@ -86,6 +88,7 @@ impl OldSettings {
             Some(old) => self.rewrite(old, cluster_id, may_keep_path).or_failure("the old configuration")?,
             None => (default_configuration(cluster_id, topology, clusters)?, false),
         };
+        let text = with_moved(&text, map);
         let is_secured =
             config_file::check(&shown, &text).map_err(CommandError::failure)?.context.security().is_some();
         fs::write(&path, text).or_failure(cannot_be("written", &path))?;
@@ -102,6 +105,10 @@ impl OldSettings {
                  the old one instead, enter this id there.\n"
             ),
         };
+        if !map.moved().all().is_empty() {
+            message +=
+                "Servers and clients are refused without its table [moved], which needs release 0.6.0.\n";
+        }
         if is_secured && !keeps_path {
             self.write_certificates(&dir.join(CERTIFICATES), &path)?;
             message += &self.describe_certificates(&to.join(CERTIFICATES), &bank);
@@ -119,6 +126,28 @@ impl OldSettings {
              each server with its new directory,\nthis configuration and its own certificate. On one machine, type:\n  \
              bank up {bank}\n  bank audit {bank}"
         ))
+    }
+
+    /// Writes the configuration, if there is one, for a bank that takes the directory of the old
+    /// one, and so keeps its certificates.
+    pub(super) fn write_for_same_place(
+        &self,
+        dir: &Path,
+        cluster_id: u128,
+        map: &AccountMap,
+    ) -> Result<(), CommandError> {
+        let Some(mut text) = self.configuration.clone() else { return Ok(()) };
+        let old: ReplacedValues = toml::from_str(&text).or_failure("the old configuration")?;
+        text.replace_range(old.cluster_id.span(), &format!("\"{cluster_id:032x}\""));
+        let path = dir.join(configuration::DEFAULT);
+        fs::write(&path, with_moved(&text, map)).or_failure(cannot_be("written", &path))
+    }
+
+    /// The number of keys of numbered accounts that a shard may remember.
+    pub(super) fn key_limit(&self) -> usize {
+        let check = |text| config_file::check(Path::new(configuration::DEFAULT), text).ok();
+        let config = self.configuration.as_deref().and_then(check);
+        config.map(|config| config.settings.keep).unwrap_or_default().keys as usize
     }
 
     /// Returns the old configuration, rewritten for the cluster size of `topology`. Returns `None`

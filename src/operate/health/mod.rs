@@ -2,7 +2,7 @@
 
 pub(crate) mod poll;
 
-use crate::base::config::{Roster, Topology};
+use crate::base::config::{AccountMap, Roster, Topology};
 use crate::base::print::layout::{self, Grid, GridCell, NONE, Tone, joined};
 use crate::base::types::NodeId;
 use crate::net::admin::findings::{Finding, Severity};
@@ -83,14 +83,18 @@ impl BankHealth {
     }
 
     /// Returns a table with one row for each cluster.
-    pub(crate) fn table(&self) -> String {
+    pub(crate) fn table(&self, map: &AccountMap) -> String {
         let mut table =
             Grid::new(["cluster", "shard", "accounts", "leader", "lag", "in doubt", "down"]).right([4, 5]);
         for cluster in &self.clusters {
-            let accounts = self.topology.placement().first_accounts(cluster.shard);
+            let accounts = map.ranges().first_accounts(cluster.shard);
             let later = match cluster.later_accounts {
                 0 => String::new(),
                 later => format!(", and {later} later ones"),
+            };
+            let moved = match map.arrived_and_left(cluster.shard) {
+                (0, 0) => String::new(),
+                (arrived, left) => format!(" +{arrived} -{left}"),
             };
             let leader = match cluster.leader {
                 Some(leader) => GridCell::new(leader, Tone::Leader),
@@ -101,7 +105,7 @@ impl BankHealth {
                 cluster.shard.into(),
                 match accounts.is_empty() {
                     true => NONE.into(),
-                    false => format!("{} to {}{later}", accounts.start(), accounts.end()).into(),
+                    false => format!("{} to {}{later}{moved}", accounts.start(), accounts.end()).into(),
                 },
                 leader,
                 cluster.lag.into(),
@@ -109,7 +113,8 @@ impl BankHealth {
                 GridCell::new(joined(cluster.absent()), Tone::Down),
             ]);
         }
-        table.to_string()
+        let legend = "\n+ and - count the accounts that have moved in and out.";
+        table.to_string() + if map.moved().all().is_empty() { "" } else { legend }
     }
 
     /// Returns a table of each cluster's share of the account names and the size of its journal, if
@@ -205,7 +210,11 @@ mod tests {
         let health = health(|_| {}, &[]);
         assert!(health.is_well() && health.outages().is_empty());
         assert_eq!(verdict(&health), "All 3 clusters work, and all of their servers are up");
-        assert!(health.table().contains("1001 to 2000"), "{}", health.table());
+        assert!(
+            health.table(&Topology::default().unmoved()).contains("1001 to 2000"),
+            "{}",
+            health.table(&Topology::default().unmoved())
+        );
     }
 
     #[test]
@@ -307,7 +316,12 @@ mod tests {
             },
             &[1],
         );
-        let line = behind.table().lines().find(|line| line.contains("C1")).expect("a row").to_string();
+        let line = behind
+            .table(&Topology::default().unmoved())
+            .lines()
+            .find(|line| line.contains("C1"))
+            .expect("a row")
+            .to_string();
         assert!(line.contains("9 ┆") && line.contains("7 ┆"), "{line}");
     }
 

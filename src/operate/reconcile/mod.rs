@@ -92,13 +92,8 @@ impl Reconciliation {
         let (banks, are_complete): (Vec<_>, _) =
             survivors.into_iter().map(|shard| (shard.bank, shard.is_complete)).unzip();
         let named = named::NamedEvidence::new(topology.placement().founding_map(), &banks);
-        Reconciliation {
-            topology,
-            banks,
-            are_complete,
-            named,
-            numbered: numbered::NumberedEvidence::new(topology.placement()),
-        }
+        let numbered = numbered::NumberedEvidence::new(banks[0].account_map().clone());
+        Reconciliation { topology, banks, are_complete, named, numbered }
     }
 
     /// Adds consecutive events of a shard's journal, and returns the shard's time after them. One

@@ -14,7 +14,7 @@ use crate::bank::command::{self, Command, Intent, hash_contents};
 use crate::bank::numbered::commit_list::WithFingerprint;
 use crate::bank::numbered::keys::hash_key;
 use crate::bank::{Bank, Fingerprint, StoppedShards, TxnLock, TxnStatus};
-use crate::base::config::{Placement, Topology};
+use crate::base::config::{AccountMap, Topology};
 use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 
 /// Identifies a transaction. The id alone is not enough: a client may have given one id to several
@@ -79,7 +79,7 @@ struct LoggedPrepare {
 
 /// The transactions that some shard has not applied, with the transfers that each shard knows.
 pub(super) struct NumberedEvidence {
-    placement: Placement,
+    account_map: AccountMap,
     transactions: BTreeMap<FingerprintedId, TransfersByShard>,
     prepares: BTreeMap<FingerprintedId, Vec<LoggedPrepare>>,
     /// Whether any log has a committed transaction.
@@ -100,9 +100,9 @@ pub(super) struct NumberedChanges {
 }
 
 impl NumberedEvidence {
-    pub(super) fn new(placement: Placement) -> NumberedEvidence {
+    pub(super) fn new(account_map: AccountMap) -> NumberedEvidence {
         NumberedEvidence {
-            placement,
+            account_map,
             transactions: BTreeMap::new(),
             prepares: BTreeMap::new(),
             has_commits: false,
@@ -157,7 +157,7 @@ impl NumberedEvidence {
             None => transfers
                 .iter()
                 .flat_map(|one| [one.from, one.to])
-                .filter_map(|account| self.placement.home_of(account))
+                .filter_map(|account| self.account_map.home_of(account))
                 .collect(),
         }
     }
@@ -192,13 +192,13 @@ impl NumberedEvidence {
         let mut changes = NumberedChanges::default();
         for (txn, mut known) in std::mem::take(&mut self.transactions) {
             let sides = self.follow_locks(banks, txn, &mut known);
-            let side_of = |account| self.placement.home_of(account).map(|home| sides[&home]);
+            let side_of = |account| self.account_map.home_of(account).map(|home| sides[&home]);
             // Both shards of a transfer may list it, so take it only once, preferably from the
             // payer's shard.
             let listed =
                 known.iter().flat_map(|(shard, transfers)| transfers.iter().map(move |one| (*shard, *one)));
             let is_first = |(shard, one): &(ShardId, Transfer)| {
-                self.placement
+                self.account_map
                     .home_of(one.from)
                     .is_some_and(|payer| payer == *shard || !known.contains_key(&payer))
             };

@@ -34,7 +34,7 @@ impl Log {
     }
 
     fn prepare(&mut self, transfer: Transfer) {
-        let home = |account| TOPOLOGY.placement().home_of(account).expect("an account");
+        let home = |account| TOPOLOGY.unmoved().home_of(account).expect("an account");
         let shards = [transfer.from, transfer.to].map(home);
         self.apply(|out| with_client_id::put_prepare(out, shared_id(), shards, &[transfer]));
         assert_eq!(self.bank.locks().len(), 1);

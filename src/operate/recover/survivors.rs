@@ -34,7 +34,7 @@ impl Survivors {
         let mut all = Survivors::default();
         while let Some(shard_remains) = remains.get_mut(all.states.len()) {
             let shard = shard_remains.shard();
-            let (mut state, logged) = shard_remains.state(identity)?;
+            let (mut state, logged) = shard_remains.state()?;
             let ledger = state.bank.ledger();
             all.copies.extend(ledger.copy_status().map(|copy| (shard, copy.parent.shard, ledger.head())));
             let journal = match find(shard, &state.bank, logged.clone()) {

@@ -128,7 +128,7 @@ fn check_majorities(topology: &Topology, excluded: &BTreeMap<NodeId, String>) ->
 
 /// The folder for directories that are no longer in use. Commands that read the logs of all servers
 /// skip it.
-const OLD: &str = "old";
+pub(super) const OLD: &str = "old";
 
 /// Moves a server's directory away if it holds a log. Returns the new path.
 pub(super) fn set_aside(data: &Path, server: NodeId) -> Result<Option<PathBuf>, CommandError> {

@@ -46,10 +46,13 @@ use crate::wal::{
 };
 
 mod directories;
+mod exchange;
 mod port;
 mod processes;
 
 use directories::{BankLogs, OpenedWal, open_logs, set_aside};
+use exchange::Exchange;
+pub(crate) use exchange::{refuse_interrupted, undo_interrupted};
 pub use port::Port;
 pub(crate) use processes::Processes;
 
@@ -60,6 +63,9 @@ const ADMIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The result of changing a server's state. It holds the new path of the server's old directory, if
 /// [`ServerChange::Rejoin`] has moved one aside.
 pub type ChangeResult = Result<Option<PathBuf>, CommandError>;
+
+/// Reads the stopped bank in one directory, and writes a new bank to the other.
+pub type BankWriter<'a> = dyn Fn(&Path, &Path) -> Result<(), CommandError> + 'a;
 
 /// The servers of a bank as a runner sees them: threads of this process, or processes elsewhere.
 pub trait Fleet {
@@ -86,6 +92,12 @@ pub trait Fleet {
     /// Whether the server was left out because it cannot start from its directory.
     fn is_excluded(&self, _server: NodeId) -> bool {
         false
+    }
+
+    /// Stops all servers, and starts all of them on the bank that `write` makes, or on the old one
+    /// if that fails. Returns the directory that keeps the old bank.
+    fn replace_bank(&mut self, _write: &BankWriter<'_>) -> Result<PathBuf, CommandError> {
+        Err(CommandError::failure(super::reshard::NEEDS_THREADS))
     }
 
     /// Pauses or resumes the recovery of transactions in doubt (T4). Servers in other processes
@@ -231,6 +243,13 @@ struct LocalServer {
     running: Option<ServerThread>,
 }
 
+/// A server that listens and has its state, but does not run yet.
+struct RestoredServer {
+    server: NodeId,
+    setup: Setup<FileDisk>,
+    control: Sender<Control>,
+}
+
 struct ServerThread {
     state: StateReader<FileDisk>,
     control: Sender<Control>,
@@ -301,26 +320,20 @@ impl ThreadFleet {
         let connections =
             affordable_connections(settings.connections, topology.roster().server_count(), &topology);
         let settings = Settings { connections, ..settings };
-        let BankLogs { cluster_id, logs, excluded } = open_logs(topology, data.path())?;
-        for (server, why) in &excluded {
-            log::error!("{why}");
-            log::error!(
-                "{server} is left out; `restart {server} --rejoin` at the prompt starts it on an empty directory"
-            );
-        }
-        let mut listeners = BTreeMap::new();
+        let logs = open_logs(topology, data.path())?;
         let mut servers = BTreeMap::new();
         for server in topology.roster().servers() {
             let port = Port::reserve(0).or_usage(format_args!("{server}: no port on this machine"))?;
-            let (listener, _) = listen(port.address()).or_usage(server)?;
+
             let status = Arc::new(Mutex::new(Status::new(server)));
-            listeners.insert(server, listener);
+
             servers.insert(server, LocalServer { port, state: ServerState::Crashed, status, running: None });
         }
         let addresses =
             servers.iter().map(|(id, s)| (*id, Endpoints::from(Address::from(s.port.address())))).collect();
-        let context = Context { cluster_id, topology, timeouts: settings.timeouts, addresses };
-        let excluded = excluded.into_keys().collect();
+        let context =
+            Context { cluster_id: logs.cluster_id, topology, timeouts: settings.timeouts, addresses };
+
         let clock = Clock::start();
         let recorder = Recorder::default();
         let mut fleet = ThreadFleet {
@@ -328,20 +341,60 @@ impl ThreadFleet {
             settings,
             data,
             servers,
-            excluded,
+            excluded: BTreeSet::new(),
             clock,
             recorder,
             console: None,
             is_recovery_paused: false,
         };
-        for (server, log) in logs {
-            let listener = listeners.remove(&server).expect("every server has one");
-            fleet.spawn(server, listener, log)?;
-        }
+        fleet.start_all(logs)?;
         Ok(fleet)
     }
 
-    fn spawn(&mut self, server: NodeId, listener: TcpListener, log: OpenedWal) -> Result<(), CommandError> {
+    fn start_all(&mut self, BankLogs { cluster_id, logs, excluded }: BankLogs) -> Result<(), CommandError> {
+        for (server, why) in &excluded {
+            log::error!("{why}");
+            log::error!(
+                "{server} is left out; `restart {server} --rejoin` at the prompt starts it on an empty directory"
+            );
+        }
+        self.excluded = excluded.into_keys().collect();
+        let mut restored = Vec::new();
+        for (server, log) in logs {
+            restored.push(self.restore(server, log)?);
+        }
+        // B6: there is no configuration, so the states supply the table. A new disk has none.
+        let tables =
+            restored.iter().map(|one| one.setup.state.lock().shard.bank().account_map().moved().clone());
+        self.context.set_moved_accounts(&tables.max_by_key(|moved| moved.all().len()).unwrap_or_default());
+        self.context.cluster_id = cluster_id;
+        for mut one in restored {
+            one.setup.context = self.context.clone();
+            self.spawn(one)?;
+        }
+        Ok(())
+    }
+
+    fn stop_all(&mut self) {
+        for server in self.servers.values_mut() {
+            server.state = ServerState::Crashed;
+            if let Some(running) = server.running.take() {
+                running.stop(Control::Finish);
+            }
+        }
+    }
+
+    /// Has `write` make a new bank of the stopped one, and exchanges the two.
+    fn exchange(&self, write: &BankWriter<'_>) -> Result<PathBuf, CommandError> {
+        let data = self.data.path();
+        // The locks keep other processes from starting the old bank meanwhile.
+        let locks = self.servers.keys().map(|server| FileDisk::open(server_dir(data, *server)));
+        let _locks = locks.collect::<Result<Vec<_>, _>>().map_err(CommandError::failure)?;
+        Exchange::run(data, |to| write(data, to))
+    }
+
+    fn restore(&self, server: NodeId, log: OpenedWal) -> Result<RestoredServer, CommandError> {
+        let (listener, _) = listen(self.servers[&server].port.address()).or_usage(server)?;
         let (control, commands) = unbounded();
         control.send(Control::PauseRecovery(self.is_recovery_paused)).expect("the receiver is here");
         let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
@@ -352,9 +405,16 @@ impl ThreadFleet {
         // machine, whose users could move money anyway.
         let admin = true;
         let reach = witness_reach(&self.context.topology);
-        let resources =
-            LoopResources { poll, waker: waker.clone(), listeners, control: commands, status, admin, reach };
+        let resources = LoopResources { poll, waker, listeners, control: commands, status, admin, reach };
         let setup = prepare(server, self.context.clone(), self.settings, self.clock, log, resources)?;
+        Ok(RestoredServer { server, setup, control })
+    }
+
+    fn spawn(
+        &mut self,
+        RestoredServer { server, setup, control }: RestoredServer,
+    ) -> Result<(), CommandError> {
+        let waker = setup.waker.clone();
         // Usually the first server of each cluster leads. This assigns the first servers to
         // different cores.
         let topology = &self.context.topology;
@@ -380,8 +440,7 @@ impl ThreadFleet {
     fn start_again(&mut self, server: NodeId, blank: IfUnformatted) -> Result<(), CommandError> {
         let dir = server_dir(self.data.path(), server);
         let log = open_log(&dir, server, self.context.topology, Some(self.context.cluster_id), blank)?;
-        let (listener, _) = listen(self.servers[&server].port.address()).or_usage(server)?;
-        self.spawn(server, listener, log)
+        self.spawn(self.restore(server, log)?)
     }
 
     /// Sends `command` to a running server, and records that the server is in `state` afterwards.
@@ -534,6 +593,18 @@ impl Fleet for ThreadFleet {
         Ok(None)
     }
 
+    fn replace_bank(&mut self, write: &BankWriter<'_>) -> Result<PathBuf, CommandError> {
+        let console_port = self.console_port();
+        self.console = None;
+        self.stop_all();
+        let earlier = self.exchange(write).map_err(|e| e.about("no account has moved"));
+        self.start_all(open_logs(self.context.topology, self.data.path())?)?;
+        if let Some(Err(e)) = console_port.map(|port| self.console(port)) {
+            log::warn!("the console has ended with its bank: {e}");
+        }
+        earlier
+    }
+
     fn pause_recovery(&mut self, is_paused: bool) {
         self.is_recovery_paused = is_paused;
         for running in self.servers.values().filter_map(|server| server.running.as_ref()) {
@@ -564,9 +635,7 @@ impl Fleet for ThreadFleet {
 
 impl Drop for ThreadFleet {
     fn drop(&mut self) {
-        for running in self.servers.values_mut().filter_map(|server| server.running.take()) {
-            running.stop(Control::Finish);
-        }
+        self.stop_all();
     }
 }
 

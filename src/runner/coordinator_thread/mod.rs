@@ -128,8 +128,11 @@ impl CoordinatorThread {
         let timeouts = context.timeouts;
         let thread = ClientThread::spawn("coordinator", context, move |poller, conns, commands| {
             let now = poller.now();
-            let coordinator =
-                adapt(Coordinator::new(topology, timeouts, now).with_roster(conns.context.roster(), now));
+            let coordinator = adapt(
+                Coordinator::new(topology, timeouts, now)
+                    .with_roster(conns.context.roster(), now)
+                    .with_account_map(conns.context.account_map()),
+            );
             CoordinatorLoop::new(CoordinatorIo { conns, coordinator }, commands, reports, tap).run(poller);
         })?;
         Ok(CoordinatorThread { thread, updates })
@@ -137,6 +140,11 @@ impl CoordinatorThread {
 
     pub fn send(&self, command: CoordinatorCommand) {
         self.thread.send(command);
+    }
+
+    /// Ends the thread, and closes its connections.
+    pub(super) fn stop(&mut self) {
+        self.thread.stop();
     }
 }
 

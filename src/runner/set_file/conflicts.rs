@@ -81,7 +81,7 @@ impl SetFile {
     }
 
     fn crosses_shards(&self, row: &SetRow, topology: &Topology) -> bool {
-        let homes = self.accounts(row).into_iter().map(|account| topology.placement().first_home_of(account));
+        let homes = self.accounts(row).into_iter().map(|account| topology.unmoved().first_home_of(account));
         homes.collect::<BTreeSet<_>>().len() > 1
     }
 }

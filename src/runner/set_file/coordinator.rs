@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use super::cell::excerpt;
 use super::{RowMistake, SetCommand, SetFile, SetRow, accounts_of, invalid};
-use crate::base::config::Topology;
-use crate::base::types::{ShardId, Transfer};
+use crate::base::config::AccountMap;
+use crate::base::types::{AccountId, ShardId, Transfer};
 
 const ACCEPTED: &str =
     "CF or CF1 before transfers across shards that have no key, such as \"CF (1, 3000, 8)\"";
@@ -48,13 +48,15 @@ pub(crate) fn misplaced(text: &str) -> RowMistake {
 }
 
 /// Refuses transfers that stay within one shard. Unknown accounts are accepted, as in other rows.
-pub(crate) fn check_crosses_shards(transfers: &[Transfer], topology: &Topology) -> Result<(), RowMistake> {
-    let shards: Option<BTreeSet<ShardId>> =
-        accounts_of(transfers).map(|a| topology.placement().first_home_of(a)).collect();
+pub(crate) fn check_crosses_shards(transfers: &[Transfer], map: &AccountMap) -> Result<(), RowMistake> {
+    let shards: Option<BTreeSet<ShardId>> = accounts_of(transfers).map(|a| map.first_home_of(a)).collect();
     let Some(&[shard]) = shards.map(Vec::from_iter).as_deref() else { return Ok(()) };
-    let remedy = match topology.clusters {
-        1 => "a bank of several clusters".to_string(),
-        _ => format!("accounts of different shards, such as 1 and {}", topology.accounts),
+    let accounts = *map.ranges().first_accounts(ShardId(map.ranges().shards())).end();
+    let mut candidates = (1..=accounts).rev().take(map.moved().all().len() + 1);
+    let remedy = match candidates.find(|other| map.home_of(AccountId(*other)) != map.home_of(AccountId(1))) {
+        None if map.ranges().shards() == 1 => "a bank of several clusters".to_string(),
+        None => "accounts of different shards".to_string(),
+        Some(other) => format!("accounts of different shards, such as 1 and {other}"),
     };
     let why = "so there is no two-phase commit in which the coordinator could die";
     let what = format!("all accounts after CF are in shard {shard}, {why}");

@@ -22,7 +22,7 @@ pub(super) fn resolve(
     for at in 0..set.rows.len() {
         let line = set.rows[at].line;
         if lines.contains(&line) {
-            let cluster = cluster_of(set, at, |account| topology.placement().first_home_of(account));
+            let cluster = cluster_of(set, at, |account| topology.unmoved().first_home_of(account));
             set.rows[at].command = SetCommand::Fail(expected_leader(set, cluster, &up, topology));
             found.insert(line, cluster);
         }

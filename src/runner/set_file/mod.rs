@@ -206,7 +206,7 @@ impl SetFile {
     /// transfers.
     pub fn transfer_accounts(&self, set: &Set, topology: &Topology) -> BTreeSet<AccountId> {
         let mut accounts = self.all_transfer_accounts(set);
-        accounts.retain(|account| topology.placement().first_home_of(*account).is_some());
+        accounts.retain(|account| topology.unmoved().first_home_of(*account).is_some());
         accounts
     }
 
@@ -214,7 +214,7 @@ impl SetFile {
     /// servers up.
     pub fn clusters_never_live(&self, topology: &Topology) -> BTreeSet<ShardId> {
         let homes =
-            self.all_accounts().into_iter().filter_map(|account| topology.placement().first_home_of(account));
+            self.all_accounts().into_iter().filter_map(|account| topology.unmoved().first_home_of(account));
         let mut needed: BTreeSet<ShardId> = homes.collect();
         for set in &self.sets {
             let recovered = set.rows.iter().filter_map(|row| match row.command {
@@ -255,6 +255,6 @@ impl SetFile {
     /// unique. They deserve a warning at the start, because the file was usually written for a
     /// larger bank.
     pub fn unknown_accounts(&self, topology: &Topology) -> Vec<AccountId> {
-        self.all_accounts().into_iter().filter(|a| topology.placement().first_home_of(*a).is_none()).collect()
+        self.all_accounts().into_iter().filter(|a| topology.unmoved().first_home_of(*a).is_none()).collect()
     }
 }

@@ -173,7 +173,7 @@ impl SetFileModel {
 
     /// The shard of an account, or `None` if the bank has no such account.
     pub(super) fn home_of(&self, account: AccountId) -> Option<ShardId> {
-        self.topology.placement().first_home_of(account)
+        self.topology.unmoved().first_home_of(account)
     }
 
     /// Whether all shards of `accounts` have a majority.

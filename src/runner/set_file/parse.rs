@@ -357,7 +357,10 @@ impl SetsBuilder {
                 self.transfers(transfers)
             }
             ParsedCell::CoordinatorFails(point, transfers) => {
-                coordinator::check_crosses_shards(&transfers, &self.topology)?;
+                // After a reshard, only the run knows the shards.
+                if !self.file.notes.values().any(|notes| notes.contains(&ReportNote::Reshard)) {
+                    coordinator::check_crosses_shards(&transfers, &self.topology.unmoved())?;
+                }
                 self.file.coordinator_failures.insert(self.last_line, point);
                 self.transfers(transfers)
             }

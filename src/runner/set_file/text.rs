@@ -56,7 +56,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// # Errors
 ///
 /// The file is not text. The message says what it is.
-pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, RowMistake> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, RowMistake> {
     if let Some(mistake) = other_format_error(bytes) {
         return Err(mistake);
     }

@@ -3,17 +3,20 @@
 // A `place` is a participant: a server (a positive number), a coordinator (a negative one), or CLIENT. A `part` is one
 // step of a row. An `act` is one action of one shard, such as a prepare. An `item` is a group of parts on one line.
 
-/** Extends the page’s description of the bank with lookups for shards and servers. */
-function bank(about) {
+/** Extends the page’s description of the bank with lookups for shards and servers. `moved` lists the accounts outside their ranges. */
+function bank(about, moved = []) {
   const per = about.servers;
   const founding = about.ranges.at(-1)[1];
-  const shardOf = (account) => account > founding
+  const byRange = (account) => account > founding
     // A bank that grows gives its new accounts to the shards round-robin, in blocks.
     ? (Math.floor((account - founding - 1) / about.block) % about.ranges.length) + 1
     : about.ranges.findIndex(([first, last]) => first <= account && account <= last) + 1;
+  const homes = new Map(moved);
+  const shardOf = (account) => homes.get(account) ?? byRange(account);
   return {
     ...about,
     founding,
+    homes,
     shardOf,
     /** The shards that take part in a row. */
     partiesOf: (row) => [...new Set(accountsOf(row).map(shardOf))],

@@ -88,7 +88,7 @@ fn described(topology: &Topology, op: &Op) -> Option<Value> {
     }
     let accounts = op.numbered_accounts();
     let homes: Option<BTreeSet<ShardId>> =
-        accounts.map(|account| topology.placement().home_of(account)).collect();
+        accounts.map(|account| topology.unmoved().home_of(account)).collect();
     if let Some(homes) = homes {
         let scope = if homes.len() == 1 { Scope::IntraShard } else { Scope::CrossShard };
         row["scope"] = json!(scope.name());

@@ -2,6 +2,10 @@
 
 const DATA = JSON.parse(document.getElementById("data").textContent);
 const ABOUT = bank(DATA.about);
+for (const set of DATA.sets) {
+  set.about = bank(DATA.about, set.moved);
+  for (const row of set.rows) row.parties = set.about.partiesOf(row);
+}
 /** The number of rows that the list shows at first, and that each click on “Show more” adds. */
 const SHOWN = 1000;
 const ZOOM = [0, 0.5, 1, 2, 4, 8, 16];
@@ -75,8 +79,8 @@ function commentNode(comment) {
 
 const setTitle = (set) => (ABOUT.simulated ? set.name : set.name === "0" ? "Typed at the prompt" : `Set ${set.name}`);
 
-const isAcross = (row) => row.scope && ABOUT.partiesOf(row).length > 1;
-const shardsText = (row) => (ABOUT.partiesOf(row).length === 2 ? "two shards" : `${ABOUT.partiesOf(row).length} shards`);
+const isAcross = (row) => row.scope && row.parties.length > 1;
+const shardsText = (row) => (row.parties.length === 2 ? "two shards" : `${row.parties.length} shards`);
 
 function rowNode({ row, key, event }) {
   const outcome = outcomeOf(row);
@@ -102,7 +106,7 @@ function open(target, focus = false) {
   for (const node of document.querySelectorAll(".row")) node.setAttribute("aria-selected", String(node.dataset.key === key));
   document.querySelector(`.row[data-key="${key}"]`)?.scrollIntoView({ block: "nearest" });
   document.body.dataset.view = "story";
-  tx = transaction(ABOUT, entry.set, entry.r);
+  tx = transaction(entry.set.about, entry.set, entry.r);
   tx.blockers = blockersOf(tx);
   $("story").replaceChildren(...storyNodes(entry));
   choose(chosen);
@@ -156,7 +160,7 @@ function summary() {
   const links = tx.blockers.map(({ row, index }) => element("p", {}, element("a", { href: `#${DATA.sets.indexOf(tx.set) + 1}.${index + 1}` }, `Row ${row.n}: ${headingOf(row)}`)));
   cards.push(card(verbs[row.outcome] ?? "What happened", [bullets(whyText(tx)), ...links]), lecture());
   if (tx.isCross && tx.shards.length && row.reason !== "unknown-account") {
-    const parties = ABOUT.partiesOf(row);
+    const parties = row.parties;
     const keeps = parties.map((shard) => {
       const [accounts, servers] = [accountsIn(tx, shard), ABOUT.serversOf(shard).map(tx.name)];
       return `${upper(named(accounts))} ${verb(accounts, "belongs", "belong")} to shard ${tx.shardName(shard)}, which cluster C${shard} keeps on ${list(servers)}.`;
@@ -248,8 +252,8 @@ function laneHeads() {
     if (lane.shard && groups.at(-1)?.shard === lane.shard) groups.at(-1).span++;
     else groups.push({ shard: lane.shard, span: 1 });
   }
-  const isLater = (shard) => tx.row.reason !== "unknown-account" && accountsIn(tx, shard).some((account) => account > ABOUT.founding);
-  const range = (shard) => `${ABOUT.ranges[shard - 1]?.join("–") ?? "with names"}${isLater(shard) ? ", …" : ""}`;
+  const hasOthers = (shard) => tx.row.reason !== "unknown-account" && accountsIn(tx, shard).some((account) => account > ABOUT.founding || tx.about.homes.has(account));
+  const range = (shard) => `${ABOUT.ranges[shard - 1]?.join("–") ?? "with names"}${hasOthers(shard) ? ", …" : ""}`;
   const shardHead = (shard) => element("span", {},
     element("b", {}, element("span", { class: "word" }, "Shard "), tx.shardName(shard)), ` on ${ABOUT.servers > 1 ? "cluster " : ""}C${shard}`,
     element("small", {}, `accounts ${range(shard)}`));

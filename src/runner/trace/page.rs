@@ -14,7 +14,7 @@ use super::replay::TxnEffect;
 use super::step::{Role, RowStep, TraceStep};
 use super::story::{self, Act, RowStory, RowSubject};
 use crate::bank::{KeyAnswer, TxnStatus};
-use crate::base::config::{Placement, Timeouts, Topology};
+use crate::base::config::{AccountMap, MovedAccounts, Placement, Timeouts, Topology};
 use crate::base::types::{NodeId, Time};
 
 const TEMPLATE: &str = include_str!("page.html");
@@ -39,6 +39,7 @@ pub struct TracedSet {
     pub comment: String,
     /// The servers that were down at the beginning.
     pub down: Vec<NodeId>,
+    pub moved: MovedAccounts,
     /// Each row as `bank run --json` prints it, with the subject that selects its steps.
     pub rows: Vec<(Value, RowSubject)>,
 }
@@ -47,13 +48,15 @@ pub struct TracedSet {
 pub fn data(about: &PageInfo, record: &TraceRecording, set: TracedSet) -> String {
     let start = record.events.first().map_or(Time::default(), |event| event.at);
     let subjects: Vec<RowSubject> = set.rows.iter().map(|(_, subject)| *subject).collect();
-    let story = story::build(&about.topology, record, &subjects, &set.down);
+    let map = AccountMap::new(&about.topology, set.moved);
+    let story = story::build(&about.topology, &map, record, &subjects, &set.down);
     let mut paths = Paths::default();
     let stories: Vec<Value> = story.rows.iter().map(|row| row_data(start, row, &mut paths)).collect();
     let rows: Vec<Value> = set.rows.into_iter().map(|(row, _)| row).collect();
     json!({
         "name": set.name,
         "comment": set.comment,
+        "moved": map.moved().all(),
         "cut": record.is_truncated,
         "rows": rows,
         "stories": stories,

@@ -12,7 +12,7 @@ use super::callers::callers;
 use super::recorder::{Actor, TraceEvent, TraceEventKind, TracePacket, TraceRecording};
 use super::replay::{self, Purpose, ReplayedTxn, TxnEffect};
 use super::step::{Role, RowStep, TraceStep, ballot_of};
-use crate::base::config::Topology;
+use crate::base::config::{AccountMap, Topology};
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Time, TxnId};
 use crate::coordinator::message::ShardRequest;
 use crate::coordinator::{Op, Outcome};
@@ -62,12 +62,14 @@ pub(crate) struct Story {
 /// down when the recording began.
 pub(crate) fn build(
     topology: &Topology,
+    map: &AccountMap,
     record: &TraceRecording,
     subjects: &[RowSubject],
     down: &[NodeId],
 ) -> Story {
     let mut builder = StoryBuilder {
         topology: *topology,
+        map: map.clone(),
         carriers: Vec::new(),
         slots: HashMap::new(),
         steps: Vec::new(),
@@ -111,6 +113,7 @@ struct Carrier {
 /// `steps`.
 struct StoryBuilder<'a> {
     topology: Topology,
+    map: AccountMap,
     carriers: Vec<Carrier>,
     slots: HashMap<(ShardId, Slot), usize>,
     steps: Vec<TraceStep>,
@@ -250,7 +253,7 @@ impl<'a> StoryBuilder<'a> {
         }
         let read = if let Op::Read(account, _) = op { Some(*account) } else { None };
         let accounts = op.numbered_accounts().chain(read);
-        operation.shards.extend(accounts.filter_map(|account| self.topology.placement().home_of(account)));
+        operation.shards.extend(accounts.filter_map(|account| self.map.home_of(account)));
     }
 
     /// Records an answer. The last answer wins, because an unknown outcome may become known.

@@ -78,7 +78,8 @@ fn recorded(world: &mut World, client: u32, ops: &[Op]) -> (TraceRecording, Stor
     let tags = run(world, client, ops);
     let record = recorder.end();
     let subjects: Vec<RowSubject> = tags.into_iter().map(|tag| RowSubject::Operation { tag }).collect();
-    let story = story::build(&world.options.topology, &record, &subjects, &[]);
+    let story =
+        story::build(&world.options.topology, &world.options.topology.unmoved(), &record, &subjects, &[]);
     (record, story)
 }
 
@@ -131,7 +132,7 @@ fn equal_probes_that_overtake_each_other_confuse_no_connections() {
     let recorder = record(&mut world);
     let subjects = [RowSubject::Operation { tag: run(&mut world, client, &[transfer(1, 2, 3)])[0] }];
     let mut record = recorder.end();
-    let plain = story::build(&TOPOLOGY, &record, &subjects, &[]);
+    let plain = story::build(&TOPOLOGY, &TOPOLOGY.unmoved(), &record, &subjects, &[]);
     assert_eq!(places(&plain, &plain.rows[0], Role::Answer).len(), 1);
 
     let answer = |event: &TraceEvent| match event.what {
@@ -148,7 +149,7 @@ fn equal_probes_that_overtake_each_other_confuse_no_connections() {
     let others_connection = Actor::Connection(ClientId(999));
     let probes = [sent(other), sent(Actor::Coordinator(client)), received(own), received(others_connection)];
     record.events.splice(..0, probes.map(|(actor, what)| TraceEvent { at: Time::default(), actor, what }));
-    let probed = story::build(&TOPOLOGY, &record, &subjects, &[]);
+    let probed = story::build(&TOPOLOGY, &TOPOLOGY.unmoved(), &record, &subjects, &[]);
     assert_eq!((probed.steps, probed.rows), (plain.steps, plain.rows));
 }
 
@@ -179,7 +180,13 @@ fn transactions_that_share_messages_share_the_steps_and_have_their_own_effects()
     let data = page::data(
         &about,
         &record,
-        page::TracedSet { name: "one".into(), comment: "</script>".into(), down: vec![], rows },
+        page::TracedSet {
+            name: "one".into(),
+            comment: "</script>".into(),
+            down: vec![],
+            moved: Default::default(),
+            rows,
+        },
     );
     let data: Value = serde_json::from_str(&data).expect("JSON");
     assert_eq!(data["paths"].as_array().map(Vec::len), Some(1), "the steps are there once");
@@ -216,7 +223,7 @@ fn balances_follow_reserved_money_until_its_time_is_over() {
     tags.extend(run(&mut world, client, &[transfer(1, 2, 1)]));
     let record = recorder.end();
     let subjects: Vec<RowSubject> = tags.into_iter().map(|tag| RowSubject::Operation { tag }).collect();
-    let story = story::build(&TOPOLOGY, &record, &subjects, &[]);
+    let story = story::build(&TOPOLOGY, &TOPOLOGY.unmoved(), &record, &subjects, &[]);
     // The change that the first shard made to account 1, for each row.
     let changes_by_row = story.rows.iter().map(|row| {
         let acts = row.acts.iter().filter(|act| act.shard == ShardId(1));
@@ -286,8 +293,13 @@ fn an_election_shows_phase_1_in_the_rows_that_waited_for_it() {
     let tags = run(&mut world, client, &[transfer(1, 2, 1), transfer(5, 6, 1)]);
     let record = recorder.end();
     let [waited, other] = [0, 1].map(|i| RowSubject::Operation { tag: tags[i] });
-    let story =
-        story::build(&TOPOLOGY, &record, &[RowSubject::Between(begun, world.now), waited, other], &[]);
+    let story = story::build(
+        &TOPOLOGY,
+        &TOPOLOGY.unmoved(),
+        &record,
+        &[RowSubject::Between(begun, world.now), waited, other],
+        &[],
+    );
     assert_eq!(story.outages.iter().map(|o| (o.server, o.until)).collect::<Vec<_>>(), [(old, None)]);
     assert_eq!(places(&story, &story.rows[0], Role::Down), [Actor::Server(old)]);
     let last = |row: &RowStory, role| {
@@ -314,7 +326,13 @@ fn an_abort_for_lack_of_a_quorum_shows_the_search_that_failed() {
     run(&mut world, client, &[Op::Read(AccountId(5), Detail::Balance)]);
     // The coordinator knows of the outage by now, and sends nothing for this transfer.
     let tags = run(&mut world, client, &[transfer(1, 5, 1)]);
-    let story = story::build(&TOPOLOGY, &recorder.end(), &[RowSubject::Operation { tag: tags[0] }], &[]);
+    let story = story::build(
+        &TOPOLOGY,
+        &TOPOLOGY.unmoved(),
+        &recorder.end(),
+        &[RowSubject::Operation { tag: tags[0] }],
+        &[],
+    );
     let row = &story.rows[0];
     assert_eq!(places(&story, row, Role::Request), []);
     assert_eq!(places(&story, row, Role::Probe), [Actor::Coordinator(client)]);
@@ -344,7 +362,7 @@ fn the_shards_finish_the_transfer_of_a_dead_coordinator_while_a_read_waits() {
     ));
     world.run_until(world.now + Duration::from_secs(5));
     let subjects: Vec<RowSubject> = tags.into_iter().map(|tag| RowSubject::Operation { tag }).collect();
-    let story = story::build(&TOPOLOGY, &recorder.end(), &subjects, &[]);
+    let story = story::build(&TOPOLOGY, &TOPOLOGY.unmoved(), &recorder.end(), &subjects, &[]);
     let counts = |role| story.rows.iter().map(|row| places(&story, row, role).len()).collect::<Vec<_>>();
     assert_eq!((counts(Role::Down), counts(Role::ReadWaits)), (vec![1, 0, 0], vec![0, 1, 0]));
     let row = &story.rows[0];
@@ -402,7 +420,7 @@ fn transactions_of_named_accounts_are_replayed_beside_the_rows() {
         entries.collect::<Vec<_>>(),
         [(1, Prepare), (1, Commit), (1, Execute), (2, Prepare), (2, Commit)]
     );
-    let story = story::build(&TOPOLOGY, &record, &[RowSubject::Operation { tag }], &[]);
+    let story = story::build(&TOPOLOGY, &TOPOLOGY.unmoved(), &record, &[RowSubject::Operation { tag }], &[]);
     let effect = story.rows[0].acts[0].effect.as_ref().expect("the slot was applied");
     assert_eq!(effect.changes.iter().map(|change| change.after).collect::<Vec<_>>(), [7, 13]);
 }

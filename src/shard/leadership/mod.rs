@@ -1,5 +1,10 @@
 //! Reacts to changes of leadership, and decides when a leader transfers its leadership to another
 //! server.
+//!
+//! A follower campaigns when its leader falls silent, or when a client finds no leader. A leader
+//! steps down when it loses its majority. It also hands over when it shuts down, runs out of disk
+//! space, is [too slow](slow_leader), or lacks journal files that a peer has. Safety depends on
+//! none of this.
 
 pub(crate) mod learners;
 pub(crate) mod peer_timeouts;

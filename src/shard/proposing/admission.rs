@@ -11,7 +11,7 @@ use crate::bank::Bank;
 use crate::bank::command::{self, Command, NumberedTransaction, TransferRecords};
 use crate::bank::numbered::transaction::validate;
 use crate::base::config::limits::VALUE_BYTES;
-use crate::base::config::{Roster, Topology};
+use crate::base::config::{AccountMap, Roster, Topology};
 use crate::base::types::{ShardId, Transfer, Value};
 use crate::coordinator::message::ServerRefusal;
 use crate::shard::proposing::requests::ProposalQueue;
@@ -51,14 +51,15 @@ pub(crate) fn free_client_sessions(bank: &Bank, queue: &ProposalQueue) -> usize 
 pub(crate) struct Admission<'a> {
     shard: ShardId,
     topology: &'a Topology,
+    map: &'a AccountMap,
     roster: Roster,
     /// The level of the rules that are in force.
     level: u32,
 }
 
 impl<'a> Admission<'a> {
-    pub(crate) fn new(settings: &'a CoreSettings, level: u32) -> Admission<'a> {
-        Admission { shard: settings.shard, topology: &settings.topology, roster: settings.roster, level }
+    pub(crate) fn new(settings: &'a CoreSettings, map: &'a AccountMap, level: u32) -> Admission<'a> {
+        Admission { shard: settings.shard, topology: &settings.topology, map, roster: settings.roster, level }
     }
 
     /// Returns the counts of what `blocks` contain, if they are well formed and belong to this
@@ -129,6 +130,7 @@ impl<'a> Admission<'a> {
             return malformed(format!("{} has rules without narrow blocks", self.shard));
         }
         let own = self.topology.placement().first_accounts(self.shard);
+        let moved = self.map.moved();
         for transfer in records.iter() {
             // The usual case needs none of the divisions that find the shard of an account.
             let from = transfer.from.0;
@@ -137,12 +139,12 @@ impl<'a> Admission<'a> {
                 false => own.contains(&from) & own.contains(&to),
                 true => (own.contains(&from) ^ own.contains(&to)) & (from.max(to) <= self.topology.accounts),
             };
-            if is_usual {
+            if is_usual && !moved.contains(transfer.from) && !moved.contains(transfer.to) {
                 continue;
             }
             // An invalid transfer aborts in every shard for the same reason, so any shard may
             // accept it.
-            let Ok((from, to)) = validate(self.topology, &transfer) else { continue };
+            let Ok((from, to)) = validate(self.map, &transfer) else { continue };
             if (from != self.shard && to != self.shard) || (from != to) != is_prepare {
                 return malformed(format!("{transfer} came to {} as the wrong kind", self.shard));
             }
@@ -176,20 +178,16 @@ impl<'a> Admission<'a> {
     /// at least one account in this shard.
     fn check_transaction(&self, transaction: &NumberedTransaction<'_>) -> Result<(), ServerRefusal> {
         self.check_participants(transaction.feature(), transaction.participants())?;
-        if transaction
-            .key
-            .is_some_and(|key| self.topology.placement().home_of(key.account) != Some(self.shard))
-        {
+        if transaction.key.is_some_and(|key| self.map.home_of(key.account) != Some(self.shard)) {
             return malformed(format!("a key of another shard came to {}", self.shard));
         }
         if transaction.key.is_some_and(|key| key.intent.is_local()) {
-            let is_own =
-                |transfer: Transfer| self.topology.placement().home_of(transfer.from) == Some(self.shard);
+            let is_own = |transfer: Transfer| self.map.home_of(transfer.from) == Some(self.shard);
             let fits = transaction.is_local() && transaction.transfers().all(is_own);
             return if fits { Ok(()) } else { malformed("a reservation has its payer's shard only") };
         }
         for transfer in transaction.transfers() {
-            let Ok((from, to)) = validate(self.topology, &transfer) else { continue };
+            let Ok((from, to)) = validate(self.map, &transfer) else { continue };
             let takes_part = [from, to].into_iter().all(|shard| transaction.includes(shard));
             if !takes_part || ![from, to].contains(&self.shard) {
                 return malformed(format!("{transfer} came to {} in the wrong transaction", self.shard));

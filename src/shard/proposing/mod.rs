@@ -20,7 +20,7 @@ impl Shard {
         request: u64,
         blocks: Value,
     ) -> Result<(), ServerRefusal> {
-        let admission = Admission::new(&self.settings, self.bank.rules().level);
+        let admission = Admission::new(&self.settings, self.bank.account_map(), self.bank.rules().level);
         let size = admission.check(&blocks)?;
         // T3: the size of this request does not matter. A small one would otherwise overtake the
         // outcomes in a large one that was refused just before.

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use crate::bank::command::{Command, ShardTime};
 use crate::bank::{AccountRef, Bank, SlotEffects, TxnStatus};
+use crate::base::config::AccountMap;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ClientId, Reason, ShardId, Slot, Time, TxnId, Value};
 use crate::coordinator::Detail;
@@ -253,14 +254,13 @@ impl WaitingReads {
         request: u64,
         query: LeaderQuery,
         decided: Slot,
+        map: &AccountMap,
         settings: &CoreSettings,
     ) -> Result<(), ServerRefusal> {
         match query {
             // An account that does not exist yet also has a home shard, and only that shard may
             // report it as unknown (B5).
-            LeaderQuery::Balance { account, .. }
-                if settings.topology.placement().home_of(account) != Some(settings.shard) =>
-            {
+            LeaderQuery::Balance { account, .. } if map.home_of(account) != Some(settings.shard) => {
                 return malformed(format!("account {account} is not in {}", settings.shard));
             }
             LeaderQuery::Account { ref account, range_code: 0, .. }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bank::TxnStatus;
 use crate::bank::command::SessionSpan;
 use crate::bank::participant::ShardSessions;
+use crate::base::config::Roster;
 use crate::base::types::{Session, ShardId, TxnId};
 use crate::sim::coverage::{Coverage, Seen};
 
@@ -60,6 +61,13 @@ impl SessionHistory {
     pub(crate) fn expire(&mut self, shard: ShardId, session: Session, status: TxnStatus) -> bool {
         assert_eq!(status, TxnStatus::Done, "T7: {shard} was told to let {session} expire too early");
         self.expired.insert((shard, session))
+    }
+
+    /// Records that a reshard has ended all sessions (B8).
+    pub(crate) fn expire_all(&mut self, roster: Roster) {
+        for shard in roster.shards() {
+            self.expired.extend(self.opened.iter().map(|session| (shard, *session)));
+        }
     }
 
     /// Records that the issuer forgot `session` before any other shard knew it.

@@ -114,7 +114,7 @@ impl Gateways {
             .with_roster(options.roster(), world.now)
             .with_limits(options.limits);
         let settings = Settings { timeouts: options.timeouts, ..Settings::default() };
-        let gateway = Gateway::new(coordinator, options.topology, settings).with_budget(self.budget);
+        let gateway = Gateway::new(coordinator, settings).with_budget(self.budget);
         self.hosts.push(Host { id, server, gateway, next_turn: world.now, spinning: 0 });
         self.wires.gateways.push(id);
     }

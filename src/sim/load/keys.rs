@@ -9,6 +9,7 @@ use crate::bank::numbered::transaction;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers};
 use crate::coordinator::Op;
 use crate::sim::chaos::Simulation;
+use crate::sim::world::World;
 
 /// The number of latest transactions from which clients pick one to retry.
 const RECENT: u64 = 5;
@@ -45,6 +46,15 @@ impl Simulation {
         let again = if reuses_key { self.reuse_key(client, recent as usize) } else { None };
         if let Some(op) = again.or_else(|| self.new_keyed(client)) {
             self.world.submit(client, op);
+        }
+    }
+
+    /// Calls `change`, which may give accounts other clocks, and keeps the age of each key.
+    pub(crate) fn keeping_key_ages(&mut self, change: impl FnOnce(&mut World)) {
+        let before = Vec::from_iter(self.keyed.iter().map(|op| self.world.checker.shard_time(op.account)));
+        change(&mut self.world);
+        for (op, before) in self.keyed.iter_mut().zip(before) {
+            op.since += self.world.checker.shard_time(op.account) - before;
         }
     }
 

@@ -53,8 +53,13 @@ fn page_of(seed: u64, record: &TraceRecording) -> String {
     let sim::Options { topology, timeouts, .. } = sim::Plan::draw(seed).options;
     let about = PageInfo { title: format!("seed {seed}"), topology, timeouts, is_simulated: true };
     let rows = trace::operations(&topology, record);
-    let set =
-        page::TracedSet { name: format!("Seed {seed}"), comment: String::new(), down: Vec::new(), rows };
+    let set = page::TracedSet {
+        name: format!("Seed {seed}"),
+        comment: String::new(),
+        down: Vec::new(),
+        moved: Default::default(),
+        rows,
+    };
     page::html(&about, &[page::data(&about, record, set)])
 }
 

@@ -178,6 +178,7 @@ impl World {
         let client = SimClient {
             coordinator: Coordinator::new(topology, timeouts, clock.local(self.now))
                 .with_roster(self.options.roster(), clock.local(self.now))
+                .with_account_map(self.checker.account_map.clone())
                 .with_limits(limits),
             inbox: Vec::new(),
             paused: false,
@@ -270,7 +271,7 @@ impl World {
     pub(crate) fn submit_in(&mut self, id: u32, pipeline: Option<PipelineId>, op: Op) -> u64 {
         let since = match op {
             Op::Read(account, _) => {
-                self.options.topology.placement().home_of(account).map(|s| self.checker.decided(s))
+                self.checker.account_map.home_of(account).map(|s| self.checker.decided(s))
             }
             _ => None,
         };

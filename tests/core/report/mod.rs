@@ -310,7 +310,8 @@ fn a_plan_counts_money_that_moved() {
         row(5, SetCommand::Transfer(transfer(1, 2, 1)), RowOutcome::Committed, 1),
     ];
     let topology = Topology::default();
-    let plan = ReshardPlan::of(&SetReport { results, ..empty_report() }, &topology, topology.accounts);
+    let plan =
+        ReshardPlan::of(&SetReport { results, ..empty_report() }, &topology.unmoved(), topology.accounts);
     assert_eq!(plan.cross_before, 0.5);
 }
 

@@ -68,7 +68,7 @@ proptest! {
             }
         }
         let count = |about: Vec<TxnId>| {
-            total([0, 1].map(|n| vec![Ok(Money::count(&banks[n], &TOPOLOGY, SHARDS[n], about.clone()))]))
+            total([0, 1].map(|n| vec![Ok(Money::count(&banks[n], about.clone()))]))
         };
         let first = count(Vec::new());
         let second = count(first.in_doubt());

@@ -125,7 +125,7 @@ fn every_data_file_has_its_expected_outcomes() {
             assert_eq!(actual[i], expected[i], "{name}, the set that begins in line {}", set.line);
         }
     }
-    assert_eq!(seen, 14, "set files in data/");
+    assert_eq!(seen, 15, "set files in data/");
 }
 
 #[test]

@@ -46,7 +46,7 @@ const LAYERS: &[&[&str]] = &[
     &["base::signals", "base::parallel"],
     &["runner", "base"],
     &["operate"],
-    &["sim::edge"],
+    &["sim::edge", "sim::reshard"],
     &["sim::attempt"],
     &["sim::soak"],
     &["cli"],

@@ -8,7 +8,7 @@ use super::record::Request;
 
 /// Draws any account of the shard that holds this one.
 pub fn of_same_shard(topology: &Topology, rng: &mut SplitMix64, account: u64) -> u64 {
-    let shard = topology.placement().first_home_of(AccountId(account)).expect("an account of this bank");
+    let shard = topology.unmoved().first_home_of(AccountId(account)).expect("an account of this bank");
     let accounts = topology.placement().first_accounts(shard);
     accounts.start() + rng.below(accounts.end() + 1 - accounts.start())
 }

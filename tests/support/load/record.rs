@@ -164,7 +164,7 @@ impl Request {
     pub fn only_shard(&self, topology: &Topology) -> Option<ShardId> {
         let Request::Pay(transfers) = self else { return None };
         let mut shards =
-            transfers.iter().flat_map(|t| [t.from, t.to]).map(|a| topology.placement().first_home_of(a));
+            transfers.iter().flat_map(|t| [t.from, t.to]).map(|a| topology.unmoved().first_home_of(a));
         let first = shards.next()?;
         first.filter(|_| shards.all(|shard| shard == first))
     }

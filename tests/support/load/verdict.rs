@@ -208,7 +208,7 @@ impl<'a> Ledger<'a> {
         let concerns = |shard: ShardId, transfer: &Transfer| {
             [transfer.from, transfer.to]
                 .iter()
-                .any(|account| self.topology.placement().first_home_of(*account) == Some(shard))
+                .any(|account| self.topology.unmoved().first_home_of(*account) == Some(shard))
         };
         let mut faults = Vec::new();
         let mut counts: BTreeMap<(u64, u64, i64), (usize, usize)> = BTreeMap::new();

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use super::PromptError;
-use super::vocabulary::{Spec, Takes};
+use super::vocabulary::{APPLY, SAVE, Spec, Takes};
+use super::{PromptCommand, PromptError};
 use crate::base::config::{Roster, Topology};
 use crate::base::types::{AccountId, NodeId, Transfer};
 use crate::runner::set_file::{SetCommand, cell};
@@ -71,7 +71,7 @@ pub(crate) fn accounts(
     argument: &str,
     topology: &Topology,
 ) -> Result<Vec<AccountId>, PromptError> {
-    let is_possible = |account: &AccountId| topology.placement().home_of(*account).is_some();
+    let is_possible = |account: &AccountId| topology.unmoved().home_of(*account).is_some();
     if let Some(account) = read_account(argument).filter(is_possible) {
         return Ok(vec![account]);
     }
@@ -161,6 +161,18 @@ pub(crate) fn flags<const N: usize>(argument: &str, known: [&str; N]) -> Result<
         given[known.iter().position(is_word).ok_or_else(wrong)?] = true;
     }
     Ok(given)
+}
+
+pub(crate) fn reshard(argument: &str) -> Result<PromptCommand, PromptError> {
+    let (first, rest) = argument.split_once([' ', '=']).unwrap_or((argument, ""));
+    if flags(first, [SAVE]) == Ok([true]) {
+        return file(rest.trim()).map(PromptCommand::SaveMoves);
+    }
+    match flags(argument, [APPLY]) {
+        Ok([false]) => Ok(PromptCommand::Reshard),
+        Ok([true]) => Ok(PromptCommand::ApplyReshard),
+        Err(_) => Err(unexpected(format!("either {APPLY} or {SAVE} FILE may follow it"), argument)),
+    }
 }
 
 pub(crate) fn transfer(argument: &str) -> Result<Transfer, PromptError> {

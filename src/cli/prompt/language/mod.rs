@@ -65,6 +65,10 @@ pub enum PromptCommand {
     },
     /// Show which accounts to move to other shards.
     Reshard,
+    /// Move these accounts.
+    ApplyReshard,
+    /// Write these moves to a file.
+    SaveMoves(PathBuf),
     Change(ServerChange, Vec<NodeId>),
     /// Fail the leader of the cluster in which the last transaction began.
     FailLeader,
@@ -234,6 +238,7 @@ impl Language {
                 let [wants_whole_run] = arguments::flags(argument, [WHOLE_RUN])?;
                 Ok(PromptCommand::Views { wants_whole_run })
             }
+            Takes::Reshard => arguments::reshard(argument),
             Takes::Transfer => match (keyed::parse(argument), transaction::parse(argument)) {
                 (Some(parsed), _) => Ok(with_key(parsed?)),
                 (None, Some(transfers)) => Ok(PromptCommand::Transaction(transfers?)),
@@ -246,7 +251,7 @@ impl Language {
                     Some(transfers) => transfers?,
                     None => vec![arguments::transfer(argument)?],
                 };
-                coordinator::check_crosses_shards(&transfers, topology)?;
+
                 Ok(PromptCommand::FailCoordinator(point, transfers))
             }
             Takes::Pending(_) => match keyed::parse(line) {
@@ -336,6 +341,7 @@ impl Language {
             Some(Takes::Log) => servers(Some(ALL)),
             Some(Takes::Wal) => servers(None),
             Some(Takes::Performance) => vec![ALL.into(), WHOLE_RUN.into()],
+            Some(Takes::Reshard) => vec![vocabulary::APPLY.into(), vocabulary::SAVE.into()],
             Some(Takes::Views) => vec![WHOLE_RUN.into()],
             _ if before.trim().is_empty() || matches!(takes, Some(Takes::Topic)) => {
                 let names = self.commands().flat_map(|spec| spec.names().take(max_extras.saturating_add(1)));

@@ -14,6 +14,9 @@ pub(crate) const REJOIN: &str = "--rejoin";
 pub(crate) const ALL: &str = "--all";
 /// The option of `performance` and `views` that includes the banks of earlier sets.
 pub(crate) const WHOLE_RUN: &str = "--whole-run";
+/// The options of `reshard`.
+pub(crate) const APPLY: &str = "--apply";
+pub(crate) const SAVE: &str = "--save";
 /// An alias of `log --all`.
 pub(crate) const DATASTORE: &str = "PrintDatastore";
 
@@ -41,6 +44,8 @@ pub(crate) enum Takes {
     Performance,
     /// Optionally [`WHOLE_RUN`].
     Views,
+    /// Optionally [`APPLY`], or [`SAVE`] and a file.
+    Reshard,
     Transfer,
     /// Transfers whose coordinator dies.
     CoordinatorFailure,
@@ -114,6 +119,7 @@ impl Spec {
             Takes::Servers(ServerChange::Restart) => &["S…", "[--rejoin]"],
             Takes::Servers(_) | Takes::Wal => &["S…"],
             Takes::Log => &["[S…]", "[--all]"],
+            Takes::Reshard => &["[--apply]"],
             Takes::Slot => &["N"],
             Takes::Set => &["[N]"],
             Takes::Performance => &["[--all]"],
@@ -327,8 +333,9 @@ static LOOK: &[Spec] = &[
         Takes::Nothing(PromptCommand::Total),
         "all money, on each server",
         "Adds up the money on every server, reserved money included, and compares the sum over all shards with \
-         the money that the bank began with. The total is unknown if a whole cluster does not answer, or if \
-         transfers keep changing the shards for about two seconds.",
+         the money that the bank began with. The most up-to-date server of each cluster counts, and a transfer that \
+         one of its shards has committed counts as committed in both. The total is unknown if a whole cluster does \
+         not answer, or if transfers keep changing the shards for about two seconds.",
     ),
     spec(
         "db",
@@ -404,12 +411,13 @@ static LOOK: &[Spec] = &[
     .only(Availability::Threads("`bank run FILE` and `bank demo` have servers that can be traced")),
     spec(
         "reshard",
-        Takes::Nothing(PromptCommand::Reshard),
+        Takes::Reshard,
         "accounts worth moving",
         "Proposes accounts to move to other shards, so that fewer transfers of the last set would cross shards. \
-         It moves nothing.",
+         --apply stops the bank, moves them, and starts it again. --save FILE writes the moves for \
+         `bank restore --moves`.",
     )
-    .with_aliases(&["PrintReshard"]),
+    .with_aliases(&["PrintReshard"]).with_examples(&["reshard --apply", "reshard --save moves.csv"]),
     spec(
         "save",
         Takes::File(PromptCommand::Save),

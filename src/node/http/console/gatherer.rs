@@ -292,12 +292,13 @@ impl GathererLoop {
         self.lookups.retain(|_, lookup| lookup.is_running || now < lookup.wanted_until);
         self.look_up(now);
         let topology = self.context.topology;
-        let searched = self.accounts.keys().filter_map(|account| topology.placement().home_of(*account));
+        let map = self.context.account_map();
+        let searched = self.accounts.keys().filter_map(|account| map.home_of(*account));
         let mut shards: Vec<ShardId> = self.shown.iter().copied().chain(searched).collect();
         shards.sort_unstable();
         shards.dedup();
         for shard in shards {
-            let of_shard = |account: &&AccountId| topology.placement().home_of(**account) == Some(shard);
+            let of_shard = |account: &&AccountId| map.home_of(**account) == Some(shard);
             let accounts: Vec<AccountId> = self.accounts.keys().filter(of_shard).copied().collect();
             for server in topology.roster().servers_of(shard) {
                 self.ask(now, server, accounts.clone());

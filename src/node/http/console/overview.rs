@@ -130,6 +130,7 @@ fn describe(
 ) -> Value {
     let topology = &context.topology;
     let accounts = topology.placement().first_accounts(cluster.shard);
+    let (arrived, left) = context.account_map().arrived_and_left(cluster.shard);
     let members = || members(context, cluster.shard, servers);
     let newest = members().filter_map(|(_, known)| known.status()).map(|status| status.decided.0).max();
     // Ballots increase with each election, so the highest one is that of the latest election.
@@ -143,6 +144,8 @@ fn describe(
         "name": format!("C{}", cluster.shard.0),
         "accounts": [accounts.start(), accounts.end()],
         "later_accounts": topology.placement().later_accounts(cluster.shard, total),
+        "moved_in": arrived,
+        "moved_out": left,
         "named": cluster.ledger.as_ref().map(describe_named),
         "split": cluster.split.as_ref().map(|split| describe_split(split, cluster.shard)),
         "journal_bytes": cluster.ledger.map(|ledger| ledger.journal.length),
@@ -329,7 +332,7 @@ fn in_doubt(context: &Context, clusters: &[ClusterHealth], servers: &KnownServer
 /// Describes the balance of a numbered account on every server of its shard. Returns `None` before
 /// the first answer.
 pub(super) fn account(context: &Context, account: AccountId, servers: &KnownServers) -> Option<Value> {
-    let shard = context.placement().home_of(account)?;
+    let shard = context.account_map().home_of(account)?;
     let members = || members(context, shard, servers);
     let is_answered = |known: &KnownServer| {
         known.balances.contains_key(&account) || matches!(known.last_poll, Some(Err(_)))

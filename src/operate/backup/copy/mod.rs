@@ -396,13 +396,13 @@ struct Consistent {
 /// states of the clusters that have joined. Fails if these lack a step of a split, or their money
 /// does not add up.
 fn consistent(topology: &Topology, logs: &[AssembledLog]) -> Result<Consistent, CommandError> {
-    let states: Result<Vec<_>, CommandError> = logs.iter().map(|log| log.at(topology, log.last())).collect();
+    let states: Result<Vec<_>, CommandError> = logs.iter().map(|log| log.at(log.last())).collect();
     let mut states = states?;
     let unfinished = growth::missing_step(states.iter().map(|(bank, _)| bank));
     while let Some((index, slot)) = find_overlong_log(logs, &states)? {
         // Drop the old state first, so that its memory is freed before the new one is built.
         states.remove(index);
-        states.insert(index, logs[index].at(topology, Slot(slot.0 - 1))?);
+        states.insert(index, logs[index].at(Slot(slot.0 - 1))?);
     }
     let (mut banks, mut traces): (Vec<_>, Vec<_>) = states.into_iter().unzip();
     // A step that is in a snapshot cannot be truncated.
@@ -423,7 +423,7 @@ fn consistent(topology: &Topology, logs: &[AssembledLog]) -> Result<Consistent, 
 fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> {
     let mut sum: i128 = banks.iter().map(|bank| bank.total() as i128).sum();
     for (shard, bank) in topology.roster().shards().zip(banks) {
-        let is_here = |account| topology.placement().home_of(account) == Some(shard);
+        let is_here = |account| bank.account_map().home_of(account) == Some(shard);
         for (id, lock) in bank.locks().iter() {
             let mut others = lock.participants().iter().filter_map(|shard| banks.get(shard.index()));
             // The other shard's register may belong to a different transfer to which a client gave

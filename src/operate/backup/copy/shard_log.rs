@@ -11,7 +11,7 @@ use crate::bank::command::{self, Command, SplitStep};
 use crate::bank::named::Anchor;
 use crate::bank::numbered::transaction::validate;
 use crate::bank::{Bank, SlotEffects};
-use crate::base::config::Topology;
+
 use crate::base::exit::CommandError;
 use crate::base::types::{ShardId, Slot, TxnId, Value};
 use crate::operate::backup::logged_events::LoggedEvents;
@@ -127,7 +127,7 @@ impl AssembledLog {
     /// # Errors
     ///
     /// The log needs a later release, or a temporary file cannot be read or written.
-    pub(super) fn at(&self, topology: &Topology, slot: Slot) -> Result<ReplayedState, CommandError> {
+    pub(super) fn at(&self, slot: Slot) -> Result<ReplayedState, CommandError> {
         let mut bank = self.base.load()?;
         let mut spool = Spool::new(self.scratch.as_deref());
         let mut trace = ReplayTrace { decided: self.base.decided, ..ReplayTrace::default() };
@@ -144,7 +144,7 @@ impl AssembledLog {
                 return Err(CommandError::failure(newer_rules).about(self.shard));
             }
             for committed in effects.committed(slot, &value) {
-                if let Ok((from, to)) = validate(topology, &committed.transfer)
+                if let Ok((from, to)) = validate(bank.account_map(), &committed.transfer)
                     && from != to
                 {
                     let other = if from == self.shard { to } else { from };

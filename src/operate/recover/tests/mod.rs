@@ -134,7 +134,7 @@ impl History {
     }
 
     fn pay(&mut self, one: Transfer) {
-        let (from, to) = TOPOLOGY.placement().homes_of(one.from, one.to).expect("known accounts");
+        let (from, to) = TOPOLOGY.unmoved().homes_of(one.from, one.to).expect("known accounts");
         let shards = [from.min(to), from.max(to)];
         match from == to {
             true => self.decide(&[from], |out, range, _| command::put_transfers(out, range, &[one])),

@@ -7,7 +7,7 @@ use crate::sim::checks::checker::Checker;
 impl Checker {
     /// Whether `account` exists in the decided state of its shard.
     pub fn exists(&self, account: AccountId) -> bool {
-        let home = self.topology.placement().home_of(account);
+        let home = self.account_map.home_of(account);
         home.is_some_and(|home| self.logs[home.index()].bank.balance(account).is_some())
     }
 

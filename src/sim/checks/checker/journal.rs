@@ -35,6 +35,20 @@ pub(super) struct ExpectedJournal {
     forgotten: u64,
 }
 
+impl ExpectedJournal {
+    fn push(&mut self, event: &[u8]) {
+        self.bytes.extend_from_slice(event);
+        self.head = self.head.after(event);
+        self.hashes.insert(self.head.position, self.head.hash);
+    }
+
+    /// Appends the event with which a restore ends the last slot.
+    pub(super) fn follow_restore(&mut self, event: &[u8]) {
+        self.push(event);
+        *self.ends.last_mut().expect("a restored shard has a slot") = self.head.position;
+    }
+}
+
 impl Checker {
     /// Extends the journal with the events of a slot that the checker's bank has just applied, and
     /// checks the slot's blocks.
@@ -48,9 +62,7 @@ impl Checker {
         let mut index_records = Vec::new();
         for event in effects.events.iter() {
             event.list(journal.head.position, &mut index_records);
-            journal.bytes.extend_from_slice(event.bytes);
-            journal.head = journal.head.after(event.bytes);
-            journal.hashes.insert(journal.head.position, journal.head.hash);
+            journal.push(event.bytes);
             self.coverage.see_if(event.shard_time > event.stamp.nanos() + LATE_NANOS, Seen::LateEvent);
         }
         assert_eq!(ledger.head(), journal.head, "J1: the events of {shard} lead to its hash");

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bank::command::{AttemptKey, Intent, ShardTime, hash_contents};
 use crate::bank::numbered::keys::hash_key;
 use crate::bank::numbered::transaction;
-use crate::bank::{KeyAnswer, TxnStatus};
+use crate::bank::{Bank, KeyAnswer, TxnStatus};
+use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, ShardId, TxnId};
 use crate::coordinator::{Outcome, WriteOutcome};
 use crate::sim::checks::checker::Checker;
@@ -47,6 +48,20 @@ pub(super) struct KeyHistory {
 }
 
 impl KeyHistory {
+    /// The key of each attempt that was decided.
+    pub(super) fn all(&self) -> impl Iterator<Item = &AccountKey> {
+        self.attempts.values().map(|attempt| &attempt.key)
+    }
+
+    /// Moves each effect to the new shard of its key, and to that shard's clock.
+    pub(super) fn follow_reshard(&mut self, map: &AccountMap, old: &[Bank], new: &[Bank]) {
+        for ((account, _), (_, shard, time)) in &mut self.effects {
+            let age = old[shard.index()].keys().clock().now - *time;
+            *shard = map.home_of(*account).expect("it has paid");
+            *time = new[shard.index()].keys().clock().now.saturating_sub(age);
+        }
+    }
+
     pub(crate) fn sent(&mut self, client: u32, id: TxnId, key: &AttemptKey<'_>) {
         self.sent.entry((client, key_of(key))).or_default().insert(id);
     }
@@ -73,7 +88,7 @@ impl KeyHistory {
 impl Checker {
     /// The time of the shard that stores the keys of `account`.
     pub(crate) fn shard_time(&self, account: AccountId) -> ShardTime {
-        let shard = self.topology.placement().home_of(account).expect("a possible account");
+        let shard = self.account_map.home_of(account).expect("a possible account");
         self.logs[shard.index()].bank.keys().clock().now
     }
 
@@ -160,9 +175,12 @@ impl Checker {
                     .attempts
                     .iter()
                     .filter(|(_, attempt)| attempt.key == key && attempt.contents == contents);
-                let parts = transaction::participants(&self.topology, transfers).expect("it committed");
+                let parts = transaction::participants(&self.account_map, transfers).expect("it committed");
                 let mut txns = attempts.filter_map(|(id, _)| self.txns.get(&(*id, None)));
-                let committed = txns.any(|txn| parts.iter().all(|part| txn.votes.get(part) == Some(&true)));
+                let committed = txns.any(|txn| {
+                    let parts = if txn.precedes_reshard { &txn.participants } else { &parts };
+                    parts.iter().all(|part| txn.votes.get(part) == Some(&true))
+                });
                 assert!(committed, "B4: K{client} was told that {key:?} {transfers:?} committed");
                 self.coverage.see_if(account != transaction::payer(transfers), Seen::KeyOfOtherPayer);
                 self.coverage.see_if(intent == Intent::Post && transfers.len() > 1, Seen::PostedWithFurther);

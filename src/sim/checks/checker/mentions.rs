@@ -24,6 +24,8 @@ pub(super) struct TxnHistory {
     pub fenced: BTreeSet<ShardId>,
     /// The final answer to its client, if there was one: `true` for committed.
     pub reported_commit: Option<bool>,
+    /// Whether a reshard has followed, so that its accounts may be in other shards now.
+    pub precedes_reshard: bool,
 }
 
 impl TxnHistory {

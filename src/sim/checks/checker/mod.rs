@@ -12,6 +12,7 @@ mod keys;
 mod ledger;
 mod lookups;
 mod mentions;
+mod reshard;
 mod splits;
 mod votes;
 mod wall_time;
@@ -20,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::command::{self, Command, TxnRange};
 use crate::bank::{Bank, BlockResult, Committed, Fingerprint, SlotEffects, TxnStatus};
-use crate::base::config::{BucketMap, Limits, Roster, Topology};
+use crate::base::config::{AccountMap, BucketMap, Limits, Roster, Topology};
 use crate::base::types::{
     AccountId, ClientId, NodeId, Session, ShardId, Slot, Transfer, Transfers, TxnId, Value,
 };
@@ -80,6 +81,7 @@ pub struct Checker {
     topology: Topology,
     roster: Roster,
     map: BucketMap,
+    pub(crate) account_map: AccountMap,
     logs: Vec<ExpectedShard>,
     /// The last slot up to which each server's log has been compared.
     compared: BTreeMap<NodeId, Slot>,
@@ -146,6 +148,7 @@ impl Checker {
             topology,
             roster,
             map: topology.placement().founding_map(),
+            account_map: topology.unmoved(),
             logs: logs.collect(),
             compared: BTreeMap::new(),
             acceptances: Acceptances::new(roster),
@@ -401,7 +404,7 @@ impl Checker {
         let transfers = self.transfers_of.get(&fingerprint).cloned();
         let transfers = transfers.unwrap_or_else(|| fingerprint.transfer().into_iter().collect());
         let accounts = transfers.iter().flat_map(|t| [t.from, t.to]);
-        accounts.filter_map(|account| self.topology.placement().home_of(account)).collect()
+        accounts.filter_map(|account| self.account_map.home_of(account)).collect()
     }
 
     /// Records the transfers of a transaction that `client` submits.
@@ -457,7 +460,7 @@ impl Checker {
         self.coverage.see_if(done && txn.participants.len() > 2, Seen::Transaction);
         for transfer in transfers {
             let amount = i128::from(transfer.amount);
-            let is_here = |account| self.topology.placement().home_of(account) == Some(shard);
+            let is_here = |account| self.account_map.home_of(account) == Some(shard);
             self.in_transit += if is_here(transfer.from) { amount } else { 0 };
             self.in_transit -= if is_here(transfer.to) { amount } else { 0 };
         }
@@ -578,7 +581,7 @@ impl Checker {
     /// The balance, after everything that was decided, of a numbered account that the bank has had
     /// from the beginning.
     pub fn balance(&self, account: AccountId) -> u64 {
-        let shard = self.topology.placement().first_home_of(account).expect("an account of this bank");
+        let shard = self.account_map.first_home_of(account).expect("an account of this bank");
         self.logs[shard.index()].bank.balance(account).expect("its shard holds it")
     }
 
@@ -615,8 +618,7 @@ impl Checker {
     /// Checks a linearizable read that began when slot `since` was decided. Some state since then
     /// must have had this balance (P5).
     pub fn check_read(&self, account: AccountId, balance: u64, since: Slot) {
-        let shard =
-            self.topology.placement().home_of(account).expect("a read of a known account was answered");
+        let shard = self.account_map.home_of(account).expect("a read of a known account was answered");
         // An account that was added later has no recorded balances. The search for a serial order
         // checks its reads.
         let Some(balances) = self.logs[shard.index()].balances.get(&account) else { return };

@@ -5,7 +5,6 @@
 
 use super::Remains;
 use crate::bank::Bank;
-use crate::base::config::Topology;
 use crate::base::exit::CommandError;
 use crate::base::types::Slot;
 use crate::operate::backup::GivenBackup;
@@ -20,7 +19,6 @@ impl Remains {
     /// Takes all backups into account, the oldest first.
     pub(super) fn add_backups<D: Disk>(
         &mut self,
-        topology: &Topology,
         cluster: &mut ClusterDisks<'_, D>,
         backups: &[GivenBackup],
     ) -> Result<(), CommandError> {
@@ -28,7 +26,7 @@ impl Remains {
             backups.iter().filter(|backup| self.shard().index() < backup.banks.len()).collect();
         backups.sort_by_key(|backup| backup.banks[self.shard().index()].applied());
         for backup in backups {
-            self.consider(topology, cluster, backup)?;
+            self.consider(cluster, backup)?;
         }
         Ok(())
     }
@@ -37,7 +35,6 @@ impl Remains {
     /// that state or a later one.
     fn consider<D: Disk>(
         &mut self,
-        topology: &Topology,
         cluster: &mut ClusterDisks<'_, D>,
         backup: &GivenBackup,
     ) -> Result<(), CommandError> {
@@ -51,12 +48,10 @@ impl Remains {
                 "{name} and the directories of {shard} do not stem from the same `bank restore`; name a backup of this bank"
             )));
         }
-        let differs = self.state_at(topology, slot)?.is_some_and(|in_log| in_log.digest() != bank.digest());
+        let differs = self.state_at(slot)?.is_some_and(|in_log| in_log.digest() != bank.digest());
         let differs_when_decided = match decided == slot {
             true => differs,
-            false => {
-                self.state_at(topology, decided)?.is_some_and(|in_log| in_log.ledger().head() != decided_head)
-            }
+            false => self.state_at(decided)?.is_some_and(|in_log| in_log.ledger().head() != decided_head),
         };
         if differs_when_decided && decided <= self.certain {
             return Err(self.contradiction_error(&name, decided));
@@ -68,7 +63,7 @@ impl Remains {
         // vouched.
         let outranks_backup = slot <= self.certain || self.is_complete && decided < slot;
         if slot > self.last() || differs && !outranks_backup {
-            self.continue_from(topology, cluster, bank, decided)?;
+            self.continue_from(cluster, bank, decided)?;
             self.backup = Some(name);
         } else if differs {
             self.differing.insert(name);
@@ -83,12 +78,11 @@ impl Remains {
     /// `decided`, and continues with the later slots that the disks have.
     fn continue_from<D: Disk>(
         &mut self,
-        topology: &Topology,
         cluster: &mut ClusterDisks<'_, D>,
         bank: &Bank,
         decided: Slot,
     ) -> Result<(), CommandError> {
-        if let Some(in_log) = self.state_at(topology, self.certain)? {
+        if let Some(in_log) = self.state_at(self.certain)? {
             let head = in_log.ledger().head();
             self.journal_ends.push(JournalEnd { source: self.source(), head, decided: Some(self.certain) });
         }
@@ -106,9 +100,9 @@ impl Remains {
     }
 
     /// Returns the state after `slot`, if the log covers that slot.
-    fn state_at(&self, topology: &Topology, slot: Slot) -> Result<Option<Bank>, CommandError> {
+    fn state_at(&self, slot: Slot) -> Result<Option<Bank>, CommandError> {
         let is_reached = (self.log.base.applied()..=self.last()).contains(&slot);
-        is_reached.then(|| self.log.at(topology, slot).map(|(bank, _)| bank)).transpose()
+        is_reached.then(|| self.log.at(slot).map(|(bank, _)| bank)).transpose()
     }
 
     /// Checks that the journal of the last state continues the journals of all sources. Later calls

@@ -74,11 +74,8 @@ impl Remains {
     }
 
     /// Returns the last state, and the events since the state from which the log starts.
-    pub(crate) fn state(
-        &self,
-        identity: &DirectoryIdentity,
-    ) -> Result<(Survivor, Vec<EventChunk>), CommandError> {
-        let (bank, trace) = self.log.at(&identity.topology, self.last())?;
+    pub(crate) fn state(&self) -> Result<(Survivor, Vec<EventChunk>), CommandError> {
+        let (bank, trace) = self.log.at(self.last())?;
         let events = trace.events.tail;
         Ok((Survivor { bank, is_complete: self.is_complete }, events))
     }
@@ -241,7 +238,7 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
     for (remains, mut cluster) in all.iter_mut().zip(clusters) {
         remains.remembered = remains.remembered.max(remembered(remains.shard(), &memories));
         remains.is_complete &= remains.remembered <= remains.last();
-        remains.add_backups(&topology, &mut cluster, backups)?;
+        remains.add_backups(&mut cluster, backups)?;
         // G10: only a founding shard must have a state. Before its cut, an added shard has nothing
         // that its parent's journal lacks.
         if remains.last() == Slot::ZERO && topology.roster().has_shard(remains.shard()) {

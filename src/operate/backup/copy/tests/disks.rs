@@ -94,7 +94,7 @@ pub(super) fn copy_of(disks: &[MemDisk]) -> BackupStates {
 
 pub(super) fn state_after(values: &[Value]) -> Bank {
     let log = log_of(ONE_CLUSTER, 1, values);
-    log.at(&ONE_CLUSTER, log.last()).expect("known rules").0
+    log.at(log.last()).expect("known rules").0
 }
 
 #[track_caller]

@@ -147,7 +147,7 @@ fn no_mark_takes_the_stamp_of_a_transaction_in_doubt() {
 #[test]
 fn a_snapshot_with_money_from_nowhere_is_refused() {
     let mut logs = Logs::new().vote(&[2]).commit(&[2]).logs();
-    logs[1] = compacted(&THREE, &logs[1]);
+    logs[1] = compacted(&logs[1]);
     let refused = consistent(&THREE, &logs).expect_err("30 cents from nowhere");
     assert!(refused.message.starts_with("the accounts in EUR add up to 30 instead of 0"), "{refused}");
 }

@@ -59,8 +59,8 @@ fn log_of(topology: Topology, shard: u16, values: &[Value]) -> AssembledLog {
 }
 
 /// Replaces a log by a snapshot of its last state.
-fn compacted(topology: &Topology, log: &AssembledLog) -> AssembledLog {
-    AssembledLog::of(log.shard, log.at(topology, log.last()).expect("known rules").0, log.last())
+fn compacted(log: &AssembledLog) -> AssembledLog {
+    AssembledLog::of(log.shard, log.at(log.last()).expect("known rules").0, log.last())
 }
 
 fn consistent(topology: &Topology, logs: &[AssembledLog]) -> Result<Vec<Bank>, CommandError> {
@@ -109,7 +109,7 @@ fn a_session_that_was_never_issued_shortens_no_log() {
     let two = [mark(2, 3), prepare(1), outcome(1, true)];
     assert_eq!(lengths(&[open(), prepare(1), outcome(1, true)], &two), (3, 3));
     // A snapshot that contains such a session can still be copied.
-    let base = compacted(&TOPOLOGY, &log(2, &two[..1]));
+    let base = compacted(&log(2, &two[..1]));
     consistent(&TOPOLOGY, &[log(1, &[]), base]).expect("a restored bank drops the session");
     // The first shard opened this session, and voted, after its log was read.
     assert_eq!(lengths(&[], &[prepare(1), outcome(1, true), prepare(2)]), (0, 1));
@@ -118,7 +118,7 @@ fn a_session_that_was_never_issued_shortens_no_log() {
 /// The directories are copies from different times, with snapshots between them.
 #[test]
 fn money_that_is_not_there_is_missed() {
-    let paid = compacted(&TOPOLOGY, &log(2, &[prepare(1), outcome(1, true)]));
+    let paid = compacted(&log(2, &[prepare(1), outcome(1, true)]));
     let refused = consistent(&TOPOLOGY, &[log(1, &[open()]), paid]).expect_err("3 units from nowhere");
     assert!(refused.message.starts_with("83 units instead of 80"), "{refused}");
     // One shard has applied its half and the other holds the money, in both directions.

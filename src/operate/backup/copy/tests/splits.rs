@@ -25,7 +25,7 @@ fn count(clusters: u16) -> Value {
 fn split() -> [Vec<Value>; 3] {
     let cut = step(SplitStep::Cut { child: ShardId(3), token: 7 });
     let parent = vec![level(), count(3), open(), prepare(1), outcome(1, true), cut];
-    let (_, trace) = log(1, &parent).at(&TOPOLOGY, Slot(6)).expect("known rules");
+    let (_, trace) = log(1, &parent).at(Slot(6)).expect("known rules");
     let copy = value(|out| command::put_copy(out, 0, &trace.events.tail[0].bytes.0));
     let follow =
         Parent { shard: ShardId(1), first_bucket: 0, token: 7, position: 0, checksum: 0, restoration: 0 };
@@ -62,7 +62,7 @@ fn a_copy_has_both_sides_of_a_cut_or_neither() {
 #[test]
 fn one_side_of_a_cut_in_a_snapshot_gives_no_copy() {
     let [parent, other, child] = split();
-    let logs = [log(1, &parent[..5]), log(2, &other), compacted(&TOPOLOGY, &log(3, &child))];
+    let logs = [log(1, &parent[..5]), log(2, &other), compacted(&log(3, &child))];
     let refused = consistent(&TOPOLOGY, &logs).expect_err("two owners");
     assert!(refused.message.starts_with("D1 lacks the split by which D1 gave accounts to D3"), "{refused}");
 }

@@ -10,7 +10,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::config::Topology;
+use crate::base::config::{AccountMap, Move};
 use crate::base::print::layout::{WIDTH, cluster, count, fold, stack};
 use crate::base::types::{AccountId, ShardId};
 use crate::runner::report::{RowOutcome, RowReport, SetReport};
@@ -32,19 +32,14 @@ pub struct ReshardPlan {
     /// after the moves. Both are zero if no transfer committed.
     pub cross_before: f64,
     pub cross_after: f64,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Move {
-    pub account: AccountId,
-    pub from: ShardId,
-    pub to: ShardId,
+    /// Whether the accounts have moved.
+    pub is_applied: bool,
 }
 
 impl ReshardPlan {
     /// Makes a plan from the committed transfers of a set. `accounts` is the bank's current number
     /// of accounts.
-    pub fn of(report: &SetReport, topology: &Topology, accounts: u64) -> ReshardPlan {
+    pub fn of(report: &SetReport, map: &AccountMap, accounts: u64) -> ReshardPlan {
         let committed = report.results.iter().filter(|row| row.outcome == RowOutcome::Committed);
         // Rows with the same idempotency key move money only once, and `hold` and `void` move none.
         let mut keys = BTreeSet::new();
@@ -55,24 +50,29 @@ impl ReshardPlan {
         });
         let transfers = moves.filter_map(RowReport::transfers);
         let transfers = transfers.flat_map(|all| all.iter().map(|t| (t.from, t.to)).collect::<Vec<_>>());
-        ReshardPlan::new(topology, accounts, transfers)
+        ReshardPlan::new(map, accounts, transfers)
     }
 
     /// Makes a plan from the sender and receiver of each transfer. Both accounts must exist, and
     /// differ.
     pub fn new(
-        topology: &Topology,
+        map: &AccountMap,
         accounts: u64,
         transfers: impl Iterator<Item = (AccountId, AccountId)>,
     ) -> ReshardPlan {
-        let mut trade = TradeGraph::new(topology, accounts, transfers);
+        let mut trade = TradeGraph::new(map, accounts, transfers);
         let cross_before = trade.cross_fraction();
         let mut rounds = 0;
         while rounds < MAX_PASSES && trade.improve() {
             rounds += 1;
         }
         log::debug!("a division into shards was found after {rounds} rounds");
-        ReshardPlan { cross_before, cross_after: trade.cross_fraction(), moves: trade.moves() }
+        ReshardPlan {
+            cross_before,
+            cross_after: trade.cross_fraction(),
+            moves: trade.moves(),
+            is_applied: false,
+        }
     }
 
     /// Formats the plan for people.
@@ -84,8 +84,10 @@ impl ReshardPlan {
                 percent(self.cross_before)
             ));
         }
-        let moves: Vec<String> =
-            self.moves.iter().map(|m| format!("({}, {}, {})", m.account, m.from, m.to)).collect();
+        let triplet = |m: &Move| {
+            if self.is_applied { m.to_string() } else { format!("({}, {}, {})", m.account, m.from, m.to) }
+        };
+        let moves: Vec<String> = self.moves.iter().map(triplet).collect();
         let widest = moves.iter().map(String::len).max().unwrap_or(0);
         let lines = moves.chunks((WIDTH + 1) / (widest + 1)).map(|line| line.join(" "));
         let summary = format!(
@@ -95,19 +97,28 @@ impl ReshardPlan {
             percent(self.cross_before)
         );
         let Move { account, from, to } = self.moves[0];
-        let legend = format!(
-            "({account}, {from}, {to}) would move account {account} from shard {from}, on cluster {}, to shard {to}, \
+        let legend = if self.is_applied {
+            format!(
+                "The accounts have moved. {} means that account {account} went from cluster {} to {}.",
+                moves[0],
+                cluster(from),
+                cluster(to)
+            )
+        } else {
+            format!(
+                "({account}, {from}, {to}) would move account {account} from shard {from}, on cluster {}, to shard {to}, \
              on cluster {}. This is a proposal: no account has moved.",
-            cluster(from),
-            cluster(to)
-        );
+                cluster(from),
+                cluster(to)
+            )
+        };
         fold(&[BASIS.into(), summary, stack(lines), legend].join("\n"))
     }
 }
 
 /// The graph of transfers between accounts, and a partition of the accounts into shards.
 struct TradeGraph<'a> {
-    topology: &'a Topology,
+    map: &'a AccountMap,
     /// For each account with a transfer, its partners and the number of transfers with each.
     partners: BTreeMap<AccountId, BTreeMap<AccountId, u64>>,
     /// The accounts that the search has moved away from their home shard, each with its new shard.
@@ -120,7 +131,7 @@ struct TradeGraph<'a> {
 
 impl TradeGraph<'_> {
     fn new(
-        topology: &Topology,
+        map: &AccountMap,
         accounts: u64,
         transfers: impl Iterator<Item = (AccountId, AccountId)>,
     ) -> TradeGraph<'_> {
@@ -131,16 +142,18 @@ impl TradeGraph<'_> {
             }
         }
         let size = |shard| {
-            let first = topology.placement().first_accounts(shard);
-            first.end() + 1 - first.start() + topology.placement().later_accounts(shard, accounts)
+            let first = map.ranges().first_accounts(shard);
+            let (arrived, left) = map.arrived_and_left(shard);
+            let by_ranges = first.end() + 1 - first.start() + map.ranges().later_accounts(shard, accounts);
+            by_ranges + arrived as u64 - left as u64
         };
-        let sizes: Vec<u64> = topology.roster().shards().map(size).collect();
+        let sizes: Vec<u64> = (1..=map.ranges().shards()).map(ShardId).map(size).collect();
         let initial_extremes = extremes(&sizes);
-        TradeGraph { topology, partners, moved: BTreeMap::new(), sizes, initial_extremes }
+        TradeGraph { map, partners, moved: BTreeMap::new(), sizes, initial_extremes }
     }
 
     fn home(&self, account: AccountId) -> ShardId {
-        self.topology.placement().home_of(account).expect("a committed transfer has existing accounts")
+        self.map.home_of(account).expect("a committed transfer has existing accounts")
     }
 
     fn shard_of(&self, account: AccountId) -> ShardId {
@@ -209,7 +222,7 @@ impl TradeGraph<'_> {
     /// both moves together help. Returns whether it did.
     fn exchange(&mut self, account: AccountId, from: ShardId, to: ShardId, gain: i64) -> bool {
         let traders = self.partners.keys().copied().filter(|other| self.shard_of(*other) == to);
-        let idle = self.topology.placement().first_accounts(to).rev().map(AccountId);
+        let idle = self.map.ranges().first_accounts(to).rev().map(AccountId);
         let idle = idle.filter(|other| !self.partners.contains_key(other) && self.shard_of(*other) == to);
         let candidates = traders.take(CANDIDATES).chain(idle.take(1)).filter(|other| *other != account);
         let best = candidates.map(|other| (self.gain(other, from), Reverse(other))).max();
@@ -260,6 +273,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::base::config::Topology;
 
     fn bank(clusters: u16, accounts: u64) -> Topology {
         Topology { clusters, accounts, ..Topology::default() }
@@ -267,7 +281,7 @@ mod tests {
 
     fn plan(topology: &Topology, transfers: &[(u64, u64)]) -> ReshardPlan {
         ReshardPlan::new(
-            topology,
+            &topology.unmoved(),
             topology.accounts,
             transfers.iter().map(|(from, to)| (AccountId(*from), AccountId(*to))),
         )
@@ -327,7 +341,7 @@ mod tests {
             let trades: Vec<_> = trades.into_iter().map(|(a, b)| (account(a), account(b))).filter(|(a, b)| a != b).collect();
             let plan = plan(&topology, &trades);
             let mut shards: BTreeMap<u64, ShardId> =
-                (1..=accounts).map(|a| (a, topology.placement().first_home_of(AccountId(a)).expect("it exists"))).collect();
+                (1..=accounts).map(|a| (a, topology.unmoved().first_home_of(AccountId(a)).expect("it exists"))).collect();
             let cross = |shards: &BTreeMap<u64, ShardId>| trades.iter().filter(|(a, b)| shards[a] != shards[b]).count();
             let before = cross(&shards);
             for m in &plan.moves {
@@ -356,7 +370,7 @@ mod tests {
                 (0..10).flat_map(move |a| (0..a).map(move |b| (group * 10 + a, group * 10 + b)))
             });
             let trades = trades.map(|(a, b)| (account(a), account(b))).filter(|(a, b)| a != b);
-            let plan = ReshardPlan::new(&topology, topology.accounts, trades);
+            let plan = ReshardPlan::new(&topology.unmoved(), topology.accounts, trades);
             prop_assert!(plan.cross_after <= 0.1, "{} instead of {}", plan.cross_after, plan.cross_before);
         }
     }

@@ -1,0 +1,58 @@
+//! A backup and a restore in one step, for the `reshard` of `bank run`.
+
+use std::path::Path;
+
+use super::copy::{self, BackupStates, ReadOptions};
+use super::restore::{NewBank, key_warnings, seconds_now};
+use super::target::{fill, names};
+use super::{assemble_journal, settings_beside, sources, with_shards};
+use crate::bank::begin_resharded;
+use crate::base::config::Move;
+use crate::base::exit::{CommandError, ResultExt};
+use crate::base::print;
+use crate::client::config_file;
+use crate::operate::configuration;
+use crate::operate::data_dirs::servers;
+
+/// Reads the stopped bank in `data`, and writes it with `moves` into the new directory `to`. That
+/// gets a configuration only if `data` has one.
+pub(crate) fn write_resharded(data: &Path, to: &Path, moves: &[Move]) -> Result<(), CommandError> {
+    let dirs = servers(data)?;
+    let options = ReadOptions { scratch: Some(data.into()), ..ReadOptions::default() };
+    let BackupStates { cluster_id, topology, mut banks, events, left_out, .. } =
+        copy::read(&sources(&dirs), options)?;
+    if !left_out.is_empty() {
+        return Err(CommandError::failure(left_out.join("\n")));
+    }
+    let mut journals = Vec::new();
+    for ((shard, bank), events) in with_shards(&banks).zip(events) {
+        journals.push(assemble_journal(&dirs, &[], shard, bank.ledger().head(), events).or_failure(shard)?);
+    }
+    check_configurations(data, cluster_id)?;
+    let settings = settings_beside(&dirs, cluster_id)?;
+    let events = begin_resharded(&mut banks, seconds_now(), moves).map_err(CommandError::failure)?.events;
+    for warning in key_warnings(&banks, settings.key_limit()).lines() {
+        print::note(warning);
+    }
+    let new = NewBank { cluster_id: rand::random(), topology, settings, banks: &banks, journals, events };
+    fill(to, |to| {
+        new.settings.write_for_same_place(to, new.cluster_id, banks[0].account_map())?;
+        new.write_directories(to)
+    })
+}
+
+/// Refuses a configuration in `data` that would be left without the new id and the new table.
+fn check_configurations(data: &Path, cluster_id: u128) -> Result<(), CommandError> {
+    let usual = data.join(configuration::DEFAULT);
+    if usual.exists() {
+        return config_file::load(&usual).map(drop).map_err(CommandError::failure);
+    }
+    let paths = names(data).or_failure(data.display())?.into_iter().map(|name| data.join(name));
+    for path in paths.filter(|path| path.extension().is_some_and(|ending| ending == "toml")) {
+        if config_file::load(&path).is_ok_and(|config| config.context.cluster_id == cluster_id) {
+            let what = format!("would not be updated; rename it to {}", configuration::DEFAULT);
+            return Err(CommandError::failure(what).about(path.display()));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,117 @@
+//! Moves numbered accounts between two sets. `plan` chooses the moves, and `file` stores them for
+//! `bank restore`.
+//!
+//! The runner lets everything finish, stops its servers, has their directories rewritten as those
+//! of a new bank, and starts the servers again on the same ports.
+
+pub(crate) mod file;
+mod plan;
+
+use std::path::{Path, PathBuf};
+
+use super::{Runner, start_coordinator};
+use crate::base::config::Move;
+use crate::base::exit::CommandError;
+use crate::runner::report::{ServerChange, ServerState, SetReport};
+pub use plan::ReshardPlan;
+
+/// The error message for servers that the runner has not started.
+pub(crate) const NEEDS_THREADS: &str = "these servers are processes, which this command cannot stop; \
+    `reshard --save FILE` at the prompt writes the moves, and `bank restore --moves FILE` makes them in a backup of \
+    the stopped bank";
+
+/// Reads the stopped bank in `data`, and writes it with `moves` into the new directory `to`.
+pub(crate) type Rewrite = fn(data: &Path, to: &Path, moves: &[Move]) -> Result<(), CommandError>;
+
+/// The reshards of a run.
+pub(super) struct Reshards {
+    rewrite: Rewrite,
+    /// The directories of the banks that the present one continues, oldest first.
+    earlier_dirs: Vec<PathBuf>,
+}
+
+impl Runner {
+    /// Proposes accounts to move to other shards, based on the transfers of a set.
+    pub(crate) fn plan_reshard(&mut self, report: &SetReport) -> ReshardPlan {
+        let accounts = self.servers.count_accounts();
+        ReshardPlan::of(report, self.servers.account_map(), accounts)
+    }
+
+    /// Whether the `reshard` of a set file moves accounts.
+    pub(crate) fn applies_reshards(&self) -> bool {
+        self.options.apply_reshard
+    }
+
+    /// The directories with the logs from before each reshard, oldest first.
+    pub(crate) fn earlier_dirs(&self) -> &[PathBuf] {
+        self.reshards.as_ref().map_or(&[], |reshards| &reshards.earlier_dirs)
+    }
+
+    /// Lets all transactions finish that can, and returns the reason why `moves` cannot be made
+    /// now, if there is one.
+    pub(crate) fn obstacle_to(&mut self, moves: &[Move]) -> Result<Option<String>, CommandError> {
+        if !self.servers.are_threads() {
+            return Ok(Some(NEEDS_THREADS.into()));
+        }
+        if self.options.has_background_load {
+            return Ok(Some("accounts do not move under load; run the demo without --load".into()));
+        }
+        let accounts = self.servers.count_accounts();
+        if let Err(e) = self.servers.account_map().after(moves, accounts) {
+            return Ok(Some(e.to_string()));
+        }
+        self.end_pause()?;
+        self.barrier(true)?;
+        let outages = self.servers.health().outages();
+        let why = "only a majority of each cluster knows what it has decided";
+        Ok((!outages.is_empty())
+            .then(|| format!("{why}; `recover` brings servers back\n{}", outages.join("\n"))))
+    }
+
+    /// Makes `moves`, to which there is no [obstacle](Runner::obstacle_to). If the new bank cannot
+    /// be written, the old one runs on.
+    pub(crate) fn reshard(&mut self, moves: &[Move], rewrite: Rewrite) -> Result<(), CommandError> {
+        self.end_recording();
+        let earlier = self.replace_with_moved(moves, rewrite)?;
+        self.reshards
+            .get_or_insert(Reshards { rewrite, earlier_dirs: Vec::new() })
+            .earlier_dirs
+            .push(earlier);
+        Ok(())
+    }
+
+    /// Repeats the `moves` of earlier sets in a bank that has just been reset.
+    pub(super) fn move_again(&mut self, moves: &[Move]) -> Result<(), CommandError> {
+        let Some(reshards) = &mut self.reshards else { return Ok(()) };
+        reshards.earlier_dirs.clear();
+        let rewrite = reshards.rewrite;
+        self.catch_up()?;
+        self.servers.hide_elections(|_| true);
+        self.replace_with_moved(moves, rewrite).map(drop)
+    }
+
+    fn replace_with_moved(&mut self, moves: &[Move], rewrite: Rewrite) -> Result<PathBuf, CommandError> {
+        let failed = self.servers.with_state(ServerState::Failed);
+        let crashed = self.servers.with_state(ServerState::Crashed);
+        let live = self.servers.with_state(ServerState::Live);
+        let elections = self.servers.views();
+        let mut leaders = Vec::new();
+        for shard in self.servers.roster().shards() {
+            leaders.extend(self.servers.leader(shard)?.map(|leader| leader.server));
+        }
+        self.coordinator.stop();
+        let earlier = self.servers.replace_bank(&|data, to| rewrite(data, to, moves));
+        self.coordinator = start_coordinator(self.servers.fleet.as_ref(), self.coordinator_number)?;
+        // A server that starts waits for its witnesses (W4), so all of them come up first.
+        self.send_hints_among(&live, &leaders);
+        self.barrier(true)?;
+        self.servers.hide_elections(|won| !live.contains(&won.server) && !elections.contains(won));
+        for (servers, change) in [(failed, ServerChange::Fail), (crashed, ServerChange::Crash)] {
+            for server in servers {
+                self.servers.fleet.change(server, change)?;
+            }
+        }
+        self.barrier(true)?;
+        earlier
+    }
+}

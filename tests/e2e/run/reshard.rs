@@ -1,0 +1,108 @@
+//! `reshard --apply` at the prompt, and `bank run --apply-reshard`.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use serde_json::Value;
+
+use super::tour::assert_in_order;
+use crate::support::{agreed_balances, data, put, run, temp, typed};
+
+fn file() -> String {
+    data("reshard.csv").display().to_string()
+}
+
+/// The number of rows that crossed shards. All 20 must have committed.
+fn crossing(set: &Value) -> usize {
+    let rows = set["results"].as_array().expect("rows");
+    assert_eq!(rows.iter().filter(|row| row["outcome"] == "committed").count(), 20);
+    rows.iter().filter(|row| row["scope"] == "cross-shard").count()
+}
+
+/// A set after which account 1001 belongs in C1.
+const SET: &str = "1,\"(1, 2, 1)\"\n,\"(2, 1, 1)\"\n,\"(1001, 1, 3) KEY rent\"\n";
+
+fn at_prompt(flags: &[&str], commands: &str) -> String {
+    let dir = temp();
+    typed(&[&["run", &put(dir.path(), "sets.csv", SET)], flags].concat(), commands)
+}
+
+#[test]
+fn the_same_set_crosses_fewer_shards_and_a_kept_bank_remembers_the_moves() {
+    let dir = temp();
+    let kept = dir.path().display().to_string();
+    let ran = run(&["run", &file(), "--json", "--apply-reshard", "--data-dir", &kept]).with_code(0);
+    assert_eq!(ran.err.lines().count(), 1, "{}", ran.err);
+    let sets = ran.sets();
+    assert_eq!(sets[0]["reshard"]["applied"], true);
+    assert_eq!([crossing(&sets[0]), crossing(&sets[1])], [17, 2]);
+    assert_eq!(agreed_balances(&sets[1])[&2007], 14);
+    let again = run(&["run", &file(), "--json", "--from-set", "2", "--data-dir", &kept]).with_code(0).sets();
+    assert_eq!((crossing(&again[0]), agreed_balances(&again[0])[&2007]), (2, 16));
+    let earlier = run(&["log", &format!("{kept}/old/bank-1/S7")]).with_code(0).out;
+    assert!(earlier.contains("2007"), "{earlier}");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_reset_restores_the_balances_and_keeps_the_moves() {
+    let sets = run(&["run", &file(), "--json", "--apply-reshard", "--reset-each-set"]).with_code(0).sets();
+    assert_eq!((crossing(&sets[1]), agreed_balances(&sets[1])), (2, agreed_balances(&sets[0])));
+}
+
+#[test]
+fn nothing_moves_without_a_majority_and_servers_stay_down() {
+    let said = at_prompt(
+        &[],
+        "next\nreshard\nfail S7 S8\ncrash S2\nreshard --apply\nrecover S8\nreshard --apply\nstatus\nlog\n\
+         transfer 1001 1 3 KEY rent\nbalance 1001\nCF 1001 1 1\nCF 1001 1002 1\n",
+    );
+    assert_in_order(
+        &said,
+        &[
+            "no account has moved.\n`reshard --apply`",
+            "No account has moved: only a majority",
+            "C3",
+            "(1001, c2, c1)",
+            "1 to 1000 +1 -0",
+            "S2",
+            "1001 to 2000 +0 -1",
+            "S7",
+            "old/bank-1",
+            "intra-shard",
+            "S1",
+            " 7 ",
+            "all accounts after CF are in shard D1",
+            "cross-shard",
+        ],
+    );
+}
+
+#[cfg_attr(feature = "full", test)]
+fn the_old_bank_runs_on_if_the_new_one_cannot_take_its_place() {
+    let dir = temp();
+    let [kept, disk] = ["kept", "disk"].map(|name| dir.path().join(name));
+    let shown = kept.display().to_string();
+    run(&["init", &shown]).with_code(0);
+    let assert_refused = |why: &str| {
+        let said = at_prompt(&["--data-dir", &shown], "next\nreshard --apply\ntransfer 1001 1 1\n")
+            .replace('\n', " ");
+        assert_in_order(&said, &["error: no account has moved", why, "cross-shard", "committed"]);
+        assert!(!kept.join("resharding-1").exists());
+    };
+    fs::rename(kept.join("S1"), &disk).expect("a directory");
+    symlink(&disk, kept.join("S1")).expect("a free name");
+    assert_refused("S1 is a symbolic link");
+    fs::rename(kept.join("cluster.toml"), kept.join("my.toml")).expect("a file");
+    assert_refused("rename it to cluster.toml");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_coordinator_dies_only_where_the_new_placement_needs_one() {
+    let dir = temp();
+    let text = "1,\"(1, 2, 1)\",\"[S1, S2, S3]\",reshard\n,\"(2, 1, 1)\"\n,\"(1001, 1, 3)\"\n\
+                2,\"CF (1001, 1, 1)\",\"[S1, S2, S3]\"\n,\"CF1 (1001, 1002, 1)\"\n";
+    let path = put(dir.path(), "sets.csv", text);
+    let ran = run(&["run", &path, "--json", "--apply-reshard", "--servers", "1"]).with_code(0);
+    assert!(ran.err.contains("row 1 stays inside one shard"), "{}", ran.err);
+    assert_eq!(ran.sets()[1]["resolved"][0]["reason"], "coordinator-died");
+}
