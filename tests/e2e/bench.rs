@@ -230,3 +230,9 @@ fn only_a_build_that_is_not_the_fast_one_says_so() {
     assert_eq!(ran.err.contains("not the fast one"), !is_release, "{ran:?}");
     assert!(ran.out.replace(' ', "").contains(&format!("\"optimised\":{is_release}")), "{ran:?}");
 }
+
+#[cfg_attr(feature = "full", test)]
+fn processes_report_more_balances_than_fit_into_a_frame() {
+    run(&["bench", "--processes", "--accounts", "40000", "--transfers", "100", "--warm-up", "0"])
+        .with_code(0);
+}

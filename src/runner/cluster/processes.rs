@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::config::limits::CLIENT_FRAME_BYTES;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, Slot};
 use crate::net::admin::command::{AdminCommand, AdminReport};
@@ -10,6 +11,9 @@ use crate::net::admin::growth::outdated_file;
 use crate::net::connections::Context;
 use crate::runner::cluster::{ChangeResult, Fleet};
 use crate::runner::report::{ServerChange, ServerState};
+
+/// The number of accounts in a command for balances, so that it and its report fit into frames.
+const BALANCES_PER_FRAME: usize = CLIENT_FRAME_BYTES / 10;
 
 /// Servers that run as processes.
 ///
@@ -81,6 +85,18 @@ impl Fleet for Processes {
     }
 
     fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<AdminReport, CommandError> {
+        if let AdminCommand::Balances(accounts) = &command
+            && accounts.len() > BALANCES_PER_FRAME
+        {
+            let mut all = Vec::new();
+            for part in accounts.chunks(BALANCES_PER_FRAME) {
+                match self.ask(server, AdminCommand::Balances(part.to_vec()))? {
+                    AdminReport::Balances(balances) => all.extend(balances),
+                    other => return Ok(other),
+                }
+            }
+            return Ok(AdminReport::Balances(all));
+        }
         self.connections.ask(&self.context, server, &command).map_err(|e| {
             let away = matches!(e, AskError::Unreachable(_));
             self.states.insert(server, if away { ServerState::Crashed } else { ServerState::Live });
