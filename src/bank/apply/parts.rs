@@ -132,7 +132,12 @@ impl ImagePart {
         {
             return Err(ImageError::NewerRules(NewerRules { level, release: None }));
         }
-        codec::decode(bytes).map_err(|error| ImageError::Undecodable(error.to_string()))
+        match codec::decode(bytes) {
+            Ok(ImagePart::Moved(homes)) if homes.len() > MovedAccounts::MAX => {
+                Err(ImageError::Impossible("it has too many moved accounts"))
+            }
+            decoded => decoded.map_err(|error| ImageError::Undecodable(error.to_string())),
+        }
     }
 
     /// The part's contribution to the digest.

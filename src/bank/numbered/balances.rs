@@ -99,7 +99,7 @@ impl NumberedBalances {
     pub(in crate::bank) fn index(&self, account: AccountId) -> Option<usize> {
         match self.map.moved().get(account) {
             Some(arrival) => {
-                (arrival.shard == self.shard).then_some(self.first_count + arrival.rank as usize)
+                (arrival.shard == self.shard).then_some(self.first_count + usize::from(arrival.rank))
             }
             None => self.index_by_range(account),
         }

@@ -225,7 +225,7 @@ impl NumberedAccounts {
 
     /// Returns the leg of a plain cross-shard transfer. The transfer's other account has to belong
     /// to `partner`.
-    #[inline]
+    #[inline(always)]
     pub(in crate::bank) fn plan_prepare(
         &self,
         transfer: &Transfer,
@@ -287,7 +287,7 @@ impl NumberedAccounts {
     }
 
     /// Returns the leg of a transfer that has one account in this shard.
-    #[inline]
+    #[inline(always)]
     pub(in crate::bank) fn cross_shard_leg(&self, transfer: &Transfer) -> Result<NumberedLeg, Reason> {
         check_form(transfer)?;
         let Transfer { from, to, amount } = *transfer;
@@ -295,7 +295,7 @@ impl NumberedAccounts {
     }
 
     /// Returns the leg for an account, if the account is in this shard.
-    #[inline]
+    #[inline(always)]
     fn leg(&self, account: AccountId, change: i64) -> Option<NumberedLeg> {
         Some(NumberedLeg { index: self.balances.index(account)?, change })
     }

@@ -12,7 +12,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use super::{Placement, Scope, Topology};
-use crate::base::hash::{DenseMap, sha256};
+use crate::base::hash::sha256;
 use crate::base::types::{AccountId, ShardId, Transfer};
 
 /// The words of the filter in front of the table. They take 128 KiB.
@@ -37,18 +37,31 @@ impl fmt::Display for Move {
 pub(crate) struct Arrival {
     pub shard: ShardId,
     /// The number of lower accounts that have moved to this shard.
-    pub rank: u32,
+    pub rank: u16,
+    /// The number of the account minus 1, which fits into 32 bits.
+    index: u32,
+}
+
+impl Arrival {
+    fn account(self) -> AccountId {
+        AccountId(u64::from(self.index) + 1)
+    }
 }
 
 /// The accounts that are not in the shard of their range. Clones share the table.
 #[derive(Clone, Default)]
 pub struct MovedAccounts(Option<Arc<Table>>);
 
+/// Every transfer looks up its accounts several times on each server. A hash map would be simpler,
+/// but has three times the size, and its cache misses cost a tenth of the rate.
 struct Table {
     sorted: Vec<(AccountId, ShardId)>,
-    places: DenseMap<u64, Arrival>,
-    /// A clear bit says that an account has not moved, which saves most lookups in `places`.
+    /// A clear bit says that an account has not moved.
     filter: Box<[u64; FILTER_WORDS]>,
+    /// The accounts in the order of their bits in the filter.
+    places: Vec<Arrival>,
+    /// For each word of the filter and for its end, the number of `places` before it.
+    starts: Vec<u16>,
     checksum: u64,
 }
 
@@ -67,21 +80,34 @@ impl MovedAccounts {
         if homes.is_empty() {
             return MovedAccounts::default();
         }
-        let mut places = DenseMap::default();
+        assert!(homes.len() <= MovedAccounts::MAX, "B6: the table has a limit");
+        let mut places = Vec::new();
+        let mut starts = vec![0; FILTER_WORDS + 1];
         let mut filter = Box::new([0; FILTER_WORDS]);
-        let mut arrivals = BTreeMap::<ShardId, u32>::new();
+        let mut arrivals = BTreeMap::<ShardId, u16>::new();
         let mut bytes = Vec::new();
         for (&account, &shard) in &homes {
             let count = arrivals.entry(shard).or_default();
-            places.insert(account.0, Arrival { shard, rank: *count });
+            places.push(Arrival { shard, rank: *count, index: account.0.wrapping_sub(1) as u32 });
             *count += 1;
             let (word, bit) = filter_bit(account);
             filter[word] |= bit;
+            starts[word + 1] += 1;
             bytes.extend(account.0.to_le_bytes());
             bytes.extend(shard.0.to_le_bytes());
         }
+        places.sort_unstable_by_key(|place| filter_bit(place.account()));
+        for word in 0..FILTER_WORDS {
+            starts[word + 1] += starts[word];
+        }
         let checksum = (sha256::truncate(sha256::of(&[&bytes])) as u64).max(1);
-        MovedAccounts(Some(Arc::new(Table { sorted: Vec::from_iter(homes), places, filter, checksum })))
+        MovedAccounts(Some(Arc::new(Table {
+            sorted: Vec::from_iter(homes),
+            filter,
+            places,
+            starts,
+            checksum,
+        })))
     }
 
     #[inline(always)]
@@ -113,9 +139,13 @@ impl MovedAccounts {
 }
 
 impl Table {
-    #[inline(never)]
+    #[cold]
     fn look_up(&self, account: AccountId) -> Option<Arrival> {
-        self.places.get(&account.0).copied()
+        let (word, bit) = filter_bit(account);
+        let of_word = &self.places[self.starts[word].into()..self.starts[word + 1].into()];
+        // Each lower bit stands for one account, and for several only in a large bank.
+        let lower = (self.filter[word] & (bit - 1)).count_ones() as usize;
+        of_word[lower..].iter().copied().find(|place| place.account() == account)
     }
 }
 
@@ -298,6 +328,23 @@ mod tests {
         let partly = map.after(&[one(7, 3, 1)], 3001).expect("a valid move");
         assert_eq!(Vec::from_iter(partly.moves()), [one(3001, 1, 2)]);
         assert_eq!(partly.after(&[one(3001, 2, 1)], 3001), Ok(ranges));
+    }
+
+    #[test]
+    fn accounts_that_share_bits_of_the_filter_are_told_apart() {
+        let numbers =
+            [0, 1 << 20, (1 << 32) - (1 << 20)].map(|base| [1, 2, 63, 64, 65, 1 << 20].map(|n| base + n));
+        let homes = BTreeMap::from_iter(numbers.concat().into_iter().map(AccountId).zip((1..).map(ShardId)));
+        let moved = MovedAccounts::new(homes.clone());
+        for account in
+            homes.keys().flat_map(|a| [a.0 - 1, a.0, a.0 + (1 << 21), a.0 + (1 << 32)]).map(AccountId)
+        {
+            assert_eq!(
+                moved.get(account).map(|place| place.shard),
+                homes.get(&account).copied(),
+                "{account}"
+            );
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use super::{assert_fits, assert_text, plain, transfer};
 fn line(slot: u64, from: u64, to: u64) -> LogLine {
     let id = TxnId { session: Session::new(ShardId(1), 2), seq: slot };
     let transfer = transfer(from, to, 8);
-    let scope = Scope::of(&transfer, &Topology::default()).expect("accounts of the bank");
+    let scope = Topology::default().unmoved().scope_of(&transfer).expect("accounts of the bank");
     LogLine { slot: Slot(slot), id, transfer, scope }
 }
 

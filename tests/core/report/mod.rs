@@ -35,7 +35,7 @@ fn transfer(from: u64, to: u64, amount: i64) -> Transfer {
 fn row(n: usize, command: SetCommand, outcome: RowOutcome, latency_us: u64) -> RowReport {
     let scope = match &command {
         SetCommand::Transfer(t) => {
-            Scope::of(t, &Topology::default()).filter(|_| t.to.0 <= Topology::default().accounts)
+            Topology::default().unmoved().scope_of(t).filter(|_| t.to.0 <= Topology::default().accounts)
         }
         _ => None,
     };
