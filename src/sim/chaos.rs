@@ -517,8 +517,9 @@ impl Simulation {
             // disk failure that was armed before the healing may stop the receiver, which then
             // needs all pieces again.
             let snapshot_transfers = 1 + failures(&self.world) - failed_before;
-            let limit_us =
-                QUIESCENCE_LIMIT_US + snapshot_transfers * self.world.max_pieces * 2 * self.plan.steady_us;
+            let limit_us = QUIESCENCE_LIMIT_US
+                + snapshot_transfers * self.world.max_pieces * 2 * self.plan.steady_us
+                + self.world.longest_backlog_us;
             let Some(work) = self.world.unfinished_work() else {
                 self.steady_network(FAST_US);
                 return self.world.now.0 - healed.0;

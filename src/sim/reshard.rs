@@ -69,7 +69,9 @@ fn draw_plan(rng: &mut SplitMix64) -> Plan {
     plan.options.provisional.clear();
     // Keys and ids make the state large, and each piece of a snapshot takes a round trip.
     plan.options.limits.piece_bytes = plan.options.limits.piece_bytes.max(256);
-    plan.chaos_us /= 2;
+    // Each reshard leaves requests unanswered, which make a long history too hard to search.
+    plan.chaos_us /= 4;
+    plan.swarm.submit = plan.swarm.submit.min(500);
     plan
 }
 

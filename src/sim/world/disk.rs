@@ -38,11 +38,13 @@ pub(crate) struct FaultyLog<'a> {
     /// A decided value as faulty memory reads it, with one wrong bit. The disk is intact.
     misread: Option<(Slot, Value)>,
     is_starting: bool,
+    /// The values that were appended, oldest first.
+    pub appended: Vec<(Slot, Value)>,
 }
 
 impl<'a> FaultyLog<'a> {
     pub(crate) fn for_turn(wal: &'a mut Wal<SimDisk>, fault: OverwriteFault) -> FaultyLog<'a> {
-        FaultyLog { wal, fault, has_struck: false, misread: None, is_starting: false }
+        FaultyLog { wal, fault, has_struck: false, misread: None, is_starting: false, appended: Vec::new() }
     }
 
     /// Returns the log of a starting server, which misreads an amount or a memo in the last value
@@ -86,6 +88,9 @@ impl StableLog for FaultyLog<'_> {
                 self.wal.disk().set_fuse(Some(1));
             }
             self.has_struck = true;
+        }
+        if let Record::Accept { slot, value, .. } = record {
+            self.appended.push((*slot, value.clone()));
         }
         self.writer().append(record);
     }

@@ -167,7 +167,9 @@ impl World {
         if running.journal.reader_due.take_if(|at| *at == now).is_some() {
             server.disk.meter.reset();
             running.journal.reader.work();
-            running.journal.reader_busy_until = Time(now.0 + server.disk.meter.reads().duration_us(seek_us));
+            let busy_us = server.disk.meter.reads().duration_us(seek_us);
+            running.journal.reader_busy_until = Time(now.0 + busy_us);
+            self.longest_backlog_us = self.longest_backlog_us.max(busy_us);
             self.end_thread_turn(id);
         }
     }

@@ -113,6 +113,8 @@ pub struct World {
     pub(crate) recoverers: BTreeMap<TxnId, BTreeSet<NodeId>>,
     /// The number of pieces of the largest snapshot that a server was offered.
     pub(crate) max_pieces: u64,
+    /// The longest time that the disk of a reader has needed for one backlog of queries.
+    pub(crate) longest_backlog_us: u64,
     /// The longest delay before a thread of a journal begins its work.
     pub(crate) thread_lag_us: u64,
     /// The time that a disk takes for a read that does not continue the previous one.
@@ -152,6 +154,7 @@ impl World {
             connections: Connections::default(),
             recoverers: BTreeMap::new(),
             max_pieces: 0,
+            longest_backlog_us: 0,
             thread_lag_us: 0,
             seek_us: 0,
             buffer_bytes: CLIENT_BUFFER_BYTES,

@@ -5,7 +5,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use crate::base::config::rules::LEVEL_OF_0_5;
-use crate::base::types::{NodeId, Origin, Slot, Time};
+use crate::base::types::{NodeId, Origin, Slot, Time, Value};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ServerRefusal, ShardResponse};
 use crate::shard::{self, Input, PeerMessage, drive};
@@ -110,7 +110,8 @@ impl World {
         let loses_write =
             log.has_struck() && done.is_ok() && server.overwriting == OverwriteFault::WriteIsLost;
         let died_overwriting = log.has_struck() && done.is_err();
-        if !meter.exempt(|| self.check_turn(id, done.is_ok())) {
+        let appended = log.appended;
+        if !meter.exempt(|| self.check_turn(id, done.is_ok(), &appended)) {
             return self.crash(id);
         }
         let done = done.and_then(|()| self.tend_journal(id, &mut outbox));
@@ -149,14 +150,19 @@ impl World {
 
     /// Compares a server with the checker's state. Returns false if the server has to crash,
     /// because its wrong state is beyond the fault model.
-    fn check_turn(&mut self, id: NodeId, durable: bool) -> bool {
+    fn check_turn(&mut self, id: NodeId, durable: bool, appended: &[(Slot, Value)]) -> bool {
         self.check_rollback_detection(id);
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(running) = &server.running else { return false };
         let misled = server.misreading.is_present();
         let disk_damaged = server.disk_fault.is_some();
         let observed = Observed { restored: false, durable, misled, disk_damaged };
-        self.checker.observe(&running.shard, observed, |slot| running.value(slot));
+        // A single server decides within one turn, and may have written to a file that is lost
+        // (W5).
+        let lost = |slot| {
+            appended.iter().rfind(|(own, _)| disk_damaged && *own == slot).map(|(_, value)| value.clone())
+        };
+        self.checker.observe(&running.shard, observed, |slot| running.value(slot).or_else(|| lost(slot)));
         // W2: the next record has to say how far slots are decided. Otherwise a recovery would
         // conclude less from the record than it proves.
         let said = running.wal.decided();
