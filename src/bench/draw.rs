@@ -174,7 +174,7 @@ impl OpGenerator {
         let own = &self.shards[shard];
         let mut is_within = own.contains(&from) & own.contains(&to);
         let [from, to] = [from, to].map(AccountId);
-        if self.map.moved().contains(from) || self.map.moved().contains(to) {
+        if self.map.moved().contains_either(from, to) {
             is_within = self.map.home_of(from) == self.map.home_of(to);
         }
         Submitted { from, to, amount, kind: if is_within { OpKind::Within } else { OpKind::Across } }

@@ -97,11 +97,17 @@ impl NumberedBalances {
     /// Returns the index of an account, if it is in this shard.
     #[inline(always)]
     pub(in crate::bank) fn index(&self, account: AccountId) -> Option<usize> {
+        let by_range = self.index_by_range(account);
+        // An account that has left has no money here. The caller reads the balance anyway, whereas
+        // the table would be another cache miss.
+        if self.map.moved().is_empty() || by_range.is_some_and(|index| self.get(index).available() > 0) {
+            return by_range;
+        }
         match self.map.moved().get(account) {
             Some(arrival) => {
                 (arrival.shard == self.shard).then_some(self.first_count + usize::from(arrival.rank))
             }
-            None => self.index_by_range(account),
+            None => by_range,
         }
     }
 

@@ -81,7 +81,7 @@ impl StateTable for MovedAccounts {
     type Part = BTreeMap<AccountId, ShardId>;
 
     fn contribution(&self) -> u64 {
-        if self.all().is_empty() { 0 } else { contribution(MOVED, 0, self.checksum()) }
+        if self.is_empty() { 0 } else { contribution(MOVED, 0, self.checksum()) }
     }
 
     fn image_bytes(&self, _: usize) -> u64 {

@@ -122,6 +122,17 @@ impl MovedAccounts {
         self.get(account).is_some()
     }
 
+    #[inline(always)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Whether one of the accounts has moved.
+    #[inline(always)]
+    pub(crate) fn contains_either(&self, one: AccountId, other: AccountId) -> bool {
+        !self.is_empty() && (self.contains(one) || self.contains(other))
+    }
+
     /// The accounts in ascending order, each with its shard.
     pub fn all(&self) -> &[(AccountId, ShardId)] {
         self.0.as_ref().map_or(&[], |table| &table.sorted)
@@ -255,6 +266,9 @@ impl AccountMap {
     #[inline(always)]
     pub fn first_homes_of(&self, one: AccountId, other: AccountId) -> Option<(ShardId, ShardId)> {
         let (first, second) = self.ranges.first_homes_of(one, other)?;
+        if self.moved.is_empty() {
+            return Some((first, second));
+        }
         Some((self.corrected(one, first), self.corrected(other, second)))
     }
 

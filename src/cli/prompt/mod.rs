@@ -422,11 +422,8 @@ fn write_trace_page(runner: &Runner) -> String {
 fn describe_new_bank(runner: &Runner, set: &Set) -> String {
     let down = joined(runner.topology().roster().servers().filter(|server| !set.live.contains(server)));
     let without = if down.is_empty() { down } else { format!(", and disconnects {down}") };
-    let moved = if runner.servers.account_map().moved().all().is_empty() {
-        ""
-    } else {
-        " with the same moved accounts"
-    };
+    let moved =
+        if runner.servers.account_map().moved().is_empty() { "" } else { " with the same moved accounts" };
     fold(&format!("The set begins on a new bank{moved}{without}."))
 }
 

@@ -105,7 +105,7 @@ impl OldSettings {
                  the old one instead, enter this id there.\n"
             ),
         };
-        if !map.moved().all().is_empty() {
+        if !map.moved().is_empty() {
             message +=
                 "Servers and clients are refused without its table [moved], which needs release 0.6.0.\n";
         }

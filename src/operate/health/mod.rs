@@ -114,7 +114,7 @@ impl BankHealth {
             ]);
         }
         let legend = "\n+ and - count the accounts that have moved in and out.";
-        table.to_string() + if map.moved().all().is_empty() { "" } else { legend }
+        table.to_string() + if map.moved().is_empty() { "" } else { legend }
     }
 
     /// Returns a table of each cluster's share of the account names and the size of its journal, if

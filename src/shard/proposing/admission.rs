@@ -131,6 +131,7 @@ impl<'a> Admission<'a> {
         }
         let own = self.topology.placement().first_accounts(self.shard);
         let moved = self.map.moved();
+        let has_moves = !moved.is_empty();
         for transfer in records.iter() {
             // The usual case needs none of the divisions that find the shard of an account.
             let from = transfer.from.0;
@@ -139,7 +140,7 @@ impl<'a> Admission<'a> {
                 false => own.contains(&from) & own.contains(&to),
                 true => (own.contains(&from) ^ own.contains(&to)) & (from.max(to) <= self.topology.accounts),
             };
-            if is_usual && !moved.contains(transfer.from) && !moved.contains(transfer.to) {
+            if is_usual && !(has_moves && moved.contains_either(transfer.from, transfer.to)) {
                 continue;
             }
             // An invalid transfer aborts in every shard for the same reason, so any shard may
