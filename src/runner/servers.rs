@@ -25,7 +25,6 @@ use crate::runner::report::{
     CommittedLog, ElectionReport, JournalPayment, LogLine, Performance, Scope, ServerBalances, ServerChange,
     ServerRole, ServerRow, ServerState, ServerWork,
 };
-
 use crate::shard::history::committed_log::{Listing, SlotState};
 use crate::wal::StoredRecord;
 

@@ -4,7 +4,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::bank::{Bank, TxnStatus};
-
 use crate::base::types::{AccountId, Slot, Transfer, TxnId};
 
 /// The maximum number of transactions that a request or a response lists. A list of this length

@@ -150,10 +150,13 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
 
 /// Reads the configuration of the bank `cluster_id`, if it lies beside one of its directories.
 fn settings_beside(dirs: &[PathBuf], cluster_id: u128) -> Result<OldSettings, CommandError> {
-    let is_of_bank =
-        |path: &PathBuf| config_file::load(path).is_ok_and(|config| config.context.cluster_id == cluster_id);
-    let beside = dirs.iter().map(|dir| dir.with_file_name(configuration::DEFAULT)).find(is_of_bank);
+    let mut paths = dirs.iter().map(|dir| dir.with_file_name(configuration::DEFAULT));
+    let beside = paths.find(|path| configures_bank(path, cluster_id));
     Ok(beside.map(|path| OldSettings::read(&path)).transpose()?.unwrap_or_default())
+}
+
+fn configures_bank(path: &Path, cluster_id: u128) -> bool {
+    config_file::load(path).is_ok_and(|config| config.context.cluster_id == cluster_id)
 }
 
 /// Prints a warning for each faulty disk. Fails if the backup has gaps, unless `salvage` is set.

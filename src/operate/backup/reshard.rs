@@ -5,7 +5,7 @@ use std::path::Path;
 use super::copy::{self, BackupStates, ReadOptions};
 use super::restore::{NewBank, key_warnings, seconds_now};
 use super::target::{fill, names};
-use super::{assemble_journal, settings_beside, sources, with_shards};
+use super::{assemble_journal, configures_bank, settings_beside, sources, with_shards};
 use crate::bank::begin_resharded;
 use crate::base::config::Move;
 use crate::base::exit::{CommandError, ResultExt};
@@ -49,7 +49,7 @@ fn check_configurations(data: &Path, cluster_id: u128) -> Result<(), CommandErro
     }
     let paths = names(data).or_failure(data.display())?.into_iter().map(|name| data.join(name));
     for path in paths.filter(|path| path.extension().is_some_and(|ending| ending == "toml")) {
-        if config_file::load(&path).is_ok_and(|config| config.context.cluster_id == cluster_id) {
+        if configures_bank(&path, cluster_id) {
             let what = format!("would not be updated; rename it to {}", configuration::DEFAULT);
             return Err(CommandError::failure(what).about(path.display()));
         }

@@ -324,9 +324,7 @@ impl ThreadFleet {
         let mut servers = BTreeMap::new();
         for server in topology.roster().servers() {
             let port = Port::reserve(0).or_usage(format_args!("{server}: no port on this machine"))?;
-
             let status = Arc::new(Mutex::new(Status::new(server)));
-
             servers.insert(server, LocalServer { port, state: ServerState::Crashed, status, running: None });
         }
         let addresses =
