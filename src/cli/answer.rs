@@ -37,6 +37,7 @@ pub(super) fn describe(op: &Op, result: Result<Success, Failure>) -> Result<Stri
             _ => "committed".into(),
         },
         Success::Write(WriteResult::Stamped { stamp, .. }) => stamp.to_string(),
+        Success::Read(ReadResult::NamedBalance(balance)) => balance.to_string(),
         Success::Read(ReadResult::Account(info)) => info.balance.to_string(),
         Success::Read(ReadResult::Balance(balance)) => balance.to_string(),
         Success::Read(ReadResult::FullBalance { balance, reserved }) => {

@@ -17,6 +17,7 @@ use crate::coordinator::named::transaction::NamedTxn;
 use crate::coordinator::numbered::blocks::{NumberedTxns, PlainTransfers};
 use crate::coordinator::numbered::transaction::NumberedTxn;
 use crate::coordinator::op::Op;
+use crate::coordinator::order::LoggedReads;
 use crate::coordinator::outcome::WriteOutcome;
 use crate::coordinator::transaction::{
     BlockAddress, Participants, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
@@ -37,6 +38,7 @@ pub(crate) enum GroupContents {
     Plain(PlainTransfers),
     Numbered(NumberedTxns),
     Named(NamedTxns),
+    Reads(LoggedReads),
 }
 
 /// The encoding of a transaction in the log. Transactions can share a group only if they have the
@@ -46,6 +48,7 @@ pub(crate) enum BlockKind {
     Plain,
     Numbered,
     Named,
+    Reads,
 }
 
 /// Evaluates `$body` with `$inner` bound to the transaction inside an [`AnyTxn`].
@@ -65,6 +68,7 @@ macro_rules! any_block {
             GroupContents::Plain($inner) => $body,
             GroupContents::Numbered($inner) => $body,
             GroupContents::Named($inner) => $body,
+            GroupContents::Reads($inner) => $body,
         }
     };
 }
@@ -250,6 +254,7 @@ impl Default for GroupContents {
 impl GroupContents {
     pub(crate) fn empty(kind: BlockKind) -> GroupContents {
         match kind {
+            BlockKind::Reads => GroupContents::Reads(LoggedReads::default()),
             BlockKind::Plain => GroupContents::plain(Vec::new()),
             BlockKind::Numbered => GroupContents::Numbered(NumberedTxns(Vec::new())),
             BlockKind::Named => GroupContents::Named(NamedTxns::new(Vec::new())),
@@ -290,7 +295,13 @@ impl GroupContents {
             }
             GroupContents::Numbered(block) => AnyTxn::Numbered(block.0[i].clone()),
             GroupContents::Named(block) => AnyTxn::Named(block.txns[i].clone()),
+            GroupContents::Reads(_) => unreachable!("O6: a logged read returns only to its pipeline"),
         }
+    }
+
+    /// The logged reads of the group, which has none if it has transactions.
+    pub(crate) fn reads(&self) -> &[Op] {
+        if let GroupContents::Reads(block) = self { &block.0 } else { &[] }
     }
 
     /// Whether the group may use the space that a full log reserves for urgent transactions.

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use crate::bank::command::{EncodedRequest, Intent, Ttl};
+use crate::bank::command::{EncodedRequest, Intent, ReadTarget, Ttl};
+use crate::base::config::{BucketMap, AccountMap};
 use crate::base::hash::crc32c::crc32c;
-use crate::base::types::{AccountId, KeyText, Reason, Transfer, Transfers, TxnId, Value};
-use crate::coordinator::Detail;
+use crate::base::types::{AccountId, KeyText, Reason, Transfer, Transfers, TxnId, Value, ShardId};
 use crate::coordinator::outcome::{Outcome, Unserved, WriteOutcome};
+use crate::coordinator::{Detail, ReadOutcome};
 use crate::ledger::grammar::numbered::Numbered;
 use crate::ledger::{self, Account, Query, bucket_of, grammar, is_world};
 
@@ -75,6 +76,9 @@ pub enum Op {
     },
     /// A linearizable read of a named account.
     Account(Account),
+    /// Like `Account`, for a client that needs only the balance. A pipeline may answer with nothing
+    /// more (O6).
+    NamedBalance(Account),
     /// A valid query about the history of named accounts.
     Query(Arc<Query>),
     /// Encoded transactions of named accounts, which a program sends to a gateway. The gateway
@@ -132,6 +136,32 @@ impl Op {
     pub(crate) fn has_key(&self) -> bool {
         self.intent().is_some()
             || matches!(self, Op::Ledger { request, .. } if !request.entry().key.is_empty())
+    }
+
+    /// The account, if this is a read that a pipeline may send through the log (O6).
+    pub(super) fn read_target(&self) -> Option<ReadTarget<'_>> {
+        match self {
+            Op::Read(account, Detail::Balance) => Some(ReadTarget::Numbered(*account)),
+            Op::NamedBalance(account) if !account.is_world() => Some(ReadTarget::Named(account.as_str())),
+            _ => None,
+        }
+    }
+
+    /// The shard of a read with a [target](Op::read_target).
+    pub(super) fn read_home(&self, numbered: &AccountMap, named: &BucketMap) -> Option<ShardId> {
+        match self {
+            Op::Read(account, _) => numbered.home_of(*account),
+            Op::NamedBalance(account) => account.home_in(named),
+            _ => None,
+        }
+    }
+
+    /// The outcome of such a read.
+    pub(super) fn with_balance(&self, balance: i64) -> Outcome {
+        Outcome::Read(match self {
+            Op::NamedBalance(_) => ReadOutcome::NamedBalance(balance),
+            _ => ReadOutcome::Balance(balance.cast_unsigned()),
+        })
     }
 
     /// Whether the operation may change an account or a key.
@@ -220,7 +250,8 @@ impl From<grammar::Command> for Op {
     fn from(command: grammar::Command) -> Op {
         match command {
             grammar::Command::Write(request) => Op::ledger(request),
-            grammar::Command::Balance(account) | grammar::Command::Account(account) => Op::Account(account),
+            grammar::Command::Balance(account) => Op::NamedBalance(account),
+            grammar::Command::Account(account) => Op::Account(account),
             grammar::Command::Read(read) => Op::Query(Arc::new(read.query().clone())),
             grammar::Command::Transact { account, key, transfers, posts } => Op::Keyed {
                 owner: Some(account),
@@ -236,7 +267,7 @@ impl From<grammar::Command> for Op {
 /// Whether the operation reads `world` or the whole bank.
 pub(super) fn reads_everything(op: &Op) -> bool {
     match op {
-        Op::Account(account) => account.is_world(),
+        Op::Account(account) | Op::NamedBalance(account) => account.is_world(),
         Op::Query(query) => query.accounts().is_none_or(|accounts| accounts.iter().any(Account::is_world)),
         _ => false,
     }
@@ -260,7 +291,7 @@ pub(super) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
                 }
             }
         }
-        Op::Account(account) => visit(of_name(account.as_bytes()), true),
+        Op::Account(account) | Op::NamedBalance(account) => visit(of_name(account.as_bytes()), true),
         Op::Query(query) => {
             for account in query.accounts().unwrap_or_default() {
                 visit(of_name(account.as_bytes()), true);

@@ -68,6 +68,7 @@ pub enum ReadOutcome {
     History(Statement),
     Found(Found),
     Account(Box<AccountInfo>),
+    NamedBalance(i64),
     Query(Box<Result<Reading, Unread>>),
 }
 

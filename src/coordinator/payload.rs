@@ -126,7 +126,8 @@ impl TxnGroup {
     /// An upper bound for the size of the blocks of any request of this group.
     pub(super) fn block_bytes(&self) -> usize {
         let outcome = command::transfers_bytes(self.len()) + self.len().div_ceil(8);
-        outcome.max(self.payload.contents_bytes) + self.guard_bytes()
+        let early_outcome = if self.last_voter.is_some() { outcome } else { 0 };
+        outcome.max(self.payload.contents_bytes) + self.guard_bytes() + early_outcome
     }
 
     /// Returns the reason why the group cannot be executed at present, if there is one. For a group

@@ -35,6 +35,7 @@ pub(crate) enum ReadResult {
     },
     Statement(Statement),
     Account(Box<AccountInfo>),
+    NamedBalance(i64),
     /// The answer to an [`Op::Query`], which reads named accounts or their history.
     Query(Box<Reading>),
     Found(Found),
@@ -145,11 +146,14 @@ pub(crate) fn of_read(op: &Op, outcome: Outcome) -> Result<ReadResult, Failure> 
         Outcome::Read(ReadOutcome::Query(answer)) => {
             answer.map(|reading| ReadResult::Query(reading.into())).map_err(Failure::QueryRefused)
         }
+        Outcome::Read(ReadOutcome::NamedBalance(balance)) => Ok(ReadResult::NamedBalance(balance)),
         Outcome::Read(ReadOutcome::Found(found)) => Ok(ReadResult::Found(found)),
         Outcome::Control(ControlOutcome::Opened(session)) => Ok(ReadResult::Session(session)),
         Outcome::Unserved(Unserved::Unsupported) => Err(Failure::Unsupported),
         Outcome::Unserved(Unserved::Skipped) => Err(Failure::Overloaded(None)),
-        Outcome::Unserved(Unserved::Refused(Reason::UnknownAccount)) if let Op::Account(account) = op => {
+        Outcome::Unserved(Unserved::Refused(Reason::UnknownAccount))
+            if let Op::Account(account) | Op::NamedBalance(account) = op =>
+        {
             Err(Failure::Declined { cause: Cause::UnknownAccount, account: account.clone() })
         }
         _ if matches!(op, Op::Query(_)) => Err(Failure::ReadUnanswered),

@@ -260,6 +260,9 @@ situations! {
     MessageToLevel5 "a server of a release without level 6 got a message",
     // Pipelines.
     Guarded "a transaction was sent ahead of the answer to its predecessor (O2)",
+    LoggedRead "a read kept its place among the writes in a log (O6)",
+    LoggedReadPutOff "a logged read was put off (O6)",
+    EarlyOutcome "a gate got an outcome with its request for votes (O7)",
     PutOff "a guarded transaction was put off, and sent again (O2)",
     WaitedAtGate "a transaction waited at its gate for votes of other shards (O3)",
     GuardFailedByOtherShard "a vote of another shard made a guard fail (O3)",

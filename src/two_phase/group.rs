@@ -32,6 +32,8 @@ pub(crate) struct Group<P> {
     /// Empty if the votes depend on no earlier ones.
     pub reads_from: SmallVec<[u64; 2]>,
 
+    /// The participant that is asked last, and applies the outcome as it votes, if there is one (O7).
+    pub last_voter: Option<ShardId>,
     pub(super) votes: Vec<Option<Vec<TxnStatus>>>,
     pub(super) notes: Vec<Vec<Option<VoteNote>>>,
     pub(super) commits: Option<Vec<bool>>,
@@ -50,6 +52,7 @@ impl<P> Group<P> {
             payload,
             fingerprint: None,
             keeps_notes: false,
+            last_voter: None,
             reads_from: SmallVec::new(),
             votes: vec![None; participants.len()],
             notes: Vec::new(),

@@ -70,8 +70,9 @@ impl<P> CommitMachine<P> {
             votes.fill(TxnStatus::Closed);
         } else if expired {
             self.fence_others(shard, id);
-        } else if is_only_copy {
-            // An outcome from before the only copy arrived belongs to another transaction.
+        } else if is_only_copy && self[id].last_voter != Some(shard) {
+            // An outcome from before the only copy arrived belongs to another transaction. At a
+            // last voter, it may come from a duplicate that the network has made.
             for vote in votes {
                 if matches!(vote, TxnStatus::YesCommitted | TxnStatus::YesAborted) {
                     *vote = TxnStatus::Aborted(Reason::IdReused);

@@ -5,7 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Bank, SlotEffects};
-use crate::bank::command::{self, Command, Fingerprint, GuardBlock, SplitStep, StampRecord, TxnRange};
+use crate::bank::command::{
+    self, Command, Fingerprint, GuardBlock, ReadTarget, SplitStep, StampRecord, TxnRange,
+};
 use crate::bank::named::{self, Ledger, LedgerLock, PreparedBlock, SplitStatus};
 use crate::bank::numbered::lock::NumberedLock;
 use crate::bank::numbered::plan::GeneralBlock;
@@ -249,14 +251,30 @@ impl Bank {
                 named.seal_events(events);
             }
             Command::Transaction { .. } | Command::Ledger(_) => tally.answer_all(range, TxnStatus::Invalid),
+            Command::Reads(_) | Command::Outcome { is_early: true, .. }
+                if !participant.rules.has(Feature::LoggedReads) =>
+            {
+                tally.answer_all(range, TxnStatus::Invalid)
+            }
+            Command::Reads(block) => {
+                let unlocked_balance = |target: ReadTarget<'_>, locks: &LockTable| match target {
+                    ReadTarget::Numbered(account) if numbered.locks_on(account) > 0 => None,
+                    ReadTarget::Numbered(account) => numbered.balance(account, locks)?.try_into().ok(),
+                    ReadTarget::Named(name) => named.unlocked_balance(name),
+                };
+                participant.read(block, unlocked_balance, guards, session, tally);
+            }
             Command::Fence { .. } => participant.fence(range, command, session, tally),
-            Command::Outcome { commits: bits, stamps, .. } => {
-                let decision = |index| match command::bit(bits, index) {
+            Command::Outcome { commits: bits, stamps, is_early, .. } => {
+                let stated = |index| match command::bit(bits, index) {
                     true => Decision::Commit(
                         stamps.get(index).map(StampRecord::get).map_or(VoteNote::EARLIEST, VoteNote::from),
                     ),
                     false => Decision::Abort,
                 };
+                let early = is_early.then(|| participant.early_decisions(range, stated, tally));
+                let decision =
+                    |index: usize| early.as_ref().map_or_else(|| Some(stated(index)), |early| early[index]);
                 events.defer_sealing();
                 let mut accounts = AnySettler {
                     numbered: transfers::NumberedSettler { accounts: numbered, commits: block_commits },

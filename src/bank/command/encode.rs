@@ -68,6 +68,12 @@ fn put_header(
     out.extend_from_slice(header.as_bytes());
 }
 
+/// Turns the outcome that `block` begins with into an early one (O7).
+pub(crate) fn make_early(block: &mut [u8]) {
+    let (header, _) = CommandHeader::mut_from_prefix(block).expect("a block has a header");
+    header.kind = if header.kind == OUTCOME { EARLY_OUTCOME } else { EARLY_STAMPED_OUTCOME };
+}
+
 fn put_records(out: &mut Vec<u8>, records: &[impl Copy + Into<TransferRecord>]) {
     for &record in records {
         out.extend_from_slice(record.into().as_bytes());

@@ -38,6 +38,8 @@
 //! * Named transactions (`named/block.rs`) each have 11 bytes for the result of the key search, and
 //!   an entry (`named/entry.rs`).
 //! * Guards (`guards.rs`) and the steps of a split (`named/split.rs`) exist from level 6.
+//! * Logged reads (`reads.rs`) exist from level 8. So do early outcomes, which have the layout of
+//!   outcomes under kinds of their own.
 //! * Changes of users are bincode [`Records`] of a key, a version (2 × u64) and a value.
 //!
 //! Some kinds reuse header fields. Named transactions replace the second participant with a *range
@@ -52,6 +54,7 @@ pub(crate) mod fingerprint;
 mod guards;
 mod intent;
 pub(crate) mod named;
+mod reads;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -88,6 +91,8 @@ pub(crate) use intent::{LOOKUP_ONLY, ShardTime, hash_contents};
 pub use named::block::{KeyFinding, put_forget, put_raise, put_stamped_outcome, put_wall_time};
 pub use named::request::EncodedRequest;
 pub(crate) use named::request::RequestPacker;
+pub(crate) use reads::put_reads;
+pub use reads::{ReadBlock, ReadTarget};
 pub use records::TransferRecords;
 use records::Widths;
 
@@ -300,7 +305,12 @@ pub enum Command<'a> {
         commits: &'a [u8],
         fingerprints: &'a [TransferRecord],
         stamps: &'a [StampRecord],
+        /// Whether the block has only what the other participants' votes give. The shard then adds
+        /// the votes that it has just cast (O7).
+        is_early: bool,
     },
+    /// Reads balances, and keeps them with the registers of the reads (O6).
+    Reads(ReadBlock<'a>),
     /// Returns the vote on each transaction of the range, and writes NO where there is none yet
     /// (T1, T4). `fingerprints` is empty unless clients chose the ids.
     Fence { range: TxnRange, fingerprints: &'a [TransferRecord] },
@@ -383,6 +393,7 @@ impl<'a> Command<'a> {
             | Command::Fence { range, .. } => Some(*range),
             Command::Transaction { id, .. } => Some(TxnRange::one(*id)),
             Command::Ledger(block) => Some(block.range),
+            Command::Reads(block) => Some(block.range),
             _ => None,
         }
     }
@@ -452,6 +463,9 @@ const USERS: u8 = 21;
 const GUARDS: u8 = 22;
 const SPLIT: u8 = 23;
 const COPY: u8 = 24;
+const READS: u8 = 25;
+const EARLY_OUTCOME: u8 = 26;
+const EARLY_STAMPED_OUTCOME: u8 = 27;
 
 /// Returns the servers that a value readmits, in order.
 pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
@@ -635,9 +649,16 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, MalformedBlock> {
         {
             None
         }
-        TRANSFERS | PREPARE | OUTCOME | FENCE | LEDGER | STAMPED_OUTCOME | GUARDS => {
-            header.batch(header.range(MAX_COUNT)?, body)
-        }
+        TRANSFERS
+        | PREPARE
+        | OUTCOME
+        | FENCE
+        | LEDGER
+        | STAMPED_OUTCOME
+        | GUARDS
+        | READS
+        | EARLY_OUTCOME
+        | EARLY_STAMPED_OUTCOME => header.batch(header.range(MAX_COUNT)?, body),
         TRANSACTION => header.transaction(header.range(Transfer::MAX_PER_TRANSACTION)?, body),
         MARK | CLOSE | TOUCH | EXPIRE => header.session_command(header.session()?, body),
         OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW | WALL_TIME | RAISE | FORGET | USERS | SPLIT
@@ -758,20 +779,27 @@ impl CommandHeader {
         let participants = self.participants.map(|p| ShardId(p.get()));
         let fingerprints = |bytes| records(bytes, if has_client_ids { range.count } else { 0 });
         let transfers = || TransferRecords::decode(body, Widths::from_code(self.widths.get())?, range.count);
+        let is_early = matches!(self.kind, EARLY_OUTCOME | EARLY_STAMPED_OUTCOME);
         Some(match self.kind {
             TRANSFERS => Command::Transfers { range, records: transfers()?, has_client_ids },
             PREPARE if participants[0].0 > 0 && participants[0] < participants[1] => {
                 Command::Prepare { range, participants, records: transfers()?, has_client_ids }
             }
-            OUTCOME => {
+            OUTCOME | EARLY_OUTCOME => {
                 let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;
-                Command::Outcome { range, commits, fingerprints: fingerprints(rest)?, stamps: &[] }
+                Command::Outcome { range, commits, fingerprints: fingerprints(rest)?, stamps: &[], is_early }
             }
-            STAMPED_OUTCOME => {
+            STAMPED_OUTCOME | EARLY_STAMPED_OUTCOME => {
                 let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;
                 let stamps = <[StampRecord]>::ref_from_bytes_with_elems(rest, range.count as usize).ok()?;
                 let are_possible = stamps.iter().all(|stamp| stamp.get().nanos() <= Stamp::MAX_NANOS);
-                are_possible.then_some(Command::Outcome { range, commits, fingerprints: &[], stamps })?
+                are_possible.then_some(Command::Outcome {
+                    range,
+                    commits,
+                    fingerprints: &[],
+                    stamps,
+                    is_early,
+                })?
             }
             LEDGER => {
                 let [participant_count, range_code] = participants.map(|field| field.0);
@@ -781,6 +809,7 @@ impl CommandHeader {
                 let [needs_success, needs_outcome] = participants.map(|flag| flag.0 == 1);
                 Command::Guards(GuardBlock::decode(range, needs_success, needs_outcome, body)?)
             }
+            READS => Command::Reads(ReadBlock::decode(range, body)?),
             FENCE => Command::Fence { range, fingerprints: fingerprints(body)? },
             _ => return None,
         })

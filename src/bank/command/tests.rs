@@ -72,7 +72,7 @@ fn blocks_survive_the_way_to_bytes_and_back() {
     };
     assert_eq!((*b, got(prepared)), (range(4, 2), transfers(2)));
     let [
-        Command::Outcome { range: c, commits, fingerprints: [], stamps: [] },
+        Command::Outcome { range: c, commits, fingerprints: [], stamps: [], is_early: false },
         Command::Fence { range: d, fingerprints: [] },
         rest @ ..,
     ] = rest

@@ -179,6 +179,16 @@ impl Ledger {
         self.row_of(account).filter(|_| self.is_live(account.as_bytes()))
     }
 
+    /// Returns the balance of an account that this shard owns, unless it is locked (O6).
+    pub(super) fn unlocked_balance(&self, name: &str) -> Option<i64> {
+        let name = name.as_bytes();
+        let position = self.accounts.find(name).filter(|_| self.has_buckets() && self.is_live(name))?;
+        if self.locks_on(position) > 0 {
+            return None;
+        }
+        self.accounts.get(position).balance.try_into().ok()
+    }
+
     /// Returns the position of an account's row, even if the row is dead (G8).
     pub(crate) fn row_of(&self, account: &Account) -> Option<u32> {
         self.accounts.find(account.as_bytes())

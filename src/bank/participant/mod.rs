@@ -22,6 +22,7 @@ pub(crate) mod expired_sessions;
 mod general_locks;
 mod guards;
 pub(crate) mod locks;
+mod logged_reads;
 mod noted_results;
 pub(crate) mod notes;
 pub(crate) mod plain_locks;

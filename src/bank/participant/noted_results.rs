@@ -51,6 +51,12 @@ impl NotedResults {
         self.0.iter().map(|range| range.count as usize).sum()
     }
 
+    /// The number of results that answer logged reads.
+    pub(super) fn balances(&self) -> usize {
+        let reads = self.0.iter().filter(|range| matches!(range.first_note, Some(VoteNote::Balance(_))));
+        reads.map(|range| range.count as usize).sum()
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = NotedResult> {
         self.0.iter().flat_map(|range| (0..range.count).map(|offset| range.get(offset)))
     }

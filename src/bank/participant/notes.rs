@@ -1,7 +1,7 @@
 //! The notes that are stored with the vote registers.
 //!
 //! A register has one byte, and some transactions need more to answer a retry or a fence: a
-//! timestamp, or the cause of a refusal. In particular, a recoverer must find the timestamp with
+//! timestamp, a balance, or the cause of a refusal. A recoverer must find the timestamp with
 //! which another shard has committed (L3). A note is forgotten together with its register (T7).
 //!
 //! The transactions of a block usually get consecutive timestamps, so their notes are kept as one
@@ -26,9 +26,13 @@ pub enum VoteNote {
     /// The timestamp of the vote while the transaction is in doubt, and afterwards the timestamp
     /// of the transaction. A retry under an idempotency key has the timestamp of the first request.
     Time { nanos: u64, shard: ShardId },
-    /// The cause of a refusal. Its code is never 0.
+    /// The cause of a refusal. Its code is neither 0 nor [`BALANCE_CODE`].
     Cause { code: u8, detail: u16 },
+    /// The result of a logged read (O6).
+    Balance(i64),
 }
+
+const BALANCE_CODE: u8 = u8::MAX;
 
 /// The serialized form of a note, which has the same size for all variants.
 type NoteFields = (u64, u16, u8);
@@ -38,6 +42,7 @@ impl From<VoteNote> for NoteFields {
         match note {
             VoteNote::Time { nanos, shard } => (nanos, shard.0, 0),
             VoteNote::Cause { code, detail } => (0, detail, code),
+            VoteNote::Balance(balance) => (balance.cast_unsigned(), 0, BALANCE_CODE),
         }
     }
 }
@@ -46,6 +51,7 @@ impl From<NoteFields> for VoteNote {
     fn from((nanos, number, code): NoteFields) -> VoteNote {
         match code {
             0 => VoteNote::Time { nanos, shard: ShardId(number) },
+            BALANCE_CODE => VoteNote::Balance(nanos.cast_signed()),
             _ => VoteNote::Cause { code, detail: number },
         }
     }
@@ -56,12 +62,12 @@ impl VoteNote {
     pub(crate) const EARLIEST: VoteNote = VoteNote::Time { nanos: 0, shard: ShardId(0) };
 
     /// Returns the note `offset` places later in a range that begins with this one: a timestamp
-    /// that many nanoseconds later, or the same cause.
+    /// that many nanoseconds later, or else the same note.
     #[inline]
     pub(super) fn advanced(self, offset: u64) -> VoteNote {
         match self {
             VoteNote::Time { nanos, shard } => VoteNote::Time { nanos: nanos.wrapping_add(offset), shard },
-            cause => cause,
+            other => other,
         }
     }
 

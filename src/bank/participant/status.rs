@@ -181,7 +181,7 @@ impl BlockResult {
             BlockResult::Statuses { count, common, .. } if *common == TxnStatus::Yes.code() => {
                 u64::from(*count)
             }
-            BlockResult::Noted(all) => all.len() as u64,
+            BlockResult::Noted(all) => (all.len() - all.balances()) as u64,
             _ => 0,
         }
     }

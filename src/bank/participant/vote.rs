@@ -60,7 +60,7 @@ impl<L: Lock> Participant<L> {
         for (index, seq) in range.seqs().enumerate() {
             block.prefetch_ahead_of(index);
             let txn = TxnRef { index, id: range.id(seq), fingerprint: block.fingerprint(index) };
-            guards::put_off_if_guard_fails(guards, session, txn);
+            guards::put_off_if_guard_fails(guards, self.rules, session, txn);
             let (status, note) = match existing_answer(session, txn, true) {
                 Some(status) => self.stored_vote(block, txn, status),
                 None => self.first_vote(block, txn, &mut free_bytes, session, tally),
@@ -164,13 +164,13 @@ impl<L: Lock> Participant<L> {
         }
     }
 
-    /// Applies a block of outcomes. `decision` returns the outcome of the transaction at an index.
-    /// A commit whose note the accounts do not accept is `Invalid`, and its lock stays.
+    /// Applies a block of outcomes. `decision` returns the outcome of the transaction at an index,
+    /// if it has one. A commit whose note the accounts do not accept is `Invalid`, and its lock stays.
     pub(in crate::bank) fn apply_outcomes(
         &mut self,
         range: TxnRange,
         command: &Command<'_>,
-        decision: impl Fn(usize) -> Decision,
+        decision: impl Fn(usize) -> Option<Decision>,
         accounts: &mut impl Settle<L>,
         session: &mut ActiveSession,
         tally: &mut SlotTally,
@@ -178,7 +178,11 @@ impl<L: Lock> Participant<L> {
         let mut general_locks = self.locks.general.cursor();
         for txn in transactions(range, command) {
             accounts.prefetch_ahead_of(txn.index, &mut self.locks.plain);
-            let status = match (existing_answer(session, txn, false), decision(txn.index)) {
+            let Some(decision) = decision(txn.index) else {
+                tally.statuses.push(TxnStatus::Done);
+                continue;
+            };
+            let status = match (existing_answer(session, txn, false), decision) {
                 (Some(TxnStatus::Yes), decision) if let Some(lock) = self.locks.plain.remove(txn.id) => {
                     accounts.settle(txn.index, LockRef::only(&lock), decision);
                     record_outcome(session, txn, decision, tally)

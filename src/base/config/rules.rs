@@ -96,6 +96,8 @@ pub(crate) enum Feature {
     StampChecks,
     /// A shard's state can hold a table of moved accounts (B6).
     MovedAccounts,
+    /// A pipeline can send reads through the log, and outcomes with the last vote (O6, O7).
+    LoggedReads,
 }
 
 impl Feature {
@@ -117,7 +119,7 @@ impl Feature {
             | HeldTexts
             | ColdFileReports
             | SteadyConfirmations => LEVEL_OF_0_5,
-            RequestKeys | AboveHold | InheritedFloors | StampChecks | MovedAccounts => 8,
+            RequestKeys | AboveHold | InheritedFloors | StampChecks | MovedAccounts | LoggedReads => 8,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Describes the blocks in a slot of the log, for `bank wal dump`, `wal` and `slot`.
 
-use crate::bank::command::{self, Command, Intent, LedgerEntry};
+use crate::bank::command::{self, Command, Intent, LedgerEntry, ReadTarget};
 use crate::base::print::escape_hidden;
 use crate::base::print::layout::{count, joined};
 use crate::ledger::Stamp;
@@ -67,6 +67,17 @@ pub(crate) fn blocks(value: &[u8], letters: Letters) -> Vec<String> {
         }
         Ok(Command::Users(block)) => format!("changes of users: {:?}", block.records()),
         Ok(Command::WallTime(wall)) => format!("wall time {} ms", wall / 1_000_000),
+        Ok(Command::Reads(block)) => {
+            let account = |target| match target {
+                ReadTarget::Numbered(account) => letters.account(account).to_string(),
+                ReadTarget::Named(name) => escape_hidden(name),
+            };
+            format!("reads {}: {}", range(block.range), joined(block.targets().map(account)))
+        }
+        Ok(Command::Outcome { range: r, commits, is_early: true, .. }) => {
+            let end = |index| if command::bit(commits, index) { "commit if YES" } else { "abort" };
+            format!("early outcome {}: {}", range(r), joined((0..r.count as usize).map(end)))
+        }
         Ok(Command::Outcome { range: r, commits, stamps: [], .. }) => {
             let end = |index| if command::bit(commits, index) { "commit" } else { "abort" };
             format!("outcome {}: {}", range(r), joined((0..r.count as usize).map(end)))

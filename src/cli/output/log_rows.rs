@@ -46,7 +46,8 @@ const PREPARE: &str = "prepare";
 const COMMIT: &str = "commit";
 pub(super) const ABORT: &str = "abort";
 
-/// Returns the rows of a log, ordered by location. Within a slot, prepares come last.
+/// Returns the rows of a log, ordered by location. Within a slot, prepares come last, unless they
+/// commit in that slot (O7).
 pub(super) fn rows_of(log: &CommittedLog, letters: Letters) -> Vec<LogRow> {
     let mut rows = phases(log, letters);
     let prepared: BTreeSet<TxnId> = rows.iter().filter_map(|row| row.id).collect();
@@ -59,7 +60,12 @@ pub(super) fn rows_of(log: &CommittedLog, letters: Letters) -> Vec<LogRow> {
         phase: if prepared.contains(&line.id) { COMMIT } else { "" },
         is_committed: true,
     }));
-    rows.sort_by_key(|row| (row.location, row.phase == PREPARE));
+    let commits = rows.iter().enumerate().filter(|(_, row)| row.is_committed);
+    let places: BTreeMap<_, usize> = commits.map(|(place, row)| ((row.location, row.id), place)).collect();
+    rows.sort_by_cached_key(|row| {
+        let place = places.get(&(row.location, row.id)).copied();
+        (row.location, row.phase == PREPARE && place.is_none(), place)
+    });
     for payment in &log.payments {
         let location = LogLocation::Journal(payment.position);
         let row = |transfer| LogRow {

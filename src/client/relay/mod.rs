@@ -178,7 +178,7 @@ fn first_version(op: &Op) -> u32 {
         }
         Op::Ledger { request, .. } => version_of(request.entry()),
         Op::Query(query) if matches!(**query, Query::Search(..)) => WireFeature::Searches.version(),
-        Op::Account(_) | Op::Query(_) => WireFeature::NamedAccounts.version(),
+        Op::Account(_) | Op::NamedBalance(_) | Op::Query(_) => WireFeature::NamedAccounts.version(),
         Op::Keyed { owner: Some(_), .. } | Op::Cancel { .. } => WireFeature::KeyOperations.version(),
         _ => OLDEST_VERSION,
     }

@@ -16,7 +16,12 @@ impl Driver {
         match kind {
             TaskKind::Commit(Request::Prepare(id)) => return self.put_prepare(link, &self.machine[id], out),
             TaskKind::Commit(Request::Fence(id)) => put_fence(&self.machine[id], out),
-            TaskKind::Commit(Request::Outcome(id)) => put_outcome(&self.machine[id], out),
+            TaskKind::Commit(Request::Outcome(id)) => {
+                let group = &self.machine[id];
+                let commits =
+                    group.commits().expect("T2: an outcome is sent after the votes have determined it");
+                put_outcome(group, commits, out);
+            }
             TaskKind::Commit(Request::Close(session)) => {
                 let added = self.machine.expiries()[&session].shard_count - self.links.map().founders();
                 command::put_close(out, session, added);
@@ -30,7 +35,7 @@ impl Driver {
             TaskKind::Touch { session } => command::put_touch(out, session),
             TaskKind::Read { .. } => unreachable!("reads are not blocks"),
         }
-        BlockCount { guards: 0, own: 1 }
+        BlockCount { guards: 0, own: 1, early_outcomes: 0 }
     }
 
     /// An upper bound for the size of the blocks of a task.
@@ -51,7 +56,14 @@ impl Driver {
             link,
             account_map: &self.account_map,
         };
-        BlockCount { guards, own: group.payload.contents.put(&address, out) }
+        let own = group.payload.contents.put(&address, out);
+        let early = group.early_commits().filter(|_| group.last_voter == Some(link.shard));
+        if let Some(commits) = &early {
+            let start = out.len();
+            put_outcome(group, commits, out);
+            command::make_early(&mut out[start..]);
+        }
+        BlockCount { guards, own, early_outcomes: early.is_some().into() }
     }
 }
 
@@ -63,8 +75,7 @@ fn put_fence(group: &TxnGroup, out: &mut Vec<u8>) {
 }
 
 /// If the votes came with stamps, each commit carries the highest of them (L3).
-fn put_outcome(group: &TxnGroup, out: &mut Vec<u8>) {
-    let commits = group.commits().expect("T2: an outcome is sent after the votes have determined it");
+fn put_outcome(group: &TxnGroup, commits: &[bool], out: &mut Vec<u8>) {
     if group.notes().iter().any(|notes| !notes.is_empty()) {
         let time = |(i, commits): (usize, &bool)| {
             commits.then(|| group.votes_on(i).commit_time().unwrap_or(VoteNote::EARLIEST))

@@ -29,6 +29,9 @@ impl Front {
         driver: &mut Driver,
         out: &mut Output,
     ) {
+        if !driver.machine[id].payload.contents.reads().is_empty() {
+            return self.pipelines.0.answer_reads(&mut driver.machine[id], decisions, out);
+        }
         let all_commit = decisions.iter().all(|decision| *decision == Decision::Commit);
         if !all_commit {
             self.retry_failed(now, id, decisions, driver, out);

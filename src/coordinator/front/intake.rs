@@ -154,7 +154,7 @@ impl Front {
             Op::Void { account, key } => NumberedTxn::void(map, account, key).map(numbered),
             Op::Cancel { account, key } => NumberedTxn::cancel(map, account, key).map(numbered),
             Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, driver, out),
-            Op::Account(account) => named(NamedRead::Account(account, None)),
+            Op::Account(account) | Op::NamedBalance(account) => named(NamedRead::Account(account, None)),
             Op::Query(query) => named(NamedRead::Query(query)),
             Op::Read(account, detail) => read(account, ReadKind::Balance(account, detail)),
             Op::History(account, count) => read(account, ReadKind::History(account, count)),

@@ -64,18 +64,20 @@ pub(crate) struct SentRequest {
     pub blocks: Vec<BlockCount>,
 }
 
-/// The number of blocks of one task. The `guards` blocks come first, and their results are ignored.
-/// The `own` blocks carry the task itself.
+/// The number of blocks of one task. The `own` blocks carry the task itself. The results of those
+/// before and after them are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct BlockCount {
     pub guards: usize,
     pub own: usize,
+    pub early_outcomes: usize,
 }
 
 impl SentRequest {
     /// The number of results that the response must have.
     pub(crate) fn block_count(&self) -> usize {
-        self.marks + self.blocks.iter().map(|count| count.guards + count.own).sum::<usize>()
+        self.marks
+            + self.blocks.iter().map(|count| count.guards + count.own + count.early_outcomes).sum::<usize>()
     }
 
     /// Pairs each task with its result. A task with one block for each of its transactions gets the
@@ -84,11 +86,13 @@ impl SentRequest {
         &self,
         results: Vec<BlockResult>,
     ) -> impl Iterator<Item = (TaskId, BlockResult)> {
-        let mut results = results.into_iter().skip(self.marks);
+        let mut results = results.into_iter();
+        let mut ignored = self.marks;
         self.tasks.iter().zip(&self.blocks).map_while(move |(id, blocks)| {
-            for _ in 0..blocks.guards {
+            for _ in 0..ignored + blocks.guards {
                 results.next();
             }
+            ignored = blocks.early_outcomes;
             if blocks.own == 1 {
                 return Some((*id, results.next()?));
             }

@@ -105,7 +105,12 @@ impl KnownAccounts {
 
     /// Whether all accounts of a transaction are known to exist.
     pub(crate) fn has_all(&self, map: &AccountMap, txn: &AnyTxn) -> bool {
-        txn.as_numbered().is_none_or(|txn| txn.accounts().all(|account| self.unknown(map, account).is_none()))
+        txn.as_numbered().is_none_or(|txn| txn.accounts().all(|account| self.has(map, account)))
+    }
+
+    /// Whether a numbered account is known to exist.
+    pub(crate) fn has(&self, map: &AccountMap, account: AccountId) -> bool {
+        self.unknown(map, account).is_none()
     }
 
     fn unknown(&self, map: &AccountMap, account: AccountId) -> Option<(AccountId, ShardId)> {

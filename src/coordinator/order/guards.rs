@@ -49,11 +49,14 @@ pub(crate) struct Guards {
     edges: Vec<Edge>,
     gate: Option<ShardId>,
     awaited: SmallVec<[AwaitedPredecessor; 2]>,
+    /// Whether the gate stays shut until it can end all locks: it then also awaits the group's own
+    /// foreign votes, and the decisions on predecessors without an early outcome (O7).
+    awaits_outcomes: bool,
 }
 
 impl Guards {
-    pub(super) fn new(gate: Option<ShardId>, needs_success: bool) -> Guards {
-        Guards { needs_success, edges: Vec::new(), gate, awaited: SmallVec::new() }
+    pub(super) fn new(gate: Option<ShardId>, needs_success: bool, awaits_outcomes: bool) -> Guards {
+        Guards { needs_success, edges: Vec::new(), gate, awaited: SmallVec::new(), awaits_outcomes }
     }
 
     /// Makes the transaction `seq` of `group` depend on the transaction `earlier_seq` of the group
@@ -98,7 +101,7 @@ impl Guards {
 
     /// The participant that must not get the group yet.
     pub(in crate::coordinator) fn shut_gate(&self) -> Option<ShardId> {
-        self.gate.filter(|_| !self.awaited.is_empty())
+        self.gate.filter(|_| self.awaits_outcomes || !self.awaited.is_empty())
     }
 
     /// An upper bound for the size of the block of guards.
@@ -140,7 +143,9 @@ impl Guards {
         let Some(earlier) = machine.get(awaited.group).filter(|earlier| !earlier.is_fenced()) else {
             return Some(!awaited.has_foreign_votes);
         };
-        if earlier.shut_gate().is_some() {
+        let keeps_lock =
+            earlier.participants.len() > 1 && !earlier.all_voted() && earlier.last_voter != self.gate;
+        if earlier.shut_gate().is_some() || self.awaits_outcomes && keeps_lock {
             return None;
         }
         let foreign =
@@ -221,7 +226,7 @@ pub(super) struct Gates(Vec<(u64, SmallVec<[u64; 2]>)>);
 
 impl Gates {
     pub(super) fn add(&mut self, id: u64, guards: &Guards) {
-        if !guards.awaited.is_empty() {
+        if guards.shut_gate().is_some() {
             self.0.push((id, guards.awaited.iter().map(|awaited| awaited.group).collect()));
         }
     }
@@ -231,7 +236,8 @@ impl Gates {
         let still_shut = Vec::with_capacity(self.0.len());
         for (id, earlier) in std::mem::replace(&mut self.0, still_shut) {
             // Most groups of a long chain only wait for other gates.
-            if earlier.iter().all(|earlier| self.0.binary_search_by_key(earlier, |(id, _)| *id).is_ok()) {
+            let is_shut = |earlier: &u64| self.0.binary_search_by_key(earlier, |(id, _)| *id).is_ok();
+            if !earlier.is_empty() && earlier.iter().all(is_shut) {
                 self.0.push((id, earlier));
             } else if let Some(guards) = check_votes(id, machine, links) {
                 self.add(id, guards);
@@ -255,6 +261,9 @@ fn check_votes<'a>(id: u64, machine: &'a mut Machine, links: &mut ShardLinks) ->
             }
             Some(true) => {}
         }
+    }
+    if guards.awaited.is_empty() {
+        guards.awaits_outcomes &= machine[id].votes().iter().flatten().count() + 1 < own.len();
     }
     Some(machine.get_mut(id)?.payload.guards.insert(guards))
 }

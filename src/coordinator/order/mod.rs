@@ -8,8 +8,11 @@
 //! *ahead* of these answers (`send_ahead.rs`). It then has *guards* (`guards.rs`): a shard *puts it
 //! off*, by voting NO without executing it, unless its predecessors have votes that cause no retry
 //! (O2). A transaction that was put off returns to its position in the pipeline.
+//!
+//! A read of a balance is sent ahead in the same way (`logged_reads.rs`).
 
 mod guards;
+mod logged_reads;
 mod pipeline;
 mod predecessors;
 mod send_ahead;
@@ -30,6 +33,7 @@ use guards::Gates;
 use pipeline::{OpState, Pipeline};
 
 pub(super) use guards::Guards;
+pub(super) use logged_reads::LoggedReads;
 pub(super) use pipeline::DeferredOp;
 pub(super) use send_ahead::SendContext;
 
@@ -234,7 +238,11 @@ impl Pipelines {
         if group.is_unanswered(i) {
             group.hand_over(i);
             let position = self.positions[&group.payload.tags[i]];
-            pipeline_at(&mut self.all, position).take_back(position.number, group.txn(i), &mut self.agenda);
+            let op = match group.payload.contents.reads().get(i) {
+                Some(read) => DeferredOp::Op(read.clone()),
+                None => DeferredOp::Txn(group.txn(i)),
+            };
+            pipeline_at(&mut self.all, position).take_back(position.number, op, &mut self.agenda);
         }
     }
 

@@ -82,6 +82,8 @@ pub(super) struct Pipeline {
     /// off. Contention therefore wastes at most about one attempt for each transaction.
     budget: u32,
     is_stopped: bool,
+    /// The number of the latest read that may be sent ahead, or 0.
+    last_logged_read: u64,
     /// The operations below this number were already in the pipeline when one of them timed out
     /// waiting for newer rules.
     failed_wait_end: u64,
@@ -107,6 +109,7 @@ impl Pipeline {
             put_off: Vec::new(),
             budget: MAX_BUDGET,
             is_stopped: false,
+            last_logged_read: 0,
             failed_wait_end: 0,
         }
     }
@@ -187,8 +190,20 @@ impl Pipeline {
     }
 
     pub(super) fn defer(&mut self, number: u64, deferred: DeferredOp, agenda: &mut Agenda) {
+        if self.is_logged_read(&deferred) {
+            self.last_logged_read = number;
+        }
         self.store(number, deferred, OpState::Waiting);
         self.wake(number, agenda);
+    }
+
+    fn is_logged_read(&self, op: &DeferredOp) -> bool {
+        matches!(op, DeferredOp::Op(op) if op.read_target().is_some() && self.mode() == PipelineMode::Overlapping)
+    }
+
+    /// Whether an unfinished read may pass through the log, so that locks should end early (O7).
+    pub(super) fn has_logged_reads(&self) -> bool {
+        self.last_logged_read >= self.first
     }
 
     fn store(&mut self, number: u64, deferred: DeferredOp, state: OpState) {
@@ -240,35 +255,34 @@ impl Pipeline {
         }
     }
 
-    /// Returns the transaction `number` if it is waiting and the pipeline may send a transaction
-    /// ahead.
-    pub(super) fn candidate(&self, number: u64) -> Option<&AnyTxn> {
+    /// Returns the operation `number` if it is waiting and the pipeline may send it ahead.
+    pub(super) fn candidate(&self, number: u64) -> Option<&DeferredOp> {
         let may_send = self.budget > 0 && self.put_off.is_empty() && !self.is_stopped;
         if !may_send || self.state(number) != OpState::Waiting {
             return None;
         }
-        if let Some(DeferredOp::Txn(txn)) = &self[number].deferred { Some(txn) } else { None }
+        self[number]
+            .deferred
+            .as_ref()
+            .filter(|op| matches!(op, DeferredOp::Txn(_)) || self.is_logged_read(op))
     }
 
     /// Removes a [candidate](Pipeline::candidate) to send it ahead in the batch with the index
     /// `batch`. Returns it with its tag.
-    pub(super) fn plan(&mut self, number: u64, batch: usize) -> (u64, AnyTxn) {
+    pub(super) fn plan(&mut self, number: u64, batch: usize) -> (u64, DeferredOp) {
         self.budget -= 1;
         self.guarded += 1;
         self.entry(number).is_guarded = true;
-        let (tag, DeferredOp::Txn(txn)) = self.take(number, OpState::Planned(batch)) else {
-            unreachable!("candidates are transactions")
-        };
-        (tag, txn)
+        self.take(number, OpState::Planned(batch))
     }
 
     pub(super) fn set_id(&mut self, number: u64, group: u64, seq: u64) {
         self.entry(number).state = OpState::Sent { group, seq };
     }
 
-    /// Stores a guarded transaction that was put off at its position again.
-    pub(super) fn take_back(&mut self, number: u64, txn: AnyTxn, agenda: &mut Agenda) {
-        self.store(number, DeferredOp::Txn(txn), OpState::PutOff);
+    /// Stores a guarded operation that was put off at its position again.
+    pub(super) fn take_back(&mut self, number: u64, op: DeferredOp, agenda: &mut Agenda) {
+        self.store(number, op, OpState::PutOff);
         self.put_off.push(number);
         self.end_guarded(number, agenda);
     }

@@ -9,16 +9,19 @@
 use super::guards::{Guards, MAX_PARTICIPANTS};
 use super::pipeline::{OpState, Pipeline};
 use super::{PipelinePosition, Pipelines, pipeline_at};
+use crate::bank::BlockResult;
 use crate::bank::command::{self, GuardBlock};
 use crate::base::config::Limits;
 use crate::base::config::limits::VALUE_BYTES;
 use crate::base::config::rules::Feature;
 use crate::base::types::{Session, ShardId, Time};
+use crate::coordinator::Op;
 use crate::coordinator::admission::level_gate;
 use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
 use crate::coordinator::io::{Output, PipelineMode};
 use crate::coordinator::kinds::{AnyTxn, BlockKind, GroupContents};
 use crate::coordinator::numbered::account_discovery::KnownAccounts;
+use crate::coordinator::order::DeferredOp;
 
 use crate::coordinator::driver::Driver;
 use crate::coordinator::payload::TxnGroup;
@@ -45,6 +48,8 @@ struct GroupShape {
     needs_success: bool,
     /// The gate, with the number of the pipeline, so that no other client waits at this gate (Q3).
     gate: Option<(ShardId, u64)>,
+    /// Whether the gate leaves no lock of these transactions or of their predecessors (O7).
+    unlocks: bool,
 }
 
 /// The transactions of a future group. Batches become groups in their order.
@@ -100,7 +105,10 @@ impl Pipelines {
         let PlannedBatch { shape, positions, tags, contents, .. } = batch;
         let range = context.session.take_range(session, tags.len());
         let mut group = TxnGroup::of(range, &shape.participants, contents, tags);
-        let mut guards = Guards::new(shape.gate.map(|(shard, _)| shard), shape.needs_success);
+        let mut guards = Guards::new(shape.gate.map(|(shard, _)| shard), shape.needs_success, shape.unlocks);
+        if shape.unlocks && shape.participants.len() > 1 {
+            group.last_voter = shape.gate.map(|(shard, _)| shard);
+        }
         let id = context.driver.machine.next_id();
         for (seq, position) in range.seqs().zip(positions) {
             let pipeline = pipeline_at(&mut self.all, position);
@@ -130,40 +138,78 @@ impl Planner<'_> {
         out: &mut Output,
     ) -> Option<()> {
         pipeline.reroute(position.number, self.context.driver.links.map());
-        let txn = pipeline.candidate(position.number)?;
+        let op = pipeline.candidate(position.number)?;
         let awaited = pipeline[position.number].awaited;
-        let is_plain = txn.as_plain().is_some();
-        let own_bytes = if is_plain { size_of::<command::TransferRecord>() } else { txn.block_bytes() };
-        let bytes = own_bytes + awaited as usize * size_of::<command::Guard>();
-        let qualifies = awaited <= MAX_PREDECESSORS
-            && bytes <= VALUE_BYTES / 2
-            && self.count < self.window
-            && self.has_level_of(txn)
-            && self.context.accounts.has_all(&self.context.driver.account_map, txn);
-        if !qualifies {
+        let (participants, kind, own_bytes) = self.describe(op)?;
+        let mut bytes = own_bytes + awaited as usize * size_of::<command::Guard>();
+        if awaited > MAX_PREDECESSORS || bytes > VALUE_BYTES / 2 || self.count >= self.window {
             return None;
         }
-        let (first_batch, gate) = self.place_after(txn, pipeline.awaited(position.number), is_local_only)?;
-        if !txn.may_send_ahead(now, gate.is_some(), &self.context.driver.links, &self.context.driver.limits) {
-            return None;
+        let (first_batch, gate) =
+            self.place_after(&participants, pipeline.awaited(position.number), is_local_only)?;
+        let Driver { links, limits, timeouts, .. } = &mut *self.context.driver;
+        let has_logged_reads = |shard: ShardId| links[shard.index()].level.has(Feature::LoggedReads);
+        let unlocks = pipeline.has_logged_reads() && gate.is_some_and(has_logged_reads);
+        match op {
+            DeferredOp::Txn(txn) if !txn.may_send_ahead(now, gate.is_some(), links, limits) => return None,
+            DeferredOp::Op(_) if !has_logged_reads(participants[0]) => {
+                level_gate::ask_for_level(now, participants[0], Feature::LoggedReads, links, timeouts, out);
+                return None;
+            }
+            _ => {}
+        }
+        if unlocks {
+            bytes += command::transfers_bytes(1);
         }
         let shape = GroupShape {
-            participants: txn.participants().clone(),
-            kind: txn.block_kind(),
+            participants,
+            kind,
             needs_success: pipeline.mode() == PipelineMode::UntilRefused,
             gate: gate.map(|shard| (shard, position.pipeline)),
+            unlocks,
         };
         let index =
             self.find_batch(first_batch, &shape, bytes).or_else(|| self.add_batch(now, shape, out))?;
-        let (tag, mut txn) = pipeline.plan(position.number, index);
-        txn.on_sent_ahead(now, &self.context.driver.links, &self.context.driver.limits);
+        let (tag, op) = pipeline.plan(position.number, index);
         let batch = &mut self.batches[index];
         batch.positions.push(position);
         batch.tags.push(tag);
         batch.bytes += bytes;
-        batch.contents.push(txn);
+        match (op, &mut batch.contents) {
+            (DeferredOp::Txn(mut txn), contents) => {
+                txn.on_sent_ahead(now, &self.context.driver.links, &self.context.driver.limits);
+                contents.push(txn);
+            }
+            (DeferredOp::Op(read), GroupContents::Reads(reads)) => reads.0.push(read),
+            (DeferredOp::Op(_), _) => unreachable!("a batch has one kind of block"),
+        }
         self.count += 1;
         Some(())
+    }
+
+    /// Returns the participants of an operation, its kind of block, and its size in that block.
+    /// Returns `None` if it needs the checks of admission.
+    fn describe(&self, op: &DeferredOp) -> Option<(Participants, BlockKind, usize)> {
+        let SendContext { accounts, driver, .. } = &self.context;
+        match op {
+            DeferredOp::Txn(txn) => {
+                let kind = txn.block_kind();
+                let bytes = if kind == BlockKind::Plain {
+                    size_of::<command::TransferRecord>()
+                } else {
+                    txn.block_bytes()
+                };
+                let is_ready = self.has_level_of(txn) && accounts.has_all(&driver.account_map, txn);
+                is_ready.then(|| (txn.participants().clone(), kind, bytes))
+            }
+            DeferredOp::Op(Op::Read(account, _)) if !accounts.has(&driver.account_map, *account) => None,
+            DeferredOp::Op(read) => {
+                let home = read.read_home(&driver.account_map, driver.links.map())?;
+                // The answer has to fit into a frame, too.
+                let bytes = read.read_target()?.bytes().max(BlockResult::NOTED_BYTES);
+                Some((Participants::of(&[home]), BlockKind::Reads, bytes))
+            }
+        }
     }
 
     /// Whether the participants have the feature that `txn` needs. A feature that is not newer than
@@ -173,18 +219,17 @@ impl Planner<'_> {
             || level_gate::is_supported(txn, &self.context.driver.links)
     }
 
-    /// Returns the index of the first batch that `txn` may join, and its gate if it needs one.
-    /// Returns `None` if guards cannot order it after `predecessors`.
+    /// Returns the index of the first batch that an operation in the shards `own` may join, and its
+    /// gate if it needs one. Returns `None` if guards cannot order it after `predecessors`.
     ///
     /// A transaction shares the gate of its predecessors. All votes that a gate waits for have
     /// therefore been requested, and no lock is held for more than one additional round trip (O3).
     fn place_after(
         &self,
-        txn: &AnyTxn,
+        own: &[ShardId],
         predecessors: impl Iterator<Item = OpState>,
         is_local_only: bool,
     ) -> Option<(usize, Option<ShardId>)> {
-        let own = &txn.participants()[..];
         let mut first_batch = 0;
         let mut shared_gate = None;
         let mut new_gate = None;

@@ -33,6 +33,7 @@ fn of_read(form: ReplyShape, fetched: ReadResult) -> Result<Reply, Failure> {
         ReadResult::Account(info) => {
             i64::try_from(info.balance).map_or_else(|_| bulk(info.balance.to_string()), Reply::Integer)
         }
+        ReadResult::NamedBalance(balance) => Reply::Integer(balance),
         ReadResult::Balance(balance) => money(balance),
         ReadResult::FullBalance { balance, reserved } => Reply::Array(vec![money(balance), money(reserved)]),
         ReadResult::Statement(Statement { movements, end: End::TimeUp }) if movements.is_empty() => {

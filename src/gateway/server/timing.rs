@@ -33,7 +33,7 @@ impl Timing {
             Op::Ledger { request, .. } => !spans_shards(map, request),
             // The duration of a blocking read says nothing about the speed of the bank.
             Op::Query(_) if reads::is_blocking(op) => return None,
-            Op::Read(_, _) | Op::History(..) | Op::Account(_) | Op::Query(_) => {
+            Op::Read(_, _) | Op::History(..) | Op::Account(_) | Op::NamedBalance(_) | Op::Query(_) => {
                 return Some(Timing::Read);
             }
             Op::Void { .. }

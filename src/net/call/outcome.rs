@@ -106,6 +106,7 @@ impl From<Outcome> for FrozenOutcome {
             }
             Outcome::Read(ReadOutcome::History(statement)) => FrozenOutcome::History(statement),
             Outcome::Read(ReadOutcome::Account(info)) => FrozenOutcome::Account(info),
+            Outcome::Read(ReadOutcome::NamedBalance(_)) => unreachable!("no call asks for a bare balance"),
             Outcome::Read(ReadOutcome::Query(result)) => FrozenOutcome::Read(result),
             Outcome::Control(ControlOutcome::Opened(session)) => FrozenOutcome::Opened(session),
             Outcome::Control(ControlOutcome::Confirmed(reaches)) => FrozenOutcome::Confirmed(reaches),

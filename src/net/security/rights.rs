@@ -49,7 +49,7 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), MissingRight> {
         Op::Confirm { .. } | Op::AwaitIdle => Ok(()),
         // The gateway checks each transaction of a sequence separately.
         Op::Sequence { .. } => Ok(()),
-        Op::Account(account) => check_read(user, account),
+        Op::Account(account) | Op::NamedBalance(account) => check_read(user, account),
         Op::Query(query) => check_query(user, query),
         Op::Ledger { request, .. } => check_named(user, &request.entry()),
         Op::Read(_, _) | Op::History(..) | Op::Lookup(_) | Op::Open => check_numbered(user),

@@ -148,7 +148,7 @@ impl<'a> From<&'a Op> for FrozenOp<'a> {
             Op::Lookup(id) => FrozenOp::Lookup(*id),
             Op::Confirm { anew } => FrozenOp::Confirm { anew: *anew },
             Op::AwaitIdle => FrozenOp::Settle,
-            Op::Account(account) => FrozenOp::Account(Cow::Borrowed(account)),
+            Op::Account(account) | Op::NamedBalance(account) => FrozenOp::Account(Cow::Borrowed(account)),
             Op::Query(query) => FrozenOp::Query(query.clone()),
             Op::Sequence { calls, stops_at_refusal } => {
                 FrozenOp::Sequence { calls: calls.clone(), stops_at_refusal: *stops_at_refusal }

@@ -68,7 +68,7 @@ fn described(topology: &Topology, op: &Op) -> Option<Value> {
         | Op::Confirm { .. }
         | Op::Sequence { .. }
         | Op::AwaitIdle => return None,
-        Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => return None,
+        Op::Ledger { .. } | Op::Account(_) | Op::NamedBalance(_) | Op::Query(_) => return None,
     };
     let fields = |t: &Transfer| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount});
     let (kind, mut row) = match (op, transfers) {

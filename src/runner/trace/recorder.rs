@@ -231,7 +231,10 @@ pub(crate) fn coordinator_sends(
                 for block in command::blocks(&blocks.0).flatten() {
                     let executes = matches!(
                         block,
-                        Command::Transfers { .. } | Command::Prepare { .. } | Command::Transaction { .. }
+                        Command::Transfers { .. }
+                            | Command::Prepare { .. }
+                            | Command::Transaction { .. }
+                            | Command::Reads(_)
                     );
                     if executes
                         && let Some(range) = block.range()

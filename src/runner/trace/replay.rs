@@ -22,7 +22,7 @@ named_enum! {
         Abort => "abort",
         /// Read the shard's vote, or write NO if there is none (T4).
         Fence => "fence",
-        /// Read a balance. Unlike the others, this does not come from a block.
+        /// Read a balance. Only a logged read comes from a block (O6).
         Read => "read",
     }
 }
@@ -61,7 +61,7 @@ pub(crate) type Slots = BTreeMap<(ShardId, Slot), Vec<ReplayedTxn>>;
 pub(crate) fn entries(value: &[u8]) -> Vec<ReplayedTxn> {
     let mut all = Vec::new();
     for command in command::blocks(value).flatten() {
-        let Some(range) = command.range() else { continue };
+        let Some(range) = command.range().filter(|_| !is_early_outcome(&command)) else { continue };
         let entry = |(i, seq)| ReplayedTxn { id: range.id(seq), purpose: purpose(&command, i), effect: None };
         all.extend(range.seqs().enumerate().map(entry));
     }
@@ -76,6 +76,7 @@ fn purpose(command: &Command<'_>, i: usize) -> Purpose {
         Command::Outcome { commits, .. } if command::bit(commits, i) => Purpose::Commit,
         Command::Outcome { .. } => Purpose::Abort,
         Command::Fence { .. } => Purpose::Fence,
+        Command::Reads(_) => Purpose::Read,
         _ => Purpose::Execute,
     }
 }
@@ -173,9 +174,8 @@ impl ShardReplay {
                 }
                 continue;
             };
-            if is_of_named_accounts(&command) {
-                // No row shows transactions of named accounts, so they need not be applied one by
-                // one.
+            if is_of_named_accounts(&command) || matches!(command, Command::Reads(_)) {
+                // No row shows the effects of these, so they need not be applied one by one.
                 let mut guarded = Vec::new();
                 if let Some(guards) = guards.take() {
                     guards.put(&mut guarded);
@@ -190,6 +190,9 @@ impl ShardReplay {
                 let purpose = purpose(&command, i);
                 let mut transfers = transfers(&command, i);
                 let lock = self.bank.locks().get(&id);
+                if lock.is_none() && is_early_outcome(&command) {
+                    continue;
+                }
                 let has_key = match &command {
                     Command::Transaction { transaction, .. } => transaction.key.is_some(),
                     _ => lock.is_some_and(|lock| lock.key().is_some()),
@@ -268,6 +271,11 @@ impl ShardReplay {
         let is_duplicate = !is_new && purpose != Purpose::Fence;
         Some(TxnEffect { status, is_duplicate, changes })
     }
+}
+
+/// Whether a block has outcomes that apply only after a YES of its shard (O7).
+fn is_early_outcome(command: &Command<'_>) -> bool {
+    matches!(command, Command::Outcome { is_early: true, .. })
 }
 
 /// Whether a block has transactions of named accounts, or outcomes with their stamps.

@@ -149,6 +149,7 @@ function entryText(tx, purpose) {
     commit: `the ${noun(tx.row)} is committed; move the money`,
     abort: `the ${noun(tx.row)} is aborted; release what is locked`,
     fence: `who has not voted on this ${noun(tx.row)} yet votes NO`,
+    read: `read the balance of account ${tx.row.account}`,
   }[purpose];
 }
 
@@ -482,6 +483,7 @@ function appliedCaption(tx, item) {
   return `Chosen: ${names} ${{
     prepare: all("yes") ? lock : all("no") ? `refuse${s} the ${noun(tx.row)}` : `decide${s} how to vote`,
     execute: executes,
+    read: `look${s} up the balance`,
     commit: `move${s} the money`,
     abort: `end${s} the ${noun(tx.row)} and its locks`,
     fence: item.members.every(({ act }) => isFencedOut(tx, act)) ? `find${s} no vote, and write${s} NO` : `look${s} up the vote`,
@@ -578,6 +580,9 @@ function appliedText(tx, item) {
       rule = { committed: "P2", "no done-before": "B3" }[act.answer] ?? "B1";
       if (act.answer === "no done-before") said.push("Nothing changes, because the same was done before under this key.");
       else said.push(act.answer === "committed" ? effectText(tx.row) : `The ${noun(tx.row)} is refused: ${voteReason(tx, act)}.`);
+    } else if (act.purpose === "read") {
+      rule = "O6";
+      said.push("The read has its place in the log, so it sees the earlier rows and no later one. If an earlier row is unfinished, the read is sent again.");
     } else if (act.purpose === "fence") {
       rule = "T4";
       said.push(`${shard} looks up its vote. The query goes through the log, because a shard without a vote has to record a NO. A leader that takes over asks its own shard last, to be sure that the ${noun(tx.row)} is still in doubt.`);

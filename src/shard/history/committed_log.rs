@@ -151,7 +151,8 @@ fn phases_in(slot: Slot, value: &Value, phases: &mut Vec<PhaseEntry>) {
                     }
                 }
             }
-            Command::Outcome { range, commits, .. } => {
+            // An early outcome does not show the decision, and an ordinary one follows it (O7).
+            Command::Outcome { range, commits, is_early: false, .. } => {
                 for (i, seq) in range.seqs().enumerate() {
                     add(range.id(seq), if command::bit(commits, i) { Phase::Commit } else { Phase::Abort });
                 }

@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::bank::command::{self, Command};
-use crate::bank::{AccountRef, Bank, SlotEffects};
+use crate::bank::{AccountRef, Bank, SlotEffects, TxnStatus};
 use crate::base::types::{ClientId, Time, TxnId, Value};
 use crate::coordinator::message::ShardResponse;
 use crate::shard::jitter::Jitter;
@@ -169,9 +169,10 @@ impl Drain {
     /// withheld. This includes a refused transaction, because it lets its own successors pass.
     fn is_overtaken(&self, bank: &Bank, value: &Value) -> bool {
         let drained = |id| self.later.accounts_of(id).filter(|account| self.awaited.contains(account));
+        let lets_pass = |vote: TxnStatus| vote.is_firm(false) || vote == TxnStatus::YesAborted;
         let overtakes = |(successor, predecessor)| {
             drained(predecessor).any(|account| drained(successor).all(|other| other != account))
-                && bank.sessions().lookup(successor).is_some_and(|vote| vote.is_firm(false))
+                && bank.sessions().lookup(successor).is_some_and(lets_pass)
         };
         command::blocks(&value.0)
             .any(|block| matches!(block, Ok(Command::Guards(guards)) if guards.edges().any(overtakes)))

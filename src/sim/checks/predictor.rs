@@ -50,11 +50,16 @@ impl Predictor {
     /// opposed to another one with its key, has or may have taken effect.
     pub(crate) fn check(&mut self, submission: &SubmittedOp, has_effect: bool) -> bool {
         match (&submission.op, definite(submission)) {
-            (Op::Account(account), Some(Outcome::Read(ReadOutcome::Account(info)))) => {
-                self.check_balance(account, Some(info.balance))
-            }
-            (Op::Account(account), Some(Outcome::Unserved(Unserved::Refused(Reason::UnknownAccount)))) => {
-                self.check_balance(account, None)
+            (
+                Op::Account(account) | Op::NamedBalance(account),
+                Some(Outcome::Read(ReadOutcome::Account(info))),
+            ) => self.check_balance(account, Some(info.balance)),
+            (
+                Op::Account(account) | Op::NamedBalance(account),
+                Some(Outcome::Unserved(Unserved::Refused(Reason::UnknownAccount))),
+            ) => self.check_balance(account, None),
+            (Op::NamedBalance(account), Some(Outcome::Read(ReadOutcome::NamedBalance(balance)))) => {
+                self.check_balance(account, Some(i128::from(*balance)))
             }
             (Op::Read(account, _), Some(Outcome::Read(ReadOutcome::Balance(balance)))) => {
                 self.check_balance(&as_named(*account), Some(i128::from(*balance)))

@@ -9,7 +9,7 @@ use crate::base::types::{AccountId, KeyText, Reason, TxnId};
 use crate::coordinator::{Op, Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::ledger::Request;
 use crate::sim::checks::reservations::ReservationAccounts;
-use crate::sim::serializability::ledger::{self, AnsweredQuery, AnsweredRead, Transcript, Write};
+use crate::sim::serializability::ledger::{self, AnsweredQuery, AnsweredRead, ReadAnswer, Transcript, Write};
 use crate::sim::serializability::{self, Call, Failure, Operation, Reply};
 use crate::sim::world::World;
 use crate::sim::world::clients::{SubmittedOp, WithKey};
@@ -43,7 +43,7 @@ fn operation(client: u32, submitted: &SubmittedOp, reservations: &ReservationAcc
         | Op::Cancel { .. } => {
             return None;
         }
-        Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => return None,
+        Op::Ledger { .. } | Op::Account(_) | Op::NamedBalance(_) | Op::Query(_) => return None,
         Op::Open
         | Op::Lookup(_)
         | Op::History(..)
@@ -138,10 +138,11 @@ fn named_write(submitted: &SubmittedOp) -> Option<Write> {
 
 /// Returns a read of a named account, if the answer says something about the account.
 fn named_read(submitted: &SubmittedOp) -> Option<AnsweredRead> {
-    let Op::Account(account) = &submitted.op else { return None };
+    let (Op::Account(account) | Op::NamedBalance(account)) = &submitted.op else { return None };
     let info = match submitted.outcomes.last()? {
-        Outcome::Read(ReadOutcome::Account(info)) => Some((**info).clone()),
-        Outcome::Unserved(Unserved::Refused(Reason::UnknownAccount)) => None,
+        Outcome::Read(ReadOutcome::Account(info)) => ReadAnswer::Account((**info).clone()),
+        Outcome::Read(ReadOutcome::NamedBalance(balance)) => ReadAnswer::Balance((*balance).into()),
+        Outcome::Unserved(Unserved::Refused(Reason::UnknownAccount)) => ReadAnswer::NoAccount,
         _ => return None,
     };
     Some(AnsweredRead {

@@ -52,7 +52,12 @@ impl Simulation {
         let request = match self.below(100) {
             0..75 if !exists => Request::open(&account, self.any_limit()),
             roll @ 0..25 => {
-                self.world.submit(client, Op::Account(if roll < 3 { account.world() } else { account }));
+                let read = match roll {
+                    0..3 => Op::Account(account.world()),
+                    3..14 => Op::Account(account),
+                    _ => Op::NamedBalance(account),
+                };
+                self.world.submit(client, read);
                 return;
             }
             25..42 => match self.revisit_request() {

@@ -75,6 +75,7 @@ pub(crate) fn fingerprint_of(op: &Op) -> Option<Fingerprint> {
         }
         Op::Ledger { .. }
         | Op::Account(_)
+        | Op::NamedBalance(_)
         | Op::Query(_)
         | Op::Read(_, _)
         | Op::History(..)
@@ -446,7 +447,9 @@ impl World {
         let op = submission.op.clone();
         let since = submission.since;
         let committed = submission.committed;
-        if outcome.reason() == Some(Reason::UnknownAccount) && !matches!(op, Op::Account(_)) {
+        if outcome.reason() == Some(Reason::UnknownAccount)
+            && !matches!(op, Op::Account(_) | Op::NamedBalance(_))
+        {
             let is_true = !submission.had_accounts;
             assert!(is_true, "B5: K{id} was told that an account of {op:?} does not exist");
             self.coverage.see(Seen::AccountNotYetAdded);
@@ -467,7 +470,9 @@ impl World {
                 let request = request.decode();
                 format!("K{id} {request} memo {} {}", request.memo, outcome_text(&outcome))
             }
-            Op::Account(account) => format!("K{id} ({account}) {}", outcome_text(&outcome)),
+            Op::Account(account) | Op::NamedBalance(account) => {
+                format!("K{id} ({account}) {}", outcome_text(&outcome))
+            }
             Op::Keyed { key, transfers, intent, .. } => {
                 let key = String::from_utf8_lossy(key);
                 format!("K{id} {intent:?} {key} {transfers:?} {}", outcome_text(&outcome))

@@ -52,14 +52,15 @@ fn block(command: Command<'_>) -> String {
         Command::Forget(position) => format!("forget the keys before {position}"),
         Command::Users(block) => format!("users: {:?}", block.records()),
         Command::WallTime(wall) => format!("wall time {wall}"),
-        Command::Outcome { range, commits, stamps, .. } => {
+        Command::Reads(block) => format!("read {} {:?}", first(block.range), Vec::from_iter(block.targets())),
+        Command::Outcome { range, commits, stamps, is_early, .. } => {
             let word = |i| match (command::bit(commits, i), stamps.get(i)) {
                 (true, Some(stamp)) => format!("commit {}", stamp.get()),
                 (true, None) => "commit".into(),
                 (false, _) => "abort".into(),
             };
             let words: Vec<String> = (0..range.count as usize).map(word).collect();
-            format!("outcome {} {}", first(range), words.join(" "))
+            format!("{}outcome {} {}", if is_early { "early " } else { "" }, first(range), words.join(" "))
         }
         Command::Fence { range, .. } if range.count == 1 => format!("fence {}", first(range)),
         Command::Fence { range, .. } => format!("fence {} to {}", first(range), range.seqs().end - 1),
@@ -202,6 +203,7 @@ fn status(status: &TxnStatus) -> String {
 fn noted(one: &TxnStatus, note: Option<VoteNote>) -> String {
     match note {
         Some(note) if let Some(stamp) = note.stamp() => format!("{} {stamp}", status(one)),
+        Some(VoteNote::Balance(balance)) => format!("balance {balance}"),
         Some(note) if let Some(decline) = note.decline() => format!("NO {}", decline.cause),
         _ => status(one),
     }

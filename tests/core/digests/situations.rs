@@ -11,7 +11,7 @@ use shardpaxosbank::ledger::{Cause, Kind};
 use super::log::Log;
 
 /// Every name that [`kind`] returns for the logs of the simulator, which has no users.
-pub const KINDS: [&str; 49] = [
+pub const KINDS: [&str; 52] = [
     "open",
     "open for ids",
     "touch",
@@ -61,6 +61,9 @@ pub const KINDS: [&str; 49] = [
     "request key across shards",
     "split",
     "copy",
+    "reads",
+    "early outcome",
+    "early outcome with stamps",
 ];
 
 pub fn kind(block: &Command<'_>) -> &'static str {
@@ -75,6 +78,9 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Prepare { records, .. } if records.is_narrow() => "narrow prepare",
         Command::Transfers { .. } => by_id("transfers", "transfers with ids"),
         Command::Prepare { .. } => by_id("prepare", "prepare with ids"),
+        Command::Reads(_) => "reads",
+        Command::Outcome { stamps: [], is_early: true, .. } => "early outcome",
+        Command::Outcome { is_early: true, .. } => "early outcome with stamps",
         Command::Outcome { stamps: [_, ..], .. } => "outcome with stamps",
         Command::Outcome { .. } => by_id("outcome", "outcome with ids"),
         Command::Fence { .. } => by_id("fence", "fence with ids"),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::sim::{Plan, ledger_transcript};
 use shardpaxosbank::lab::history::ledger::{
-    AnsweredQuery, AppliedEvent, ShardVote, Transcript, Write, WriteReply,
+    AnsweredQuery, AppliedEvent, ReadAnswer, ShardVote, Transcript, Write, WriteReply,
 };
 use shardpaxosbank::ledger::{
     Account, Amount, Cause, Direction, Kind, Limit, Page, Query, Reading, Request, Stamp, Unread,
@@ -110,11 +110,16 @@ const FALSIFICATIONS: [(&str, Falsification); 14] = [
     ("T8", |run| answer(run, WriteReply::Aborted)),
     ("L2", |run| run.events.last_mut()?.lines.values_mut().next().map(|(_, balance)| *balance += 1)),
     ("L2", |run| run.accounts.values_mut().next().map(|info| info.reserved += 1)),
-    ("T6", |run| run.reads.iter_mut().find_map(|read| read.info.as_mut()).map(|info| info.reserved = -1)),
+    ("T6", |run| {
+        run.reads
+            .iter_mut()
+            .find_map(|read| if let ReadAnswer::Account(info) = &mut read.info { Some(info) } else { None })
+            .map(|info| info.reserved = -1)
+    }),
     // A read that began after everything else shows an earlier state.
     ("T6", |run| {
-        let mut reads = run.reads.iter_mut().filter(|read| read.info.is_some() && !read.account.is_world());
-        let stale = reads.find(|read| run.accounts.values().all(|last| Some(last) != read.info.as_ref()))?;
+        let mut reads = run.reads.iter_mut().filter(|read| !read.info.fits(None) && !read.account.is_world());
+        let stale = reads.find(|read| run.accounts.values().all(|last| !read.info.fits(Some(last))))?;
         stale.invoked = u64::MAX;
         stale.answered = u64::MAX;
         Some(())

@@ -42,6 +42,9 @@ impl<'a> Command<'a> {
             Command::Ledger(block) if lacks(Feature::Splits) && block.range_code > 0 => "splits",
             Command::Close { added: 1.., .. } if lacks(Feature::Splits) => "splits",
             Command::Guards(_) if lacks(Feature::Guards) => "guards",
+            Command::Reads(_) | Command::Outcome { is_early: true, .. } if lacks(Feature::LoggedReads) => {
+                "logged reads"
+            }
             Command::Outcome { stamps: [_, ..], .. } if lacks(Feature::NamedAccounts) => "stamps",
             _ => return None,
         })

@@ -167,6 +167,26 @@ fn executed(shard: ShardId, value: &Value, effects: &SlotEffects) -> Vec<TxnId> 
     all
 }
 
+/// Returns the YES votes on transactions of named accounts that a slot reports.
+fn yes_votes(value: &Value, effects: &SlotEffects, wall: u64) -> BTreeMap<TxnId, InDoubtYes> {
+    let mut all = BTreeMap::new();
+    for (block, result) in command::blocks(&value.0).flatten().zip(&effects.results) {
+        let Command::Ledger(block) = block else { continue };
+        let votes = result.unpack().unwrap_or_default().into_iter().zip(result.notes());
+        for ((seq, entry), (status, note)) in block.range.seqs().zip(block.entries()).zip(votes) {
+            if status == TxnStatus::Yes
+                && let Some(stamp) = note.and_then(|note| note.stamp())
+            {
+                all.insert(
+                    block.range.id(seq),
+                    InDoubtYes { vote: ShardVote { stamp, wall }, request: entry.to_request() },
+                );
+            }
+        }
+    }
+    all
+}
+
 impl Checker {
     /// Checks a slot that the checker's bank has just applied, and records its events. Returns the
     /// transactions of named accounts that have taken effect in the slot.
@@ -189,7 +209,15 @@ impl Checker {
         // A slot may have several copies of one block.
         done.sort_unstable();
         done.dedup();
-        let ended = effects.tally.general_commits().filter_map(|(id, _)| expected.locks.remove_entry(&id));
+        let mut new_locks = yes_votes(value, effects, wall);
+        let ended = effects.tally.general_commits().filter_map(|(id, _)| {
+            expected.locks.remove_entry(&id).or_else(|| {
+                // O7: the vote and its outcome share this slot.
+                let lock = new_locks.remove(&id)?;
+                ExpectedLedger::check_issued(lock.vote, expected.time);
+                Some((id, lock))
+            })
+        });
         let ended: Vec<(TxnId, InDoubtYes)> = ended.collect();
         let before: u64 = expected.time;
         done.extend(ended.iter().map(|(id, _)| *id));

@@ -89,6 +89,22 @@ impl TxnHistory {
 }
 
 impl Checker {
+    /// Checks that an early outcome states what the votes of all other participants give (O7).
+    fn check_early_outcome(&mut self, shard: ShardId, range: TxnRange, commits: &[u8]) {
+        self.coverage.see(Seen::EarlyOutcome);
+        for (i, id) in range.seqs().map(|seq| range.id(seq)).enumerate() {
+            let txn = &self.txns[&(id, None)];
+            let others = txn.participants.iter().filter(|other| **other != shard);
+            let votes: Vec<_> = others.map(|other| txn.votes.get(other).copied()).collect();
+            let all_yes = votes.iter().all(|vote| *vote == Some(true));
+            assert_eq!(
+                command::bit(commits, i),
+                all_yes,
+                "O7: {shard} got a wrong early outcome of {id}: {txn:?}"
+            );
+        }
+    }
+
     /// Records and checks a decided command with its results. `statuses` has one result for each
     /// transaction or session that the command names.
     pub(super) fn check_command(&mut self, shard: ShardId, block: Command<'_>, statuses: &[TxnStatus]) {
@@ -159,6 +175,15 @@ impl Checker {
                 return self.coverage.see(Seen::Guarded);
             }
             Command::Fence { range, .. } => (range, Vec::new(), None),
+            Command::Reads(_) => {
+                self.coverage.see_if(statuses.contains(&TxnStatus::Committed), Seen::LoggedRead);
+                return self
+                    .coverage
+                    .see_if(statuses.contains(&TxnStatus::Contended), Seen::LoggedReadPutOff);
+            }
+            Command::Outcome { range, commits, is_early: true, .. } => {
+                return self.check_early_outcome(shard, range, commits);
+            }
             Command::Outcome { range, commits, .. } => (range, Vec::new(), Some(commits)),
         };
         if let Command::Transaction { id, transaction, .. } = &block

@@ -19,8 +19,8 @@ mod wall_time;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::command::{self, Command, TxnRange};
-use crate::bank::{Bank, BlockResult, Committed, Fingerprint, SlotEffects, TxnStatus};
+use crate::bank::command::{self, Command, ReadTarget, TxnRange};
+use crate::bank::{Bank, BlockResult, Committed, Fingerprint, SlotEffects, TxnStatus, VoteNote};
 use crate::base::config::{AccountMap, BucketMap, Limits, Roster, Topology};
 use crate::base::types::{
     AccountId, ClientId, NodeId, Session, ShardId, Slot, Transfer, Transfers, TxnId, Value,
@@ -357,6 +357,18 @@ impl Checker {
         }
         log.committed.extend_from_slice(&committed);
         log.digests.push(log.bank.digest());
+        // A logged read may see a balance from the middle of its slot. The search for a serial order
+        // checks its value.
+        for (block, result) in command::blocks(&value.0).flatten().zip(&effects.results) {
+            let Command::Reads(block) = block else { continue };
+            for read in block.targets().zip(result.notes()) {
+                if let (ReadTarget::Numbered(account), Some(VoteNote::Balance(balance))) = read
+                    && let Some(balances) = log.balances.get_mut(&account)
+                {
+                    balances.push((slot, balance.cast_unsigned()));
+                }
+            }
+        }
         for (account, balances) in &mut log.balances {
             let balance = log.bank.balance(*account).expect("an account of this shard");
             if balances.last().is_none_or(|(_, last)| *last != balance) {

@@ -132,6 +132,11 @@ impl Simulation {
         for _ in 0..count {
             let op = if !self.pipelines.can_stop() && self.pipelines.rng.one_in(10) {
                 Op::Account(self.pipelines.any_account())
+            } else if !self.pipelines.can_stop()
+                && self.pipelines.id.number.is_multiple_of(2)
+                && self.pipelines.rng.one_in(3)
+            {
+                Op::NamedBalance(self.pipelines.any_account())
             } else {
                 let request = self.pipelines.next_request();
                 self.next_submission(request)

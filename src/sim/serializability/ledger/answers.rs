@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::model::is_retry_of;
 use super::states::States;
-use super::{AnsweredRead, AppliedTransaction, Broken, Transactions, Transcript, Write, WriteReply};
+use super::{
+    AnsweredRead, AppliedTransaction, Broken, ReadAnswer, Transactions, Transcript, Write, WriteReply,
+};
 use crate::base::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Cause, Decline, Kind, NamedTransfer, Request, Stamp, State};
 
@@ -184,7 +186,7 @@ impl AnswerChecker<'_> {
             let part = (home, account.clone());
             let states = window(&part);
             ensure!(
-                states.contains(info),
+                states.iter().any(|state| info.fits(state.as_ref())),
                 "T6",
                 "{account} was read as {info:?}, but it was one of {states:?}"
             );
@@ -198,7 +200,7 @@ impl AnswerChecker<'_> {
             };
             sums = states.flat_map(add).collect();
         }
-        let fits = info.as_ref().is_some_and(|info| sums.contains(&(info.balance, info.reserved)));
+        let fits = matches!(info, ReadAnswer::Account(info) if sums.contains(&(info.balance, info.reserved)));
         ensure!(fits, "T6", "{account} was read as {info:?}, but its parts added up to one of {sums:?}");
         Ok(())
     }

@@ -145,8 +145,26 @@ pub struct AnsweredRead {
     pub account: Account,
     pub invoked: u64,
     pub answered: u64,
-    /// `None` if the answer was that the account does not exist.
-    pub info: Option<AccountInfo>,
+    pub info: ReadAnswer,
+}
+
+/// What a read has shown of its account.
+#[derive(Clone, Debug)]
+pub enum ReadAnswer {
+    NoAccount,
+    Balance(i128),
+    Account(AccountInfo),
+}
+
+impl ReadAnswer {
+    /// Whether an account in this state gives this answer.
+    pub fn fits(&self, state: Option<&AccountInfo>) -> bool {
+        match self {
+            ReadAnswer::NoAccount => state.is_none(),
+            ReadAnswer::Balance(balance) => state.is_some_and(|state| state.balance == *balance),
+            ReadAnswer::Account(info) => state == Some(info),
+        }
+    }
 }
 
 /// A query about the past that was answered.
