@@ -6,9 +6,9 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use crate::bank::command::{EncodedRequest, Intent, ReadTarget, Ttl};
-use crate::base::config::{BucketMap, AccountMap};
+use crate::base::config::{AccountMap, BucketMap};
 use crate::base::hash::crc32c::crc32c;
-use crate::base::types::{AccountId, KeyText, Reason, Transfer, Transfers, TxnId, Value, ShardId};
+use crate::base::types::{AccountId, KeyText, Reason, ShardId, Transfer, Transfers, TxnId, Value};
 use crate::coordinator::outcome::{Outcome, Unserved, WriteOutcome};
 use crate::coordinator::{Detail, ReadOutcome};
 use crate::ledger::grammar::numbered::Numbered;

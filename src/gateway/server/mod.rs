@@ -18,7 +18,7 @@ use crate::base::hash::DenseMap;
 use crate::base::metrics::Served;
 use crate::base::types::{AccountId, Reason, Time};
 use crate::coordinator::{
-    Coordinator, Detail, Input, Op, Outcome, Output, PipelineId, PipelineMode, WriteOutcome,
+    Coordinator, Detail, Input, Op, OpAnswer, Outcome, Output, PipelineId, PipelineMode, WriteOutcome,
 };
 use crate::gateway::failure::ErrorCounts;
 use crate::gateway::failure::{Code, Failure};
@@ -168,6 +168,10 @@ pub(crate) struct Gateway {
     ready: Vec<usize>,
     /// Connections with replies that cannot be sent until the client has read earlier ones.
     backlogged: Vec<usize>,
+    /// Connections whose last reply is queued.
+    finished: Vec<usize>,
+    /// Whether the coordinator has had an input since its last turn.
+    has_input: bool,
 
     security: Option<Arc<Security>>,
     passwords: Passwords,
@@ -221,6 +225,8 @@ impl Gateway {
             out: Output::default(),
             ready: Vec::new(),
             backlogged: Vec::new(),
+            finished: Vec::new(),
+            has_input: false,
             served: Served::default(),
             errors: ErrorCounts::default(),
             failures: Failures::default(),
@@ -251,6 +257,7 @@ impl Gateway {
 
     /// Handles a response from a server, or a change in the connection to a server.
     pub(crate) fn receive(&mut self, now: Time, input: Input) {
+        self.has_input = true;
         self.coordinator.step(now, input, &mut self.out);
     }
 
@@ -259,6 +266,8 @@ impl Gateway {
         let may_send =
             |token: &usize| self.clients.get(token).is_some_and(|client| client.may_send(conns, *token));
         self.backlogged.iter().any(may_send)
+            || self.has_input
+            || !self.finished.is_empty()
             || !self.ready.is_empty()
             || !self.due_reads.is_empty()
             || !self.out.answers.is_empty()
@@ -577,46 +586,61 @@ impl Gateway {
         self.send_queries(now, conns);
 
         loop {
-            let mut answers =
+            let answers =
                 coordinator_io::end_turn(now, &mut self.coordinator, links, &mut self.out, |_, _| {});
             if answers.is_empty() && self.out.answers.is_empty() {
                 self.out.reuse(answers);
                 break;
             }
-            let mut rest = answers.drain(..);
-            while let Some(answer) = rest.next() {
-                if let Some(later) = rest.as_slice().get(PREFETCH_DISTANCE) {
-                    self.pending.prefetch(later.tag);
-                }
-                // The coordinator sends a second answer when an unknown outcome becomes known. It
-                // is dropped, because the client already has its reply.
-                let Some(PendingRequest { from, op, form, since, timing, names_bytes }) =
-                    self.pending.remove(answer.tag)
-                else {
-                    continue;
-                };
-                if let Some(timing) = timing {
-                    timing.durations(&mut self.served).record(now.since(since));
-                }
-                self.statements -= usize::from(matches!(op, Op::History(..)));
-                self.names_bytes -= names_bytes;
-                if let Some(count) = self.queries.counter_for(&op) {
-                    *count -= 1;
-                }
-                if !matches!(from, OutcomeRecipient::Nobody) {
-                    self.progress.last = now;
-                    self.deliver(now, conns, from, &op, form, answer.outcome);
-                }
-            }
-            drop(rest);
-            self.out.reuse(answers);
+            self.deliver_all(now, conns, answers);
         }
         self.answer_overdue(now, conns);
         self.stamps.send(conns);
 
-        let finished = self.send_replies(now, conns);
+        self.send_replies(now, conns);
         conns.set_pipeline(self.budget.allowance(self.pending.len()));
-        finished
+        self.has_input = false;
+        std::mem::take(&mut self.finished)
+    }
+
+    /// Queues the replies for which responses have arrived since the last turn.
+    pub(crate) fn reply_early(&mut self, now: Time, conns: &mut dyn Sockets) {
+        if !self.out.answers.is_empty() {
+            let answers = std::mem::take(&mut self.out.answers);
+            self.deliver_all(now, conns, answers);
+            self.stamps.send(conns);
+            self.send_replies(now, conns);
+        }
+    }
+
+    fn deliver_all(&mut self, now: Time, conns: &mut dyn Sockets, mut answers: Vec<OpAnswer>) {
+        let mut rest = answers.drain(..);
+        while let Some(answer) = rest.next() {
+            if let Some(later) = rest.as_slice().get(PREFETCH_DISTANCE) {
+                self.pending.prefetch(later.tag);
+            }
+            // The coordinator sends a second answer when an unknown outcome becomes known. It
+            // is dropped, because the client already has its reply.
+            let Some(PendingRequest { from, op, form, since, timing, names_bytes }) =
+                self.pending.remove(answer.tag)
+            else {
+                continue;
+            };
+            if let Some(timing) = timing {
+                timing.durations(&mut self.served).record(now.since(since));
+            }
+            self.statements -= usize::from(matches!(op, Op::History(..)));
+            self.names_bytes -= names_bytes;
+            if let Some(count) = self.queries.counter_for(&op) {
+                *count -= 1;
+            }
+            if !matches!(from, OutcomeRecipient::Nobody) {
+                self.progress.last = now;
+                self.deliver(now, conns, from, &op, form, answer.outcome);
+            }
+        }
+        drop(rest);
+        self.out.reuse(answers);
     }
 
     /// Passes an outcome to the requester that waits for it.
@@ -647,10 +671,9 @@ impl Gateway {
         }
     }
 
-    /// Sends the replies that are ready, in the order of each connection's requests. Returns the
-    /// connections to close.
-    fn send_replies(&mut self, now: Time, conns: &mut dyn Sockets) -> Vec<usize> {
-        let mut finished = Vec::new();
+    /// Sends the replies that are ready, in the order of each connection's requests.
+    fn send_replies(&mut self, now: Time, conns: &mut dyn Sockets) {
+        let mut bytes = Vec::new();
         let mut ready = std::mem::take(&mut self.ready);
         ready.append(&mut self.backlogged);
         ready.sort_unstable();
@@ -658,7 +681,7 @@ impl Gateway {
         for token in ready {
             let Some(client) = self.clients.get_mut(&token) else { continue };
             while client.may_send(conns, token) {
-                let mut bytes = Vec::new();
+                bytes.clear();
                 let count = client.take_replies(&mut bytes);
                 conns.reply(token, count, &bytes);
                 client.last_reply = now;
@@ -671,9 +694,8 @@ impl Gateway {
             }
             if client.is_finished() {
                 self.clients.remove(&token);
-                finished.push(token);
+                self.finished.push(token);
             }
         }
-        finished
     }
 }

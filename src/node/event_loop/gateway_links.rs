@@ -1,28 +1,56 @@
 //! The connections that the gateway of a server dials, to reach the leaders of all shards.
+//!
+//! The link to the server's own core needs no socket. A request enters the core in the turn in which
+//! it arrives, and its reply leaves before the next sync. Through a socket, each would wait for one
+//! more sync.
 
 use std::collections::BTreeMap;
 
-use crate::base::types::{NodeId, Time};
+use crate::base::types::{ClientId, NodeId, Time};
+use crate::coordinator::LinkEvent;
+use crate::coordinator::message::ShardRequest;
 use crate::gateway::server::Gateway;
-use crate::net::connections::coordinator_io::{Refusals, input_of};
+use crate::net::connections::coordinator_io::{CoordinatorLinks, Refusals, input_of};
 use crate::net::connections::{ConnectionRole, Conns, Endpoints, Received, ReceivedItem};
 
+/// The id by which a server's core knows its own gateway. No connection has this token.
+pub(super) const OWN_GATEWAY: ClientId = ClientId(0);
+
 pub(super) struct GatewayLinks {
+    me: NodeId,
+    /// The requests of this turn for the server's own core.
+    pub own_requests: Vec<ShardRequest>,
+    /// Whether the gateway has asked for the link to the own core, and has not heard that it is open.
+    wants_own_link: bool,
     pub conns: Conns,
     rejections: Refusals,
 }
 
 impl GatewayLinks {
-    pub(super) fn new(conns: Conns) -> GatewayLinks {
-        GatewayLinks { conns, rejections: Refusals::default() }
+    pub(super) fn new(me: NodeId, conns: Conns) -> GatewayLinks {
+        GatewayLinks {
+            me,
+            own_requests: Vec::new(),
+            wants_own_link: false,
+            conns,
+            rejections: Refusals::default(),
+        }
     }
 
     /// Passes all received messages to the gateway.
     pub(super) fn receive(&mut self, now: Time, gateway: &mut Gateway) {
         let mut received = Vec::new();
+        if std::mem::take(&mut self.wants_own_link) {
+            gateway.receive(now, LinkEvent::Connected(self.me).into());
+        }
         self.conns.dial_resolved(now);
         self.conns.receive(now, &mut received);
         self.pass_on(now, received, gateway);
+    }
+
+    /// Whether [`GatewayLinks::receive`] has something to pass on without waiting for an event.
+    pub(super) fn has_more(&self) -> bool {
+        self.wants_own_link || self.conns.has_more()
     }
 
     /// Writes the requests of a turn.
@@ -47,6 +75,7 @@ impl GatewayLinks {
     pub(super) fn close_all(&mut self, now: Time, gateway: &mut Gateway) {
         let mut closed = Vec::new();
         self.conns.close_all(&mut closed);
+        gateway.receive(now, LinkEvent::Disconnected(self.me).into());
         self.pass_on(now, closed, gateway);
     }
 
@@ -60,6 +89,24 @@ impl GatewayLinks {
             if let Some(input) = input_of(item) {
                 gateway.receive(now, input);
             }
+        }
+    }
+}
+
+impl CoordinatorLinks for GatewayLinks {
+    fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<LinkEvent>> {
+        if to != self.me {
+            return self.conns.send_request(to, &request);
+        }
+        self.own_requests.push(request);
+        Ok(())
+    }
+
+    fn connect(&mut self, now: Time, to: NodeId) {
+        if to == self.me {
+            self.wants_own_link = true;
+        } else {
+            self.conns.connect(now, to);
         }
     }
 }

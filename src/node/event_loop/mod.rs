@@ -80,7 +80,7 @@ use crate::net::admin::status::Status;
 use crate::net::admin::users::{UsersAnswer, UsersNote, UsersRequest};
 use crate::net::connections::coordinator_io::Refusals;
 use crate::net::connections::{Audience, ConnectionRole, Conns, Context, Received, ReceivedItem, refusals};
-use crate::node::event_loop::gateway_links::GatewayLinks;
+use crate::node::event_loop::gateway_links::{GatewayLinks, OWN_GATEWAY};
 use crate::node::handshake::{Handshake, Rejection};
 use crate::node::listeners::Listeners;
 use crate::node::rejections::RecentRejections;
@@ -287,7 +287,7 @@ impl<D: SharedDisk> Node<D> {
             peers: topology.roster().peers_of(me).collect(),
             opener,
             gateway: Gateway::of_server(&conns.context, settings, gateway_waker, now),
-            gateway_links: GatewayLinks::new(gateway_conns),
+            gateway_links: GatewayLinks::new(me, gateway_conns),
             clocks: Clocks::new(&conns.context.timeouts),
             other_timeouts: OtherTimeouts::default(),
             latest_config: None,
@@ -374,8 +374,7 @@ impl<D: SharedDisk> Node<D> {
                     inputs.extend(users.tick(now, &state.shard, &mut self.conns));
                 }
                 self.gateway_links.receive(now, &mut self.gateway);
-                let finished =
-                    self.gateway.turn(now, &mut self.conns, &mut self.gateway_links.conns, &state.shard);
+                let finished = self.gateway.turn(now, &mut self.conns, &mut self.gateway_links, &state.shard);
                 self.gateway_links.flush(now, &mut self.gateway);
                 for token in finished {
                     self.conns.drain(token, "the client asked for that", &mut received);
@@ -384,7 +383,7 @@ impl<D: SharedDisk> Node<D> {
                 self.turn(state, now, &mut inputs)?;
             }
             self.answer_pending_commands(state);
-            self.answer_statements(state);
+            self.answer_statements(state, now);
             self.inspect_when_due(state, now);
             self.publish(state, now);
             self.conns.flush(&mut received);
@@ -408,7 +407,7 @@ impl<D: SharedDisk> Node<D> {
             && (work
                 || self.journal.has_work()
                 || self.gateway.has_more(&self.conns)
-                || self.gateway_links.conns.has_more());
+                || self.gateway_links.has_more());
         if backlog || self.pending.has_work() || self.conns.has_more() {
             return Duration::ZERO;
         }
@@ -432,6 +431,10 @@ impl<D: SharedDisk> Node<D> {
         for peer in self.peers.clone() {
             self.conns.dial(now, peer, self.opener);
         }
+        for request in self.gateway_links.own_requests.drain(..) {
+            self.statement_requests.track(OWN_GATEWAY, &request);
+            inputs.push(Input::Request { client: OWN_GATEWAY, request });
+        }
         inputs.extend(self.other_timeouts.take_change());
         if state.shard.next_deadline() <= now {
             inputs.push(Input::Timer { random: rand::random() });
@@ -441,6 +444,7 @@ impl<D: SharedDisk> Node<D> {
             now,
             opener: self.opener,
             conns: &mut self.conns,
+            gateway: &mut self.gateway,
             turn: self.publisher.turn(),
             unsent: &mut self.unsent,
             statement_requests: &mut self.statement_requests,
@@ -466,10 +470,10 @@ impl<D: SharedDisk> Node<D> {
 
     /// Passes the statement requests that the core has answered to the thread that reads
     /// statements, and sends the statements that are ready.
-    fn answer_statements(&mut self, state: &NodeState<D>) {
+    fn answer_statements(&mut self, state: &NodeState<D>, now: Time) {
         self.statements.begin(&mut self.statement_requests, &state.wal);
         for (client, response) in self.statements.answers() {
-            self.conns.send(client.0 as usize, kind::RESPONSE, &response);
+            outputs::respond(now, self.me, client, response, &mut self.conns, &mut self.gateway);
         }
     }
 

@@ -1,5 +1,7 @@
 //! Sends the messages of the core, and logs and counts its events.
 
+use super::gateway_links::OWN_GATEWAY;
+
 use std::time::Instant;
 
 use crate::base::clock::{Clock, uptime, wall_time};
@@ -7,6 +9,7 @@ use crate::base::codec::{Opener, kind};
 use crate::base::config::Rules;
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::coordinator::{LinkEvent, message};
+use crate::gateway::server::Gateway;
 use crate::net::admin::status::{Won, lost_slots_message};
 use crate::net::connections::Conns;
 use crate::node::event_loop::statements::StatementRequests;
@@ -24,12 +27,29 @@ pub(super) struct NodePorts<'a> {
     pub clock: Clock,
     pub opener: Opener,
     pub conns: &'a mut Conns,
+    pub gateway: &'a mut Gateway,
     pub turn: &'a mut TurnLog,
     /// Collects the inputs that report requests to other clusters which could not be sent.
     pub unsent: &'a mut Vec<LinkEvent>,
     pub statement_requests: &'a mut StatementRequests,
     /// The time at which the sockets were last flushed, which is when the sync of this turn began.
     pub flushed: Instant,
+}
+
+/// Passes a response of the core to its client. Returns `false` if it had to be dropped.
+pub(super) fn respond(
+    now: Time,
+    me: NodeId,
+    to: ClientId,
+    response: message::ShardResponse,
+    conns: &mut Conns,
+    gateway: &mut Gateway,
+) -> bool {
+    if to != OWN_GATEWAY {
+        return conns.send(to.0 as usize, kind::RESPONSE, &response);
+    }
+    gateway.receive(now, LinkEvent::Response { from: me, response }.into());
+    true
 }
 
 impl Ports for NodePorts<'_> {
@@ -43,7 +63,7 @@ impl Ports for NodePorts<'_> {
 
     fn client(&mut self, to: ClientId, response: message::ShardResponse) {
         let Some(response) = self.statement_requests.intercept(to, response) else { return };
-        if self.conns.send(to.0 as usize, kind::RESPONSE, &response) {
+        if respond(self.now, self.me, to, response, self.conns, self.gateway) {
             self.turn.messages_out += 1;
         }
     }
@@ -75,6 +95,9 @@ impl Ports for NodePorts<'_> {
 
     fn flush(&mut self) {
         // The flush at the end of the loop reports connections that break here.
+        self.conns.flush_quietly();
+        // The followers have their proposals now, so these replies do not delay them.
+        self.gateway.reply_early(self.now, self.conns);
         self.conns.flush_quietly();
         self.flushed = Instant::now();
     }
