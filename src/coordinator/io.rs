@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::base::types::{Ballot, NodeId, Session, ShardId, Time, TxnId};
+use crate::base::types::{Ballot, NodeId, Scope, Session, ShardId, Time, TxnId};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::op::Op;
 use crate::coordinator::outcome::Outcome;
@@ -96,12 +96,14 @@ pub struct OpAnswer {
     /// When the operation was first sent to a server, `None` if it never was.
     pub first_sent: Option<Time>,
     pub retries: Retries,
+    /// The scope of a transaction, if this answer comes from its group.
+    pub scope: Option<Scope>,
 }
 
 impl OpAnswer {
     #[inline(always)]
     pub(super) fn new(tag: u64, outcome: Outcome, first_sent: Option<Time>) -> OpAnswer {
-        OpAnswer { tag, outcome, first_sent, retries: Retries::default() }
+        OpAnswer { tag, outcome, first_sent, retries: Retries::default(), scope: None }
     }
 }
 

@@ -3,7 +3,7 @@
 //! its position `i` in the group.
 
 use crate::bank::command::{self, TxnRange};
-use crate::base::types::{Reason, ShardId, Time, TxnId};
+use crate::base::types::{Reason, Scope, ShardId, Time, TxnId};
 use crate::coordinator::io::{OpAnswer, Output};
 use crate::coordinator::kinds::{AnyTxn, GroupContents};
 use crate::coordinator::links::ShardLinks;
@@ -89,17 +89,22 @@ impl TxnGroup {
         let next = AnswerState::after(outcome);
         if *state != AnswerState::Ended && *state != next {
             *state = next;
-            out.answer_sent(self.payload.tags[i], outcome, self.first_sent());
+            out.answers.push(self.answer_with(self.payload.tags[i], outcome));
         }
+    }
+
+    #[inline(always)]
+    fn answer_with(&self, tag: u64, outcome: WriteOutcome) -> OpAnswer {
+        let scope = if self.participants.len() > 1 { Scope::CrossShard } else { Scope::IntraShard };
+        OpAnswer { scope: Some(scope), ..OpAnswer::new(tag, outcome.into(), self.first_sent()) }
     }
 
     /// Like [`TxnGroup::answer`] for all transactions, and usually much faster.
     pub(super) fn answer_all(&mut self, outcome: WriteOutcome, out: &mut Output) {
         if self.payload.answers.iter().all(|state| *state == AnswerState::Nothing) {
             self.payload.answers.fill(AnswerState::after(outcome));
-            let first_sent = self.first_sent();
-            out.answers
-                .extend(self.payload.tags.iter().map(|tag| OpAnswer::new(*tag, outcome.into(), first_sent)));
+
+            out.answers.extend(self.payload.tags.iter().map(|tag| self.answer_with(*tag, outcome)));
         } else {
             for i in 0..self.len() {
                 self.answer(i, outcome, out);

@@ -12,7 +12,7 @@ use crate::base::types::{Reason, Session};
 use crate::coordinator::{ControlOutcome, Found, Op, Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::gateway::failure::{Advice, Code, Failure};
 use crate::ledger::follow_up::FollowUp;
-use crate::ledger::{AccountInfo, Cause, Decline, Reading, Request, Stamp};
+use crate::ledger::{AccountInfo, Cause, Decline, Mention, Reading, Request, Stamp};
 
 /// The result of a write that has taken effect, in this attempt or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,13 +82,14 @@ fn refusal(op: &Op, outcome: WriteOutcome) -> Option<Failure> {
     Some(match outcome {
         WriteOutcome::Declined(Decline::ABOVE_HOLD) => Failure::AboveHold,
         WriteOutcome::Declined(decline) if let Op::Ledger { request, .. } = op => {
-            let request = &request.decode();
-            let account = request.account_at(decline.mention).clone();
+            let account = request.account_at(decline.mention);
             match decline.cause {
                 _ if decline == Decline::POSTED_WITHOUT_KEY => {
-                    Failure::PostedWithoutKey(request.account().clone())
+                    Failure::PostedWithoutKey(request.account_at(Mention(0)))
                 }
-                Cause::KeyReused if request.labels.reverses().is_some() => Failure::ReversalDiffers(account),
+                Cause::KeyReused if request.decode().labels.reverses().is_some() => {
+                    Failure::ReversalDiffers(account)
+                }
                 cause => Failure::Declined { cause, account },
             }
         }

@@ -31,6 +31,7 @@ const BACKOFF: Duration = Duration::from_millis(250);
 
 /// Consecutive pieces below this size are joined, so that they take one large write.
 const SMALL_PIECE_BYTES: usize = 128 * 1024;
+const JOINED_BYTES: usize = 1024 * 1024;
 
 /// A request to the keeper.
 pub(super) enum KeeperJob {
@@ -220,7 +221,7 @@ impl<D: Disk + Clone> Keeper<D> {
     fn accept(&mut self, job: KeeperJob) {
         match job {
             KeeperJob::Write(pieces, listed) => {
-                self.writes.extend(join_small(&pieces).map(QueuedWrite::Events));
+                self.writes.extend(join_small(pieces).map(QueuedWrite::Events));
                 for events in listed {
                     self.index.unindexed.push(events);
                 }
@@ -458,16 +459,25 @@ impl<D: Disk + Clone> Keeper<D> {
     }
 }
 
-/// Joins each series of small pieces that follow each other without a gap.
-fn join_small(pieces: &[EventChunk]) -> impl Iterator<Item = EventChunk> {
+/// Joins small pieces that follow each other without a gap, up to about [`JOINED_BYTES`]. Each piece
+/// is freed once it is copied.
+fn join_small(pieces: Vec<EventChunk>) -> impl Iterator<Item = EventChunk> {
     let is_small = |piece: &EventChunk| piece.bytes.len() < SMALL_PIECE_BYTES;
-    let series =
-        pieces.chunk_by(move |piece, next| piece.end == next.start && is_small(piece) && is_small(next));
-    series.map(|series| match series {
-        [first, .., last] => {
-            let parts: Vec<&[u8]> = series.iter().map(|piece| &*piece.bytes.0).collect();
-            EventChunk { start: first.start, end: last.end, bytes: Value(parts.concat().into()) }
+    let mut pieces = pieces.into_iter().peekable();
+    std::iter::from_fn(move || {
+        let first = pieces.next()?;
+        let EventChunk { start, mut end, .. } = first;
+        let may_join = is_small(&first);
+        let mut size = first.bytes.len();
+        let mut parts = vec![first.bytes];
+        while may_join
+            && size < JOINED_BYTES
+            && let Some(next) = pieces.next_if(|next| next.start == end && is_small(next))
+        {
+            end = next.end;
+            size += next.bytes.len();
+            parts.push(next.bytes);
         }
-        _ => series[0].clone(),
+        Some(EventChunk { start, end, bytes: Value::concat(&parts) })
     })
 }

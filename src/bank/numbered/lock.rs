@@ -80,6 +80,21 @@ impl PlainRecord {
 }
 
 impl GeneralRecord {
+    /// Returns the size of a record in an image. The lock quota makes votes depend on it (Q3).
+    pub(super) fn image_bytes(
+        transfers: usize,
+        participants: usize,
+        has_fingerprint: bool,
+        has_key: bool,
+    ) -> u64 {
+        /// The header of the part, the id, two lengths, and two flags.
+        const FIXED_BYTES: usize = 8 + 16 + 2 * 8 + 2;
+        let lists = transfers * size_of::<Transfer>() + participants * size_of::<ShardId>();
+        let options = usize::from(has_fingerprint) * size_of::<Fingerprint>()
+            + usize::from(has_key) * size_of::<u128>();
+        (FIXED_BYTES + lists + options) as u64
+    }
+
     pub(crate) fn contribution(&self, id: TxnId) -> u64 {
         let GeneralRecord { transfers, participants, fingerprint, key } = self;
         let numbers =
@@ -152,7 +167,33 @@ impl Lock for NumberedLock {
         let id = TxnId { session: Session(0), seq: 0 };
         match self {
             NumberedLock::Plain(record, _) => part_bytes(&(id, record)),
-            NumberedLock::General(record, _) => part_bytes(&(id, record)),
+            NumberedLock::General(record, _) => GeneralRecord::image_bytes(
+                record.transfers.len(),
+                record.participants.len(),
+                record.fingerprint.is_some(),
+                record.key.is_some(),
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::types::AccountId;
+
+    #[test]
+    fn a_general_record_has_the_size_of_its_encoding() {
+        let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 3 };
+        for n in 0..8 {
+            let record = GeneralRecord {
+                transfers: vec![transfer; n],
+                participants: vec![ShardId(1); n / 3],
+                fingerprint: (n % 2 == 0).then_some(transfer.into()),
+                key: (n < 4).then_some(7),
+            };
+            let encoded = part_bytes(&(TxnId { session: Session(1), seq: 1 }, &record));
+            assert_eq!(NumberedLock::General(record.into(), [].into()).image_bytes(0), encoded);
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::bank::numbered::reservations::NumberedReservation;
 use crate::bank::numbered::transaction::check_form;
 use crate::bank::participant::session::Register;
 use crate::bank::participant::{Block, KeyAnswer, LockRef, LocksOfKind, NoVote, ParticipantVote, YesVote};
-use crate::bank::tables::part_bytes;
+
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, Reason, ShardId, Transfer, TxnId};
 
@@ -122,7 +122,16 @@ impl Block for GeneralBlock<'_> {
     /// bounds the number of such locks.
     fn lock_bytes(&self, _: usize, change: &Option<KeyChange>) -> Option<u64> {
         let is_charged = !is_post(change) || self.transaction.transfers().len() > 1;
-        is_charged.then(|| part_bytes(&(self.id, self.record(change))))
+        let transaction = self.transaction;
+        let has_fingerprint = self.fingerprint.is_some() && !is_post(change);
+        is_charged.then(|| {
+            GeneralRecord::image_bytes(
+                transaction.transfers().len(),
+                transaction.participants().count(),
+                has_fingerprint,
+                change.is_some(),
+            )
+        })
     }
 
     fn charged_participants(&self) -> SmallVec<[ShardId; 4]> {

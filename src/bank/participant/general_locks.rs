@@ -11,12 +11,12 @@ use std::hash::{Hash, Hasher};
 use super::{Lock, LockRef};
 use crate::bank::command::TxnRange;
 use crate::bank::tables::digest::{DigestSum, contribution_of};
+use crate::bank::tables::range_map::{KeyRange, RangeMap};
 use crate::base::types::{Session, ShardId, TxnId};
 
 #[derive(Clone, Debug)]
 pub(super) struct GeneralLocks<L> {
-    /// The ranges, by the id of their last transaction. They do not overlap.
-    ranges: BTreeMap<TxnId, LockedRange<L>>,
+    ranges: RangeMap<TxnId, LockedRange<L>>,
     len: usize,
     totals: LockTotals,
     /// The part of `totals.bytes` that belongs to each [`quota_key`].
@@ -94,9 +94,24 @@ impl<L: Lock> LockedRange<L> {
             (self.ids.id(self.ids.first + u64::from(offset)), lock)
         })
     }
+}
 
-    /// Removes and returns the transactions from `seq` on.
-    fn split_off(&mut self, seq: u64) -> LockedRange<L> {
+impl<L: Lock> KeyRange for LockedRange<L> {
+    type Key = TxnId;
+
+    fn first(&self) -> TxnId {
+        self.ids.id(self.ids.first)
+    }
+
+    fn last(&self) -> TxnId {
+        last_of(self.ids)
+    }
+
+    fn after(id: TxnId) -> TxnId {
+        TxnId { seq: id.seq + 1, ..id }
+    }
+
+    fn split_off(&mut self, TxnId { seq, .. }: TxnId) -> LockedRange<L> {
         let kept = (seq - self.ids.first) as u32;
         let ids = TxnRange { first: seq, count: self.ids.count - kept, ..self.ids };
         self.ids.count = kept;
@@ -115,7 +130,7 @@ impl<L: Lock> LockedRange<L> {
 impl<L> Default for GeneralLocks<L> {
     fn default() -> GeneralLocks<L> {
         GeneralLocks {
-            ranges: BTreeMap::new(),
+            ranges: RangeMap::default(),
             len: 0,
             totals: LockTotals::default(),
             quota_bytes: BTreeMap::new(),
@@ -143,15 +158,8 @@ impl<L: Lock> GeneralLocks<L> {
         self.quota_bytes.get(&quota_key(participants)).copied().unwrap_or_default()
     }
 
-    /// Returns the first range of the session of `id` that does not end before `id`.
-    fn range_from(&self, id: TxnId) -> Option<&LockedRange<L>> {
-        // The range of a single transaction is found faster by its key.
-        let (last, range) = self.ranges.get_key_value(&id).or_else(|| self.ranges.range(id..).next())?;
-        (last.session == id.session).then_some(range)
-    }
-
     pub(super) fn has(&self, session: Session) -> bool {
-        self.range_from(TxnId { session, seq: 0 }).is_some()
+        self.ranges.first_within(TxnId { session, seq: 0 }, TxnId { session, seq: u64::MAX }).is_some()
     }
 
     pub(super) fn cursor(&self) -> LockCursor<'_, L> {
@@ -160,7 +168,7 @@ impl<L: Lock> GeneralLocks<L> {
 
     /// Returns all locks in order of their ids.
     pub(super) fn iter(&self) -> impl Iterator<Item = (TxnId, LockRef<'_, L>)> {
-        self.ranges.values().flat_map(LockedRange::iter)
+        self.ranges.iter().flat_map(LockedRange::iter)
     }
 
     /// Adds a record whose locks belong, in order, to the transactions of `ranges`.
@@ -173,24 +181,18 @@ impl<L: Lock> GeneralLocks<L> {
         };
         let mut first_index = 0;
         for &ids in ranges {
-            assert!(self.first_overlap(ids).is_none(), "T1: a transaction gets one vote");
+            assert!(
+                self.ranges.first_within(ids.id(ids.first), last_of(ids)).is_none(),
+                "T1: a transaction gets one vote"
+            );
             let totals = LockTotals::of(ids, record, first_index);
             self.len += ids.count as usize;
             self.totals.digest_sum.add(totals.digest_sum.sum());
             self.totals.bytes += totals.bytes;
             *self.quota_bytes.entry(quota_key(record.participants())).or_default() += totals.bytes;
-            self.ranges.insert(
-                last_of(ids),
-                LockedRange { ids, record: record.clone(), extent, first_index, totals },
-            );
+            self.ranges.insert(LockedRange { ids, record: record.clone(), extent, first_index, totals });
             first_index += ids.count as usize;
         }
-    }
-
-    /// Returns the last id of the first range that has one of `ids`.
-    fn first_overlap(&self, ids: TxnRange) -> Option<TxnId> {
-        let range = self.range_from(ids.id(ids.first))?;
-        (range.ids.first <= last_of(ids).seq).then(|| last_of(range.ids))
     }
 
     /// Removes the locks of those transactions of `ranges` that have one.
@@ -213,16 +215,7 @@ impl<L: Lock> GeneralLocks<L> {
 
     /// Removes and returns the first consecutive locks of `ids` that share a record.
     fn take_first_of(&mut self, ids: TxnRange) -> Option<LockedRange<L>> {
-        let last = self.first_overlap(ids)?;
-        let mut range = self.ranges.remove(&last)?;
-        if range.ids.first < ids.first {
-            let rest = range.split_off(ids.first);
-            self.ranges.insert(last_of(range.ids), range);
-            range = rest;
-        }
-        if last > last_of(ids) {
-            self.ranges.insert(last, range.split_off(ids.seqs().end));
-        }
+        let range = self.ranges.take_first_within(ids.id(ids.first), last_of(ids))?;
         self.subtract(&range);
         Some(range)
     }
@@ -230,7 +223,7 @@ impl<L: Lock> GeneralLocks<L> {
     /// Copies the remaining locks out of a record if they take less than half of it. Only these are
     /// charged to their quota, which would otherwise not limit the memory (Q3).
     fn compact(&mut self, extent: RecordExtent) {
-        let within = self.ranges.range_mut(extent.first..=extent.last).map(|(_, range)| range);
+        let within = self.ranges.ending_within(extent.first, extent.last);
         let remaining: Vec<_> = within.filter(|range| range.extent == extent).collect();
         if 2 * remaining.iter().map(|range| range.totals.bytes).sum::<u64>() >= extent.bytes {
             return;
@@ -303,7 +296,7 @@ impl<'a, L: Lock> LockCursor<'a, L> {
         if let Some(lock) = self.range.and_then(|range| range.get(id)) {
             return Some(lock);
         }
-        self.range = self.table.range_from(id);
+        self.range = self.table.ranges.first_within(id, id);
         self.range?.get(id)
     }
 }

@@ -9,12 +9,12 @@
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::hash::{Hash, Hasher};
-use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::bank::tables::digest::{DigestSum, NOTE, contribution_of, fold, stem};
+use crate::bank::tables::range_map::{KeyRange, RangeMap};
 use crate::bank::tables::{ImpossibleState, StateTable, part_bytes};
 use crate::base::types::{Session, ShardId, TxnId};
 
@@ -121,48 +121,38 @@ impl NoteRange {
         (self.first..self.end).map(move |seq| (seq, self.note_at(seq)))
     }
 
-    /// Returns the part of this range that lies within `seqs`, unless it is empty.
-    fn within(self, seqs: Range<u64>) -> Option<NoteRange> {
-        let first = self.first.max(seqs.start);
-        let end = self.end.min(seqs.end);
-        (first < end).then(|| NoteRange { first, end, first_note: self.note_at(first) })
-    }
-
     fn contribution(self, session: Session) -> u64 {
         self.iter().map(|(seq, note)| note_contribution(session, seq, note)).collect::<DigestSum>().sum()
     }
 }
 
-/// The ranges of one session, by their last sequence numbers. They do not overlap.
+impl KeyRange for NoteRange {
+    type Key = u64;
+
+    fn first(&self) -> u64 {
+        self.first
+    }
+
+    fn last(&self) -> u64 {
+        self.end - 1
+    }
+
+    fn after(seq: u64) -> u64 {
+        seq + 1
+    }
+
+    fn split_off(&mut self, seq: u64) -> NoteRange {
+        NoteRange { first: seq, first_note: self.note_at(seq), end: std::mem::replace(&mut self.end, seq) }
+    }
+}
+
+/// The notes of one session.
 #[derive(Clone, Default, Debug)]
-struct NoteRanges(BTreeMap<u64, NoteRange>);
+struct NoteRanges(RangeMap<u64, NoteRange>);
 
 impl NoteRanges {
     fn iter(&self) -> impl Iterator<Item = (u64, VoteNote)> {
-        self.0.values().flat_map(|range| range.iter())
-    }
-
-    /// Returns the first range that does not end before `seq`.
-    fn range_from(&self, seq: u64) -> Option<NoteRange> {
-        let oldest = self.0.first_key_value().filter(|(last, _)| **last >= seq);
-        oldest.or_else(|| self.0.range(seq..).next()).map(|(_, range)| *range)
-    }
-
-    fn insert(&mut self, range: NoteRange) {
-        self.0.insert(range.end - 1, range);
-    }
-
-    /// Removes and returns the first consecutive notes within `seqs`.
-    fn pop_within(&mut self, seqs: Range<u64>) -> Option<NoteRange> {
-        let range = self.range_from(seqs.start)?;
-        let removed = range.within(seqs)?;
-        self.0.remove(&(range.end - 1));
-        for kept in
-            [range.within(0..removed.first), range.within(removed.end..u64::MAX)].into_iter().flatten()
-        {
-            self.insert(kept);
-        }
-        Some(removed)
+        self.0.iter().flat_map(|range| range.iter())
     }
 }
 
@@ -196,26 +186,26 @@ impl Notes {
     }
 
     pub(crate) fn get(&self, id: TxnId) -> Option<VoteNote> {
-        let range = self.sessions.get(&id.session)?.range_from(id.seq)?;
-        (range.first <= id.seq).then(|| range.note_at(id.seq))
+        Some(self.sessions.get(&id.session)?.0.first_within(id.seq, id.seq)?.note_at(id.seq))
     }
 
     /// Sets notes of `session`, and replaces any earlier notes of these transactions.
     pub(super) fn set_all(&mut self, session: Session, ranges: impl IntoIterator<Item = NoteRange>) {
         for range in ranges {
-            let notes = Arc::make_mut(self.sessions.entry(session).or_default());
-            let is_latest = notes.0.last_key_value().is_none_or(|(last, _)| *last < range.first);
-            // Votes usually come in order, and their outcomes in the same ranges.
-            match notes.0.entry(range.end - 1) {
-                Entry::Vacant(vacant) if is_latest => _ = vacant.insert(range),
-                Entry::Occupied(stored) if *stored.get() == range => continue,
-                Entry::Occupied(mut stored) if stored.get().first == range.first => {
-                    self.digest_sum.remove(stored.insert(range).contribution(session));
+            let NoteRanges(notes) = Arc::make_mut(self.sessions.entry(session).or_default());
+            // Outcomes usually come in the same ranges as their votes.
+            match notes.exactly(range.first, range.last()) {
+                Some(stored) if *stored == range => continue,
+                Some(stored) => {
+                    self.digest_sum.remove(std::mem::replace(stored, range).contribution(session));
                     self.len -= range.len();
                 }
-                _ => {
-                    self.remove(session, range.first..range.end);
-                    Arc::make_mut(self.sessions.entry(session).or_default()).insert(range);
+                None => {
+                    while let Some(removed) = notes.take_first_within(range.first, range.last()) {
+                        self.digest_sum.remove(removed.contribution(session));
+                        self.len -= removed.len();
+                    }
+                    notes.insert(range);
                 }
             }
             self.digest_sum.add(range.contribution(session));
@@ -223,21 +213,18 @@ impl Notes {
         }
     }
 
-    fn remove(&mut self, session: Session, seqs: Range<u64>) {
+    /// Forgets the notes of a session below its low-water `mark`. `None` means that the session has
+    /// expired, and forgets all of its notes.
+    pub(crate) fn forget(&mut self, session: Session, mark: Option<u64>) {
+        let Some(last) = mark.unwrap_or(u64::MAX).checked_sub(1) else { return };
         let Some(notes) = self.sessions.get_mut(&session).map(Arc::make_mut) else { return };
-        while let Some(removed) = notes.pop_within(seqs.clone()) {
+        while let Some(removed) = notes.0.take_first_within(0, last) {
             self.digest_sum.remove(removed.contribution(session));
             self.len -= removed.len();
         }
         if notes.0.is_empty() {
             self.sessions.remove(&session);
         }
-    }
-
-    /// Forgets the notes of a session below its low-water `mark`. `None` means that the session has
-    /// expired, and forgets all of its notes.
-    pub(crate) fn forget(&mut self, session: Session, mark: Option<u64>) {
-        self.remove(session, 0..mark.unwrap_or(u64::MAX));
     }
 
     pub(crate) fn sessions(&self) -> impl Iterator<Item = Session> + '_ {

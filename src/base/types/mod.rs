@@ -237,6 +237,19 @@ impl Add<Duration> for Time {
 }
 
 impl Value {
+    /// Joins values, and copies each byte at most once.
+    pub(crate) fn concat(parts: &[Value]) -> Value {
+        if let [only] = parts {
+            return only.clone();
+        }
+        let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, parts.iter().map(Value::len).sum()).collect();
+        let mut rest = Arc::get_mut(&mut bytes).expect("it is new");
+        for part in parts {
+            rest.split_off_mut(..part.len()).expect("the lengths add up").copy_from_slice(&part.0);
+        }
+        Value(bytes)
+    }
+
     /// The no-op that a new leader proposes for a slot without a vote in its quorum.
     pub fn noop() -> Value {
         Value(Arc::from([]))

@@ -126,9 +126,7 @@ struct PendingRequest {
     op: Op,
     form: ReplyShape,
     since: Time,
-    /// This field and the next are derived from `op` in advance, because `op` has left the CPU
-    /// cache by the time its answer arrives.
-    timing: Option<Timing>,
+    /// Derived in advance, because `op` has left the CPU cache by the time its answer arrives.
     names_bytes: usize,
 }
 
@@ -493,7 +491,7 @@ impl Gateway {
     #[inline(always)]
     fn begin(&mut self, now: Time, from: OutcomeRecipient, op: Op, form: ReplyShape) {
         self.statements += usize::from(matches!(op, Op::History(..)));
-        let timing = Timing::of(self.coordinator.account_map(), self.coordinator.map(), &op);
+
         let names_bytes = names_bytes(&op);
         self.names_bytes += names_bytes;
         if let Some(count) = self.queries.counter_for(&op) {
@@ -515,7 +513,7 @@ impl Gateway {
             }
             op => coordinator.step(now, Input::Submit { tag, op: op.clone() }, &mut self.out),
         }
-        self.pending.insert(PendingRequest { from, op, form, since: now, timing, names_bytes });
+        self.pending.insert(PendingRequest { from, op, form, since: now, names_bytes });
     }
 
     /// Stores the reply to request `number` of a RESP client, or `BUSY` if there is no room for it.
@@ -621,11 +619,12 @@ impl Gateway {
             }
             // The coordinator sends a second answer when an unknown outcome becomes known. It
             // is dropped, because the client already has its reply.
-            let Some(PendingRequest { from, op, form, since, timing, names_bytes }) =
-                self.pending.remove(answer.tag)
+            let Some(PendingRequest { from, op, form, since, names_bytes }) = self.pending.remove(answer.tag)
             else {
                 continue;
             };
+            let timing =
+                Timing::of(self.coordinator.account_map(), self.coordinator.map(), &op, answer.scope);
             if let Some(timing) = timing {
                 timing.durations(&mut self.served).record(now.since(since));
             }

@@ -15,9 +15,18 @@ pub(super) enum Timing {
 }
 
 impl Timing {
-    /// Classifies an operation. Returns `None` if its duration is not recorded.
-    pub(super) fn of(accounts: &AccountMap, map: &BucketMap, op: &Op) -> Option<Timing> {
+    /// Classifies an operation. Returns `None` if its duration is not recorded. Only a transaction
+    /// whose answer has no `scope` is routed again.
+    pub(super) fn of(
+        accounts: &AccountMap,
+        map: &BucketMap,
+        op: &Op,
+        scope: Option<Scope>,
+    ) -> Option<Timing> {
         let is_intra_shard = match op {
+            Op::Ledger { request, .. } if !request.pays() => return None,
+            Op::Void { .. } | Op::Cancel { .. } => return None,
+            _ if let Some(scope) = scope => scope == Scope::IntraShard,
             Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => {
                 accounts.scope_of(transfer)? == Scope::IntraShard
             }
@@ -29,20 +38,14 @@ impl Timing {
                 }
                 is_intra_shard
             }
-            Op::Ledger { request, .. } if !request.pays() => return None,
+
             Op::Ledger { request, .. } => !spans_shards(map, request),
             // The duration of a blocking read says nothing about the speed of the bank.
             Op::Query(_) if reads::is_blocking(op) => return None,
             Op::Read(_, _) | Op::History(..) | Op::Account(_) | Op::NamedBalance(_) | Op::Query(_) => {
                 return Some(Timing::Read);
             }
-            Op::Void { .. }
-            | Op::Cancel { .. }
-            | Op::Open
-            | Op::Lookup(_)
-            | Op::Confirm { .. }
-            | Op::Sequence { .. }
-            | Op::AwaitIdle => {
+            Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Sequence { .. } | Op::AwaitIdle => {
                 return None;
             }
         };

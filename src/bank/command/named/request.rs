@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::entry::{LedgerEntry, entry_bytes, put_entry};
 use crate::base::types::Value;
-use crate::ledger::Request;
+use crate::ledger::{Account, Mention, Request};
 
 /// Consecutive requests share an allocation of up to this size. One request that waits for long
 /// keeps all of it in memory.
@@ -60,6 +60,14 @@ impl EncodedRequest {
     /// Copies the names and texts into a [`Request`], for messages and other rare uses.
     pub fn decode(&self) -> Request {
         self.entry().to_request()
+    }
+
+    /// Like [`Request::account_at`], without decoding the rest.
+    pub(crate) fn account_at(&self, mention: Mention) -> Account {
+        let entry = self.entry();
+        let mut names = entry.transfers().flat_map(|transfer| [transfer.from, transfer.to]);
+        let name = usize::from(mention.0).checked_sub(1).and_then(|n| names.nth(n));
+        Account::from_bytes(name.unwrap_or(entry.account)).expect("the request was checked")
     }
 
     /// Whether the request moves money.
