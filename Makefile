@@ -7,12 +7,14 @@ CARGO   ?= cargo
 MUTANT      ?=
 MUTANT_ARGS ?=
 
-# `make perf` runs `bank bench` twice: on numbered accounts with PERF_BANK and PERF_ARGS, and on named accounts with PERF_NAMED,
-# unless that is empty. PERF_SECONDS is the length of each run, or of the recording with PID.
+# `make perf` runs `bank bench` three times: on numbered accounts with PERF_BANK and PERF_ARGS, on named accounts with PERF_NAMED,
+# and with single HTTP requests with PERF_HTTP. An empty PERF_HTTP leaves out the last run, and an empty PERF_NAMED the last two.
+# PERF_SECONDS is the length of each run, or of the recording with PID.
 PERF_DIR     := target/perf
 PERF_BANK    ?= --clusters 3 --accounts 1000000
 PERF_ARGS    ?= --cross 0.1
 PERF_NAMED   ?= --clusters 1
+PERF_HTTP    ?= --clients 64
 PERF_SECONDS ?= 10
 
 SEEDS   ?= 0..10000
@@ -41,7 +43,7 @@ TARGETS := help run test test-interop test-long long-loads long-searches check s
 # ---- the set file of `make run` and `make perf`: a word after the target, FILE=… or TESTSET=… ----
 
 # The variables that these two targets take. The patterns are those of cargo and of the bank itself.
-VARIABLES := FILE TESTSET ARGS FAST PID PERF_BANK PERF_ARGS PERF_NAMED PERF_SECONDS PERF_DIR BANK \
+VARIABLES := FILE TESTSET ARGS FAST PID PERF_BANK PERF_ARGS PERF_NAMED PERF_HTTP PERF_SECONDS PERF_DIR BANK \
 	BANK_% CARGO% RUST% CC PATH TMPDIR NO_COLOR MALLOC_CONF
 
 quoted = '$(subst ','\'',$(1))'
@@ -215,7 +217,7 @@ else ifneq ($(origin TESTSET),file)
 	@$(PROFILE) run $(SET_FILE) $(ARGS)
 else
 	@$(PROFILE) bench $(PERF_BANK) --seconds $(PERF_SECONDS) $(PERF_ARGS) \
-		$(if $(PERF_NAMED),-- --seconds $(PERF_SECONDS) $(PERF_NAMED))
+		$(if $(PERF_NAMED),-- --seconds $(PERF_SECONDS) $(PERF_NAMED) $(if $(PERF_HTTP),-- --seconds $(PERF_SECONDS) $(PERF_HTTP)))
 endif
 
 clean-perf:

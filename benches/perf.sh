@@ -2,7 +2,7 @@
 # Shows where the time goes: records a bank with perf, and prints a summary of each load (perf-summary.awk). The
 # lists for each thread go to FOLDER/LOAD/functions.txt. If inferno is installed, it also draws a flamegraph of each thread.
 #
-#   perf.sh FOLDER bench [FLAG OF bank bench...] [-- FLAG OF bank bench --named...]
+#   perf.sh FOLDER bench [FLAG OF bank bench...] [-- FLAG OF bank bench --named... [-- FLAG FOR SINGLE HTTP REQUESTS...]]
 #   perf.sh FOLDER run FILE [FLAG OF bank run...]
 #   perf.sh FOLDER attach PID SECONDS
 #
@@ -207,7 +207,12 @@ case $mode in
             shift
         done
         profile plain 'Plain batches' "$bank" bench "${plain[@]}"
-        [ $# = 0 ] || profile named 'Named accounts' "$bank" bench --named "${@:2}"
+        named=()
+        while shift && [ $# -gt 0 ] && [ "$1" != -- ]; do
+            named+=("$1")
+        done
+        [ ${#named[@]} = 0 ] || profile named 'Named accounts' "$bank" bench --named "${named[@]}"
+        [ $# -le 1 ] || profile http 'Single HTTP requests' "$bank" bench --named --http --batch 1 --in-flight 1 "${@:2}"
         ;;
     run)
         [ -r "${1:-}" ] || fail "${1:-}: cannot be read; FILE names a set file"

@@ -31,6 +31,7 @@ SYSTEMS = {
     "bank": "the bank with numbered accounts: single transfers and batches",
     "postgresql-history": "PostgreSQL with keys and a history: single transfers and batches",
     "named": "the bank with named accounts: single transfers",
+    "http": "the same over HTTP",
     "named-batches": "the same in batches, through the library (*)",
     "tigerbeetle": "TigerBeetle with ids that are ordered by time (*)",
     "resp": "the bank with named accounts, pipelined through RESP (*)",
@@ -118,6 +119,7 @@ class Comparison:
             "tigerbeetle-random": tigerbeetle.version,
         }
         flags = {"bank": "--processes", "named": "--named", "named-batches": "--named", "resp": "--resp"}
+        flags["http"] = "--http"
         checks |= {name: partial(self.bank.check, flag) for name, flag in flags.items()}
         for name in self.args.only:
             try:
@@ -136,7 +138,8 @@ class Comparison:
             "etcd": self.etcd,
             "bank": self.numbered,
             "postgresql-history": partial(self.postgresql, history=True),
-            "named": partial(self.singles, named=True),
+            "named": partial(self.singles, "bank, named", ["--named"]),
+            "http": partial(self.singles, "bank, named, HTTP", ["--named", "--http"]),
         }
         alternating: dict[str, Callable[[], None]] = {
             "named-batches": partial(self.named_batches, resp=False),
@@ -174,12 +177,12 @@ class Comparison:
             for clients in self.args.clients:
                 self.add(servers.measure(clients, self.args.seconds, self.args.warm_up, blind=True))
 
-    def singles(self, named: bool) -> None:
+    def singles(self, system: str, flags: list[str]) -> None:
         for clients in self.args.clients:
-            self.add(self.bank.singles(clients, self.args.seconds, self.args.warm_up, named))
+            self.add(self.bank.singles(clients, self.args.seconds, self.args.warm_up, system, flags))
 
     def numbered(self) -> None:
-        self.singles(named=False)
+        self.singles("bank", [])
         self.add(self.bank.plain_batches(self.args.seconds, self.args.warm_up))
 
     def named_batches(self, resp: bool) -> None:

@@ -25,7 +25,7 @@ def build() -> str:
         # Errors and progress messages go to the terminal.
         done = subprocess.run(build_it, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False)
     except FileNotFoundError:
-        raise Unable("cargo is missing: install a Rust toolchain of 1.89 or later") from None
+        raise Unable("cargo is missing: install a Rust toolchain of 1.95 or later") from None
     if done.returncode != 0:
         raise Unable("the bank does not build; see above")
     messages = [json.loads(line) for line in done.stdout.splitlines() if line.startswith("{")]
@@ -43,9 +43,8 @@ class Bank:
         if flag not in output_of([self.executable, "bench", "--help"], problem=Unable).split():
             raise Unable(f"`{self.executable} bench` has no flag {flag}; name a newer executable in BANK")
 
-    def singles(self, clients: int, seconds: int, warm_up: int, named: bool) -> Row:
-        flags = [f"--seconds={seconds}", f"--warm-up={warm_up}", *(["--named"] if named else [])]
-        return self.measure("bank, named" if named else "bank", clients, 1, flags)
+    def singles(self, clients: int, seconds: int, warm_up: int, system: str, flags: list[str]) -> Row:
+        return self.measure(system, clients, 1, [f"--seconds={seconds}", f"--warm-up={warm_up}", *flags])
 
     def plain_batches(self, seconds: int, warm_up: int) -> Row:
         return self.measure(f"bank, batches of {BATCH:,}", 1, BATCH, [f"--seconds={seconds}", f"--warm-up={warm_up}"])

@@ -36,6 +36,7 @@ DIFFERENCES = {
     "bank": """knows transfers and balances, but no SQL. It refuses an overdraft. Between numbered accounts, a transfer
         takes effect once however often it is sent, but has no key and leaves no lasting history. These rows are
         compared only with peers that keep no history either.""",
+    "bank, named, HTTP": """sends each transfer as JSON with a random key. Each client keeps one connection open.""",
     "bank, named": """gives each transfer a random key, which it remembers for ever. Other threads write the journal
         and the indexes by account and by key from the log, so they may be behind when a run ends. Each batch under way
         has a client thread. With RESP, the same transfers are pipelined commands of the Redis protocol.""",

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::base::types::{Ballot, NodeId, Scope, Session, ShardId, Time, TxnId};
+use crate::base::config::Scope;
+use crate::base::types::{Ballot, NodeId, Session, ShardId, Time, TxnId};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::op::Op;
 use crate::coordinator::outcome::Outcome;

@@ -3,7 +3,8 @@
 //! its position `i` in the group.
 
 use crate::bank::command::{self, TxnRange};
-use crate::base::types::{Reason, Scope, ShardId, Time, TxnId};
+use crate::base::config::Scope;
+use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::coordinator::io::{OpAnswer, Output};
 use crate::coordinator::kinds::{AnyTxn, GroupContents};
 use crate::coordinator::links::ShardLinks;

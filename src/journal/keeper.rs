@@ -459,8 +459,8 @@ impl<D: Disk + Clone> Keeper<D> {
     }
 }
 
-/// Joins small pieces that follow each other without a gap, up to about [`JOINED_BYTES`]. Each piece
-/// is freed once it is copied.
+/// Joins small pieces that follow each other without a gap, up to about [`JOINED_BYTES`]. Each
+/// piece is freed once it is copied.
 fn join_small(pieces: Vec<EventChunk>) -> impl Iterator<Item = EventChunk> {
     let is_small = |piece: &EventChunk| piece.bytes.len() < SMALL_PIECE_BYTES;
     let mut pieces = pieces.into_iter().peekable();

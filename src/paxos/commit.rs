@@ -16,6 +16,7 @@ impl Replica {
             && leader.majority_position(majority) > self.decided
             && self.missing_founders().is_empty()
         {
+            self.leading().restart_notify_delays();
             self.decide_next(now, out);
         }
         self.repair_log(out);

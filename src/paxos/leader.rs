@@ -12,6 +12,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use crate::base::types::{NodeId, Slot, Time};
 use crate::paxos::message::ForgottenVotes;
 
@@ -93,6 +95,13 @@ impl Leader {
         self.progress.get_mut(&server).expect("a leader tracks every server of its cluster")
     }
 
+    /// Lets the followers wait longer for what they lack, because the leader advances without that.
+    pub(crate) fn restart_notify_delays(&mut self) {
+        for progress in self.progress.values_mut() {
+            progress.notify_due = None;
+        }
+    }
+
     /// Whether a proposal may reach `follower` up to `delay` later than the others. This holds if
     /// enough followers to form a majority with the leader were faster than it in the last race,
     /// and none of them took longer than `delay`. Before the first race no follower can wait.
@@ -149,7 +158,7 @@ impl Leader {
 
 /// The highest value that at least `n` of the given ones reach.
 fn nth_highest<T: Ord>(values: impl Iterator<Item = T>, n: usize) -> T {
-    let mut all: Vec<T> = values.collect();
+    let mut all: SmallVec<[T; 8]> = values.collect();
     all.sort_unstable();
     let index = all.len() - n;
     all.swap_remove(index)

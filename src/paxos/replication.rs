@@ -23,9 +23,12 @@ use crate::paxos::message::{Accept, Heartbeat, Message};
 use crate::paxos::output::{Output, ReadPurpose};
 use crate::paxos::replica::{Replica, Role};
 
-/// The longest delay before a follower is sent a decision, or a proposal that other followers have
-/// received.
-const NOTIFY_DELAY: Duration = Duration::from_millis(1);
+/// The delay before a follower is sent a decision, or a proposal that other followers have
+/// received. Each decision restarts it.
+const NOTIFY_DELAY: Duration = Duration::from_millis(2);
+
+/// The most proposals that wait for a follower that no majority needs.
+const MAX_DELAYED_SLOTS: u64 = 8;
 
 impl Replica {
     /// Starts a heartbeat round and returns its number. Once [`Replica::confirmed_round`] reaches
@@ -76,7 +79,8 @@ impl Replica {
         let leader = self.leading();
         let progress = leader.progress_of(to);
         let due = progress.notify_due.take_if(|due| *due <= now).is_some();
-        let is_far_behind = progress.acked.is_some_and(|acked| acked.0 + half_window < last.0);
+        let is_far_behind = progress.acked.is_some_and(|acked| acked.0 + half_window < last.0)
+            || progress.sent.0 + MAX_DELAYED_SLOTS <= last.0;
         if due || is_far_behind || !leader.can_wait(to, me, majority, NOTIFY_DELAY) {
             self.send_entries(to, out);
         }

@@ -32,7 +32,8 @@ pub(crate) struct Group<P> {
     /// Empty if the votes depend on no earlier ones.
     pub reads_from: SmallVec<[u64; 2]>,
 
-    /// The participant that is asked last, and applies the outcome as it votes, if there is one (O7).
+    /// The participant that is asked last, and applies the outcome as it votes, if there is one
+    /// (O7).
     pub last_voter: Option<ShardId>,
     pub(super) votes: Vec<Option<Vec<TxnStatus>>>,
     pub(super) notes: Vec<Vec<Option<VoteNote>>>,

@@ -259,7 +259,7 @@ fn interop_both_loads_are_summed_up_and_listed_in_files() {
     let out = summary(Running::start(script(dir.path(), &arguments)).finish());
     assert_eq!(out.matches("transfers/s committed").count(), 2, "{out}");
     assert_has_rows(&out, &["leaders ", "followers ", "journal ", "clients "]);
-    for load in ["plain", "named"] {
+    for load in ["plain", "named", "http"] {
         let lists = fs::read_to_string(dir.path().join(load).join("functions.txt")).expect("the lists");
         assert!(lists.lines().any(|line| line.contains("%  S") && line.contains("shardpaxosbank::")));
     }

@@ -7,14 +7,17 @@
 //! ```
 //!
 //! In a request, this block comes before the blocks of its range. The header's two participant
-//! fields hold flags: the first is 1 if the predecessors have to succeed, and a leader sets the
-//! second to 1 if their outcomes have to be known.
+//! fields hold flags. The first has [`NEEDS_SUCCESS`] and, from level 8, [`ACCEPTS_ABORTED`]. A
+//! leader sets the second to 1 if the outcomes of the predecessors have to be known.
 
 use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::{CommandHeader, GUARDS, HEADER, TxnRange, encode};
 use crate::base::types::{ShardId, TxnId};
+
+const NEEDS_SUCCESS: u16 = 1;
+const ACCEPTS_ABORTED: u16 = 2;
 
 /// Identifies one predecessor of one transaction.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -46,6 +49,8 @@ pub struct GuardBlock<'a> {
     /// Whether a predecessor's YES fails the guard until its outcome is applied. The leader sets
     /// this when it may withhold that YES from the coordinator (T6).
     pub needs_outcome: bool,
+    /// Whether a predecessor's YES still counts after its abort is applied (O7).
+    pub accepts_aborted: bool,
     /// The votes get stamps after this time, in nanoseconds since 1970 (O3).
     pub not_before: u64,
     /// Sorted by the index of their transactions.
@@ -55,17 +60,20 @@ pub struct GuardBlock<'a> {
 impl<'a> GuardBlock<'a> {
     pub(super) fn decode(
         range: TxnRange,
-        needs_success: bool,
-        needs_outcome: bool,
+        [first_flags, second_flags]: [u16; 2],
         body: &'a [u8],
     ) -> Option<GuardBlock<'a>> {
         let (time, rest) = body.split_first_chunk()?;
         let not_before = u64::from_le_bytes(*time);
         let guards = <[Guard]>::ref_from_bytes(rest).ok()?;
-        (not_before <= super::MAX_NANOS).then_some(GuardBlock {
+        let is_valid = not_before <= super::MAX_NANOS
+            && first_flags <= NEEDS_SUCCESS | ACCEPTS_ABORTED
+            && second_flags <= 1;
+        is_valid.then_some(GuardBlock {
             range,
-            needs_success,
-            needs_outcome,
+            needs_success: first_flags & NEEDS_SUCCESS != 0,
+            needs_outcome: second_flags == 1,
+            accepts_aborted: first_flags & ACCEPTS_ABORTED != 0,
             not_before,
             guards,
         })
@@ -109,7 +117,9 @@ impl<'a> GuardBlock<'a> {
     /// Appends the encoded block to `out`.
     pub fn put(&self, out: &mut Vec<u8>) {
         let start = out.len();
-        let flags = [ShardId(self.needs_success.into()), ShardId(self.needs_outcome.into())];
+        let first =
+            u16::from(self.needs_success) * NEEDS_SUCCESS + u16::from(self.accepts_aborted) * ACCEPTS_ABORTED;
+        let flags = [ShardId(first), ShardId(self.needs_outcome.into())];
         encode::put(out, GUARDS, flags, self.range, &self.not_before.to_le_bytes());
         out.extend_from_slice(self.guards.as_bytes());
         encode::set_length(&mut out[start..]);

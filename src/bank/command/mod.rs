@@ -805,10 +805,7 @@ impl CommandHeader {
                 let [participant_count, range_code] = participants.map(|field| field.0);
                 Command::Ledger(LedgerBlock::decode(range, participant_count, range_code, body)?)
             }
-            GUARDS if participants.iter().all(|flag| flag.0 <= 1) => {
-                let [needs_success, needs_outcome] = participants.map(|flag| flag.0 == 1);
-                Command::Guards(GuardBlock::decode(range, needs_success, needs_outcome, body)?)
-            }
+            GUARDS => Command::Guards(GuardBlock::decode(range, participants.map(|flags| flags.0), body)?),
             READS => Command::Reads(ReadBlock::decode(range, body)?),
             FENCE => Command::Fence { range, fingerprints: fingerprints(body)? },
             _ => return None,

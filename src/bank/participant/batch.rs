@@ -33,7 +33,7 @@ impl<L: Lock> Participant<L> {
             block.prefetch_ahead_of(index);
             let id = range.id(seq);
             let unrecorded = index - tally.statuses.len();
-            if !guards_hold(&mut guards, self.rules, session, id, unrecorded, success) {
+            if !guards_hold(&mut guards, session, id, unrecorded, success) {
                 record_successes(block, index, success, session, tally);
                 session.record(id, None, PUT_OFF);
                 tally.statuses.push(self.for_client(TxnStatus::Aborted(Reason::LockContention)));

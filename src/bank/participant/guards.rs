@@ -7,8 +7,6 @@ use crate::bank::command::GuardBlock;
 use crate::bank::participant::TxnStatus;
 use crate::bank::participant::session::Register;
 use crate::bank::participant::session_table::ActiveSession;
-use crate::base::config::Rules;
-use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, TxnId};
 
 /// The vote on a transaction that is put off. It is not counted as an abort.
@@ -19,11 +17,11 @@ pub(super) const PUT_OFF: Register = Register::No(Reason::LockContention);
 #[inline]
 pub(super) fn put_off_if_guard_fails(
     block: &mut Option<GuardBlock<'_>>,
-    rules: Rules,
+
     session: &mut ActiveSession,
     txn: TxnRef,
 ) {
-    if !guards_hold(block, rules, session, txn.id, 0, Register::Empty)
+    if !guards_hold(block, session, txn.id, 0, Register::Empty)
         && existing_answer(session, txn, true).is_none()
     {
         session.record(txn.id, txn.fingerprint, PUT_OFF);
@@ -36,18 +34,19 @@ pub(super) fn put_off_if_guard_fails(
 #[inline(always)]
 pub(super) fn guards_hold(
     block: &mut Option<GuardBlock<'_>>,
-    rules: Rules,
+
     session: &ActiveSession,
     id: TxnId,
     unrecorded: usize,
     success: Register,
 ) -> bool {
     let Some(block) = block else { return true };
-    let GuardBlock { needs_success, needs_outcome, .. } = *block;
+    let GuardBlock { needs_success, needs_outcome, accepts_aborted, .. } = *block;
     let is_enough = |vote: TxnStatus| match vote {
         TxnStatus::Yes => !needs_outcome,
-        // O7: an outcome does not change the vote. The NO behind it is checked where it was cast, or at a gate.
-        TxnStatus::YesAborted => rules.has(Feature::LoggedReads),
+        // O7: an outcome does not change the vote. The NO behind it is checked where it was cast,
+        // or at a gate.
+        TxnStatus::YesAborted => accepts_aborted,
         vote => vote.is_firm(needs_success),
     };
     let state = session.state();

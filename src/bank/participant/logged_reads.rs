@@ -11,7 +11,8 @@ use super::{Decision, Lock, LockTable, Participant, SlotTally, VoteNote};
 use crate::bank::command::{GuardBlock, ReadBlock, ReadTarget, TxnRange};
 
 impl<L: Lock> Participant<L> {
-    /// Answers each read of a block. A read for which `unlocked_balance` returns nothing is put off.
+    /// Answers each read of a block. A read for which `unlocked_balance` returns nothing is put
+    /// off.
     pub(in crate::bank) fn read(
         &mut self,
         block: ReadBlock<'_>,
@@ -23,7 +24,7 @@ impl<L: Lock> Participant<L> {
         let range = block.range;
         for (index, (seq, target)) in range.seqs().zip(block.targets()).enumerate() {
             let read = TxnRef { index, id: range.id(seq), fingerprint: None };
-            guards::put_off_if_guard_fails(guards, self.rules, session, read);
+            guards::put_off_if_guard_fails(guards, session, read);
             if let Some(status) = existing_answer(session, read, true) {
                 tally.noted.push(self.for_client(status).code(), self.notes.get(read.id));
                 continue;

@@ -7,7 +7,7 @@
 //! The transactions of a block usually get consecutive timestamps, so their notes are kept as one
 //! range. The digest and an image see each note separately.
 
-use std::collections::btree_map::{BTreeMap, Entry};
+use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 

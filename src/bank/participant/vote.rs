@@ -60,7 +60,7 @@ impl<L: Lock> Participant<L> {
         for (index, seq) in range.seqs().enumerate() {
             block.prefetch_ahead_of(index);
             let txn = TxnRef { index, id: range.id(seq), fingerprint: block.fingerprint(index) };
-            guards::put_off_if_guard_fails(guards, self.rules, session, txn);
+            guards::put_off_if_guard_fails(guards, session, txn);
             let (status, note) = match existing_answer(session, txn, true) {
                 Some(status) => self.stored_vote(block, txn, status),
                 None => self.first_vote(block, txn, &mut free_bytes, session, tally),
@@ -165,7 +165,8 @@ impl<L: Lock> Participant<L> {
     }
 
     /// Applies a block of outcomes. `decision` returns the outcome of the transaction at an index,
-    /// if it has one. A commit whose note the accounts do not accept is `Invalid`, and its lock stays.
+    /// if it has one. A commit whose note the accounts do not accept is `Invalid`, and its lock
+    /// stays.
     pub(in crate::bank) fn apply_outcomes(
         &mut self,
         range: TxnRange,

@@ -1,5 +1,5 @@
-//! A hash table with linear probing. Unlike the standard one, it can prefetch the place of an entry,
-//! and a lookup usually reads one cache line.
+//! A hash table with linear probing. Unlike the standard one, it can prefetch the place of an
+//! entry, and a lookup usually reads one cache line.
 
 use super::prefetch::prefetch;
 

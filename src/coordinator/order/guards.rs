@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 
 use crate::bank::command::{Guard, GuardBlock, TxnRange};
 use crate::bank::{TxnStatus, VoteNote};
+use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::ShardLink;
@@ -110,12 +111,12 @@ impl Guards {
     }
 
     /// Appends the block of guards for one participant. The stamps of its votes have to exceed
-    /// `not_before`, in nanoseconds.
+    /// the latest one of its `link`.
     pub(in crate::coordinator) fn put(
         &self,
         range: TxnRange,
         participant_index: usize,
-        not_before: u64,
+        link: &ShardLink,
         out: &mut Vec<u8>,
     ) {
         let own = self.edges.iter().filter(|edge| edge.checked_by & (1 << participant_index) != 0);
@@ -124,7 +125,8 @@ impl Guards {
             range,
             needs_success: self.needs_success,
             needs_outcome: false,
-            not_before,
+            accepts_aborted: link.level.has(Feature::LoggedReads),
+            not_before: link.latest_stamp.0,
             guards: &guards,
         }
         .put(out);
@@ -191,13 +193,14 @@ impl TxnGroup {
     pub(crate) fn put_guards(&self, link: &ShardLink, out: &mut Vec<u8>) -> usize {
         let not_before = link.latest_stamp.0;
         match &self.payload.guards {
-            Some(guards) => guards.put(self.range, self.position_of(link.shard), not_before, out),
+            Some(guards) => guards.put(self.range, self.position_of(link.shard), link, out),
             // O3: the outcome of a predecessor would raise the time, but a request can get lost.
             None if self.may_raise_time() && link.may_lag() => {
                 GuardBlock {
                     range: self.range,
                     needs_success: false,
                     needs_outcome: false,
+                    accepts_aborted: false,
                     not_before,
                     guards: &[],
                 }

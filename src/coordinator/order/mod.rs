@@ -56,7 +56,7 @@ struct Agenda {
 /// All pipelines that have unfinished operations.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Pipelines {
-    all: BTreeMap<u64, Pipeline>,
+    all: BTreeMap<u64, Box<Pipeline>>,
     /// The positions of the unanswered operations, by tag.
     positions: DenseMap<u64, PipelinePosition>,
     agenda: Agenda,
@@ -83,7 +83,7 @@ impl Pipelines {
 
     /// The number of operations that wait for their predecessors.
     pub(super) fn waiting(&self) -> usize {
-        self.all.values().map(Pipeline::waiting).sum()
+        self.all.values().map(|pipeline| pipeline.waiting()).sum()
     }
 
     /// Whether any operation waits for its predecessors, or any position is reserved.
@@ -102,7 +102,7 @@ impl Pipelines {
     /// to [`Pipelines::defer`] before it is sent, or answer it. `first_probe` is the number of the
     /// coordinator's next request.
     pub(super) fn push(&mut self, id: PipelineId, tag: u64, op: &Op, first_probe: u64) -> bool {
-        let pipeline = self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt));
+        let pipeline = self.all.entry(id.number).or_insert_with(|| Box::new(Pipeline::new(id, self.salt)));
         let position = pipeline.push(tag, op, first_probe);
         self.positions.insert(tag, position);
         pipeline[position.number].state == OpState::Started
@@ -124,7 +124,7 @@ impl Pipelines {
     /// Reserves a position for an operation that the caller runs itself.
     pub(super) fn reserve(&mut self, id: PipelineId, op: &Op) -> PipelinePosition {
         self.reserved += 1;
-        self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt)).push(0, op, 0)
+        self.all.entry(id.number).or_insert_with(|| Box::new(Pipeline::new(id, self.salt))).push(0, op, 0)
     }
 
     pub(super) fn stop(&mut self, position: PipelinePosition) {
@@ -263,6 +263,6 @@ impl Pipelines {
     }
 }
 
-fn pipeline_at(all: &mut BTreeMap<u64, Pipeline>, position: PipelinePosition) -> &mut Pipeline {
+fn pipeline_at(all: &mut BTreeMap<u64, Box<Pipeline>>, position: PipelinePosition) -> &mut Pipeline {
     all.get_mut(&position.pipeline).expect("O1: a pipeline lasts until its operations have ended")
 }

@@ -8,6 +8,7 @@ mod contention;
 mod copies;
 mod flow_control;
 mod keys;
+mod logged_reads;
 mod moved_reads;
 mod named;
 mod older_rules;
@@ -225,6 +226,7 @@ fn kinds(sent: &[(NodeId, ShardRequest)], to: NodeId) -> Vec<&'static str> {
         Command::Touch { .. } => "touch",
         Command::Mark { .. } => "mark",
         Command::Guards(_) => "guards",
+        Command::Reads(_) => "reads",
         Command::Transfers { .. } => "transfers",
         Command::Prepare { .. } => "prepare",
         Command::Transaction { .. } => "transaction",

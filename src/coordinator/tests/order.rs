@@ -14,7 +14,7 @@ const THREE: Topology = Topology { clusters: 3, servers_per_cluster: 1, accounts
 
 impl Shards {
     /// The coordinator has a session, and each shard has an open named account without a limit.
-    fn new(rules: Rules) -> Shards {
+    pub(super) fn new(rules: Rules) -> Shards {
         let mut shards = Shards::found(THREE, 3, rules);
         shards.run((1..=3).map(|shard| Op::ledger(ledger::Request::open(&named(shard), Limit::NONE))));
         shards
@@ -25,17 +25,17 @@ fn transfer(from: u64, to: u64, amount: i64) -> Transfer {
     Transfer { from: AccountId(from), to: AccountId(to), amount }
 }
 
-fn pay(from: u64, to: u64, amount: i64) -> Op {
+pub(super) fn pay(from: u64, to: u64, amount: i64) -> Op {
     Op::Transfer(transfer(from, to, amount))
 }
 
-fn named(shard: u16) -> Account {
+pub(super) fn named(shard: u16) -> Account {
     let is_there = |account: &Account| account.home(&THREE.placement()) == Some(ShardId(shard));
     (0..).map(|n| format!("{n}/EUR").parse().expect("a name")).find(is_there).expect("some name")
 }
 
 /// The account of D1 pays `world`, D2 and D3 in turn.
-fn payout(number: u16) -> Op {
+pub(super) fn payout(number: u16) -> Op {
     let payee = if number.is_multiple_of(3) { named(1).world() } else { named(1 + number % 3) };
     Op::ledger(ledger::Request::transfer(&number.to_string(), &named(1), &payee, Amount(1)))
 }
@@ -43,8 +43,8 @@ fn payout(number: u16) -> Op {
 fn random_op(rng: &mut SmallRng) -> Op {
     let mut any = || transfer(rng.random_range(1..=9), rng.random_range(1..=9), rng.random_range(1..1200));
     let [one, other] = [any(), any()];
-    match rng.random_range(0..12) {
-        0 => Op::Read(one.from, Detail::Balance),
+    match rng.random_range(0..15) {
+        0 | 12.. => Op::Read(one.from, Detail::Balance),
         1 => Op::Transaction { id: None, transfers: [one, other][..].into() },
         2..4 => Op::Keyed {
             owner: None,

@@ -7,7 +7,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::*;
-use crate::bank::SlotEffects;
+use crate::bank::{AccountRef, SlotEffects};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Locks, Rules};
 
@@ -135,6 +135,16 @@ impl Shards {
                 request,
                 results: self.apply(server, |out| out.extend_from_slice(&blocks.0)),
             },
+            ShardRequest::Account { account, .. } => {
+                let position = bank.ledger().position(account);
+                if position.is_some_and(|position| bank.is_locked(AccountRef::Named(position))) {
+                    return None;
+                }
+                ShardResponse::Account {
+                    request,
+                    info: bank.ledger().account(account).map(Box::new).ok_or(Reason::UnknownAccount),
+                }
+            }
             other => panic!("{other:?}"),
         })
     }

@@ -49,7 +49,7 @@ impl Conns {
         let before = draining.connection.bytes_out();
         let now = self.now;
         let open = draining.step(now);
-        self.bytes_closed.1 += draining.connection.bytes_out() - before;
+        self.bytes.1 += draining.connection.bytes_out() - before;
         if !open.unwrap_or(false) {
             self.draining.remove(&token);
             self.limit.remove(token);

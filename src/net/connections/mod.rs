@@ -208,8 +208,8 @@ pub(crate) struct Conns {
     /// Connections that the next [`Conns::flush`] closes, with the reasons: a write has failed, a
     /// reply did not fit, or the login is no longer valid.
     broken: Vec<(usize, std::io::Error)>,
-    /// The bytes received and sent on connections that are closed.
-    bytes_closed: (u64, u64),
+    /// The bytes received and sent on all connections since the start.
+    bytes: (u64, u64),
     limit: ConnectionLimit,
     input: InputBudget,
     output: OutputMemory,
@@ -243,7 +243,7 @@ impl Conns {
             dirty: BTreeSet::new(),
             draining: BTreeMap::new(),
             broken: Vec::new(),
-            bytes_closed: (0, 0),
+            bytes: (0, 0),
             limit: ConnectionLimit::default(),
             input: InputBudget::default(),
             output: OutputMemory::default(),
@@ -263,12 +263,7 @@ impl Conns {
 
     /// Returns the bytes received and the bytes sent on all connections since the start.
     pub(crate) fn bytes(&self) -> (u64, u64) {
-        let (mut bytes_in, mut bytes_out) = self.bytes_closed;
-        for conn in self.conns.values() {
-            bytes_in += conn.connection.bytes_in();
-            bytes_out += conn.connection.bytes_out();
-        }
-        (bytes_in, bytes_out)
+        self.bytes
     }
 
     /// Whether a dialled connection has completed its handshake.
@@ -496,7 +491,7 @@ impl Conns {
     pub(crate) fn receive(&mut self, now: Time, received: &mut Vec<ReceivedItem>) {
         self.now = now;
         let is_client = |conn: &Conn| conn.role.is_client() || conn.role == ConnectionRole::Admin;
-        let (clients, others): (BTreeSet<usize>, BTreeSet<usize>) = std::mem::take(&mut self.ready)
+        let (clients, others): (Vec<usize>, Vec<usize>) = std::mem::take(&mut self.ready)
             .into_iter()
             .partition(|token| self.conns.get(token).is_some_and(is_client));
         let mut strangers = 0;
@@ -517,24 +512,20 @@ impl Conns {
         };
         let mut requests = TURN_REQUESTS;
         let mut bytes = TURN_BYTES as u64;
-        let first = self.first_client;
-        let mut waiting = clients.range(first..).chain(clients.range(..first)).copied();
+        let (last, first) = clients.split_at(clients.partition_point(|token| *token < self.first_client));
+        let mut waiting = first.iter().chain(last).copied();
         while requests > 0 && bytes > 0 {
             let Some(token) = waiting.next() else { break };
             let items_before = received.len();
-            let bytes_before = self.bytes_in(token);
+            let bytes_before = self.bytes.0;
             self.receive_from(token, quota, received);
             let new_requests = received[items_before..].iter().map(|item| item.received.requests()).sum();
             requests = requests.saturating_sub(new_requests);
-            bytes = bytes.saturating_sub(self.bytes_in(token).saturating_sub(bytes_before));
+            bytes = bytes.saturating_sub(self.bytes.0 - bytes_before);
             self.first_client = token + 1;
         }
         self.ready.extend(waiting);
         self.grant_input(received);
-    }
-
-    fn bytes_in(&self, token: usize) -> u64 {
-        self.conns.get(&token).map_or(0, |conn| conn.connection.bytes_in())
     }
 
     /// Whether a client has to read its replies before more of its requests are read, even if its
@@ -585,7 +576,8 @@ impl Conns {
         if let ConnectionRole::Dialled(server) = conn.role {
             self.dials.entry(server).or_default().reach.observe(self.now, &received[earlier..]);
         }
-        if conn.connection.bytes_in() != before {
+        if summary.bytes > 0 {
+            self.bytes.0 += summary.bytes;
             conn.active = self.now;
             if let ConnectionRole::Peer(server) = conn.role {
                 self.dials.entry(server).or_default().sent_without_reply = None;
@@ -650,6 +642,7 @@ impl Conns {
             let before = conn.connection.bytes_out();
             let flushed = conn.blocked.flush(self.now, &mut conn.connection);
             if conn.connection.bytes_out() != before {
+                self.bytes.1 += conn.connection.bytes_out() - before;
                 conn.active = self.now;
             }
             match flushed {
@@ -700,10 +693,8 @@ impl Conns {
         Some(conn)
     }
 
-    /// Keeps the byte counts of a removed connection, and removes its token from the queues.
+    /// Removes the token of a closed connection from the queues.
     fn clean_up(&mut self, token: usize, conn: &Conn) {
-        self.bytes_closed.0 += conn.connection.bytes_in();
-        self.bytes_closed.1 += conn.connection.bytes_out();
         self.input.take_back(token, conn);
         self.ready.remove(&token);
         self.dirty.remove(&token);

@@ -1,8 +1,8 @@
 //! The connections that the gateway of a server dials, to reach the leaders of all shards.
 //!
-//! The link to the server's own core needs no socket. A request enters the core in the turn in which
-//! it arrives, and its reply leaves before the next sync. Through a socket, each would wait for one
-//! more sync.
+//! The link to the server's own core needs no socket. A request enters the core in the turn in
+//! which it arrives, and its reply leaves before the next sync. Through a socket, each would wait
+//! for one more sync.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ pub(super) struct GatewayLinks {
     me: NodeId,
     /// The requests of this turn for the server's own core.
     pub own_requests: Vec<ShardRequest>,
-    /// Whether the gateway has asked for the link to the own core, and has not heard that it is open.
+    /// Whether the gateway has asked for the link to the own core, and has not heard that it is
+    /// open.
     wants_own_link: bool,
     pub conns: Conns,
     rejections: Refusals,

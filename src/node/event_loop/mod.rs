@@ -428,8 +428,8 @@ impl<D: SharedDisk> Node<D> {
     /// Runs one turn of the core on `inputs`.
     fn turn(&mut self, state: &mut NodeState<D>, now: Time, inputs: &mut Vec<Input>) -> io::Result<()> {
         self.conns.dial_resolved(now);
-        for peer in self.peers.clone() {
-            self.conns.dial(now, peer, self.opener);
+        for peer in &self.peers {
+            self.conns.dial(now, *peer, self.opener);
         }
         for request in self.gateway_links.own_requests.drain(..) {
             self.statement_requests.track(OWN_GATEWAY, &request);

@@ -437,14 +437,14 @@ fn what_phase_1_brought_up_is_decided_anew_before_reads() {
 // ---- what is decided ----
 
 #[test]
-fn followers_are_told_what_is_decided_a_millisecond_later_and_once() {
+fn followers_are_told_what_is_decided_a_little_later_and_once() {
     let (mut s1, now) = leader();
     let ballot = s1.promised();
     let idle = s1.next_deadline();
     assert_eq!(idle, now + Timeouts::default().heartbeat());
     step(&mut s1, now, |r, out| _ = r.propose(value(1), out));
     step(&mut s1, now, |r, out| r.message(now, S2, accepted(ballot, 4), out));
-    let due = now + millis(1);
+    let due = now + millis(2);
     assert_eq!(s1.next_deadline(), due);
     // More turns do not postpone it.
     step(&mut s1, now + Duration::from_micros(500), |_, _| ());
@@ -456,7 +456,7 @@ fn followers_are_told_what_is_decided_a_millisecond_later_and_once() {
 }
 
 /// A leader sends no heartbeat for a decision that its proposals have already reported. Otherwise
-/// it would send one each millisecond under load.
+/// it would send one after each delay under load.
 #[test]
 fn who_gets_the_next_entries_need_not_be_told_again() {
     let (mut s1, now) = leader();
@@ -464,11 +464,11 @@ fn who_gets_the_next_entries_need_not_be_told_again() {
     let idle = s1.next_deadline();
     step(&mut s1, now, |r, out| _ = r.propose(value(1), out));
     step(&mut s1, now, |r, out| r.message(now, S2, accepted(ballot, 4), out));
-    assert_eq!(s1.next_deadline(), now + millis(1));
+    assert_eq!(s1.next_deadline(), now + millis(2));
     // S3 has not reported its position yet, so entries inform S2 only.
     let sent = step(&mut s1, now, |r, out| _ = r.propose(value(2), out));
     assert_eq!((slots(&sent, S2), slots(&sent, S3)), (vec![5], vec![]));
-    let due = now + millis(1);
+    let due = now + millis(2);
     assert_eq!(s1.next_deadline(), due);
     let sent = step(&mut s1, due, |r, out| r.timer(due, 1, out));
     assert!(matches!(&sent[..], [(S3, Message::Heartbeat(beat))] if beat.decided == Slot(4)), "{sent:?}");
@@ -503,7 +503,7 @@ fn a_proposal_goes_to_a_majority_at_once_and_to_the_others_a_little_later() {
             step(&mut s1, now, |r, out| r.message(now, fast, accepted(ballot, slot), out));
             assert_eq!(s1.decided(), Slot(slot));
         }
-        let due = now + millis(1);
+        let due = now + millis(2);
         assert!(s1.next_deadline() <= due);
         let sent = step(&mut s1, due, |r, out| r.timer(due, 1, out));
         assert_eq!(slots(&sent, slow), [slot - 1, slot]);
@@ -522,7 +522,7 @@ fn nobody_waits_where_a_majority_is_slow() {
     let ballot = s1.promised();
     step(&mut s1, start, |r, out| r.message(start, S3, accepted(ballot, 3), out));
     let mut slot = 3;
-    for (beat, (took, waits)) in (0..).zip([(900, true), (1100, false), (70_000, false), (900, true)]) {
+    for (beat, (took, waits)) in (0..).zip([(1900, true), (2100, false), (70_000, false), (1900, true)]) {
         let mut now = start + millis(200 * (beat + 1));
         for raced in [false, true] {
             step(&mut s1, now, |r, out| r.timer(now, 1, out));
@@ -541,7 +541,7 @@ fn nobody_waits_where_a_majority_is_slow() {
 /// A disconnected follower always lacks something. It must not cost its leader a message in every
 /// turn.
 #[test]
-fn who_is_away_is_told_once_a_millisecond() {
+fn who_is_away_gets_nothing_beyond_its_window() {
     let (mut s1, start) = leader();
     let ballot = s1.promised();
     step(&mut s1, start, |r, out| r.message(start, S3, accepted(ballot, 3), out));
@@ -552,8 +552,8 @@ fn who_is_away_is_told_once_a_millisecond() {
         sent.extend(step(&mut s1, now, |r, out| r.message(now, S2, accepted(ballot, slot), out)));
         told.extend(sent.iter().filter(|(to, _)| *to == S3).map(|_| now));
     }
-    let late = told.iter().filter(|at| at.since(start) > millis(10)).collect::<Vec<_>>();
-    assert!(late.len() > 5 && late.windows(2).all(|two| two[1].since(*two[0]) >= millis(1)), "{told:?}");
+    assert_eq!(told[2].since(told[1]), Duration::from_micros(800), "eight proposals go together");
+    assert!(told.iter().all(|at| at.since(start) < millis(10)), "{told:?}");
 }
 
 #[test]

@@ -386,7 +386,7 @@ impl CoordinatorLoop {
         }
     }
 
-    fn answer(&mut self, now: Time, OpAnswer { tag, outcome, first_sent, retries }: OpAnswer) {
+    fn answer(&mut self, now: Time, OpAnswer { tag, outcome, first_sent, retries, .. }: OpAnswer) {
         if tag >= FIRST_OP_TAG {
             self.emit(CoordinatorUpdate::Op(outcome));
             return;

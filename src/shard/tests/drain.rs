@@ -297,8 +297,15 @@ fn a_read_sees_no_transfer_without_its_predecessor() {
         let mut blocks = prepare(seq, 1).0.to_vec();
         let range = TxnRange { session: SESSION, first: seq + 1, count: 1 };
         let guards = &[command::Guard::new(0, 1)];
-        command::GuardBlock { range, needs_success: false, needs_outcome: false, not_before: 0, guards }
-            .put(&mut blocks);
+        command::GuardBlock {
+            range,
+            needs_success: false,
+            needs_outcome: false,
+            accepts_aborted: false,
+            not_before: 0,
+            guards,
+        }
+        .put(&mut blocks);
         command::put_transfers(
             &mut blocks,
             range,
@@ -326,8 +333,15 @@ fn a_refusal_hides_no_predecessor_from_a_read() {
     let mut blocks = prepare(2, 1).0.to_vec();
     let range = TxnRange { session: SESSION, first: 3, count: 2 };
     let guards = &[0, 1].map(|index| command::Guard::new(index, 1));
-    command::GuardBlock { range, needs_success: false, needs_outcome: false, not_before: 0, guards }
-        .put(&mut blocks);
+    command::GuardBlock {
+        range,
+        needs_success: false,
+        needs_outcome: false,
+        accepts_aborted: false,
+        not_before: 0,
+        guards,
+    }
+    .put(&mut blocks);
     let transfers = [999, 1].map(|amount| Transfer { from: AccountId(1), to: AccountId(2), amount });
     command::put_transfers(&mut blocks, range, &transfers);
     turn(&mut shard, now, submit(3, Value(blocks.into())));

@@ -1,7 +1,7 @@
 //! The properties of a block that a leader checks before proposing it, as far as they concern named
 //! accounts.
 
-use crate::bank::command::Command;
+use crate::bank::command::{Command, GuardBlock};
 use crate::base::config::rules::Feature;
 use crate::base::types::ShardId;
 use crate::ledger::Kind;
@@ -42,7 +42,11 @@ impl<'a> Command<'a> {
             Command::Ledger(block) if lacks(Feature::Splits) && block.range_code > 0 => "splits",
             Command::Close { added: 1.., .. } if lacks(Feature::Splits) => "splits",
             Command::Guards(_) if lacks(Feature::Guards) => "guards",
-            Command::Reads(_) | Command::Outcome { is_early: true, .. } if lacks(Feature::LoggedReads) => {
+            Command::Reads(_)
+            | Command::Guards(GuardBlock { accepts_aborted: true, .. })
+            | Command::Outcome { is_early: true, .. }
+                if lacks(Feature::LoggedReads) =>
+            {
                 "logged reads"
             }
             Command::Outcome { stamps: [_, ..], .. } if lacks(Feature::NamedAccounts) => "stamps",

@@ -618,11 +618,11 @@ fn a_slow_sender_of_http_is_refused_and_an_idle_one_is_not() {
     let mut end = End::new(&[]);
     let (token, mut other) = end.accept(START);
     let mut send = |now: Time, text: &str| {
-        let expected = end.conns.bytes_in(token) + text.len() as u64;
+        let expected = end.conns.conns[&token].connection.bytes_in() + text.len() as u64;
         other.write_all(text.as_bytes()).expect("room");
         let mut received = Vec::new();
         end.conns.maintain(now, &mut Vec::new());
-        while end.conns.bytes_in(token) < expected || end.conns.has_more() {
+        while end.conns.conns[&token].connection.bytes_in() < expected || end.conns.has_more() {
             end.conns.mark_ready(token);
             end.conns.receive(now, &mut received);
         }

@@ -357,8 +357,8 @@ impl Checker {
         }
         log.committed.extend_from_slice(&committed);
         log.digests.push(log.bank.digest());
-        // A logged read may see a balance from the middle of its slot. The search for a serial order
-        // checks its value.
+        // A logged read may see a balance from the middle of its slot. The search for a serial
+        // order checks its value.
         for (block, result) in command::blocks(&value.0).flatten().zip(&effects.results) {
             let Command::Reads(block) = block else { continue };
             for read in block.targets().zip(result.notes()) {
