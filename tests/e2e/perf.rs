@@ -253,11 +253,12 @@ fn the_name_of_an_event_loop_follows_its_role() {
 }
 
 #[cfg_attr(feature = "full", test)]
-fn interop_both_loads_are_summed_up_and_listed_in_files() {
+fn interop_all_loads_are_summed_up_and_listed_in_files() {
     let dir = temp();
-    let arguments = ["bench", "--seconds", "2", "--batch", "100", "--", "--seconds", "2", "--batch", "100"];
+    let arguments = "bench --seconds 2 --batch 100 -- --seconds 2 --batch 100 -- --seconds 2 --clients 16";
+    let arguments: Vec<&str> = arguments.split(' ').collect();
     let out = summary(Running::start(script(dir.path(), &arguments)).finish());
-    assert_eq!(out.matches("transfers/s committed").count(), 2, "{out}");
+    assert_eq!(out.matches("transfers/s committed").count(), 3, "{out}");
     assert_has_rows(&out, &["leaders ", "followers ", "journal ", "clients "]);
     for load in ["plain", "named", "http"] {
         let lists = fs::read_to_string(dir.path().join(load).join("functions.txt")).expect("the lists");
