@@ -125,7 +125,7 @@ run:
 	$(CARGO) run $(if $(filter-out 0,$(FAST)),--release,--config .cargo/quick.toml --profile quick) --bin bank -- run $(SET_FILE) $(TRACE) $(ARGS)
 
 # Many tests wait for servers and timeouts, so several of them run at once on each processor.
-threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(nproc)))}
+threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(getconf _NPROCESSORS_ONLN)))}
 
 test:
 	$(call threads,4) $(CARGO) test --no-fail-fast

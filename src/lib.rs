@@ -44,8 +44,8 @@
 //! each rule, with the schedule that loses money without it.
 
 #![warn(unreachable_pub)]
-// Without the feature, the long tests are compiled as functions that nobody calls.
-#![cfg_attr(all(test, not(feature = "full")), allow(dead_code))]
+// Without their conditions, the long tests and those for Linux are compiled as functions that nobody calls.
+#![cfg_attr(all(test, not(all(feature = "full", linux_calls))), allow(dead_code))]
 
 pub mod client;
 pub mod ledger;

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
 use crate::base::exit::{CommandError, ResultExt};
+use crate::base::os;
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, TIMEOUT};
 use crate::coordinator::WriteOutcome;
@@ -89,7 +90,7 @@ pub(super) enum BenchClient {
 pub(super) fn connect(server: &Endpoints) -> Result<BufReader<TcpStream>, CommandError> {
     let stream = TcpStream::connect((server.client.host(), server.client.port()));
     let prepare = |stream: TcpStream| {
-        stream.set_nodelay(true)?;
+        os::send_without_delay(&stream);
         stream.set_read_timeout(Some(2 * TIMEOUT))?;
         stream.set_write_timeout(Some(2 * TIMEOUT)).map(|()| stream)
     };

@@ -326,7 +326,7 @@ struct ControlProgress {
 impl LoadDriver<'_> {
     fn run(&mut self, poll: &mut Poll) -> Result<Finished, CommandError> {
         let mut events = Events::with_capacity(1024);
-        let timer = Timer::new(poll.registry(), TIMER).or_failure("no timer")?;
+        let timer = Timer::new(poll.registry(), TIMER).ok();
         // Connects to all servers and finds the leaders before the measurement begins.
         self.run_control_op(poll, &mut events, Op::Confirm { anew: true })?;
         self.begun = self.clock.now();
@@ -341,6 +341,8 @@ impl LoadDriver<'_> {
             if self.over.is_some() {
                 break;
             }
+            // Without a timer, the timeout of the poll paces the batches.
+            let mut wake_at = None;
             if let Some(gap) = gap {
                 while due <= now {
                     let client = next % self.clients.len();
@@ -349,10 +351,12 @@ impl LoadDriver<'_> {
                     due = due + gap;
                     next += 1;
                 }
-                timer.set(until(now, due)).or_failure("no timer")?;
+                if timer.as_ref().is_none_or(|timer| timer.set(until(now, due)).is_err()) {
+                    wake_at = Some(due);
+                }
             }
             self.serve(now, None);
-            self.wait(poll, &mut events)?;
+            self.wait(poll, &mut events, wake_at)?;
         }
         // Batches that are still waiting were never submitted.
         for client in &mut self.clients {
@@ -361,7 +365,7 @@ impl LoadDriver<'_> {
         let since = self.clock.now();
         while self.clients.iter().any(|client| client.in_flight > 0) {
             self.check_timeout(since, "some operations are not answered")?;
-            self.wait(poll, &mut events)?;
+            self.wait(poll, &mut events, None)?;
             self.serve(self.clock.now(), None);
         }
         self.run_control_op(poll, &mut events, Op::AwaitIdle)?;
@@ -396,11 +400,16 @@ impl LoadDriver<'_> {
         }
     }
 
-    fn wait(&mut self, poll: &mut Poll, events: &mut Events) -> Result<(), CommandError> {
+    fn wait(
+        &mut self,
+        poll: &mut Poll,
+        events: &mut Events,
+        wake_at: Option<Time>,
+    ) -> Result<(), CommandError> {
         let now = self.clock.now();
         let more = |client: &LoadClient| client.io.conns.has_more();
         let busy = !self.touched.is_empty() || self.clients.iter().any(more);
-        let deadline = self.clients.iter().filter_map(|client| client.deadline).min();
+        let deadline = self.clients.iter().filter_map(|client| client.deadline).chain(wake_at).min();
         let timeout = deadline.map_or(MAX_SLEEP, |deadline| until(now, deadline)).min(MAX_SLEEP);
         wait(poll, events, if busy { Duration::ZERO } else { timeout })
             .or_failure("the clients cannot poll")?;
@@ -446,7 +455,7 @@ impl LoadDriver<'_> {
                 return Ok(control.decided.unwrap_or_default());
             }
             self.check_timeout(since, "some shard has no leader")?;
-            self.wait(poll, events)?;
+            self.wait(poll, events, None)?;
         }
     }
 

@@ -26,6 +26,7 @@ use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 
 use crate::base::metrics::{Latencies, per_second};
+use crate::base::os;
 use crate::runner::cores;
 use crate::sim::workload::SplitMix64;
 use crate::wal::{Disk, DiskFile, FileDisk, RealFile};
@@ -167,7 +168,7 @@ impl Pipe {
     }
 
     fn new(mut stream: TcpStream, poll: &Poll, token: Token) -> io::Result<Pipe> {
-        stream.set_nodelay(true)?;
+        os::send_without_delay(&stream);
         poll.registry().register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
         Ok(Pipe { stream, out: Vec::new(), written: 0 })
     }

@@ -29,20 +29,18 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn now() -> Machine {
-        let read = |path: &str| os::read_proc(path).unwrap_or_default();
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let cpu = field(&read("cpuinfo"), "model name").unwrap_or_else(|| "unknown CPU".into());
-        let kib = field(&read("meminfo"), "MemTotal").and_then(|text| text.split(' ').next()?.parse().ok());
-        let memory = kib.map_or(String::new(), |kib: f64| format!(", {:.0} GiB of memory", kib / 1048576.0));
-        let system = read("sys/kernel/osrelease");
+        let cpu = os::cpu_model().unwrap_or_else(|| "unknown CPU".into());
+        let memory = os::total_memory().map_or(String::new(), |bytes| {
+            format!(", {:.0} GiB of memory", bytes as f64 / f64::from(1 << 30))
+        });
         let date = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        let load = read("loadavg").split(' ').next().and_then(|load| load.parse().ok());
         Machine {
             date: date.replace('T', " ").replace('Z', " UTC"),
             version: env!("CARGO_PKG_VERSION"),
             command: std::env::args().map(shell_word).collect::<Vec<_>>().join(" "),
-            hardware: format!("{cpu}, {}{memory}, Linux {}", count(cores as u64, "core"), system.trim()),
-            busy: load.filter(|load| *load > BUSY * cores as f64),
+            hardware: format!("{cpu}, {}{memory}, {}", count(cores as u64, "core"), os::kernel()),
+            busy: os::load_average().filter(|load| *load > BUSY * cores as f64),
         }
     }
 
@@ -55,13 +53,6 @@ impl Machine {
     }
 }
 
-/// The value of a line such as `name : value`.
-fn field(text: &str, name: &str) -> Option<String> {
-    let (_, value) =
-        text.lines().filter_map(|line| line.split_once(':')).find(|(key, _)| key.trim() == name)?;
-    Some(value.trim().to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -71,6 +62,5 @@ mod tests {
         let machine = Machine { busy: Some(3.5), ..Machine::now() };
         assert!(machine.warning().is_some_and(|text| text.contains("load average 3.5")));
         assert_eq!(Machine { busy: None, ..machine }.warning(), None);
-        assert_eq!(field("a: b\nMemTotal:   12 kB\n", "MemTotal").as_deref(), Some("12 kB"));
     }
 }

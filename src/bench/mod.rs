@@ -40,7 +40,7 @@ use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
 use crate::base::print::layout::fold;
 use crate::base::print::progress;
 use crate::base::types::NodeId;
-use crate::base::{print, signals};
+use crate::base::{os, print, signals};
 use crate::bench::draw::OpGenerator;
 use crate::bench::figures::{CLIENTS, Figures, ResourceUse};
 use crate::bench::named::Twins;
@@ -235,12 +235,12 @@ impl BankUnderTest {
     /// Returns the counters and the CPU time of each server since it started, by the server's name.
     fn costs(&mut self) -> Result<BTreeMap<String, ResourceUse>, CommandError> {
         let mut costs = BTreeMap::new();
-        let threads = usage::threads()?;
+        let threads = usage::threads();
         for server in self.fleet.context().roster().servers() {
             let metrics = check::status(&mut *self.fleet, server)?.metrics;
             let pid = self.pids.get(&server);
             let cpu_ns = match pid {
-                Some(pid) => Some(usage::process(*pid)?),
+                Some(pid) => usage::process(*pid),
                 // Adds up the server's threads in this process. A server of a running bank has none
                 // here, so its CPU time is unknown.
                 None => {
@@ -254,7 +254,7 @@ impl BankUnderTest {
                 syncs: metrics.syncs,
                 wal_bytes: metrics.wal_bytes,
                 net_bytes: metrics.bytes_out,
-                memory: pid.map(|pid| usage::memory(*pid)).transpose()?,
+                memory: pid.and_then(|pid| os::memory_of(*pid)).map(|memory| (memory.resident, memory.peak)),
             };
             costs.insert(server.to_string(), cost);
         }
@@ -298,7 +298,7 @@ fn measure(args: &BenchArgs, mut bank: BankUnderTest, stop: &AtomicBool) -> Resu
         }
         let finished = drive::drive(context, args.load, source, stop, &progress)?;
         // The kernel keeps the thread's statistics only while the thread exists.
-        Ok((finished, usage::threads()?.get(CLIENTS).copied()))
+        Ok((finished, usage::threads().get(CLIENTS).copied()))
     };
     let (finished, client_cpu_ns) = std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name(CLIENTS.into()).spawn_scoped(scope, clients);

@@ -13,6 +13,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::base::config::{Settings, Topology};
 use crate::base::exit::{CommandError, ResultExt};
+use crate::base::os;
 use crate::bench::callers::{BenchClient, Interface, KeyedTransfer, connect};
 use crate::bench::draw::{OpGenerator, OpKind, Submitted};
 use crate::bench::drive::{EndCondition, Finished, Load, MAX_SLEEP, Measured, OpCounts, add_changes};
@@ -119,7 +120,7 @@ impl Twins {
             let ended = threads.into_iter().map(|thread| thread.join().unwrap_or_else(panicked));
             ended.collect::<Result<Vec<Option<u64>>, _>>()
         })?;
-        let relays = (interface == Interface::Library).then_some(usage::threads()?.get(RELAY).copied());
+        let relays = (interface == Interface::Library).then_some(usage::threads().get(RELAY).copied());
         let cpu_ns = cpu_ns.into_iter().chain(relays).sum();
         Ok((run.shared.into_inner().finished, cpu_ns))
     }
@@ -213,7 +214,7 @@ impl NamedLoad<'_> {
             let outcomes = outcomes.inspect_err(|_| shared.is_over = true)?;
             self.record(&mut shared, due, &batch, &outcomes);
         }
-        Ok(usage::this_thread())
+        Ok(os::thread_cpu_ns())
     }
 
     /// Draws a batch, waits until it is due, and returns it with its due time. Returns `None` once

@@ -108,7 +108,7 @@ fn await_move(server: NodeId, all: &[Bound], dropped: &Receiver<()>) -> Option<S
 mod tests {
     use super::*;
 
-    #[test]
+    #[cfg_attr(linux_calls, test)]
     fn a_server_ends_only_for_an_address_on_which_it_can_listen() {
         let ip = |text: &str| text.parse::<IpAddr>().expect("an address");
         let is_local = |address: IpAddr| address.is_loopback() || address == ip("10.0.0.2");
@@ -124,7 +124,7 @@ mod tests {
         }
     }
 
-    #[test]
+    #[cfg_attr(linux_calls, test)]
     fn a_name_that_has_moved_stops_the_server() {
         let address = "localhost:7001".parse().expect("an address");
         let bound = Bound { address, socket: SocketAddr::from(([127, 0, 0, 2], 7001)) };

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rustls::{ClientConnection, StreamOwned};
 
 use super::Address;
+use crate::base::os;
 use crate::base::types::NodeId;
 use crate::net::security::certificate::CertificateSubject;
 use crate::net::security::explain;
@@ -28,7 +29,7 @@ impl BlockingConnection {
     pub fn open(address: &Address, server: NodeId, timeout: Duration) -> io::Result<BlockingConnection> {
         let connect = |found: SocketAddr| {
             let stream = TcpStream::connect_timeout(&found, timeout)?;
-            stream.set_nodelay(true)?;
+            os::send_without_delay(&stream);
             Ok(stream)
         };
         let stream = address.try_each(connect)?;

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use mio::event::Event;
 use mio::net::TcpStream;
-use mio::{Interest, Registry, Token};
+use mio::{Registry, Token};
 use rustix::net::sockopt;
 
 use super::ShrinkPolicy;
@@ -135,7 +135,7 @@ impl Connection {
     ) -> io::Result<Connection> {
         // The event loop already combines a turn's messages into one write. Nagle's algorithm would
         // only delay them.
-        stream.set_nodelay(true)?;
+        os::send_without_delay(&stream);
         Ok(Connection {
             stream,
             channel,
@@ -156,20 +156,20 @@ impl Connection {
     /// Registers the connection once, before the first `fill` or `flush`. Dropping the connection
     /// ends the registration.
     pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
-        let interest = Interest::READABLE | Interest::WRITABLE | Interest::PRIORITY;
-        registry.register(&mut self.stream, token, interest)
+        registry.register(&mut self.stream, token, os::CONNECTION_EVENTS)
     }
 
     /// Makes the system detect a peer that disappears silently, as in a power failure.
     ///
     /// The system ends the connection if the peer has not acknowledged or accepted data for about
-    /// `timeout`. On an idle connection, it sends keepalive probes.
-    pub(crate) fn set_delivery_timeout(&self, timeout: Duration) -> io::Result<()> {
+    /// `timeout`. On an idle connection, it sends keepalive probes. If the system refuses an option,
+    /// such a connection only lingers longer, because the protocols have timeouts of their own.
+    pub(crate) fn set_delivery_timeout(&self, timeout: Duration) {
         let socket = self.stream.as_fd();
-        os::set_delivery_timeout(socket, timeout)?;
-        sockopt::set_tcp_keepidle(socket, (timeout / 2).max(Duration::from_secs(1)))?;
-        sockopt::set_tcp_keepintvl(socket, (timeout / 4).max(Duration::from_secs(1)))?;
-        Ok(sockopt::set_socket_keepalive(socket, true)?)
+        let _ = os::set_delivery_timeout(socket, timeout);
+        let _ = sockopt::set_tcp_keepidle(socket, (timeout / 2).max(Duration::from_secs(1)));
+        let _ = sockopt::set_tcp_keepintvl(socket, (timeout / 4).max(Duration::from_secs(1)));
+        let _ = sockopt::set_socket_keepalive(socket, true);
     }
 
     /// Makes the system discard undelivered data when the connection closes, instead of sending it
@@ -243,7 +243,8 @@ impl Connection {
     /// Records a poll event of this connection. If it reports the end of the stream, an error or
     /// urgent data, later reads do not stop at a short read.
     pub fn record_event(&mut self, event: &Event) {
-        self.distrusts_short_reads |= event.is_read_closed() || event.is_error() || event.is_priority();
+        self.distrusts_short_reads |=
+            event.is_read_closed() || event.is_error() || os::may_have_urgent_data(event);
     }
 
     /// Reads the bytes that have arrived, up to the budget. An error concerns this connection only:
@@ -469,32 +470,16 @@ impl Connection {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::fd::{FromRawFd, IntoRawFd, OwnedFd};
 
     /// A system may choose a stopped server's port as the source port by chance. This test does it
     /// on purpose.
-    #[test]
+    #[cfg_attr(linux_calls, test)]
     fn a_socket_that_meets_itself_is_refused() {
-        let address = |port: u16| libc::sockaddr_in {
-            sin_family: libc::AF_INET as libc::sa_family_t,
-            sin_port: port.to_be(),
-            sin_addr: libc::in_addr { s_addr: u32::from_ne_bytes([127, 0, 0, 1]) },
-            sin_zero: [0; 8],
-        };
-        let len = size_of::<libc::sockaddr_in>() as libc::socklen_t;
-        // SAFETY: the descriptor is new and has one owner. The pointers refer to addresses of the
-        // given length.
-        let stream = unsafe {
-            let fd = libc::socket(libc::AF_INET, libc::SOCK_STREAM, 0);
-            let any = address(0);
-            let socket = std::net::TcpStream::from(OwnedFd::from_raw_fd(fd));
-            assert_eq!(libc::bind(fd, (&raw const any).cast(), len), 0);
-            let port = socket.local_addr().expect("bound").port();
-            let own = address(port);
-            assert_eq!(libc::connect(fd, (&raw const own).cast(), len), 0);
-            socket.set_nonblocking(true).expect("set");
-            TcpStream::from_raw_fd(socket.into_raw_fd())
-        };
+        let socket = std::net::TcpStream::from(os::tcp_socket().expect("a socket"));
+        rustix::net::bind(&socket, &SocketAddr::from(([127, 0, 0, 1], 0))).expect("a port");
+        rustix::net::connect(&socket, &socket.local_addr().expect("bound")).expect("a connection");
+        socket.set_nonblocking(true).expect("set");
+        let stream = TcpStream::from_std(socket);
         let limits = BufferLimits { frame_bytes: 100, send_bytes: 100 };
         let mut connection = Connection::new(stream, limits, Channel::Plain, true).expect("a connection");
         let error = connection.fill().expect_err("it met itself");

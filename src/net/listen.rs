@@ -113,6 +113,8 @@ impl SpareFd {
 
 #[cfg(test)]
 mod tests {
+    #![cfg(linux_calls)]
+
     use std::mem::MaybeUninit;
     use std::os::fd::AsRawFd;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::thread::available_parallelism;
 
 use rustix::fs::statvfs;
-use rustix::process::{Resource, Rlimit, getrlimit, getuid, setrlimit};
+use rustix::process::{Resource, getrlimit, getuid};
 
 use crate::base::config::limits::{MIN_CONNECTIONS, SEGMENT_BYTES, SPARE_CONNECTIONS, WITNESS_REACH};
 use crate::base::config::{Timeouts, Topology};
@@ -42,19 +42,11 @@ const SERVERS_WITH_HUGE_PAGES: usize = 16;
 /// time.
 const SERVERS_ON_A_CORE: usize = 100;
 
-/// Raises the limit of file descriptors to the maximum allowed, and returns the limit in effect.
-fn descriptors() -> u64 {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-    // `None` means unlimited.
-    if raised.is_ok() { maximum } else { current }.unwrap_or(u64::MAX)
-}
-
 /// Returns how many of the `wanted` client connections each server can have, if this process runs
 /// `servers` servers. It raises the limit of file descriptors first, and logs a warning if there
 /// are not enough file descriptors for all.
 pub(crate) fn affordable_connections(wanted: u32, servers: usize, topology: &Topology) -> u32 {
-    let limit = descriptors();
+    let limit = os::raise_descriptor_limit();
     let reserved = RESERVED_DESCRIPTORS
         + RESERVED_PER_SERVER * topology.roster().server_count() as u64
         + remote_witnesses(topology);
@@ -80,7 +72,7 @@ fn fitting(wanted: u32, descriptors: u64, reserved: u64) -> u32 {
 /// There are too few. The error says how many are needed, and how to raise the limit.
 pub(crate) fn check_descriptors(topology: &Topology) -> Result<(), CommandError> {
     let needed = needed_descriptors(topology);
-    let limit = descriptors();
+    let limit = os::raise_descriptor_limit();
     if needed <= limit {
         return Ok(());
     }
@@ -108,7 +100,7 @@ fn remote_witnesses(topology: &Topology) -> u64 {
 pub(crate) fn witness_reach(topology: &Topology) -> u16 {
     let servers = topology.roster().server_count();
     let needed = needed_descriptors(topology) + 2 * servers as u64 * remote_witnesses(topology);
-    if servers <= SERVERS_ON_A_CORE && 2 * needed <= descriptors() { WITNESS_REACH } else { 0 }
+    if servers <= SERVERS_ON_A_CORE && 2 * needed <= os::raise_descriptor_limit() { WITNESS_REACH } else { 0 }
 }
 
 /// Checks that the user may start the threads of all servers of a bank. No limit applies to root.
@@ -138,7 +130,7 @@ fn check_threads_against(topology: &Topology, limit: u64) -> Result<(), CommandE
 ///
 /// There is too little. The error says how much is needed.
 pub(crate) fn check_memory(topology: &Topology) -> Result<(), CommandError> {
-    let free = os::read_proc("meminfo").ok().and_then(|text| available(&text));
+    let free = os::available_memory();
     let servers = topology.roster().server_count();
     let needed = needed_memory(topology);
     match free {
@@ -162,12 +154,6 @@ pub(crate) fn limit_huge_pages(topology: &Topology) {
 fn needed_memory(topology: &Topology) -> u64 {
     let servers = topology.roster().server_count() as u64;
     servers * (MEMORY_PER_SERVER + servers * MEMORY_PER_OTHER_SERVER)
-}
-
-/// Parses the available memory in bytes from the text of `/proc/meminfo`.
-fn available(text: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
 }
 
 /// Checks that there is disk space for the first segment of every server's log.
@@ -224,6 +210,7 @@ mod tests {
         assert_eq!(fitting(4096, 50, 82), MIN_CONNECTIONS, "some have to come in");
     }
 
+    #[cfg(linux_calls)]
     #[test]
     fn many_servers_get_no_huge_pages() {
         limit_huge_pages(&Topology { clusters: 6, ..Topology::default() });
@@ -239,12 +226,16 @@ mod tests {
         let said = check_threads_against(&bank(100), 899).expect_err("too few threads");
         assert!(said.message.starts_with("300 servers need 900 threads"), "{said}");
         assert_eq!(check_threads_against(&bank(100), 900), Ok(()));
-        assert_eq!(available("MemFree:    7 kB\nMemAvailable:    2048 kB\n"), Some(2 << 20));
-        // This file system has no free space.
-        let said = check_space(Path::new("/proc/none"), &bank(100)).expect_err("too little space");
-        assert_eq!(said.message, "/proc/none: 300 servers need 1200 MiB for their logs, and 0 MiB are free");
         for times in [1, 5, 45] {
             assert_eq!(scaled_timeouts(times).validate(), Ok(()), "{times}");
         }
+    }
+
+    #[cfg_attr(linux_calls, test)]
+    fn a_full_disk_is_refused() {
+        // This file system has no free space.
+        let said = check_space(Path::new("/proc/none"), &Topology { clusters: 100, ..Topology::default() })
+            .expect_err("too little space");
+        assert_eq!(said.message, "/proc/none: 300 servers need 1200 MiB for their logs, and 0 MiB are free");
     }
 }

@@ -45,6 +45,8 @@ pub(crate) fn spawn<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
+    #![cfg(linux_calls)]
+
     use rustix::thread::{CpuSet, sched_getaffinity};
 
     use super::*;

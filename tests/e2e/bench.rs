@@ -29,9 +29,10 @@ fn a_run_is_summed_up() {
     let how = ["--data-dir", &place, "--json"];
     let said = object(bench(&[&shape[..], &drawn, &how].concat()));
     assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0, "what was made is removed");
-    for path in ["/throughput_tps", "/committed", "/reads", "/cpu_ns_per_transfer", "/syncs"] {
+    for path in ["/throughput_tps", "/committed", "/reads", "/syncs"] {
         assert!(number(&said, path) > 0.0, "{path} in {said}");
     }
+    assert_eq!(said["cpu_ns_per_transfer"].as_f64().is_some_and(|ns| ns > 0.0), cfg!(linux_calls), "{said}");
     let count = |of: &str| number(&said, &format!("/latency_us/{of}/count"));
     let aborted = said["aborted"].as_object().expect("reasons").values().filter_map(Value::as_f64);
     let answered = number(&said, "/committed") + aborted.sum::<f64>() + number(&said, "/unknown");
@@ -71,13 +72,17 @@ fn the_text_says_what_ran_and_what_was_checked() {
 fn measure_named(flags: &[&str]) {
     let shape = ["--named", "--clusters", "2", "--accounts", "300", "--batch", "50", "--cross", "0.3"];
     let said = object(bench(&[&shape[..], flags, &["--balance", "20", "--json"]].concat()));
-    for path in ["/throughput_tps", "/cpu_ns_per_transfer_by/clients", "/latency_us/cross/count"] {
+    for path in ["/throughput_tps", "/latency_us/cross/count"] {
         assert!(number(&said, path) > 0.0, "{path} in {said}");
     }
     let aborted = said["aborted"].as_object().expect("reasons").values().filter_map(Value::as_f64);
     let answered = number(&said, "/committed") + aborted.sum::<f64>();
     assert!(answered >= 2000.0 && answered == number(&said, "/latency_us/transfer/count"), "{said}");
+    if !cfg!(linux_calls) {
+        return assert!(said["busiest_server"].is_null(), "{said}");
+    }
     let cost = |server: &str| number(&said, &format!("/cpu_ns_per_transfer_by/{server}"));
+    assert!(cost("clients") > 0.0, "{said}");
     let busiest = cost(said["busiest_server"]["name"].as_str().expect("a server"));
     assert!((1..=6).all(|n| cost(&format!("S{n}")) <= busiest), "{said}");
     assert!((0.98e9..1.02e9).contains(&(busiest * number(&said, "/busiest_server/projected_tps"))), "{said}");

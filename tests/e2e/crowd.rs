@@ -76,7 +76,7 @@ fn the_bank_serves_others_beside_clients_that_never_read() {
 }
 
 /// Requests accumulate while nothing can be decided, but only as far as the server's memory allows.
-#[test]
+#[cfg_attr(linux_calls, test)]
 fn a_server_takes_no_more_than_it_can_hold() {
     const EACH: usize = 6000;
     let mut all = Processes::start_clusters(1, |text| text);

@@ -119,7 +119,7 @@ fn interop_the_commands_of_the_manual_run() {
 }
 
 /// People attach profilers and debuggers by these names.
-#[test]
+#[cfg_attr(linux_calls, test)]
 fn the_manual_lists_the_threads_of_a_server() {
     let page = read("docs/internals/architecture.md");
     let (_, table) = page.split_once("\n## Threads\n").expect("a section on threads");

@@ -87,9 +87,11 @@ fn names_keys_and_memos_survive_an_export_and_an_import() {
     assert_eq!(entries(&first, &[]).last().expect("an entry")["type"], "hold");
 
     let ended = |flags, out: Stdio| command(&first, flags).stdout(out).output().expect("bank starts");
-    let full = ended(&[], File::create("/dev/full").expect("a full device").into());
-    let said = String::from_utf8_lossy(&full.stderr);
-    assert!(full.status.code() == Some(1) && said.contains("cannot be written"), "{full:?}");
+    if cfg!(linux_calls) {
+        let full = ended(&[], File::create("/dev/full").expect("a full device").into());
+        let said = String::from_utf8_lossy(&full.stderr);
+        assert!(full.status.code() == Some(1) && said.contains("cannot be written"), "{full:?}");
+    }
     // The second export has nothing to write.
     for flags in [&["--follow"][..], &["--follow", "--json", "--from", "2200-01-01"]] {
         let (_, unread) = std::io::pipe().expect("a pipe");

@@ -131,7 +131,7 @@ impl Bank {
     }
 }
 
-#[test]
+#[cfg_attr(linux_calls, test)]
 fn nothing_that_arrives_stops_the_bank() {
     let mut bank = Bank::start();
     bank.works();

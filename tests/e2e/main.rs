@@ -7,8 +7,8 @@
 //! Tests with a heavy load, and those whose names begin with `interop_` because they need another
 //! program, exist only with the feature `full`; see `docs/internals/testing.md`.
 
-// Without the feature, the long tests are compiled as functions that nobody calls.
-#![cfg_attr(not(feature = "full"), allow(dead_code))]
+// Without their conditions, the long tests and those for Linux are compiled as functions that nobody calls.
+#![cfg_attr(not(all(feature = "full", linux_calls)), allow(dead_code))]
 
 mod audit;
 mod backup;
@@ -54,6 +54,8 @@ mod process;
 mod proposals;
 mod reading;
 mod recover;
+#[cfg(linux_calls)]
+mod refused_calls;
 mod requests;
 mod resp;
 mod restart;

@@ -229,7 +229,7 @@ fn interop_what_the_samples_do_not_show_is_said() {
     assert_has_rows(&sum_up(&[]), &["0 samples", "Warning: too few", "Run longer"]);
 }
 
-#[test]
+#[cfg_attr(linux_calls, test)]
 fn the_name_of_an_event_loop_follows_its_role() {
     let mut all = Processes::start_clusters(1, |config| config);
     let has_thread = |all: &Processes, server: usize, role: &str| {

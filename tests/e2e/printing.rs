@@ -96,7 +96,7 @@ fn commands_without_servers() {
     check(&["bench", "--seconds", "0.1", "--warm-up", "0", "--batch", "10"], "", 0, IsResult);
 }
 
-#[test]
+#[cfg_attr(linux_calls, test)]
 fn commands_that_ask_servers() {
     use Output::{IsRemark, IsResult};
     let dir = temp();
@@ -125,7 +125,7 @@ fn commands_that_ask_servers() {
 }
 
 /// Without this, a server did not start if it could not write its first message.
-#[test]
+#[cfg_attr(linux_calls, test)]
 fn a_server_runs_while_nobody_can_take_what_it_says() {
     let dir = temp();
     let place = dir.path().join("bank").display().to_string();

@@ -326,7 +326,7 @@ fn a_file_chooses_its_bank_unless_a_flag_or_a_directory_does() {
 }
 
 /// The process may not take as much memory as the file is long.
-#[test]
+#[cfg_attr(linux_calls, test)]
 fn a_file_beyond_the_limit_is_refused_unread() {
     let dir = temp();
     let path = put(dir.path(), "huge.csv", "");

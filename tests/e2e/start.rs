@@ -105,7 +105,7 @@ fn a_server_waits_for_an_address_that_is_being_given_up() {
 }
 
 /// Neither the log nor the file with the process id can be written.
-#[test]
+#[cfg_attr(linux_calls, test)]
 fn a_bank_starts_and_stops_on_a_full_disk() {
     let (_dir, place, _) = made(1);
     let config = format!("{place}/cluster.toml");

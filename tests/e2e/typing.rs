@@ -6,13 +6,14 @@ mod hints;
 
 use std::fs::{File, metadata, read_to_string};
 use std::io::{Read, Write};
-use std::os::fd::AsRawFd;
+
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 
 use anstream::adapter::strip_str;
+use rustix::pty::{grantpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
 use crate::local::Local;
@@ -27,14 +28,10 @@ fn terminal() -> (File, File) {
         File::options().read(true).write(true).custom_flags(libc::O_NOCTTY).open(path).expect("a terminal")
     };
     let ours = open("/dev/ptmx");
-    let mut number: libc::c_uint = 0;
-    // SAFETY: the descriptor is open, and the system writes one number.
-    unsafe {
-        assert_eq!(libc::unlockpt(ours.as_raw_fd()), 0);
-        assert_eq!(libc::ioctl(ours.as_raw_fd(), libc::TIOCGPTN, &mut number), 0);
-    }
+    grantpt(&ours).and_then(|()| unlockpt(&ours)).expect("a terminal");
+    let theirs = open(&ptsname(&ours, Vec::new()).expect("a name").to_string_lossy());
     tcsetwinsize(&ours, Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 }).expect("a size");
-    (ours, open(&format!("/dev/pts/{number}")))
+    (ours, theirs)
 }
 
 /// A program on a terminal of its own.

@@ -14,7 +14,7 @@ use shardpaxosbank::internal::runner::cluster::Port;
 fn reserve_block(blocks: &[u16], offsets: &[u16]) -> u16 {
     static GUARDS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
     // The check must not listen, because a child that is being started could inherit its socket.
-    let is_free = |port: u16| Port::reserve(port).is_ok();
+    let is_free = Port::is_free;
     let (earlier, later) = blocks.split_at(std::process::id() as usize % blocks.len());
     for first in later.iter().chain(earlier).copied() {
         let Ok(guard) = TcpListener::bind(("127.0.0.1", first)) else { continue };

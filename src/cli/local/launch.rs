@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::base::exit::{CommandError, ResultExt};
-use crate::base::os::socket_of;
+use crate::base::os::{TEMPORARY_SOCKETS, socket_of};
 use crate::base::types::NodeId;
 use crate::cli::logs;
 use crate::cli::node::NOTIFY_SOCKET;
@@ -32,8 +32,7 @@ fn cold_dir(data: &Path, server: NodeId) -> Option<PathBuf> {
     Some(data.join(format!("{server}.cold"))).filter(|dir| dir.symlink_metadata().is_ok())
 }
 
-/// The socket on which servers report that they listen. It is an abstract Unix socket with no file,
-/// so a full disk does not matter.
+/// The socket on which servers report that they listen.
 pub(super) struct NotifySocket {
     socket: UnixDatagram,
     name: String,
@@ -41,7 +40,7 @@ pub(super) struct NotifySocket {
 
 impl NotifySocket {
     fn open() -> Result<NotifySocket, CommandError> {
-        let name = format!("@bank-up-{:032x}", rand::random::<u128>());
+        let name = format!("{TEMPORARY_SOCKETS}bank-up-{:032x}", rand::random::<u128>());
         let socket = socket_of(OsStr::new(&name)).and_then(|address| UnixDatagram::bind_addr(&address));
         let socket = socket.and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
         Ok(NotifySocket { socket: socket.or_failure("no socket for messages of servers")?, name })
@@ -55,6 +54,16 @@ impl NotifySocket {
             pids.extend(pid_in(&message[..length]));
         }
         pids
+    }
+}
+
+impl Drop for NotifySocket {
+    fn drop(&mut self) {
+        if let Ok(address) = self.socket.local_addr()
+            && let Some(path) = address.as_pathname()
+        {
+            let _ = std::fs::remove_file(path);
+        }
     }
 }
 

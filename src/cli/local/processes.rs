@@ -1,10 +1,8 @@
 //! Starts the servers of a configuration as processes of this machine, and stops them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
+use std::ffi::OsString;
 use std::fs;
-use std::os::fd::OwnedFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -13,7 +11,7 @@ use crossbeam::channel::RecvTimeoutError;
 
 use crate::base::config::Roster;
 use crate::base::exit::{CommandError, ResultExt};
-use crate::base::os::{self, ends_within};
+use crate::base::os::{self, Process};
 use crate::base::print;
 use crate::base::print::layout::joined;
 use crate::base::types::{NodeId, ShardId};
@@ -50,8 +48,8 @@ struct Starting {
     launcher: Launcher,
     roster: Roster,
     data: PathBuf,
-    /// The descriptors of the server processes that were already running.
-    already_running: BTreeMap<NodeId, OwnedFd>,
+    /// The server processes that were already running.
+    already_running: BTreeMap<NodeId, Process>,
     started: Vec<Started>,
     /// The servers that listen, including those that were already running.
     running: BTreeSet<NodeId>,
@@ -73,7 +71,7 @@ impl Starting {
     /// has ended, this starts its server again.
     fn poll(&mut self) {
         // A process that was killed just before this command may have been taken for running.
-        let ended = |process: &OwnedFd| ends_within(process, Duration::ZERO);
+        let ended = |process: &Process| process.ends_within(Duration::ZERO);
         let gone: Vec<NodeId> = self
             .already_running
             .iter()
@@ -170,7 +168,7 @@ pub fn up(path: &Path, data: Option<PathBuf>, hold_level: Option<u32>) -> Result
     let directions = directions::text(&config.context, path, data.as_deref());
     let data = data_dir(path, data)?;
     let roster = config.context.roster();
-    let already_running: BTreeMap<NodeId, OwnedFd> =
+    let already_running: BTreeMap<NodeId, Process> =
         running(&data, roster).into_iter().map(|(server, (_, process))| (server, process)).collect();
     let mut all = Starting {
         launcher: Launcher::new(path, &config.context, &data, hold_level)?,
@@ -249,25 +247,23 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
 
 // ---- running processes ----
 
-/// Finds the processes that [`up`] started for servers in `data`. Returns the id and a descriptor
+/// Finds the processes that [`up`] started for servers in `data`. Returns the id and a handle
 /// of each.
-pub(super) fn running(data: &Path, roster: Roster) -> BTreeMap<NodeId, (u32, OwnedFd)> {
+pub(super) fn running(data: &Path, roster: Roster) -> BTreeMap<NodeId, (u32, Process)> {
     running_among(data, roster.servers())
 }
 
-fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, (u32, OwnedFd)> {
+fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, (u32, Process)> {
     let with_dir_id = |server| Some((file_id(&server_dir(data, server))?, server));
     let servers_by_dir: BTreeMap<(u64, u64), NodeId> = servers.filter_map(with_dir_id).collect();
-    let entries = fs::read_dir(os::proc_path("")).into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let server = |pid: u32| {
-        // The process is opened before it is examined. The descriptor keeps referring to this
-        // process even if the id is reused.
-        let process = os::open_process(pid)?;
-        let dir = file_id(&data_dir_of_process(pid)?)?;
+    let server = |(pid, words): (u32, Vec<OsString>)| {
+        let dir = data_dir_in(&words)?;
+        // The process is opened before its directory is examined, in case it has just ended.
+        let process = Process::open(pid)?;
+        let dir = file_id(&os::path_in_process(pid, dir)?)?;
         Some((*servers_by_dir.get(&dir)?, (pid, process)))
     };
-    pids.filter_map(server).collect()
+    os::command_lines().into_iter().filter_map(server).collect()
 }
 
 /// Returns the id of each process that [`running`] finds.
@@ -280,18 +276,11 @@ fn file_id(path: &Path) -> Option<(u64, u64)> {
     fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
 }
 
-/// Returns the data directory of process `pid`, resolved in that process's view of the file system,
-/// if its command line looks like those that [`up`] uses: `node` with `--pid-file` and
-/// `--data-dir`.
-fn data_dir_of_process(pid: u32) -> Option<PathBuf> {
-    let arguments = fs::read(os::proc_path(&format!("{pid}/cmdline"))).ok()?;
-    let words: Vec<&[u8]> = arguments.split(|byte| *byte == 0).collect();
-    let value = |flag: &[u8]| words.get(words.iter().position(|word| *word == flag)? + 1).copied();
-    words.iter().find(|word| **word == b"node")?;
-    value(b"--pid-file")?;
-    let dir = Path::new(OsStr::from_bytes(value(b"--data-dir")?));
-    let from = if dir.is_absolute() { "root" } else { "cwd" };
-    Some(os::proc_path(&format!("{pid}/{from}")).join(dir.strip_prefix("/").unwrap_or(dir)))
+/// Returns the data directory in a command line that looks like those of [`up`]: `node` with
+/// `--pid-file` and `--data-dir`.
+fn data_dir_in(words: &[OsString]) -> Option<&Path> {
+    let after = |word: &str| words.get(words.iter().position(|other| other == word)? + 1);
+    after("node").and(after("--pid-file")).and(after("--data-dir")).map(Path::new)
 }
 
 // ---- down ----
@@ -321,12 +310,12 @@ pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> 
         None => {}
     }
     for (server, (_, process)) in &ending {
-        os::terminate(process).or_failure(format_args!("{server} cannot be told to stop"))?;
+        process.terminate().or_failure(format_args!("{server} cannot be told to stop"))?;
     }
     let count = ending.len();
     let begun = Instant::now();
     for (server, (_, process)) in ending {
-        if !ends_within(&process, START_STOP_TIMEOUT.saturating_sub(begun.elapsed())) {
+        if !process.ends_within(START_STOP_TIMEOUT.saturating_sub(begun.elapsed())) {
             let log = log_file(&data, server);
             let message =
                 format!("{server} has not ended after {START_STOP_TIMEOUT:?}; see {}", log.display());

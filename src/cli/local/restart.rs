@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::Receiver;
 
 use crate::base::exit::{CommandError, Exit, ResultExt};
-use crate::base::os::{self, ends_within};
+
 use crate::base::print::layout::joined;
 use crate::base::types::{NodeId, ShardId};
 use crate::base::{print, signals};
@@ -271,11 +271,11 @@ impl Restart {
         self.remaining.retain(|other| *other != server);
         if let Some((_, process)) = running(&self.data, self.context.roster()).remove(&server) {
             // An error is ignored: either the process has just ended, or the wait below times out.
-            let _ = os::terminate(&process);
+            let _ = process.terminate();
             // A signal interrupts a single wait, so this loops: Ctrl-C must not leave the server
             // stopped.
             let begun = Instant::now();
-            while !ends_within(&process, POLL_INTERVAL) {
+            while !process.ends_within(POLL_INTERVAL) {
                 if begun.elapsed() > self.timeout {
                     return Err(CommandError::failure(format!(
                         "{server} was told to stop, and has not ended after {} s; see {}. Once it has ended, \

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::base::config::Settings;
-use crate::base::usage;
+use crate::base::{os, usage};
 use crate::net::admin::status::JournalStatus;
 use crate::shard::Shard;
 
@@ -92,7 +92,7 @@ fn clients(load: &GatewayCounters) -> InfoFields {
 
 /// Describes the memory of the whole process, which may run several servers.
 fn memory() -> InfoFields {
-    let resident = usage::memory_bytes().map_or(0, |(_, resident)| resident).to_string();
+    let resident = os::memory_of(std::process::id()).map_or(0, |memory| memory.resident).to_string();
     vec![
         ("used_memory", resident.clone()),
         ("used_memory_rss", resident),

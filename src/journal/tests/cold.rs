@@ -482,7 +482,7 @@ fn full_queues_cause_no_checks_of_a_slow_volume() {
     assert!(tiered.server.outbox.responses.iter().any(has_events), "a child copies cold files");
 }
 
-#[test]
+#[cfg_attr(linux_calls, test)]
 fn a_directory_in_memory_is_claimed_only_beside_its_data_directory() {
     let server = Server::new(2, limits());
     let dir = tempfile::tempdir_in("/dev/shm").expect("a directory in memory");

@@ -156,9 +156,7 @@ struct Conn {
 impl Conn {
     /// Gives a client that does not read its replies more time than a peer.
     fn allow_pauses(&mut self) {
-        if let Err(e) = self.connection.set_delivery_timeout(CLIENT_DELIVERY_TIMEOUT) {
-            log::debug!("{}: {e}", self.remote);
-        }
+        self.connection.set_delivery_timeout(CLIENT_DELIVERY_TIMEOUT);
     }
 
     /// Describes the other end, for logs.
@@ -324,8 +322,8 @@ impl Conns {
         let token = self.next_token;
         self.next_token += 1;
         let timeout = (4 * self.context.timeouts.unreachable()).max(MIN_DELIVERY_TIMEOUT);
-        let watched = connection.set_delivery_timeout(timeout);
-        if let Err(e) = watched.and_then(|()| connection.register(&self.registry, Token(token))) {
+        connection.set_delivery_timeout(timeout);
+        if let Err(e) = connection.register(&self.registry, Token(token)) {
             log::warn!("a connection could not be watched: {e}");
             return None;
         }

@@ -11,8 +11,8 @@
 //! `named_accounts` omits `world`. `named_keys` counts a key twice once its reservation has ended.
 //! After a split, both shards count the earlier keys.
 
+use std::fmt;
 use std::time::Duration;
-use std::{fmt, fs};
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::prometheus_text::encode;
@@ -465,13 +465,12 @@ impl Collector for ProcessCollector {
             "CPU time that the process has used, in its own code and in the system",
             (user + system).as_secs_f64(),
         )?;
-        if let Some((mapped, resident)) = usage::memory_bytes() {
+        if let Some(os::Memory { mapped, resident, .. }) = os::memory_of(std::process::id()) {
             page.gauge("resident_memory_bytes", "Resident memory", resident)?;
             page.gauge("virtual_memory_bytes", "Virtual memory", mapped)?;
         }
-        if let Ok(open) = fs::read_dir(os::proc_path("self/fd")) {
-            // Reading the directory opens one descriptor itself.
-            page.gauge("open_fds", "Open file descriptors", (open.count() as u64).saturating_sub(1))?;
+        if let Some(open) = os::open_descriptors() {
+            page.gauge("open_fds", "Open file descriptors", open)?;
         }
         if let Some(most) = getrlimit(Resource::Nofile).current {
             page.gauge("max_fds", "File descriptors that the process may open", most)?;

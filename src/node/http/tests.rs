@@ -287,8 +287,7 @@ fn histograms_are_cumulative_and_end_with_all() {
     assert_eq!([0.0001, 0.0005, 0.001, 10.0].map(upto), [2.0, 2.0, 3.0, 3.0].map(Some));
 }
 
-#[cfg(target_os = "linux")]
-#[test]
+#[cfg_attr(linux_calls, test)]
 fn the_process_is_described_as_others_describe_theirs() {
     let page = scrape(leader());
     let process = |name: &str| value_of(sample(&page, &format!("process_{name}"), &[]));

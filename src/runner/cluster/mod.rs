@@ -323,7 +323,7 @@ impl ThreadFleet {
         let logs = open_logs(topology, data.path())?;
         let mut servers = BTreeMap::new();
         for server in topology.roster().servers() {
-            let port = Port::reserve(0).or_usage(format_args!("{server}: no port on this machine"))?;
+            let port = Port::reserve().or_usage(format_args!("{server}: no port on this machine"))?;
             let status = Arc::new(Mutex::new(Status::new(server)));
             servers.insert(server, LocalServer { port, state: ServerState::Crashed, status, running: None });
         }

@@ -103,6 +103,8 @@ const NOT_IN_SIM: &[&str] = &["mio", "std::thread", "std::net", "Instant", "Syst
 const NOT_IN_BIN: &[&str] = &["mio", "crossbeam", "std::fs", "std::thread", "TcpStream", "TcpListener"];
 
 const TOP_LEVEL: &[&str] = &[
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE-APACHE",
@@ -242,6 +244,21 @@ fn check_levels(source: &Source) -> Vec<String> {
         .collect()
 }
 
+/// Only `base::os` knows the system. Raw syncs are not durable on macOS, unlike those of `File`.
+fn check_portability(source: &Source) -> Vec<String> {
+    const WORDS: [&str; 7] =
+        ["target_os", "linux_calls", "os::linux", "\"/proc", "set_nodelay", "fsync(", "fdatasync("];
+    if !(source.is_in("src/") || source.is_in("bin/")) || source.is_in("src/base/os/") {
+        return Vec::new();
+    }
+    let is_shipped = |code: &str| !code.trim().is_empty() && !code.contains("all(test,");
+    let lines =
+        (1..).zip(source.text.lines()).zip(source.shipped.lines()).filter(|(_, code)| is_shipped(code));
+    let hits =
+        lines.filter_map(|((line, text), _)| Some((line, WORDS.iter().find(|word| text.contains(**word))?)));
+    hits.map(|(line, word)| format!("{}:{line}: {word} belongs in base::os", source.path)).collect()
+}
+
 fn check_docs(source: &Source) -> Vec<String> {
     if source.text.starts_with("//!") {
         return Vec::new();
@@ -346,6 +363,14 @@ fn assert_sources_pass(check: fn(&Source) -> Vec<String>) {
 #[test]
 fn the_protocol_is_pure_and_every_crate_stays_in_its_layer() {
     assert_sources_pass(check_purity);
+}
+
+#[test]
+fn only_one_module_knows_the_system() {
+    assert_sources_pass(check_portability);
+    for bad in ["fn f() { read(\"/proc/stat\") }", "#[cfg(linux_calls)]", "fn f() { fsync(file) }"] {
+        assert_eq!(complaints(check_portability, "src/node/mod.rs", bad), 1, "{bad}");
+    }
 }
 
 #[test]

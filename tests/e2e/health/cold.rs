@@ -1,9 +1,9 @@
 //! Old history in a cold directory whose volume hangs, disappears and comes back.
 
+use std::ffi::CString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, Mode, mkfifoat};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::ledger::{Amount, Request};
 
@@ -174,7 +174,10 @@ fn old_history_moves_and_new_keys_go_on_without_its_volume() {
         let hanging = tiered.dir("hanging", server);
         fs::create_dir_all(&hanging).expect("a directory");
         for file in fs::read_dir(tiered.dir("volume", server)).expect("a directory").flatten() {
-            mkfifoat(CWD, hanging.join(file.file_name()), Mode::RWXU).expect("a pipe");
+            let path = CString::new(hanging.join(file.file_name()).into_os_string().into_encoded_bytes())
+                .expect("a path");
+            // SAFETY: the path lives until the call returns.
+            assert_eq!(unsafe { libc::mkfifo(path.as_ptr(), 0o700) }, 0);
         }
     }
     tiered.mount("hanging");

@@ -1,27 +1,33 @@
-//! All system calls that are specific to Linux. A port to another system begins here.
+//! The system calls that only Linux has.
+
+mod procfs;
 
 use std::ffi::{CString, OsStr};
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::SocketAddr as UnixAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
+use mio::event::Event;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_getfl, fcntl_setfl, statfs};
 use rustix::mm::{Advice, madvise};
 use rustix::net::sockopt::set_tcp_user_timeout;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use rustix::thread::{CpuSet, disable_transparent_huge_pages, sched_getaffinity, sched_setaffinity};
 use rustix::time::{
-    ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime,
-    timerfd_create, timerfd_settime,
+    DynamicClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec,
+    clock_gettime_dynamic, timerfd_create, timerfd_settime,
 };
+
+pub(crate) use procfs::*;
 
 // ---- files ----
 
@@ -64,6 +70,20 @@ pub(crate) fn may_vanish_without(dir: &Path, other: &Path) -> bool {
 
 // ---- sockets ----
 
+/// The events for which a connection is registered.
+pub(crate) const CONNECTION_EVENTS: Interest =
+    Interest::READABLE.add(Interest::WRITABLE).add(Interest::PRIORITY);
+
+/// Whether urgent data may have arrived. A read stops there, although more bytes follow.
+pub(crate) fn may_have_urgent_data(event: &Event) -> bool {
+    event.is_priority()
+}
+
+/// Creates an IPv4 socket that child processes do not inherit.
+pub(crate) fn tcp_socket() -> io::Result<OwnedFd> {
+    Ok(socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?)
+}
+
 /// Makes the kernel close a TCP connection whose peer acknowledges no data for `timeout`.
 pub(crate) fn set_delivery_timeout(socket: BorrowedFd<'_>, timeout: Duration) -> io::Result<()> {
     Ok(set_tcp_user_timeout(socket, u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX))?)
@@ -82,6 +102,10 @@ pub(crate) fn unanswered_for(socket: BorrowedFd<'_>) -> Option<Duration> {
     };
     (info.tcpi_retransmits > 0).then(|| Duration::from_millis(info.tcpi_last_ack_recv.into()))
 }
+
+/// The beginning of the name of a temporary Unix socket. It has no file, so a full disk does not
+/// matter.
+pub(crate) const TEMPORARY_SOCKETS: &str = "@";
 
 /// Returns the address of a Unix socket. A name that begins with `@` belongs to the abstract
 /// namespace, not to a directory.
@@ -107,31 +131,24 @@ pub(crate) fn disable_huge_pages() {
 
 // ---- processes and threads ----
 
-/// The path of a file in which the kernel describes a process or the machine.
-pub(crate) fn proc_path(name: &str) -> PathBuf {
-    Path::new("/proc").join(name)
-}
+/// A pidfd, which keeps referring to its process even if the id is reused.
+pub(super) struct ProcessHandle(OwnedFd);
 
-pub(crate) fn read_proc(name: &str) -> io::Result<String> {
-    fs::read_to_string(proc_path(name))
-}
+impl ProcessHandle {
+    pub(super) fn open(pid: Pid) -> Option<ProcessHandle> {
+        pidfd_open(pid, PidfdFlags::empty()).ok().map(ProcessHandle)
+    }
 
-/// Opens a pidfd, which keeps referring to the process even if its id is reused.
-pub(crate) fn open_process(pid: u32) -> Option<OwnedFd> {
-    pidfd_open(Pid::from_raw(pid.try_into().ok()?)?, PidfdFlags::empty()).ok()
-}
+    pub(super) fn terminate(&self) -> io::Result<()> {
+        Ok(pidfd_send_signal(&self.0, Signal::TERM)?)
+    }
 
-/// Asks a process to stop.
-pub(crate) fn terminate(process: &OwnedFd) -> rustix::io::Result<()> {
-    pidfd_send_signal(process, Signal::TERM)
-}
-
-/// Whether a process ends within `timeout`.
-pub(crate) fn ends_within(process: &OwnedFd, timeout: Duration) -> bool {
-    let mut poll = libc::pollfd { fd: process.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-    // SAFETY: one structure, which lives until the call returns.
-    let ended = unsafe { libc::poll(&raw mut poll, 1, timeout.as_millis() as i32) };
-    ended == 1
+    pub(super) fn ends_within(&self, timeout: Duration) -> bool {
+        let mut poll = libc::pollfd { fd: self.0.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+        // SAFETY: one structure, which lives until the call returns.
+        let ended = unsafe { libc::poll(&raw mut poll, 1, timeout.as_millis() as i32) };
+        ended == 1
+    }
 }
 
 /// Changes the name that `top -H`, `perf` and `gdb` show for this thread, to at most 15 bytes.
@@ -165,8 +182,8 @@ pub(crate) fn pin_thread(index: usize) -> io::Result<()> {
 
 /// The time since the machine started, including the time for which it was suspended.
 pub(crate) fn machine_uptime() -> Duration {
-    let time = clock_gettime(ClockId::Boottime);
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+    let time = clock_gettime_dynamic(DynamicClockId::Boottime);
+    time.map_or_else(|_| super::monotonic_time(), super::duration)
 }
 
 /// A timerfd that wakes the event loop with a precision of microseconds. The timeout of a poll has
@@ -187,14 +204,4 @@ impl Timer {
         timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &spec)?;
         Ok(())
     }
-}
-
-/// The available and the total inodes of the file system that holds a directory, if it has a limit.
-pub(crate) fn inodes(dir: &std::path::Path) -> Option<(u64, u64)> {
-    rustix::fs::statvfs(dir).ok().map(|fs| (fs.f_favail, fs.f_files)).filter(|(_, total)| *total > 0)
-}
-
-/// The available and the total bytes of the file system that holds a directory.
-pub(crate) fn disk_space(dir: &std::path::Path) -> Option<(u64, u64)> {
-    rustix::fs::statvfs(dir).ok().map(|fs| (fs.f_bavail * fs.f_frsize, fs.f_blocks * fs.f_frsize))
 }
