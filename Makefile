@@ -4,6 +4,8 @@ TESTSET ?= data/demo.csv
 ARGS    ?=
 CARGO   ?= cargo
 
+TEST_ARGS ?=
+
 MUTANT      ?=
 MUTANT_ARGS ?=
 
@@ -127,8 +129,9 @@ run:
 # Many tests wait for servers and timeouts, so several of them run at once on each processor.
 threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(getconf _NPROCESSORS_ONLN)))}
 
+# A terminal on macOS allows only 256 open files.
 test:
-	$(call threads,4) $(CARGO) test --no-fail-fast
+	[ "$$(ulimit -n)" != 256 ] || ulimit -n 10240; $(call threads,4) $(CARGO) test --no-fail-fast $(TEST_ARGS)
 
 # A test that lacks a program fails and names it, and the others run all the same. The tests of health write down which alerts
 # must fire. Only a build of all tests includes the examples, which some of them run.
@@ -156,7 +159,7 @@ model:
 
 check:
 	$(CARGO) fmt --check
-	$(CARGO) clippy --all-targets --all-features -- -D warnings
+	$(CARGO) clippy --all-targets --features full -- -D warnings
 
 deploy:
 	data/deploy/check.sh

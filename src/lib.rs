@@ -4,7 +4,8 @@
 //! it works.
 //!
 //! Programs use the module [`client`], with [`ledger`], [`config`] and [`types`]. Everything
-//! else is private.
+//! else is private. The default feature `server` adds the server and the command. A program that
+//! only calls a bank builds much faster with `default-features = false`.
 //!
 //! # Map
 //!
@@ -35,7 +36,8 @@
 //! * `cli`: the other commands, the prompt, and their output.
 //! * `sim` and `bench`: the simulator and the benchmarks.
 //!
-//! `base` has what all of them share, such as [`types`] and [`config`].
+//! `base` has what all of them share, such as [`types`] and [`config`]. `base::calls` has the
+//! operations and outcomes that clients and servers exchange.
 //!
 //! # Rules
 //!
@@ -44,51 +46,72 @@
 //! each rule, with the schedule that loses money without it.
 
 #![warn(unreachable_pub)]
-// Without their conditions, the long tests and those for Linux are compiled as functions that nobody calls.
+// Without their conditions, the long tests and those for Linux are compiled as functions that
+// nobody calls.
 #![cfg_attr(all(test, not(all(feature = "full", linux_calls))), allow(dead_code))]
+// The modules that the client shares with the server also have items that only the server uses.
+#![cfg_attr(not(feature = "server"), allow(dead_code, unreachable_pub, unused_imports))]
 
 pub mod client;
 pub mod ledger;
 pub use base::{config, types};
 
+#[cfg(feature = "server")]
 mod bank;
 mod base;
+#[cfg(feature = "server")]
 mod bench;
+#[cfg(feature = "server")]
 mod cli;
+#[cfg(feature = "server")]
 mod coordinator;
+#[cfg(feature = "server")]
 mod gateway;
+#[cfg(feature = "server")]
 mod journal;
+#[cfg(feature = "server")]
 mod node;
+#[cfg(feature = "server")]
 mod operate;
+#[cfg(feature = "server")]
 mod paxos;
+#[cfg(feature = "server")]
 mod runner;
+#[cfg(feature = "server")]
 mod shard;
+#[cfg(feature = "server")]
 mod sim;
+#[cfg(feature = "server")]
 mod two_phase;
+#[cfg(feature = "server")]
 mod wal;
 
 // Programs for earlier releases import a few items by these paths.
 #[doc(hidden)]
+#[cfg(feature = "server")]
 pub mod lab {
     pub use crate::{history, workload};
 }
 #[doc(hidden)]
 pub mod net;
 #[doc(hidden)]
+#[cfg(feature = "server")]
 pub use runner::{set_file, set_file as testset};
 #[doc(hidden)]
+#[cfg(feature = "server")]
 pub use sim::{serializability as history, workload};
 #[doc(hidden)]
 pub mod runtime {
     pub use crate::client::config_file;
     pub mod conns {
-        pub use crate::net::connections::{Context, Endpoints};
+        pub use crate::net::context::{Context, Endpoints};
     }
 }
 
 /// The items that the executable, the tests and the benchmarks of this package need. They change
 /// without notice. An item is `pub` instead of `pub(crate)` only if it is reached from here.
 #[doc(hidden)]
+#[cfg(feature = "server")]
 pub mod internal {
     macro_rules! expose {
         ($($name:ident $(in $parent:ident)?),*) => {

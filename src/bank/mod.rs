@@ -29,6 +29,8 @@ pub mod numbered;
 pub(crate) mod participant;
 pub(crate) mod tables;
 
+pub use crate::base::calls::op::client_id_window;
+pub(crate) use crate::base::prefetch::prefetch;
 pub use apply::{AccountRef, Bank, Lock, LockTable, Money, SlotEffects, TxnLock};
 pub(crate) use apply::{
     NewBankError, NewerRules, Resharded, StoppedShards, UserRecords, begin_recovered, begin_resharded,
@@ -38,6 +40,4 @@ pub use command::Fingerprint;
 pub(crate) use image::ImageError;
 pub use image::{ImageVerifier, IncomingImage, StateImage};
 pub use numbered::commit_list::Committed;
-pub use participant::session::client_id_window;
 pub use participant::{BlockResult, KeyAnswer, ShardSessions, SlotTally, TxnStatus, VoteNote};
-pub(crate) use tables::prefetch::prefetch;

@@ -311,6 +311,26 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     if rest.is_empty() { Ok(message) } else { Err(DecodeError::TrailingBytes(rest.len())) }
 }
 
+/// Implements `Serialize` and `Deserialize` for a working type, given the conversions to and from
+/// its frozen layout.
+macro_rules! encode_as {
+    ($working:ty => $frozen:ident) => {
+        impl serde::Serialize for $working {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serde::Serialize::serialize(&$frozen::from(self), serializer)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $working {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                <$frozen as serde::Deserialize>::deserialize(deserializer).map(Self::from)
+            }
+        }
+    };
+}
+
+pub(crate) use encode_as;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -528,7 +528,7 @@ mod tests {
 
     #[test]
     fn it_moves_what_is_there_and_answers_every_frame() {
-        for pinned in [false, true] {
+        for pinned in [false, cfg!(linux_calls)] {
             let dir = tempfile::tempdir().expect("a directory");
             let pattern =
                 Pattern { followers: 2, accounts: 10, connections: 3, batch: 2, in_flight: 2, pinned };

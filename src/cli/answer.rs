@@ -3,13 +3,13 @@
 use std::fmt::Display;
 
 use crate::bank::command::Intent;
+use crate::base::calls::failure::{Advice, Failure};
+use crate::base::calls::results::{self, ReadResult, Success, WriteResult};
 use crate::base::exit::{CommandError, Exit};
 use crate::base::print::layout::{Tone, key_text};
 use crate::base::types::Reason;
 use crate::cli::output::tables;
 use crate::coordinator::Op;
-use crate::gateway::failure::{Advice, Failure};
-use crate::gateway::results::{self, ReadResult, Success, WriteResult};
 use crate::ledger::{Cause, Reading, Unread};
 use crate::runner::set_file::Letters;
 

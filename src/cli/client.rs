@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use crossbeam::channel::RecvTimeoutError;
 
+use crate::base::calls::failure::Failure;
+use crate::base::calls::results::{self, ReadResult, Success};
 use crate::base::exit::{CommandError, Exit, ResultExt, deliver};
 use crate::base::print;
 use crate::base::print::layout::Tone;
@@ -16,8 +18,6 @@ use crate::client::config_file::ClusterConfig;
 use crate::client::relay::{Relay, RelayReply, shuffled_servers};
 use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::coordinator::{Detail, Op};
-use crate::gateway::failure::Failure;
-use crate::gateway::results::{self, ReadResult, Success};
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection;
 use crate::operate::configuration::{self, advise_start};

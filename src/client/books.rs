@@ -5,10 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::calls::Op;
+use crate::base::calls::results::ReadResult;
 use crate::base::types::MAX_KEY_BYTES;
 use crate::client::{Bank, Error};
-use crate::coordinator::Op;
-use crate::gateway::results::ReadResult;
 use crate::ledger::read::Read;
 use crate::ledger::{
     Account, Balances, Books, Entry, Invalid, ListCursor, ListedAccount, Page, Query, Reading, Selection,

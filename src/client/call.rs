@@ -9,14 +9,14 @@ use std::time::{Duration, Instant, SystemTime};
 use crossbeam::channel::unbounded;
 use smallvec::SmallVec;
 
+use crate::base::calls::failure::Failure;
+use crate::base::calls::results::{self, ReadResult};
+use crate::base::calls::{Op, Outcome, Unserved, WriteOutcome};
 use crate::base::types::{Reason, Transfer, TxnId};
 use crate::client::relay::{MAX_IN_FLIGHT, RelayReply};
 use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::client::schedule::Scheduler;
 use crate::client::{Bank, Error, Receipt};
-use crate::coordinator::{Op, Outcome, Unserved, WriteOutcome};
-use crate::gateway::failure::Failure;
-use crate::gateway::results::{self, ReadResult};
 
 /// The backoff before an operation is retried. A gateway probes for a majority at about the same
 /// interval.

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use crate::base::config::{AccountMap, Keep, Locks, Move, Roster, Settings, Timeouts, Topology, limits};
 use crate::base::types::{AccountId, NodeId, ShardId};
 use crate::net::Address;
-use crate::net::connections::{Context, Endpoints};
+use crate::net::context::{Context, Endpoints};
 use crate::net::security::certificate::CertificateSubject;
 use crate::net::security::proxies::Proxies;
 use crate::net::security::users::check_name;

@@ -4,30 +4,19 @@
 //! read, is invalid or describes another bank changes nothing.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
-
 use crate::base::types::NodeId;
 use crate::client::config_file::{self, ClusterConfig};
-use crate::net::admin::config_changes::ConfigState;
-use crate::net::admin::findings::{Finding, FindingKind};
-use crate::net::connections::{Context, Endpoints};
-use crate::net::security::reloaded::{RELOAD_INTERVAL, Reloaded};
+use crate::net::context::{Context, Endpoints};
+use crate::net::security::reloaded::Reloaded;
 
 /// A configuration file, and its last valid contents.
 pub(crate) struct ReloadedConfig {
     /// Absolute, because a program may change its working directory.
     path: PathBuf,
-    contents: Reloaded<ClusterConfig>,
-}
-
-/// A handle to the thread that watches a server's configuration file. The thread ends when the
-/// handle is dropped. It is not joined, because a file system may hang.
-pub(crate) struct ConfigWatcher {
-    _alive: Sender<()>,
+    pub(crate) contents: Reloaded<ClusterConfig>,
 }
 
 impl ReloadedConfig {
@@ -45,7 +34,7 @@ impl ReloadedConfig {
     }
 
     /// Returns the last valid contents. Checks the file for changes at most once a second.
-    fn current(&self) -> Arc<ClusterConfig> {
+    pub(crate) fn current(&self) -> Arc<ClusterConfig> {
         let read = |earlier: Option<&ClusterConfig>| {
             let config = config_file::load(&self.path)?;
             match earlier.and_then(|earlier| differing_identity_key(&earlier.context, &config.context)) {
@@ -61,60 +50,6 @@ impl ReloadedConfig {
     /// Returns the current server addresses for a program that uses `context`.
     pub(crate) fn addresses(&self, context: &Context) -> BTreeMap<NodeId, Endpoints> {
         updated_addresses(context, &self.current().context)
-    }
-
-    /// Compares the current file with `started`, the configuration with which the server `me` runs.
-    /// Returns the addresses to use and the findings to report.
-    fn compare_with(&self, me: NodeId, started: &ClusterConfig) -> ConfigState {
-        let current = self.current();
-        let mut addresses = updated_addresses(&started.context, &current.context);
-        addresses.insert(me, started.context.addresses[&me].clone());
-        let (refusal, failed_reloads) = self.contents.refusal();
-        let mut findings: Vec<Finding> = refusal.into_iter().map(Finding::file_refused).collect();
-        let awaiting_restart = needs_restart(me, started, &current);
-        let listed_clusters = current.context.roster().clusters();
-        if !awaiting_restart.is_empty() {
-            let mut text = format!(
-                "the configuration has changed in {}; restart the server",
-                awaiting_restart.join(", ")
-            );
-            if listed_clusters < started.context.roster().clusters() {
-                text += " unless a removed cluster has already joined the bank";
-            }
-            findings.push(Finding::new(FindingKind::RestartNeeded, text));
-        }
-        ConfigState { addresses, findings, listed_clusters, failed_reloads }
-    }
-
-    /// Starts a thread that checks the file, the certificates and the users every second, so that
-    /// the event loop of the server `me` does not have to. The thread calls `on_change` whenever
-    /// the result of [`Self::compare_with`] changes.
-    pub(crate) fn watch(
-        self,
-        me: NodeId,
-        started: ClusterConfig,
-        on_change: impl Fn(Arc<ConfigState>) + Send + 'static,
-    ) -> io::Result<ConfigWatcher> {
-        let (_alive, dropped) = bounded(0);
-        let run = move || {
-            let addresses = started.context.addresses.clone();
-            let listed_clusters = started.context.roster().clusters();
-            let mut reported =
-                Arc::new(ConfigState { addresses, findings: Vec::new(), listed_clusters, failed_reloads: 0 });
-            while dropped.recv_timeout(RELOAD_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                if let Some(security) = started.context.security() {
-                    security.refresh();
-                }
-                let news = self.compare_with(me, &started);
-                if news != *reported {
-                    log_changes(me, &reported, &news);
-                    reported = Arc::new(news);
-                    on_change(reported.clone());
-                }
-            }
-        };
-        std::thread::Builder::new().name(format!("{me} config")).spawn(run)?;
-        Ok(ConfigWatcher { _alive })
     }
 }
 
@@ -137,54 +72,7 @@ fn differing_identity_key(one: &Context, other: &Context) -> Option<&'static str
 /// Returns the addresses in `current`, combined with the TLS settings of the addresses in `used`.
 /// The roster is fixed while a process runs, so a cluster that was deleted from the file keeps its
 /// addresses.
-fn updated_addresses(used: &Context, current: &Context) -> BTreeMap<NodeId, Endpoints> {
+pub(crate) fn updated_addresses(used: &Context, current: &Context) -> BTreeMap<NodeId, Endpoints> {
     let follow = |server, at: &Endpoints| at.moved_to(current.addresses.get(server).unwrap_or(at));
     used.addresses.iter().map(|(server, at)| (*server, follow(server, at))).collect()
-}
-
-/// Returns the names of the settings that have changed in `current`, and that the server `me`
-/// applies only after a restart.
-fn needs_restart(me: NodeId, started: &ClusterConfig, current: &ClusterConfig) -> Vec<&'static str> {
-    let old = started.settings;
-    let new = current.settings;
-    let old_tls = started.context.security();
-    let new_tls = current.context.security();
-    let old_dir = old_tls.and_then(|tls| std::path::absolute(tls.dir()).ok());
-    let new_dir = new_tls.and_then(|tls| std::path::absolute(tls.dir()).ok());
-    let parts = [
-        (
-            "this server's own address",
-            started.context.addresses.get(&me) != current.context.addresses.get(&me),
-        ),
-        ("the list of clusters", started.context.roster() != current.context.roster()),
-        ("allow_admin", started.allow_admin != current.allow_admin),
-        ("locks", old.locks != new.locks),
-        ("tls", old_tls.map(|tls| tls.is_required()) != new_tls.map(|tls| tls.is_required())),
-        ("certificates", old_dir.zip(new_dir).is_some_and(|(old, new)| old != new)),
-        ("[timeouts]", old.timeouts != new.timeouts),
-        ("[keep]", old.keep != new.keep),
-        ("[limits]", old.connections != new.connections),
-        (
-            "[clients]",
-            old.require_id != new.require_id
-                || aliases(started, me) != aliases(current, me)
-                || old_tls.zip(new_tls).is_some_and(|(old, new)| old.proxies() != new.proxies()),
-        ),
-    ];
-    parts.into_iter().filter_map(|(part, differs)| differs.then_some(part)).collect()
-}
-
-fn aliases(config: &ClusterConfig, server: NodeId) -> &[String] {
-    config.context.addresses.get(&server).map_or(&[], |at| at.client.aliases())
-}
-
-fn log_changes(me: NodeId, before: &ConfigState, news: &ConfigState) {
-    for (server, at) in news.addresses.iter().filter(|(server, at)| before.addresses[server] != **at) {
-        log::info!("{me} looks for {server} at {} (peers) and {} (clients) from now on", at.peer, at.client);
-    }
-    let is_new =
-        |finding: &&Finding| finding.is(FindingKind::RestartNeeded) && !before.findings.contains(finding);
-    for finding in news.findings.iter().filter(is_new) {
-        log::warn!("{me}: {}", finding.text);
-    }
 }

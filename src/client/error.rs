@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use crate::base::calls::Op;
+use crate::base::calls::failure::Failure;
 use crate::base::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
-use crate::coordinator::Op;
-use crate::gateway::failure::Failure;
 use crate::ledger::{Account, Cause, Invalid, Unread};
 
 /// The reason why a call failed, or why its outcome is unknown. [`Error::is_definite`] says whether

@@ -3,12 +3,10 @@
 
 use std::time::Duration;
 
-use crate::bank::command::{Intent, Ttl};
+use crate::base::calls::{Intent, Op, Ttl, results};
 use crate::base::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 use crate::client::call::{Expiry, check_size};
 use crate::client::{Bank, Error};
-use crate::coordinator::Op;
-use crate::gateway::results;
 use crate::ledger::grammar::check_numbered;
 
 /// How far the wall clock may be set forward while a transfer is in progress. A longer jump is

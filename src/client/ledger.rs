@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::bank::command::RequestPacker;
+use crate::base::calls::failure::Failure;
+use crate::base::calls::results::{self, ReadResult, WriteResult};
+use crate::base::calls::{Op, Outcome, RequestPacker};
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, Executed};
-use crate::coordinator::{Op, Outcome};
-use crate::gateway::failure::Failure;
-use crate::gateway::results::{self, ReadResult, WriteResult};
 use crate::ledger::{Account, AccountInfo, Request, Stamp};
 
 impl Bank {

@@ -121,6 +121,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use crate::base::calls::results::ReadResult;
+use crate::base::calls::{Detail, Op};
 use crate::base::clock::Clock;
 use crate::base::types::MAX_HISTORY;
 use crate::client::call::ClientIdOp;
@@ -128,14 +130,13 @@ use crate::client::config_reload::ReloadedConfig;
 use crate::client::lanes::Lanes;
 use crate::client::relay::{Relay, RelayReply};
 use crate::client::transport::{RelayTransport, Transport};
-use crate::coordinator::{Detail, Op};
-use crate::gateway::results::ReadResult;
 
-pub use crate::bank::numbered::statement::{End as StatementEnd, Movement, Statement};
+pub use crate::base::calls::outcome::Found;
+pub use crate::base::calls::statement::{End as StatementEnd, Movement, Statement};
 pub use crate::base::types::{AccountId, Reason, Transfer, TxnId};
 pub use crate::client::config_file::ClusterConfig;
-pub use crate::coordinator::Found;
 #[doc(hidden)]
+#[cfg(feature = "server")]
 pub use crate::net::admin::connection as admin;
 pub use error::Error;
 pub use ordered::Executed;

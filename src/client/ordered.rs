@@ -8,7 +8,8 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use crate::bank::command::EncodedRequest;
+use crate::base::calls::failure::Failure;
+use crate::base::calls::{EncodedRequest, Op, Outcome, WriteOutcome};
 use crate::client::call::RETRY_BACKOFF;
 use crate::client::ledger::{executed, with_random_key_if_missing};
 use crate::client::relay::{MAX_IN_FLIGHT, RelayReply};
@@ -16,8 +17,6 @@ use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::client::turns::{RequestEffect, overtaken};
 use crate::client::window::BatchWindow;
 use crate::client::{Bank, Error};
-use crate::coordinator::{Op, Outcome, WriteOutcome};
-use crate::gateway::failure::Failure;
 use crate::ledger::{Request, Stamp};
 use crate::net::call::named::encode_sequence;
 

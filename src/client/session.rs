@@ -5,13 +5,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::bank::client_id_window;
+use crate::base::calls::results::ReadResult;
+use crate::base::calls::{Found, Op, Outcome, ReadOutcome, client_id_window};
 use crate::base::config::Limits;
 use crate::base::types::{self, AccountId, Time, Transfer, TxnId};
 use crate::client::call::ClientIdOp;
 use crate::client::{Bank, Error, Receipt};
-use crate::coordinator::{Found, Op, Outcome, ReadOutcome};
-use crate::gateway::results::ReadResult;
 
 /// Assigns ids to transfers and executes them. Clones share the session and never hand out the same
 /// id twice.

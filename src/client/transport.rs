@@ -5,11 +5,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam::channel::Receiver;
 
+use crate::base::calls::Op;
 use crate::base::clock::Clock;
 use crate::base::config::Timeouts;
 use crate::base::types::Time;
 use crate::client::relay::{Relay, RelayReply, ReplySender};
-use crate::coordinator::Op;
 
 pub(crate) trait Transport: Send + Sync {
     /// Submits operations, each with a number that the caller chooses. Each operation gets one

@@ -8,9 +8,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::base::calls::{Op, results};
 use crate::client::Bank;
-use crate::coordinator::Op;
-use crate::gateway::results;
 use crate::ledger::Page;
 use crate::ledger::{Account, Entry, Query, Reading, Request, Stamp};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::base::calls::op::Op;
+use crate::base::calls::outcome::Outcome;
 use crate::base::config::Scope;
 use crate::base::types::{Ballot, NodeId, Session, ShardId, Time, TxnId};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
-use crate::coordinator::op::Op;
-use crate::coordinator::outcome::Outcome;
 use crate::two_phase::Report;
 
 /// Identifies a pipeline: a sequence of operations that take effect in their order. The caller

@@ -4,6 +4,8 @@
 
 use crate::bank::VoteNote;
 use crate::bank::command::Fingerprint;
+use crate::base::calls::op::Op;
+use crate::base::calls::outcome::WriteOutcome;
 use crate::base::config::rules::Feature;
 use crate::base::config::{AccountMap, BucketMap, Limits, Timeouts};
 use crate::base::types::{ShardId, Time, Transfer};
@@ -16,9 +18,7 @@ use crate::coordinator::named::block::NamedTxns;
 use crate::coordinator::named::transaction::NamedTxn;
 use crate::coordinator::numbered::blocks::{NumberedTxns, PlainTransfers};
 use crate::coordinator::numbered::transaction::NumberedTxn;
-use crate::coordinator::op::Op;
 use crate::coordinator::order::LoggedReads;
-use crate::coordinator::outcome::WriteOutcome;
 use crate::coordinator::transaction::{
     BlockAddress, Participants, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
 };

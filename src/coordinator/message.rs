@@ -6,8 +6,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::bank::command::ShardTime;
-use crate::bank::numbered::statement::Statement;
 use crate::bank::{BlockResult, Fingerprint};
+pub use crate::base::calls::op::Detail;
+use crate::base::calls::statement::Statement;
 use crate::base::config::Cut;
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, TxnId, Value};
 use crate::ledger::{Account, AccountInfo, Query, Reading, Stamp, Unread};
@@ -49,14 +50,6 @@ pub enum ShardRequest {
     /// Asks any server for the confirmed bytes of its journal from the offset `position` on (G1).
     /// `event` is the offset of an event that begins at or shortly before `position`.
     Journal { request: u64, event: u64, position: u64 },
-}
-
-/// The amounts that a read of a numbered account returns.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Detail {
-    Balance,
-    /// The balance, and separately the reserved money.
-    WithReserved,
 }
 
 /// One round of a query about the history of named accounts (J4).

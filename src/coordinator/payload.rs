@@ -3,13 +3,13 @@
 //! its position `i` in the group.
 
 use crate::bank::command::{self, TxnRange};
+use crate::base::calls::outcome::WriteOutcome;
 use crate::base::config::Scope;
 use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::coordinator::io::{OpAnswer, Output};
 use crate::coordinator::kinds::{AnyTxn, GroupContents};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::order::Guards;
-use crate::coordinator::outcome::WriteOutcome;
 use crate::coordinator::transaction::{Transaction, TxnBlock, Votes};
 use crate::two_phase::{CommitMachine, Group};
 

@@ -11,11 +11,11 @@ use smallvec::SmallVec;
 
 use crate::bank::command::{Fingerprint, TxnRange};
 use crate::bank::{KeyAnswer, TxnStatus, VoteNote};
+use crate::base::calls::outcome::WriteOutcome;
 use crate::base::config::AccountMap;
 use crate::base::types::{Reason, ShardId, TxnId};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::ShardLink;
-use crate::coordinator::outcome::WriteOutcome;
 use crate::coordinator::verdict::AbortCause;
 
 /// A transaction that has no id yet, or that waits for another attempt.

@@ -4,8 +4,8 @@
 //! the same idempotency key has taken effect, or may have (T8).
 
 use crate::bank::{KeyAnswer, TxnStatus};
+use crate::base::calls::outcome::WriteOutcome;
 use crate::base::types::Reason;
-use crate::coordinator::outcome::WriteOutcome;
 use crate::coordinator::payload::TxnGroup;
 use crate::coordinator::transaction::TxnBlock;
 use crate::two_phase::Decision;

@@ -6,8 +6,6 @@
 //! logins.
 
 pub(crate) mod api;
-pub(crate) mod failure;
 pub(crate) mod passwords;
 pub(crate) mod resp;
-pub(crate) mod results;
 pub(crate) mod server;

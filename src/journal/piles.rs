@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use crate::bank::named::IndexRecord;
-use crate::bank::tables::prefetch::prefetch_beyond;
+use crate::base::prefetch::prefetch_beyond;
 
 /// Keys are divided by this many leading bits of their hashes.
 const KEY_BITS: u32 = 5;

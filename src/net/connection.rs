@@ -162,8 +162,9 @@ impl Connection {
     /// Makes the system detect a peer that disappears silently, as in a power failure.
     ///
     /// The system ends the connection if the peer has not acknowledged or accepted data for about
-    /// `timeout`. On an idle connection, it sends keepalive probes. If the system refuses an option,
-    /// such a connection only lingers longer, because the protocols have timeouts of their own.
+    /// `timeout`. On an idle connection, it sends keepalive probes. If the system refuses an
+    /// option, such a connection only lingers longer, because the protocols have timeouts of their
+    /// own.
     pub(crate) fn set_delivery_timeout(&self, timeout: Duration) {
         let socket = self.stream.as_fd();
         let _ = os::set_delivery_timeout(socket, timeout);

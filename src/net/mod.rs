@@ -7,6 +7,7 @@
 //! * [`connection`] is a socket with two bounded buffers, driven by an edge-triggered `mio::Poll`.
 //! * [`memory`] adds up what the buffers of all connections hold.
 //! * [`address`] has the addresses of servers, and resolves host names outside of the event loop.
+//! * [`redial`] decides when and how a server is dialled again.
 //! * [`listen`] accepts connections, and copes with running out of file descriptors.
 //! * [`blocking_connection`] connects command-line tools to a server.
 //!
@@ -22,30 +23,39 @@
 //! Encryption belongs to [`crate::net::security`]. A [`Connection`] applies it between its buffers
 //! and the socket, so the other parts see only plaintext.
 //!
-//! Deliberately absent from the parts in the list: messages and their encoding (`codec`),
-//! authorization of the peer (the first frame, checked in `connections`), and reconnects. No part
+//! Deliberately absent from the parts in the list: messages and their encoding (`codec`), and
+//! authorization of the peer (the first frame, checked in `connections`). No part
 //! guarantees delivery: a queued frame may be lost with its connection. Paxos and the exactly-once
 //! ids tolerate that.
 
 pub(crate) mod address;
+#[cfg(feature = "server")]
 pub(crate) mod admin;
+#[cfg(feature = "server")]
 pub(crate) mod blocking_connection;
 pub mod call;
 mod channel;
+pub(crate) mod client_loop;
 pub(crate) mod connection;
+#[cfg(feature = "server")]
 pub mod connections;
 pub(crate) mod context;
 pub(crate) mod frame;
+#[cfg(feature = "server")]
 pub(crate) mod listen;
 pub(crate) mod memory;
+pub(crate) mod redial;
 pub(crate) mod security;
+#[cfg(feature = "server")]
 pub(crate) mod wire;
 
 pub use address::Address;
 pub(crate) use address::Resolver;
+#[cfg(feature = "server")]
 pub(crate) use blocking_connection::BlockingConnection;
 pub(crate) use connection::{BufferLimits, Connection, ReadStatus};
 pub(crate) use frame::{Frame, FrameReader, encode};
+#[cfg(feature = "server")]
 pub(crate) use listen::{AcceptOutcome, SpareFd, accept, listen};
 
 /// Decides when a buffer frees memory: at once if it is far too large, otherwise after a period in

@@ -9,11 +9,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::bank::{LockTable, command};
+use crate::base::calls::failure::ErrorCounts;
 use crate::base::clock::uptime;
 use crate::base::metrics::{Counts, Latencies, Served, ServerMetrics};
 use crate::base::os;
 use crate::base::types::{NodeId, Slot, Time, TxnId};
-use crate::gateway::failure::ErrorCounts;
 use crate::net::admin::activity::{Sample, Samples, Tally};
 use crate::net::admin::failures::Failures;
 use crate::net::admin::findings::{Finding, FindingKind};

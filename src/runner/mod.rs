@@ -32,7 +32,8 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, after, never};
 use crossbeam::select;
 
-use crate::bank::numbered::statement::Statement;
+use crate::base::calls::failure::Failure;
+use crate::base::calls::statement::Statement;
 use crate::base::config::Topology;
 use crate::base::exit::{CommandError, Exit, ResultExt};
 use crate::base::print::progress::row_bar;
@@ -40,7 +41,6 @@ use crate::base::types::{AccountId, NodeId, ShardId, Time, Transfer, TxnId};
 use crate::coordinator::{
     ControlOutcome, Op, Outcome, ReadOutcome, Retries, ShardReach, Unserved, WriteOutcome,
 };
-use crate::gateway::failure::Failure;
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::runner::cluster::{ChangeResult, Fleet};
 use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorThread, CoordinatorUpdate};

@@ -1,8 +1,9 @@
 //! The parts of the library without server processes: the protocol in virtual time, the log, the
 //! parsers and the reports, and the project's rules for its sources.
 
-// Without the feature, the long tests are compiled as functions that nobody calls.
-#![cfg_attr(not(feature = "full"), allow(dead_code))]
+// Without their conditions, the long tests and those for Linux are compiled as functions that
+// nobody calls.
+#![cfg_attr(not(all(feature = "full", linux_calls)), allow(dead_code))]
 
 mod alone;
 mod cluster;

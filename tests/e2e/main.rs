@@ -5,9 +5,10 @@
 //! machines may be slow.
 //!
 //! Tests with a heavy load, and those whose names begin with `interop_` because they need another
-//! program, exist only with the feature `full`; see `docs/internals/testing.md`.
+//! program, exist only with the feature `full`; see `CONTRIBUTING.md`.
 
-// Without their conditions, the long tests and those for Linux are compiled as functions that nobody calls.
+// Without their conditions, the long tests and those for Linux are compiled as functions that
+// nobody calls.
 #![cfg_attr(not(all(feature = "full", linux_calls)), allow(dead_code))]
 
 mod audit;

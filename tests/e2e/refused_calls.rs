@@ -47,7 +47,8 @@ fn filter() -> Vec<sock_filter> {
 fn output(arguments: &[&str]) -> String {
     let mut steps = filter();
     let mut command = bank(arguments);
-    // SAFETY: these are plain system calls between fork and exec, and the kernel copies the program.
+    // SAFETY: these are plain system calls between fork and exec, and the kernel copies the
+    // program.
     unsafe {
         command.pre_exec(move || {
             let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };

@@ -4,6 +4,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::process::Command;
+use std::time::Duration;
 
 use crate::support::LIMIT;
 use crate::support::processes::{Guest, Processes};
@@ -346,4 +347,30 @@ fn interop_tools_and_libraries_of_redis_use_the_bank() {
          except redis.ResponseError as e: print(str(e).split()[0])\n"
     );
     assert_eq!(python(&script), "3000000 S2\nOK OK\ncommitted 100009\nINSUFFICIENT\n");
+}
+
+/// A busy leader replies in the middle of a turn, and reads the connection again before it closes
+/// it.
+#[test]
+fn nothing_that_follows_quit_is_executed() {
+    let all = Processes::start_clusters(1, |text| text);
+    let leader = all.client_address(all.leader(1..=3));
+    let quit_and_keep_sending = || {
+        let mut stream = TcpStream::connect(&leader).expect("a server");
+        stream.set_nodelay(true).expect("a socket");
+        stream.write_all(b"TRANSFER 1 2 1\r\nQUIT\r\n").expect("room");
+        stream.set_read_timeout(Some(Duration::from_micros(100))).expect("a socket");
+        while stream.write_all(b"TRANSFER 3 4 1\r\n").is_ok() && !matches!(stream.read(&mut [0; 99]), Ok(0)) {
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| {
+                for _ in 0..25 {
+                    quit_and_keep_sending();
+                }
+            });
+        }
+    });
+    assert_eq!(talk(&leader, b"BALANCE 3\r\n"), ":100\r\n");
 }

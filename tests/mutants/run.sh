@@ -34,7 +34,7 @@ check_of() { sed -n 's/^Caught by: //p' "$records/$1.bug"; }
 plant() {
     rm -rf "$scratch"/{new,logs,programs}
     mkdir -p "$scratch"/{new,logs,programs,tree}
-    cp -R .cargo Cargo.toml Cargo.lock Makefile README.md src bin benches data docs tests "$scratch/new"
+    cp -R .cargo Cargo.toml Cargo.lock Makefile ./*.md src bin benches data docs tests "$scratch/new"
     rustc --edition 2024 -O -o "$scratch/plant" tests/mutants/plant.rs
     cd "$scratch/new"
     "$scratch/plant" || exit 2

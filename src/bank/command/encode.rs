@@ -282,10 +282,3 @@ pub fn put_users(out: &mut Vec<u8>, records: &Records) {
 pub fn put_more_sessions(out: &mut Vec<u8>) {
     put(out, MORE_SESSIONS, NO_PARTICIPANTS, NO_RANGE, &[]);
 }
-
-/// Writes the length of `bytes` into its first four bytes. This completes a block or an entry, both
-/// of which begin with their length.
-pub(super) fn set_length(bytes: &mut [u8]) {
-    let length = (bytes.len() as u32).to_le_bytes();
-    bytes[..length.len()].copy_from_slice(&length);
-}

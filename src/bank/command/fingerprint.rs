@@ -1,11 +1,16 @@
 //! The fingerprint, which binds a client-chosen id to one transaction (T1).
 
+use zerocopy::IntoBytes;
+
+use smallvec::SmallVec;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::command::hash_contents;
+use crate::bank::command::TransferRecord;
 use crate::bank::tables::digest::halves;
+use crate::base::hash::sha256;
 use crate::base::types::{AccountId, Transfer};
 
 /// Distinguishes the different transactions that clients may submit under the same client-chosen
@@ -47,6 +52,13 @@ impl fmt::Display for Fingerprint {
             None => write!(f, "#{:016x}{:016x}", self.0[2], self.0[1]),
         }
     }
+}
+
+/// Returns the cryptographic hash of a list of transfers.
+pub(crate) fn hash_contents(transfers: &[Transfer]) -> u128 {
+    let records: SmallVec<[TransferRecord; 2]> =
+        transfers.iter().map(|transfer| (*transfer).into()).collect();
+    sha256::truncate(sha256::of(&[records.as_bytes()]))
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::{CommandHeader, GUARDS, HEADER, TxnRange, encode};
+use crate::base::calls::entry::set_length;
 use crate::base::types::{ShardId, TxnId};
 
 const NEEDS_SUCCESS: u16 = 1;
@@ -122,7 +123,7 @@ impl<'a> GuardBlock<'a> {
         let flags = [ShardId(first), ShardId(self.needs_outcome.into())];
         encode::put(out, GUARDS, flags, self.range, &self.not_before.to_le_bytes());
         out.extend_from_slice(self.guards.as_bytes());
-        encode::set_length(&mut out[start..]);
+        set_length(&mut out[start..]);
     }
 }
 

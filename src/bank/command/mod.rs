@@ -52,7 +52,6 @@
 mod encode;
 pub(crate) mod fingerprint;
 mod guards;
-mod intent;
 pub(crate) mod named;
 mod reads;
 mod records;
@@ -75,22 +74,22 @@ use crate::ledger::Stamp;
 
 pub(crate) use crate::bank::command::named::block::ledger_bytes;
 pub use crate::bank::command::named::block::{
-    LedgerBlock, StampRecord, put_ledger, set_findings, set_range_code, set_wall_time,
-};
-pub use crate::bank::command::named::entry::{EntryTransfer, LedgerEntry, put_entry};
-pub(crate) use crate::bank::command::named::entry::{
-    MAX_SINGLE_ENTRY_BYTES, hash_of_payment, put_joined_entry, put_with_user, set_dry_run,
+    LedgerBlock, put_ledger, set_findings, set_range_code, set_wall_time,
 };
 pub use crate::bank::command::named::split::{MAX_COPY_BYTES, Parent, SplitStep, put_copy, put_split};
+pub use crate::base::calls::entry::{EntryTransfer, LedgerEntry, StampRecord, put_entry};
+pub(crate) use crate::base::calls::entry::{
+    MAX_SINGLE_ENTRY_BYTES, hash_of_payment, put_joined_entry, put_with_user, set_dry_run,
+};
+pub use crate::base::calls::intent::{Deadline, Intent, Ttl};
+pub(crate) use crate::base::calls::intent::{LOOKUP_ONLY, ShardTime};
+pub use crate::base::calls::request::EncodedRequest;
 pub use encode::*;
 pub use fingerprint::Fingerprint;
+pub(crate) use fingerprint::hash_contents;
 pub(crate) use guards::require_outcomes;
 pub use guards::{Guard, GuardBlock};
-pub use intent::{Deadline, Intent, Ttl};
-pub(crate) use intent::{LOOKUP_ONLY, ShardTime, hash_contents};
 pub use named::block::{KeyFinding, put_forget, put_raise, put_stamped_outcome, put_wall_time};
-pub use named::request::EncodedRequest;
-pub(crate) use named::request::RequestPacker;
 pub(crate) use reads::put_reads;
 pub use reads::{ReadBlock, ReadTarget};
 pub use records::TransferRecords;

@@ -6,6 +6,7 @@
 //! ```
 
 use super::{NO_PARTICIPANTS, READS, TxnRange, encode};
+use crate::base::calls::entry::set_length;
 use crate::base::types::AccountId;
 
 /// The account of a logged read.
@@ -77,5 +78,5 @@ pub(crate) fn put_reads<'a>(
             }
         }
     }
-    encode::set_length(&mut out[start..]);
+    set_length(&mut out[start..]);
 }

@@ -14,9 +14,9 @@ use super::by_name::ByName;
 use crate::bank::tables::digest::{
     DigestSum, NAMED_ACCOUNT, NAMED_BALANCE, bytes_contribution, contribution_of, halves, stem,
 };
-use crate::bank::tables::prefetch::prefetch_all;
 use crate::bank::tables::{ImpossibleState, StateTable, part_bytes};
 use crate::base::hash::seeded_hash;
+use crate::base::prefetch::prefetch_all;
 use crate::ledger::{Account, Limit, State};
 
 /// The number of rows in a chunk. A snapshot increments one reference count for each chunk, and the

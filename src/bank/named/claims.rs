@@ -10,7 +10,7 @@ use std::hash::{Hash, Hasher};
 use super::NamedLeg;
 use super::locked_keys::LockedKeys;
 use super::votes::{AccountVotes, AllVotes};
-use crate::bank::tables::prefetch::prefetch_all;
+use crate::base::prefetch::prefetch_all;
 
 /// The sums over the locks and reservations of one account.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]

@@ -25,11 +25,11 @@ use serde::{Deserialize, Serialize};
 use super::NamedLeg;
 use super::index_records::{IndexRecord, list_event};
 use crate::bank::command::{EntryTransfer, LedgerEntry};
-use crate::bank::tables::prefetch::prefetch_beyond;
-use crate::bank::tables::varint::{self, VarintWriter, take, take_signed};
 use crate::base::config::{Buckets, Cut};
 use crate::base::hash::{crc32c, sha256};
+use crate::base::prefetch::prefetch_beyond;
 use crate::base::types::ShardId;
+use crate::base::varint::{self, VarintWriter, take, take_signed};
 use crate::ledger::{
     Account, Amount, Direction, Entry, EntryKind, Kind, Limit, Mention, NamedTransfer, Stamp, State,
 };

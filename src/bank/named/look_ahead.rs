@@ -6,8 +6,8 @@ use smallvec::SmallVec;
 use super::keys::hash_keys;
 use super::{Ledger, PreparedBlock};
 use crate::bank::command::{LedgerBlock, LedgerEntry};
-use crate::bank::tables::prefetch::prefetch_all;
 use crate::base::hash::seeded_hash;
+use crate::base::prefetch::prefetch_all;
 use crate::ledger::{bucket_of, is_world};
 
 /// The results of the look-ahead for one entry. Nearly every entry needs them, and no earlier entry

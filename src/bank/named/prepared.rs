@@ -16,8 +16,8 @@ use super::plan::OwnKey;
 use crate::bank::command::{Fingerprint, LedgerEntry};
 use crate::bank::participant::Lock;
 use crate::bank::tables::digest::{NAMED_LOCK, contribution, contribution_of, fold};
-use crate::bank::tables::prefetch::{prefetch_beyond, prefetch_slice};
 use crate::base::hash::crc32c;
+use crate::base::prefetch::{prefetch_beyond, prefetch_slice};
 use crate::base::types::{ShardId, TxnId, Value};
 use crate::ledger::Stamp;
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use super::keys::KeyUseRecord;
 use crate::bank::tables::digest::DigestSum;
-use crate::bank::tables::prefetch::{prefetch, prefetch_beyond};
 use crate::bank::tables::{ImpossibleState, StateTable, part_bytes};
+use crate::base::prefetch::{prefetch, prefetch_beyond};
 
 /// The number of uses in a chunk, and in a part of an image.
 const CHUNK: usize = 512;

@@ -12,9 +12,9 @@ use super::keys::{KeyPurpose, LOST_HOLD, contents_of, ends_reservation, hash_key
 use super::{Anchor, CopyStatus, EventBuffer, JournalEvent, KeyUseRecord, Ledger, NamedReservation};
 use crate::bank::command::{LedgerEntry, Parent};
 use crate::bank::participant::TxnStatus;
-use crate::bank::tables::prefetch::prefetch_all;
 use crate::base::config::Cut;
 use crate::base::config::rules::Feature;
+use crate::base::prefetch::prefetch_all;
 use crate::base::types::Value;
 use crate::ledger::{Account, Kind};
 

@@ -9,7 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
-use crate::bank::tables::prefetch::prefetch;
+use crate::base::prefetch::prefetch;
 
 /// The number of accounts in a chunk of 1 KiB, which is copied at most once for each snapshot.
 /// Larger chunks would slow down the slots after a snapshot, which touch many chunks. Smaller

@@ -17,7 +17,6 @@ pub(super) mod moving;
 pub(super) mod plan;
 pub(super) mod prefetch;
 pub mod reservations;
-pub(crate) mod statement;
 pub(crate) mod transaction;
 pub(super) mod transfers;
 

@@ -15,15 +15,9 @@ use crate::bank::command::Fingerprint;
 use crate::bank::participant::client_ids::FingerprintMap;
 use crate::bank::participant::{KeyAnswer, TxnStatus};
 use crate::bank::tables::digest::{FINGERPRINT, REGISTER, contribution, stem};
+use crate::base::calls::client_id_window;
 use crate::base::config::limits::SESSION_WINDOW;
 use crate::base::types::{Reason, Session, TxnId, Value};
-
-/// Returns how many sequence numbers of a session clients may choose themselves, for a session
-/// window of `window`. These transactions are remembered as long as the session, because only the
-/// client knows which of them it will retry.
-pub fn client_id_window(window: u64) -> u64 {
-    (window / 16).max(4).min(window)
-}
 
 /// A recorded outcome or vote. `Empty` means that no decided block has set the register yet.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -14,8 +14,8 @@ use serde::Serialize;
 
 use super::PART_LENGTH_BYTES;
 use crate::bank::tables::digest::DigestSum;
-use crate::bank::tables::prefetch::{CACHE_LINE, prefetch};
 use crate::bank::tables::{StateTable, part_bytes};
+use crate::base::prefetch::{CACHE_LINE, prefetch};
 
 const MAX_CHUNK_ENTRIES: usize = 1024;
 /// The minimum number of entries by which the capacity of a full chunk grows.

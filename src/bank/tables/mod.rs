@@ -5,11 +5,9 @@
 
 pub(crate) mod digest;
 pub(crate) mod hash_table;
-pub(crate) mod prefetch;
 pub(crate) mod probing;
 pub(crate) mod range_map;
 pub(crate) mod seq_map;
-pub(crate) mod varint;
 
 use std::fmt::Debug;
 

@@ -1,7 +1,7 @@
 //! A hash table with linear probing. Unlike the standard one, it can prefetch the place of an
 //! entry, and a lookup usually reads one cache line.
 
-use super::prefetch::prefetch;
+use crate::base::prefetch::prefetch;
 
 const MIN_CELLS: usize = 8;
 

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::{orphans, performance};
-use crate::bank::numbered::statement::{End, Statement};
+use crate::base::calls::statement::{End, Statement};
 use crate::base::print::layout::{
     Grid, GridCell, NONE, SEPARATOR, Tone, cluster, cluster_title, count, duration, fold, joined, key_text,
     side_by_side, stack,

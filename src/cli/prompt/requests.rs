@@ -1,6 +1,7 @@
 //! Executes the prompt's commands that are requests of the [grammar](crate::ledger::grammar), which
 //! Redis clients also use.
 
+use crate::base::calls::results;
 use crate::base::exit::{CommandError, Exit};
 use crate::base::print;
 use crate::base::print::layout::{Tone, fold, key_text, stack};
@@ -8,7 +9,6 @@ use crate::base::types::Reason;
 use crate::cli::answer;
 use crate::cli::request::{BegunRequest, TypedRequest};
 use crate::coordinator::{Op, Outcome, WriteOutcome};
-use crate::gateway::results;
 use crate::runner::Runner;
 
 /// Executes a request, and describes the result.

@@ -12,12 +12,13 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, unbounded};
 use parking_lot::Mutex;
 
 use super::{GatewayInfo, RelayLoop, RelayReply, ReplySender, Submission, shuffled_servers};
+use crate::base::calls::Op;
 use crate::base::config::{BucketMap, Timeouts};
 use crate::base::types::NodeId;
 use crate::client::config_reload::ReloadedConfig;
-use crate::coordinator::Op;
-use crate::net::connections::Context;
-use crate::net::connections::client_loop::{ClientThread, Poller};
+use crate::client::relay::links::Links;
+use crate::net::client_loop::{ClientThread, Poller};
+use crate::net::context::Context;
 
 /// The relay's thread takes a lent loop back after this time, so that it notices a broken
 /// connection.
@@ -35,7 +36,7 @@ pub struct Relay {
 /// The relay's loop, with everything that a thread needs to run it.
 struct RelayDriver {
     relay: RelayLoop,
-    poller: Poller,
+    poller: Poller<Links>,
     batches: Receiver<Submission>,
 }
 

@@ -24,6 +24,7 @@
 //! does not retry it; its caller does.
 
 mod handle;
+mod links;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -33,21 +34,21 @@ use crossbeam::channel::{Receiver, Sender, TryRecvError};
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
-use crate::bank::command::LedgerEntry;
-use crate::base::codec::{OLDEST_VERSION, Opener, VERSION, WireFeature, kind};
+use crate::base::calls::failure::Failure;
+use crate::base::calls::{LedgerEntry, Op, Outcome, Unserved, WriteOutcome};
+use crate::base::codec::{OLDEST_VERSION, VERSION, WireFeature, kind};
 use crate::base::config::rules::Feature;
 use crate::base::config::{Cut, Timeouts};
+use crate::base::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::base::types::{NodeId, Reason, Time};
 use crate::client::config_reload::ReloadedConfig;
-use crate::coordinator::{Op, Outcome, Unserved, WriteOutcome};
-use crate::gateway::failure::Failure;
+use crate::client::relay::links::{Links, Received, ReceivedItem};
 use crate::ledger::Query;
 use crate::net::call::named::{self, Stamped};
 use crate::net::call::outcome::FrozenOutcome;
 use crate::net::call::{Call, CallAnswer, CallId, CallResult};
-use crate::net::connections::client_loop::Poller;
-use crate::net::connections::tagged::{PREFETCH_DISTANCE, Tagged};
-use crate::net::connections::{ConnectionRole, Conns, Context, Received, ReceivedItem};
+use crate::net::client_loop::Poller;
+use crate::net::context::Context;
 
 pub use handle::Relay;
 
@@ -239,7 +240,7 @@ struct GatewayState {
 }
 
 struct RelayLoop {
-    conns: Conns,
+    conns: Links,
     /// The servers in the order in which they are tried. The first is the gateway, and the second
     /// gets the probes.
     servers: Vec<NodeId>,
@@ -284,7 +285,7 @@ struct RelayLoop {
 }
 
 impl RelayLoop {
-    fn new(conns: Conns, servers: Vec<NodeId>) -> RelayLoop {
+    fn new(conns: Links, servers: Vec<NodeId>) -> RelayLoop {
         RelayLoop {
             gateway_info: GatewayInfo::shared(&conns.context),
             file: None,
@@ -316,7 +317,7 @@ impl RelayLoop {
     /// stop.
     fn turn(
         &mut self,
-        poller: &mut Poller,
+        poller: &mut Poller<Links>,
         batches: &Receiver<Submission>,
         max_wait: Duration,
     ) -> Option<()> {
@@ -360,7 +361,7 @@ impl RelayLoop {
     }
 
     fn on_received(&mut self, now: Time, item: ReceivedItem) {
-        let ConnectionRole::Dialled(server) = item.role else { return };
+        let server = item.server;
         match item.received {
             received if self.servers.get(1) == Some(&server) => {
                 self.on_probe_event(now, item.token, received)
@@ -498,7 +499,7 @@ impl RelayLoop {
     fn on_probe_event(&mut self, now: Time, token: usize, received: Received) {
         let Some((until, op)) = self.probe.as_mut().filter(|(until, _)| now < *until) else { return };
         match received {
-            Received::Established(_) => _ = self.conns.send(token, kind::CALL, &<Call>::Ping),
+            Received::Established => _ = self.conns.send(token, kind::CALL, &<Call>::Ping),
             // Send the copy only after the ping is answered. A suspended server would execute it
             // when it resumes, however late that is.
             Received::CallAnswer(CallAnswer { call: CallId::Ping, result }) => {
@@ -522,9 +523,7 @@ impl RelayLoop {
     }
 
     fn hang_up(&mut self, server: NodeId) {
-        if let Some(token) = self.conns.dialled(server) {
-            self.conns.close(token, "another server is asked", &mut Vec::new());
-        }
+        self.conns.close(server);
     }
 
     fn must_leave(&self, now: Time) -> bool {
@@ -595,7 +594,7 @@ impl RelayLoop {
     /// answered with `Unsupported`.
     fn send(&mut self, now: Time) {
         if !self.is_lent && std::mem::take(&mut self.is_probe_undialled) && self.probe.is_some() {
-            self.conns.dial(now, self.servers[1], Opener::Client);
+            self.conns.dial(now, self.servers[1]);
         }
         if self.is_lane && (!self.gateway.is_ready || self.gateway.leave_by.is_some()) {
             self.return_payments();
@@ -606,9 +605,9 @@ impl RelayLoop {
         if let Some(file) = &self.file
             && std::mem::take(&mut self.are_addresses_stale)
         {
-            self.conns.update_addresses(&file.addresses(&self.conns.context), &mut Vec::new());
+            self.conns.update_addresses(&file.addresses(&self.conns.context));
         }
-        let Some(token) = self.conns.dial(now, self.servers[0], Opener::Client) else { return };
+        let Some(token) = self.conns.dial(now, self.servers[0]) else { return };
         let gateway = &mut self.gateway;
         let is_quiet = now.since(gateway.silent_since) >= self.conns.context.timeouts.election();
         if !gateway.is_pinged && (is_quiet || !gateway.is_ready) {

@@ -5,12 +5,11 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::bank::command::Intent;
+use crate::base::calls::{ControlOutcome, Detail, Intent, ReadOutcome};
 use crate::base::codec;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::client::{Bank, ClusterConfig};
-use crate::coordinator::{ControlOutcome, Detail, ReadOutcome};
 use crate::ledger::{Account, Request, Stamp};
 use crate::net::{Address, FrameReader, encode};
 

@@ -13,6 +13,7 @@
 
 use std::slice;
 
+use crate::base::calls::ShardReach;
 use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time};
@@ -22,7 +23,6 @@ use crate::coordinator::io::Output;
 use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::ShardLink;
-use crate::coordinator::links::servers::ShardReach;
 use crate::coordinator::message::ShardRequest;
 use crate::coordinator::transaction::Transaction;
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use crate::base::calls::outcome::{Outcome, Unserved, WriteOutcome};
 use crate::base::config::Timeouts;
 use crate::base::types::{AccountId, Reason, Session, ShardId, Time, Transfer};
 use crate::coordinator::admission::batch::{Batches, TxnBatch};
@@ -10,7 +11,6 @@ use crate::coordinator::admission::readiness::TxnReadiness;
 use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::numbered::account_discovery::AccountCheck;
-use crate::coordinator::outcome::{Outcome, Unserved, WriteOutcome};
 use crate::coordinator::reads::ReadOp;
 use crate::coordinator::transaction::Transaction;
 

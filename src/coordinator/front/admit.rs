@@ -1,6 +1,7 @@
 //! Leads an operation through the checks of [admission](crate::coordinator::admission).
 
 use crate::bank::client_id_window;
+use crate::base::calls::outcome::{Unserved, WriteOutcome};
 use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
 use crate::coordinator::admission::level_gate;
 use crate::coordinator::admission::queue::{NotAdmitted, Unsent, ValidOp, Wait};
@@ -10,7 +11,6 @@ use crate::coordinator::front::Front;
 use crate::coordinator::io::Output;
 use crate::coordinator::numbered::account_discovery::AccountCheck;
 use crate::coordinator::order::DeferredOp;
-use crate::coordinator::outcome::{Unserved, WriteOutcome};
 use crate::coordinator::payload::TxnGroup;
 use crate::coordinator::reads::{self, RefusalCause};
 use crate::coordinator::transaction::Transaction;

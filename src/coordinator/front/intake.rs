@@ -5,6 +5,8 @@ use smol_str::SmolStr;
 
 use crate::bank::command::EncodedRequest;
 use crate::bank::numbered::transaction::check_form;
+use crate::base::calls::op::Op;
+use crate::base::calls::outcome::{Found, ReadOutcome, Unserved, WriteOutcome};
 use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, Reason, ShardId, Time, Transfer};
 use crate::coordinator::admission::level_gate;
@@ -18,9 +20,7 @@ use crate::coordinator::links::link::ShardLink;
 use crate::coordinator::named::reads::NamedRead;
 use crate::coordinator::named::transaction::NamedTxn;
 use crate::coordinator::numbered::transaction::NumberedTxn;
-use crate::coordinator::op::Op;
 use crate::coordinator::order::DeferredOp;
-use crate::coordinator::outcome::{Found, ReadOutcome, Unserved, WriteOutcome};
 use crate::coordinator::reads::{ReadKind, ReadOp};
 use crate::coordinator::transaction::{Participants, Transaction};
 

@@ -8,11 +8,11 @@ pub(crate) mod servers;
 
 use std::ops::{Deref, DerefMut};
 
+use crate::base::calls::ShardReach;
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Cut, Roster};
 use crate::base::types::{NodeId, Reason, Session, ShardId, Time};
 use crate::coordinator::links::link::{ShardLink, TaskId, TaskKind};
-use crate::coordinator::links::servers::ShardReach;
 use crate::coordinator::reads::ReadKind;
 
 /// One link for each shard, indexed by the shard's index. Added clusters have a link even before

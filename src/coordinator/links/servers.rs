@@ -7,23 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
-
+use crate::base::calls::ShardReach;
 use crate::base::config::Timeouts;
 use crate::base::types::{Ballot, NodeId, Slot, Time};
 use crate::coordinator::message::ServerRefusal;
-
-/// Whether a shard can be reached at present.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub enum ShardReach {
-    /// Not known yet. The coordinator is probing the servers.
-    Searching,
-    /// A majority confirmed this leader when it was last asked.
-    Leader { server: NodeId, ballot: Ballot, decided: Slot },
-    /// The search has failed: every server was silent or reported that it cannot reach a majority,
-    /// a majority is reported as down, or no leader appeared in time.
-    NoQuorum,
-}
 
 /// A search ends as *no quorum* after this multiple of the timeout for unreachable servers, even if
 /// the answers are inconclusive.

@@ -1,11 +1,11 @@
 //! Encodes the transactions of a group on named accounts. They all share one block in the log.
 
 use crate::bank::{TxnStatus, VoteNote, command};
+use crate::base::calls::outcome::WriteOutcome;
 use crate::base::config::rules::Feature;
 use crate::base::types::ShardId;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::named::transaction::NamedTxn;
-use crate::coordinator::outcome::WriteOutcome;
 use crate::coordinator::transaction::{
     BlockAddress, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
 };

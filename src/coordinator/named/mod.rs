@@ -13,4 +13,4 @@ mod queries;
 pub(crate) mod reads;
 pub(crate) mod transaction;
 
-pub(crate) use transaction::{owner_home, spans_shards};
+pub(crate) use transaction::spans_shards;

@@ -51,11 +51,6 @@ fn homes<'a>(placement: &'a Placement, transfer: &'a NamedTransfer) -> impl Iter
     [&transfer.from, &transfer.to].into_iter().filter_map(|account| account.home(placement))
 }
 
-/// Returns the shard of the account that owns a valid request.
-pub(crate) fn owner_home(map: &BucketMap, request: &EncodedRequest) -> ShardId {
-    map.home(|| bucket_of(request.entry().account))
-}
-
 /// Returns the buckets of the accounts whose shards take part in a request. That of the owner comes
 /// first.
 #[inline(always)]

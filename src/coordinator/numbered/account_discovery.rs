@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::calls::outcome::{Outcome, WriteOutcome};
 use crate::base::config::{AccountMap, Limits, Timeouts};
 use crate::base::types::{AccountId, Reason, ShardId, Time};
 use crate::coordinator::admission::level_gate;
@@ -20,7 +21,6 @@ use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::TaskKind;
 use crate::coordinator::numbered::clock::ClockAges;
-use crate::coordinator::outcome::{Outcome, WriteOutcome};
 use crate::coordinator::reads::{PendingReads, ReadKind};
 use crate::coordinator::transaction::Transaction;
 

@@ -2,10 +2,10 @@
 
 use crate::bank::KeyAnswer;
 use crate::bank::command::{self, Fingerprint, LOOKUP_ONLY};
+use crate::base::calls::outcome::WriteOutcome;
 use crate::base::config::rules::Feature;
 use crate::base::types::Transfer;
 use crate::coordinator::numbered::transaction::NumberedTxn;
-use crate::coordinator::outcome::WriteOutcome;
 use crate::coordinator::transaction::{
     BlockAddress, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
 };

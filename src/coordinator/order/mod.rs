@@ -20,12 +20,12 @@ mod send_ahead;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::bank::TxnStatus;
+use crate::base::calls::op::Op;
+use crate::base::calls::outcome::{Unserved, WriteOutcome};
 use crate::base::hash::DenseMap;
 use crate::base::types::Reason;
 use crate::coordinator::io::{CoordinatorEvent, OpAnswer, Output, PipelineId};
 use crate::coordinator::links::ShardLinks;
-use crate::coordinator::op::Op;
-use crate::coordinator::outcome::{Unserved, WriteOutcome};
 use crate::coordinator::payload::{Machine, TxnGroup};
 use crate::coordinator::transaction::Transaction;
 use crate::two_phase::GroupId;

@@ -9,12 +9,12 @@ use std::ops::Index;
 
 use super::predecessors::{LastUses, Numbers};
 use super::{Agenda, PipelinePosition};
+use crate::base::calls::op::Op;
+use crate::base::calls::outcome::{Outcome, WriteOutcome};
 use crate::base::config::BucketMap;
 use crate::coordinator::admission::readiness::TxnReadiness;
 use crate::coordinator::io::{PipelineId, PipelineMode};
 use crate::coordinator::kinds::AnyTxn;
-use crate::coordinator::op::Op;
-use crate::coordinator::outcome::{Outcome, WriteOutcome};
 
 /// The initial and maximum [budget](Pipeline::budget) of a pipeline.
 const MAX_BUDGET: u32 = 8192;

@@ -9,8 +9,8 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
+use crate::base::calls::op::{Op, for_each_account, reads_everything};
 use crate::base::hash::DenseMap;
-use crate::coordinator::op::{Op, for_each_account, reads_everything};
 
 /// The numbers of operations in their pipeline, which begin at 1.
 pub(super) type Numbers = SmallVec<[u64; 2]>;

@@ -8,10 +8,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::base::calls::outcome::WriteOutcome;
 use crate::base::types::{Reason, Time};
 use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::message::ShardRequest;
-use crate::coordinator::outcome::WriteOutcome;
 
 /// The maximum number of keys that are read at once.
 const MAX_READS: usize = 64;

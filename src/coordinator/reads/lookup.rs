@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use crate::bank::{Fingerprint, TxnStatus};
+use crate::base::calls::outcome::{Found, Unserved};
 use crate::base::types::{ShardId, Time, TxnId};
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::TaskKind;
-use crate::coordinator::outcome::{Found, Unserved};
 use crate::coordinator::reads::ReadKind;
 
 /// A lookup in progress, with the answers that have arrived.

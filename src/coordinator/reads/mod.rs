@@ -9,6 +9,7 @@ pub(crate) mod waiters;
 
 use std::collections::BTreeMap;
 
+use crate::base::calls::outcome::{Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
@@ -21,7 +22,6 @@ use crate::coordinator::links::link::{ShardLink, TaskKind};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::named::accounts::AccountChange;
 use crate::coordinator::named::reads::{NamedRead, NamedReads, key_use};
-use crate::coordinator::outcome::{Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::coordinator::payload::TxnGroup;
 use crate::coordinator::reads::key_checks::{KeyChecks, Refused};
 use crate::coordinator::reads::lookup::{LookupAnswer, Lookups};

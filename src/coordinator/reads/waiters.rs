@@ -1,12 +1,12 @@
 //! Operations that wait until all shards are in some state: [`Op::Confirm`](super::Op::Confirm) and
 //! [`Op::AwaitIdle`](super::Op::AwaitIdle).
 
+use crate::base::calls::ShardReach;
+use crate::base::calls::outcome::ControlOutcome;
 use crate::base::types::Time;
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::ShardLink;
-use crate::coordinator::links::servers::ShardReach;
-use crate::coordinator::outcome::ControlOutcome;
 
 /// The tags of the unanswered operations.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]

@@ -9,14 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::{BlockResult, TxnStatus};
+use crate::base::calls::ShardReach;
+use crate::base::calls::outcome::{ControlOutcome, Unserved, WriteOutcome};
 use crate::base::config::Timeouts;
 use crate::base::types::{Reason, Session, ShardId, Time};
 use crate::coordinator::admission::queue::{AdmissionQueue, Unsent, Wait};
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::{ShardLink, TaskKind};
-use crate::coordinator::links::servers::ShardReach;
-use crate::coordinator::outcome::{ControlOutcome, Unserved, WriteOutcome};
 
 /// How many times per idle timeout the issuer of a session is told that the session is in use. A
 /// session that was idle for an eighth of the timeout may be expired to free capacity for others,

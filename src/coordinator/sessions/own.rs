@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use crate::bank::command::TxnRange;
+use crate::base::calls::ShardReach;
 use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, Session, ShardId, Time, TxnId};
@@ -16,7 +17,6 @@ use crate::coordinator::driver::Driver;
 use crate::coordinator::io::{CoordinatorEvent, Output};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::{ShardLink, TaskKind};
-use crate::coordinator::links::servers::ShardReach;
 
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct OwnSession {

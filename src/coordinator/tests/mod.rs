@@ -27,8 +27,8 @@ use std::time::Duration;
 use super::message::{ServerRefusal, ShardRequest, ShardResponse};
 use super::*;
 use crate::bank::command::{self, Command, TxnRange};
-use crate::bank::numbered::statement::Statement;
 use crate::bank::{Bank, BlockResult, TxnStatus};
+use crate::base::calls::statement::Statement;
 use crate::base::config::limits::RECOVERIES;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use crate::base::calls::failure::{Code, Failure};
 use crate::base::types::text::json_line;
 use crate::gateway::api::decoder::HttpMessage;
 use crate::gateway::api::events::EventStream;
@@ -16,7 +17,6 @@ use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::{Encoder, Status};
 use crate::gateway::api::routes::{self, RequestPlan};
 use crate::gateway::api::{OPENAPI_DESCRIPTION, posting};
-use crate::gateway::failure::{Code, Failure};
 use crate::ledger::read::Read;
 use crate::ledger::{
     Account, AccountInfo, Entry, EntryKind, Page, Query, Reading, Request, Stamp, Subject, json, reversal,

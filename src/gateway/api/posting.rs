@@ -5,8 +5,8 @@
 //! form with the stamp of the first one, whose entry has the [hash](crate::ledger::PostKey) of its
 //! key.
 
+use crate::base::calls::failure::Code;
 use crate::gateway::api::problem::Problem;
-use crate::gateway::failure::Code;
 use crate::ledger::read::Read;
 use crate::ledger::{Entry, Query, Request, Selection, Stamp};
 

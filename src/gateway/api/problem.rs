@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use serde_json::{Value, json};
 
+use crate::base::calls::failure::{Code, Failure};
 use crate::gateway::api::response::Status;
-use crate::gateway::failure::{Code, Failure};
 use crate::ledger::Invalid;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

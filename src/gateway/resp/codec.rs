@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use crate::gateway::failure::{Code, Failure};
+use crate::base::calls::failure::{Code, Failure};
 use crate::ledger::grammar::word::{is_word, number};
 
 /// The maximum number of arguments of a request, including its name, except where [`MAX_LIST_ARGS`]

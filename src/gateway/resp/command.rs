@@ -6,8 +6,8 @@
 
 use std::fmt;
 
+use crate::base::calls::failure::{Code, Failure};
 use crate::base::types::TxnId;
-use crate::gateway::failure::{Code, Failure};
 use crate::gateway::resp::catalog::{self, CommandQuery};
 use crate::gateway::resp::codec::{MAX_WORD_BYTES, Protocol};
 use crate::ledger::grammar::numbered::{self, Numbered, SyntaxError};

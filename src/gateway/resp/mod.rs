@@ -30,7 +30,7 @@ pub(crate) mod reading;
 pub mod reply_reader;
 pub(crate) mod transaction;
 
-use crate::gateway::failure::Failure;
+use crate::base::calls::failure::Failure;
 pub(crate) use codec::ProtocolError;
 pub use codec::{Protocol, Reply, decode};
 pub use command::{ClientSubcommand, Command, parse};

@@ -100,8 +100,8 @@ impl EncodedEntries {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::calls::failure::Failure;
     use crate::base::types::ShardId;
-    use crate::gateway::failure::Failure;
     use crate::ledger::Unread;
     use crate::ledger::{Amount, EntryKind, Limit, NamedTransfer, Stamp, State, Totals};
 

@@ -8,8 +8,8 @@
 //! `EXECABORT`. This includes `BALANCE`, which would have to be read at the exact time at which the
 //! transfers take effect.
 
+use crate::base::calls::failure::{Code, Failure};
 use crate::base::types::{KeyText, Transfer, TxnId};
-use crate::gateway::failure::{Code, Failure};
 use crate::gateway::resp::codec::Reply;
 use crate::gateway::resp::command::Command;
 use crate::ledger::grammar;

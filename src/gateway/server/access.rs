@@ -3,9 +3,9 @@
 //! While a password is being checked, the later requests of its connection wait, because libraries
 //! send them together with the login.
 
+use crate::base::calls::failure::{Code, Failure};
 use crate::base::types::Time;
 use crate::coordinator::Op;
-use crate::gateway::failure::{Code, Failure};
 use crate::gateway::passwords::PasswordResult;
 use crate::gateway::resp::codec::MAX_WORD_BYTES;
 use crate::gateway::resp::command::Credentials;

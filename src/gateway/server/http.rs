@@ -3,6 +3,8 @@
 
 use std::net::IpAddr;
 
+use crate::base::calls::failure::{Code, Failure};
+use crate::base::calls::results::{ReadResult, Success, WriteResult};
 use crate::base::types::Time;
 use crate::coordinator::Op;
 use crate::gateway::api::decoder::HttpMessage;
@@ -10,9 +12,7 @@ use crate::gateway::api::exchange::{Exchange, ExchangeStep};
 use crate::gateway::api::head::{Authorization, RequestHead};
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::{self, guards};
-use crate::gateway::failure::{Code, Failure};
 use crate::gateway::resp::command::Credentials;
-use crate::gateway::results::{ReadResult, Success, WriteResult};
 use crate::gateway::server::Sockets;
 use crate::gateway::server::client::ClientState;
 use crate::gateway::server::{Gateway, ReplyShape, RequestId};

@@ -12,27 +12,27 @@ use std::sync::Arc;
 use mio::Waker;
 
 use crate::bank::command::Intent;
+use crate::base::calls::failure::ErrorCounts;
+use crate::base::calls::failure::{Code, Failure};
+use crate::base::calls::results::{self};
 use crate::base::clock::uptime;
 use crate::base::config::Settings;
 use crate::base::hash::DenseMap;
 use crate::base::metrics::Served;
+use crate::base::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::base::types::{AccountId, Reason, Time};
 use crate::coordinator::{
     Coordinator, Detail, Input, Op, OpAnswer, Outcome, Output, PipelineId, PipelineMode, WriteOutcome,
 };
-use crate::gateway::failure::ErrorCounts;
-use crate::gateway::failure::{Code, Failure};
 use crate::gateway::passwords::Passwords;
 use crate::gateway::resp::transaction::MultiStep;
 use crate::gateway::resp::{self, Command, Reply};
-use crate::gateway::results::{self};
 use crate::ledger::grammar;
 use crate::ledger::grammar::numbered::Numbered;
 use crate::net::admin::failures::Failures;
 use crate::net::connections::Context;
 use crate::net::connections::coordinator_io::{self, CoordinatorLinks};
 use crate::net::connections::login::Visitor;
-use crate::net::connections::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::net::security::Security;
 use crate::shard::Shard;
 
@@ -598,6 +598,9 @@ impl Gateway {
         self.send_replies(now, conns);
         conns.set_pipeline(self.budget.allowance(self.pending.len()));
         self.has_input = false;
+        // A client that finished in `reply_early` has stayed until now, because its connection was
+        // read once more. Its further requests would have seemed to come from a new client.
+        self.finished.retain(|token| self.clients.remove(token).is_some());
         std::mem::take(&mut self.finished)
     }
 
@@ -692,7 +695,6 @@ impl Gateway {
                 self.due_reads.push(token);
             }
             if client.is_finished() {
-                self.clients.remove(&token);
                 self.finished.push(token);
             }
         }

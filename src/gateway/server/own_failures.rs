@@ -1,6 +1,6 @@
 //! The failures that a gateway detects itself, without an outcome from a shard.
 
-use crate::gateway::failure::{Code, Failure};
+use crate::base::calls::failure::{Code, Failure};
 use crate::gateway::passwords::UNCHECKED_MESSAGE;
 
 /// The client has to log in first. Libraries look for the code.

@@ -14,13 +14,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::calls::failure::{Code, Failure};
+use crate::base::calls::results::{self, ReadResult};
 use crate::base::types::Time;
 use crate::coordinator::{Coordinator, Op, Outcome, PipelinePosition};
 use crate::gateway::api::exchange::ExchangeStep;
-use crate::gateway::failure::{Code, Failure};
 use crate::gateway::resp::Reply;
 use crate::gateway::resp::reading::{self, EncodedEntries};
-use crate::gateway::results::{self, ReadResult};
 use crate::gateway::server::Budget;
 use crate::gateway::server::Sockets;
 use crate::gateway::server::client::ClientState;

@@ -1,12 +1,12 @@
 //! Encodes results as RESP replies.
 
-use crate::bank::numbered::statement::{End, Movement, Statement};
+use crate::base::calls::failure::{Code, Failure};
+use crate::base::calls::results::{ReadResult, Success, WriteResult};
+use crate::base::calls::statement::{End, Movement, Statement};
 use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, Reason};
 use crate::coordinator::Op;
-use crate::gateway::failure::{Code, Failure};
 use crate::gateway::resp::Reply;
-use crate::gateway::results::{ReadResult, Success, WriteResult};
 use crate::gateway::server::{ReplyShape, own_failures};
 use crate::shard::Shard;
 

@@ -6,9 +6,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::calls::results;
 use crate::base::types::Reason;
 use crate::coordinator::{Op, Outcome, WriteOutcome};
-use crate::gateway::results;
 
 /// The reasons for which a transaction aborts, besides those of [`Reason`].
 const OTHER_REASONS: [&str; 11] = [

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::calls::failure::ErrorCounts;
 use crate::base::codec::{VERSION, WireFeature};
 use crate::base::metrics::{Latencies, ServerMetrics};
 use crate::base::types::{Ballot, NodeId, Slot, named_enum};
-use crate::gateway::failure::ErrorCounts;
 use crate::net::admin::findings::Finding;
 use crate::net::admin::growth::GrowthStatus;
 use crate::shard::Shard;

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::bank::command::{EncodedRequest, LedgerEntry, RequestPacker, StampRecord};
+use crate::base::calls::{EncodedRequest, LedgerEntry, RequestPacker, StampRecord};
 use crate::base::config::limits::VALUE_BYTES;
 use crate::base::types::Value;
 use crate::ledger::Stamp;
@@ -111,7 +111,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::bank::command::{put_entry, put_with_user};
+    use crate::base::calls::entry::{put_entry, put_with_user};
     use crate::ledger::{Account, Amount, Date, Direction, Limit, Request};
 
     fn requests() -> Vec<Request> {

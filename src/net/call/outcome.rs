@@ -3,11 +3,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::numbered::statement::Statement;
-use crate::base::types::{Reason, Session};
-use crate::coordinator::{
+use crate::base::calls::statement::Statement;
+use crate::base::calls::{
     ControlOutcome, Found, Op, Outcome, ReadOutcome, ShardReach, Unserved, WriteOutcome,
 };
+use crate::base::types::{Reason, Session};
 use crate::ledger::{AccountInfo, Decline, Reading, Stamp, Unread};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

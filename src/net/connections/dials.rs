@@ -1,21 +1,16 @@
 //! The outgoing connections: this end *dials* them, and dials again when they fail.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::base::codec::{Opener, kind};
 use crate::base::config::limits;
 use crate::base::types::{NodeId, Time};
+use crate::net::BufferLimits;
 use crate::net::connections::reach::Reachability;
 use crate::net::connections::read::{SERVER_TAG, UNREACHABLE_TAG};
 use crate::net::connections::{Audience, Conn, ConnectionRole, Conns, Endpoints, GREETING, ReceivedItem};
-use crate::net::{BufferLimits, Connection};
-
-/// The backoff before a failed connection is retried. It doubles with each failure up to
-/// `MAX_REDIAL_BACKOFF`, and starts over once a connection has lasted.
-pub(super) const REDIAL_BACKOFF: Duration = Duration::from_millis(10);
-const MAX_REDIAL_BACKOFF: Duration = Duration::from_millis(80);
+use crate::net::redial::Redial;
 
 /// A peer is dialled again if it stays silent for `SILENT_ELECTIONS` election timeouts while at
 /// least `SILENT_MESSAGES` messages are sent to it. A peer with little traffic may have nothing to
@@ -27,34 +22,18 @@ const SILENT_MESSAGES: u32 = 8;
 #[derive(Default)]
 pub(super) struct Dial {
     pub(super) token: Option<usize>,
-    pub(super) retry_at: Time,
-    /// The number of dials since a connection lasted. Each counts as a failure until then. It is
-    /// capped, because it only sets the backoff.
-    pub(super) failures: u32,
-    /// The number of attempts since a connection lasted. It selects one of the addresses of a host
-    /// name.
-    pub(super) attempts: usize,
+    pub(super) redial: Redial,
     /// The messages sent since anything last arrived from this peer: the time of the first one, and
     /// their number.
     pub(super) sent_without_reply: Option<(Time, u32)>,
     /// The id of the server's last process that has requested a witness's report.
     pub(super) process: Option<u64>,
-    /// Whether the next connection is unencrypted, unless TLS is required.
-    pub(super) is_plain: bool,
     /// The purpose of the connection, while the server's name is being resolved.
     pub(super) pending_opener: Option<Opener>,
     pub(super) reach: Reachability,
 }
 
 impl Dial {
-    /// Returns the address to try. The addresses are tried in rotation, beginning with the first,
-    /// because resolvers sort them by preference.
-    pub(super) fn next_of(&mut self, found: &[SocketAddr]) -> SocketAddr {
-        let address = found[self.attempts % found.len()];
-        self.attempts = self.attempts.wrapping_add(1);
-        address
-    }
-
     /// Records that a message was sent to this peer.
     pub(super) fn record_sent(&mut self, now: Time) {
         let (_, count) = self.sent_without_reply.get_or_insert((now, 0));
@@ -66,17 +45,6 @@ impl Dial {
     fn is_silent(&self, now: Time, messages: u32, time: Duration) -> bool {
         self.sent_without_reply.is_some_and(|(since, sent)| sent >= messages && now.since(since) > time)
     }
-
-    /// Records that the connection is closed. `was_established` says whether it was ever
-    /// established.
-    pub(super) fn record_closed(&mut self, now: Time, was_established: bool) {
-        self.token = None;
-        // The connection lasted longer than any backoff.
-        if was_established && now.since(self.retry_at) > MAX_REDIAL_BACKOFF {
-            self.failures = 0;
-            self.attempts = 0;
-        }
-    }
 }
 
 impl Conns {
@@ -85,7 +53,7 @@ impl Conns {
     /// is being resolved, and if dialling fails at once.
     pub(crate) fn dial(&mut self, now: Time, server: NodeId, opener: Opener) -> Option<usize> {
         let dial = self.dials.entry(server).or_default();
-        if dial.token.is_some() || dial.retry_at > now {
+        if dial.token.is_some() || dial.redial.retry_at > now {
             return dial.token;
         }
         let address = self.context.address(server, &opener)?;
@@ -95,8 +63,6 @@ impl Conns {
             return None;
         };
         dial.pending_opener = None;
-        dial.retry_at = now + (REDIAL_BACKOFF * (1 << dial.failures)).min(MAX_REDIAL_BACKOFF);
-        dial.failures = (dial.failures + 1).min(8);
         let limits = match opener {
             Opener::Peer { .. } => {
                 BufferLimits { frame_bytes: GREETING.frame_bytes, send_bytes: limits::PEER_BUFFER_BYTES }
@@ -106,11 +72,7 @@ impl Conns {
                 send_bytes: limits::CLIENT_BUFFER_BYTES,
             },
         };
-        let security = address.security().filter(|security| security.is_required() || !dial.is_plain);
-        let connected = found.map(|found| dial.next_of(&found)).and_then(|found| match security {
-            Some(security) => Ok((Connection::connect_encrypted(found, limits, security, server)?, found)),
-            None => Ok((Connection::connect(found, limits)?, found)),
-        });
+        let connected = dial.redial.connect(now, server, address, found, limits);
         let failed = |e: &std::io::Error| {
             log::debug!("cannot dial {server} at {address}: {e}");
             dial.reach.record_end(now, false, &e.to_string());
@@ -149,7 +111,7 @@ impl Conns {
             let Some(dial) = self.dials.get(peer) else { continue };
             let Some(token) = dial.token else { continue };
             let Some(conn) = self.conns.get(&token) else { continue };
-            let why = if !conn.established && now.since(dial.retry_at) > election {
+            let why = if !conn.established && now.since(dial.redial.retry_at) > election {
                 "the other end does not answer"
             } else if dial.is_silent(now, 1, election)
                 && conn.connection.unacknowledged_for().is_some_and(|time| time > election)
@@ -180,7 +142,7 @@ impl Conns {
         }
         let Some(token) = dial.token else { return };
         let Some(conn) = self.conns.get(&token) else { return };
-        if !conn.established && now > dial.retry_at || conn.connection.unacknowledged_for().is_some() {
+        if !conn.established && now > dial.redial.retry_at || conn.connection.unacknowledged_for().is_some() {
             self.abandon(token, "the other end has started again", received);
         }
     }
@@ -195,8 +157,8 @@ impl Conns {
     /// Ends the backoff for `server`, because it is reported to be up.
     pub(crate) fn end_redial_backoff(&mut self, now: Time, server: NodeId) {
         if let Some(dial) = self.dials.get_mut(&server) {
-            dial.retry_at = dial.retry_at.min(now);
-            dial.failures = 0;
+            dial.redial.retry_at = dial.redial.retry_at.min(now);
+            dial.redial.failures = 0;
         }
     }
 
@@ -248,6 +210,6 @@ impl Conns {
     /// Other servers are dialled on demand.
     pub(crate) fn redial_due(&self, servers: &[NodeId]) -> Option<Time> {
         let dials = servers.iter().filter_map(|s| self.dials.get(s));
-        dials.filter(|d| d.token.is_none() && d.pending_opener.is_none()).map(|d| d.retry_at).min()
+        dials.filter(|d| d.token.is_none() && d.pending_opener.is_none()).map(|d| d.redial.retry_at).min()
     }
 }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use crate::base::calls::failure::Code;
 use crate::base::types::Time;
 use crate::gateway::api;
 use crate::gateway::api::decoder::{Decoded, Decoder};
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::{CONTINUE, Status};
-use crate::gateway::failure::Code;
 use crate::net::connections::login::LoginError;
 use crate::net::connections::read::DecodeStop;
 use crate::net::connections::{Conn, Received, ReceivedItem};

@@ -12,12 +12,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::base::calls::failure::Code;
 use crate::base::config::limits::CLIENT_FRAME_BYTES;
 use crate::base::types::Time;
 use crate::gateway::api::decoder::MAX_BODY_BYTES;
 use crate::gateway::api::head::MAX_HEAD_BYTES;
 use crate::gateway::api::problem::Problem;
-use crate::gateway::failure::Code;
 use crate::gateway::resp::ProtocolError;
 use crate::gateway::resp::codec::MAX_REQUEST_BYTES;
 use crate::net::connections::{Conn, ConnectionRole, Conns, Received, ReceivedItem, http, refusals};

@@ -6,7 +6,6 @@
 //! lost messages: a queued frame may be lost with its connection, and messages to a peer are
 //! dropped while its send buffer is full.
 
-pub(crate) mod client_loop;
 mod connection_limit;
 pub(crate) mod coordinator_io;
 mod dials;
@@ -19,7 +18,6 @@ pub(crate) mod reach;
 mod read;
 mod received;
 pub(crate) mod refusals;
-pub(crate) mod tagged;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -36,11 +34,13 @@ use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Timeouts, limits};
 use crate::base::hash::DenseMap;
 use crate::base::types::{NodeId, Time};
+use crate::net::client_loop::ClientConnections;
 use crate::net::connections::connection_limit::{ConnectionLimit, Place};
 use crate::net::connections::input_budget::{Allowance, InputBudget, ReadSummary};
 use crate::net::connections::login::Login;
 use crate::net::connections::output_budget::{Blocked, ReleaseSchedule};
 use crate::net::memory::{Charge, OutputMemory};
+use crate::net::redial::delivery_timeout;
 use crate::net::security::Security;
 use crate::net::{BufferLimits, Connection, Resolver};
 
@@ -48,9 +48,6 @@ pub use super::context::{Context, Endpoints};
 pub use received::ConnectionRole;
 pub(crate) use received::{Received, ReceivedItem};
 
-/// The lower bound of the delivery timeout. A connection is closed when its data stays
-/// unacknowledged for four times the timeout for unreachable servers, but no sooner than this.
-const MIN_DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delivery timeout for clients. It is longer because a client that reads nothing for a while,
 /// and so acknowledges nothing, may be healthy.
 const CLIENT_DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -321,7 +318,7 @@ impl Conns {
     ) -> Option<usize> {
         let token = self.next_token;
         self.next_token += 1;
-        let timeout = (4 * self.context.timeouts.unreachable()).max(MIN_DELIVERY_TIMEOUT);
+        let timeout = delivery_timeout(&self.context.timeouts);
         connection.set_delivery_timeout(timeout);
         if let Err(e) = connection.register(&self.registry, Token(token)) {
             log::warn!("a connection could not be watched: {e}");
@@ -679,10 +676,9 @@ impl Conns {
         match conn.role {
             ConnectionRole::Dialled(server) => {
                 let dial = self.dials.entry(server).or_default();
-                dial.record_closed(self.now, conn.established);
+                dial.token = None;
+                dial.redial.record_closed(self.now, &conn.connection, conn.established);
                 dial.reach.record_end(self.now, conn.established, why);
-                // An interrupted TLS handshake suggests a server that does not use TLS yet.
-                dial.is_plain = conn.established && conn.connection.is_handshaking();
                 log::debug!("connection to {server} closed: {why}");
             }
             _ => log::debug!("the connection with {} is closed: {why}", conn.name()),
@@ -717,6 +713,31 @@ impl Conns {
                 self.dials.insert(server, dials::Dial { reach, ..dials::Dial::default() });
             }
         }
+    }
+}
+
+impl ClientConnections for Conns {
+    type Item = ReceivedItem;
+
+    fn open(context: Context, registry: Registry, waker: Arc<Waker>, first_token: usize) -> Conns {
+        Conns::new(context, registry, waker, first_token)
+    }
+
+    fn has_more(&self) -> bool {
+        Conns::has_more(self)
+    }
+
+    fn handle_event(&mut self, event: &Event) {
+        Conns::handle_event(self, event);
+    }
+
+    fn begin_turn(&mut self, now: Time, received: &mut Vec<ReceivedItem>) {
+        self.dial_resolved(now);
+        self.receive(now, received);
+    }
+
+    fn end_turn(&mut self, received: &mut Vec<ReceivedItem>) {
+        self.flush(received);
     }
 }
 

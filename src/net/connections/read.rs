@@ -278,12 +278,8 @@ fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
         (ConnectionRole::Client | ConnectionRole::Caller, kind::NAMED_CALLS) => {
             Received::NamedCalls(named::decode_calls(payload).ok_or(ReadError::Malformed(kind))?)
         }
-        (ConnectionRole::Dialled(_), kind::STAMPS) => {
-            Received::Stamps(named::decode_stamps(payload).ok_or(ReadError::Malformed(kind))?)
-        }
         (ConnectionRole::Admin, kind::ADMIN) => Received::Admin(codec::decode(payload)?),
         (ConnectionRole::Dialled(_), kind::RESPONSE) => Received::Response(codec::decode(payload)?),
-        (ConnectionRole::Dialled(_), kind::CALL_ANSWER) => Received::CallAnswer(codec::decode(payload)?),
         (ConnectionRole::Dialled(_), kind::REJECT) => Received::Reject(codec::decode_rejection(payload)?),
         _ => return Err(ReadError::Misplaced(kind)),
     }))

@@ -7,8 +7,8 @@ use crate::gateway::{api, resp};
 use crate::net::admin::command::AdminCommand;
 use crate::net::admin::failures::Failures;
 use crate::net::admin::users::{UsersNote, UsersRequest};
-use crate::net::call::named::{NamedCall, Stamped};
-use crate::net::call::{Call, CallAnswer};
+use crate::net::call::Call;
+use crate::net::call::named::NamedCall;
 use crate::net::connections::{TURN_CATALOGS, TURN_COMMANDS, TURN_REQUESTS};
 use crate::shard::PeerMessage;
 use crate::shard::witness::Testimony;
@@ -66,9 +66,7 @@ pub(crate) enum Received {
     Request(ShardRequest),
     Response(ShardResponse),
     Call(Call),
-    CallAnswer(CallAnswer),
     NamedCalls(Vec<NamedCall>),
-    Stamps(Vec<Stamped>),
     Admin(AdminCommand),
     Reject(String),
     Resp(resp::RespRequest),

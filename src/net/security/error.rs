@@ -26,6 +26,7 @@ pub enum SecurityError {
     NoAuthorityKey(Box<SecurityError>),
     #[error("{0:?} is no host name or IP address; give one without a port")]
     Host(String),
+    #[cfg(feature = "server")]
     #[error("cannot issue a certificate: {0}")]
     Issue(#[from] rcgen::Error),
     #[error(transparent)]

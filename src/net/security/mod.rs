@@ -19,6 +19,7 @@
 //! certificates together with the users. A removed user has no rights, whatever certificate it
 //! presents, and a new user of the same name has another [generation](users::User::generation).
 
+#[cfg(feature = "server")]
 pub mod authority;
 pub mod certificate;
 mod credentials;
@@ -28,6 +29,7 @@ mod history;
 pub mod names;
 pub(crate) mod proxies;
 pub(crate) mod reloaded;
+#[cfg(feature = "server")]
 pub(crate) mod rights;
 pub(crate) mod session;
 pub mod users;

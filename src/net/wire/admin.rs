@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::encode_as;
 use crate::bank::Money;
 use crate::bank::command::SplitStep;
+use crate::base::codec::encode_as;
 use crate::base::codec::{OLDEST_VERSION, VERSION, WireFeature};
 use crate::base::types::{AccountId, NodeId, Slot, TxnId};
 use crate::journal::{AuditAnswer, AuditRequest, RecentEvents};

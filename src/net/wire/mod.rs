@@ -56,30 +56,9 @@
 //!    TLS, and a certificate that names the sender.
 
 mod admin;
-mod calls;
-mod labels;
 mod peers;
 mod requests;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use admin::report_for;
-
-/// Implements `Serialize` and `Deserialize` for a working type, given the conversions to and from
-/// its frozen layout.
-macro_rules! encode_as {
-    ($working:ty => $frozen:ident) => {
-        impl serde::Serialize for $working {
-            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serde::Serialize::serialize(&$frozen::from(self), serializer)
-            }
-        }
-
-        impl<'de> serde::Deserialize<'de> for $working {
-            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                <$frozen as serde::Deserialize>::deserialize(deserializer).map(Self::from)
-            }
-        }
-    };
-}
-use encode_as;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use super::encode_as;
+use crate::base::codec::encode_as;
 use crate::base::types::{Ballot, Slot, SnapshotInfo, Value};
 use crate::paxos::Message;
 use crate::paxos::message::{

@@ -5,9 +5,9 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use super::encode_as;
-use crate::bank::numbered::statement::Statement;
 use crate::bank::{BlockResult, Fingerprint};
+use crate::base::calls::statement::Statement;
+use crate::base::codec::encode_as;
 use crate::base::config::Cut;
 use crate::base::types::{AccountId, Ballot, Reason, ShardId, Slot, TxnId, Value};
 use crate::coordinator::message::{

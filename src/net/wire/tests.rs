@@ -7,7 +7,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::admin::{FrozenCommand, FrozenReport};
-use super::calls::FrozenCall;
 use super::peers::FrozenPeer;
 use super::report_for;
 use super::requests::{FrozenRequest, FrozenResponse};
@@ -19,6 +18,7 @@ use crate::net::admin::activity::{Activity, Sample, Tally};
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::status::{LedgerStatus, Status};
 use crate::net::admin::users::{UsersAnswer, UsersRequest};
+use crate::net::call::layout::FrozenCall;
 use crate::net::call::outcome::FrozenOutcome;
 use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::shard::PeerMessage;

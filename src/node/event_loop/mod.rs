@@ -598,7 +598,7 @@ impl<D: SharedDisk> Node<D> {
             Received::Call(_) | Received::NamedCalls(_) if self.is_disconnected => return,
             Received::Call(call) => self.gateway.call(now, &mut self.conns, token, call),
             Received::NamedCalls(calls) => self.gateway.call_named(now, &mut self.conns, token, calls),
-            Received::CallAnswer(_) | Received::Stamps(_) | Received::Failures(_) => return,
+            Received::Failures(_) => return,
         }
         self.publisher.turn().messages_in += 1;
     }

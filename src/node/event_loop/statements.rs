@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::Receiver;
 use mio::Waker;
 
-use crate::bank::numbered::statement::{End, Statement};
+use crate::base::calls::statement::{End, Statement};
 use crate::base::types::{AccountId, ClientId, MAX_HISTORY, NodeId, Slot};
 use crate::base::worker::{ResultSender, Worker};
 use crate::coordinator::message::{ShardRequest, ShardResponse};

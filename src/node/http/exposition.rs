@@ -493,7 +493,7 @@ mod tests {
         words.filter(is_metric).collect()
     }
 
-    #[test]
+    #[cfg_attr(linux_calls, test)]
     fn the_dashboard_and_the_alerts_name_metrics_that_exist() {
         let security = Some(SecurityStatus {
             expires: Some(1),

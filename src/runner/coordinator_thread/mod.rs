@@ -17,9 +17,9 @@ use crate::base::types::{NodeId, Time, TxnId};
 use crate::coordinator::{
     Coordinator, Input, Op, OpAnswer, Outcome, Output, PipelineId, PipelineMode, Retries, WriteOutcome,
 };
-use crate::net::connections::client_loop::{ClientThread, Poller};
+use crate::net::client_loop::{ClientThread, Poller};
 use crate::net::connections::coordinator_io::CoordinatorIo;
-use crate::net::connections::{ConnectionRole, Context, Received};
+use crate::net::connections::{ConnectionRole, Conns, Context, Received};
 use crate::runner::trace::{Actor, Recorder, TraceEventKind, TracePacket, coordinator_sends};
 
 /// The first tag for [`CoordinatorCommand::Op`], far above the tags of rows.
@@ -126,7 +126,7 @@ impl CoordinatorThread {
         let (reports, updates) = unbounded();
         let topology = context.topology;
         let timeouts = context.timeouts;
-        let thread = ClientThread::spawn("coordinator", context, move |poller, conns, commands| {
+        let thread = ClientThread::spawn("coordinator", context, move |poller, conns: Conns, commands| {
             let now = poller.now();
             let coordinator = adapt(
                 Coordinator::new(topology, timeouts, now)
@@ -218,7 +218,7 @@ impl CoordinatorLoop {
         }
     }
 
-    fn run(mut self, mut poller: Poller) {
+    fn run(mut self, mut poller: Poller<Conns>) {
         while self.step(&mut poller) {}
         self.reporter.hurry();
         self.reporter.report(poller.now(), &mut self.io.conns);
@@ -226,7 +226,7 @@ impl CoordinatorLoop {
     }
 
     /// Waits, then runs one turn of the loop. Returns `false` to stop.
-    fn step(&mut self, poller: &mut Poller) -> bool {
+    fn step(&mut self, poller: &mut Poller<Conns>) -> bool {
         let deadline = self.io.coordinator.next_deadline();
         let timeout = deadline.map_or(IDLE_TICK, |deadline| until(poller.now(), deadline)).min(IDLE_TICK);
         let Some((now, received)) = poller.receive(&mut self.io.conns, timeout) else { return false };

@@ -1,9 +1,9 @@
 //! The answers of RESP, HTTP and the library, in the one form that the checks understand.
 
 use super::steps::CustomerStep;
+use crate::base::calls::failure::{Code, Failure};
 use crate::base::types::Reason;
 use crate::coordinator::{Outcome, WriteOutcome};
-use crate::gateway::failure::{Code, Failure};
 use crate::ledger::{Account, Cause, Decline, Mention, Request, Stamp};
 
 /// The answer that a customer has received for one step.

@@ -3,10 +3,10 @@
 
 use super::answers::CustomerAnswer;
 use super::steps::{CustomerStep, ReadStep};
+use crate::base::calls::failure::Failure;
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, Executed};
 use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
-use crate::gateway::failure::Failure;
 use crate::ledger::{AccountCursor, Filter, HoldCursor, Request, Selection};
 
 /// The size of a page, which exceeds the number of accounts and reservations of any customer.

@@ -7,7 +7,7 @@
 //! block or a new level needs more logs:
 //!
 //! ```sh
-//! RECORD_SEEDS="$(seq 0 499)" cargo test --test core digests::
+//! RECORD_SEEDS="$(seq 0 499)" cargo test --profile long --features full --test core digests::
 //! ```
 //!
 //! This runs the seeds, and stores the smallest of their logs that have situations which no stored

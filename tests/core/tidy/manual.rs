@@ -89,7 +89,10 @@ fn check_links(page: &str, pages: &BTreeMap<String, String>, exists: impl Fn(&st
 
 #[test]
 fn links_lead_somewhere() {
-    let pages = pages();
+    let mut pages = pages();
+    for page in ["CHANGELOG.md", "CONTRIBUTING.md"] {
+        pages.insert(page.into(), fs::read_to_string(root().join(page)).expect("a page"));
+    }
     let exists = |path: &str| root().join(path).exists();
     assert_clean(pages.keys().flat_map(|page| check_links(page, &pages, exists)).collect());
 }

@@ -9,7 +9,7 @@ const CORE: [&str; 6] =
 
 /// The only files of the core, outside its folders `named`, that may import from those or from
 /// `ledger`. Each joins both kinds of accounts in one type.
-const JUNCTIONS: [&str; 16] = [
+const JUNCTIONS: [&str; 14] = [
     "src/bank/apply/effects.rs",
     "src/bank/apply/kinds.rs",
     "src/bank/apply/parts.rs",
@@ -23,8 +23,6 @@ const JUNCTIONS: [&str; 16] = [
     "src/coordinator/front/intake.rs",
     "src/coordinator/kinds.rs",
     "src/coordinator/message.rs",
-    "src/coordinator/op.rs",
-    "src/coordinator/outcome.rs",
     "src/coordinator/reads/mod.rs",
 ];
 

@@ -246,7 +246,7 @@ fn a_sync_without_space_is_a_failed_sync() {
 
 /// While groups are large, the next segment is allocated instead of filled. It has to read as zeros
 /// all the same, also where the log ends in it.
-#[test]
+#[cfg_attr(linux_calls, test)]
 fn allocated_segments_keep_their_records_and_end_in_zeros() {
     let dir = tempfile::tempdir().expect("a directory");
     let disk = FileDisk::open(dir.path()).expect("an empty directory");

@@ -11,35 +11,13 @@
 use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::entry::LedgerEntry;
-use crate::bank::command::encode::{NO_PARTICIPANTS, NO_RANGE, put, set_length};
+use crate::bank::command::encode::{NO_PARTICIPANTS, NO_RANGE, put};
 use crate::bank::command::{
     CommandHeader, FORGET, HEADER, LEDGER, RAISE, SPLIT, STAMPED_OUTCOME, TxnRange, WALL_TIME, bits, encode,
 };
+use crate::base::calls::entry::{LedgerEntry, StampRecord, set_length};
 use crate::base::types::ShardId;
 use crate::ledger::Stamp;
-
-/// An encoded stamp: the time and the shard number of a transaction.
-#[derive(
-    Clone, Copy, PartialEq, Eq, Hash, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct StampRecord {
-    nanos: U64,
-    shard: U16,
-}
-
-impl StampRecord {
-    pub fn get(&self) -> Stamp {
-        Stamp::new(self.nanos.get(), ShardId(self.shard.get()))
-    }
-}
-
-impl From<Stamp> for StampRecord {
-    fn from(stamp: Stamp) -> StampRecord {
-        StampRecord { nanos: U64::new(stamp.nanos()), shard: U16::new(stamp.shard().0) }
-    }
-}
 
 /// The result of a leader's search of the journal's index for the idempotency key of one request.
 /// All zeros mean that it found nothing.

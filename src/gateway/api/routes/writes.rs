@@ -1,11 +1,11 @@
 //! The handlers of the routes that change the bank.
 
 use super::{Planned, RequestPlan, RouteInput};
+use crate::base::calls::failure::Code;
 use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::gateway::api::exchange::ExchangeState;
 use crate::gateway::api::fields::RequestFields;
 use crate::gateway::api::problem::Problem;
-use crate::gateway::failure::Code;
 use crate::ledger::follow_up::Posting;
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;

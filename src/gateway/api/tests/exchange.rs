@@ -3,11 +3,11 @@
 use serde_json::Value;
 
 use super::begin;
+use crate::base::calls::failure::{Advice, Failure};
 use crate::base::types::{Reason, ShardId};
 use crate::gateway::api::exchange::ExchangeStep;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::Status;
-use crate::gateway::failure::{Advice, Failure};
 use crate::ledger::read::Read;
 use crate::ledger::{Cause, Entry, EntryKind, Page, Reading, Stamp};
 

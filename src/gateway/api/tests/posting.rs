@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::begin;
+use crate::base::calls::failure::Failure;
 use crate::gateway::api::exchange::{Exchange, ExchangeStep};
-use crate::gateway::failure::Failure;
 use crate::ledger::{Entry, EntryKind, Page, Reading, Request, Stamp};
 
 fn stamp() -> Stamp {

@@ -7,7 +7,7 @@ use redis_protocol::resp2::types::Resp2Frame;
 use redis_protocol::{resp2, resp3};
 
 use super::{Args, decode, error, words};
-use crate::gateway::failure::Failure;
+use crate::base::calls::failure::Failure;
 use crate::gateway::resp::codec::{
     MAX_ARG_BYTES, MAX_ARGS, MAX_INLINE_BYTES, MAX_REQUEST_BYTES, MAX_WORD_BYTES,
 };

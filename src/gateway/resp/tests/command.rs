@@ -5,8 +5,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::{error, parse, words};
+use crate::base::calls::failure::{Advice, Failure};
 use crate::base::types::{AccountId, Reason, Session, ShardId, Transfer, TxnId};
-use crate::gateway::failure::{Advice, Failure};
 use crate::gateway::resp::catalog::CommandQuery;
 use crate::gateway::resp::command::Credentials;
 use crate::gateway::resp::{ClientSubcommand, Command, Protocol, Reply};

@@ -4,18 +4,18 @@ mod budget;
 mod places;
 
 use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream as StdStream};
+use std::net::{TcpListener, TcpStream as StdStream};
 use std::os::fd::AsRawFd;
 use std::time::Instant;
 
 use mio::{Events, Poll};
 
 use super::input_budget::SMALL_BYTES;
-use super::reach::DialFailure;
 use super::*;
 use crate::base::codec::Opener;
 use crate::base::config::{Timeouts, Topology};
 use crate::net::Address;
+use crate::net::redial;
 use crate::paxos::Message;
 use crate::shard::PeerMessage;
 
@@ -300,7 +300,7 @@ fn a_connection_that_falls_silent_gives_its_memory_back() {
 #[test]
 fn all_addresses_of_a_name_are_tried_in_turns_the_preferred_one_first() {
     let found: Vec<SocketAddr> = (1..=3).map(|port| SocketAddr::from(([127, 0, 0, 1], port))).collect();
-    let mut dial = dials::Dial { attempts: usize::MAX - 1, ..dials::Dial::default() };
+    let mut dial = redial::Redial { attempts: usize::MAX - 1, ..Default::default() };
     // One address may be skipped where the counter wraps around.
     for _ in 0..2 {
         dial.next_of(&found);
@@ -393,7 +393,7 @@ fn a_peer_that_nothing_reaches_is_dialled_anew_after_an_election_time_out() {
         }
         end.conns.close_silent_peers(START + election, &[S2], &mut received);
         assert_eq!(end.conns.dialled(S2), Some(dialled), "too early");
-        end.conns.close_silent_peers(START + election + 2 * dials::REDIAL_BACKOFF, &[S2], &mut received);
+        end.conns.close_silent_peers(START + election + 2 * redial::REDIAL_BACKOFF, &[S2], &mut received);
         end.conns.dialled(S2).is_none()
     };
     assert!(is_given_up(true, false));
@@ -425,7 +425,7 @@ fn closing_all_connections_neither_ends_nor_causes_a_trouble() {
     let (mut refuser, _) = end.listener.accept().expect("a dial");
     let mut frame = Vec::new();
     crate::net::encode(kind::REJECT, &mut frame, |out| codec::encode(&"no", out));
-    refuser.write_all(&frame).and_then(|()| refuser.shutdown(Shutdown::Write)).expect("room");
+    refuser.write_all(&frame).and_then(|()| refuser.shutdown(std::net::Shutdown::Write)).expect("room");
     end.until_closed();
     cut(&end.listener);
     let [closed, recovered] = [2, 60].map(|seconds| START + Duration::from_secs(seconds));
@@ -438,7 +438,10 @@ fn closing_all_connections_neither_ends_nor_causes_a_trouble() {
         end.conns.dial(recovered, server, Opener::Client).expect("a new attempt");
     }
     let troubles: Vec<_> = end.conns.dial_failures(recovered).collect();
-    assert_eq!(troubles, [(S2, DialFailure::Refused("no")), (S3, DialFailure::Unreachable("no answer"))]);
+    assert_eq!(
+        troubles,
+        [(S2, reach::DialFailure::Refused("no")), (S3, reach::DialFailure::Unreachable("no answer"))]
+    );
 }
 
 /// A peer that dials again sends its hello and first message together. They count as a sign of

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::SearchTarget;
 use super::books::ConsoleAnswer;
+use crate::base::calls::failure::{Code, Failure};
+use crate::base::calls::results::{self, ReadResult};
 use crate::base::types::{AccountId, NodeId};
 use crate::client::relay::Relay;
 use crate::coordinator::Op;
-use crate::gateway::failure::{Code, Failure};
-use crate::gateway::results::{self, ReadResult};
 use crate::net::admin::activity::{Activity, Sample};
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{AdminConnection, AskError};

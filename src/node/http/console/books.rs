@@ -8,9 +8,9 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::ask::ConsoleResult;
+use crate::base::calls::failure::{Code, Failure};
+use crate::base::calls::results::mismatched_answer;
 use crate::coordinator::Op;
-use crate::gateway::failure::{Code, Failure};
-use crate::gateway::results::mismatched_answer;
 use crate::ledger::read::Read;
 use crate::ledger::{
     Account, AccountCursor, Entry, EntryKind, Filter, HoldCursor, Invalid, Listed, Query, Reading, Scope,

@@ -93,7 +93,7 @@ impl Checker {
     fn check_early_outcome(&mut self, shard: ShardId, range: TxnRange, commits: &[u8]) {
         self.coverage.see(Seen::EarlyOutcome);
         for (i, id) in range.seqs().map(|seq| range.id(seq)).enumerate() {
-            let txn = &self.txns[&(id, None)];
+            let txn = self.txns.get_mut(&(id, None)).expect("the request precedes its early outcome");
             let others = txn.participants.iter().filter(|other| **other != shard);
             let votes: Vec<_> = others.map(|other| txn.votes.get(other).copied()).collect();
             let all_yes = votes.iter().all(|vote| *vote == Some(true));
@@ -102,6 +102,9 @@ impl Checker {
                 all_yes,
                 "O7: {shard} got a wrong early outcome of {id}: {txn:?}"
             );
+            if !all_yes && txn.votes.get(&shard) == Some(&true) {
+                txn.aborted.insert(shard);
+            }
         }
     }
 
@@ -175,7 +178,10 @@ impl Checker {
                 return self.coverage.see(Seen::Guarded);
             }
             Command::Fence { range, .. } => (range, Vec::new(), None),
-            Command::Reads(_) => {
+            Command::Reads(reads) => {
+                let answered =
+                    reads.range.seqs().zip(statuses).filter(|(_, status)| **status == TxnStatus::Committed);
+                self.logged_reads.extend(answered.map(|(seq, _)| reads.range.id(seq)));
                 self.coverage.see_if(statuses.contains(&TxnStatus::Committed), Seen::LoggedRead);
                 return self
                     .coverage
@@ -193,6 +199,13 @@ impl Checker {
         }
         for (i, (seq, status)) in range.seqs().zip(statuses).enumerate() {
             let id = TxnId { session: range.session, seq };
+            // A fence may find the register of a read, which is no vote.
+            if self.logged_reads.contains(&id) {
+                let is_kept =
+                    matches!(status, TxnStatus::Committed | TxnStatus::Finished | TxnStatus::Expired);
+                assert!(is_kept, "O6: the register of the read {id} in {shard} changed to {status:?}");
+                continue;
+            }
             let fingerprint = block.fingerprint(i);
             if fingerprint.is_some() {
                 self.client_ids.insert(id);

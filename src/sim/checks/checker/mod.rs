@@ -91,6 +91,8 @@ pub struct Checker {
     txns: BTreeMap<TxnKey, TxnHistory>,
     /// Ids that clients chose.
     client_ids: BTreeSet<TxnId>,
+    /// The ids of the reads that a log has answered (O6).
+    logged_reads: BTreeSet<TxnId>,
     /// The client-chosen ids that were submitted before the bank had all accounts of their
     /// transfers.
     premature: BTreeSet<TxnId>,
@@ -155,6 +157,7 @@ impl Checker {
             unchecked: BTreeSet::new(),
             txns: BTreeMap::new(),
             client_ids: BTreeSet::new(),
+            logged_reads: BTreeSet::new(),
             premature: BTreeSet::new(),
             transfers_of: BTreeMap::new(),
             transaction_of: BTreeMap::new(),

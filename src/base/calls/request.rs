@@ -9,8 +9,9 @@ use std::hash::{Hash, Hasher};
 use smallvec::SmallVec;
 
 use super::entry::{LedgerEntry, entry_bytes, put_entry};
-use crate::base::types::Value;
-use crate::ledger::{Account, Mention, Request};
+use crate::base::config::BucketMap;
+use crate::base::types::{ShardId, Value};
+use crate::ledger::{Account, Mention, Request, bucket_of};
 
 /// Consecutive requests share an allocation of up to this size. One request that waits for long
 /// keeps all of it in memory.
@@ -171,4 +172,9 @@ impl RequestPacker {
         self.end_pack();
         self.finished
     }
+}
+
+/// Returns the shard of the account that owns a valid request.
+pub(crate) fn owner_home(map: &BucketMap, request: &EncodedRequest) -> ShardId {
+    map.home(|| bucket_of(request.entry().account))
 }

@@ -3,7 +3,7 @@
 //! A tag contains the index of its request, so nothing is hashed. It also contains a serial number,
 //! because a late second answer must not find the next request at that index.
 
-use crate::bank::tables::prefetch::prefetch_all;
+use crate::base::prefetch::prefetch_all;
 
 /// Entries are prefetched this many requests ahead. Shards answer in different orders, which
 /// scatters the requests over the slab.

@@ -19,7 +19,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use smallvec::SmallVec;
 use smol_str::{SmolStr, format_smolstr};
 
-use super::encode_as;
+use crate::base::codec::encode_as;
 use crate::base::types::decode_small;
 use crate::ledger::{Annex, Date, Direction, Kind, Labels, Link, NamedTransfer, Request};
 

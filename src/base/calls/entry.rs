@@ -21,16 +21,14 @@ use smallvec::SmallVec;
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::bank::command::encode::set_length;
-use crate::bank::command::named::block::StampRecord;
-use crate::bank::tables::varint::{self, VarintWriter};
 use crate::base::config::rules::Feature;
 use crate::base::hash::sha256;
-use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
+use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, ShardId, Transfer};
+use crate::base::varint::{self, VarintWriter};
 use crate::ledger::reversal::is_reversal_key;
 use crate::ledger::{
     Account, Amount, Date, Direction, Entry, EntryKind, Kind, Labels, Limit, Link, NamedTransfer, Request,
-    currency_of, is_world,
+    Stamp, currency_of, is_world,
 };
 
 /// The fixed-size beginning of an entry. The `*_bytes` fields are the lengths of the texts.
@@ -378,7 +376,7 @@ impl<'a> LedgerEntry<'a> {
     /// would write exactly these bytes for it without a user. `None` also for lists and for entries
     /// with a link or a request key, which this function does not examine.
     #[inline]
-    pub(super) fn checked_single_transfer(&self) -> Option<EntryTransfer<'a>> {
+    pub(crate) fn checked_single_transfer(&self) -> Option<EntryTransfer<'a>> {
         let transfer = self.transfers().next()?;
         let has_extras = !self.memo.is_empty()
             || self.has_labels()
@@ -667,6 +665,35 @@ pub(crate) fn put_joined_entry(out: &mut Vec<u8>, sides: &[LedgerEntry<'_>]) {
         transfer.put(out, first.is_list());
     }
     set_length(&mut out[start..]);
+}
+
+/// An encoded stamp: the time and the shard number of a transaction.
+#[derive(
+    Clone, Copy, PartialEq, Eq, Hash, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct StampRecord {
+    nanos: U64,
+    shard: U16,
+}
+
+impl StampRecord {
+    pub fn get(&self) -> Stamp {
+        Stamp::new(self.nanos.get(), ShardId(self.shard.get()))
+    }
+}
+
+impl From<Stamp> for StampRecord {
+    fn from(stamp: Stamp) -> StampRecord {
+        StampRecord { nanos: U64::new(stamp.nanos()), shard: U16::new(stamp.shard().0) }
+    }
+}
+
+/// Writes the length of `bytes` into its first four bytes. This completes a block or an entry, both
+/// of which begin with their length.
+pub(crate) fn set_length(bytes: &mut [u8]) {
+    let length = (bytes.len() as u32).to_le_bytes();
+    bytes[..length.len()].copy_from_slice(&length);
 }
 
 #[cfg(test)]

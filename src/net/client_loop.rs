@@ -6,33 +6,55 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crossbeam::channel::{Receiver, Sender, unbounded};
-use mio::{Events, Poll, Token, Waker};
+use mio::event::Event;
+use mio::{Events, Poll, Registry, Token, Waker};
 
 use crate::base::clock::Clock;
 use crate::base::types::Time;
-use crate::net::connections::{Conns, Context, ReceivedItem};
+use crate::net::context::Context;
 
 const WAKER: Token = Token(0);
 const FIRST_CONN: usize = 1;
 
+/// The connections of a client: those of a coordinator to the shards, or those of the library to
+/// its gateways.
+pub(crate) trait ClientConnections: Send + 'static {
+    /// A message, or a change of a connection.
+    type Item: Send;
+
+    /// Tokens below `first_token` belong to the caller. `waker` reports that a name is resolved.
+    fn open(context: Context, registry: Registry, waker: Arc<Waker>, first_token: usize) -> Self;
+
+    /// Whether data can be read without waiting for an event.
+    fn has_more(&self) -> bool;
+
+    fn handle_event(&mut self, event: &Event);
+
+    /// Dials the servers whose names have been resolved, and reads what has arrived.
+    fn begin_turn(&mut self, now: Time, received: &mut Vec<Self::Item>);
+
+    /// Writes what is queued, and reports the connections that have broken.
+    fn end_turn(&mut self, received: &mut Vec<Self::Item>);
+}
+
 /// Waits for events on the connections of a client, and for the commands to its thread.
-pub(crate) struct Poller {
+pub(crate) struct Poller<S: ClientConnections> {
     poll: Poll,
     events: Events,
     waker: Arc<Waker>,
     clock: Clock,
     /// Connections that broke at the end of the last turn. They cause no event.
-    broken: Vec<ReceivedItem>,
+    broken: Vec<S::Item>,
     /// The number of messages that the last turn received. It is the capacity to reserve for the
     /// next turn.
     last_received: usize,
 }
 
-impl Poller {
-    pub(crate) fn new(context: Context) -> io::Result<(Poller, Conns)> {
+impl<S: ClientConnections> Poller<S> {
+    pub(crate) fn new(context: Context) -> io::Result<(Poller<S>, S)> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
-        let conns = Conns::new(context, poll.registry().try_clone()?, waker.clone(), FIRST_CONN);
+        let conns = S::open(context, poll.registry().try_clone()?, waker.clone(), FIRST_CONN);
         let events = Events::with_capacity(256);
         Ok((
             Poller { poll, events, waker, clock: Clock::start(), broken: Vec::new(), last_received: 0 },
@@ -46,11 +68,7 @@ impl Poller {
 
     /// Begins a turn: waits for an event or for `timeout`, and returns the current time and the
     /// received messages. Returns `None` if the loop cannot continue.
-    pub(crate) fn receive(
-        &mut self,
-        conns: &mut Conns,
-        timeout: Duration,
-    ) -> Option<(Time, Vec<ReceivedItem>)> {
+    pub(crate) fn receive(&mut self, conns: &mut S, timeout: Duration) -> Option<(Time, Vec<S::Item>)> {
         let mut received = std::mem::take(&mut self.broken);
         let timeout = if received.is_empty() && !conns.has_more() { timeout } else { Duration::ZERO };
         if let Err(e) = self.poll.poll(&mut self.events, Some(timeout))
@@ -63,16 +81,15 @@ impl Poller {
         for event in self.events.iter().filter(|event| event.token() != WAKER) {
             conns.handle_event(event);
         }
-        conns.dial_resolved(now);
         received.reserve(self.last_received);
-        conns.receive(now, &mut received);
+        conns.begin_turn(now, &mut received);
         self.last_received = received.len();
         Some((now, received))
     }
 
     /// Ends a turn: writes what is queued.
-    pub(crate) fn flush(&mut self, conns: &mut Conns) {
-        conns.flush(&mut self.broken);
+    pub(crate) fn flush(&mut self, conns: &mut S) {
+        conns.end_turn(&mut self.broken);
     }
 }
 
@@ -85,10 +102,10 @@ pub(crate) struct ClientThread<C> {
 }
 
 impl<C: Send + 'static> ClientThread<C> {
-    pub(crate) fn spawn(
+    pub(crate) fn spawn<S: ClientConnections>(
         name: &str,
         context: Context,
-        run: impl FnOnce(Poller, Conns, Receiver<C>) + Send + 'static,
+        run: impl FnOnce(Poller<S>, S, Receiver<C>) + Send + 'static,
     ) -> io::Result<ClientThread<C>> {
         let (poller, conns) = Poller::new(context)?;
         let waker = poller.waker.clone();

@@ -2,13 +2,8 @@
 //! block encodes it.
 
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
-use zerocopy::IntoBytes;
 
-use super::TransferRecord;
 use crate::base::config::rules::Feature;
-use crate::base::hash::sha256;
-use crate::base::types::Transfer;
 
 /// The time in milliseconds by which a shard's keys and reservations of numbered accounts expire.
 /// It is unrelated to wall time and to stamps. Only the shard's log advances it (see
@@ -46,7 +41,7 @@ pub enum Intent<End = Ttl> {
 }
 
 impl Intent<Deadline> {
-    pub(in crate::bank) fn encode(self) -> [u64; 2] {
+    pub(crate) fn encode(self) -> [u64; 2] {
         match self {
             Intent::Pay => [0, 0],
             Intent::Hold(Deadline(until)) => [1, until],
@@ -56,7 +51,7 @@ impl Intent<Deadline> {
         }
     }
 
-    pub(in crate::bank) fn decode(numbers: [u64; 2]) -> Option<Intent<Deadline>> {
+    pub(crate) fn decode(numbers: [u64; 2]) -> Option<Intent<Deadline>> {
         Some(match numbers {
             [0, 0] => Intent::Pay,
             [1, until] => Intent::Hold(Deadline(until)),
@@ -88,11 +83,4 @@ impl<End> Intent<End> {
             _ => Feature::Transactions,
         }
     }
-}
-
-/// Returns the cryptographic hash of a list of transfers.
-pub(crate) fn hash_contents(transfers: &[Transfer]) -> u128 {
-    let records: SmallVec<[TransferRecord; 2]> =
-        transfers.iter().map(|transfer| (*transfer).into()).collect();
-    sha256::truncate(sha256::of(&[records.as_bytes()]))
 }

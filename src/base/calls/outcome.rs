@@ -4,9 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::numbered::statement::Statement;
-use crate::base::types::{Reason, Session};
-use crate::coordinator::links::servers::ShardReach;
+use crate::base::calls::statement::Statement;
+use crate::base::types::{Ballot, NodeId, Reason, Session, Slot};
+
 use crate::ledger::{AccountInfo, Decline, Reading, Stamp, Unread};
 
 /// The result of an operation. A transaction always gets `Write`, and no other operation does.
@@ -94,6 +94,18 @@ pub enum Unserved {
     /// No answer has arrived. For a lookup, this does not say how the transfer ended, and in
     /// particular not that it aborted (T8).
     NoAnswer,
+}
+
+/// Whether a shard can be reached at present.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum ShardReach {
+    /// Not known yet. The coordinator is probing the servers.
+    Searching,
+    /// A majority confirmed this leader when it was last asked.
+    Leader { server: NodeId, ballot: Ballot, decided: Slot },
+    /// The search has failed: every server was silent or reported that it cannot reach a majority,
+    /// a majority is reported as down, or no leader appeared in time.
+    NoQuorum,
 }
 
 impl Outcome {

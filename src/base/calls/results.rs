@@ -4,13 +4,13 @@
 //! on to programs that use the library. This module translates an outcome into either a success
 //! or a [`Failure`] of its operation.
 
-use crate::bank::client_id_window;
-use crate::bank::command::Intent;
-use crate::bank::numbered::statement::Statement;
+use crate::base::calls::failure::{Advice, Code, Failure};
+use crate::base::calls::statement::Statement;
+use crate::base::calls::{
+    ControlOutcome, Found, Intent, Op, Outcome, ReadOutcome, Unserved, WriteOutcome, client_id_window,
+};
 use crate::base::config::Limits;
 use crate::base::types::{Reason, Session};
-use crate::coordinator::{ControlOutcome, Found, Op, Outcome, ReadOutcome, Unserved, WriteOutcome};
-use crate::gateway::failure::{Advice, Code, Failure};
 use crate::ledger::follow_up::FollowUp;
 use crate::ledger::{AccountInfo, Cause, Decline, Mention, Reading, Request, Stamp};
 

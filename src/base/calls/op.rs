@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use crate::bank::command::{EncodedRequest, Intent, ReadTarget, Ttl};
-use crate::base::config::{AccountMap, BucketMap};
+use crate::base::calls::{EncodedRequest, Intent, Ttl};
+
+use crate::base::calls::outcome::{Outcome, Unserved, WriteOutcome};
 use crate::base::hash::crc32c::crc32c;
-use crate::base::types::{AccountId, KeyText, Reason, ShardId, Transfer, Transfers, TxnId, Value};
-use crate::coordinator::outcome::{Outcome, Unserved, WriteOutcome};
-use crate::coordinator::{Detail, ReadOutcome};
+use crate::base::types::{AccountId, KeyText, Reason, Transfer, Transfers, TxnId, Value};
+
 use crate::ledger::grammar::numbered::Numbered;
 use crate::ledger::{self, Account, Query, bucket_of, grammar, is_world};
 
@@ -24,7 +24,7 @@ pub enum Op {
     Open,
     /// A transfer with a client-chosen id, so that the client may submit it again, to this or
     /// another coordinator. The id is bound to one transfer, which takes effect at most once. Its
-    /// sequence number lies within the [window](crate::bank::client_id_window).
+    /// sequence number lies within the [window](client_id_window).
     WithClientId {
         id: TxnId,
         transfer: Transfer,
@@ -89,6 +89,21 @@ pub enum Op {
     },
 }
 
+/// The amounts that a read of a numbered account returns.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Detail {
+    Balance,
+    /// The balance, and separately the reserved money.
+    WithReserved,
+}
+
+/// Returns how many sequence numbers of a session clients may choose themselves, for a session
+/// window of `window`. These transactions are remembered as long as the session, because only the
+/// client knows which of them it will retry.
+pub fn client_id_window(window: u64) -> u64 {
+    (window / 16).max(4).min(window)
+}
+
 impl Op {
     /// The client-chosen id of the transaction, if it has one.
     pub(crate) fn id(&self) -> Option<TxnId> {
@@ -136,32 +151,6 @@ impl Op {
     pub(crate) fn has_key(&self) -> bool {
         self.intent().is_some()
             || matches!(self, Op::Ledger { request, .. } if !request.entry().key.is_empty())
-    }
-
-    /// The account, if this is a read that a pipeline may send through the log (O6).
-    pub(super) fn read_target(&self) -> Option<ReadTarget<'_>> {
-        match self {
-            Op::Read(account, Detail::Balance) => Some(ReadTarget::Numbered(*account)),
-            Op::NamedBalance(account) if !account.is_world() => Some(ReadTarget::Named(account.as_str())),
-            _ => None,
-        }
-    }
-
-    /// The shard of a read with a [target](Op::read_target).
-    pub(super) fn read_home(&self, numbered: &AccountMap, named: &BucketMap) -> Option<ShardId> {
-        match self {
-            Op::Read(account, _) => numbered.home_of(*account),
-            Op::NamedBalance(account) => account.home_in(named),
-            _ => None,
-        }
-    }
-
-    /// The outcome of such a read.
-    pub(super) fn with_balance(&self, balance: i64) -> Outcome {
-        Outcome::Read(match self {
-            Op::NamedBalance(_) => ReadOutcome::NamedBalance(balance),
-            _ => ReadOutcome::Balance(balance.cast_unsigned()),
-        })
     }
 
     /// Whether the operation may change an account or a key.
@@ -265,7 +254,7 @@ impl From<grammar::Command> for Op {
 }
 
 /// Whether the operation reads `world` or the whole bank.
-pub(super) fn reads_everything(op: &Op) -> bool {
+pub(crate) fn reads_everything(op: &Op) -> bool {
     match op {
         Op::Account(account) | Op::NamedBalance(account) => account.is_world(),
         Op::Query(query) => query.accounts().is_none_or(|accounts| accounts.iter().any(Account::is_world)),
@@ -276,7 +265,7 @@ pub(super) fn reads_everything(op: &Op) -> bool {
 /// Calls `visit` for each account of `op`, except the `world` of a transfer, with the account's
 /// number or a hash of its name, and whether the account's shard is a participant. A client-chosen
 /// id is visited like an account, so that a lookup is ordered after its transfer.
-pub(super) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
+pub(crate) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
     let of_name = |name: &[u8]| 1 << 63 | u64::from(bucket_of(name)) << 32 | u64::from(crc32c(name));
     let of_id = |id: TxnId| (1 << 62) ^ id.session.0.rotate_left(16) ^ (id.seq << 40);
     match op {

@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::encode_as;
-use crate::bank::command::Intent;
+use crate::base::calls::{Detail, Intent, Op};
+use crate::base::codec::encode_as;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers, TxnId, Value, decode_small};
-use crate::coordinator::{Detail, Op};
 use crate::ledger::{Account, Query, Request};
 use crate::net::call::{Call, CallId};
 
@@ -66,7 +65,7 @@ enum FrozenOp<'a> {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct FrozenCall<'a> {
+pub(crate) struct FrozenCall<'a> {
     tag: u64,
     op: FrozenOp<'a>,
 }
