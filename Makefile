@@ -131,7 +131,8 @@ threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(getconf _NPROCES
 
 # A terminal on macOS allows only 256 open files.
 test:
-	[ "$$(ulimit -n)" != 256 ] || ulimit -n 10240; $(call threads,4) $(CARGO) test --no-fail-fast $(TEST_ARGS)
+	[ "$$(ulimit -n)" -ge 10240 ] 2>/dev/null || ulimit -Sn 10240 2>/dev/null; \
+		$(call threads,4) $(CARGO) test --no-fail-fast $(TEST_ARGS)
 
 # A test that lacks a program fails and names it, and the others run all the same. The tests of health write down which alerts
 # must fire. Only a build of all tests includes the examples, which some of them run.

@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256};
 use crate::base::config::limits::CONNECTIONS;
 use crate::base::worker::Worker;
 use crate::gateway::resp::command::Credentials;
-use crate::net::connections::refusals::LOGINS;
+use crate::net::refusals::LOGINS;
 use crate::net::security::users::verify_password;
 
 /// The number of wrong passwords for one user that a network may send before the backoff begins.

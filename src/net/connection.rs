@@ -237,7 +237,8 @@ impl Connection {
                 Ok(true)
             }
             Err(error) if error.kind() == ErrorKind::NotConnected => Ok(false),
-            Err(error) => Err(error),
+            // On macOS, a refusal that has just arrived looks like an invalid argument here.
+            Err(error) => Err(self.stream.take_error()?.unwrap_or(error)),
         }
     }
 

@@ -1,8 +1,8 @@
 //! Listens and accepts connections, even when the process has run out of file descriptors.
 //!
 //! The listener is edge-triggered like every socket: after an event, accept until
-//! [`AcceptOutcome::Drained`]. Without a free descriptor, `accept` fails and the connection stays
-//! in the kernel's queue. An immediate retry would spin, and no further event announces waiting
+//! [`AcceptOutcome::Drained`]. Without a free descriptor, `accept` fails and Linux keeps the
+//! connection in its queue. An immediate retry would spin, and no further event announces waiting
 //! connections. The caller therefore pauses, and retries on a timer and whenever it closes a
 //! connection. Meanwhile [`SpareFd`] lets it reject waiting clients, who would otherwise hang until
 //! descriptors are free.
@@ -112,8 +112,8 @@ impl SpareFd {
 }
 
 #[cfg(test)]
+#[cfg(linux_calls)]
 mod tests {
-    #![cfg(linux_calls)]
 
     use std::mem::MaybeUninit;
     use std::os::fd::AsRawFd;

@@ -45,6 +45,7 @@ pub(crate) mod frame;
 pub(crate) mod listen;
 pub(crate) mod memory;
 pub(crate) mod redial;
+pub(crate) mod refusals;
 pub(crate) mod security;
 #[cfg(feature = "server")]
 pub(crate) mod wire;

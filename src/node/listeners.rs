@@ -111,8 +111,8 @@ impl Listeners {
 }
 
 impl Drop for Listener {
-    /// Frees the address at once. Closing the socket is not enough, because a child process that is
-    /// being spawned holds a copy of it until its `exec`.
+    /// Frees the address at once on Linux. Closing the socket is not enough, because a child
+    /// process that is being spawned holds a copy of it until its `exec`.
     fn drop(&mut self) {
         let _ = shutdown(&self.socket, Shutdown::Read);
     }
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
     use crate::net::listen;
 
-    #[test]
+    #[cfg_attr(linux_calls, test)]
     fn a_copy_of_a_closed_listener_does_not_occupy_its_address() {
         let (socket, address) = listen(([127, 0, 0, 1], 0).into()).expect("a port");
         // This keeps the port from other tests.

@@ -21,7 +21,7 @@ const RESERVED_PER_SERVER: u64 = 4;
 
 /// The minimum number of file descriptors of a running server with one client, apart from two per
 /// peer.
-const MIN_SERVER_DESCRIPTORS: u64 = 14;
+const MIN_SERVER_DESCRIPTORS: u64 = 15;
 /// The file descriptors that the rest of the process needs.
 const PROCESS_DESCRIPTORS: u64 = 16;
 

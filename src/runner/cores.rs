@@ -44,8 +44,8 @@ pub(crate) fn spawn<T: Send + 'static>(
 }
 
 #[cfg(test)]
+#[cfg(linux_calls)]
 mod tests {
-    #![cfg(linux_calls)]
 
     use rustix::thread::{CpuSet, sched_getaffinity};
 

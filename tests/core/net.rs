@@ -522,7 +522,7 @@ fn a_port_in_use_is_named() {
 }
 
 /// The test starts itself again, because it lowers the limit of its process.
-#[test]
+#[cfg_attr(linux_calls, test)]
 fn without_descriptors_accepting_pauses_and_the_spare_one_turns_callers_away() {
     const MARK: &str = "NET_TEST_FEW_DESCRIPTORS";
     if std::env::var_os(MARK).is_none() {

@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 
 use crate::local::Local;
-use crate::support::{Running, bank, eventually, run, signal};
+use crate::support::{Running, bank, eventually, has_ended, run, signal};
 
 fn pids(bank: &Local) -> [i32; 3] {
     ["S1", "S2", "S3"].map(|server| bank.process_id(server))
@@ -87,8 +87,7 @@ fn no_server_stops_if_the_configuration_is_wrong_or_a_majority_would_be_lost() {
     assert!(said.contains("S1 is not ready: it does not listen on"), "{said}");
     edit(&bank, |_| sound.clone());
     signal(before[1], libc::SIGKILL);
-    let command_line = format!("/proc/{}/cmdline", before[1]);
-    eventually("S2 has ended", || fs::read(&command_line).unwrap_or_default().is_empty().then_some(()));
+    eventually("S2 has ended", || has_ended(before[1]).then_some(()));
     let said = bank.run("restart", &["--wait", "1"]).with_code(1).err;
     for part in ["no ready majority", "S2 is not ready", "as before: S1, S3\n", "not running here: S2;"] {
         assert!(said.contains(part), "{said}");

@@ -75,7 +75,7 @@ impl<T: Debug> Debug for Shared<T> {
 
 /// Timers that are due within this time run at once, before anything else happens. They announce
 /// proposals, decided slots and outcomes, and their messages may still arrive arbitrarily late.
-const SOON: Duration = Duration::from_millis(1);
+const SOON: Duration = Duration::from_millis(2);
 
 /// A server. There is no state for a stopped one: nothing is delivered to it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -214,7 +214,9 @@ pub fn typed(arguments: &[&str], commands: &str) -> String {
 pub fn signal(process: i32, number: i32) {
     // SAFETY: this is a plain system call.
     assert_eq!(unsafe { libc::kill(process, number) }, 0);
-    if number == libc::SIGSTOP {
+    if number == libc::SIGSTOP && !cfg!(linux_calls) {
+        eventually("a stopped process", || state_of(process).contains('T').then_some(()));
+    } else if number == libc::SIGSTOP {
         let runs = |thread: std::fs::DirEntry| {
             let status = std::fs::read_to_string(thread.path().join("status"));
             status.is_ok_and(|status| !status.contains("(stopped)"))
@@ -222,6 +224,19 @@ pub fn signal(process: i32, number: i32) {
         let threads = || std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
         eventually("a stopped process", || (!threads().any(runs)).then_some(()));
     }
+}
+
+/// Whether a process has ended, even if its parent has not collected it yet.
+pub fn has_ended(process: i32) -> bool {
+    if cfg!(linux_calls) {
+        return std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default().is_empty();
+    }
+    state_of(process).trim().chars().next().is_none_or(|state| state == 'Z')
+}
+
+fn state_of(process: i32) -> String {
+    let ps = Command::new("/bin/ps").args(["-o", "stat=", "-p", &process.to_string()]).output();
+    String::from_utf8_lossy(&ps.expect("ps starts").stdout).into_owned()
 }
 
 /// Polls until the answer is `Some`.

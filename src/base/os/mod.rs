@@ -1,4 +1,4 @@
-//! Everything that differs between operating systems.
+//! The calls that differ between operating systems.
 //!
 //! `linux` and `portable` have the same items. The build script selects the first with
 //! `linux_calls`, unless the system is another one or the feature `portable` is on. No call that

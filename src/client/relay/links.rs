@@ -18,7 +18,7 @@ use crate::net::call::named::{self, Stamped};
 use crate::net::client_loop::ClientConnections;
 use crate::net::context::{Context, Endpoints};
 use crate::net::redial::{Redial, delivery_timeout};
-use crate::net::{BufferLimits, Connection, Frame, ReadStatus, Resolver};
+use crate::net::{BufferLimits, Connection, Frame, ReadStatus, Resolver, refusals};
 
 const LIMITS: BufferLimits =
     BufferLimits { frame_bytes: CLIENT_FRAME_BYTES, send_bytes: CLIENT_BUFFER_BYTES };
@@ -66,7 +66,9 @@ impl Link {
         if !is_handshaking && !std::mem::replace(&mut self.is_announced, true) {
             report(Received::Established);
         }
-        let warn = |e: &io::Error| log::warn!("closing the connection with {server} at {remote}: {e}");
+        let warn = |e: &io::Error| {
+            refusals::CONNECTIONS.log(format_args!("closing the connection with {server} at {remote}: {e}"))
+        };
         while let Some(message) = self.next_message().inspect_err(warn)? {
             report(message);
         }
@@ -87,13 +89,16 @@ impl Link {
     fn next_message(&mut self) -> io::Result<Option<Received>> {
         let frame = self.connection.next_frame().map_err(io::Error::other)?;
         let Some(Frame { kind, payload }) = frame else { return Ok(None) };
+        let invalid = |why| io::Error::other(format!("a frame of kind {kind} is {why}"));
         let message = match kind {
-            kind::CALL_ANSWER => codec::decode(payload).ok().map(Received::CallAnswer),
-            kind::STAMPS => named::decode_stamps(payload).map(Received::Stamps),
-            kind::REJECT => codec::decode_rejection(payload).ok().map(Received::Reject),
-            _ => None,
+            kind::CALL_ANSWER => codec::decode(payload).map(Received::CallAnswer),
+            kind::STAMPS => {
+                Ok(Received::Stamps(named::decode_stamps(payload).ok_or_else(|| invalid("malformed"))?))
+            }
+            kind::REJECT => codec::decode_rejection(payload).map(Received::Reject),
+            _ => return Err(invalid("not expected here")),
         };
-        message.map(Some).ok_or_else(|| io::Error::other(format!("a frame of kind {kind} is malformed")))
+        message.map(Some).map_err(io::Error::other)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::gateway::server::Sockets;
 use crate::gateway::server::own_failures;
 use crate::gateway::server::{Gateway, RequestId};
 use crate::net::connections::login::{Denied, Login};
-use crate::net::connections::refusals;
+use crate::net::refusals;
 use crate::net::security::users::PASSWORD_BYTES;
 use crate::shard::Shard;
 

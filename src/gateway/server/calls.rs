@@ -13,7 +13,7 @@ use crate::ledger::{Query, grammar};
 use crate::net::call::named::{MAX_STAMPS, NamedCall, Stamped};
 use crate::net::call::{Call, CallAnswer, CallId, CallResult};
 use crate::net::connections::login::{Login, LoginError};
-use crate::net::connections::refusals;
+use crate::net::refusals;
 
 /// A batch of stamps for one program, which is sent as a single frame. A stamp is the answer to a
 /// successful transaction of named accounts.

@@ -17,7 +17,7 @@ use crate::gateway::server::Sockets;
 use crate::gateway::server::client::ClientState;
 use crate::gateway::server::{Gateway, ReplyShape, RequestId};
 use crate::net::connections::login::{Login, LoginError, Visitor};
-use crate::net::connections::refusals;
+use crate::net::refusals;
 
 /// The maximum number of event streams. Further ones are refused before they begin; the limit never
 /// ends a stream that has begun.

@@ -30,7 +30,7 @@ use crate::ledger::follow_up::FollowUp;
 use crate::ledger::read::Read;
 use crate::ledger::{Query, Reading, Request, Unread};
 use crate::net::connections::login::{Login, LoginError};
-use crate::net::connections::refusals;
+use crate::net::refusals;
 
 /// The maximum number of accounts in all queued reads of one connection.
 const MAX_QUEUED_ACCOUNTS: usize = 16 * Query::MAX_ACCOUNTS;

@@ -210,7 +210,13 @@ impl AdminConnection {
             if left.is_zero() {
                 return Err(self.broken(io::ErrorKind::TimedOut.into()));
             }
-            self.stream.set_read_timeout(left).map_err(|e| self.broken(e))?;
+            // macOS calls a reset socket invalid. The read then returns its last bytes, or the
+            // cause.
+            if let Err(e) = self.stream.set_read_timeout(left)
+                && e.kind() != io::ErrorKind::InvalidInput
+            {
+                return Err(self.broken(e));
+            }
             let count = self.stream.read(self.reader.space(limit)).map_err(|e| self.broken(e))?;
             if count == 0 {
                 return Err(Unreachable(format!("{peer} closed the connection")));

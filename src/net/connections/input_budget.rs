@@ -20,8 +20,9 @@ use crate::gateway::api::head::MAX_HEAD_BYTES;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::resp::ProtocolError;
 use crate::gateway::resp::codec::MAX_REQUEST_BYTES;
-use crate::net::connections::{Conn, ConnectionRole, Conns, Received, ReceivedItem, http, refusals};
+use crate::net::connections::{Conn, ConnectionRole, Conns, Received, ReceivedItem, http};
 use crate::net::frame::READ_BYTES;
+use crate::net::refusals;
 
 /// The largest request that needs no grant.
 pub(super) const SMALL_BYTES: usize = 16 * 1024;

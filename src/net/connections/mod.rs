@@ -17,7 +17,6 @@ mod output_budget;
 pub(crate) mod reach;
 mod read;
 mod received;
-pub(crate) mod refusals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use mimalloc::sys::mi_option_arena_purge_min_size;
 
 use crate::base::types::Time;
-use crate::net::Connection;
-use crate::net::connections::{Conns, ReceivedItem, refusals};
+use crate::net::connections::{Conns, ReceivedItem};
 use crate::net::memory::EXCESSIVE_BYTES;
+use crate::net::{Connection, refusals};
 
 /// A connection has stalled if its socket has taken none of its queued bytes for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(1);

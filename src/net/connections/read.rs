@@ -13,10 +13,10 @@ use crate::net::admin::users::NOTE_TAG;
 use crate::net::call::named;
 use crate::net::connections::{
     Audience, Conn, ConnectionRole, PRE_LOGIN_PIPELINE, PRE_LOGIN_PIPELINE_BYTES, ReadQuota, Received,
-    ReceivedItem, http, refusals,
+    ReceivedItem, http,
 };
 use crate::net::frame::FrameError;
-use crate::net::{BufferLimits, Frame, ReadStatus};
+use crate::net::{BufferLimits, Frame, ReadStatus, refusals};
 
 /// Precedes the name of a server after the capabilities in a frame; compare [`NOTE_TAG`].
 pub(super) const SERVER_TAG: u8 = 3;

@@ -17,7 +17,7 @@ use crate::net::admin::backup::{BackupAnswer, BackupRequest};
 use crate::net::admin::command::{AdminCommand, AdminReport, refusal_if_disputed};
 use crate::net::admin::growth::SplitReport;
 use crate::net::connections::login::Login;
-use crate::net::connections::refusals;
+use crate::net::refusals;
 use crate::net::wire;
 use crate::node::event_loop::listing::ListingJob;
 use crate::node::event_loop::state::{NodeState, ReadProgress};

@@ -141,7 +141,8 @@ impl ExportWriter {
 
     /// Whether the reading end of the output pipe has been closed.
     fn is_closed(&self) -> bool {
-        let mut polled = libc::pollfd { fd: self.file.as_raw_fd(), events: 0, revents: 0 };
+        // macOS reports nothing unless some event is requested.
+        let mut polled = libc::pollfd { fd: self.file.as_raw_fd(), events: libc::POLLHUP, revents: 0 };
         // SAFETY: the call gets one valid structure, and does not wait.
         let ready = unsafe { libc::poll(&raw mut polled, 1, 0) };
         ready > 0 && polled.revents & (libc::POLLERR | libc::POLLHUP) != 0

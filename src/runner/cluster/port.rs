@@ -5,21 +5,21 @@
 //! server of another bank.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 
-use rustix::net::{bind, sockopt};
+use rustix::net::{Shutdown, bind, shutdown, sockopt};
 
 use crate::base::os;
 
-/// A port of this machine, held by a socket that is bound and never listens.
+/// A port of this machine, held by a connection that was accepted on it.
 ///
-/// The system then assigns the port to no other socket, and accepts no connection to it. A listener
-/// can still bind it on the loopback interface, because both sockets have `SO_REUSEADDR`. macOS
-/// allows that only for different addresses, so this socket has the wildcard address.
+/// The system then assigns the port to no other socket, and refuses connections to it. A listener
+/// with `SO_REUSEADDR` can still bind it. A socket that is merely bound would not do: macOS lets no
+/// listener share its address, and ignores connections to it instead of refusing them.
 #[derive(Debug)]
 pub struct Port {
     address: SocketAddr,
-    _socket: TcpListener,
+    _ends: [TcpStream; 2],
 }
 
 impl Port {
@@ -29,11 +29,18 @@ impl Port {
     ///
     /// Ports or file descriptors have run out.
     pub fn reserve() -> io::Result<Port> {
-        let socket = TcpListener::from(os::tcp_socket()?);
-        bind(&socket, &SocketAddr::from(([0; 4], 0)))?;
-        // If this came first, the system could choose a port that is in use.
-        sockopt::set_socket_reuseaddr(&socket, true)?;
-        Ok(Port { address: on_loopback(socket.local_addr()?.port()), _socket: socket })
+        let listener = TcpListener::bind(on_loopback(0))?;
+        let address = listener.local_addr()?;
+        let dialled = TcpStream::connect(address)?;
+        loop {
+            // A program may still be dialling an earlier owner of the port.
+            let (accepted, remote) = listener.accept()?;
+            if remote == dialled.local_addr()? {
+                // A child process that is being spawned may have a copy of the listener.
+                let _ = shutdown(&listener, Shutdown::Read);
+                return Ok(Port { address, _ends: [dialled, accepted] });
+            }
+        }
     }
 
     /// Whether a server could listen on this port of the loopback interface.

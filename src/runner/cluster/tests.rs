@@ -74,15 +74,9 @@ fn a_server_that_is_down_keeps_its_port_and_refuses_connections() {
     let mut cluster =
         ThreadFleet::start(topology, Settings::default(), DataDir::Temporary(data)).expect("it starts");
     let address = cluster.servers[&NodeId(1)].port.address();
-    let connect = || {
-        std::net::TcpStream::connect_timeout(&address, std::time::Duration::from_secs(5))
-            .map(drop)
-            .map_err(|e| e.kind())
-    };
+    let connect = || std::net::TcpStream::connect(address).map(drop).map_err(|e| e.kind());
     cluster.change(NodeId(1), ServerChange::Crash).expect("it crashes");
-    // macOS ignores the attempt instead of refusing it.
-    let error = connect().expect_err("nobody listens");
-    assert!(error == io::ErrorKind::ConnectionRefused || !cfg!(linux_calls), "{error}");
+    assert_eq!(connect(), Err(io::ErrorKind::ConnectionRefused));
     let stranger = socket(AddressFamily::INET, SocketType::STREAM, None).expect("a socket");
     assert_eq!(bind(&stranger, &address), Err(rustix::io::Errno::ADDRINUSE));
     cluster.change(NodeId(1), ServerChange::Restart).expect("it starts again");

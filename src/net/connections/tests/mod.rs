@@ -1,5 +1,8 @@
 //! Connections on real sockets, polled until a condition holds. The tests set the time.
 
+// These tests need a loopback interface that delivers data before `write` returns.
+#![cfg(linux_calls)]
+
 mod budget;
 mod places;
 
@@ -321,7 +324,6 @@ fn a_peer_that_sends_nothing_is_dialled_anew_and_dead_ends_are_found_by_the_syst
     let _second = end.listener.accept().expect("a dial");
     let socket = end.conns.conns[&to_silent].connection.stream();
     assert!(rustix::net::sockopt::socket_keepalive(socket).expect("a socket"));
-    #[cfg(linux_calls)]
     assert_eq!(rustix::net::sockopt::tcp_user_timeout(socket).expect("a socket"), 6000);
     let (from_talking, mut talks) = end.accept(START);
     end.conns.assign_role(from_talking, ConnectionRole::Peer(S3));
@@ -350,7 +352,6 @@ fn a_peer_that_sends_nothing_is_dialled_anew_and_dead_ends_are_found_by_the_syst
 }
 
 /// Makes the system drop everything that arrives at a socket, like a cut cable.
-#[cfg(linux_calls)]
 fn cut(socket: &impl AsRawFd) {
     // No packet has such a time to live. A socket filter would need root on some systems.
     let least: libc::c_int = 255;
@@ -364,7 +365,6 @@ fn cut(socket: &impl AsRawFd) {
 
 /// After a network failure of some seconds, retransmissions are rare. If the leader dies then, the
 /// other two servers cannot elect a leader for as long again, unless they dial each other again.
-#[cfg(linux_calls)]
 #[test]
 fn a_peer_that_nothing_reaches_is_dialled_anew_after_an_election_time_out() {
     let opener = Opener::Peer { server: NodeId(1), incarnation: 1, process: 1 };
@@ -402,7 +402,6 @@ fn a_peer_that_nothing_reaches_is_dialled_anew_after_an_election_time_out() {
 }
 
 /// The host of a server was gone, and has booted again. It waits for its witnesses only briefly.
-#[cfg(linux_calls)]
 #[test]
 fn a_stuck_connection_to_a_server_that_has_started_is_given_up_once() {
     let mut end = End::new(&[S2]);
@@ -417,7 +416,6 @@ fn a_stuck_connection_to_a_server_that_has_started_is_given_up_once() {
 
 /// An operator disconnects the server and recovers it. Until its peers have refused it again, it
 /// would otherwise appear ready.
-#[cfg(linux_calls)]
 #[test]
 fn closing_all_connections_neither_ends_nor_causes_a_trouble() {
     let mut end = End::new(&[S2, S3, S4]);
@@ -570,7 +568,7 @@ fn behind_a_protocol_error_nothing_is_read() {
 /// After a short read nothing is left, with two exceptions that cause no event of their own: the
 /// end of the stream, and data after urgent data. The connection has to remember the event that
 /// announced them.
-#[cfg_attr(linux_calls, test)]
+#[test]
 fn what_stands_behind_a_short_read_is_met() {
     let urgent = |other: &StdStream| {
         // SAFETY: the byte lives until the call returns, and `other` keeps the descriptor open.
