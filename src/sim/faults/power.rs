@@ -509,7 +509,9 @@ impl World {
         server.is_unplugged = true;
         // Pending input is dropped. The core is not told of each closed connection; it gets only
         // `Input::Resume`, when the cable is plugged in again.
-        server.inbox = vec![Input::Resume];
+        // Real peers repeat their levels and timeouts on each new connection.
+        server.inbox.retain(|input| matches!(input, Input::Supports { .. } | Input::Timeouts(_)));
+        server.inbox.insert(0, Input::Resume);
         self.servers[&id].record(self.now, TraceEventKind::Down);
         self.events.cancel_turn(Endpoint::Server(id));
     }
