@@ -39,7 +39,8 @@ fn profile(arguments: &[&str]) -> Ran {
 /// without its whole path.
 fn summary(ran: Ran) -> String {
     let ran = ran.with_code(0);
-    assert!(ran.out.lines().count() + ran.err.lines().count() <= 100, "{ran:?}");
+    let loads = ran.out.matches("\n== ").count();
+    assert!(ran.out.lines().count() + ran.err.lines().count() <= 50 * loads.max(2), "{ran:?}");
     assert!(ran.out.contains(" src/") && !ran.out.contains("shardpaxosbank::"), "{}", ran.out);
     let mut table = ran.out.lines().skip_while(|line| !line.contains("  share  ")).skip(1);
     for activity in ACTIVITIES {

@@ -35,6 +35,7 @@ plant() {
     rm -rf "$scratch"/{new,logs,programs}
     mkdir -p "$scratch"/{new,logs,programs,tree}
     cp -R .cargo Cargo.toml Cargo.lock Makefile ./*.md src bin benches data docs tests "$scratch/new"
+    mkdir "$scratch/new/examples" && cp examples/*.rs "$scratch/new/examples"
     rustc --edition 2024 -O -o "$scratch/plant" tests/mutants/plant.rs
     cd "$scratch/new"
     "$scratch/plant" || exit 2
