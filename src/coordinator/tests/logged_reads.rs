@@ -3,6 +3,7 @@
 use super::order::{named, pay, payout};
 use super::shards::{SHIPPED, Shards};
 use super::*;
+use crate::bank::named::JournalEvent;
 use crate::base::config::Rules;
 use crate::base::config::rules::LEVEL_OF_0_5;
 
@@ -51,15 +52,34 @@ fn reads_between_payments_to_all_shards_take_no_further_round() {
 #[test]
 fn named_balances_travel_too_and_both_shards_commit_with_one_stamp() {
     let mut shards = Shards::new(SHIPPED);
+    // The votes of D2 get higher stamps than those of the last voter.
+    shards.apply(S2, |out| command::put_raise(out, 1 << 50));
     let outcomes = shards.run((1..=30).flat_map(|n| [payout(n), Op::NamedBalance(named(1))]));
     assert_eq!(balances(&outcomes), Vec::from_iter((-30..0).rev()));
     assert_eq!((shards.rounds, shards.put_off), (2, 0));
     assert!(outcomes.iter().filter_map(|outcome| outcome.of_write().stamp()).is_sorted());
-    // A shard with another stamp would contradict the outcome, and its group would never finish.
     for _ in 0..5 {
         shards.round();
     }
     assert_eq!(shards.coordinator.driver.machine.groups().count(), 0);
+    let entries = JournalEvent::all(&shards.journals[0]).filter_map(|event| event.to_entry(None));
+    let booked: Vec<_> = entries.map(|entry| entry.stamp).collect();
+    let reported: Vec<_> = outcomes.iter().filter_map(|outcome| outcome.of_write().stamp()).collect();
+    assert_eq!(booked[booked.len() - 30..], reported);
+}
+
+#[test]
+fn a_read_restarts_with_the_write_before_it() {
+    let mut shards = Shards::new(SHIPPED);
+    let range = TxnRange { session: Session::new(ShardId(3), 9), first: 1, count: 1 };
+    shards.apply(S1, |out| {
+        command::put_prepare(out, range, [ShardId(1), ShardId(2)], pay(4, 2, 100).transfers())
+    });
+    // The payer needs money that is still in doubt. The account of the read has no lock.
+    let tags = shards.hold_back([pay(2, 1, 1050), read(1)]);
+    shards.round();
+    shards.apply(S1, |out| command::put_outcome(out, range, &[1]));
+    assert_eq!(balances(&shards.await_all(&tags)), [2050]);
 }
 
 #[test]
