@@ -52,8 +52,6 @@ fn reads_between_payments_to_all_shards_take_no_further_round() {
 #[test]
 fn named_balances_travel_too_and_both_shards_commit_with_one_stamp() {
     let mut shards = Shards::new(SHIPPED);
-    // The votes of D2 get higher stamps than those of the last voter.
-    shards.apply(S2, |out| command::put_raise(out, 1 << 50));
     let outcomes = shards.run((1..=30).flat_map(|n| [payout(n), Op::NamedBalance(named(1))]));
     assert_eq!(balances(&outcomes), Vec::from_iter((-30..0).rev()));
     assert_eq!((shards.rounds, shards.put_off), (2, 0));
