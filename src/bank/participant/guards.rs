@@ -17,7 +17,6 @@ pub(super) const PUT_OFF: Register = Register::No(Reason::LockContention);
 #[inline]
 pub(super) fn put_off_if_guard_fails(
     block: &mut Option<GuardBlock<'_>>,
-
     session: &mut ActiveSession,
     txn: TxnRef,
 ) {
@@ -34,7 +33,6 @@ pub(super) fn put_off_if_guard_fails(
 #[inline(always)]
 pub(super) fn guards_hold(
     block: &mut Option<GuardBlock<'_>>,
-
     session: &ActiveSession,
     id: TxnId,
     unrecorded: usize,

@@ -1,5 +1,5 @@
-//! What a client and a server share: the operations that a client can ask for, their outcomes and
-//! failures, and the encoding of a request for named accounts. Nothing here knows a server.
+//! Clients and servers share these types: operations, their outcomes and failures, and encoded
+//! requests for named accounts. None of them depends on the server.
 
 pub(crate) mod entry;
 pub(crate) mod failure;

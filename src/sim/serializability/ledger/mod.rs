@@ -148,7 +148,7 @@ pub struct AnsweredRead {
     pub info: ReadAnswer,
 }
 
-/// What a read has shown of its account.
+/// The result of reading an account.
 #[derive(Clone, Debug)]
 pub enum ReadAnswer {
     NoAccount,
