@@ -23,6 +23,10 @@ impl Process {
         Some(Process { pid, handle: ProcessHandle::open(pid) })
     }
 
+    pub(crate) fn id(&self) -> u32 {
+        self.pid.as_raw_nonzero().get().unsigned_abs()
+    }
+
     /// Asks the process to stop.
     pub(crate) fn terminate(&self) -> io::Result<()> {
         match &self.handle {
@@ -49,7 +53,7 @@ impl Process {
         // A process keeps its id until its parent collects it. `l` means that threads still run.
         let is_zombie = |state: String| state.contains('Z') && !state.contains('l');
         test_kill_process(self.pid) == Err(rustix::io::Errno::SRCH)
-            || ps(&["-o", "stat=", "-p", &self.pid.as_raw_nonzero().to_string()]).is_ok_and(is_zombie)
+            || ps(&["-o", "stat=", "-p", &self.id().to_string()]).is_ok_and(is_zombie)
     }
 }
 

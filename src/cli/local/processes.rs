@@ -168,8 +168,7 @@ pub fn up(path: &Path, data: Option<PathBuf>, hold_level: Option<u32>) -> Result
     let directions = directions::text(&config.context, path, data.as_deref());
     let data = data_dir(path, data)?;
     let roster = config.context.roster();
-    let already_running: BTreeMap<NodeId, Process> =
-        running(&data, roster).into_iter().map(|(server, (_, process))| (server, process)).collect();
+    let already_running = running(&data, roster);
     let mut all = Starting {
         launcher: Launcher::new(path, &config.context, &data, hold_level)?,
         roster,
@@ -247,28 +246,36 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
 
 // ---- running processes ----
 
-/// Finds the processes that [`up`] started for servers in `data`. Returns the id and a handle
-/// of each.
-pub(super) fn running(data: &Path, roster: Roster) -> BTreeMap<NodeId, (u32, Process)> {
+/// Finds the processes that [`up`] started for servers in `data`.
+pub(super) fn running(data: &Path, roster: Roster) -> BTreeMap<NodeId, Process> {
     running_among(data, roster.servers())
 }
 
-fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, (u32, Process)> {
+fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, Process> {
     let with_dir_id = |server| Some((file_id(&server_dir(data, server))?, server));
     let servers_by_dir: BTreeMap<(u64, u64), NodeId> = servers.filter_map(with_dir_id).collect();
-    let server = |(pid, words): (u32, Vec<OsString>)| {
-        let dir = data_dir_in(&words)?;
-        // The process is opened before its directory is examined, in case it has just ended.
-        let process = Process::open(pid)?;
-        let dir = file_id(&os::path_in_process(pid, dir)?)?;
-        Some((*servers_by_dir.get(&dir)?, (pid, process)))
+    let server = |(process, dir): (Process, PathBuf)| {
+        let dir = file_id(&os::path_in_process(process.id(), &dir)?)?;
+        Some((*servers_by_dir.get(&dir)?, process))
     };
-    os::command_lines().into_iter().filter_map(server).collect()
+    open_servers(os::command_lines).into_iter().filter_map(server).collect()
+}
+
+/// Opens the server processes of all banks, and returns each with its data directory.
+fn open_servers(mut command_lines: impl FnMut() -> Vec<(u32, Vec<OsString>)>) -> Vec<(Process, PathBuf)> {
+    let candidates = command_lines().into_iter().filter(|(_, words)| data_dir_in(words).is_some());
+    let mut opened: BTreeMap<u32, Process> =
+        candidates.filter_map(|(pid, _)| Some((pid, Process::open(pid)?))).collect();
+    // An id may have passed to another process before it was opened, so only a later reading
+    // counts.
+    let confirm =
+        |(pid, words): (u32, Vec<OsString>)| Some((opened.remove(&pid)?, data_dir_in(&words)?.into()));
+    command_lines().into_iter().filter_map(confirm).collect()
 }
 
 /// Returns the id of each process that [`running`] finds.
 pub(crate) fn pids(data: &Path, roster: Roster) -> BTreeMap<NodeId, u32> {
-    running(data, roster).into_iter().map(|(server, (pid, _))| (server, pid)).collect()
+    running(data, roster).into_iter().map(|(server, process)| (server, process.id())).collect()
 }
 
 /// Returns the device and inode numbers, which identify a file under any name.
@@ -309,12 +316,12 @@ pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> 
         }
         None => {}
     }
-    for (server, (_, process)) in &ending {
+    for (server, process) in &ending {
         process.terminate().or_failure(format_args!("{server} cannot be told to stop"))?;
     }
     let count = ending.len();
     let begun = Instant::now();
-    for (server, (_, process)) in ending {
+    for (server, process) in ending {
         if !process.ends_within(START_STOP_TIMEOUT.saturating_sub(begun.elapsed())) {
             let log = log_file(&data, server);
             let message =
@@ -327,4 +334,25 @@ pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> 
         1 => "1 server has stopped".to_string(),
         _ => format!("{count} servers have stopped"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_that_inherits_an_id_is_not_taken_for_the_server() {
+        let server = "bank node --pid-file S1.pid --data-dir ours/S1";
+        let stranger = "bank node --pid-file S1.pid --data-dir theirs/S1";
+        for (later, expected) in
+            [(server, Some("ours/S1")), (stranger, Some("theirs/S1")), ("vi notes", None)]
+        {
+            let mut line = server;
+            let found = open_servers(|| {
+                let words = std::mem::replace(&mut line, later).split(' ');
+                vec![(std::process::id(), words.map(Into::into).collect())]
+            });
+            assert_eq!(found.first().and_then(|(_, dir)| dir.to_str()), expected);
+        }
+    }
 }

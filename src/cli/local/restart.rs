@@ -269,7 +269,7 @@ impl Restart {
     /// Stops the process of a server, and starts a new one.
     fn replace(&mut self, server: NodeId) -> Result<Started, CommandError> {
         self.remaining.retain(|other| *other != server);
-        if let Some((_, process)) = running(&self.data, self.context.roster()).remove(&server) {
+        if let Some(process) = running(&self.data, self.context.roster()).remove(&server) {
             // An error is ignored: either the process has just ended, or the wait below times out.
             let _ = process.terminate();
             // A signal interrupts a single wait, so this loops: Ctrl-C must not leave the server
