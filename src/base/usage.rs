@@ -16,3 +16,20 @@ pub(crate) fn cpu_time() -> (Duration, Duration) {
     };
     (time(usage.ru_utime), time(usage.ru_stime))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn work_is_counted() {
+        let total = |(user, system): (Duration, Duration)| user + system;
+        let before = total(cpu_time());
+        let begun = Instant::now();
+        while total(cpu_time()) < before + Duration::from_millis(5) {
+            assert!(begun.elapsed() < Duration::from_secs(60), "the CPU time stands still");
+        }
+    }
+}

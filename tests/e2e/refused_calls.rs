@@ -8,7 +8,8 @@ use crate::local::Stops;
 use crate::support::ports::base_port;
 use crate::support::{Running, bank, data, temp};
 
-/// The optional calls, each with the values of its arguments from the second one on.
+/// The optional calls, each with the values of its arguments from the second one on. The tests of
+/// the feature `portable` cover a missing `O_DIRECT` and a missing boot clock.
 const OPTIONAL: &[(c_long, &[c_int])] = &[
     (libc::SYS_fadvise64, &[]),
     (libc::SYS_fallocate, &[]),

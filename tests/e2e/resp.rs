@@ -349,28 +349,31 @@ fn interop_tools_and_libraries_of_redis_use_the_bank() {
     assert_eq!(python(&script), "3000000 S2\nOK OK\ncommitted 100009\nINSUFFICIENT\n");
 }
 
-/// A busy leader replies in the middle of a turn, and reads the connection again before it closes
-/// it.
-#[test]
-fn nothing_that_follows_quit_is_executed() {
-    let all = Processes::start_clusters(1, |text| text);
-    let leader = all.client_address(all.leader(1..=3));
-    let quit_and_keep_sending = || {
-        let mut stream = TcpStream::connect(&leader).expect("a server");
+/// Sends `last` on many connections, and then repeats `more` until the server closes them. A busy
+/// leader replies in the middle of a turn, and reads a connection again before it closes it.
+pub fn keep_sending_after(address: &str, last: &str, more: &str) {
+    let connect_and_send = || {
+        let mut stream = TcpStream::connect(address).expect("a server");
         stream.set_nodelay(true).expect("a socket");
-        stream.write_all(b"TRANSFER 1 2 1\r\nQUIT\r\n").expect("room");
+        stream.write_all(last.as_bytes()).expect("room");
         stream.set_read_timeout(Some(Duration::from_micros(100))).expect("a socket");
-        while stream.write_all(b"TRANSFER 3 4 1\r\n").is_ok() && !matches!(stream.read(&mut [0; 99]), Ok(0)) {
-        }
+        while stream.write_all(more.as_bytes()).is_ok() && !matches!(stream.read(&mut [0; 999]), Ok(0)) {}
     };
     std::thread::scope(|scope| {
         for _ in 0..8 {
             scope.spawn(|| {
                 for _ in 0..25 {
-                    quit_and_keep_sending();
+                    connect_and_send();
                 }
             });
         }
     });
+}
+
+#[test]
+fn nothing_that_follows_quit_is_executed() {
+    let all = Processes::start_clusters(1, |text| text);
+    let leader = all.client_address(all.leader(1..=3));
+    keep_sending_after(&leader, "TRANSFER 1 2 1\r\nQUIT\r\n", "TRANSFER 3 4 1\r\n");
     assert_eq!(talk(&leader, b"BALANCE 3\r\n"), ":100\r\n");
 }

@@ -4,6 +4,8 @@ use serde_json::json;
 
 use super::client::{Http, encode};
 use super::{funded, payment};
+use crate::resp::keep_sending_after;
+use crate::support::processes::Processes;
 
 #[test]
 fn one_connection_carries_requests_in_every_form() {
@@ -87,4 +89,15 @@ fn the_largest_requests_of_the_description_fit_in_any_spelling() {
         (0..1000).map(|n| format!("account={}", encoded(format!("{n:0124}/EUR")))).collect();
     let response = http.ask(&format!("GET /balances?{}", names.join("&")));
     assert!(response.status == 200 || response.body["code"] == "UNKNOWNACCOUNT", "{}", response.head);
+}
+
+#[test]
+fn nothing_that_follows_a_closing_request_is_executed() {
+    let all = Processes::start_clusters(1, |text| text);
+    let leader = all.leader(1..=3);
+    let last = encode("PUT /accounts/last/EUR", &["Connection: close"]);
+    keep_sending_after(&all.client_address(leader), &last, &encode("PUT /accounts/more/EUR", &[]));
+    let mut http = Http::to(&all.config, leader);
+    assert_eq!(http.ask("GET /accounts/last/EUR").status, 200);
+    assert_eq!(http.ask("GET /accounts/more/EUR").status, 404);
 }
