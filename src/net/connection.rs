@@ -97,7 +97,7 @@ impl Connection {
     /// event that reports the outcome, `fill`, `flush` or [`finish_connect`](Self::finish_connect)
     /// returns it.
     pub fn connect(addr: SocketAddr, limits: BufferLimits) -> io::Result<Connection> {
-        Connection::new(TcpStream::connect(addr)?, limits, Channel::Plain, true)
+        Ok(Connection::new(TcpStream::connect(addr)?, limits, Channel::Plain, true))
     }
 
     /// Like [`Connection::connect`], with encryption. The other end must prove that it is `server`.
@@ -112,31 +112,22 @@ impl Connection {
             tls.into(),
             Some(CertificateSubject::Server(server)),
         )));
-        Connection::new(TcpStream::connect(addr)?, limits, channel, true)
+        Ok(Connection::new(TcpStream::connect(addr)?, limits, channel, true))
     }
 
     /// Wraps a socket that [`accept`](super::accept) returned. With `security`, the other end may
     /// encrypt the connection; see [`is_encrypted`](Self::is_encrypted).
-    pub fn accepted(
-        stream: TcpStream,
-        limits: BufferLimits,
-        security: Option<&Arc<Security>>,
-    ) -> io::Result<Connection> {
+    pub fn accepted(stream: TcpStream, limits: BufferLimits, security: Option<&Arc<Security>>) -> Connection {
         let channel =
             security.map_or(Channel::Plain, |security| Channel::AwaitingFirstByte(security.clone()));
         Connection::new(stream, limits, channel, false)
     }
 
-    fn new(
-        stream: TcpStream,
-        limits: BufferLimits,
-        channel: Channel,
-        connecting: bool,
-    ) -> io::Result<Connection> {
+    fn new(stream: TcpStream, limits: BufferLimits, channel: Channel, connecting: bool) -> Connection {
         // The event loop already combines a turn's messages into one write. Nagle's algorithm would
         // only delay them.
         os::send_without_delay(&stream);
-        Ok(Connection {
+        Connection {
             stream,
             channel,
             connecting,
@@ -150,7 +141,7 @@ impl Connection {
             shrink_policy: ShrinkPolicy::default(),
             bytes_in: 0,
             bytes_out: 0,
-        })
+        }
     }
 
     /// Registers the connection once, before the first `fill` or `flush`. Dropping the connection
@@ -483,7 +474,7 @@ mod tests {
         socket.set_nonblocking(true).expect("set");
         let stream = TcpStream::from_std(socket);
         let limits = BufferLimits { frame_bytes: 100, send_bytes: 100 };
-        let mut connection = Connection::new(stream, limits, Channel::Plain, true).expect("a connection");
+        let mut connection = Connection::new(stream, limits, Channel::Plain, true);
         let error = connection.fill().expect_err("it met itself");
         assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
     }

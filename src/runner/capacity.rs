@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::thread::available_parallelism;
 
-use rustix::fs::statvfs;
 use rustix::process::{Resource, getrlimit, getuid};
 
 use crate::base::config::limits::{MIN_CONNECTIONS, SEGMENT_BYTES, SPARE_CONNECTIONS, WITNESS_REACH};
@@ -166,9 +165,8 @@ pub(crate) fn check_space(path: &Path, topology: &Topology) -> Result<(), Comman
     let needed = servers * SEGMENT_BYTES;
     // The directory may not exist yet, so this queries its nearest existing ancestor. If that fails
     // too, the first failing write reveals the problem.
-    let there = |dir: &Path| statvfs(if dir == Path::new("") { Path::new(".") } else { dir }).ok();
-    let Some(system) = path.ancestors().find_map(there) else { return Ok(()) };
-    let free = system.f_bavail.saturating_mul(system.f_frsize);
+    let there = |dir: &Path| os::disk_space(if dir == Path::new("") { Path::new(".") } else { dir });
+    let Some((free, _)) = path.ancestors().find_map(there) else { return Ok(()) };
     if needed <= free {
         return Ok(());
     }

@@ -241,7 +241,7 @@ fn with_raw_peer(driver: &mut Driver, limits: BufferLimits) -> (Connection, StdS
         match accept(&listener) {
             AcceptOutcome::Stream(stream, from) => {
                 assert_eq!(from, peer.local_addr().expect("bound"));
-                let mut connection = Connection::accepted(stream, limits, None).expect("accepted");
+                let mut connection = Connection::accepted(stream, limits, None);
                 driver.watch(&mut connection, 0);
                 assert!(connection.stream().nodelay().expect("readable"));
                 return (connection, peer);
@@ -266,7 +266,7 @@ fn pair(driver: &mut Driver, limits: BufferLimits) -> (Connection, Connection) {
             other => panic!("{other:?}"),
         }
     }
-    let mut incoming = Connection::accepted(incoming.expect("accepted"), limits, None).expect("accepted");
+    let mut incoming = Connection::accepted(incoming.expect("accepted"), limits, None);
     driver.watch(&mut incoming, 2);
     (outgoing, incoming)
 }

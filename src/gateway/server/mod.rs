@@ -126,8 +126,6 @@ struct PendingRequest {
     op: Op,
     form: ReplyShape,
     since: Time,
-    /// Derived in advance, because `op` has left the CPU cache by the time its answer arrives.
-    names_bytes: usize,
 }
 
 /// The shape of the reply to a committed transaction, or to a read of a named account.
@@ -492,8 +490,7 @@ impl Gateway {
     fn begin(&mut self, now: Time, from: OutcomeRecipient, op: Op, form: ReplyShape) {
         self.statements += usize::from(matches!(op, Op::History(..)));
 
-        let names_bytes = names_bytes(&op);
-        self.names_bytes += names_bytes;
+        self.names_bytes += names_bytes(&op);
         if let Some(count) = self.queries.counter_for(&op) {
             *count += 1;
         }
@@ -513,7 +510,7 @@ impl Gateway {
             }
             op => coordinator.step(now, Input::Submit { tag, op: op.clone() }, &mut self.out),
         }
-        self.pending.insert(PendingRequest { from, op, form, since: now, names_bytes });
+        self.pending.insert(PendingRequest { from, op, form, since: now });
     }
 
     /// Stores the reply to request `number` of a RESP client, or `BUSY` if there is no room for it.
@@ -622,8 +619,7 @@ impl Gateway {
             }
             // The coordinator sends a second answer when an unknown outcome becomes known. It
             // is dropped, because the client already has its reply.
-            let Some(PendingRequest { from, op, form, since, names_bytes }) = self.pending.remove(answer.tag)
-            else {
+            let Some(PendingRequest { from, op, form, since }) = self.pending.remove(answer.tag) else {
                 continue;
             };
             let timing =
@@ -632,7 +628,7 @@ impl Gateway {
                 timing.durations(&mut self.served).record(now.since(since));
             }
             self.statements -= usize::from(matches!(op, Op::History(..)));
-            self.names_bytes -= names_bytes;
+            self.names_bytes -= names_bytes(&op);
             if let Some(count) = self.queries.counter_for(&op) {
                 *count -= 1;
             }

@@ -302,10 +302,8 @@ impl Conns {
     ) {
         self.now = now;
         self.make_room(audience, received);
-        match Connection::accepted(stream, GREETING, self.security.as_ref()) {
-            Ok(connection) => _ = self.insert(connection, ConnectionRole::Stranger, remote, audience),
-            Err(e) => log::warn!("a connection broke while it was accepted: {e}"),
-        }
+        let connection = Connection::accepted(stream, GREETING, self.security.as_ref());
+        self.insert(connection, ConnectionRole::Stranger, remote, audience);
     }
 
     fn insert(

@@ -68,7 +68,7 @@ impl Pair {
         let dialled = Connection::connect_encrypted(address, LIMITS, dialler, S1).expect("a connection");
         let accepted = loop {
             if let crate::net::AcceptOutcome::Stream(stream, _) = accept(&listener) {
-                break Connection::accepted(stream, LIMITS, Some(acceptor)).expect("a connection");
+                break Connection::accepted(stream, LIMITS, Some(acceptor));
             }
         };
         let mut ends = [dialled, accepted];

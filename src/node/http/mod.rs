@@ -208,7 +208,7 @@ impl PageServer {
     fn insert(&mut self, stream: TcpStream, remote: SocketAddr, now: Instant) -> io::Result<()> {
         let token = self.next_token;
         self.next_token += 1;
-        let mut connection = Connection::accepted(stream, LIMITS, self.pages.security())?;
+        let mut connection = Connection::accepted(stream, LIMITS, self.pages.security());
         connection.register(&self.registry, Token(token))?;
         if self.conns.len() >= MAX_CONNECTIONS {
             self.conns.pop_first();
