@@ -129,6 +129,8 @@ run:
 # Many tests wait for servers and timeouts, so several of them run at once on each processor.
 threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(getconf _NPROCESSORS_ONLN)))}
 
+# Incremental compilation slows the first build down. `cargo test` keeps it, for those who edit the code.
+test: export CARGO_INCREMENTAL ?= 0
 # A terminal on macOS allows only 256 open files.
 test:
 	[ "$$(ulimit -n)" -ge 10240 ] 2>/dev/null || ulimit -Sn 10240 2>/dev/null; \

@@ -68,7 +68,7 @@ fn an_overtaken_transfer_and_a_late_post_can_be_repeated() {
     run(&["audit", "--config", &all.path]).with_code(0);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_copy_from_continuing_exports_links_its_refunds_and_refuses_the_old_stamps() {
     let [first, second] = [1, 2].map(|clusters| Processes::start_clusters(clusters, |text| text));
     let [original, copy] = [&first, &second].map(|all| connect(&all.path));
