@@ -30,8 +30,10 @@ impl SimServer {
 
     /// Returns the damage that a restart would find now.
     fn damage_at_restart(&self, expected: ExpectedIdentity) -> Vec<String> {
-        Wal::open(self.disk.inner.copy(), expected)
-            .map_or_else(|e| vec![e.to_string()], |(_, log)| log.damaged)
+        let disk = self.disk.inner.copy();
+        // This disarms a failure that was meant for the running process.
+        disk.kill();
+        Wal::open(disk, expected).map_or_else(|e| vec![e.to_string()], |(_, log)| log.damaged)
     }
 }
 

@@ -224,7 +224,7 @@ impl World {
 
     /// Processes the next event. Returns false if there is none.
     pub fn step(&mut self) -> bool {
-        let Some((at, event)) = self.events.take() else { return false };
+        let Some((at, event)) = self.events.take(self.servers.len()) else { return false };
         self.now = at;
         match event {
             WorldEvent::Arrive { from, to, packet } => self.arrive(from, to, *packet),

@@ -6,7 +6,10 @@ use crate::base::types::{ClientId, NodeId, Time};
 use crate::sim::world::network::{Endpoint, Packet};
 
 /// The maximum number of events in one run. A run that needs more is in a livelock.
-const EVENTS_LIMIT: u64 = 3_000_000;
+fn events_limit(servers: usize) -> u64 {
+    // In a large bank, most events are heartbeats.
+    (200_000 * servers as u64).max(3_000_000)
+}
 
 pub(crate) enum WorldEvent {
     Arrive {
@@ -67,11 +70,11 @@ impl Schedule {
         self.events.front().map(|(at, _)| *at)
     }
 
-    /// Removes the next event. Panics if the run has had too many.
-    pub(crate) fn take(&mut self) -> Option<(Time, WorldEvent)> {
+    /// Removes the next event. Panics if the run has had too many for this number of servers.
+    pub(crate) fn take(&mut self, servers: usize) -> Option<(Time, WorldEvent)> {
         let next = self.events.pop_front()?;
         self.taken += 1;
-        assert!(self.taken < EVENTS_LIMIT, "livelock: more than {EVENTS_LIMIT} events");
+        assert!(self.taken < events_limit(servers), "livelock: more than {} events", self.taken);
         Some(next)
     }
 
