@@ -199,3 +199,21 @@ fn answer(status: TxnStatus) -> String {
         TxnStatus::Invalid => "invalid".into(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::SCRIPTS;
+
+    #[test]
+    fn every_rule_that_a_step_names_has_a_text() {
+        let words = SCRIPTS[0];
+        let is_rule = |text: &&str| {
+            matches!(text.as_bytes(), [b'A'..=b'Z', b'1'..=b'9'] | [b'A'..=b'Z', b'1'..=b'9', b'0'..=b'9'])
+        };
+        let rules: Vec<&str> = words.split('"').filter(is_rule).collect();
+        assert!(rules.contains(&"P1"));
+        for rule in rules {
+            assert!(words.contains(&format!("\n  {rule}: [")), "{rule} has no text");
+        }
+    }
+}

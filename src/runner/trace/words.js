@@ -15,6 +15,7 @@ const RULES = {
   T6: ["Reads wait for locks", "A read waits for the outcome of every transfer that may have committed before it, so nobody sees half a transfer."],
   T7: ["Forget last", "A shard forgets a transfer only after every shard has carried out its outcome."],
   T8: ["Definite answers", "“Aborted” means that the transfer has not happened and never will. Whatever is not certain is reported as “unknown”."],
+  O6: ["Reads keep their place", "In a large set, a read may travel in the log between the transfers of its account, so that they need not wait for its answer."],
 };
 
 const REASONS = {
@@ -197,6 +198,11 @@ function belongText(row, shard) {
   return accounts.length === 1 ? `This concerns only account ${accounts[0]}, which belongs to ${shard}` : `${accounts.length > 2 ? "All" : "Both"} accounts belong to ${shard}`;
 }
 
+const isLogged = (act) => act?.slot > 0;
+/** Whether `act` is a logged read that a later read of the same row replaced. */
+const isSuperseded = (tx, act) => isLogged(act) && act.id !== tx.acts.at(-1).id;
+const READ_AGAIN = "A read in the log counts only if the earlier rows of its account are finished and no transfer has locked the account.";
+
 /** Explains the outcome of a row in a few sentences. */
 function whyText(tx) {
   const said = [...endText(tx), ...missingText(tx)];
@@ -212,7 +218,11 @@ function endText(tx) {
   if (row.kind === "balance") {
     if (row.outcome !== "ok") return [`The balance could not be read${REASONS[row.reason] ? `, because ${REASONS[row.reason]}` : ""}.`];
     said.push(`Account ${row.account} has ${units(row.balance)}.`);
-    if (tx.leaderOf[tx.shards[0]]) said.push(`${tx.leader(tx.shards[0])} leads the servers that keep this account. Before it answered, it made sure that it still leads, so the balance is not an old one.`);
+    const how = isLogged(tx.acts.at(-1))
+      ? "The read travelled in their log with the transfers around it, so that these did not have to wait for it."
+      : "Before it answered, it made sure that it still leads, so the balance is not an old one.";
+    if (tx.leaderOf[tx.shards[0]]) said.push(`${tx.leader(tx.shards[0])} leads the servers that keep this account. ${how}`);
+    if (tx.acts.some((act) => isSuperseded(tx, act))) said.push(`The read was sent more than once. ${READ_AGAIN}`);
     return said;
   }
   if (!accountsOf(row).length) return changeText(tx);
@@ -432,6 +442,7 @@ function captionText(tx, item) {
         return new Set(votes).size === 1 ? `${shards} ${does}${verb(shardsOf(tx, item), "s", "")} ${votes[0]}` : list(item.members.map((m, i) => `${tx.shardName(m.act.shard)} ${does}s ${votes[i]}`));
       }
       if (item.purpose === "execute") return `${from} report${s}: ${{ committed: "done", "no done-before": "done before" }[act?.answer] ?? "refused"}`;
+      if (item.purpose === "read" && isSuperseded(tx, item.members[0].act)) return `${from} answer${s}, but this read does not count`;
       if (item.purpose === "read") return row.kind === "balance" ? `${from} return${s} the balance` : `${from} answer${s} whether it exists`;
       return `${shards} confirm${verb(shardsOf(tx, item), "s", "")} the outcome`;
     }
@@ -501,7 +512,7 @@ function explain(tx, item) {
   switch (item.role) {
     case "Ask": {
       const { waited } = tx;
-      return [`The client hands its request to a coordinator, a part of the client’s own program that knows which servers keep which accounts.${waited > 300 ? ` It took ${time(waited)} until the first message left, because the coordinator first had to find a leader in every shard, or to register with one.` : ""}`, "B3"];
+      return [`The client hands its request to a coordinator, a part of the client’s own program that knows which servers keep which accounts.${waited > 300 ? ` It took ${time(waited)} until the first message left. A request may have to wait for earlier rows, or until the coordinator has found the leaders and registered with one.` : ""}`, "B3"];
     }
     case "Decision": if (tx.isRepeated) return ["The shard that remembers the key votes NO, because the same was done before. So the client hears that it is committed, and this attempt is given up.", "B3"];
       return row.outcome === "committed"
@@ -530,7 +541,9 @@ function explain(tx, item) {
       prepare: [`The leader reports the vote of its shard. It does so only now, when the vote is on the disks of ${majority} servers and cannot be lost.`, "T1"],
       fence: ["The shard reports its vote.", "T4"],
       execute: [`The ${noun(row)} is on the disks of ${majority} servers, so its result is final.`, "P2"],
-      read: ["The leader has made sure that its answer is the newest one.", "P5"],
+      read: isSuperseded(tx, act) ? [`${READ_AGAIN} This one does not count, so the coordinator asks again.`, "O6"]
+        : isLogged(act) ? ["The leader reports what the read found at its place in the log.", "O6"]
+        : ["The leader has made sure that its answer is the newest one.", "P5"],
     }[item.purpose] ?? [`The shard has carried out the outcome. Once every shard has confirmed this, the ${noun(row)} can be forgotten.`, "T7"];
     case "NotLeader": return [`Only the leader of a shard adds to its log. ${from} has proposed nothing, so the coordinator can safely ask another server.`, "T8"];
     case "Refused": return [`${from} has proposed nothing of this request, so the coordinator can safely send it again.`, "T8"];
