@@ -19,7 +19,7 @@ use rustix::termios::{Winsize, tcsetwinsize};
 use crate::local::Local;
 use crate::support::browser::Browser;
 use crate::support::processes::{Guest, Processes};
-use crate::support::{LIMIT, bank, put, run, signal, temp, typed};
+use crate::support::{LIMIT, bank, data, put, run, signal, temp, typed};
 
 /// Opens a terminal, and returns the user's end and the program's end. Unlike those of `openpty`,
 /// they do not leak into the servers that other tests start, which would keep the terminal open.
@@ -156,6 +156,17 @@ fn lines_that_are_typed_ahead_or_pasted_all_run() {
             rest = &rest[at + answer.len()..];
         }
     }
+}
+
+#[test]
+fn no_proposal_appears_after_its_moves() {
+    let dir = temp();
+    let mut screen = Screen::start(bank(&["run", &data("reshard.csv").display().to_string()]), dir.path());
+    screen.wait_for("(next: set 1)> ");
+    assert!(!screen.ask("next").contains("would move"), "the proposal waits for a later screen");
+    assert!(screen.ask("reshard --apply").contains("The accounts have moved"));
+    let said = screen.ask("next");
+    assert!(said.starts_with("set 2: "), "{said}");
 }
 
 /// The first steps of a new user: a failed server, an aborted transfer, and the reason for it.

@@ -235,7 +235,9 @@ impl PromptSession<'_> {
             PromptCommand::Reshard if let Some(report) = &self.last => reshard::propose(runner, report),
             PromptCommand::ApplyReshard if let Some(report) = &self.last => {
                 let mut plan = runner.plan_reshard(report);
-                reshard::apply(runner, &mut plan)?
+                let result = reshard::apply(runner, &mut plan)?;
+                // The unseen output describes the bank before the moves, so it comes first.
+                stack([self.pager.take_all(), result])
             }
             PromptCommand::SaveMoves(path) if let Some(report) = &self.last => {
                 reshard::save(runner, report, &path)?

@@ -3,6 +3,8 @@
 
 use std::collections::VecDeque;
 
+use crate::base::print::layout::stack;
+
 /// The number of rows of a small terminal, minus one for the prompt.
 const ROWS: usize = 23;
 
@@ -17,6 +19,10 @@ impl Pager {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub(crate) fn take_all(&mut self) -> String {
+        stack(self.0.drain(..))
     }
 
     /// Removes and returns as many parts as fit on a screen, but at least one.
