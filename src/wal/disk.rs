@@ -358,7 +358,7 @@ impl Disk for FileDisk {
 
     fn space(&self) -> Option<DiskSpace> {
         let found = rustix::fs::statvfs(self.dir()).ok()?;
-        Some(DiskSpace { volume: found.f_fsid, free: found.f_bavail * found.f_frsize })
+        Some(DiskSpace { volume: found.f_fsid, free: found.f_bavail.saturating_mul(found.f_frsize) })
     }
 }
 

@@ -84,5 +84,6 @@ pub(crate) fn inodes(dir: &Path) -> Option<(u64, u64)> {
 
 /// The available and the total bytes of the file system that holds a directory.
 pub(crate) fn disk_space(dir: &Path) -> Option<(u64, u64)> {
-    rustix::fs::statvfs(dir).ok().map(|fs| (fs.f_bavail * fs.f_frsize, fs.f_blocks * fs.f_frsize))
+    let fs = rustix::fs::statvfs(dir).ok()?;
+    Some((fs.f_bavail.saturating_mul(fs.f_frsize), fs.f_blocks.saturating_mul(fs.f_frsize)))
 }
