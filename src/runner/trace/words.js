@@ -442,7 +442,7 @@ function captionText(tx, item) {
         return new Set(votes).size === 1 ? `${shards} ${does}${verb(shardsOf(tx, item), "s", "")} ${votes[0]}` : list(item.members.map((m, i) => `${tx.shardName(m.act.shard)} ${does}s ${votes[i]}`));
       }
       if (item.purpose === "execute") return `${from} report${s}: ${{ committed: "done", "no done-before": "done before" }[act?.answer] ?? "refused"}`;
-      if (item.purpose === "read" && isSuperseded(tx, item.members[0].act)) return `${from} answer${s}, but this read does not count`;
+      if (item.purpose === "read" && isSuperseded(tx, act)) return `${from} answer${s}, but this read does not count`;
       if (item.purpose === "read") return row.kind === "balance" ? `${from} return${s} the balance` : `${from} answer${s} whether it exists`;
       return `${shards} confirm${verb(shardsOf(tx, item), "s", "")} the outcome`;
     }
