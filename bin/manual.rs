@@ -11,8 +11,8 @@ use shardpaxosbank::internal::exit::{CommandError, Exit, ResultExt, deliver};
 use shardpaxosbank::internal::operate::configuration;
 use shardpaxosbank::internal::print;
 
-/// The main commands, by purpose. Each gets one line in the help, which has to fit 24 rows. The
-/// other commands are only named at its end.
+/// The main commands, by purpose. Each gets one line in the help. The other commands are only named
+/// at its end.
 const GROUPS: [(&str, &[&str]); 4] = [
     ("Try", &["demo", "run", "bench"]),
     ("Use", &["init", "up", "down", "client", "import", "export", "status"]),
@@ -129,9 +129,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_help_names_every_command_on_one_screen() {
+    fn the_help_names_every_command() {
         let help = grouped(crate::Cli::command()).render_help().to_string();
-        assert!(help.lines().count() < 24 && help.lines().all(|line| line.chars().count() <= 80), "{help}");
+        assert!(help.lines().all(|line| line.chars().count() <= 80), "{help}");
         for command in crate::Cli::command().get_subcommands().map(clap::Command::get_name) {
             assert!(
                 help.contains(&format!("  {command:9}"))

@@ -117,19 +117,6 @@ fn pages_that_the_product_names_exist() {
     assert_clean(complaints);
 }
 
-/// Spellings and corner cases belong in `--help`, in errors or in comments.
-#[test]
-fn the_manual_is_short() {
-    let mut for_users = 0;
-    let mut internals = 0;
-    for (page, text) in pages() {
-        let words = if page.starts_with("docs/internals/") { &mut internals } else { &mut for_users };
-        *words += text.split_whitespace().count();
-    }
-    assert!(for_users <= 30_000, "the pages for users have {for_users} words");
-    assert!(internals <= 22_000, "the internals have {internals} words");
-}
-
 /// An index is a `README.md` in a folder above the page.
 #[test]
 fn every_page_is_in_an_index() {

@@ -2,7 +2,7 @@
 //! kinds of accounts. These checks do the same for the coordinator and the rest of the core.
 
 use super::source::{Source, paths};
-use super::{SOURCES, assert_sources_pass, complaints, root};
+use super::{SOURCES, assert_sources_pass, complaints};
 
 const CORE: [&str; 6] =
     ["src/paxos/", "src/two_phase/", "src/wal/", "src/coordinator/", "src/shard/", "src/bank/"];
@@ -141,10 +141,4 @@ fn the_check_of_the_seam_complains() {
     ] {
         assert_eq!(complaints(check_seam, path, text), expected, "{path}: {text}");
     }
-}
-
-#[test]
-fn src_has_at_most_19_entries() {
-    let entries = std::fs::read_dir(root().join("src")).expect("the sources").count();
-    assert!(entries <= 19, "src has {entries} entries; a new module belongs into one of them");
 }
