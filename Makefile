@@ -42,6 +42,20 @@ TARGETS := help run test test-interop test-long long-loads long-searches check s
 .PHONY: $(TARGETS)
 .DEFAULT_GOAL := help
 
+# ---- the version of Rust: an older cargo fails on Cargo.toml, and suggests a nightly build ----
+
+RUST_MINOR := 95
+ifneq ($(filter-out help clean-perf mutation-report $(if $(PID),perf),$(filter $(TARGETS),$(value MAKECMDGOALS))),)
+  FOUND_CARGO := $(shell { $(CARGO) --version; } 2>/dev/null)
+  FOUND_RUST  := $(filter 1.%,$(word 2,$(FOUND_CARGO)))
+  ifeq ($(FOUND_CARGO),)
+    $(error the bank needs Rust 1.$(RUST_MINOR) or later, and cargo does not run; install rustup from https://rustup.rs, and run `rustup default stable` in a new terminal)
+  endif
+  ifneq ($(and $(FOUND_RUST),$(shell test $(word 2,$(subst ., ,$(FOUND_RUST))) -lt $(RUST_MINOR) && echo older)),)
+    $(error the bank needs Rust 1.$(RUST_MINOR) or later, and this is $(FOUND_RUST); run `rustup update stable && rustup default stable` (rustup is at https://rustup.rs))
+  endif
+endif
+
 # ---- the set file of `make run` and `make perf`: a word after the target, FILE=… or TESTSET=… ----
 
 # The variables that these two targets take. The patterns are those of cargo and of the bank itself.
@@ -131,6 +145,8 @@ threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(getconf _NPROCES
 
 # Incremental compilation slows the first build down. `cargo test` keeps it, for those who edit the code.
 test: export CARGO_INCREMENTAL ?= 0
+# Dozens of servers would queue for the flushes of one drive. Only an unoptimised build obeys this, so `make test-long` flushes.
+test: export BANK_TEST_FLUSHES ?= skip-and-risk-losing-data
 # A terminal on macOS allows only 256 open files.
 test:
 	[ "$$(ulimit -n)" -ge 10240 ] 2>/dev/null || ulimit -Sn 10240 2>/dev/null; \

@@ -586,7 +586,7 @@ fn definitions() -> clap::Command {
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    print::obey_dumb_terminals();
+    print::adapt_to_terminal();
     let mut words: Vec<_> = std::env::args_os().collect();
     let typed = match logs::choose_format(&words).and_then(|()| arguments::take_request(&mut words)) {
         Ok(typed) => typed,

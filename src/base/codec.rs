@@ -17,7 +17,7 @@ use crate::base::types::NodeId;
 /// The first bytes of the first frame on every connection.
 pub(crate) const MAGIC: u64 = u64::from_le_bytes(*b"SHPXBANK");
 /// The newest version of the wire format that this release speaks.
-pub(crate) const VERSION: u32 = 16;
+pub(crate) const VERSION: u32 = 17;
 /// The oldest version that this release speaks. A connection begins in this version, so that
 /// servers of both releases of a rolling upgrade understand it.
 pub(crate) const OLDEST_VERSION: u32 = 11;
@@ -366,7 +366,7 @@ mod tests {
     fn programs_without_a_common_version_are_refused_with_a_remedy() {
         let old = refusal(8);
         assert!(
-            old.starts_with("it speaks wire version 8, this is 16; release 0.1.0 cannot work with"),
+            old.starts_with("it speaks wire version 8, this is 17; release 0.1.0 cannot work with"),
             "{old}"
         );
         assert!(old.contains("stop all servers and clients"), "{old}");

@@ -37,6 +37,7 @@ pub use drive::{EndCondition, Load, MAX_BATCH};
 
 use crate::base::config::{Locks, Settings, Topology};
 use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
+use crate::base::os::flush;
 use crate::base::print::layout::fold;
 use crate::base::print::progress;
 use crate::base::types::NodeId;
@@ -288,7 +289,7 @@ fn measure(args: &BenchArgs, mut bank: BankUnderTest, stop: &AtomicBool) -> Resu
         OpGenerator::new(&topology, bank.fleet.context().account_map(), args.mix, args.skew, args.seed);
     // Writes out dirty pages, which earlier runs or the start of this one have left, so that they
     // do not count as load.
-    rustix::fs::sync();
+    flush::page_cache();
     let bar = progress::bar(true, 1000, "{wide_bar} {percent} %");
     let context = bank.fleet.context();
     let clients = || {

@@ -10,6 +10,8 @@ use rand::seq::SliceRandom;
 
 use crate::base::config::{Settings, Topology};
 use crate::base::exit::CommandError;
+use crate::base::os::flush;
+use crate::base::print::waiting;
 use crate::base::types::{AccountId, Transfer};
 use crate::cli::output::performance::Overview;
 use crate::runner::cluster::{DataDir, ThreadFleet};
@@ -23,6 +25,7 @@ const DURATION: Duration = Duration::from_secs(1);
 
 /// Puts a new bank under load, and returns the overview of its figures.
 pub(super) fn measure(topology: Topology, interrupt: Receiver<()>) -> Result<String, CommandError> {
+    waiting::during("the disk to finish earlier writes, such as those of the build", flush::page_cache);
     let factory: Factory = Box::new(move || {
         Ok(Box::new(ThreadFleet::start(topology, Settings::default(), DataDir::temporary()?)?))
     });
@@ -30,12 +33,17 @@ pub(super) fn measure(topology: Topology, interrupt: Receiver<()>) -> Result<Str
         Runner::new(factory, RunOptions { in_flight: IN_FLIGHT, ..RunOptions::default() }, Some(interrupt))?;
     let mut accounts: Vec<AccountId> = (1..=topology.accounts).map(AccountId).collect();
     accounts.shuffle(&mut rand::rng());
+    // The sets start small and grow, so that a slow machine does not exceed the duration by much.
+    let mut used = 2 * IN_FLIGHT;
     while runner.figures().span < DURATION {
-        if runner.run_set_of(&SetFile::default(), &pairs(&topology, &accounts))?.performance.committed == 0 {
+        used = used.min(accounts.len());
+        let set = pairs(&topology, &accounts[..used]);
+        if runner.run_set_of(&SetFile::default(), &set)?.performance.committed == 0 {
             break;
         }
         // The next set pays the money back.
-        accounts.reverse();
+        accounts[..used].reverse();
+        used *= 3;
     }
     let figures = runner.figures();
     let servers = &figures.servers;

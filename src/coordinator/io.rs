@@ -57,6 +57,9 @@ pub enum Input {
     /// The complete list of the servers that are reported to be down. It only shortens the search
     /// for leaders.
     Absent(Vec<NodeId>),
+    /// The complete list of the shards that are reported to have a live majority. No operation
+    /// fails because such a shard is slow, so the sender has to limit its own wait (T8).
+    LiveShards(Vec<ShardId>),
     /// Marks a newly opened session as used. When the bank needs capacity, unused sessions expire
     /// first, and a program may not use its session for a long time.
     Claim(Session),

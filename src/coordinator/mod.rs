@@ -24,7 +24,7 @@
 //!
 //! [`Coordinator`] is a pure state machine. It runs in the coordinator thread, in the simulator,
 //! and in the gateway of every server. It learns from the servers themselves whether a shard has a
-//! majority; an operator's list of absent servers only shortens the search for leaders.
+//! majority; an operator's reports only shorten or prolong the search for leaders.
 
 mod admission;
 mod driver;
@@ -108,6 +108,15 @@ impl Coordinator {
         self
     }
 
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        self.driver.timeouts
+    }
+
+    /// Changes the timeouts, which the hosting server stretches while disks are slow (P6).
+    pub(crate) fn set_timeouts(&mut self, timeouts: Timeouts) {
+        self.driver.timeouts = timeouts;
+    }
+
     /// Handles one input, and appends the resulting requests, answers and events to `out`.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Output) {
         let Coordinator { front, driver } = self;
@@ -122,6 +131,11 @@ impl Coordinator {
             Input::Absent(all) => {
                 for link in driver.links.iter_mut() {
                     link.servers.note_absent(&all);
+                }
+            }
+            Input::LiveShards(live) => {
+                for link in driver.links.iter_mut() {
+                    link.servers.is_reported_live = live.contains(&link.shard);
                 }
             }
             Input::Claim(session) => front.claim(now, session, driver, out),

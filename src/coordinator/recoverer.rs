@@ -61,6 +61,10 @@ impl Recoverer {
         Recoverer { driver: self.driver.with_roster(roster, now), ..self }
     }
 
+    pub(crate) fn set_timeouts(&mut self, timeouts: Timeouts) {
+        self.driver.timeouts = timeouts;
+    }
+
     pub(crate) fn with_limits(mut self, limits: Limits) -> Recoverer {
         self.driver.limits = limits;
         self

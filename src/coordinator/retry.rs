@@ -10,15 +10,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::bank::KeyAnswer;
+use crate::bank::{KeyAnswer, TxnStatus};
 use crate::base::config::Timeouts;
-use crate::base::types::Time;
+use crate::base::types::{Reason, Time};
 use crate::coordinator::admission::queue::{AdmissionQueue, Unsent, ValidOp, Wait};
 use crate::coordinator::admission::readiness::TxnReadiness;
 use crate::coordinator::io::{CoordinatorEvent, OpAnswer, Output, Retries};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::payload::TxnGroup;
 use crate::coordinator::transaction::{RetryReason, TxnBlock};
+use crate::two_phase::Decision;
 
 /// How long a transfer that meets locks is retried. Transactions in progress usually end much
 /// sooner.
@@ -173,7 +174,11 @@ impl Retrier {
             } else {
                 RETRY_TIMEOUT
             };
-            if group.never_executed(i) || reason == Some(RetryReason::DryRunPassed) {
+            // A recovery has taken this coordinator for dead, only because a participant was slow.
+            let was_too_slow = links.are_reported_live(&group.participants)
+                && group.has_failed_for(i, Decision::Abort, Reason::NoQuorum)
+                && group.votes_on(i).iter().any(|vote| vote == TxnStatus::Aborted(Reason::NoQuorum));
+            if group.never_executed(i) || was_too_slow || reason == Some(RetryReason::DryRunPassed) {
                 retry_at_once(now, group, i, admission, links);
             } else if is_moved || waits || group.is_contended(i) {
                 let tag = group.payload.tags[i];

@@ -54,7 +54,7 @@ pub(crate) struct TurnLog {
     /// For each decided slot that this server proposed: the number of its transactions, and the
     /// time from proposing it to applying it.
     pub led_slots: Vec<(u64, Duration)>,
-    /// The duration of each commit (write and sync) of the write-ahead log.
+    /// For each commit of the write-ahead log, the duration of a write and its sync.
     pub commits: Vec<Duration>,
     pub damage: Vec<ReportedDamage>,
     /// A description of the data loss that stops the cluster (W2), if there is one.

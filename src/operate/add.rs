@@ -15,6 +15,7 @@ use toml::Spanned;
 
 use crate::base::config::Topology;
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::os::flush;
 use crate::base::print::layout::{cluster, count};
 use crate::base::types::{NodeId, ShardId};
 use crate::client::config_file;
@@ -160,9 +161,9 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     // Only root may change the owner of a file, and only root needs to, so a failure is ignored.
     let _ = fchown(draft.as_file(), Some(old.uid()), Some(old.gid()));
     draft.as_file().set_permissions(old.permissions())?;
-    draft.as_file().sync_all()?;
+    flush::all(draft.as_file())?;
     draft.persist(&path)?;
-    File::open(dir)?.sync_all()
+    flush::all(&File::open(dir)?)
 }
 
 /// Returns the cluster that should be split to fill `child`. The clusters split round-robin, so

@@ -95,7 +95,7 @@ pub(super) fn format_founders(
             incarnation: rand::random(),
             origin: Origin::Founder,
         };
-        format_log(disk, identity).or_usage(dir.display())
+        format_log(disk, identity).map(drop).or_usage(dir.display())
     };
     in_parallel("formatting", servers, format).map(drop)
 }

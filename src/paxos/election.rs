@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::base::config::Timeouts;
 use crate::base::config::limits::RECORD_BYTES;
 use crate::base::types::{Ballot, NodeId, Record, Slot, Time, Value};
 use crate::paxos::disk_space::record_bytes;
@@ -25,6 +26,8 @@ pub(super) struct Election {
     leader_heard: Time,
     /// When this server acts if no message arrives. Unused while it leads.
     deadline: Time,
+    /// When the deadline was set.
+    waits_since: Time,
     /// Until this time, another server may be about to lead: one whose ballot this server promised,
     /// or the one to which it transferred leadership. This server does not campaign meanwhile.
     yields_until: Option<Time>,
@@ -48,6 +51,7 @@ impl Election {
             leader: None,
             leader_heard: Time::default(),
             deadline: now,
+            waits_since: now,
             yields_until: None,
             search_since: None,
             is_hopeless: false,
@@ -63,7 +67,15 @@ impl Election {
 
     /// Sets the deadline to between one and two times `delay` from now.
     pub(crate) fn wait(&mut self, now: Time, delay: Duration) {
+        self.waits_since = now;
         self.deadline = now + delay + self.jitter(delay);
+    }
+
+    /// Makes the running timers `factor` times as long.
+    fn scale(&mut self, factor: f64) {
+        let scaled = |end: Time| self.waits_since + end.since(self.waits_since).mul_f64(factor);
+        self.deadline = scaled(self.deadline);
+        self.yields_until = self.yields_until.map(scaled);
     }
 
     /// Waits about as long as the search for a leader has lasted, so that the pauses of one search
@@ -168,6 +180,16 @@ pub(super) fn highest_votes<'a>(
 }
 
 impl Replica {
+    /// Changes the timeouts, also for the election timer that is running. A server learns that its
+    /// disk is slow only after the promise that has started the timer (P6).
+    pub(crate) fn set_timeouts(&mut self, timeouts: Timeouts) {
+        let before = std::mem::replace(&mut self.timeouts, timeouts).election();
+        // Pre-votes need no disk, and are repeated at the pace of heartbeats.
+        if timeouts.election() != before && !matches!(self.role, Role::PreCandidate { .. }) {
+            self.election.scale(timeouts.election().div_duration_f64(before));
+        }
+    }
+
     /// Campaigns now instead of at the next timeout if no leader is known. The server that clients
     /// contact first calls this.
     ///

@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::after;
 use crossbeam::select;
 
-use super::{BARRIER_TIMEOUT, CoordinatorCommand, Runner, SetRun, start_coordinator};
+use super::waiting::Wait;
+use super::{CoordinatorCommand, Runner, SetRun, start_coordinator};
 use crate::base::exit::{CommandError, Exit};
 use crate::base::print;
 use crate::base::types::{AccountId, ShardId, TxnId};
@@ -24,6 +25,8 @@ use crate::runner::set_file::{CrashPoint, accounts_of};
 
 /// The interval at which the runner asks the leaders whether they still hold an orphan's locks.
 const POLL: Duration = Duration::from_millis(10);
+
+const RECOVERY: &str = "the shards to finish the transactions of a dead coordinator";
 
 /// A transaction whose coordinator has died, and whose locks some shard may hold.
 pub(super) struct Orphan {
@@ -167,22 +170,30 @@ impl Runner {
     /// has left, such as those in a kept data directory. Returns whether there were any.
     pub(crate) fn await_inherited_locks(&mut self) -> Result<bool, CommandError> {
         self.catch_up()?;
-        let deadline = Instant::now() + 3 * self.servers.context().timeouts.in_doubt();
+        let usual = 3 * self.servers.context().timeouts.in_doubt();
+        let deadline = Instant::now() + usual;
+        let mut wait = Wait::begin(RECOVERY, usual);
         let mut has_found = false;
-        while Instant::now() < deadline
-            && self
-                .servers
-                .statuses()
-                .into_iter()
-                .any(|(_, status)| status.is_some_and(|status| status.in_doubt > 0))
-        {
+        loop {
+            let statuses = self.servers.statuses().into_iter().filter_map(|(_, status)| status);
+            let statuses: Vec<_> = statuses.filter(|status| !status.failed).collect();
+            let is_sure_to_end = self.is_only_client()
+                && self.live_shards(&statuses).len() == usize::from(self.servers.roster().clusters());
+            let has_locks = statuses.iter().any(|status| status.in_doubt > 0 && status.room.is_none());
+            if !has_locks || Instant::now() >= deadline && !is_sure_to_end {
+                return Ok(has_found);
+            }
             has_found = true;
-            self.await_next_poll()?;
+            self.await_next_poll(&mut wait)?;
         }
-        Ok(has_found)
     }
 
-    fn await_next_poll(&self) -> Result<(), CommandError> {
+    pub(super) fn is_only_client(&self) -> bool {
+        self.servers.are_threads() && !self.options.has_background_load
+    }
+
+    fn await_next_poll(&mut self, wait: &mut Wait) -> Result<(), CommandError> {
+        self.keep_waiting(wait)?;
         select! {
             recv(self.interrupt) -> _ => Err(CommandError::new(Exit::Interrupted, "interrupted")),
             recv(after(POLL)) -> _ => Ok(()),
@@ -206,22 +217,19 @@ impl Runner {
         // A leader begins to recover within two timeouts. An orphan that lacks a majority gets that
         // time as well, so that the report and the trace show locks that have outlasted it.
         let first_attempt = 2 * self.servers.context().timeouts.in_doubt();
+        let mut wait = Wait::begin(RECOVERY, first_attempt);
         loop {
             self.observe_orphans()?;
             let is_untried = |orphan: &Orphan| {
                 orphan.is_paused && !orphan.state.holders.is_empty() && begun.elapsed() < first_attempt
             };
-            let Some(orphan) = self.orphans.iter().find(|orphan| orphan.can_advance() || is_untried(orphan))
-            else {
+            if !self.orphans.iter().any(|orphan| orphan.can_advance() || is_untried(orphan)) {
                 break;
-            };
-            if begun.elapsed() > first_attempt + BARRIER_TIMEOUT {
-                let seconds = orphan.death.elapsed().as_secs();
-                let what = format!("{} is still in doubt {seconds} s after its coordinator died", orphan.id);
-                self.orphans.clear();
-                return Err(CommandError::failure(format!("{what}; giving up")));
             }
-            self.await_next_poll()?;
+            if let Err(e) = self.await_next_poll(&mut wait) {
+                self.orphans.retain(|_| e.exit == Exit::Interrupted);
+                return Err(e);
+            }
         }
         for mut orphan in std::mem::take(&mut self.orphans) {
             let has_ended = orphan.state.holders.is_empty();

@@ -5,7 +5,6 @@
 //! The runner decides nothing about a transaction. Every outcome comes from the servers, through
 //! the coordinator. [`RunServers`] provides the state and figures of the servers.
 
-mod absence;
 pub(crate) mod capacity;
 pub mod cluster;
 mod contacts;
@@ -23,19 +22,18 @@ mod servers;
 pub mod set_file;
 pub(crate) mod trace;
 pub(crate) mod tracing;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use crossbeam::channel::{Receiver, after, never};
-use crossbeam::select;
+use crossbeam::channel::{Receiver, never};
 
 use crate::base::calls::failure::Failure;
 use crate::base::calls::statement::Statement;
 use crate::base::config::Topology;
-use crate::base::exit::{CommandError, Exit, ResultExt};
+use crate::base::exit::{CommandError, ResultExt};
 use crate::base::print::progress::row_bar;
 use crate::base::types::{AccountId, NodeId, ShardId, Time, Transfer, TxnId};
 use crate::coordinator::{
@@ -60,10 +58,8 @@ use requests::UnknownRequests;
 use reset::EarlierBanks;
 use rows::{add_measurements, for_coordinator, outcome_of};
 pub(crate) use servers::RunServers;
+use waiting::DiskSpeed;
 
-/// How long the runner waits for any update from the coordinator, or for the release of a lock. A
-/// barrier takes less unless something is broken.
-const BARRIER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of transfers that the prompt lists for an account.
 const MAX_HISTORY: u32 = 20;
 
@@ -145,6 +141,8 @@ pub struct Runner {
     first_choices: Vec<NodeId>,
     options: RunOptions,
     interrupt: Receiver<()>,
+    /// The speed of each server's disk, by the server's index.
+    disks: Vec<DiskSpeed>,
     next_tag: u64,
     /// Whether a row, a request or a change of servers has run on the present bank.
     is_bank_used: bool,
@@ -185,6 +183,7 @@ impl Runner {
             first_choices: Vec::new(),
             options,
             interrupt: interrupt.unwrap_or_else(never),
+            disks: Vec::new(),
             next_tag: 0,
             is_bank_used: false,
             set_of_bank: None,
@@ -293,6 +292,10 @@ impl Runner {
         self.catch_up()?;
         self.figures.failovers.extend(stopwatch.stop(&mut self.servers)?);
         self.resume_recovery()?;
+        // Otherwise the first rows would race with the recovery of what an earlier run has left.
+        if self.next_tag == 0 && !is_typed && self.is_only_client() {
+            self.await_inherited_locks()?;
+        }
         let takeovers = self.hand_over_to_contacts(&set.contacts)?;
         let before = self.servers.begin_measuring();
         let bar = row_bar(if self.options.progress { set.rows.len() } else { 0 }, set.number);
@@ -505,20 +508,6 @@ impl Runner {
             scope,
             outcome,
         });
-    }
-
-    fn next_update(&self) -> Result<CoordinatorUpdate, CommandError> {
-        select! {
-            recv(self.coordinator.updates) -> update => match update {
-                Ok(CoordinatorUpdate::TurnedAway(why)) => Err(CommandError::failure(why)),
-                Ok(update) => Ok(update),
-                Err(_) => Err(CommandError::failure("the coordinator has stopped; see the log above")),
-            },
-            recv(self.interrupt) -> _ => Err(CommandError::new(Exit::Interrupted, "interrupted")),
-            recv(after(BARRIER_TIMEOUT)) -> _ => {
-                Err(CommandError::failure(format!("nothing happened for {} s; giving up", BARRIER_TIMEOUT.as_secs())))
-            }
-        }
     }
 
     /// Executes an operation that is not a row, and waits for its answer.

@@ -50,6 +50,7 @@ use crate::shard::leadership::learners::Readmissions;
 use crate::shard::leadership::peer_timeouts::SharedTimeouts;
 use crate::shard::leadership::rule_upgrade::RuleChanges;
 use crate::shard::leadership::slow_leader::SlowLeaderDetector;
+use crate::shard::leadership::stalls::Stalls;
 use crate::shard::named::turn::propose_split;
 use crate::shard::numbered::growth::propose_growth;
 use crate::shard::numbered::key_clock::KeyClock;
@@ -98,6 +99,9 @@ pub struct Shard {
     recoverer: Recoverer,
     rule_changes: RuleChanges,
     rollback: RollbackDetector,
+    /// They only stretch timeouts, which has no effect where no time passes, as in the model
+    /// checker.
+    stalls: Incidental<Stalls>,
     /// Whether this server is about to stop.
     leaving: bool,
     handover: Option<LeadershipHandover>,
@@ -144,6 +148,7 @@ impl Shard {
                 topology,
                 roster,
                 limits: Limits::default(),
+                configured_timeouts: timeouts,
                 timeouts,
                 shared_timeouts: SharedTimeouts::new(&timeouts, &[]),
             },
@@ -160,6 +165,7 @@ impl Shard {
             recoverer,
             rule_changes: RuleChanges::default(),
             rollback: RollbackDetector::default(),
+            stalls: Incidental::default(),
             leaving: false,
             handover: None,
             leading: None,
@@ -436,7 +442,11 @@ impl Shard {
         self.transfer_leadership(now, out);
         self.reads.begin_round(&mut self.replica, out);
         self.replica.turn_end(now, &mut out.paxos);
-        self.slow_leader.set_deadline(now, self.requests.has_open_slots(), &self.settings.timeouts);
+        self.slow_leader.set_deadline(
+            now,
+            self.requests.has_open_slots(),
+            &self.settings.configured_timeouts,
+        );
         if self.is_installing() {
             // Postpone any campaign until the snapshot is written.
             self.replica.restart_campaign_timeout(now);
@@ -450,7 +460,7 @@ impl Shard {
 
     /// Adapts to the timeouts of the servers that are currently connected.
     fn adapt_to_peer_timeouts(&mut self, now: Time, others: &[Timeouts]) {
-        let shared_timeouts = SharedTimeouts::new(&self.settings.timeouts, others);
+        let shared_timeouts = SharedTimeouts::new(&self.settings.configured_timeouts, others);
         let before = std::mem::replace(&mut self.settings.shared_timeouts, shared_timeouts);
         if shared_timeouts == before {
             return;
@@ -474,6 +484,8 @@ impl Shard {
         if let Some(witness) = self.witness_mut() {
             witness.set_joined_clusters(joined_clusters);
         }
+        self.stalls.0.record_report(now, testimony.from, testimony.stall, &self.settings.configured_timeouts);
+        self.adapt_to_stall(now, testimony.stall);
         self.rollback.on_testimony(now, testimony, &mut self.replica, out);
         self.suspend_if_required(now, out);
     }

@@ -12,9 +12,10 @@ pub(crate) struct CoreSettings {
     /// All clusters of the configuration, the added ones included.
     pub roster: Roster,
     pub limits: Limits,
-    /// This server's own timeouts.
+    pub configured_timeouts: Timeouts,
+    /// The timeouts with which this server waits: the configured ones, stretched while servers are
+    /// slow (P6).
     pub timeouts: Timeouts,
-    /// The timeouts, adjusted so that they also suit the connected servers. This is the only field
-    /// that changes while a server runs.
+    /// The configured timeouts, adjusted so that they also suit the connected servers.
     pub shared_timeouts: SharedTimeouts,
 }

@@ -13,7 +13,7 @@ use crate::runner::trace::Recorder;
 use crate::sim::chaos::{self, SeedSummary};
 use crate::sim::plan::Plan;
 use crate::sim::world::trace::TraceSink;
-use crate::sim::{edge, reshard};
+use crate::sim::{edge, reshard, slow_disks};
 
 /// The number of log lines in a report: the last ones overall, and the last ones of each server.
 const LAST_LINES: usize = 60;
@@ -110,12 +110,13 @@ pub fn run(seed: u64, trace: TraceSink) -> SeedSummary {
 }
 
 /// Like [`run`]. The recorder receives every message of the seed's first bank, but none of the
-/// further banks that [`edge`] and [`reshard`] simulate.
+/// further banks that [`edge`], [`reshard`] and [`slow_disks`] simulate.
 fn run_recorded(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> SeedSummary {
     let mut summary = chaos::run_recorded(seed, trace.clone(), recorder);
     let with_gateways = edge::is_due(seed).then(|| edge::run(seed, &trace));
     let resharded = reshard::is_due(seed).then(|| reshard::run(seed, &trace));
-    for other in with_gateways.into_iter().flatten().chain(resharded) {
+    let slow = slow_disks::is_due(seed).then(|| slow_disks::run(seed, &trace));
+    for other in with_gateways.into_iter().flatten().chain(resharded).chain(slow) {
         summary.hash = summary.hash.rotate_left(1) ^ other.hash;
         summary.is_search_complete &= other.is_search_complete;
         summary.coverage.merge(&other.coverage);

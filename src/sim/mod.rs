@@ -26,6 +26,7 @@ mod load;
 mod plan;
 mod reshard;
 pub mod serializability;
+mod slow_disks;
 pub mod soak;
 pub mod workload;
 pub(crate) mod world;

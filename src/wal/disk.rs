@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use super::bulk;
 use super::direct::{self, DirectWriter};
 use crate::base::os;
+use crate::base::os::flush;
 
 /// A server's data directory. Created, renamed and removed files survive a power failure only after
 /// [`Disk::sync_dir`].
@@ -203,7 +204,7 @@ impl FileDisk {
             fs::create_dir_all(&dir).map_err(|e| with_path(&dir, e))?;
             // The new directory is an entry of its parent, which needs a sync, too.
             if let Some(parent) = dir.parent().filter(|p| !p.as_os_str().is_empty()) {
-                File::open(parent).and_then(|f| f.sync_all()).map_err(|e| with_path(parent, e))?;
+                File::open(parent).and_then(|f| flush::all(&f)).map_err(|e| with_path(parent, e))?;
             }
         }
         let lock = Some(Arc::new(Mutex::new(DataDirectoryLock::take(&dir)?)));
@@ -346,7 +347,7 @@ impl Disk for FileDisk {
 
     fn sync_dir(&self) -> io::Result<()> {
         self.check_writable()?;
-        let synced = self.open.as_ref().map_or(Ok(()), |open| open.sync_all());
+        let synced = self.open.as_ref().map_or(Ok(()), |open| flush::all(open));
         synced.map_err(|e| with_path(&self.dir, e))?;
         self.syncs.fetch_add(1, Ordering::Relaxed);
         Ok(())
@@ -402,7 +403,7 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&mut self) -> io::Result<()> {
-        self.file.sync_data().map_err(|e| with_path(&self.path, e))?;
+        flush::data(&self.file).map_err(|e| with_path(&self.path, e))?;
         self.syncs.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }

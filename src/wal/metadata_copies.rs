@@ -27,8 +27,12 @@ pub(super) fn exists<D: Disk>(disk: &D) -> Result<bool, StorageError> {
 
 /// Creates the second copies. The file gets its final name once it is complete.
 pub(super) fn make<D: Disk>(disk: &D, block: &BlockContent, sync_point: &SyncPoint) -> io::Result<D::File> {
-    let slot = sync_point.whole_slot(block.identity.incarnation);
-    write_atomically(disk, SPARE, &[block.encode(), slot.repeat(2)].concat())
+    write_atomically(disk, SPARE, &encode(block, sync_point))
+}
+
+/// The content of the file with the second copies.
+pub(super) fn encode(block: &BlockContent, sync_point: &SyncPoint) -> Vec<u8> {
+    [block.encode(), sync_point.whole_slot(block.identity.incarnation).repeat(2)].concat()
 }
 
 /// Replaces one of the small files. All of them use the same temporary name, because

@@ -23,13 +23,26 @@ const PIECE: u64 = 128 * 1024;
 const LARGE_GROUP: u64 = 64 * 1024;
 static ZEROS: [u8; PIECE as usize] = [0; PIECE as usize];
 
+/// Creates the first segment of a directory that is being formatted. The caller syncs the
+/// directory.
+pub(super) fn create_first_segment<D: Disk>(disk: &D, identity: &BlockContent) -> io::Result<D::File> {
+    let mut file = disk.create(&segment_name(1))?;
+    let size = identity.segment_bytes;
+    for offset in (0..size).step_by(ZEROS.len()) {
+        file.write_at(&ZEROS[..PIECE.min(size - offset) as usize], offset)?;
+    }
+    file.write_at(&BlockContent { segment: 1, ..*identity }.encode(), 0)?;
+    sync(&mut file)?;
+    Ok(file)
+}
+
 /// A segment that is being allocated or filled with zeros under a temporary name. It gets its final
 /// name only when it is complete and durable. A short segment or one without a header is therefore
 /// damage, never the result of a crash.
 #[derive(Debug)]
-pub(super) struct UnfinishedSegment<F> {
+struct UnfinishedSegment<F> {
     number: u32,
-    pub file: F,
+    file: F,
     filled: u64,
 }
 

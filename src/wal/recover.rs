@@ -145,6 +145,16 @@ impl<D: Disk> Wal<D> {
         let recovered = recovered(&wal, &names, torn, damaged)?;
         Ok((wal, recovered))
     }
+
+    /// Returns what [`Wal::open`] would return for a log that was just formatted, without the syncs
+    /// of a recovery.
+    pub(crate) fn open_formatted(mut self) -> Result<(Wal<D>, RecoveredLog), StorageError> {
+        let names = self.disk.list().map_err(io_error(".", "list the directory"))?;
+        self.old_files = OldFiles::among(&names, self.oldest);
+        self.held_level = held_level::among(&names);
+        let recovered = recovered(&self, &names, None, Vec::new())?;
+        Ok((self, recovered))
+    }
 }
 
 fn open_segments<D: Disk>(disk: &D, numbers: RangeInclusive<u32>) -> Result<VecDeque<D::File>, StorageError> {

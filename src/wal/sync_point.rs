@@ -259,14 +259,17 @@ pub(super) struct SyncPointFiles<F> {
 }
 
 impl<F: DiskFile> SyncPointFiles<F> {
-    /// Creates both files in a directory that has neither.
+    /// Creates both files in a directory that is being formatted. The caller syncs the directory.
     pub(crate) fn create<D: Disk<File = F>>(
         disk: &D,
         block: &BlockContent,
         sync_point: &SyncPoint,
     ) -> io::Result<SyncPointFiles<F>> {
         let primary = SyncPointFiles::create_primary(disk, block, sync_point)?;
-        Ok(SyncPointFiles { primary, spare: Some(metadata_copies::make(disk, block, sync_point)?) })
+        let mut spare = disk.create(SPARE)?;
+        spare.write_at(&metadata_copies::encode(block, sync_point), 0)?;
+        spare.sync_data()?;
+        Ok(SyncPointFiles { primary, spare: Some(spare) })
     }
 
     fn create_primary<D: Disk<File = F>>(
@@ -277,7 +280,6 @@ impl<F: DiskFile> SyncPointFiles<F> {
         let mut file = disk.create(SYNC_POINT)?;
         file.write_at(&sync_point.whole_slot(block.identity.incarnation).repeat(2), 0)?;
         file.sync_data()?;
-        disk.sync_dir()?;
         Ok(file)
     }
 
@@ -296,7 +298,9 @@ impl<F: DiskFile> SyncPointFiles<F> {
             if disk.list()?.iter().any(|name| name == SYNC_POINT) {
                 disk.remove(SYNC_POINT)?;
             }
-            SyncPointFiles::create_primary(disk, block, sync_point)?
+            let primary = SyncPointFiles::create_primary(disk, block, sync_point)?;
+            disk.sync_dir()?;
+            primary
         } else {
             let mut primary = disk.open(SYNC_POINT)?;
             if faulty(SYNC_POINT) {
@@ -366,10 +370,10 @@ impl<F: DiskFile> SyncPointFiles<F> {
         self.primary.sync_data()
     }
 
-    /// Syncs both files. Returns the number of syncs.
-    pub(crate) fn sync(&mut self) -> io::Result<u32> {
+    /// Syncs both files.
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
         self.primary.sync_data()?;
-        self.spare.as_mut().map_or(Ok(1), |spare| spare.sync_data().map(|()| 2))
+        self.spare.as_mut().map_or(Ok(()), DiskFile::sync_data)
     }
 }
 

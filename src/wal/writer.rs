@@ -9,11 +9,11 @@ use super::contents::LogContents;
 use super::disk::{Disk, DiskFile};
 use super::format::{
     BLOCK, BlockContent, HEADER, IDENTITY, IDENTITY_NEW, Position, RecordHeader, RecordKind, record_bytes,
-    segment_name, segment_name_new, segment_number,
+    segment_name, segment_number,
 };
 use super::metadata_copies::SPARE;
 use super::next_group::{NextGroup, SegmentChunk};
-use super::preallocation::{SegmentsAhead, UnfinishedSegment};
+use super::preallocation::{SegmentsAhead, create_first_segment};
 use super::retention::{KeptSnapshots, OldFiles, Retention};
 use super::snapshot::{self, RecoveryStart, Snapshot, SnapshotWriter};
 use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles};
@@ -151,21 +151,21 @@ impl<D: Disk> Wal<D> {
             disk.remove(name).map_err(io_error(name, "remove"))?;
         }
 
-        let mut first =
-            UnfinishedSegment::create(&disk, 1).map_err(io_error(&segment_name_new(1), "create"))?;
-        while !first.step(&disk, identity, segment_bytes).map_err(io_error(&segment_name_new(1), "write"))? {}
+        // Until the identity has its name, a crash discards all other files. So they need no
+        // temporary names, and share one sync of the directory.
+        let active = create_first_segment(&disk, &block).map_err(io_error(&segment_name(1), "write"))?;
         let end = Position::start_of(1);
         let sync_point = SyncPoint { group: 0, end, promised: Ballot::ZERO, jump: Jump::default() };
         let sync_points =
             SyncPointFiles::create(&disk, &block, &sync_point).map_err(io_error(SYNC_POINT, "write"))?;
-        disk.rename(IDENTITY_NEW, IDENTITY)
+        disk.sync_dir()
+            .and_then(|()| disk.rename(IDENTITY_NEW, IDENTITY))
             .and_then(|()| disk.sync_dir())
             .map_err(io_error(IDENTITY, "rename"))?;
 
         let boundaries = BTreeMap::from([(1, RecoveryStart { group: 0, at: end, high_water: Slot::ZERO })]);
         let ready = VecDeque::new();
         let snapshots = Vec::new();
-        let active = first.file;
         let jump = Jump::default();
         let tail =
             OpenedLog { group: 0, end, active, ready, sync_points, boundaries, snapshots, jump, oldest: 1 };
@@ -363,16 +363,20 @@ impl<D: Disk> Wal<D> {
         // promise must survive whatever happens to the log (W3). Promises change only in elections,
         // so their sync is rare.
         let has_new_promise = self.contents.promised > self.synced_promise;
-        let written = self
-            .write_sync_point()
-            .and_then(|()| if has_new_promise { self.sync_points.sync() } else { Ok(0) });
-        match written {
-            Ok(syncs) => stats.syncs += syncs,
-            Err(e) => return Err(self.poison(format!("{SYNC_POINT}: group {group}"), e)),
-        }
+        self.store_sync_point(has_new_promise)?;
+        stats.syncs += u32::from(has_new_promise);
         self.synced_promise = self.contents.promised;
         self.contents.publish_staged();
         Ok(stats)
+    }
+
+    /// Writes both copies of the sync point, and syncs the first if it must be `durable`. No group
+    /// may be pending. Every error is fatal.
+    pub(crate) fn store_sync_point(&mut self, durable: bool) -> io::Result<()> {
+        self.check()?;
+        self.write_sync_point()
+            .and_then(|()| if durable { self.sync_points.sync_primary() } else { Ok(()) })
+            .map_err(|e| self.poison(format!("{SYNC_POINT}: group {}", self.group), e))
     }
 
     /// Writes the current end of the log to the sync point, without a sync.

@@ -229,7 +229,7 @@ fn interop_a_report_shows_every_plot_in_a_browser() {
 #[test]
 fn only_a_build_that_is_not_the_fast_one_says_so() {
     let ran =
-        run(&["bench", "--servers", "1", "--batch", "10", "--seconds", "0.2", "--warm-up", "0", "--json"])
+        run(&["bench", "--servers", "1", "--batch", "10", "--transfers", "100", "--warm-up", "0", "--json"])
             .with_code(0);
     let is_release = env!("CARGO_BIN_EXE_bank").ends_with("/release/bank");
     assert_eq!(ran.err.contains("not the fast one"), !is_release, "{ran:?}");

@@ -63,6 +63,8 @@ mod restart;
 mod rolling;
 mod run;
 mod secured;
+#[cfg(linux_calls)]
+mod slow_disk;
 mod split;
 mod start;
 mod statement;

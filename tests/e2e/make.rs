@@ -124,3 +124,26 @@ fn other_targets_and_variables_are_no_files() {
     let mistyped = checkout.make(&["run", "FATS=1"]).with_code(0);
     assert!(mistyped.out.contains(TOUR) && mistyped.err.contains("no variable FATS"), "{mistyped:?}");
 }
+
+#[test]
+fn a_missing_or_older_rust_is_named_in_one_line() {
+    let checkout = Checkout::new();
+    let needed = env!("CARGO_PKG_RUST_VERSION");
+    let with_cargo = |version: &str, target| {
+        put(checkout.0.path(), "cargo", &format!("echo 'cargo {version} (1d8b05cdd 2023-11-20)'"));
+        checkout.make(&[target, "CARGO=sh ./cargo"])
+    };
+    for target in ["run", "test"] {
+        let missing = checkout.make(&[target, "CARGO=no-such-cargo"]);
+        for (ran, remedy) in [(missing, "https://rustup.rs"), (with_cargo("1.75.0", target), "rustup update")]
+        {
+            let Ran { out, err, .. } = ran.with_code(2);
+            assert!(out.is_empty() && err.lines().count() == 1, "{out}{err}");
+            assert!(err.contains(&format!("Rust {needed} or later")) && err.contains(remedy), "{err}");
+        }
+    }
+    for version in [&format!("{needed}.0"), "1.100.0-nightly"] {
+        with_cargo(version, "run").with_code(0);
+    }
+    checkout.make(&["help", "CARGO=no-such-cargo"]).with_code(0);
+}

@@ -93,7 +93,7 @@ fn commands_without_servers() {
     check(&["log", &kept], "", 0, IsResult);
     check(&["backup", &kept, "--to", &path("copy#")], "", 0, IsRemark);
     check(&["restore", &path("copy1"), "--to", &path("again#")], "", 0, IsRemark);
-    check(&["bench", "--seconds", "0.1", "--warm-up", "0", "--batch", "10"], "", 0, IsResult);
+    check(&["bench", "--transfers", "100", "--warm-up", "0", "--batch", "10"], "", 0, IsResult);
 }
 
 #[cfg_attr(linux_calls, test)]

@@ -120,6 +120,10 @@ impl Fleet for Shared {
         self.cluster.lock().state(server)
     }
 
+    fn latest_status(&mut self, server: NodeId) -> Option<Status> {
+        self.cluster.lock().latest_status(server)
+    }
+
     fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<AdminReport, CommandError> {
         if matches!(command, AdminCommand::AwaitApplied(_)) {
             let saboteur = self.saboteur.lock().take();

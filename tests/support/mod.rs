@@ -143,6 +143,8 @@ impl Running {
             let end = Instant::now() + LIMIT;
             loop {
                 match lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
+                    // Any run may explain a wait, if the machine is busy enough.
+                    Ok(line) if line.starts_with("note: waiting for ") => {}
                     Ok(line) => text = text + &line + "\n",
                     Err(RecvTimeoutError::Disconnected) => return text,
                     Err(RecvTimeoutError::Timeout) => {

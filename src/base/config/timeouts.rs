@@ -43,6 +43,28 @@ impl Timeouts {
     /// The largest `session_idle_timeout_ms`, a thousand days.
     pub(crate) const MAX_SESSION_IDLE_MS: u64 = 86_400_000_000;
 
+    /// The slowest sync for which servers stretch their timeouts (P6).
+    pub(crate) const MAX_SYNC: Duration = Duration::from_secs(2);
+
+    /// Lengthens the timeouts that are too short for servers that may be silent for `stall` (P6).
+    pub(crate) fn stretched(&self, stall: Duration) -> Timeouts {
+        let stall_ms = stall.as_millis() as u64;
+        Timeouts {
+            // The candidate promises, and a peer ends its current turn and promises too.
+            election_timeout_ms: self.election_timeout_ms.max(3 * stall_ms),
+            // Another shard decides its vote, and this one decides the outcome.
+            in_doubt_timeout_ms: self.in_doubt_timeout_ms.max(4 * stall_ms),
+            // A read outlasts the recovery of a transaction in doubt.
+            read_timeout_ms: self.read_timeout_ms.max(12 * stall_ms),
+            unreachable_timeout_ms: self.unreachable_timeout_ms.max(4 * stall_ms),
+            ..*self
+        }
+    }
+
+    pub(crate) fn is_stretched_by(&self, stall: Duration) -> bool {
+        self.stretched(stall) != *self
+    }
+
     pub fn heartbeat(&self) -> Duration {
         Duration::from_millis(self.heartbeat_interval_ms)
     }

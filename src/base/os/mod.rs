@@ -3,11 +3,8 @@
 //! `linux` and `portable` have the same items. The build script selects the first with
 //! `linux_calls`, unless the system is another one or the feature `portable` is on. No call that
 //! only Linux has is needed for correctness, so a refusal must never fail the bank.
-//!
-//! Syncs need no entry here. On macOS, `fsync` leaves data in the drive's cache, and only
-//! `F_FULLFSYNC` makes it durable. The standard library's `sync_data` and `sync_all` issue that
-//! call, and the bank syncs files and directories in no other way.
 
+pub(crate) mod flush;
 #[cfg(linux_calls)]
 mod linux;
 #[cfg(not(linux_calls))]

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anstream::adapter::strip_str;
@@ -304,15 +305,22 @@ pub(crate) fn shape(topology: &Topology) -> String {
     format!("{clusters} of {}", count(topology.servers_per_cluster.into(), "server"))
 }
 
-/// Breaks lines that are too wide at spaces, and never within a word. Indentation is dropped, and
-/// each run of spaces becomes one.
+static WRAPS_PARAGRAPHS: AtomicBool = AtomicBool::new(true);
+
+pub(super) fn set_wrapping(wraps: bool) {
+    WRAPS_PARAGRAPHS.store(wraps, Ordering::Relaxed);
+}
+
+/// Breaks lines that are too wide at spaces, unless the output goes to a pipe or a file.
+/// Indentation is dropped, and each run of spaces becomes one.
 pub fn fold(text: &str) -> String {
+    let wraps = WRAPS_PARAGRAPHS.load(Ordering::Relaxed);
     let mut folded = String::new();
     for line in text.lines() {
         let mut width = 0;
         for word in line.split_whitespace() {
             let length = width_of(word);
-            if width > 0 && width + 1 + length > WIDTH {
+            if wraps && width > 0 && width + 1 + length > WIDTH {
                 folded.push('\n');
                 width = 0;
             }

@@ -15,6 +15,7 @@
 pub mod layout;
 pub(crate) mod progress;
 pub mod queue;
+pub(crate) mod waiting;
 
 use std::cell::Cell;
 use std::fmt::Display;
@@ -84,10 +85,13 @@ pub(crate) fn confirm(question: impl Display) -> bool {
     io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim().to_lowercase().as_str(), "yes" | "y")
 }
 
-/// Turns colours off for the whole program if `TERM` is `dumb` and `CLICOLOR_FORCE` is not set.
+/// Adapts the whole program's output to where it goes.
 ///
-/// The libraries that choose colours do this by themselves, unless the environment contains `CI`.
-pub fn obey_dumb_terminals() {
+/// Paragraphs are wrapped only for a terminal, so that `grep` finds a phrase in a pipe or a file.
+/// Colours are off if `TERM` is `dumb` and `CLICOLOR_FORCE` is not set. The libraries that choose
+/// colours do this by themselves, unless the environment contains `CI`.
+pub fn adapt_to_terminal() {
+    layout::set_wrapping(out_is_terminal());
     let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
     // Only `CLICOLOR_FORCE` gives colours to a stream that is no terminal.
     let is_forced = AutoStream::choice(&Vec::new()) != ColorChoice::Never;

@@ -11,6 +11,7 @@ use crate::base::metrics::{Latencies, per_second};
 use crate::base::print::layout::{
     Grid, GridCell, NONE, Tone, bytes, cluster, count, duration, fold, joined, micros, stack,
 };
+use crate::cli::build::IS_FAST_BUILD;
 use crate::runner::report::{Failover, Performance, RowOutcome, ScopeTally, ServerRow, ServerState};
 use crate::runner::reset::Period;
 
@@ -77,7 +78,7 @@ impl Overview<'_> {
     pub(crate) fn text_of_load(&self) -> String {
         let whole = self.figures;
         stack([
-            self.headline(),
+            self.headline() + if IS_FAST_BUILD { "" } else { " in this unoptimised build" },
             scopes("transfers", whole, true),
             histogram(whole),
             retries(whole),

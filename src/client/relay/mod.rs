@@ -528,7 +528,10 @@ impl RelayLoop {
 
     fn must_leave(&self, now: Time) -> bool {
         let GatewayState { silent_since, is_pinged, is_ready, leave_by, .. } = self.gateway;
-        let is_silent = now.since(silent_since) >= self.conns.context.timeouts.unreachable();
+        // P6: a gateway with a slow disk gets as much time as its peers give it.
+        let silence = now.since(silent_since);
+        let is_silent = silence >= self.conns.context.timeouts.unreachable()
+            && silence >= self.gateway_info.lock().timeouts.election();
         let has_transactions = || self.sent.iter().any(|pending| pending.op.is_transaction());
         is_silent && (is_pinged || !is_ready) || leave_by.is_some_and(|by| now >= by || !has_transactions())
     }

@@ -195,7 +195,8 @@ pub(crate) fn await_level(
     if let (Some(link), ValidOp::Read(read), None) = (lost, &unsent.work, &unsent.check) {
         return Err(NotAdmitted::Answer(read.without_majority(link.shard)));
     }
-    if lost.is_some() || is_overdue && unsent.txn_on_known_accounts().is_some() {
+    let may_be_down = below().any(|link| !link.servers.is_reported_live);
+    if lost.is_some() || is_overdue && may_be_down && unsent.txn_on_known_accounts().is_some() {
         return Err(NotAdmitted::Answer(unsent.work.outcome_if_unsent(Reason::NoQuorum)));
     }
     for shard in below().map(|link| link.shard).collect::<Vec<_>>() {

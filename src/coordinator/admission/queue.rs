@@ -239,7 +239,11 @@ impl AdmissionQueue {
                 Some(_) => level_gate::next_level_request(unsent, links),
                 None => unsent.txn_on_known_accounts()?.next_request_at(links),
             }?;
-            let give_up = unsent.txn_on_known_accounts().map(|_| unsent.since + timeouts.read());
+            // A transaction may outlast its timeout at a live shard. The next request ends the wait
+            // for any other.
+            let is_live = |shard: &ShardId| links.are_reported_live(&[*shard]);
+            let txn = unsent.txn_on_known_accounts().filter(|txn| !txn.participants().iter().any(is_live));
+            let give_up = txn.map(|_| unsent.since + timeouts.read());
             Some(give_up.map_or(next_request, |give_up| next_request.min(give_up)))
         };
         self.queue

@@ -135,7 +135,7 @@ pub(crate) struct ShardLink {
     pub ready: BTreeSet<(TaskKind, TaskId)>,
     /// The total [weight](ReadKind::weight) of all tasks.
     weight: usize,
-    /// The requests in flight, by number. In each of the two maps, later requests time out later.
+    /// The requests in flight, by number. In each of the two maps, requests time out in order.
     /// Reads may wait for a lock (T6), so they have a longer timeout than all other requests.
     pub sent: BTreeMap<u64, SentRequest>,
     pub sent_reads: BTreeMap<u64, SentRequest>,

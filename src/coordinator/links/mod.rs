@@ -160,6 +160,12 @@ impl ShardLinks {
         self.all[shard.index()].servers.reach == ShardReach::NoQuorum
     }
 
+    /// Whether all of `shards` are reported to have a live majority, so that no wait for their
+    /// answers times out.
+    pub(super) fn are_reported_live(&self, shards: &[ShardId]) -> bool {
+        shards.iter().all(|shard| self.all[shard.index()].servers.is_reported_live)
+    }
+
     /// Returns the reason why one of `shards` cannot take new work at present, if there is one.
     pub(super) fn obstacle(&self, now: Time, shards: &[ShardId]) -> Option<Reason> {
         if shards.iter().any(|shard| self.lacks_quorum(*shard)) {

@@ -3,7 +3,7 @@
 //! While no leader is known, the coordinator probes all servers. A leader answers after a majority
 //! has confirmed it. The search ends as *no quorum* when it has shown that no server can lead, or
 //! has lasted too long (T8). The next search then ends as soon as every server has shown that
-//! nothing has changed.
+//! nothing has changed. A search never fails while the shard is reported to have a live majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,6 +37,8 @@ pub(crate) struct ShardServers {
     servers: BTreeMap<NodeId, ProbedServer>,
     /// The servers that an operator has reported as down.
     absent: BTreeSet<NodeId>,
+    /// Whether an operator has reported a live majority, so that silence only means slowness.
+    pub is_reported_live: bool,
     pub search_since: Time,
     probe_due: Time,
     /// The number of the first request of the current search. Answers to older requests do not show
@@ -54,6 +56,7 @@ impl ShardServers {
             hint: *servers.keys().next().expect("a cluster has servers"),
             servers,
             absent: BTreeSet::new(),
+            is_reported_live: false,
             search_since: now,
             probe_due: now,
             first_current_probe: 0,
@@ -172,9 +175,11 @@ impl ShardServers {
     }
 
     /// Whether a server without a leader should campaign when this probe reaches it. The preferred
-    /// server campaigns at once, the others only if that did not help.
+    /// server campaigns at once, the others only if that did not help. In a live shard they are
+    /// left to their own timers, which know how long an election takes (P6).
     pub(crate) fn may_campaign(&self, now: Time, server: NodeId, timeouts: &Timeouts) -> bool {
-        Some(server) == self.preferred() || now.since(self.search_since) >= timeouts.election()
+        Some(server) == self.preferred()
+            || !self.is_reported_live && now.since(self.search_since) >= timeouts.election()
     }
 
     /// The server that should campaign first: `hint`, unless that is reported as down. Otherwise it
@@ -196,6 +201,9 @@ impl ShardServers {
 
     /// Whether the current search has to end as *no quorum* (T8). This is false once it has ended.
     pub(crate) fn has_search_failed(&self, now: Time, timeouts: &Timeouts) -> bool {
+        if self.is_reported_live {
+            return false;
+        }
         if self.reach == ShardReach::Searching && self.is_majority_absent() {
             return true;
         }

@@ -232,9 +232,10 @@ pub(crate) fn await_clock(
         link.clock.forget(|_, at| at + timeouts.read() <= now);
         links.search(now, home);
     }
+    let is_overdue = now.since(since) >= timeouts.read() && !links[home].servers.is_reported_live;
     let readiness = match known {
         Some(clock) => key.prepare_attempt(now, body, clock, limits.attempt_ms),
-        None if is_old || now.since(since) >= timeouts.read() => Err(TOO_LATE),
+        None if is_old || is_overdue => Err(TOO_LATE),
         None => Err(NotAdmitted::NotYet),
     };
     let link = &links[home];

@@ -242,7 +242,7 @@ impl PendingReads {
         while let Some((tag, refused, since)) = self.key_checks.pop_waiting() {
             let txn = &refused.txn;
             let home = match txn.identity().key_home() {
-                Some(home) if now.since(since) < timeouts.read() => home,
+                Some(home) if now.since(since) < timeouts.read() || links.are_reported_live(&[home]) => home,
                 _ => {
                     out.answer(tag, WriteOutcome::Unknown);
                     continue;

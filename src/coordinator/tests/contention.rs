@@ -49,3 +49,19 @@ fn a_repetition_ends_with_an_answer() {
     assert_eq!(outcomes(&out), [(1, Outcome::Write(WriteOutcome::Aborted(Reason::LockContention)))]);
     assert_eq!(world.coordinator.next_deadline(), None);
 }
+
+#[test]
+fn a_transfer_that_a_recovery_has_fenced_is_retried_only_at_live_shards() {
+    let after_fence = |live: &[u16]| {
+        let mut world = World::client();
+        let first =
+            world.turn([Input::LiveShards(live.iter().copied().map(ShardId).collect()), submit(1, 1, 3)]);
+        world.turn([
+            done(&first.send, S1, vec![one(TxnStatus::Done), one(TxnStatus::Yes)]),
+            done(&first.send, S2, vec![one(TxnStatus::Done), one(TxnStatus::Aborted(Reason::NoQuorum))]),
+        ])
+    };
+    assert_eq!(outcomes(&after_fence(&[1])), [(1, Outcome::Write(WriteOutcome::Aborted(Reason::NoQuorum)))]);
+    let retried = after_fence(&[1, 2]);
+    assert!(retried.answers.is_empty() && kinds(&retried.send, S2).contains(&"prepare"), "{retried:?}");
+}

@@ -114,7 +114,7 @@ impl Gateway {
         }
         let accepts_calls = !self.is_stopping && !conns.is_user_unconfirmed(token);
         Some(match call {
-            Call::Ping => CallResult::Version(VERSION, self.settings.timeouts),
+            Call::Ping => CallResult::Version(VERSION, self.coordinator.timeouts()),
             Call::Role if accepts_calls => {
                 CallResult::Leads(self.leads, self.coordinator.map().cuts().to_vec())
             }

@@ -74,7 +74,11 @@ fn answer_timeout(command: &AdminCommand) -> Duration {
 /// A pool of connections for a program that sends many commands in quick succession. In a secured
 /// bank, opening a connection takes far longer than a command.
 #[derive(Default)]
-pub(crate) struct AdminConnections(BTreeMap<NodeId, AdminConnection>);
+pub(crate) struct AdminConnections {
+    open: BTreeMap<NodeId, AdminConnection>,
+    /// The least time that a server gets for any answer.
+    pub min_timeout: Duration,
+}
 
 impl AdminConnections {
     /// Like [`ask`], with a pooled connection. The command may be sent twice, so it must be safe to
@@ -85,12 +89,12 @@ impl AdminConnections {
         server: NodeId,
         command: &AdminCommand,
     ) -> Result<AdminReport, AskError> {
-        self.0.retain(|_, connection| connection.begun.elapsed() < MAX_IDLE_TIME);
-        let timeout = answer_timeout(command);
-        if let Some(mut kept) = self.0.remove(&server) {
+        self.open.retain(|_, connection| connection.begun.elapsed() < MAX_IDLE_TIME);
+        let timeout = answer_timeout(command).max(self.min_timeout);
+        if let Some(mut kept) = self.open.remove(&server) {
             match kept.ask_within(command, timeout) {
                 Ok(report) => {
-                    self.0.insert(server, kept);
+                    self.open.insert(server, kept);
                     return Ok(report);
                 }
                 Err(e) if kept.begun.elapsed() >= timeout => return Err(e),
@@ -100,7 +104,7 @@ impl AdminConnections {
         }
         let mut connection = AdminConnection::open(context, server, timeout)?;
         let report = connection.ask(command)?;
-        self.0.insert(server, connection);
+        self.open.insert(server, connection);
         Ok(report)
     }
 }
@@ -288,7 +292,7 @@ mod tests {
             let report = connections.ask(&context, NodeId(1), &AdminCommand::Accounts { at_least: 0 });
             assert!(matches!(report, Ok(AdminReport::Accounts(number)) if number == expected), "{report:?}");
             // However slow the machine is, the connection appears to have just been used.
-            for connection in connections.0.values_mut() {
+            for connection in connections.open.values_mut() {
                 connection.begun += ANSWER_TIMEOUT;
             }
         }

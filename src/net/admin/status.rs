@@ -195,6 +195,7 @@ impl Status {
             Some(12 | 13) => "0.3.0",
             Some(14) => "0.4.0",
             Some(15) => "0.5.0",
+            Some(16) => "0.6.0",
             Some(_) => concat!("later than ", env!("CARGO_PKG_VERSION")),
         }
     }

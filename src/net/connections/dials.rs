@@ -104,9 +104,9 @@ impl Conns {
         &mut self,
         now: Time,
         peers: &[NodeId],
+        election: Duration,
         received: &mut Vec<ReceivedItem>,
     ) {
-        let election = self.context.timeouts.election();
         for peer in peers {
             let Some(dial) = self.dials.get(peer) else { continue };
             let Some(token) = dial.token else { continue };

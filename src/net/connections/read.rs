@@ -3,6 +3,7 @@
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
+use std::time::Duration;
 
 use thiserror::Error;
 
@@ -17,6 +18,7 @@ use crate::net::connections::{
 };
 use crate::net::frame::FrameError;
 use crate::net::{BufferLimits, Frame, ReadStatus, refusals};
+use crate::shard::witness::Testimony;
 
 /// Precedes the name of a server after the capabilities in a frame; compare [`NOTE_TAG`].
 pub(super) const SERVER_TAG: u8 = 3;
@@ -250,8 +252,11 @@ fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
             let (capabilities, rest) = codec::decode_prefix(payload)?;
             // Later releases append further messages to the capabilities, where older ones ignore
             // them.
-            match codec::decode_prefix(rest) {
-                Ok((Some(testimony), rest)) => {
+            match codec::decode_prefix::<Option<Box<Testimony>>>(rest) {
+                Ok((Some(mut testimony), rest)) => {
+                    if let Ok(((_wall, stall), _)) = codec::decode_prefix::<(u64, Duration)>(rest) {
+                        testimony.stall = stall;
+                    }
                     Received::Testimony(testimony, codec::decode_prefix(rest).ok().map(|(wall, _)| wall))
                 }
                 Ok((None, rest)) if let Ok((failures, _)) = codec::decode_prefix(rest) => {

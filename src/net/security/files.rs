@@ -7,6 +7,7 @@ use std::path::Path;
 
 use super::certificate::require;
 use super::error::{SecurityError, io_error};
+use crate::base::os::flush;
 
 /// The mode of a file that other users of the machine cannot read.
 pub(super) const SECRET: u32 = 0o600;
@@ -60,11 +61,11 @@ pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), SecurityEr
             inherit(&file, &old, mode)?;
         }
         file.write_all(text.as_bytes())?;
-        file.sync_all()?;
+        flush::all(&file)?;
         fs::rename(&new, path)?;
         // Otherwise, a power cut could bring a removed user back.
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(dir)?.sync_all()
+        flush::all(&File::open(dir)?)
     };
     let result = written();
     if result.is_err() {

@@ -34,6 +34,7 @@
 //!   level 7.
 //! * **16:** the admin commands that steer a cluster. Request keys and `QueryRound::CheckedRead`
 //!   need level 8.
+//! * **17:** the stall after a testimony.
 //!
 //! # Splits
 //!
@@ -48,7 +49,8 @@
 //! Three messages travel as extra fields of a resent capabilities frame, which version 11 skips:
 //!
 //! 1. A witness's *testimony* (W4), followed by the sender's wall time as a u64. The time serves
-//!    only to warn of wrong clocks. A secured bank requires a certificate that names the sender.
+//!    only to warn of wrong clocks. From version 17, the sender's stall (P6) follows, as seconds
+//!    (u64) and nanoseconds (u32). A secured bank requires a certificate that names the sender.
 //! 2. After an empty testimony, the aborted and unknown transactions of `bank run` or the prompt.
 //!    They go to one server, at most ten times a second. A secured bank requires an operator.
 //! 3. After the byte 2, a `UsersNote`. From level 5, a secured server sends the digest of its users

@@ -380,16 +380,23 @@ impl<D: SharedDisk> Node<D> {
                 for token in finished {
                     self.conns.drain(token, "the client asked for that", &mut received);
                 }
-                self.conns.close_silent_peers(now, &self.peers, &mut received);
+                self.conns.close_silent_peers(
+                    now,
+                    &self.peers,
+                    state.shard.timeouts().election(),
+                    &mut received,
+                );
                 self.turn(state, now, &mut inputs)?;
             }
             self.answer_pending_commands(state);
             self.answer_statements(state, now);
             self.inspect_when_due(state, now);
+            let sync = self.publisher.turn().commits.last().copied();
             self.publish(state, now);
             self.conns.flush(&mut received);
             if !self.is_disconnected {
                 self.maintain_log(state, now)?;
+                self.record_speed(state, now, sync)?;
             }
             if self.advance_shutdown(state, now, &mut received) {
                 log::info!("{} stops", self.me);
@@ -490,6 +497,22 @@ impl<D: SharedDisk> Node<D> {
             state.wal.trim_audit_log()?;
         }
         state.wal.prepare_ahead().map(drop)
+    }
+
+    /// Tells the core how long the turn and its `sync` have taken (P6).
+    fn record_speed(
+        &mut self,
+        state: &mut NodeState<D>,
+        begun: Time,
+        mut sync: Option<Duration>,
+    ) -> io::Result<()> {
+        let end = self.clock.now();
+        if sync.is_none() && drive::measure_disk(end, &state.shard, &mut state.wal)? {
+            sync = Some(self.clock.now().since(end));
+            self.publisher.turn().commits.extend(sync);
+        }
+        state.shard.record_turn(end, end.since(begun), sync);
+        Ok(())
     }
 
     /// Records in the trace that an operator has disconnected or reconnected this server.

@@ -85,7 +85,8 @@ impl Ports for NodePorts<'_> {
         let opener = if is_peer { self.opener } else { Opener::Client };
         if let Some(token) = self.conns.dial(self.now, to, opener) {
             let capabilities = self.conns.capabilities;
-            self.conns.send(token, kind::CAPABILITIES, &(capabilities, Some(testimony), wall_time()));
+            let frame = (capabilities, Some(&testimony), wall_time(), testimony.stall);
+            self.conns.send(token, kind::CAPABILITIES, &frame);
         }
     }
 
@@ -103,7 +104,7 @@ impl Ports for NodePorts<'_> {
     }
 
     fn synced(&mut self, stats: &CommitStats) {
-        self.turn.commits.push(self.flushed.elapsed());
+        self.turn.commits.push(self.flushed.elapsed() / stats.syncs.max(1));
         self.turn.wal_bytes += stats.bytes;
     }
 

@@ -56,6 +56,7 @@ use crate::bank::{Bank, ImageError, IncomingImage};
 use crate::base::config::{Topology, limits};
 use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::base::hash::crc32c;
+use crate::base::os::flush;
 use crate::base::print;
 use crate::client::config_file;
 use crate::ledger::Stamp;
@@ -95,7 +96,7 @@ fn create(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> Result<()
         .create_new(true)
         .mode(0o600)
         .open(path)
-        .and_then(|file| write(&file).and_then(|()| file.sync_all()));
+        .and_then(|file| write(&file).and_then(|()| flush::all(&file)));
     written.or_failure(cannot_be("written", path))
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::manifest::MANIFEST;
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::os::flush;
 
 /// The suffix of a directory that is still being filled.
 pub(super) const PARTIAL: &str = ".partial";
@@ -72,7 +73,7 @@ pub(super) fn names(dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 pub(super) fn sync(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
+    flush::all(&File::open(path)?)
 }
 
 /// Makes a file, or a directory and everything in it, private and durable.

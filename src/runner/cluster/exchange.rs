@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use super::directories::OLD;
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::os::flush;
 use crate::base::print;
 
 const NEW: &str = "resharding-";
@@ -67,7 +68,7 @@ impl Exchange {
             return Err(io::Error::other(format!("{} is a symbolic link; {remedy}", link.display())));
         }
         fs::create_dir_all(&self.old)?;
-        File::open(self.data.join(OLD))?.sync_all()?;
+        flush::all(&File::open(self.data.join(OLD))?)?;
         let leaving = names.iter().map(|name| (self.data.join(name), self.old.join(name)));
         let coming = names.iter().map(|name| (self.new.join(name), self.data.join(name)));
         Ok(leaving.rev().chain(coming).collect())
@@ -145,7 +146,7 @@ fn names(dir: &Path) -> io::Result<Vec<PathBuf>> {
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     for parent in [to, from].into_iter().filter_map(Path::parent) {
-        File::open(parent)?.sync_all()?;
+        flush::all(&File::open(parent)?)?;
     }
     Ok(())
 }

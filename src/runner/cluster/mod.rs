@@ -22,8 +22,9 @@ use tempfile::TempDir;
 
 use crate::base::clock::Clock;
 use crate::base::config::rules::HIGHEST_LEVEL;
-use crate::base::config::{Limits, Settings, Topology, limits};
+use crate::base::config::{Limits, Settings, Timeouts, Topology, limits};
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::print::waiting;
 use crate::base::types::{NodeId, Origin};
 use crate::journal;
 use crate::journal::Inventory;
@@ -87,6 +88,8 @@ pub trait Fleet {
             report => report.map(Some),
         }
     }
+    /// The status of a server, unless it has stopped. It may be that of the server's last turn.
+    fn latest_status(&mut self, server: NodeId) -> Option<Status>;
     /// Changes the state of a server.
     fn change(&mut self, server: NodeId, change: ServerChange) -> ChangeResult;
     /// Whether the server was left out because it cannot start from its directory.
@@ -127,6 +130,14 @@ pub(crate) fn unexpected(server: NodeId, report: AdminReport) -> CommandError {
         AdminReport::Failed(why) => CommandError::failure(why),
         _ => CommandError::failure(format!("{server} sent an unexpected answer")),
     }
+}
+
+/// The advice for a run that has stopped because of a slow disk.
+pub(super) fn slow_disk_remedy() -> String {
+    format!(
+        "the bank allows {} s for a sync, so stop other work on that drive, or put the data on another one",
+        Timeouts::MAX_SYNC.as_secs()
+    )
 }
 
 /// The parent of the servers' directories.
@@ -223,16 +234,19 @@ pub(crate) fn open_log(
         }
         let identity =
             DirectoryIdentity { cluster_id, topology, server, incarnation: rand::random(), origin };
-        format_log(disk.clone(), identity).map_err(with_dir)?;
+        return format_log(disk, identity).and_then(Wal::open_formatted).map_err(with_dir);
     }
     Wal::open(disk, ExpectedIdentity { cluster_id, topology, server }).map_err(with_dir)
 }
 
 /// Formats a directory with an empty log. The founding servers of a bank begin at the highest level
 /// (version of the rules) of this release.
-pub(crate) fn format_log(disk: FileDisk, identity: DirectoryIdentity) -> Result<(), StorageError> {
+pub(crate) fn format_log(disk: FileDisk, identity: DirectoryIdentity) -> Result<Wal<FileDisk>, StorageError> {
     let wal = Wal::format(disk, identity, limits::SEGMENT_BYTES)?;
-    if identity.origin == Origin::Founder { wal.record_founding_level(HIGHEST_LEVEL) } else { Ok(()) }
+    if identity.origin == Origin::Founder {
+        wal.record_founding_level(HIGHEST_LEVEL)?;
+    }
+    Ok(wal)
 }
 
 struct LocalServer {
@@ -264,9 +278,14 @@ impl ServerThread {
         let _ = self.waker.wake();
     }
 
-    fn ask(&self, command: AdminCommand) -> Result<AdminReport, StateReadError> {
+    fn ask(
+        &self,
+        server: NodeId,
+        command: AdminCommand,
+        timeout: Duration,
+    ) -> Result<AdminReport, StateReadError> {
         if command.reads_state() {
-            match self.state.read(command.clone(), ADMIN_TIMEOUT) {
+            match self.state.read(command.clone(), timeout) {
                 // Falls through: the reply channel below closes once the server has published why
                 // it stopped.
                 Err(StateReadError::Stopped) => {}
@@ -276,7 +295,12 @@ impl ServerThread {
         let (reply, report) = bounded(1);
         // A loop that has ended drops the command, and so closes the channel for the report.
         self.send(Control::Admin(command, reply));
-        report.recv_timeout(ADMIN_TIMEOUT).map_err(|e| match e {
+        let mut answer = report.recv_timeout(waiting::NOTICEABLE);
+        if matches!(answer, Err(RecvTimeoutError::Timeout)) {
+            waiting::announce(format_args!("{server}, which is busy with its log"));
+            answer = report.recv_timeout(timeout.saturating_sub(waiting::NOTICEABLE));
+        }
+        answer.map_err(|e| match e {
             RecvTimeoutError::Timeout => StateReadError::TimedOut,
             RecvTimeoutError::Disconnected => StateReadError::Stopped,
         })
@@ -304,6 +328,9 @@ pub struct ThreadFleet {
     console: Option<Http>,
     /// See [`Fleet::pause_recovery`]. The pause also holds for servers that start meanwhile.
     is_recovery_paused: bool,
+    /// Whether the last command has timed out. The servers share a drive, so the next one is not
+    /// given the whole time again.
+    is_hung: bool,
 }
 
 impl ThreadFleet {
@@ -320,7 +347,9 @@ impl ThreadFleet {
         let connections =
             affordable_connections(settings.connections, topology.roster().server_count(), &topology);
         let settings = Settings { connections, ..settings };
-        let logs = open_logs(topology, data.path())?;
+        let logs = waiting::during("the disk, which is slow to open the servers' logs", || {
+            open_logs(topology, data.path())
+        })?;
         let mut servers = BTreeMap::new();
         for server in topology.roster().servers() {
             let port = Port::reserve().or_usage(format_args!("{server}: no port on this machine"))?;
@@ -344,6 +373,7 @@ impl ThreadFleet {
             recorder,
             console: None,
             is_recovery_paused: false,
+            is_hung: false,
         };
         fleet.start_all(logs)?;
         Ok(fleet)
@@ -560,10 +590,23 @@ impl Fleet for ThreadFleet {
             return Ok(wal_report(server, &FileDisk::open_read_only(server_dir(self.data.path(), server))));
         }
         let running = running.ok_or_else(|| CommandError::failure(format!("{server} has crashed")))?;
-        running.ask(command).map_err(|why| match why {
-            StateReadError::TimedOut => CommandError::failure(format!("{server} does not answer")),
+        let answer =
+            running.ask(server, command, if self.is_hung { waiting::NOTICEABLE } else { ADMIN_TIMEOUT });
+        self.is_hung = matches!(answer, Err(StateReadError::TimedOut));
+        answer.map_err(|why| match why {
+            StateReadError::TimedOut => CommandError::failure(format!(
+                "{server} does not answer, probably because its disk hangs; {}",
+                slow_disk_remedy()
+            )),
             StateReadError::Stopped => self.why_stopped(server),
         })
+    }
+
+    fn latest_status(&mut self, server: NodeId) -> Option<Status> {
+        let LocalServer { state, status, running, .. } = &self.servers[&server];
+        let is_running = running.as_ref().is_some_and(|running| !running.thread.is_finished());
+        // A server answers `fail` and `recover` before it publishes their effect.
+        is_running.then(|| Status { failed: *state == ServerState::Failed, ..status.lock().clone() })
     }
 
     fn change(&mut self, server: NodeId, change: ServerChange) -> ChangeResult {

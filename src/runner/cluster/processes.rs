@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::config::Timeouts;
 use crate::base::config::limits::CLIENT_FRAME_BYTES;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, Slot};
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{AdminConnections, AskError};
 use crate::net::admin::growth::outdated_file;
+use crate::net::admin::status::Status;
 use crate::net::connections::Context;
 use crate::runner::cluster::{ChangeResult, Fleet};
 use crate::runner::report::{ServerChange, ServerState};
@@ -36,6 +38,8 @@ impl Processes {
     /// another topology, or forbids admin commands.
     pub(crate) fn connect_and_recover(context: &Context) -> Result<Processes, CommandError> {
         let mut fleet = Processes::new(context);
+        // Mistaking a slow server for a dead one would change outcomes. This covers two long turns.
+        fleet.connections.min_timeout = 10 * Timeouts::MAX_SYNC;
         for server in context.roster().servers() {
             fleet.change(server, ServerChange::Recover)?;
         }
@@ -102,6 +106,16 @@ impl Fleet for Processes {
             self.states.insert(server, if away { ServerState::Crashed } else { ServerState::Live });
             CommandError::failure(e)
         })
+    }
+
+    fn latest_status(&mut self, server: NodeId) -> Option<Status> {
+        if self.state(server) == ServerState::Crashed {
+            return None;
+        }
+        match self.ask_unless_down(server, AdminCommand::Status) {
+            Ok(Some(AdminReport::Status(status))) => Some(*status),
+            _ => None,
+        }
     }
 
     fn console(&mut self, _port: u16) -> Result<String, CommandError> {

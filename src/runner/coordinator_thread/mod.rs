@@ -13,7 +13,7 @@ pub use self::crash::PlannedCrash;
 use self::reporter::Reporter;
 use crate::base::clock::until;
 use crate::base::metrics::Latencies;
-use crate::base::types::{NodeId, Time, TxnId};
+use crate::base::types::{NodeId, ShardId, Time, TxnId};
 use crate::coordinator::{
     Coordinator, Input, Op, OpAnswer, Outcome, Output, PipelineId, PipelineMode, Retries, WriteOutcome,
 };
@@ -56,6 +56,8 @@ pub enum CoordinatorCommand {
     Hints(Vec<NodeId>),
     /// These servers are down, and all others are up.
     Absent(Vec<NodeId>),
+    /// These shards have a live majority, and are awaited however slow they are.
+    LiveShards(Vec<ShardId>),
 }
 
 /// The updates that the coordinator thread sends to its owner.
@@ -335,6 +337,9 @@ impl CoordinatorLoop {
                         self.io.conns.end_redial_backoff(now, server);
                     }
                     self.io.coordinator.step(now, Input::Absent(absent), out);
+                }
+                Ok(CoordinatorCommand::LiveShards(live)) => {
+                    self.io.coordinator.step(now, Input::LiveShards(live), out);
                 }
                 Err(TryRecvError::Empty) => return true,
                 Err(TryRecvError::Disconnected) => return false,

@@ -258,6 +258,21 @@ pub(crate) fn store_witness_memory<D: Disk>(shard: &mut Shard, wal: &mut Wal<D>)
         .store_if_due(wal.synced_bytes(), |memory| wal.store_memory(memory.reincarnation(), &memory.encode()))
 }
 
+/// Syncs a file if the server needs to know how quick its disk is (P6). Returns whether it did. The
+/// driver calls this after each turn without a sync, and passes the time that it took to
+/// [`Shard::record_turn`].
+///
+/// # Errors
+///
+/// Fails if the disk failed. The server must then stop.
+pub(crate) fn measure_disk<D: Disk>(now: Time, shard: &Shard, wal: &mut Wal<D>) -> std::io::Result<bool> {
+    let is_due = shard.stalls.0.is_measurement_due(now, &shard.settings.configured_timeouts);
+    if is_due {
+        wal.store_sync_point(true)?;
+    }
+    Ok(is_due)
+}
+
 /// Checks one of the files that a restart needs, and has it replaced if it is lost (W5). Returns a
 /// description of the loss. The driver calls this after each turn.
 ///

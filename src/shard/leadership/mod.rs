@@ -10,6 +10,9 @@ pub(crate) mod learners;
 pub(crate) mod peer_timeouts;
 pub(crate) mod rule_upgrade;
 pub(crate) mod slow_leader;
+pub(crate) mod stalls;
+
+use std::time::Duration;
 
 use crate::bank::command::TxnRange;
 use crate::base::types::{NodeId, Time};
@@ -88,12 +91,40 @@ impl Shard {
         self.leaving && (follows_leader || (alone && is_idle) || self.rollback.is_suspended())
     }
 
-    /// Starts to transfer leadership if this leader is too slow and another server could take over.
+    /// Records how long the turn that has just ended took, and one of its syncs (P6).
+    pub(crate) fn record_turn(&mut self, now: Time, took: Duration, sync: Option<Duration>) {
+        self.stalls.0.record_turn(now, took, sync);
+        let stall = self.stalls.0.own();
+        let is_slow = self.settings.configured_timeouts.is_stretched_by(stall);
+        if let Some(witness) = self.witness_mut() {
+            witness.set_stall(stall, is_slow);
+        }
+        self.adapt_to_stall(now, stall);
+    }
+
+    /// Stretches or shrinks the timeouts after `stall` was measured or reported (P6).
+    pub(super) fn adapt_to_stall(&mut self, now: Time, stall: Duration) {
+        let before = self.settings.timeouts;
+        if before == self.settings.configured_timeouts && !before.is_stretched_by(stall) {
+            return;
+        }
+        let timeouts = self.stalls.0.timeouts(now, &self.settings);
+        self.settings.timeouts = timeouts;
+        self.replica.set_timeouts(timeouts);
+        self.recoverer.set_timeouts(timeouts);
+        if timeouts.read() > before.read() {
+            self.reads.extend_deadlines(timeouts.read());
+        }
+    }
+
+    /// Starts to transfer leadership if this leader is too slow, and a quicker server could take
+    /// over.
     pub(super) fn check_own_speed(&mut self, now: Time, out: &mut Output) {
-        if self.slow_leader.is_too_slow(now, &self.settings.timeouts)
-            && self.replica.successor(now, |_| true).is_some()
-        {
-            self.slow_leader.begin_step_down(now, &self.settings.timeouts);
+        let timeouts = &self.settings.configured_timeouts;
+        let has_quicker_peer =
+            |delay| self.replica.successor(now, |peer| self.stalls.0.is_quicker(now, peer, delay)).is_some();
+        if self.slow_leader.is_too_slow(now, timeouts, has_quicker_peer) {
+            self.slow_leader.begin_step_down(now, timeouts);
             self.key_clock.request_tick_now(now, &self.bank, &self.settings.limits);
             out.events.push(Event::TooSlow);
         }
@@ -123,10 +154,17 @@ impl Shard {
         if !self.requests.is_empty() {
             return;
         }
-        let is_preferred = |peer| self.prefers_successor(now, peer);
+        let is_quick_enough = |peer| {
+            why != STEP_DOWN_FOR_SLOWNESS
+                || self.stalls.0.is_quicker(now, peer, self.slow_leader.last_delay())
+        };
+        let is_preferred = |peer| is_quick_enough(peer) && self.prefers_successor(now, peer);
         let successor = match self.handover {
             Some(handover) if !self.leaving => self.replica.successor(now, |peer| peer == handover.to),
-            _ => self.replica.successor(now, is_preferred).or_else(|| self.replica.successor(now, |_| true)),
+            _ => self
+                .replica
+                .successor(now, is_preferred)
+                .or_else(|| self.replica.successor(now, is_quick_enough)),
         };
         if self.leaving || successor.is_some() {
             self.replica.resign(now, successor, why, &mut out.paxos);
@@ -156,7 +194,7 @@ impl Shard {
             };
             self.answer_waiting(now, &why, out);
         }
-        self.slow_leader.reset(now, &self.settings.timeouts);
+        self.slow_leader.reset(now, &self.settings.configured_timeouts);
         self.readmissions = Readmissions::default();
         self.recovery_timers.clear();
         self.key_clock = KeyClock::default();

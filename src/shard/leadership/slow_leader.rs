@@ -4,8 +4,10 @@
 //! The heartbeats of such a leader still arrive within an election timeout, so no other server
 //! takes over, and the whole cluster is as slow as its leader. A leader therefore measures itself.
 //! While one of its proposals is open, it repeatedly sets itself a short deadline, and measures how
-//! late it meets each one. If it is too slow, it transfers its leadership. It then does not do so
-//! again for a while, in case the next leader is no faster. Safety does not depend on this module.
+//! late it meets each one. A delay counts only if a peer [stalls](super::stalls) for less, because
+//! a change of leader gains nothing if all servers are slow (P6). If the delays add up, the leader
+//! transfers its leadership to such a peer. It then does not do so again for a while, in case the
+//! load was the cause. Safety does not depend on this module.
 //!
 //! Source of the problem: P. Huang et al., "Gray Failure: The Achilles' Heel of Cloud-Scale
 //! Systems" (HotOS 2017).
@@ -24,6 +26,10 @@ const FAILURE_BACKOFF_ELECTIONS: u32 = 10;
 /// The backoff after a successful transfer of leadership, in election timeouts.
 const SUCCESS_BACKOFF_ELECTIONS: u32 = 100;
 
+/// The least number of delays that make a leader too slow. If all disks become slow at once, the
+/// last follower finds out during the leader's second delay, and reports it before the third ends.
+const MIN_DELAYS: u32 = 3;
+
 /// The number of deadlines in a heartbeat interval.
 const DEADLINES_PER_HEARTBEAT: u32 = 10;
 
@@ -34,6 +40,8 @@ pub(crate) struct SlowLeaderDetector {
     since: Time,
     /// The sum of the delays in the current measurement.
     late: Duration,
+    /// The last delay that counted.
+    last_delay: Duration,
     due: Option<Time>,
     /// The time at which the current attempt to transfer leadership ends.
     steps_down_until: Option<Time>,
@@ -69,14 +77,27 @@ impl SlowLeaderDetector {
     /// Delays of up to half a heartbeat interval are ignored, because a turn with much work takes
     /// that long. A single stall is not enough either, however long it is: it does not make a
     /// server slow, and after a very long stall another server leads anyway.
-    pub(crate) fn is_too_slow(&mut self, now: Time, timeouts: &Timeouts) -> bool {
+    pub(crate) fn is_too_slow(
+        &mut self,
+        now: Time,
+        timeouts: &Timeouts,
+        has_quicker_peer: impl FnOnce(Duration) -> bool,
+    ) -> bool {
         let Some(due) = self.due.take_if(|due| *due <= now) else { return false };
         if due.since(self.since) >= timeouts.election() * MEASUREMENT_ELECTIONS {
             self.since = due;
             self.late = Duration::ZERO;
         }
-        let late = now.since(due).saturating_sub(timeouts.heartbeat() / 2);
-        self.late += late.min(timeouts.election() / 2);
+        let delay = now.since(due);
+        let late = delay.saturating_sub(timeouts.heartbeat() / 2);
+        if late.is_zero() || !has_quicker_peer(delay) {
+            return false;
+        }
+        self.last_delay = delay;
+        let counted = late.min(timeouts.election() / MIN_DELAYS);
+        self.late += counted;
+        // The rest of a long delay must not use up the measurement.
+        self.since = self.since + (late - counted);
         let slow = self.late >= timeouts.election() && now >= self.not_before;
         if slow {
             self.since = now;
@@ -85,11 +106,17 @@ impl SlowLeaderDetector {
         slow
     }
 
+    pub(crate) fn last_delay(&self) -> Duration {
+        self.last_delay
+    }
+
     /// Starts a transfer of leadership. For two election timeouts the leader accepts no new
-    /// requests, so that its open proposals can be decided.
+    /// requests, so that its open proposals can be decided. A longer delay takes the timeout's
+    /// place.
     pub(crate) fn begin_step_down(&mut self, now: Time, timeouts: &Timeouts) {
-        self.steps_down_until = Some(now + timeouts.election() * 2);
-        self.not_before = now + timeouts.election() * FAILURE_BACKOFF_ELECTIONS;
+        let timeout = timeouts.election().max(self.last_delay);
+        self.steps_down_until = Some(now + timeout * 2);
+        self.not_before = now + timeout * FAILURE_BACKOFF_ELECTIONS;
     }
 
     /// Whether this leader is about to transfer its leadership.
@@ -116,7 +143,7 @@ mod tests {
         let mut found = Vec::new();
         let mut n = 0;
         while now < Time(5_000_000) {
-            if slow_leader.is_too_slow(now, &timeouts) {
+            if slow_leader.is_too_slow(now, &timeouts, |_| true) {
                 slow_leader.begin_step_down(now, &timeouts);
                 assert!(
                     slow_leader.is_stepping_down(now + ms(599))
@@ -149,7 +176,7 @@ mod tests {
         for backoff_end in 1..5 {
             let begins = Time(backoff_end * 60_000_000);
             slow_leader.set_deadline(begins, true, &timeouts);
-            assert!(!slow_leader.is_too_slow(begins + ms(290), &timeouts));
+            assert!(!slow_leader.is_too_slow(begins + ms(290), &timeouts, |_| true));
         }
     }
 
@@ -163,7 +190,7 @@ mod tests {
         assert_eq!(slow_leader.next_deadline(), Some(Time(5_000)));
         slow_leader.set_deadline(Time(2_000), false, &timeouts);
         assert_eq!(
-            (slow_leader.next_deadline(), slow_leader.is_too_slow(Time(9_000_000), &timeouts)),
+            (slow_leader.next_deadline(), slow_leader.is_too_slow(Time(9_000_000), &timeouts, |_| true)),
             (None, false)
         );
     }
@@ -174,22 +201,22 @@ mod tests {
         let mut slow_leader = SlowLeaderDetector::default();
         let comes = |slow_leader: &mut SlowLeaderDetector, from: u64, to: u64| {
             slow_leader.set_deadline(Time(from), true, &timeouts);
-            slow_leader.is_too_slow(Time(to), &timeouts)
+            slow_leader.is_too_slow(Time(to), &timeouts, |_| true)
         };
         let pauses = |slow_leader: &mut SlowLeaderDetector, from: u64| {
-            [from, from + 200_000].map(|from| comes(slow_leader, from, from + 190_000))
+            [from, from + 130_000, from + 260_000].map(|from| comes(slow_leader, from, from + 130_000))
         };
         assert!(!comes(&mut slow_leader, 0, 190_000));
         slow_leader.reset(Time(200_000), &timeouts);
-        assert_eq!(pauses(&mut slow_leader, 200_000), [false, true]);
+        assert_eq!(pauses(&mut slow_leader, 200_000), [false, false, true]);
         slow_leader.begin_step_down(Time(590_000), &timeouts);
         // The transfer failed because a proposal stayed undecided, so this server still leads.
-        assert_eq!(pauses(&mut slow_leader, 1_600_000), [false, false], "meanwhile it takes requests");
-        assert_eq!(pauses(&mut slow_leader, 3_600_000), [false, true]);
+        assert_eq!(pauses(&mut slow_leader, 1_600_000), [false, false, false], "meanwhile it takes requests");
+        assert_eq!(pauses(&mut slow_leader, 3_600_000), [false, false, true]);
         slow_leader.begin_step_down(Time(3_990_000), &timeouts);
         slow_leader.reset(Time(4_000_000), &timeouts);
         assert!(!slow_leader.is_stepping_down(Time(4_000_000)));
-        assert_eq!(pauses(&mut slow_leader, 33_500_000), [false, false], "not again so soon");
-        assert_eq!(pauses(&mut slow_leader, 34_500_000), [false, true]);
+        assert_eq!(pauses(&mut slow_leader, 33_500_000), [false, false, false], "not again so soon");
+        assert_eq!(pauses(&mut slow_leader, 34_500_000), [false, false, true]);
     }
 }

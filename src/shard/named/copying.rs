@@ -198,6 +198,7 @@ mod tests {
             topology,
             roster: topology.roster().with_clusters(2),
             limits: Limits::default(),
+            configured_timeouts: timeouts,
             timeouts,
             shared_timeouts: SharedTimeouts::new(&timeouts, &[]),
         };

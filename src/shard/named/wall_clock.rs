@@ -84,7 +84,7 @@ impl WallClocks {
         let before = self.readings.insert(settings.me, ClockReading { wall, at: now });
         let leap = before
             .map_or(0, |before| wall.min(Stamp::MAX_WALL_NANOS).saturating_sub(before.estimate_at(now)));
-        if Duration::from_nanos(leap) > settings.timeouts.election() {
+        if Duration::from_nanos(leap) > settings.configured_timeouts.election() {
             self.readings.retain(|server, _| *server == settings.me);
             self.unconfirmed.clear();
         }

@@ -10,6 +10,7 @@ pub(crate) mod drain;
 pub(crate) mod lock_barrier;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::bank::command::{Command, ShardTime};
 use crate::bank::{AccountRef, Bank, SlotEffects, TxnStatus};
@@ -77,6 +78,7 @@ struct PendingLeaderQuery {
     round: Option<u64>,
     /// The last decided slot when the query arrived. That slot must be applied first.
     slot: Slot,
+    arrived: Time,
     deadline: Time,
     /// Whether [`Event::ReadWaits`] has been emitted for this query.
     is_wait_reported: bool,
@@ -291,10 +293,19 @@ impl WaitingReads {
             query,
             round: None,
             slot: decided,
+            arrived: now,
             deadline,
             is_wait_reported: false,
         });
         Ok(())
+    }
+
+    /// Gives the waiting reads a longer timeout (P6). A query of the history may have chosen an
+    /// earlier deadline, and keeps it.
+    pub(super) fn extend_deadlines(&mut self, timeout: Duration) {
+        for read in self.pending.iter_mut().filter(|read| !matches!(read.query, LeaderQuery::Books { .. })) {
+            read.deadline = read.deadline.max(read.arrived + timeout);
+        }
     }
 
     /// Starts one heartbeat round for all queries of this turn (P5).

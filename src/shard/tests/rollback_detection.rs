@@ -12,8 +12,9 @@ use crate::base::types::Origin;
 const PROCESS: u64 = 7;
 const OWN: DiskMark = DiskMark { incarnation: DISK, is_founder: true, synced: 0 };
 
-fn testimony(from: NodeId, decided: u64) -> Testimony {
+pub(super) fn testimony(from: NodeId, decided: u64) -> Testimony {
     Testimony {
+        stall: Duration::ZERO,
         from,
         disk: OWN,
         condition: RollbackCondition::Sound,

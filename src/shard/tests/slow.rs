@@ -1,7 +1,9 @@
 //! Tests a leader that misses its deadlines.
 
+use super::rollback_detection::testimony;
 use super::*;
 use crate::paxos::message::ForgottenVotes;
+use crate::shard::witness::Testimony;
 
 pub(super) fn transfer(request: u64) -> Input {
     let range = TxnRange { session: Session::new(ShardId(1), 1), first: request, count: 1 };
@@ -37,7 +39,7 @@ fn slow_leader() -> (Shard, Time) {
     let (mut shard, mut now) = leader_of_three();
     turn(&mut shard, now, transfer(1));
     let mut slow = 0;
-    for _ in 0..2 {
+    for _ in 0..3 {
         turn(&mut shard, now, heartbeat_reply(None));
         now = now + Duration::from_millis(190);
         let out = turn(&mut shard, now, Input::Timer { random: 1 });
@@ -77,4 +79,63 @@ fn a_slow_leader_without_a_successor_stays() {
     turn(&mut shard, later, heartbeat_reply(None));
     assert!(turn(&mut shard, later, transfer(3)).replies.is_empty(), "it is proposed");
     assert!(shard.replica().is_leader());
+}
+
+fn stall_of(server: NodeId, ms: u64) -> Input {
+    let stall = Duration::from_millis(ms);
+    Input::Testimony(Box::new(Testimony { stall, ..testimony(server, 0) }))
+}
+
+#[test]
+fn a_slow_leader_hands_over_only_to_a_quicker_server() {
+    for (stall_ms, hands_over) in [(400, true), (4000, false)] {
+        let (mut shard, mut now) = leader_of_three();
+        turn(&mut shard, now, transfer(1));
+        let mut events = Vec::new();
+        for _ in 0..4 {
+            now = now + Duration::from_secs(1);
+            turn(&mut shard, now, heartbeat_reply(None));
+            turn(&mut shard, now, stall_of(S2, stall_ms));
+            events.extend(turn(&mut shard, now, Input::Timer { random: 1 }).events);
+        }
+        assert_eq!(events.contains(&Event::TooSlow), hands_over);
+        turn(&mut shard, now, accepted());
+        assert_eq!(shard.replica().is_leader(), !hands_over);
+    }
+}
+
+#[test]
+fn a_quick_leader_waits_for_its_only_follower_while_that_is_slow() {
+    for (stall_ms, stays) in [(4000, true), (1, false)] {
+        let (mut shard, now) = leader_of_three();
+        turn(&mut shard, now, stall_of(S2, 4000));
+        turn(&mut shard, now, stall_of(S2, stall_ms));
+        turn(&mut shard, now + Duration::from_secs(4), Input::Timer { random: 1 });
+        assert_eq!(shard.replica().is_leader(), stays);
+    }
+}
+
+#[test]
+fn another_cluster_stretches_timeouts_only_while_its_majority_is_slow() {
+    let (mut shard, now) = leader_of_three();
+    let usual = Timeouts::default();
+    for (server, ms) in [(4, 1), (5, 1), (6, 4000)] {
+        turn(&mut shard, now, stall_of(NodeId(server), ms));
+    }
+    assert_eq!(*shard.timeouts(), usual);
+    turn(&mut shard, now, stall_of(NodeId(5), 4000));
+    assert_eq!((shard.timeouts().in_doubt().as_secs(), shard.timeouts().election()), (16, usual.election()));
+    shard.record_turn(now + Duration::from_secs(30), Duration::ZERO, None);
+    assert_eq!(*shard.timeouts(), usual, "the reports have expired");
+}
+
+#[test]
+fn one_pause_stretches_no_timeout_and_two_do_for_a_while() {
+    let (mut shard, mut now) = leader_of_three();
+    let election_ms = [1000, 1, 1, 1, 1000, 1000, 1, 1, 1, 1].map(|turn_ms| {
+        now = now + Duration::from_secs(5);
+        shard.record_turn(now, Duration::from_millis(turn_ms), Some(Duration::from_millis(1)));
+        shard.timeouts().election_timeout_ms
+    });
+    assert_eq!((&election_ms[..6], election_ms[9]), (&[300, 300, 300, 300, 300, 3000][..], 300));
 }

@@ -2,6 +2,7 @@
 //! servers' disks and of shards (W4).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -103,6 +104,10 @@ pub struct Testimony {
     pub your_disks: Vec<DiskMark>,
     /// The mark that the sender remembers of the receiver's shard.
     pub your_shard: ShardMark,
+    /// The time for which a turn may keep the sender silent (P6). It is sent after the testimony,
+    /// whose layout is frozen. It is zero for releases that send none.
+    #[serde(skip)]
+    pub stall: Duration,
 }
 
 /// The part of a witness that survives a restart.

@@ -43,6 +43,8 @@ pub use marks::{Memory, Testimony};
 /// The number of heartbeat intervals between two testimonies, and between two writes of the
 /// witness's memory.
 const HEARTBEATS_PER_TESTIMONY: u32 = 10;
+/// The least time between two writes of the memory, in stalls (P6).
+const STALLS_PER_STORE: u32 = 2;
 /// The number of election timeouts for which a starting server waits for its witnesses.
 const START_WAIT_ELECTIONS: u32 = 2;
 /// The reported condition of another server is outdated after this number of its testimonies have
@@ -126,6 +128,13 @@ pub(crate) struct Witness {
     rounds: u32,
     /// The time of the next regular testimony.
     due: Time,
+    /// The earliest time of the next regular write of the memory.
+    store_due: Time,
+    /// This server's stall (P6), and the stall in its last testimony to all witnesses.
+    stall: Duration,
+    reported_stall: Duration,
+    /// Whether the stall has grown so much that the others must hear of it at once.
+    is_stall_urgent: bool,
 }
 
 impl Witness {
@@ -158,6 +167,10 @@ impl Witness {
             restored_founders: BTreeSet::new(),
             rounds: rounds as u32 + 1,
             due: Time::default(),
+            store_due: Time::default(),
+            stall: Duration::ZERO,
+            reported_stall: Duration::ZERO,
+            is_stall_urgent: false,
         }
     }
 
@@ -245,7 +258,13 @@ impl Witness {
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        self.due
+        if self.is_stall_urgent { Time::default() } else { self.due }
+    }
+
+    /// Sets the stall for the next testimonies. `is_slow` means that it stretches timeouts.
+    pub(crate) fn set_stall(&mut self, stall: Duration, is_slow: bool) {
+        self.stall = stall;
+        self.is_stall_urgent = is_slow && stall > self.reported_stall * 3 / 2;
     }
 
     /// Records the digest after the first slot, which this server has just applied, as the
@@ -304,7 +323,7 @@ impl Witness {
 
     /// Whether [`Witness::testify`] has anything to do.
     pub(crate) fn has_work(&self, now: Time) -> bool {
-        self.due <= now || self.others.values().any(|other| other.pending_request.is_some())
+        self.next_deadline() <= now || self.others.values().any(|other| other.pending_request.is_some())
     }
 
     /// Adjusts the interval between testimonies to suit a server with the heartbeat interval
@@ -319,6 +338,7 @@ impl Witness {
     /// Makes this turn testify and store the memory, because the server is about to stop.
     pub(crate) fn testify_now(&mut self, now: Time) {
         self.due = now;
+        self.store_due = now;
     }
 
     /// Answers pending requests, and testifies to all other witnesses if that is due. `led` is the
@@ -338,16 +358,24 @@ impl Witness {
         if is_due {
             self.rounds = self.rounds_left().saturating_sub(1);
             self.due = now + if self.rounds > 0 { self.heartbeat } else { self.interval };
-            self.may_store = true;
+            // A slow disk would otherwise spend most of its time on the memory.
+            if self.store_due <= now {
+                self.store_due = now + self.stall * STALLS_PER_STORE;
+                self.may_store = true;
+            }
             if let Some(led) = led {
                 self.raise(self.home(), led);
             }
+        }
+        let tells_all = std::mem::take(&mut self.is_stall_urgent) || is_due;
+        if tells_all {
+            self.reported_stall = self.stall;
         }
         let home = self.home();
         let has_buckets = !map.buckets(home).is_empty();
         let disk = DiskMark { synced: self.synced, ..self.disk };
         for (server, other) in
-            self.others.iter_mut().filter(|(_, other)| is_due || other.pending_request.is_some())
+            self.others.iter_mut().filter(|(_, other)| tells_all || other.pending_request.is_some())
         {
             let shard = self.topology.roster().shard_of(*server);
             let reports_progress = has_buckets || shard == home;
@@ -366,6 +394,7 @@ impl Witness {
                 answers: other.pending_request.take(),
                 your_disks: self.memory.disks_of(*server).to_vec(),
                 your_shard,
+                stall: self.stall,
             };
             out.push((*server, testimony));
         }

@@ -278,6 +278,7 @@ impl Disk for SimDisk {
 
     fn sync_dir(&self) -> io::Result<()> {
         burn(&self.fuse)?;
+        self.meter.record_sync();
         self.inner.sync_dir()
     }
 
@@ -319,6 +320,7 @@ impl DiskFile for SimFile {
 
     fn sync_data(&mut self) -> io::Result<()> {
         burn(&self.fuse)?;
+        self.meter.record_sync();
         self.inner.sync_data()
     }
 }

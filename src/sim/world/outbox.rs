@@ -41,28 +41,28 @@ pub struct Outbox {
     sync_us: u64,
     /// The meter of the server's disk, and its seek time.
     reads: Option<(Rc<ReadMeter>, u64)>,
-    /// The time of the reads that `at` includes.
-    read_us: u64,
+    /// The time of the reads and syncs that `at` includes.
+    disk_us: u64,
     pub syncs: usize,
     pub outgoing: Vec<TimedOutput>,
 }
 
 impl Outbox {
     pub fn new(now: Time, sync_us: u64) -> Outbox {
-        Outbox { at: now, sync_us, reads: None, read_us: 0, syncs: 0, outgoing: Vec::new() }
+        Outbox { at: now, sync_us, reads: None, disk_us: 0, syncs: 0, outgoing: Vec::new() }
     }
 
-    /// Makes the reads that `meter` records from now on delay the later outputs.
+    /// Makes the reads and syncs that `meter` records from now on delay the later outputs.
     pub(crate) fn with_reads(self, meter: Rc<ReadMeter>, seek_us: u64) -> Outbox {
         meter.reset();
         Outbox { reads: Some((meter, seek_us)), ..self }
     }
 
-    /// Advances the end of the turn by the time of the latest reads.
+    /// Advances the end of the turn by the time of the latest reads and syncs.
     pub(crate) fn charge_reads(&mut self) {
         let Some((meter, seek_us)) = &self.reads else { return };
-        let total_us = meter.reads().duration_us(*seek_us);
-        self.at.0 += total_us - std::mem::replace(&mut self.read_us, total_us);
+        let total_us = meter.reads().duration_us(*seek_us) + meter.reads().syncs * self.sync_us;
+        self.at.0 += total_us - std::mem::replace(&mut self.disk_us, total_us);
     }
 
     fn push(&mut self, sent: Sent) {
@@ -95,8 +95,8 @@ impl Ports for Outbox {
     fn flush(&mut self) {}
 
     fn synced(&mut self, _: &CommitStats) {
-        self.push(Sent::Synced);
-        self.at = Time(self.at.0 + self.sync_us);
+        self.outgoing.push(TimedOutput { at: self.at, syncs: self.syncs, sent: Sent::Synced });
+        self.charge_reads();
         self.syncs += 1;
     }
 

@@ -1,4 +1,5 @@
-//! Charges time for the reads of a disk, and checks what one turn of an event loop has read (Q6).
+//! Counts the reads and syncs of a disk, which take time, and checks what one turn of an event loop
+//! has read (Q6).
 
 use std::cell::Cell;
 
@@ -19,6 +20,8 @@ pub(crate) struct Reads {
     largest: u64,
     /// The listings of the directory, and the reads of other files than the log and its snapshots.
     outside_log: u64,
+    /// The syncs of files and of the directory.
+    pub syncs: u64,
 }
 
 impl Reads {
@@ -56,6 +59,10 @@ impl ReadMeter {
         reads.largest = reads.largest.max(bytes);
         reads.outside_log += u64::from(!is_of_log);
         self.0.set(reads);
+    }
+
+    pub(crate) fn record_sync(&self) {
+        self.0.update(|reads| Reads { syncs: reads.syncs + 1, ..reads });
     }
 
     pub(crate) fn reads(&self) -> Reads {

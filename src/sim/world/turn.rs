@@ -3,6 +3,7 @@
 
 use std::io;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use crate::base::config::rules::LEVEL_OF_0_5;
 use crate::base::types::{NodeId, Origin, Slot, Time, Value};
@@ -117,6 +118,7 @@ impl World {
         let done = done.and_then(|()| self.tend_journal(id, &mut outbox));
         let done = done.and_then(|()| self.maintain_log(id, random));
         let done = done.and_then(|()| self.check_files(id, local));
+        let done = done.and_then(|()| self.record_speed(id, sync_us, &mut outbox));
         let reads = meter.reads();
         reads.check_turn(id, &self.options.limits);
         outbox.charge_reads();
@@ -193,6 +195,18 @@ impl World {
             running.wal.trim_audit_log()?;
         }
         self.coverage.see_if(running.wal.oldest_segment() > oldest, Seen::SegmentDeletedByAge);
+        Ok(())
+    }
+
+    /// Tells the core how long its turn and a sync have taken (P6).
+    fn record_speed(&mut self, id: NodeId, sync_us: u64, outbox: &mut Outbox) -> io::Result<()> {
+        outbox.charge_reads();
+        let took = outbox.at.since(self.now);
+        let server = self.server(id);
+        let end = server.clock.local(outbox.at);
+        let Some(running) = &mut server.running else { return Ok(()) };
+        let has_synced = outbox.syncs > 0 || drive::measure_disk(end, &running.shard, &mut running.wal)?;
+        running.shard.record_turn(end, took, has_synced.then(|| Duration::from_micros(sync_us)));
         Ok(())
     }
 

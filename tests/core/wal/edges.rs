@@ -157,14 +157,15 @@ fn a_real_disk_syncs_what_it_is_told_to_and_says_so() {
     disk.remove("b").expect("remove");
     assert!(disk.list().expect("list").is_empty());
     assert!(disk.remove("b").is_err() && disk.rename("b", "c").is_err() && disk.open("b").is_err());
-    // A log on this disk needs one sync for each commit, and one more for each sync point file if
-    // there is a new promise.
+    // A log on this disk needs one sync for each commit, and one more for the sync point if there
+    // is a new promise.
     let mut wal = Wal::format(disk.clone(), identity(), SEGMENT).expect("format");
     let before = disk.syncs();
+    assert_eq!(before, 2 + 7, "formatting syncs four files, and the directory three times");
     commit(&mut wal, &[accept(1, 1, 1, 8)]);
-    assert_eq!(disk.syncs(), before + 3);
+    assert_eq!(disk.syncs(), before + 2);
     commit(&mut wal, &[accept(2, 1, 1, 8)]);
-    assert_eq!(disk.syncs(), before + 4);
+    assert_eq!(disk.syncs(), before + 3);
 }
 
 #[test]

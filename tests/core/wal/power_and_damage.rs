@@ -117,8 +117,12 @@ fn a_promise_is_synced_in_the_mark_and_nothing_else_is() {
         commit(&mut wal, &records);
         let kept = disk.copy();
         kept.crash(|_| Kept::Lost);
-        for name in ["mark", SPARE] {
-            assert_eq!(kept.contents(name) == disk.contents(name), synced, "{name}: {records:?}");
+        assert_eq!(kept.contents("mark") == disk.contents("mark"), synced, "{records:?}");
+        // The log and the sync point each prove the promise without the other.
+        for lost in ["mark".into(), wal_end(&kept)] {
+            let damaged = kept.copy();
+            damaged.overwrite(&lost, Vec::new());
+            assert_eq!(open(damaged).1.promised, wal.promised(), "{lost}: {records:?}");
         }
     }
 }

@@ -59,7 +59,8 @@ fn the_prompt_shows_the_same() {
     assert_in_order(&said, &SIGHTS);
     let (_, load) = said.split_once("commits a second (").expect("the figures of the load");
     let commits: u64 = load.split(' ').next().and_then(|count| count.parse().ok()).expect("a count");
-    assert!(commits >= 1500 && load.contains(" s of work"), "{load}");
+    assert!(commits >= 64 && load.contains(" s of work"), "{load}");
+    assert_eq!(load.contains("of work) in this unoptimised build"), env!("OPT_LEVEL") != "3", "{load}");
     assert_eq!(page(&said), dir.path().join("index.html"));
 }
 

@@ -339,7 +339,7 @@ fn a_peer_that_sends_nothing_is_dialled_anew_and_dead_ends_are_found_by_the_syst
         end.conns.receive(now, &mut received);
         assert!(end.conns.send(to_silent, kind::PEER, &message));
         assert!(end.conns.send(to_talking, kind::PEER, &message));
-        end.conns.close_silent_peers(now, &[S2, S3], &mut received);
+        end.conns.close_silent_peers(now, &[S2, S3], Timeouts::default().election(), &mut received);
         if end.conns.dialled(S2) != Some(to_silent) {
             assert!(round > 40, "only after a while: {round}");
             assert_eq!(end.conns.dialled(S3), Some(to_talking));
@@ -391,9 +391,14 @@ fn a_peer_that_nothing_reaches_is_dialled_anew_after_an_election_time_out() {
             assert!(start.elapsed() < TEST_TIMEOUT, "what nobody answers is sent once");
             std::thread::yield_now();
         }
-        end.conns.close_silent_peers(START + election, &[S2], &mut received);
+        end.conns.close_silent_peers(START + election, &[S2], election, &mut received);
         assert_eq!(end.conns.dialled(S2), Some(dialled), "too early");
-        end.conns.close_silent_peers(START + election + 2 * redial::REDIAL_BACKOFF, &[S2], &mut received);
+        end.conns.close_silent_peers(
+            START + election + 2 * redial::REDIAL_BACKOFF,
+            &[S2],
+            election,
+            &mut received,
+        );
         end.conns.dialled(S2).is_none()
     };
     assert!(is_given_up(true, false));
@@ -513,9 +518,8 @@ fn a_connection_that_is_to_end_does_so_in_time() {
     let mut end = End::new(&[]);
     let (token, _other) = end.accept(START);
     end.conns.assign_role(token, ConnectionRole::Resp);
-    for _ in 0..4 {
-        end.conns.reply(token, 0, &vec![0; 4 << 20]);
-    }
+    // The reply is larger than the buffers of any kernel.
+    end.conns.reply(token, 0, &vec![0; 64 << 20]);
     end.conns.drain(token, "it asked for that", &mut Vec::new());
     end.conns.maintain(START + Duration::from_secs(59), &mut Vec::new());
     assert_eq!(end.conns.draining.len(), 1);

@@ -1,0 +1,38 @@
+//! Forces written data onto the drive. Every sync of the bank goes through this module.
+//!
+//! On macOS, `fsync` leaves data in the drive's cache, and only `F_FULLFSYNC` makes it durable. The
+//! standard library's `sync_data` and `sync_all` issue that call.
+//!
+//! `make test` runs dozens of servers at once, and a laptop's drive does one flush at a time. The
+//! tests therefore skip the flushes, which only a power failure could reveal. That takes both an
+//! unoptimised build and a variable that names the consequence, so an installed bank always
+//! flushes.
+
+use std::fs::File;
+use std::io;
+use std::sync::LazyLock;
+
+fn is_skipped() -> bool {
+    static IS_REQUESTED: LazyLock<bool> = LazyLock::new(|| {
+        std::env::var_os("BANK_TEST_FLUSHES").is_some_and(|value| value == "skip-and-risk-losing-data")
+    });
+    env!("OPT_LEVEL") == "0" && *IS_REQUESTED
+}
+
+/// Makes the content of a file durable.
+pub(crate) fn data(file: &File) -> io::Result<()> {
+    if is_skipped() { Ok(()) } else { file.sync_data() }
+}
+
+/// Makes a file or a directory durable, with its metadata.
+pub(crate) fn all(file: &File) -> io::Result<()> {
+    if is_skipped() { Ok(()) } else { file.sync_all() }
+}
+
+/// Writes out what any program has left in the page cache. A build leaves hundreds of megabytes
+/// there, which would slow down the syncs of a measurement.
+pub(crate) fn page_cache() {
+    if !is_skipped() {
+        rustix::fs::sync();
+    }
+}

@@ -1,0 +1,205 @@
+//! Keeps the outcomes of rows independent of the machine's speed.
+//!
+//! A coordinator alone cannot tell a slow cluster from one without a majority. The runner can,
+//! because it knows which servers are down. It tells the servers and the coordinator, which then
+//! need no timeout to give up on a lost majority, and never give up on a live one. The servers
+//! still elect their leaders by themselves.
+//!
+//! The runner limits the wait instead. It says what it waits for, and ends the run with an error if
+//! disks are too slow, or if nothing happens for [`LIMIT`].
+
+use std::time::{Duration, Instant};
+
+use crossbeam::channel::after;
+use crossbeam::select;
+
+use super::{CoordinatorCommand, CoordinatorUpdate, Runner};
+use crate::base::config::Timeouts;
+use crate::base::exit::{CommandError, Exit};
+use crate::base::metrics::Durations;
+use crate::base::print::layout::{duration, joined};
+use crate::base::print::waiting;
+use crate::base::types::{NodeId, ShardId};
+use crate::net::admin::command::AdminCommand;
+use crate::net::admin::findings::FindingKind;
+use crate::net::admin::status::Status;
+use crate::runner::cluster::slow_disk_remedy;
+use crate::runner::report::ServerRole;
+
+/// How long the runner waits for any update from the coordinator, or for the release of a lock.
+const LIMIT: Duration = Duration::from_secs(120);
+/// The interval at which a waiting runner looks at the servers.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// A disk is too slow once this many syncs in a row have exceeded [`Timeouts::MAX_SYNC`].
+const OVERLONG_SYNCS: u64 = 3;
+/// Shorter syncs do not explain a long wait.
+const SLOW_SYNC: Duration = Duration::from_millis(20);
+
+/// One wait of the runner.
+pub(super) struct Wait {
+    what: &'static str,
+    since: Instant,
+    next_look: Instant,
+}
+
+impl Wait {
+    /// Begins a wait that takes up to `usual` on any machine. Only the time after that counts.
+    pub(super) fn begin(what: &'static str, usual: Duration) -> Wait {
+        let since = Instant::now() + usual;
+        Wait { what, since, next_look: since + LOOK_INTERVAL }
+    }
+}
+
+/// The speed of one server's disk.
+#[derive(Clone, Copy, Default)]
+pub(super) struct DiskSpeed {
+    seen: Durations,
+    /// The average of the syncs between the last two looks that found any.
+    sync: Duration,
+    overlong_syncs: u64,
+}
+
+impl DiskSpeed {
+    fn update(&mut self, all: Durations) {
+        let earlier = std::mem::replace(&mut self.seen, all);
+        let count = all.count().saturating_sub(earlier.count());
+        if count > 0 {
+            self.sync = all.sum().saturating_sub(earlier.sum()).div_f64(count as f64);
+            self.overlong_syncs =
+                if self.sync > Timeouts::MAX_SYNC { self.overlong_syncs + count } else { 0 };
+        }
+    }
+}
+
+impl Runner {
+    /// Tells the servers and the coordinator which servers are down.
+    pub(super) fn announce_absent(&mut self) -> Result<(), CommandError> {
+        let statuses = self.look_at_servers()?;
+        let mut absent = Vec::new();
+        let mut listeners = Vec::new();
+        for server in self.servers.roster().servers() {
+            match statuses.iter().find(|status| status.server == server) {
+                Some(status) if status.failed => absent.push(server),
+                Some(status) if status.is_of_older_release() => {}
+                Some(_) => listeners.push(server),
+                // A process that does not answer the runner may still answer its peers.
+                None if !self.servers.are_threads() => {}
+                None => absent.push(server),
+            }
+        }
+        // The servers that the coordinator contacts first are notified last: they campaign at once,
+        // and peers that have not been notified yet would refuse them.
+        listeners.sort_by_key(|server| self.first_choices.contains(server));
+        let roster = self.topology().roster();
+        for server in listeners {
+            let peers: Vec<NodeId> = roster.peers_of(server).filter(|peer| absent.contains(peer)).collect();
+            // A server that refuses the notification falls back on its timeouts.
+            self.servers.ask(server, AdminCommand::Absent(peers))?;
+        }
+        self.coordinator.send(CoordinatorCommand::Absent(absent));
+        Ok(())
+    }
+
+    pub(super) fn next_update(&mut self) -> Result<CoordinatorUpdate, CommandError> {
+        let mut wait = Wait::begin("the answers of the leaders", Duration::ZERO);
+        loop {
+            select! {
+                recv(self.coordinator.updates) -> update => return match update {
+                    Ok(CoordinatorUpdate::TurnedAway(why)) => Err(CommandError::failure(why)),
+                    Ok(update) => Ok(update),
+                    Err(_) => Err(CommandError::failure("the coordinator has stopped; see the log above")),
+                },
+                recv(self.interrupt) -> _ => return Err(CommandError::new(Exit::Interrupted, "interrupted")),
+                recv(after(LOOK_INTERVAL)) -> _ => self.keep_waiting(&mut wait)?,
+            }
+        }
+    }
+
+    /// Explains a wait that has become long, and fails once it is too long.
+    pub(super) fn keep_waiting(&mut self, wait: &mut Wait) -> Result<(), CommandError> {
+        if Instant::now() < wait.next_look {
+            return Ok(());
+        }
+        let statuses = self.look_at_servers()?;
+        wait.next_look = Instant::now() + LOOK_INTERVAL;
+        let waited = wait.since.elapsed();
+        if waited < waiting::NOTICEABLE {
+            return Ok(());
+        }
+        let what = self.explain(wait, &statuses);
+        if waited >= LIMIT {
+            return Err(CommandError::failure(format!(
+                "gave up after waiting {} s for {what}",
+                LIMIT.as_secs()
+            )));
+        }
+        waiting::announce(what);
+        Ok(())
+    }
+
+    /// Describes what the runner waits for, with the cause if the servers show one.
+    fn explain(&self, wait: &Wait, statuses: &[Status]) -> String {
+        let mut leaderless = self.live_shards(statuses);
+        for leader in statuses.iter().filter(|status| status.role == ServerRole::Leader && !status.failed) {
+            leaderless.retain(|shard| *shard != self.servers.roster().shard_of(leader.server));
+        }
+        let what = match leaderless.is_empty() {
+            true => wait.what.to_string(),
+            false => {
+                format!("a leader in {}", joined(leaderless.iter().map(|shard| format!("C{}", shard.0))))
+            }
+        };
+        let syncs = statuses.iter().map(|status| (self.disks[status.server.index()].sync, status.server));
+        let isolated = statuses.iter().find(|status| has_finding(status, FindingKind::Isolated));
+        match (syncs.max(), isolated) {
+            (Some((sync, server)), _) if sync >= SLOW_SYNC => {
+                format!("{what}: the disk of {server} takes {} for a sync", duration(sync))
+            }
+            (_, Some(status)) => format!("{what}: {} cannot reach its peers", status.server),
+            _ => what,
+        }
+    }
+
+    /// Returns the statuses of the running servers, and tells the coordinator which shards have a
+    /// live majority. Fails if a disk is too slow.
+    pub(super) fn look_at_servers(&mut self) -> Result<Vec<Status>, CommandError> {
+        let roster = self.servers.roster();
+        let statuses: Vec<Status> =
+            roster.servers().filter_map(|server| self.servers.fleet.latest_status(server)).collect();
+        self.coordinator.send(CoordinatorCommand::LiveShards(self.live_shards(&statuses)));
+        self.disks.resize(roster.server_count(), DiskSpeed::default());
+        for status in &statuses {
+            let disk = &mut self.disks[status.server.index()];
+            disk.update(status.metrics.sync_durations);
+            if disk.overlong_syncs >= OVERLONG_SYNCS && !status.failed {
+                let cause = format!("the disk of {} takes {} for a sync", status.server, duration(disk.sync));
+                return Err(CommandError::failure(format!("{cause}; {}", slow_disk_remedy())));
+            }
+        }
+        Ok(statuses)
+    }
+
+    /// Returns the shards in which a majority needs nothing but time to elect a leader.
+    pub(super) fn live_shards(&self, statuses: &[Status]) -> Vec<ShardId> {
+        let roster = self.servers.roster();
+        let is_live = |shard: &ShardId| {
+            let mut members = statuses.iter().filter(|status| roster.shard_of(status.server) == *shard);
+            members.clone().filter(|status| can_vote(status)).count() >= roster.majority()
+                && !members.any(|status| has_finding(status, FindingKind::ShardFromThePast))
+        };
+        roster.shards().filter(is_live).collect()
+    }
+}
+
+fn can_vote(status: &Status) -> bool {
+    let is_hindered = status.failed
+        || status.repairing
+        || status.disputed
+        || status.room.is_some()
+        || has_finding(status, FindingKind::DiskFromThePast);
+    status.role != ServerRole::Learner && status.awaited.is_empty() && !is_hindered
+}
+
+fn has_finding(status: &Status, kind: FindingKind) -> bool {
+    status.findings.iter().any(|finding| finding.kind == kind.name())
+}

@@ -1,0 +1,170 @@
+//! A further bank for some seeds, whose disks are slow from its start (P6).
+//!
+//! The servers have the default timeouts. After the usual faults, each cluster must elect a leader,
+//! and keep it under load and through a pause of the load. Then a leader fails, and the same must
+//! hold again. The client knows that the majorities live, as the runner of a set file does, so none
+//! of its requests may fail for lack of time.
+//!
+//! Most runs stay slow to their end. In the others, the disks recover, and so must the timeouts.
+
+use crate::base::config::{Limits, Locks, Timeouts};
+use crate::base::types::{Ballot, Reason, ShardId, Time};
+use crate::coordinator::{Detail, Input, Op, Outcome};
+use crate::sim::chaos::{SeedSummary, Simulation};
+use crate::sim::plan::{FAST_US, Plan, Swarm};
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::releases::Releases;
+use crate::sim::world::trace::TraceSink;
+
+/// One in this many seeds simulates the further bank.
+const SEEDS_PER_RUN: u64 = 16;
+/// The syncs within which a step must end, beside [`STEP_US`]. A recovery after a failover is the
+/// longest step.
+const STEP_SYNCS: u64 = 150;
+const STEP_US: u64 = 10_000_000;
+/// The time after which a server has forgotten its long turns.
+const FORGETTING_US: u64 = 25_000_000;
+const REQUESTS: usize = 6;
+
+pub(super) fn is_due(seed: u64) -> bool {
+    seed % SEEDS_PER_RUN == 9
+}
+
+/// Simulates the bank. Panics with the number of a violated rule.
+pub(super) fn run(seed: u64, trace: &TraceSink) -> SeedSummary {
+    let mut run = Simulation::new(draw_plan(&mut SplitMix64::new(seed ^ 0x510e)), trace.clone(), None);
+    run.world.note(|| format!("a bank with slow disks begins: {:?}", run.plan));
+    run.run_with_faults();
+    run.heal();
+    let healed = run.world.now;
+    run.await_calm_network();
+    run.await_step("the work is finished", |run| run.world.unfinished_work().is_none());
+    let quiescence_us = run.world.now.0 - healed.0;
+
+    let client = run.world.add_client();
+    let shards = run.world.options.roster().shards().collect();
+    run.world.pass_to_client(client, Input::LiveShards(shards));
+    run.check_requests(client);
+    run.check_leaders_stay(client, FORGETTING_US);
+    if run.fail_spare_leader() {
+        run.check_requests(client);
+        run.check_leaders_stay(client, 0);
+    }
+    if run.world.rng.one_in(4) {
+        run.check_timeouts_shrink();
+    }
+    let is_search_complete = run.world.check_transcripts();
+    run.summary(seed, quiescence_us, is_search_complete)
+}
+
+/// Draws a usual plan for numbered accounts, and gives it the default settings and slow disks.
+fn draw_plan(rng: &mut SplitMix64) -> Plan {
+    let mut plan = loop {
+        let plan = Plan::draw(rng.next_u64());
+        let has_usual_window = plan.options.limits.window_slots == Limits::default().window_slots;
+        if has_usual_window && plan.swarm.ledger == 0 && plan.splits.is_empty() {
+            break plan;
+        }
+    };
+    let Limits { reserve_bytes, batch_bytes, frame_bytes, group_max, .. } = plan.options.limits;
+    plan.options.limits = Limits { reserve_bytes, batch_bytes, frame_bytes, group_max, ..Limits::default() };
+    plan.options.timeouts = Timeouts::default();
+    plan.options.releases = Releases::newest(Locks::Shared).with_witnesses();
+    let slowest_us = Timeouts::MAX_SYNC.as_micros() as u64 >> rng.below(6);
+    plan.options.sync_us = (slowest_us / (1 + rng.below(3)), slowest_us);
+    plan.steady_us = FAST_US;
+    // These faults leave nothing that could strike after the healing.
+    let Swarm { crash, fail, stall, partition, rupture, death, mend, keyed, transactions, .. } = plan.swarm;
+    plan.swarm = Swarm {
+        crash,
+        fail,
+        stall,
+        partition,
+        rupture,
+        death,
+        mend,
+        keyed,
+        transactions,
+        submit: 30,
+        ..Swarm::default()
+    };
+    plan
+}
+
+impl Simulation {
+    fn await_step(&mut self, what: &str, is_done: impl Fn(&Simulation) -> bool) {
+        let (_, sync_us) = self.world.options.sync_us;
+        let limit_us = STEP_US + STEP_SYNCS * sync_us;
+        let end = Time(self.world.now.0 + limit_us);
+        while !is_done(self) {
+            assert!(self.world.now < end, "P6: with syncs of {sync_us} µs, {limit_us} µs pass before {what}");
+            self.pass_time(sync_us);
+        }
+    }
+
+    /// Waits for a leader in each shard, and then for the outcomes of some transfers and reads.
+    fn check_requests(&mut self, client: u32) {
+        self.check_request(client, Op::Confirm { anew: true });
+        for _ in 0..REQUESTS {
+            let Some(transfer) = self.new_transfer(client) else { break };
+            self.check_request(client, Op::Transfer(transfer));
+            self.check_request(client, Op::Read(transfer.to, Detail::Balance));
+        }
+    }
+
+    fn check_request(&mut self, client: u32, op: Op) {
+        let tag = self.world.submit(client, op);
+        self.await_step("a request is answered", |run| {
+            run.world.clients[&client].submissions[&tag].is_answered()
+        });
+        let submission = &self.world.clients[&client].submissions[&tag];
+        let is_timeout = |outcome: &Outcome| {
+            outcome.is_unknown()
+                || matches!(outcome.reason(), Some(Reason::NoQuorum | Reason::LockContention))
+        };
+        assert!(
+            !submission.outcomes.iter().any(is_timeout),
+            "P6: {:?} ends as {:?} in a bank that is only slow",
+            submission.op,
+            submission.outcomes
+        );
+    }
+
+    fn check_leaders_stay(&mut self, client: u32, pause_us: u64) {
+        let before = self.highest_ballots();
+        self.pass_time(pause_us);
+        self.check_requests(client);
+        assert_eq!(
+            self.highest_ballots(),
+            before,
+            "P6: a leader has changed, and all disks are equally slow"
+        );
+    }
+
+    fn highest_ballots(&self) -> Vec<Option<Ballot>> {
+        let roster = self.world.options.roster();
+        let promised = |id| Some(self.world.servers[&id].running_if_up()?.shard.replica().promised());
+        roster.shards().map(|shard| roster.servers_of(shard).filter_map(promised).max()).collect()
+    }
+
+    /// Unplugs the leader of the first shard, if a majority remains. Returns whether it did.
+    fn fail_spare_leader(&mut self) -> bool {
+        let roster = self.world.options.roster();
+        let votes =
+            |id: &_| self.world.servers[id].running_if_up().is_some_and(|r| r.shard.replica().is_voter());
+        let voters: Vec<_> = roster.servers_of(ShardId(1)).filter(votes).collect();
+        let leader = voters.iter().find(|id| self.world.servers[id].leads());
+        let Some(leader) = leader.filter(|_| voters.len() > roster.majority()) else { return false };
+        self.world.fail(*leader);
+        true
+    }
+
+    fn check_timeouts_shrink(&mut self) {
+        self.world.options.sync_us = (50, 500);
+        self.pass_time(2 * FORGETTING_US);
+        for running in self.world.servers.values().filter_map(|server| server.running_if_up()) {
+            let id = running.shard.id();
+            assert_eq!(*running.shard.timeouts(), Timeouts::default(), "P6: the timeouts of {id} stay long");
+        }
+    }
+}

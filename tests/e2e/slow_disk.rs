@@ -1,0 +1,114 @@
+//! Slow disks delay the bank, and change none of its outcomes (P6).
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+
+use shardpaxosbank::config::Topology;
+
+use crate::support::processes::{Guest, Processes};
+use crate::support::{
+    Ran, Running, assert_as_model, bank, data, eventually, load, model_of, put, set_text, temp,
+};
+
+static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| {
+    let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join("slow_syncs.so");
+    let draft = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let draft = draft.path().join("slow_syncs.so");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/slow_syncs.rs");
+    let mut rustc = Command::new("rustc");
+    rustc.args(["--edition", "2024", "--crate-type", "cdylib", "-D", "warnings", source, "-o"]).arg(&draft);
+    Running::start(rustc).finish().with_code(0);
+    std::fs::rename(draft, &library).expect("a library");
+    library
+});
+
+fn with_syncs_of(ms: u64, mut command: Command) -> Command {
+    command.env("LD_PRELOAD", &*LIBRARY).env("SYNC_MS", ms.to_string());
+    command.env_remove("SYNC_LOCK").env_remove("BANK_TEST_FLUSHES");
+    command
+}
+
+fn run_of(file: &Path) -> Command {
+    bank(&["run", &file.display().to_string(), "--json"])
+}
+
+fn assert_right(file: &Path, ran: Ran) {
+    let topology = Topology::default();
+    let expected = model_of(&load(file, &topology), &topology, false);
+    assert_as_model("a slow run", &ran.with_code(0).sets(), &expected, &topology);
+}
+
+#[test]
+fn a_drive_that_does_one_flush_at_a_time_changes_no_outcome() {
+    let dir = temp();
+    let file = data("first.csv");
+    let mut command = with_syncs_of(30, run_of(&file));
+    command.env("SYNC_LOCK", dir.path().join("drive"));
+    let mut run = Running::start(command);
+    run.complains_of("waiting for the disk");
+    assert_right(&file, run.finish());
+}
+
+#[cfg_attr(feature = "full", test)]
+fn slow_syncs_change_no_outcome_of_failures_and_keys() {
+    let files = ["failures.csv", "in-doubt.csv", "pending.csv"].map(data);
+    let runs = files.each_ref().map(|file| Running::start(with_syncs_of(200, run_of(file))));
+    for (file, run) in files.iter().zip(runs) {
+        assert_right(file, run.finish());
+    }
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_run_stops_with_the_cause_once_its_disks_are_too_slow() {
+    let dir = temp();
+    let rows = ["(1, 1001, 1)", "(1001, 1, 1)"].map(String::from);
+    let sets: String = (1..=10_000).map(|n| set_text(n, &Topology::default(), &rows)).collect();
+    let mut command = with_syncs_of(3000, run_of(put(dir.path(), "sets.csv", &sets).as_ref()));
+    command.env("SYNC_SWITCH", dir.path().join("switch"));
+    let mut run = Running::start(command);
+    run.line().expect("the first set");
+    put(dir.path(), "switch", "");
+    run.complains_of("waiting for");
+    let ran = run.finish().with_code(1);
+    assert!(ran.err.contains("for a sync; the bank allows 2 s"), "{ran:?}");
+    assert!(!ran.out.contains("\"reason\""), "{ran:?}");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn processes_with_slow_disks_elect_a_leader_and_keep_it() {
+    let mut all = Processes::new(1, |config| config);
+    for server in 1..=3 {
+        all.launch_as(server, with_syncs_of(400, all.command(server, "--format")));
+    }
+    let mut live = vec![1, 2, 3];
+    for round in 0..2 {
+        let leads = |server: &usize| {
+            all.status(*server).is_some_and(|status| status.leader == Some(status.server) && status.level > 0)
+        };
+        let leader = eventually("a leader", || live.iter().copied().find(leads));
+        let ballot = || all.status(leader).expect("it runs").ballot;
+        let before = ballot();
+        let mut guest = Guest::of(&all, live[0]);
+        for key in 0..4 {
+            assert_eq!(guest.ask(&format!("TRANSFER 1 2 1 KEY {round}-{key}")), "+OK");
+        }
+        assert_eq!(ballot(), before);
+        all.kill(leader);
+        live.retain(|server| *server != leader);
+    }
+}
+
+/// Syncs of an hour reveal every flush.
+#[test]
+fn only_an_unoptimised_build_skips_flushes_and_only_for_the_exact_phrase() {
+    for value in ["1", "skip-and-risk-losing-data"] {
+        let dir = temp();
+        let mut command = with_syncs_of(3_600_000, run_of(&data("first.csv")));
+        let drive = dir.path().join("drive");
+        command.env("BANK_TEST_FLUSHES", value).env("SYNC_LOCK", &drive).env("TMPDIR", dir.path());
+        let mut run = Running::start(command);
+        eventually("a flush or the end", || (drive.exists() || run.has_ended()).then_some(()));
+        assert_eq!(drive.exists(), value == "1" || env!("OPT_LEVEL") != "0", "{value}");
+    }
+}
