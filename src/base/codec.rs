@@ -371,7 +371,7 @@ mod tests {
         );
         assert!(old.contains("stop all servers and clients"), "{old}");
         let later = refusal(99);
-        assert!(later.starts_with("it speaks wire version 99, this is 16; this is release"), "{later}");
+        assert!(later.starts_with("it speaks wire version 99, this is 17; this is release"), "{later}");
 
         let explained = |reason: &str| {
             let mut payload = Vec::new();
