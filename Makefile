@@ -34,6 +34,8 @@ SIM_SEEDS    ?= 150
 # Huge pages make the compiler, which uses jemalloc, about 7 % faster.
 export MALLOC_CONF ?= thp:always,metadata_thp:always
 
+# The unoptimised build. `make test` reuses all that `make run` has compiled, and the reverse.
+QUICK := --config .cargo/quick.toml --profile quick
 # The optimised build with all tests. Those whose names begin with interop_ need other programs.
 FULL := --profile long --features full
 TARGET_DIR := $(abspath $(or $(CARGO_TARGET_DIR),target))
@@ -138,19 +140,17 @@ help:
 # Servers of a configuration are processes, which cannot be traced.
 run: TRACE = $(if $(filter --config% --trace%,$(ARGS)),,--trace target/trace)
 run:
-	$(CARGO) run $(if $(filter-out 0,$(FAST)),--release,--config .cargo/quick.toml --profile quick) --bin bank -- run $(SET_FILE) $(TRACE) $(ARGS)
+	$(CARGO) run $(if $(filter-out 0,$(FAST)),--release,$(QUICK)) --bin bank -- run $(SET_FILE) $(TRACE) $(ARGS)
 
 # Many tests wait for servers and timeouts, so several of them run at once on each processor.
 threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(getconf _NPROCESSORS_ONLN)))}
 
-# Incremental compilation slows the first build down. `cargo test` keeps it, for those who edit the code.
-test: export CARGO_INCREMENTAL ?= 0
 # Dozens of servers would queue for the flushes of one drive. Only an unoptimised build obeys this, so `make test-long` flushes.
 test: export BANK_TEST_FLUSHES ?= skip-and-risk-losing-data
 # A terminal on macOS allows only 256 open files.
 test:
 	[ "$$(ulimit -n)" -ge 10240 ] 2>/dev/null || ulimit -Sn 10240 2>/dev/null; \
-		$(call threads,4) $(CARGO) test --no-fail-fast $(TEST_ARGS)
+		$(call threads,4) bash tests/support/count-tests $(CARGO) test $(QUICK) --no-fail-fast $(TEST_ARGS)
 
 # A test that lacks a program fails and names it, and the others run all the same. The tests of health write down which alerts
 # must fire. Only a build of all tests includes the examples, which some of them run.

@@ -122,7 +122,7 @@ pub mod internal {
     }
     expose!(bank, bench, cli, journal, node, operate, paxos, runner, shard, sim, coordinator, wal);
     expose!(clock in base, codec in base, data_files in base, exit in base, metrics in base, print in base);
-    expose!(admin in net, security in net, relay in client, resp in gateway, trace in runner);
+    expose!(vec_map in base, admin in net, security in net, relay in client, resp in gateway, trace in runner);
     pub mod grammar {
         pub use crate::ledger::grammar::numbered::{DEFAULT_HISTORY_COUNT, Numbered, parse_key};
         pub use crate::ledger::grammar::usage::names_of_writes;

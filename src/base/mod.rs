@@ -27,5 +27,6 @@ pub mod types;
 #[cfg(feature = "server")]
 pub(crate) mod usage;
 pub(crate) mod varint;
+pub(crate) mod vec_map;
 #[cfg(feature = "server")]
 pub(crate) mod worker;

@@ -6,7 +6,7 @@
 //! answers, and wait while the client is at its limit of batches in flight. Latency is measured
 //! from the time at which a batch became due, so a stall shows in every batch that it delays.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,6 +18,7 @@ use crate::base::exit::{CommandError, ResultExt};
 use crate::base::metrics::Latencies;
 use crate::base::os::Timer;
 use crate::base::types::{Reason, Slot, Time};
+use crate::base::vec_map::VecMap;
 use crate::bench::draw::{OpGenerator, OpKind, Submitted};
 use crate::bench::floor::wait;
 use crate::coordinator::{
@@ -81,7 +82,7 @@ pub(crate) struct Measured {
     pub span: Duration,
     pub committed: u64,
     pub reads: u64,
-    pub aborted: BTreeMap<Reason, u64>,
+    pub aborted: VecMap<Reason, u64>,
     pub unknown: u64,
     /// Reads that were refused.
     pub refused_reads: u64,

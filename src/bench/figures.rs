@@ -1,11 +1,10 @@
 //! The summary of a run: a table for people, and a JSON object for programs.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 
 use crate::base::metrics::{Latencies, per_second};
 use crate::base::print::layout::{Grid, joined, plain};
+use crate::base::vec_map::VecMap;
 use crate::bench::drive::{INTERVAL, Measured};
 use crate::bench::floor::Floor;
 
@@ -31,7 +30,7 @@ pub(crate) struct Figures {
     pub checked: String,
     pub measured: Measured,
     /// The costs by the name of the server, or by [`CLIENTS`].
-    pub costs: BTreeMap<String, ResourceUse>,
+    pub costs: VecMap<String, ResourceUse>,
     pub floor: Option<Floor>,
 }
 

@@ -22,7 +22,6 @@ mod plot;
 mod report;
 mod usage;
 
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -41,6 +40,7 @@ use crate::base::os::flush;
 use crate::base::print::layout::fold;
 use crate::base::print::progress;
 use crate::base::types::NodeId;
+use crate::base::vec_map::VecMap;
 use crate::base::{os, print, signals};
 use crate::bench::draw::OpGenerator;
 use crate::bench::figures::{CLIENTS, Figures, ResourceUse};
@@ -166,7 +166,7 @@ struct BankUnderTest {
     // The fields are dropped in this order: the servers stop before their directories are removed.
     fleet: Box<dyn Fleet>,
     /// The process of each server, if it was started for the run.
-    pids: BTreeMap<NodeId, u32>,
+    pids: VecMap<NodeId, u32>,
     _stop_guard: Option<StopGuard>,
     /// The directory of the bank's logs, which the floor uses as well.
     dir: DataDir,
@@ -200,7 +200,7 @@ impl BankUnderTest {
         let connect = |config: &Path| {
             Processes::connect_and_recover(&poll::counted(&load(config)?.context)).map(Box::new)
         };
-        let mut pids = BTreeMap::new();
+        let mut pids = VecMap::new();
         let mut stop_guard = None;
         let fleet: Box<dyn Fleet> = match &args.deployment {
             Deployment::Threads => {
@@ -234,8 +234,8 @@ impl BankUnderTest {
     }
 
     /// Returns the counters and the CPU time of each server since it started, by the server's name.
-    fn costs(&mut self) -> Result<BTreeMap<String, ResourceUse>, CommandError> {
-        let mut costs = BTreeMap::new();
+    fn costs(&mut self) -> Result<VecMap<String, ResourceUse>, CommandError> {
+        let mut costs = VecMap::new();
         let threads = usage::threads();
         for server in self.fleet.context().roster().servers() {
             let metrics = check::status(&mut *self.fleet, server)?.metrics;

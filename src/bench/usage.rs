@@ -1,13 +1,12 @@
 //! The CPU time of threads and processes, if the system reports it.
 
-use std::collections::BTreeMap;
-
 use crate::base::os;
+use crate::base::vec_map::VecMap;
 
 /// Returns the CPU time of this process's living threads in nanoseconds, by thread name. Threads
 /// with the same name are added up.
-pub(crate) fn threads() -> BTreeMap<String, u64> {
-    let mut cpu_times = BTreeMap::new();
+pub(crate) fn threads() -> VecMap<String, u64> {
+    let mut cpu_times = VecMap::new();
     for (name, nanos) in os::threads_of(std::process::id()) {
         *cpu_times.entry(name).or_default() += nanos;
     }

@@ -1,6 +1,6 @@
 //! The commands of the prompt that ask the servers for balances, logs, locks, money and figures.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use crate::bank::Money;
 use crate::base::exit::CommandError;
 use crate::base::print::layout::{Tone, fold, stack};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot, Transfer, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::cli::output::locks::{self, ServerLocks};
 use crate::cli::output::logs::{self, ClusterLog, ReplicaLog};
 use crate::cli::output::performance::{self, Overview};
@@ -188,8 +189,8 @@ pub(crate) fn wal(runner: &mut Runner, servers: &[NodeId]) -> Result<String, Com
 }
 
 /// Returns the length of each cluster's journal: the greatest that one of its servers reports.
-fn journal_lengths(servers: &mut RunServers) -> BTreeMap<ShardId, u64> {
-    let mut lengths = BTreeMap::new();
+fn journal_lengths(servers: &mut RunServers) -> VecMap<ShardId, u64> {
+    let mut lengths = VecMap::new();
     for (server, status) in servers.statuses() {
         let length = status.and_then(|status| status.ledger).map_or(0, |ledger| ledger.journal.length);
         let longest = lengths.entry(servers.topology().roster().shard_of(server)).or_default();
@@ -200,7 +201,7 @@ fn journal_lengths(servers: &mut RunServers) -> BTreeMap<ShardId, u64> {
 
 /// Returns the last slot that each cluster has applied, after waiting up to [`LAG_TIMEOUT`] for its
 /// live servers to reach that slot.
-fn applied_slots(servers: &mut RunServers) -> BTreeMap<ShardId, Slot> {
+fn applied_slots(servers: &mut RunServers) -> VecMap<ShardId, Slot> {
     let begun = Instant::now();
     let mut rows = servers.server_rows();
     let ends = highest(&rows, |row| row.applied);
@@ -213,8 +214,8 @@ fn applied_slots(servers: &mut RunServers) -> BTreeMap<ShardId, Slot> {
 }
 
 /// Returns the highest value of `figure` in each cluster.
-fn highest<T: Ord + Copy>(rows: &[ServerRow], figure: impl Fn(&ServerRow) -> T) -> BTreeMap<ShardId, T> {
-    let mut highest = BTreeMap::new();
+fn highest<T: Ord + Copy>(rows: &[ServerRow], figure: impl Fn(&ServerRow) -> T) -> VecMap<ShardId, T> {
+    let mut highest = VecMap::new();
     for row in rows {
         let value = figure(row);
         highest.entry(row.shard).and_modify(|most| *most = value.max(*most)).or_insert(value);

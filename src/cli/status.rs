@@ -1,6 +1,5 @@
 //! `bank status`: an overview of all servers of a bank.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use serde_json::{Value, json};
 use crate::base::exit::{CommandError, Exit, after_output, deliver};
 use crate::base::print::layout::{Grid, GridCell, Tone, fold, joined};
 use crate::base::types::{NodeId, Slot};
+use crate::base::vec_map::VecMap;
 use crate::base::{print, signals};
 use crate::net::admin::connection::AskError;
 use crate::net::admin::status::{ServerRole, Status};
@@ -64,7 +64,7 @@ fn watch(context: &Context, path: &Path, interrupt: &Receiver<()>) -> Exit {
 
 /// Formats the health verdict, the state of each cluster, and the state of each server.
 fn to_text(
-    statuses: &BTreeMap<NodeId, StatusResult>,
+    statuses: &VecMap<NodeId, StatusResult>,
     health: &BankHealth,
     context: &Context,
     path: &Path,
@@ -84,8 +84,8 @@ fn to_text(
 
 /// Returns a table of the servers' releases and levels, if they are not all the same. A server
 /// that has applied nothing has no level yet.
-fn release_table(statuses: &BTreeMap<NodeId, StatusResult>) -> Option<String> {
-    let mut groups: BTreeMap<(&str, u32), Vec<NodeId>> = BTreeMap::new();
+fn release_table(statuses: &VecMap<NodeId, StatusResult>) -> Option<String> {
+    let mut groups: VecMap<(&str, u32), Vec<NodeId>> = VecMap::new();
     for status in statuses.values().flatten().filter(|status| status.applied > Slot::ZERO) {
         groups.entry((status.release(), status.level)).or_default().push(status.server);
     }
@@ -96,7 +96,7 @@ fn release_table(statuses: &BTreeMap<NodeId, StatusResult>) -> Option<String> {
     (groups.len() > 1).then(|| table.to_string())
 }
 
-fn to_json(statuses: &BTreeMap<NodeId, StatusResult>, health: &BankHealth, context: &Context) -> Value {
+fn to_json(statuses: &VecMap<NodeId, StatusResult>, health: &BankHealth, context: &Context) -> Value {
     let shard = |server| context.roster().shard_of(server);
     let one = |(server, status): (&NodeId, &StatusResult)| match status {
         Ok(status) => {
@@ -112,8 +112,8 @@ fn to_json(statuses: &BTreeMap<NodeId, StatusResult>, health: &BankHealth, conte
     Value::Array(statuses.iter().map(one).collect())
 }
 
-fn to_table(statuses: &BTreeMap<NodeId, StatusResult>, cluster: impl Fn(NodeId) -> u16) -> String {
-    let mut newest: BTreeMap<u16, Slot> = BTreeMap::new();
+fn to_table(statuses: &VecMap<NodeId, StatusResult>, cluster: impl Fn(NodeId) -> u16) -> String {
+    let mut newest: VecMap<u16, Slot> = VecMap::new();
     for (server, status) in
         statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref().ok()?)))
     {

@@ -3,11 +3,11 @@
 //! A server that continues from a snapshot never computes the events before it. A snapshot
 //! therefore waits until these events would survive the loss of any minority of the disks.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::fetch::KeeperMessage;
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 
 pub(super) struct SyncProgress {
     /// The position up to which this server has synced its files.
@@ -15,7 +15,7 @@ pub(super) struct SyncProgress {
     /// The position that a waiting snapshot needs.
     pub wanted: u64,
     /// The highest synced position that each peer has reported.
-    peers: BTreeMap<NodeId, u64>,
+    peers: VecMap<NodeId, u64>,
     interval: Duration,
     due: Time,
 }

@@ -6,7 +6,7 @@
 //! fast as with cached files. A key that is still unknown then is *uncertain*, and its result is
 //! ready when the coordinator retries the request.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ const MAX_BYTES: usize = 8 * 1024 * 1024;
 pub(super) struct KeySearcher<F> {
     reader: Sender<KeyLookup<F>>,
     /// The result for each entry. It is `None` while the reader has yet to answer.
-    lookups: BTreeMap<EncodedEntry, Option<LookupResult>>,
+    lookups: HashMap<EncodedEntry, Option<LookupResult>>,
     unanswered_bytes: usize,
     /// The entries of the results that have arrived, oldest first, and their total size.
     answered: VecDeque<EncodedEntry>,
@@ -49,7 +49,7 @@ impl<F: DiskFile> KeySearcher<F> {
     pub(super) fn new(reader: Sender<KeyLookup<F>>) -> KeySearcher<F> {
         KeySearcher {
             reader,
-            lookups: BTreeMap::new(),
+            lookups: HashMap::new(),
             unanswered_bytes: 0,
             answered: VecDeque::new(),
             answered_bytes: 0,

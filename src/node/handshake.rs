@@ -1,11 +1,11 @@
 //! Decides who may talk to a server, based on the hello that opens each connection and on the
 //! identity that the other end has proved.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::base::codec::{Hello, Mismatch, Opener};
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::connection::ALLOW_ADMIN;
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::{Audience, ConnectionRole, Context};
@@ -38,7 +38,7 @@ pub(crate) struct Handshake {
     me: NodeId,
     /// Whether operators may send admin commands over the wire.
     allows_admin: bool,
-    peers: BTreeMap<NodeId, PeerRecord>,
+    peers: VecMap<NodeId, PeerRecord>,
 }
 
 /// The last process that connected under a peer's name.
@@ -53,7 +53,7 @@ struct PeerRecord {
 
 impl Handshake {
     pub(crate) fn new(me: NodeId, allows_admin: bool) -> Handshake {
-        Handshake { me, allows_admin, peers: BTreeMap::new() }
+        Handshake { me, allows_admin, peers: VecMap::new() }
     }
 
     /// Records that an admitted peer sent a message.
@@ -151,7 +151,7 @@ mod tests {
     ) -> Result<ConnectionRole, String> {
         let topology = Topology::default();
         let timeouts = Timeouts::default();
-        let context = Context { cluster_id: 7, topology, timeouts, addresses: BTreeMap::new() };
+        let context = Context { cluster_id: 7, topology, timeouts, addresses: Default::default() };
         let hello = context.hello(S1, Opener::Peer { server: S2, incarnation: disk, process });
         handshake
             .admit(now, &context, token, Some(Audience::Anybody), &Login::Open, &hello)

@@ -8,11 +8,12 @@
 //! A *finding* is a server's report of a problem. In a split, a *cut* gives half of the *buckets*
 //! (groups of account names) of a *parent* shard to an added *child*.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::bank::named::SplitStatus;
 use crate::base::config::{Cut, Rules, Topology};
 use crate::base::types::{NodeId, ShardId};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::findings::{Finding, FindingKind, Severity};
 use crate::net::admin::growth::joined_clusters;
 use crate::net::admin::status::{LedgerStatus, ServerRole, Status};
@@ -26,7 +27,7 @@ const FOUND_AGAIN: &str =
     "start all of its servers on empty ones with `bank node --format`, and repeat `bank split`";
 
 /// The status of each server that answered. All other servers are down.
-pub(crate) type StatusByServer<'a> = BTreeMap<NodeId, &'a Status>;
+pub(crate) type StatusByServer<'a> = VecMap<NodeId, &'a Status>;
 
 /// The health of one cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -267,7 +268,7 @@ fn digest_mismatch(status: &Status, cluster: &[&Status]) -> Option<Finding> {
 /// Returns the findings of `clusters` as lines of a verdict, faults first. Servers with the same
 /// finding share a line. Findings that [`ClusterHealth::complaint`] already shows are omitted.
 pub(crate) fn finding_lines(clusters: &[ClusterHealth]) -> Vec<(Severity, String)> {
-    let mut kinds: BTreeMap<(Severity, &str), BTreeMap<&str, Vec<NodeId>>> = BTreeMap::new();
+    let mut kinds: VecMap<(Severity, &str), VecMap<&str, Vec<NodeId>>> = VecMap::new();
     for cluster in clusters {
         for (server, finding) in &cluster.findings {
             if !cluster.unready.iter().any(|(at, why)| at == server && why.text == finding.text) {

@@ -1,11 +1,11 @@
 //! Remembers the connections that a server has rejected lately. The other end dials again many
 //! times a second, and the operator needs to hear of it once.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::findings::{Finding, FindingKind};
 
 /// A rejection that continues is logged again after this time.
@@ -25,7 +25,7 @@ struct Series {
 }
 
 #[derive(Default)]
-pub(crate) struct RecentRejections(BTreeMap<(IpAddr, String), Series>);
+pub(crate) struct RecentRejections(VecMap<(IpAddr, String), Series>);
 
 impl RecentRejections {
     /// Records a rejection, and returns whether to log it.

@@ -1,6 +1,5 @@
 //! `bank init`: writes the configuration of a new bank, and formats its directories.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -9,6 +8,7 @@ use crate::base::config::{Locks, Topology};
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::parallel::in_parallel;
 use crate::base::types::{NodeId, Origin};
+use crate::base::vec_map::VecMap;
 use crate::client::config_file;
 use crate::net::security::Tls;
 use crate::operate::access::create_certificates;
@@ -137,7 +137,7 @@ pub(crate) fn config_text(args: &InitArgs, cluster_id: u128) -> Result<String, C
         lines.push(format!("{key} = {value}  {comment}").trim_end().to_string());
     }
     lines.push("[servers]".into());
-    let mut on_host: BTreeMap<&str, u32> = BTreeMap::new();
+    let mut on_host: VecMap<&str, u32> = VecMap::new();
     for server in args.topology.roster().servers() {
         let one_each = args.hosts.len() == args.topology.roster().server_count();
         let server_index =

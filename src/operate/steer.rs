@@ -1,7 +1,6 @@
 //! `bank lead` and `bank raise-level`, which make the choices that a cluster otherwise makes by
 //! itself.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -11,6 +10,7 @@ use crate::base::exit::CommandError;
 use crate::base::print;
 use crate::base::print::layout::{cluster, fold};
 use crate::base::types::NodeId;
+use crate::base::vec_map::VecMap;
 use crate::client::config_file::server_in;
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{self, AskError};
@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const WAIT: Duration = Duration::from_secs(5);
 const WAIT_ELECTIONS: u32 = 10;
 
-type Statuses = BTreeMap<NodeId, StatusResult>;
+type Statuses = VecMap<NodeId, StatusResult>;
 
 /// Makes the server `name` the leader of its cluster. Returns a message for the user.
 ///

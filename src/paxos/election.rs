@@ -1,12 +1,12 @@
 //! How a server becomes leader: pre-vote, phase 1 with state synchronisation, the takeover, and
 //! stepping down.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::base::config::Timeouts;
 use crate::base::config::limits::RECORD_BYTES;
 use crate::base::types::{Ballot, NodeId, Record, Slot, Time, Value};
+use crate::base::vec_map::VecMap;
 use crate::paxos::disk_space::record_bytes;
 use crate::paxos::leader::{Leader, Progress};
 use crate::paxos::message::*;
@@ -166,8 +166,8 @@ impl Election {
 pub(super) fn highest_votes<'a>(
     decided: Slot,
     promises: impl Iterator<Item = &'a Promise>,
-) -> BTreeMap<Slot, (Ballot, &'a Value)> {
-    let mut votes: BTreeMap<Slot, (Ballot, &Value)> = BTreeMap::new();
+) -> VecMap<Slot, (Ballot, &'a Value)> {
+    let mut votes: VecMap<Slot, (Ballot, &Value)> = VecMap::new();
     for (slot, ballot, value) in
         promises.flat_map(Promise::remembered_votes).filter(|(slot, ..)| *slot > decided)
     {
@@ -250,7 +250,7 @@ impl Replica {
         // do not: a leader may have been elected since.
         let timeout = self.timeouts.election();
         if !matches!(self.role, Role::PreCandidate { .. }) {
-            self.role = Role::PreCandidate { asked: BTreeMap::new(), grants: BTreeMap::new() };
+            self.role = Role::PreCandidate { asked: VecMap::new(), grants: VecMap::new() };
         }
         if let Role::PreCandidate { asked, .. } = &mut self.role {
             asked.retain(|_, at| now.since(*at) <= timeout);
@@ -321,7 +321,7 @@ impl Replica {
         let ballot = Ballot::new(self.election.highest.max(self.promised).round + 1, self.me);
         self.election.hear_ballot(ballot);
         self.promise(now, ballot, out);
-        self.role = Role::Candidate { promises: BTreeMap::new(), fetching: false };
+        self.role = Role::Candidate { promises: VecMap::new(), fetching: false };
         self.decided_before_campaign =
             self.reported_decided.max(self.repair.as_ref().map_or(Slot::ZERO, |_| self.known_decided()));
         out.events.push(Event::Campaigning { ballot });
@@ -456,8 +456,8 @@ impl Replica {
     pub(super) fn lead(
         &mut self,
         now: Time,
-        promises: &BTreeMap<NodeId, Promise>,
-        mut votes: BTreeMap<Slot, (Ballot, Value)>,
+        promises: &VecMap<NodeId, Promise>,
+        mut votes: VecMap<Slot, (Ballot, Value)>,
         out: &mut Output,
     ) {
         let ballot = self.promised;
@@ -469,7 +469,7 @@ impl Replica {
             out.events.push(Event::NoSpace { what: "the slots that phase 1 found" });
             return self.step_down(now, "its log has no space", out);
         }
-        let mut progress: BTreeMap<_, _> =
+        let mut progress: VecMap<_, _> =
             self.servers.iter().map(|s| (*s, Progress::new(now, None))).collect();
         for (server, promise) in promises {
             progress.insert(*server, Progress::new(now, Some(promise.decided)));

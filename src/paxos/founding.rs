@@ -26,10 +26,10 @@
 //! The first start of a bank therefore needs every server of a cluster for a moment. A cluster of
 //! one server founds its bank alone, and nobody can tell it that there was one before.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::base::types::{Incarnation, NodeId, Rejoined, Slot, Time, Value};
+use crate::base::vec_map::VecMap;
 use crate::paxos::election::highest_votes;
 use crate::paxos::membership::LOST_DISK_PROMISED;
 use crate::paxos::message::{Accept, Learner, Promise};
@@ -137,8 +137,8 @@ impl Replica {
     }
 
     /// Returns the promises that are valid in this candidate's phase 1.
-    pub(super) fn valid_promises(&self, out: &mut Output) -> BTreeMap<NodeId, Promise> {
-        let Role::Candidate { promises, .. } = &self.role else { return BTreeMap::new() };
+    pub(super) fn valid_promises(&self, out: &mut Output) -> VecMap<NodeId, Promise> {
+        let Role::Candidate { promises, .. } = &self.role else { return VecMap::new() };
         let votes = highest_votes(self.decided, promises.values());
         // A disk may have been replaced since it promised. The decision to replace it is then among
         // the votes. A vote to readmit it proves nothing, because that may never be decided.
@@ -150,7 +150,7 @@ impl Replica {
         };
         let founding = votes.get(&FIRST).is_some_and(|(_, value)| self.founders(value).is_some());
         let all = promises.len() == self.servers.len();
-        let mut valid = BTreeMap::new();
+        let mut valid = VecMap::new();
         for (server, promise) in promises {
             let counts = match founding {
                 true => all || promise.remembered_votes().any(|(slot, ..)| slot == FIRST),
@@ -170,7 +170,7 @@ impl Replica {
     pub(super) fn try_to_found_bank(&mut self, now: Time, out: &mut Output) {
         let Role::Candidate { promises, .. } = &self.role else { return };
         let knows_no_bank = promises.values().all(|promise| promise.known_decided() < FIRST)
-            && choose(promises, Slot::ZERO, self.majority()) == (BTreeMap::new(), None);
+            && choose(promises, Slot::ZERO, self.majority()) == (VecMap::new(), None);
         if promises.len() < self.servers.len() || !knows_no_bank {
             return;
         }
@@ -180,6 +180,6 @@ impl Replica {
         let disks: Vec<_> = promises.iter().map(|(server, promise)| (*server, disk(promise))).collect();
         let entry = self.membership.founding_entry(&disks);
         out.events.push(Event::Founding { ballot });
-        self.lead(now, &promises, BTreeMap::from([(FIRST, (ballot, entry))]), out);
+        self.lead(now, &promises, VecMap::from([(FIRST, (ballot, entry))]), out);
     }
 }

@@ -9,12 +9,12 @@
 //! value.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use smallvec::SmallVec;
 
 use crate::base::types::{NodeId, Slot, Time};
+use crate::base::vec_map::VecMap;
 use crate::paxos::message::ForgottenVotes;
 
 /// The progress of one server. A leader also keeps one for itself.
@@ -79,7 +79,7 @@ impl Progress {
 pub(crate) struct Leader {
     /// The last slot that phase 1 found, which this leader proposes again.
     pub phase1_end: Slot,
-    pub progress: BTreeMap<NodeId, Progress>,
+    pub progress: VecMap<NodeId, Progress>,
     /// The latest heartbeat round.
     pub round: u64,
     pub heartbeat_due: Time,
@@ -171,7 +171,7 @@ mod tests {
     /// A leader S1 of five servers. Each other server has an acknowledged position, an echoed
     /// round, and the milliseconds since it was last heard.
     fn leader(others: [(u64, u64, u64); 4], now: Time) -> Leader {
-        let mut progress = BTreeMap::new();
+        let mut progress = VecMap::new();
         for (id, (acked, echoed, ago)) in (1..).zip([(9, 0, 1000)].into_iter().chain(others)) {
             let heard = Time(now.0 - ago * 1000);
             let acked = (acked > 0).then_some(Slot(acked));

@@ -12,9 +12,8 @@
 //! be decided by a majority that the candidate's own quorum would not intersect if it counted the
 //! promise of an old disk.
 
-use std::collections::BTreeMap;
-
 use crate::base::types::{Ballot, Incarnation, Incidental, NodeId, Origin, Rejoined, Slot, Time, Value};
+use crate::base::vec_map::VecMap;
 use crate::paxos::leader::Progress;
 use crate::paxos::message::{Heartbeat, Learner, Message, Outdated};
 use crate::paxos::output::Output;
@@ -42,7 +41,7 @@ pub(crate) struct Membership {
     mine: Incarnation,
     origin: Origin,
     /// The latest decided `Rejoin` of each server. A server without one still has its first disk.
-    rejoined: BTreeMap<NodeId, Rejoined>,
+    rejoined: VecMap<NodeId, Rejoined>,
     codec: Incidental<RejoinCodec>,
     /// The decided slot that a leader reported to this learner.
     pub(super) known: Slot,
@@ -69,7 +68,7 @@ impl Membership {
             me,
             mine,
             origin,
-            rejoined: BTreeMap::new(),
+            rejoined: VecMap::new(),
             codec: Incidental(codec),
             known: Slot::ZERO,
             outdated_until: Slot::ZERO,

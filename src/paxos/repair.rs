@@ -40,9 +40,10 @@
 //!   certain to vouch in it. Otherwise damage adds up from server to server as they are restarted,
 //!   until no majority vouches.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::base::types::{Ballot, Loss, NodeId, Record, Slot, Time, Value, Vote};
+use crate::base::vec_map::VecMap;
 use crate::paxos::message::{Fetch, ForgottenVotes, Learner, Message, Prepare, Promise};
 use crate::paxos::output::{Event, Output, ReadLog, ReadPurpose};
 use crate::paxos::replica::{Replica, Role};
@@ -122,11 +123,11 @@ impl Promise {
 /// highest ballot (P2). The second result is the first slot for which no majority vouches, if there
 /// is one. The votes are then valid only for the slots before it.
 pub(crate) fn choose(
-    promises: &BTreeMap<NodeId, Promise>,
+    promises: &VecMap<NodeId, Promise>,
     decided: Slot,
     majority: usize,
-) -> (BTreeMap<Slot, (Ballot, Value)>, Option<Slot>) {
-    let mut votes: BTreeMap<Slot, (Ballot, Value)> = BTreeMap::new();
+) -> (VecMap<Slot, (Ballot, Value)>, Option<Slot>) {
+    let mut votes: VecMap<Slot, (Ballot, Value)> = VecMap::new();
     for (slot, ballot, value) in
         promises.values().flat_map(Promise::remembered_votes).filter(|(slot, ..)| *slot > decided)
     {
@@ -333,7 +334,7 @@ impl Replica {
     pub(super) fn learn_chosen(
         &mut self,
         now: Time,
-        votes: &BTreeMap<Slot, (Ballot, Value)>,
+        votes: &VecMap<Slot, (Ballot, Value)>,
         unvouched: Slot,
         out: &mut Output,
     ) -> bool {

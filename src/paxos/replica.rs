@@ -3,12 +3,12 @@
 //!
 //! `election.rs` has the campaigns: pre-vote, phase 1 and the start of a new leader.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::base::config::{Limits, Timeouts};
 use crate::base::patience::Patience;
 use crate::base::types::{Ballot, Incidental, NodeId, Record, Slot, Time, Value};
+use crate::base::vec_map::VecMap;
 use crate::paxos::disk_space::FullDisk;
 use crate::paxos::election::Election;
 use crate::paxos::fetching::LearnerFetch;
@@ -29,11 +29,11 @@ pub(super) enum Role {
     /// `asked` has the start time of each attempt. `grants` has, for each server that granted one,
     /// the start time of that attempt and whether the server votes (W3).
     PreCandidate {
-        asked: BTreeMap<u64, Time>,
-        grants: BTreeMap<NodeId, (Time, bool)>,
+        asked: VecMap<u64, Time>,
+        grants: VecMap<NodeId, (Time, bool)>,
     },
     Candidate {
-        promises: BTreeMap<NodeId, Promise>,
+        promises: VecMap<NodeId, Promise>,
         fetching: bool,
     },
     Leader(Leader),
@@ -81,7 +81,7 @@ pub struct Replica {
     pub(super) election: Election,
     /// When each peer last showed that it is up. Messages from a disk that does not vote are left
     /// out, unless this server may found a bank (W3).
-    pub(super) heard: BTreeMap<NodeId, Time>,
+    pub(super) heard: VecMap<NodeId, Time>,
     /// The decided slot according to the last record on disk.
     saved: Slot,
     save_due: Option<Time>,
@@ -142,7 +142,7 @@ impl Replica {
             log,
             role: Role::Follower,
             election: Election::new(now, promised, random),
-            heard: BTreeMap::new(),
+            heard: VecMap::new(),
             saved: decided,
             save_due: None,
             full_disk: None,

@@ -9,9 +9,6 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crossbeam::channel::after;
-use crossbeam::select;
-
 use super::waiting::Wait;
 use super::{CoordinatorCommand, Runner, SetRun, start_coordinator};
 use crate::base::exit::{CommandError, Exit};
@@ -22,9 +19,6 @@ use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::runner::coordinator_thread::PlannedCrash;
 use crate::runner::report::{CoordinatorFailure, RowOutcome, RowRefusal, Scope};
 use crate::runner::set_file::{CrashPoint, accounts_of};
-
-/// The interval at which the runner asks the leaders whether they still hold an orphan's locks.
-const POLL: Duration = Duration::from_millis(10);
 
 const RECOVERY: &str = "the shards to finish the transactions of a dead coordinator";
 
@@ -171,7 +165,7 @@ impl Runner {
     pub(crate) fn await_inherited_locks(&mut self) -> Result<bool, CommandError> {
         self.catch_up()?;
         let usual = 3 * self.servers.context().timeouts.in_doubt();
-        let deadline = Instant::now() + usual;
+        let begun = Instant::now();
         let mut wait = Wait::begin(RECOVERY, usual);
         let mut has_found = false;
         loop {
@@ -180,7 +174,7 @@ impl Runner {
             let is_sure_to_end = self.is_only_client()
                 && self.live_shards(&statuses).len() == usize::from(self.servers.roster().clusters());
             let has_locks = statuses.iter().any(|status| status.in_doubt > 0 && status.room.is_none());
-            if !has_locks || Instant::now() >= deadline && !is_sure_to_end {
+            if !has_locks || begun.elapsed() >= 3 * self.stretched_timeouts().in_doubt() && !is_sure_to_end {
                 return Ok(has_found);
             }
             has_found = true;
@@ -190,14 +184,6 @@ impl Runner {
 
     pub(super) fn is_only_client(&self) -> bool {
         self.servers.are_threads() && !self.options.has_background_load
-    }
-
-    fn await_next_poll(&mut self, wait: &mut Wait) -> Result<(), CommandError> {
-        self.keep_waiting(wait)?;
-        select! {
-            recv(self.interrupt) -> _ => Err(CommandError::new(Exit::Interrupted, "interrupted")),
-            recv(after(POLL)) -> _ => Ok(()),
-        }
     }
 
     /// Continues a recovery that has waited for a majority, if a change of servers allows that.

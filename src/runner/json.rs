@@ -5,14 +5,13 @@
 //! `latency_us` without a reply, and `reshard` unless the set file asks for it. Only a balance can
 //! be `null`, if its server has crashed or refuses to report it.
 
-use std::collections::BTreeMap;
-
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Map, Value, json};
 
 use crate::base::config::Move;
 use crate::base::metrics::Latencies;
 use crate::base::types::{NodeId, Transfer};
+use crate::base::vec_map::VecMap;
 use crate::runner::report::{Performance, Resolved, RowOutcome, RowReport, Scope, ServerBalances, SetReport};
 use crate::runner::reshard::ReshardPlan;
 use crate::runner::set_file::{Action, RowKey, SetCommand};
@@ -127,7 +126,7 @@ fn outcome(outcome: RowOutcome) -> Value {
 }
 
 fn modified(accounts: &ServerBalances) -> Value {
-    let on_servers = |on: &BTreeMap<NodeId, _>| {
+    let on_servers = |on: &VecMap<NodeId, _>| {
         Value::from_iter(on.iter().map(|(server, balance)| (server.to_string(), *balance)))
     };
     accounts.iter().map(|(account, on)| (account.to_string(), on_servers(on))).collect()

@@ -27,6 +27,7 @@ mod waiting;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crossbeam::channel::{Receiver, never};
 
@@ -58,7 +59,7 @@ use requests::UnknownRequests;
 use reset::EarlierBanks;
 use rows::{add_measurements, for_coordinator, outcome_of};
 pub(crate) use servers::RunServers;
-use waiting::DiskSpeed;
+use waiting::{DiskSpeed, Wait};
 
 /// The maximum number of transfers that the prompt lists for an account.
 const MAX_HISTORY: u32 = 20;
@@ -549,12 +550,13 @@ impl Runner {
     /// have no majority; `anew` forces this to be checked again, because servers have changed.
     /// Second, all submitted transactions are finished. Third, all live servers of clusters with a
     /// majority have applied all decided slots. A server whose disk is full is skipped with a
-    /// warning.
+    /// warning. With `anew`, new and damaged disks must also vote again, if their cluster works.
     fn barrier(&mut self, anew: bool) -> Result<(), CommandError> {
         if anew {
             self.announce_absent()?;
             self.execute_op(Op::Confirm { anew: true })?;
         }
+        let mut wait = Wait::begin("all live servers to catch up", Duration::ZERO);
         self.execute_op(Op::AwaitIdle)?;
         for (shard, reach) in self.servers.roster().shards().zip(self.shard_reaches()?) {
             let ShardReach::Leader { decided, .. } = reach else { continue };
@@ -570,7 +572,11 @@ impl Runner {
                 }
             }
         }
-        Ok(())
+        while anew && self.has_returning_voter()? {
+            self.await_next_poll(&mut wait)?;
+        }
+        // The coordinator never waits for a slow follower, so only a barrier can notice one.
+        self.check_disks_after(&wait)
     }
 
     /// Returns the state of each shard: its leader, or that it has no majority.

@@ -9,6 +9,7 @@ use std::time::Duration;
 pub use crate::base::config::Scope;
 use crate::base::metrics::{Latencies, ServerMetrics, per_second};
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::Retries;
 use crate::ledger::NamedTransfer;
 pub use crate::net::admin::status::ServerRole;
@@ -18,7 +19,7 @@ use crate::wal::Ballots;
 
 /// The balances of accounts on each server of their clusters. A balance is `None` if its server has
 /// crashed or refuses to report it.
-pub(crate) type ServerBalances = BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>;
+pub(crate) type ServerBalances = BTreeMap<AccountId, VecMap<NodeId, Option<u64>>>;
 
 /// The results of one set.
 #[derive(Clone, PartialEq, Debug)]
@@ -130,7 +131,7 @@ pub struct Performance {
     /// counted here, in `aborted` or in `unknown`.
     pub committed: u64,
     /// The number of aborted and refused transfers, by outcome.
-    pub aborted: BTreeMap<RowOutcome, u64>,
+    pub aborted: VecMap<RowOutcome, u64>,
     pub unknown: u64,
     /// The transfers within one shard; `cross` has those across shards. A transfer with an unknown
     /// account belongs to neither.
@@ -157,7 +158,7 @@ pub struct Performance {
     /// The state of the servers at the end.
     pub servers: Vec<ServerRow>,
     /// The work of each server while the transactions ran.
-    pub work: BTreeMap<NodeId, ServerWork>,
+    pub work: VecMap<NodeId, ServerWork>,
     /// The failovers. Their time is not part of `span`.
     pub failovers: Vec<Failover>,
     pub coordinator_failures: Vec<CoordinatorFailure>,

@@ -1,8 +1,7 @@
 //! Runs single operations that are not rows of a set, such as requests of named accounts.
 
-use std::collections::BTreeMap;
-
 use super::Runner;
+use crate::base::vec_map::VecMap;
 
 use crate::base::exit::CommandError;
 use crate::coordinator::{Op, Outcome, WriteOutcome};
@@ -12,7 +11,7 @@ use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorUpdate, T
 #[derive(Default)]
 pub(super) struct UnknownRequests {
     /// The operations that still have no outcome, by their tags.
-    open: BTreeMap<u64, Op>,
+    open: VecMap<u64, Op>,
     /// The operations whose outcome has arrived but has not been reported yet.
     late: Vec<(Op, Outcome)>,
 }

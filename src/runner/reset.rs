@@ -1,11 +1,10 @@
 //! Begins a set on a new bank, and keeps the figures of the earlier banks apart from its own.
 
-use std::collections::BTreeMap;
-
 use super::{RunServers, Runner, start_coordinator};
 use crate::base::exit::CommandError;
 use crate::base::metrics::ServerMetrics;
 use crate::base::types::NodeId;
+use crate::base::vec_map::VecMap;
 use crate::runner::report::{ElectionReport, Performance, ServerRow};
 use crate::runner::set_file::Set;
 
@@ -25,7 +24,7 @@ pub enum Period {
 pub(super) struct EarlierBanks {
     performance: Performance,
     /// The sum of each server's metrics.
-    metrics: BTreeMap<NodeId, ServerMetrics>,
+    metrics: VecMap<NodeId, ServerMetrics>,
     /// The elections of each bank, with the number of its set.
     elections: Vec<(u64, Vec<ElectionReport>)>,
 }

@@ -1,6 +1,6 @@
 //! The servers of a run: their states, and the queries that the runner and the prompt send them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use crate::base::config::{AccountMap, BucketMap, Roster, Topology};
 use crate::base::exit::CommandError;
 use crate::base::print::layout::{Tone, fold};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot};
+use crate::base::vec_map::VecMap;
 use crate::ledger::bucket_of;
 use crate::net::admin::activity::Sample;
 use crate::net::admin::command::{AdminCommand, AdminReport, CommittedLogReport, LogDetail};
@@ -35,7 +36,7 @@ pub struct RunServers {
     account_map: AccountMap,
     /// The largest number of accounts that the servers have reported.
     accounts: u64,
-    elections: BTreeMap<(u64, NodeId), ElectionReport>,
+    elections: VecMap<(u64, NodeId), ElectionReport>,
     /// The keys of the `elections` that precede the bank's beginning; see
     /// [`RunServers::begin_with`].
     early_elections: BTreeSet<(u64, NodeId)>,
@@ -49,7 +50,7 @@ impl RunServers {
             account_map: fleet.context().account_map(),
             accounts: topology.accounts,
             fleet,
-            elections: BTreeMap::new(),
+            elections: VecMap::new(),
             early_elections: BTreeSet::new(),
         }
     }
@@ -226,7 +227,7 @@ impl RunServers {
     }
 
     /// Updates the number of accounts, and returns the work of each server since its start.
-    pub(crate) fn begin_measuring(&mut self) -> BTreeMap<NodeId, ServerWork> {
+    pub(crate) fn begin_measuring(&mut self) -> VecMap<NodeId, ServerWork> {
         let statuses = self.statuses();
         self.update_account_count(&statuses);
         let work =
@@ -235,7 +236,7 @@ impl RunServers {
     }
 
     /// Fills in the state of the servers, and their work since `before`.
-    pub(crate) fn measure(&mut self, before: &BTreeMap<NodeId, ServerWork>, performance: &mut Performance) {
+    pub(crate) fn measure(&mut self, before: &VecMap<NodeId, ServerWork>, performance: &mut Performance) {
         performance.servers = self.server_rows();
         let work = |row: &ServerRow| (row.server, ServerWork::of(&row.metrics).since(before[&row.server]));
         performance.work = performance.servers.iter().map(work).collect();
@@ -245,7 +246,7 @@ impl RunServers {
     /// Returns the commits of each server since its start, in units of half a commit. A plain
     /// transfer across shards counts one unit on each of its two shards, and any other transaction
     /// counts two on one shard. So the sum over one server per shard is twice the bank's commits.
-    pub(crate) fn half_commits(&mut self) -> BTreeMap<NodeId, u64> {
+    pub(crate) fn half_commits(&mut self) -> VecMap<NodeId, u64> {
         let statuses = self.statuses();
         let mut halves = |status: Status| {
             let last =
@@ -286,7 +287,7 @@ impl RunServers {
         &mut self,
         accounts: impl IntoIterator<Item = AccountId>,
     ) -> Result<ServerBalances, CommandError> {
-        let mut by_shard: BTreeMap<ShardId, Vec<AccountId>> = BTreeMap::new();
+        let mut by_shard: VecMap<ShardId, Vec<AccountId>> = VecMap::new();
         for account in accounts {
             if let Some(shard) = self.shard_of(account) {
                 by_shard.entry(shard).or_default().push(account);

@@ -30,6 +30,8 @@ use crate::runner::report::ServerRole;
 const LIMIT: Duration = Duration::from_secs(120);
 /// The interval at which a waiting runner looks at the servers.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_SYNCS_PER_TURN: u32 = 5;
 /// A disk is too slow once this many syncs in a row have exceeded [`Timeouts::MAX_SYNC`].
 const OVERLONG_SYNCS: u64 = 3;
 /// Shorter syncs do not explain a long wait.
@@ -115,8 +117,45 @@ impl Runner {
         }
     }
 
+    /// Pauses between two checks of the condition that `wait` is for.
+    pub(super) fn await_next_poll(&mut self, wait: &mut Wait) -> Result<(), CommandError> {
+        self.keep_waiting(wait)?;
+        select! {
+            recv(self.interrupt) -> _ => Err(CommandError::new(Exit::Interrupted, "interrupted")),
+            recv(after(POLL_INTERVAL)) -> _ => Ok(()),
+        }
+    }
+
+    /// Fails if a wait that has ended was long because a disk is too slow.
+    pub(super) fn check_disks_after(&mut self, wait: &Wait) -> Result<(), CommandError> {
+        if Instant::now() >= wait.next_look {
+            self.look_at_servers()?;
+        }
+        Ok(())
+    }
+
+    /// Whether a server of this process needs only time before its new or damaged disk votes again.
+    pub(super) fn has_returning_voter(&mut self) -> Result<bool, CommandError> {
+        if !self.servers.are_threads() {
+            return Ok(false);
+        }
+        let statuses = self.look_at_servers()?;
+        let live = self.live_shards(&statuses);
+        let is_in_live_shard =
+            |status: &Status| live.contains(&self.servers.roster().shard_of(status.server));
+        Ok(statuses
+            .iter()
+            .any(|status| !can_vote(status) && !is_hindered(status) && is_in_live_shard(status)))
+    }
+
+    /// An upper estimate of the timeouts that the servers use on their disks (P6).
+    pub(super) fn stretched_timeouts(&self) -> Timeouts {
+        let slowest = self.disks.iter().map(|disk| disk.sync).max().unwrap_or_default();
+        self.servers.context().timeouts.stretched(slowest * MAX_SYNCS_PER_TURN)
+    }
+
     /// Explains a wait that has become long, and fails once it is too long.
-    pub(super) fn keep_waiting(&mut self, wait: &mut Wait) -> Result<(), CommandError> {
+    fn keep_waiting(&mut self, wait: &mut Wait) -> Result<(), CommandError> {
         if Instant::now() < wait.next_look {
             return Ok(());
         }
@@ -162,7 +201,7 @@ impl Runner {
 
     /// Returns the statuses of the running servers, and tells the coordinator which shards have a
     /// live majority. Fails if a disk is too slow.
-    pub(super) fn look_at_servers(&mut self) -> Result<Vec<Status>, CommandError> {
+    fn look_at_servers(&mut self) -> Result<Vec<Status>, CommandError> {
         let roster = self.servers.roster();
         let statuses: Vec<Status> =
             roster.servers().filter_map(|server| self.servers.fleet.latest_status(server)).collect();
@@ -192,12 +231,16 @@ impl Runner {
 }
 
 fn can_vote(status: &Status) -> bool {
-    let is_hindered = status.failed
-        || status.repairing
+    status.role != ServerRole::Learner && !status.repairing && !is_hindered(status)
+}
+
+/// Whether a server may stay out of its cluster until somebody helps it.
+fn is_hindered(status: &Status) -> bool {
+    status.failed
         || status.disputed
         || status.room.is_some()
-        || has_finding(status, FindingKind::DiskFromThePast);
-    status.role != ServerRole::Learner && status.awaited.is_empty() && !is_hindered
+        || !status.awaited.is_empty()
+        || has_finding(status, FindingKind::DiskFromThePast)
 }
 
 fn has_finding(status: &Status, kind: FindingKind) -> bool {

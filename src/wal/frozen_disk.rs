@@ -1,11 +1,11 @@
 //! Presents a frozen log (a log as it was at one point in time, see `point_in_time_view.rs`) as a
 //! read-only disk.
 
-use std::collections::BTreeMap;
 use std::io;
 
 use super::disk::{Disk, DiskFile};
 use super::{FrozenContent, FrozenFile};
+use crate::base::vec_map::VecMap;
 
 /// A function that fills a buffer with the stored bytes of one file, from an offset on.
 pub(crate) type ReadStored = Box<dyn Fn(&mut [u8], u64) -> io::Result<()>>;
@@ -15,7 +15,7 @@ type OpenStored = Box<dyn Fn(&FrozenFile, u64) -> io::Result<ReadStored>>;
 /// The log of a server at one point in time.
 pub(crate) struct FrozenDisk {
     /// The files by name, or the reason why the server does not provide its log.
-    files: Result<BTreeMap<String, FrozenFile>, String>,
+    files: Result<VecMap<String, FrozenFile>, String>,
     open_stored: OpenStored,
 }
 
@@ -43,7 +43,7 @@ impl FrozenDisk {
         })
     }
 
-    fn files(&self) -> io::Result<&BTreeMap<String, FrozenFile>> {
+    fn files(&self) -> io::Result<&VecMap<String, FrozenFile>> {
         self.files.as_ref().map_err(|why| io::Error::other(why.clone()))
     }
 }

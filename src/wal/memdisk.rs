@@ -14,7 +14,7 @@
 //! does writing a part of it, because that would have to read the rest. Writing the whole sector
 //! repairs it, as disks replace bad sectors.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use super::direct::BLOCK;
 use super::disk::{Disk, DiskFile};
 use super::format::first_nonzero;
+use crate::base::vec_map::VecMap;
 
 const SECTOR: u64 = 512;
 const LINE: u64 = 64;
@@ -75,12 +76,12 @@ pub struct IoCounts {
 
 #[derive(Clone, Default, Debug)]
 struct MemDiskState {
-    names: BTreeMap<String, u64>,
-    durable_names: BTreeMap<String, u64>,
+    names: VecMap<String, u64>,
+    durable_names: VecMap<String, u64>,
     /// The unsynced changes of directory entries, in order. Each atomic step lists names with their
     /// new inode, or `None` for a removed name.
     entries: Vec<Vec<(String, Option<u64>)>>,
-    inodes: BTreeMap<u64, Inode>,
+    inodes: VecMap<u64, Inode>,
     next_inode: u64,
     /// Incremented by each kill or crash. Files that were opened before are invalid.
     generation: u64,

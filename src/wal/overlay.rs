@@ -1,17 +1,17 @@
 //! A disk that reads from a directory but keeps all changes in memory, so that the directory can be
 //! opened as a starting server would, without changing it.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use super::disk::{Disk, DiskFile, FileDisk};
+use crate::base::vec_map::VecMap;
 
 /// The changed files by name, each with its new content, or `None` if it was removed. Unchanged
 /// files have no entry.
-type ChangedFiles = Arc<Mutex<BTreeMap<String, Option<Vec<u8>>>>>;
+type ChangedFiles = Arc<Mutex<VecMap<String, Option<Vec<u8>>>>>;
 
 /// A disk that reads from `base`, and keeps all changes in memory.
 #[derive(Clone, Debug)]

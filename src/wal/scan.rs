@@ -1,7 +1,7 @@
 //! Follows the chain of records when a log is opened, and separates intact records from torn tails
 //! (W1) and damage (W2).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 
 use super::contents::LogContents;
@@ -16,6 +16,7 @@ use super::sync_point::{FoundSyncPoint, SLOT_BYTES, SYNC_POINT, SyncPoint};
 use super::writer::io_error;
 use super::{DirectoryIdentity, FileFault, StorageError};
 use crate::base::types::Slot;
+use crate::base::vec_map::VecMap;
 
 /// The smallest unit that a disk loses, in bytes.
 const SECTOR: usize = 512;
@@ -43,7 +44,7 @@ pub(super) struct Scan<'a, D> {
     /// The last complete group. It ends at `end`.
     pub group: u64,
     pub end: Position,
-    pub boundaries: BTreeMap<u32, RecoveryStart>,
+    pub boundaries: VecMap<u32, RecoveryStart>,
     /// The damage that was found.
     pub faults: Vec<FileFault>,
     /// Segments that are missing, too short, partly unreadable, or without a header.
@@ -117,7 +118,7 @@ impl<'a, D: Disk> Scan<'a, D> {
             contents,
             group: start.group,
             end: start.at,
-            boundaries: BTreeMap::from([(start.at.segment, start)]),
+            boundaries: VecMap::from([(start.at.segment, start)]),
             faults: Vec::new(),
             broken: BTreeSet::new(),
             gone: BTreeSet::new(),

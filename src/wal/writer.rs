@@ -1,7 +1,7 @@
 //! The writer: appends groups of records to zero-filled segments, with one write and one sync per
 //! group (W1).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 
 use super::census::Census;
@@ -22,6 +22,7 @@ use super::{DirectoryIdentity, StorageError};
 use crate::base::config::limits;
 use crate::base::hash::crc32c;
 use crate::base::types::{Ballot, Record, Slot, Value};
+use crate::base::vec_map::VecMap;
 
 /// The write-ahead log of one server. Reading needs `&self`; the writer owns the log.
 #[derive(Debug)]
@@ -41,7 +42,7 @@ pub struct Wal<D: Disk> {
     /// The promise in the synced sync point, which survives a power failure.
     synced_promise: Ballot,
     /// For each segment, the first position in it where one group ends and the next begins.
-    pub(super) boundaries: BTreeMap<u32, RecoveryStart>,
+    pub(super) boundaries: VecMap<u32, RecoveryStart>,
     /// The snapshots from which recovery can start.
     pub(super) snapshots: KeptSnapshots,
     /// See [`SyncPoint::jump`].
@@ -163,7 +164,7 @@ impl<D: Disk> Wal<D> {
             .and_then(|()| disk.sync_dir())
             .map_err(io_error(IDENTITY, "rename"))?;
 
-        let boundaries = BTreeMap::from([(1, RecoveryStart { group: 0, at: end, high_water: Slot::ZERO })]);
+        let boundaries = VecMap::from([(1, RecoveryStart { group: 0, at: end, high_water: Slot::ZERO })]);
         let ready = VecDeque::new();
         let snapshots = Vec::new();
         let jump = Jump::default();
@@ -470,7 +471,7 @@ pub(super) struct OpenedLog<F> {
     pub active: F,
     pub ready: VecDeque<F>,
     pub sync_points: SyncPointFiles<F>,
-    pub boundaries: BTreeMap<u32, RecoveryStart>,
+    pub boundaries: VecMap<u32, RecoveryStart>,
     pub snapshots: Vec<Snapshot>,
     pub jump: Jump,
     pub oldest: u32,

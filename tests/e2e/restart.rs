@@ -16,6 +16,7 @@ use shardpaxosbank::internal::runner::report::{
     CommittedLog, RowOutcome, RowRefusal, ServerChange, ServerRole, ServerState, SetReport,
 };
 use shardpaxosbank::internal::runner::{RunOptions, Runner};
+use shardpaxosbank::internal::vec_map::VecMap;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 use shardpaxosbank::testset::model::{ExpectedOutcome, SetFileModel};
 use shardpaxosbank::testset::{Set, SetFile, parse};
@@ -179,7 +180,7 @@ fn assert_balances(model: &SetFileModel, runner: &mut Runner) {
         runner.servers.balances((1..=TOPOLOGY.accounts).map(AccountId)).unwrap_or_else(|e| panic!("{e:?}"));
     for (account, stored) in &table {
         let shard = TOPOLOGY.unmoved().first_home_of(*account).expect("it exists");
-        let expected: BTreeMap<NodeId, Option<u64>> =
+        let expected: VecMap<NodeId, Option<u64>> =
             TOPOLOGY.roster().servers_of(shard).map(|s| (s, Some(model.balance(*account)))).collect();
         assert_eq!(*stored, expected, "account {account}");
     }

@@ -1,5 +1,6 @@
 //! Slow disks delay the bank, and change none of its outcomes (P6).
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
@@ -94,9 +95,36 @@ fn processes_with_slow_disks_elect_a_leader_and_keep_it() {
             assert_eq!(guest.ask(&format!("TRANSFER 1 2 1 KEY {round}-{key}")), "+OK");
         }
         assert_eq!(ballot(), before);
+        let findings = all.status(leader).expect("it runs").findings;
+        assert!(findings.iter().all(|finding| finding.kind != "timeouts-differ"), "{findings:?}");
         all.kill(leader);
         live.retain(|server| *server != leader);
     }
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_new_disk_votes_before_the_next_command() {
+    let dir = temp();
+    let file = put(dir.path(), "one.csv", "1,\"(1, 2, 1)\",\"[S1, S2, S3]\"\n");
+    let typed = "crash S3\nfail S2\nrestart S3 --rejoin\nrecover S2\nfail S1\n(5, 6, 1)\n";
+    let mut command = with_syncs_of(100, bank(&["run", &file, "--clusters", "1", "--interactive"]));
+    command.stdin(File::open(put(dir.path(), "typed", typed)).expect("a file"));
+    let ran = Running::start(command).finish().with_code(0);
+    assert!(ran.out.contains("committed") && !ran.out.contains("no-quorum"), "{ran:?}");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn locks_of_an_earlier_run_are_released_before_the_first_row() {
+    let dir = temp();
+    let kept = dir.path().join("data");
+    let run = |ms, text: &str| {
+        let mut command = with_syncs_of(ms, run_of(put(dir.path(), "sets.csv", text).as_ref()));
+        command.arg("--data-dir").arg(&kept);
+        Running::start(command).finish().with_code(0)
+    };
+    run(0, &set_text(1, &Topology::default(), &["CF (700, 1700, 8)", "F(S4)", "F(S5)"].map(String::from)));
+    let ran = run(300, "1,\"(700, 701, 5)\",\"[S1, S2, S3, S4, S5, S6, S7]\"\n");
+    assert_eq!(ran.sets()[0]["results"][0]["reason"], "insufficient-balance", "{ran:?}");
 }
 
 /// Syncs of an hour reveal every flush.

@@ -22,8 +22,6 @@ mod stopped;
 mod tests;
 mod users;
 
-use std::collections::BTreeMap;
-
 use crate::bank::command::{self, Command, GuardBlock, TxnRange};
 use crate::bank::numbered::prefetch::KeyHashes;
 use crate::bank::participant::session_table::ActiveSession;
@@ -33,6 +31,7 @@ use crate::base::config::Topology;
 use crate::base::config::rules::Feature;
 use crate::base::hash::crc32c;
 use crate::base::types::{NodeId, Rejoined, ShardId, Slot, Value};
+use crate::base::vec_map::VecMap;
 pub(crate) use effects::NewerRules;
 pub use effects::SlotEffects;
 use kinds::ShardAccounts;
@@ -53,7 +52,7 @@ pub struct Bank {
     accounts: ShardAccounts,
     users: UserRecords,
     /// The servers of this cluster that were readmitted with a new disk (W3).
-    members: BTreeMap<NodeId, Rejoined>,
+    members: VecMap<NodeId, Rejoined>,
     /// A hash chain over all earlier states and committed transactions. See [`Bank::digest`].
     history_hash: u64,
     applied: Slot,

@@ -38,6 +38,7 @@ use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{MovedAccounts, Rules, Topology};
 use crate::base::types::records::Records;
 use crate::base::types::{AccountId, NodeId, Rejoined, Session, ShardId, Slot, SnapshotInfo, TxnId};
+use crate::base::vec_map::VecMap;
 
 /// One element of a shard's state, as an image stores it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -365,7 +366,7 @@ impl Bank {
             participant: Participant::new(shard, topology.clusters),
             accounts: ShardAccounts::new(topology, shard),
             users: UserRecords::default(),
-            members: BTreeMap::new(),
+            members: VecMap::new(),
             history_hash: 0,
             applied: Slot::ZERO,
         }

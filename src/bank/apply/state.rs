@@ -1,7 +1,5 @@
 //! Creates a bank, and provides read access to its state.
 
-use std::collections::BTreeMap;
-
 use super::Bank;
 use crate::bank::numbered::keys::NumberedKeys;
 use crate::bank::numbered::reservations::ReservationTable;
@@ -9,6 +7,7 @@ use crate::bank::{AccountRef, LockTable, ShardSessions, UserRecords};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{AccountMap, Limits, Topology};
 use crate::base::types::{AccountId, NodeId, Rejoined, ShardId, Slot};
+use crate::base::vec_map::VecMap;
 
 impl Bank {
     /// Creates the state of a new shard, in which every numbered account has the initial balance.
@@ -79,7 +78,7 @@ impl Bank {
 
     /// The servers that were readmitted with a new disk, each with the only disk that is valid for
     /// it (W3).
-    pub fn members(&self) -> &BTreeMap<NodeId, Rejoined> {
+    pub fn members(&self) -> &VecMap<NodeId, Rejoined> {
         &self.members
     }
 

@@ -4,8 +4,6 @@
 //! These transactions have already happened, so no limit or freeze stops them. They keep their
 //! stamps.
 
-use std::collections::BTreeMap;
-
 use super::accounts::OpeningLimit;
 use super::events::{EventBuffer, EventDetails, JournalEvent};
 use super::keys::{
@@ -16,6 +14,7 @@ use super::replay::{CopyFault, CopyProgress};
 use super::{Ledger, NamedLeg};
 use crate::bank::command::{self, LedgerEntry, Parent};
 use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::base::vec_map::VecMap;
 use crate::ledger::{Account, Kind, Limit, Mention, Request, Stamp, State, is_world};
 
 /// The reason why a lost side cannot be applied to a shard.
@@ -168,7 +167,7 @@ impl Ledger {
     /// Returns the net changes that `entry` makes to this shard's accounts. A transfer with `world`
     /// uses the part of `world` in the shard of its other account.
     fn lost_legs(&self, entry: &LedgerEntry<'_>) -> Vec<NamedLeg> {
-        let mut legs: BTreeMap<u32, NamedLeg> = BTreeMap::new();
+        let mut legs: VecMap<u32, NamedLeg> = VecMap::new();
         for transfer in
             entry.transfers().filter(|transfer| self.is_home(transfer.from) || self.is_home(transfer.to))
         {

@@ -17,6 +17,7 @@ use crate::bank::tables::digest::{
 };
 use crate::bank::tables::{StateTable, part_bytes};
 use crate::base::types::{Session, ShardId, TxnId};
+use crate::base::vec_map::VecMap;
 
 /// Sessions whose numbers differ only in the lowest `CHUNK_BITS` bits share a chunk.
 const CHUNK_BITS: u32 = 4;
@@ -37,7 +38,7 @@ pub(crate) struct SessionTotals {
 pub(crate) struct SessionTable {
     chunks: BTreeMap<u64, Arc<SessionChunk>>,
     /// The totals of each issuer that has a known session.
-    totals: BTreeMap<ShardId, SessionTotals>,
+    totals: VecMap<ShardId, SessionTotals>,
     digest_sum: DigestSum,
 }
 

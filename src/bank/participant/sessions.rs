@@ -31,7 +31,6 @@
 //! [`Limits::sessions`](crate::base::config::Limits::sessions) or
 //! [`Limits::more_sessions`](crate::base::config::Limits::more_sessions).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::expired_sessions::ExpiredSessions;
@@ -45,6 +44,7 @@ use crate::base::config::Limits;
 use crate::base::config::limits::{MORE_SESSIONS, SESSION_UNIT_BYTES, SESSION_WINDOW, SESSIONS};
 use crate::base::config::rules::Feature;
 use crate::base::types::{Session, ShardId, TxnId};
+use crate::base::vec_map::VecMap;
 
 /// More sessions than any shard opens in a second.
 const NUMBERS_PER_SECOND: u64 = 1 << 14;
@@ -72,7 +72,7 @@ pub struct ShardSessions {
     known: SessionTable,
     /// For each issuer, the number below which an unknown session has expired (T7). This shard has
     /// a floor for itself only in a restored bank, whose own session numbers begin there.
-    floors: BTreeMap<ShardId, u64>,
+    floors: VecMap<ShardId, u64>,
     /// Further expired sessions, as spans. Shards with rules of level 0 have only floors.
     expired: ExpiredSessions,
     /// The number of the next session that this shard issues.
@@ -240,7 +240,7 @@ impl ShardSessions {
             shard,
             founders,
             known: SessionTable::default(),
-            floors: BTreeMap::new(),
+            floors: VecMap::new(),
             expired: ExpiredSessions::default(),
             next_number: 1,
             issues_more: false,

@@ -1,6 +1,6 @@
 //! Starts the servers of a configuration as processes of this machine, and stops them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -15,6 +15,7 @@ use crate::base::os::{self, Process};
 use crate::base::print;
 use crate::base::print::layout::joined;
 use crate::base::types::{NodeId, ShardId};
+use crate::base::vec_map::VecMap;
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
 use crate::cli::local::{cut_off, directions};
 use crate::client::config_file::{self, ClusterConfig};
@@ -24,7 +25,8 @@ use crate::runner::cluster::server_dir;
 use crate::runner::coordinator_thread::{self, CoordinatorThread, CoordinatorUpdate};
 
 /// How long to wait until every cluster has a leader, or until all servers have stopped.
-const START_STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// A start with its election takes about 20 syncs, and each may take two seconds (P6).
+const START_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// After waiting this long, the command prints what it is waiting for.
 const PROGRESS_DELAY: Duration = Duration::from_secs(2);
 /// The interval between checks of whether the started processes still run.
@@ -49,7 +51,7 @@ struct Starting {
     roster: Roster,
     data: PathBuf,
     /// The server processes that were already running.
-    already_running: BTreeMap<NodeId, Process>,
+    already_running: VecMap<NodeId, Process>,
     started: Vec<Started>,
     /// The servers that listen, including those that were already running.
     running: BTreeSet<NodeId>,
@@ -247,13 +249,13 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
 // ---- running processes ----
 
 /// Finds the processes that [`up`] started for servers in `data`.
-pub(super) fn running(data: &Path, roster: Roster) -> BTreeMap<NodeId, Process> {
+pub(super) fn running(data: &Path, roster: Roster) -> VecMap<NodeId, Process> {
     running_among(data, roster.servers())
 }
 
-fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, Process> {
+fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> VecMap<NodeId, Process> {
     let with_dir_id = |server| Some((file_id(&server_dir(data, server))?, server));
-    let servers_by_dir: BTreeMap<(u64, u64), NodeId> = servers.filter_map(with_dir_id).collect();
+    let servers_by_dir: VecMap<(u64, u64), NodeId> = servers.filter_map(with_dir_id).collect();
     let server = |(process, dir): (Process, PathBuf)| {
         let dir = file_id(&os::path_in_process(process.id(), &dir)?)?;
         Some((*servers_by_dir.get(&dir)?, process))
@@ -264,7 +266,7 @@ fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap
 /// Opens the server processes of all banks, and returns each with its data directory.
 fn open_servers(mut command_lines: impl FnMut() -> Vec<(u32, Vec<OsString>)>) -> Vec<(Process, PathBuf)> {
     let candidates = command_lines().into_iter().filter(|(_, words)| data_dir_in(words).is_some());
-    let mut opened: BTreeMap<u32, Process> =
+    let mut opened: VecMap<u32, Process> =
         candidates.filter_map(|(pid, _)| Some((pid, Process::open(pid)?))).collect();
     // An id may have passed to another process before it was opened, so only a later reading
     // counts.
@@ -274,7 +276,7 @@ fn open_servers(mut command_lines: impl FnMut() -> Vec<(u32, Vec<OsString>)>) ->
 }
 
 /// Returns the id of each process that [`running`] finds.
-pub(crate) fn pids(data: &Path, roster: Roster) -> BTreeMap<NodeId, u32> {
+pub(crate) fn pids(data: &Path, roster: Roster) -> VecMap<NodeId, u32> {
     running(data, roster).into_iter().map(|(server, process)| (server, process.id())).collect()
 }
 

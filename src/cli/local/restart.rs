@@ -6,7 +6,6 @@
 //!
 //! Deliberately absent: rollback. The earlier executable and configuration are gone.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::net::TcpListener;
@@ -16,6 +15,7 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::Receiver;
 
 use crate::base::exit::{CommandError, Exit, ResultExt};
+use crate::base::vec_map::VecMap;
 
 use crate::base::print::layout::joined;
 use crate::base::types::{NodeId, ShardId};
@@ -345,7 +345,7 @@ const HIDDEN: &str = "it runs without allow_admin and without an admin address, 
 /// Fails if one of these restarts would leave the cluster without a ready majority, or if a server
 /// refuses the configuration.
 fn order(
-    reports: &BTreeMap<NodeId, ServerReadiness>,
+    reports: &VecMap<NodeId, ServerReadiness>,
     left: &[NodeId],
     majority: usize,
 ) -> Result<Vec<NodeId>, AttemptError> {

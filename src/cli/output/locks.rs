@@ -1,13 +1,12 @@
 //! The locks of transactions in doubt, and the servers that hold them.
 
-use std::collections::BTreeMap;
-
 use super::log_rows::named_transfer_text;
 use super::tables::{AbridgedLine, RowLimit, abridge};
 use crate::base::exit::CommandError;
 use crate::base::print::escape_hidden;
 use crate::base::print::layout::{Grid, cluster, count, fold, joined, stack};
 use crate::base::types::{NodeId, ShardId, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::ledger::Account;
 use crate::net::admin::held_locks::{HeldLock, HeldLocks};
 use crate::runner::report::ServerState;
@@ -39,7 +38,7 @@ struct LockRow {
 /// Formats a table with a row for each locked account of each transaction, and the servers that
 /// hold the lock. A long table is abridged.
 pub(crate) fn table(servers: &[ServerLocks], letters: Letters) -> String {
-    let mut holders: BTreeMap<LockRow, Vec<String>> = BTreeMap::new();
+    let mut holders: VecMap<LockRow, Vec<String>> = VecMap::new();
     let mut notes = Vec::new();
     for ServerLocks { server, shard, state, locks } in servers {
         let locks = match locks {

@@ -6,13 +6,14 @@
 //! the plain sum of the shards is off by its amount. The sum here treats such a transfer as applied
 //! on both.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::bank::Money;
 use crate::bank::apply::money::MAX_LISTED;
 use crate::base::exit::CommandError;
 use crate::base::print::layout::{Grid, NONE, Tone, cluster, count, fold, joined, stack};
 use crate::base::types::{NodeId, ShardId, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::node::health::list;
 use crate::runner::report::ServerState;
 
@@ -191,7 +192,7 @@ impl Total {
         if !crashed.is_empty() {
             notes.push(format!("{NONE} crashed"));
         }
-        let mut reasons: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
+        let mut reasons: VecMap<&str, Vec<NodeId>> = VecMap::new();
         for Holding { server, money, .. } in not_crashed {
             let Err(CommandError { message: why, .. }) = money else { continue };
             reasons.entry(why.strip_prefix(&format!("{server}: ")).unwrap_or(why)).or_default().push(*server);

@@ -13,6 +13,7 @@ use crate::base::codec::{self, Capabilities, Opener, kind};
 use crate::base::config::limits::{CLIENT_BUFFER_BYTES, CLIENT_FRAME_BYTES};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 use crate::net::call::CallAnswer;
 use crate::net::call::named::{self, Stamped};
 use crate::net::client_loop::ClientConnections;
@@ -109,7 +110,7 @@ pub(super) struct Links {
     registry: Registry,
     resolver: Resolver,
     open: Vec<Link>,
-    redials: BTreeMap<NodeId, Redial>,
+    redials: VecMap<NodeId, Redial>,
     /// The servers that are dialled once their names are resolved.
     resolving: Vec<NodeId>,
     next_token: usize,
@@ -216,7 +217,7 @@ impl ClientConnections for Links {
             registry,
             resolver: Resolver::new(waker),
             open: Vec::new(),
-            redials: BTreeMap::new(),
+            redials: VecMap::new(),
             resolving: Vec::new(),
             next_token: first_token,
             now: Time::default(),

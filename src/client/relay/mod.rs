@@ -26,7 +26,7 @@
 mod handle;
 mod links;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -41,6 +41,7 @@ use crate::base::config::rules::Feature;
 use crate::base::config::{Cut, Timeouts};
 use crate::base::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::base::types::{NodeId, Reason, Time};
+use crate::base::vec_map::VecMap;
 use crate::client::config_reload::ReloadedConfig;
 use crate::client::relay::links::{Links, Received, ReceivedItem};
 use crate::ledger::Query;
@@ -279,7 +280,7 @@ struct RelayLoop {
     failures: usize,
     /// The servers that have rejected this program and have not served it since, each with its
     /// reason.
-    rejections: BTreeMap<NodeId, String>,
+    rejections: VecMap<NodeId, String>,
     /// The replies of this turn, grouped by reply channel.
     replies: Vec<(Arc<ReplySender>, Vec<RelayReply>)>,
 }
@@ -304,7 +305,7 @@ impl RelayLoop {
             decided: VecDeque::new(),
             probe: None,
             failures: 0,
-            rejections: BTreeMap::new(),
+            rejections: VecMap::new(),
             replies: Vec::new(),
         }
     }

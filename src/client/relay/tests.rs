@@ -1,6 +1,7 @@
 //! Runs a relay against servers that the test simulates.
 
 use crossbeam::channel::unbounded;
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 

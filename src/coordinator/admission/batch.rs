@@ -1,9 +1,10 @@
 //! Collects transactions with the same participants until the prepare phase forms their groups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::base::hash::DenseMap;
 use crate::base::types::{Incidental, ShardId, Transfer};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::admission::level_gate;
 use crate::coordinator::admission::readiness::{LogReserve, TxnReadiness};
 use crate::coordinator::kinds::{AnyTxn, GroupContents};
@@ -106,7 +107,7 @@ pub(crate) struct Batches {
 #[derive(Clone, Default, Debug)]
 struct BucketOrder {
     /// The positions of the batches with the same participants, in ascending order.
-    by_participants: BTreeMap<Participants, Vec<usize>>,
+    by_participants: VecMap<Participants, Vec<usize>>,
     /// For each bucket, the position of the last batch that has one of its accounts.
     by_bucket: DenseMap<u32, usize>,
 }
@@ -284,7 +285,7 @@ mod tests {
                 batches.rebuild_bucket_order();
             }
         }
-        let mut last = BTreeMap::new();
+        let mut last = VecMap::new();
         for (participants, queue) in &batches.others {
             for (tag, txn) in queue.tags.iter().zip(&queue.items) {
                 assert_eq!(txn.participants(), participants);

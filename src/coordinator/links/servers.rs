@@ -5,11 +5,12 @@
 //! has lasted too long (T8). The next search then ends as soon as every server has shown that
 //! nothing has changed. A search never fails while the shard is reported to have a live majority.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::base::calls::ShardReach;
 use crate::base::config::Timeouts;
 use crate::base::types::{Ballot, NodeId, Slot, Time};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ServerRefusal;
 
 /// A search ends as *no quorum* after this multiple of the timeout for unreachable servers, even if
@@ -34,7 +35,7 @@ pub(crate) struct ShardServers {
     pub reach: ShardReach,
     /// The server to contact first. If there is no leader, this server campaigns.
     pub hint: NodeId,
-    servers: BTreeMap<NodeId, ProbedServer>,
+    servers: VecMap<NodeId, ProbedServer>,
     /// The servers that an operator has reported as down.
     absent: BTreeSet<NodeId>,
     /// Whether an operator has reported a live majority, so that silence only means slowness.
@@ -50,7 +51,7 @@ pub(crate) struct ShardServers {
 
 impl ShardServers {
     pub(crate) fn new(servers: impl Iterator<Item = NodeId>, now: Time) -> ShardServers {
-        let servers: BTreeMap<NodeId, ProbedServer> = servers.map(|s| (s, ProbedServer::default())).collect();
+        let servers: VecMap<NodeId, ProbedServer> = servers.map(|s| (s, ProbedServer::default())).collect();
         ShardServers {
             reach: ShardReach::Searching,
             hint: *servers.keys().next().expect("a cluster has servers"),

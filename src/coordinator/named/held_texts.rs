@@ -12,6 +12,7 @@ use std::time::Duration;
 use crate::base::config::BucketMap;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::ShardLink;
@@ -28,7 +29,7 @@ struct WaitingPage {
     home: ShardId,
     map: BucketMap,
     /// The accounts and keys of the posts, for each shard that has not answered.
-    keys: BTreeMap<ShardId, Vec<(Account, String)>>,
+    keys: VecMap<ShardId, Vec<(Account, String)>>,
 }
 
 /// For this long after a shard has failed to answer, statements skip it unless its leader is known.
@@ -39,7 +40,7 @@ const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct HeldTexts {
     by_tag: BTreeMap<u64, WaitingPage>,
-    failed_at: BTreeMap<ShardId, Time>,
+    failed_at: VecMap<ShardId, Time>,
 }
 
 /// Whether `entry` is a line of a statement that may inherit a text. An entry that an import has
@@ -67,7 +68,7 @@ impl HeldTexts {
         links: &mut ShardLinks,
         out: &mut Output,
     ) -> Option<Page> {
-        let mut keys: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
+        let mut keys: VecMap<ShardId, Vec<_>> = VecMap::new();
         for post in page.entries.iter().filter(|entry| may_inherit(entry)) {
             if let Some(payer) = &post.account
                 && let Some(shard) = payer.home_in(links.map()).filter(|shard| *shard != home)
@@ -75,7 +76,7 @@ impl HeldTexts {
                 keys.entry(shard).or_default().push((payer.clone(), post.key.clone()));
             }
         }
-        let mut queried = BTreeMap::new();
+        let mut queried = VecMap::new();
         for (shard, keys) in keys {
             let link = &links[shard.index()];
             let has_failed = self.failed_at.get(&shard).is_some_and(|at| now.since(*at) < FAILURE_BACKOFF);

@@ -9,11 +9,10 @@
 //! account (T6). It may be stale, but accounts never disappear, so only a negative answer needs a
 //! linearizable read to confirm it (P5).
 
-use std::collections::BTreeMap;
-
 use crate::base::calls::outcome::{Outcome, WriteOutcome};
 use crate::base::config::{AccountMap, Limits, Timeouts};
 use crate::base::types::{AccountId, Reason, ShardId, Time};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::admission::level_gate;
 use crate::coordinator::admission::queue::{AdmissionQueue, NotAdmitted, Unsent, ValidOp, Wait};
 use crate::coordinator::io::Output;
@@ -84,7 +83,7 @@ impl AccountCheck {
 pub(crate) struct KnownAccounts {
     /// The highest known account of each shard with added accounts. The shards add their accounts
     /// at different times.
-    last: BTreeMap<ShardId, AccountId>,
+    last: VecMap<ShardId, AccountId>,
     /// Whether no accounts are added while this coordinator runs.
     is_fixed: bool,
 }

@@ -1,12 +1,12 @@
 //! The coordinator's estimate of a shard's time, on which the time limit of an attempt with an
 //! idempotency key is based (B4).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::bank::command::ShardTime;
 use crate::base::config::Limits;
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 
 /// Limits on the age of the coordinator's reading of a shard's time. They are fractions of the time
 /// for which an attempt is valid, which is ten minutes by default.
@@ -54,7 +54,7 @@ impl KnownClock {
 pub(crate) struct ShardClock {
     known: Option<KnownClock>,
     /// When each unanswered request was sent, by request number.
-    pending_requests: BTreeMap<u64, Time>,
+    pending_requests: VecMap<u64, Time>,
     next_request_at: Time,
 }
 

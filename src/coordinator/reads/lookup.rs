@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use crate::bank::{Fingerprint, TxnStatus};
 use crate::base::calls::outcome::{Found, Unserved};
 use crate::base::types::{ShardId, Time, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::TaskKind;
@@ -16,7 +17,7 @@ use crate::coordinator::reads::ReadKind;
 /// A lookup in progress, with the answers that have arrived.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct PendingLookup {
-    answers: BTreeMap<ShardId, LookupAnswer>,
+    answers: VecMap<ShardId, LookupAnswer>,
 }
 
 /// The answer of one shard to a lookup.
@@ -54,7 +55,7 @@ impl Lookups {
         if founders.clone().any(|shard| links.lacks_quorum(shard)) {
             return out.answer(tag, Unserved::NoAnswer);
         }
-        self.0.insert(tag, PendingLookup { answers: BTreeMap::new() });
+        self.0.insert(tag, PendingLookup { answers: VecMap::new() });
         for shard in founders {
             links.add_task(shard, TaskKind::Read { tag, question: ReadKind::Status(id) });
         }

@@ -1,7 +1,7 @@
 //! Runs *sequences*: calls in which a program sends several transactions that take effect in order.
 //! Each sequence is a separate pipeline, and gets one answer with all outcomes.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use crate::base::types::Time;
 use crate::coordinator::{Op, Outcome, PipelineId, PipelineMode, WriteOutcome};
@@ -24,7 +24,7 @@ struct Sequence {
 /// The sequences in progress, by the numbers of their pipelines.
 #[derive(Default)]
 pub(super) struct Sequences {
-    in_progress: BTreeMap<u64, Sequence>,
+    in_progress: HashMap<u64, Sequence>,
     /// The number of pipelines that have been created.
     count: u64,
 }

@@ -1,6 +1,5 @@
 //! Sends admin commands to servers that run as processes, over blocking connections.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
@@ -12,6 +11,7 @@ use crate::base::codec::{self, Capabilities, Opener, kind};
 use crate::base::config::limits;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::types::NodeId;
+use crate::base::vec_map::VecMap;
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::context::Context;
 use crate::net::{Address, BlockingConnection, FrameReader, encode};
@@ -75,7 +75,7 @@ fn answer_timeout(command: &AdminCommand) -> Duration {
 /// bank, opening a connection takes far longer than a command.
 #[derive(Default)]
 pub(crate) struct AdminConnections {
-    open: BTreeMap<NodeId, AdminConnection>,
+    open: VecMap<NodeId, AdminConnection>,
     /// The least time that a server gets for any answer.
     pub min_timeout: Duration,
 }

@@ -7,11 +7,12 @@
 //! connection gets to say who it is. A server then needs no place. A client takes one with its
 //! first request after its login, and is refused if all belong to busy clients.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::base::config::limits::SPARE_CONNECTIONS;
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::{Audience, Conn, ConnectionRole, Conns, ReceivedItem};
@@ -40,7 +41,7 @@ pub(super) struct ConnectionLimit {
     /// The newcomers at a listener that is only for peers.
     peer_newcomers: BTreeSet<usize>,
     /// The connections of each server, oldest first.
-    servers: BTreeMap<NodeId, VecDeque<usize>>,
+    servers: VecMap<NodeId, VecDeque<usize>>,
     last_refusal: Option<Time>,
     /// The numbers of connections that were refused, and closed for others, since the last report.
     refused: u64,
@@ -54,7 +55,7 @@ impl Default for ConnectionLimit {
             clients: BTreeSet::new(),
             newcomers: BTreeSet::new(),
             peer_newcomers: BTreeSet::new(),
-            servers: BTreeMap::new(),
+            servers: VecMap::new(),
             last_refusal: None,
             refused: 0,
             closed: 0,

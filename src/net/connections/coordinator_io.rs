@@ -1,10 +1,9 @@
 //! Runs a pure coordinator on real connections. The gateway of a server, the coordinator thread and
 //! `bank bench` share this code.
 
-use std::collections::BTreeMap;
-
 use crate::base::codec::{Opener, kind};
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardRequest;
 use crate::coordinator::{Coordinator, Input, LinkEvent, OpAnswer, Output};
 use crate::net::connections::{ConnectionRole, Conns, Received, ReceivedItem};
@@ -123,7 +122,7 @@ impl Conns {
 /// The last reason that each server gave for rejecting this end. It avoids logging the same reason
 /// at every retry.
 #[derive(Default)]
-pub(crate) struct Refusals(BTreeMap<NodeId, String>);
+pub(crate) struct Refusals(VecMap<NodeId, String>);
 
 impl Refusals {
     /// Records the reason `why`. Returns whether it differs from the server's previous reason.

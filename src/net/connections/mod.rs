@@ -33,6 +33,7 @@ use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Timeouts, limits};
 use crate::base::hash::DenseMap;
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 use crate::net::client_loop::ClientConnections;
 use crate::net::connections::connection_limit::{ConnectionLimit, Place};
 use crate::net::connections::input_budget::{Allowance, InputBudget, ReadSummary};
@@ -181,7 +182,7 @@ pub(crate) struct Conns {
     resolver: Resolver,
     conns: DenseMap<usize, Conn>,
     next_token: usize,
-    dials: BTreeMap<NodeId, dials::Dial>,
+    dials: VecMap<NodeId, dials::Dial>,
     /// Connections that may have unread data.
     ready: BTreeSet<usize>,
     /// `Some` while the requests of users are not read. It has their connections that may have
@@ -227,7 +228,7 @@ impl Conns {
             resolver: Resolver::new(waker),
             conns: DenseMap::default(),
             next_token: first_token,
-            dials: BTreeMap::new(),
+            dials: VecMap::new(),
             ready: BTreeSet::new(),
             paused: None,
             first_client: 0,

@@ -4,13 +4,12 @@
 //! operators. Its listener stays open, so others see their connections closed at once, whereas a
 //! real network failure would leave them without an answer.
 
-use std::collections::BTreeMap;
-
 use crossbeam::channel::{Sender, TryRecvError};
 
 use crate::bank::command::SplitStep;
 use crate::base::codec::{OLDEST_VERSION, kind};
 use crate::base::types::{NodeId, Slot, Time, Transfer, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::journal::AuditRequest;
 use crate::net::admin::activity::{Activity, LISTED_IN_DOUBT};
 use crate::net::admin::backup::{BackupAnswer, BackupRequest};
@@ -40,7 +39,7 @@ pub(super) struct PendingCommands {
     /// Listings of the log, which run one after the other.
     listings: Vec<(Box<ListingJob>, ReportDestination)>,
     /// The newest wire version that each operator's connection supports, by token.
-    pub(super) versions: BTreeMap<usize, u32>,
+    pub(super) versions: VecMap<usize, u32>,
     /// The last step of a split that was logged. Operators send each step many times, and it is
     /// logged only once.
     logged_step: Option<SplitStep>,

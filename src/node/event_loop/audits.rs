@@ -1,7 +1,6 @@
 //! Answers the requests of audits and backups on a separate thread, because they read files and
 //! list all accounts. The thread also reads files for operators who list the log.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,6 +12,7 @@ use super::admin::ReportDestination;
 use super::backups;
 use super::listing::Listed;
 use crate::base::types::{NodeId, Value};
+use crate::base::vec_map::VecMap;
 use crate::base::worker::{ResultSender, Worker};
 use crate::journal::{AuditAnswer, AuditPages, AuditRequest, AuditedState};
 use crate::net::admin::backup::BackupRequest;
@@ -133,7 +133,7 @@ fn run(
     jobs: &Receiver<AuditJob>,
     reports: &ResultSender<(ReportDestination, AdminReport)>,
 ) {
-    let mut states: BTreeMap<Option<usize>, (Option<AuditPages>, backups::FrozenLog)> = BTreeMap::new();
+    let mut states: VecMap<Option<usize>, (Option<AuditPages>, backups::FrozenLog)> = VecMap::new();
     for job in jobs {
         match job {
             AuditJob::Forget(token) => _ = states.remove(&Some(token)),

@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::base::config::{Roster, Timeouts};
+use crate::base::config::Roster;
 use crate::base::metrics::median;
 use crate::base::types::{NodeId, ShardId, Time};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::admin::status::ClockDifferences;
 use crate::node::health::list;
@@ -31,20 +32,16 @@ const MAX_LISTED_SERVERS: usize = 6;
 const MAX_LEAD: Duration = Duration::from_secs(600);
 
 /// The state of a server's comparison of clocks. Wall times are nanoseconds since 1970.
+#[derive(Default)]
 pub(super) struct Clocks {
-    election_timeout: Duration,
     /// The last wall time from each server of another cluster, and the local time at which it
     /// arrived.
-    remote: BTreeMap<NodeId, (u64, Time)>,
+    remote: VecMap<NodeId, (u64, Time)>,
     /// The time since which this server's clock has disagreed with the others.
     differs_since: Option<Time>,
 }
 
 impl Clocks {
-    pub(super) fn new(timeouts: &Timeouts) -> Clocks {
-        Clocks { election_timeout: timeouts.election(), remote: BTreeMap::new(), differs_since: None }
-    }
-
     /// Records the wall time of a server of another cluster.
     pub(super) fn record(&mut self, now: Time, server: NodeId, wall: u64) {
         self.remote.insert(server, (wall, now));
@@ -53,7 +50,7 @@ impl Clocks {
     /// Returns the differences between the clocks, and a finding if this server's own clock has
     /// disagreed with the others for [`PERSISTENCE`] election timeouts.
     pub(super) fn compare(&mut self, now: Time, shard: &Shard) -> (ClockDifferences, Option<Finding>) {
-        self.remote.retain(|_, (_, at)| now.since(*at) <= self.election_timeout * READING_LIFETIME);
+        self.remote.retain(|_, (_, at)| now.since(*at) <= shard.timeouts().election() * READING_LIFETIME);
         let extrapolate = |wall: u64, at: Time| wall.saturating_add(now.since(at).as_nanos() as u64);
         let remote = self.remote.iter().map(|(server, (wall, at))| (*server, extrapolate(*wall, *at)));
         let clocks: BTreeMap<NodeId, u64> = shard.wall_clocks(now).chain(remote).collect();
@@ -68,8 +65,9 @@ impl Clocks {
         } else {
             self.differs_since = None;
         }
-        let persists =
-            self.differs_since.is_some_and(|since| now.since(since) >= self.election_timeout * PERSISTENCE);
+        let persists = self
+            .differs_since
+            .is_some_and(|since| now.since(since) >= shard.timeouts().election() * PERSISTENCE);
         (differences, if persists { finding } else { None })
     }
 }
@@ -136,6 +134,7 @@ pub(super) fn roughly(duration: Duration) -> String {
 mod tests {
     use super::*;
     use crate::bank::Bank;
+    use crate::base::config::Timeouts;
     use crate::base::config::Topology;
     use crate::paxos::{DurableState, Replica};
     use crate::shard::{Input, NamedMessage, Output};
@@ -158,7 +157,7 @@ mod tests {
             let cluster = [1, 2, 3].map(NodeId).to_vec();
             let replica = Replica::new(me, cluster, timeouts, now, 1, DurableState::default());
             let shard = Shard::new(me, topology, timeouts, now, replica, Bank::new(topology, ShardId(1)));
-            Watcher { now, shard, clocks: Clocks::new(&timeouts) }
+            Watcher { now, shard, clocks: Clocks::default() }
         }
 
         /// Lets a second pass, after which the first servers report clocks that are off by the

@@ -1,13 +1,13 @@
 //! Inspects a server and its connections for problems, and reports them as findings; see
 //! [`crate::net::admin::findings`].
 
-use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::base::codec::Opener;
 use crate::base::config::Cut;
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::admin::growth::GrowthStatus;
 use crate::net::connections::reach::DialFailure;
@@ -188,7 +188,7 @@ impl<D: SharedDisk> Node<D> {
         findings.extend(levels::finding(state));
         let counted = state.shard.bank().ledger().joined_clusters();
         findings.extend(self.latest_config.iter().flat_map(|config| config.findings(counted)));
-        findings.extend(self.other_timeouts.finding(state.shard.timeouts()));
+        findings.extend(self.other_timeouts.finding(&self.conns.context.timeouts));
         findings.extend(self.users.iter().flat_map(|users| users.findings(now)));
         if let Some(security) = self.conns.context.security() {
             let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -241,8 +241,8 @@ impl<D: SharedDisk> Node<D> {
 
     /// Returns the servers to which this server cannot connect, each with the cause and the way in
     /// which it is dialled. A disconnected server dials nobody.
-    fn dial_failures(&self, now: Time) -> BTreeMap<NodeId, (DialFailure<'_>, Opener)> {
-        let mut failures = BTreeMap::new();
+    fn dial_failures(&self, now: Time) -> VecMap<NodeId, (DialFailure<'_>, Opener)> {
+        let mut failures = VecMap::new();
         if self.is_disconnected {
             return failures;
         }

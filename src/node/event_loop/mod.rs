@@ -289,7 +289,7 @@ impl<D: SharedDisk> Node<D> {
             opener,
             gateway: Gateway::of_server(&conns.context, settings, gateway_waker, now),
             gateway_links: GatewayLinks::new(me, gateway_conns),
-            clocks: Clocks::new(&conns.context.timeouts),
+            clocks: Clocks::default(),
             other_timeouts: OtherTimeouts::default(),
             latest_config: None,
             conns,

@@ -4,10 +4,10 @@
 //! use the shard. The servers of a cluster therefore tell each other whose client addresses they
 //! cannot reach.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 
 /// A server repeats its report at every inspection, so an older one no longer holds.
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
@@ -18,7 +18,7 @@ const ATTEMPT_ELECTIONS: u32 = 10;
 #[derive(Default)]
 pub(super) struct UnreachableReports {
     /// For each reporter, the time of its last report, and the servers that it cannot reach.
-    reports: BTreeMap<NodeId, (Time, Vec<NodeId>)>,
+    reports: VecMap<NodeId, (Time, Vec<NodeId>)>,
     next_attempt: Time,
 }
 

@@ -1,11 +1,11 @@
 //! Applies changed addresses from the configuration file to a running server, and tracks the
 //! timeouts of other servers.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::config_changes::ConfigState;
 use crate::net::admin::findings::{Finding, FindingKind};
 use crate::node::event_loop::findings::Probes;
@@ -24,7 +24,7 @@ const MAX_LISTED_SERVERS: usize = 6;
 pub(super) struct OtherTimeouts {
     /// For each server, the token of the connection whose hello announced the timeouts, and the
     /// timeouts.
-    servers: BTreeMap<NodeId, (usize, Timeouts)>,
+    servers: VecMap<NodeId, (usize, Timeouts)>,
     /// Whether there is a change that has not been passed to the core yet.
     has_changed: bool,
 }

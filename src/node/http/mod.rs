@@ -13,7 +13,6 @@
 //!
 //! Deliberately absent: request bodies, and persistent connections.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,6 +23,7 @@ use std::time::{Duration, Instant, SystemTime};
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Registry, Token, Waker};
 
+use crate::base::vec_map::VecMap;
 use crate::gateway::api::head::{HeadLimits, RequestHead};
 use crate::gateway::passwords::{MAX_BACKOFF, PasswordResult, Passwords, UNCHECKED_MESSAGE};
 use crate::net::{AcceptOutcome, BufferLimits, Connection, ReadStatus, accept, listen};
@@ -91,7 +91,7 @@ fn serve_within(address: SocketAddr, pages: ServerPages, request_timeout: Durati
         listener,
         registry: poll.registry().try_clone()?,
         stop: stop.clone(),
-        conns: BTreeMap::new(),
+        conns: VecMap::new(),
         next_token: FIRST_CONN,
         accept_at: None,
         passwords: Passwords::new(waker.clone()),
@@ -126,7 +126,7 @@ struct PageServer {
     registry: Registry,
     stop: Arc<AtomicBool>,
     /// The open connections by token, which is the order of their arrival.
-    conns: BTreeMap<usize, PageConnection>,
+    conns: VecMap<usize, PageConnection>,
     next_token: usize,
     accept_at: Option<Instant>,
     passwords: Passwords,

@@ -1,6 +1,7 @@
 //! Reads the pages with independent parsers, and exposes their thread to badly behaved clients.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -15,6 +16,7 @@ use crate::base::clock::Clock;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::metrics::Durations;
 use crate::base::types::{AccountId, Ballot, NodeId, Origin, Reason, ShardId, Slot, Transfer};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::net::Address;
 use crate::net::admin::command::AdminCommand;
@@ -249,7 +251,7 @@ fn every_series_names_its_server_and_has_a_type_and_a_help() {
         assert!(mine || sample.metric.starts_with("process_"), "{}", sample.metric);
         assert_eq!(labels, if mine { (Some("S4"), Some("D2")) } else { (None, None) }, "{}", sample.metric);
     }
-    let mut types = BTreeMap::new();
+    let mut types = VecMap::new();
     for line in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
         let (name, kind) = line.split_once(' ').expect("a name and a type");
         assert!(page.docs.get(name).is_some_and(|help| help.len() > 10), "{name} has no help");

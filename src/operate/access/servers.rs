@@ -1,11 +1,11 @@
 //! Reads the users from the servers of a bank, and sends changes to them.
 
-use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::base::types::NodeId;
 use crate::base::types::records::Records;
+use crate::base::vec_map::VecMap;
 use crate::net::admin::connection::AskError;
 use crate::net::admin::users::{UsersAnswer, UsersConnection, UsersRequest};
 use crate::net::connections::Context;
@@ -45,13 +45,13 @@ impl From<AskError> for DeliveryFailure {
 #[derive(Default)]
 pub(super) struct QueriedServers {
     /// The connections to the servers that can store users.
-    connections: BTreeMap<NodeId, UsersConnection>,
+    connections: VecMap<NodeId, UsersConnection>,
     /// The remaining servers, each with the reason why it cannot take a change.
-    others: BTreeMap<NodeId, DeliveryFailure>,
+    others: VecMap<NodeId, DeliveryFailure>,
     /// The user records of all servers, merged.
     pub records: Records,
     /// The running servers, by the serial numbers of their certificates.
-    pub serials: BTreeMap<String, NodeId>,
+    pub serials: VecMap<String, NodeId>,
 }
 
 /// Runs `work` on all items concurrently, because it takes a while to detect that a server is down.
@@ -154,7 +154,7 @@ fn store(mut connection: UsersConnection, records: &Records) -> Result<(), Deliv
 }
 
 /// Returns one line for each kind of failure, with the servers that it affects.
-fn describe(failures: &BTreeMap<NodeId, DeliveryFailure>) -> String {
+fn describe(failures: &VecMap<NodeId, DeliveryFailure>) -> String {
     let mut groups: Vec<(&DeliveryFailure, Vec<NodeId>)> = Vec::new();
     for (server, failure) in failures {
         match groups

@@ -5,20 +5,19 @@
 //! balances from these events, but checks their sides and keys only in the journals of the shards
 //! that wrote them.
 
-use std::collections::BTreeMap;
-
 use super::report::AuditDifference;
 use super::sources::AuditSources;
 use crate::bank::named::Anchor;
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::ShardId;
+use crate::base::vec_map::VecMap;
 
 /// The union of the cuts in all audited states.
 pub(super) struct Cuts {
     pub map: BucketMap,
     /// For each child: the shard in whose journal the audit first saw the child's cut, and that
     /// journal's position and hash after the cut.
-    anchors: BTreeMap<ShardId, (ShardId, Anchor)>,
+    anchors: VecMap<ShardId, (ShardId, Anchor)>,
 }
 
 impl Cuts {
@@ -27,7 +26,7 @@ impl Cuts {
         for source in sources.shards.iter().flatten() {
             map.learn(source.claim.cuts());
         }
-        Cuts { map, anchors: BTreeMap::new() }
+        Cuts { map, anchors: VecMap::new() }
     }
 
     /// Returns a difference for each parent or child that lacks its side of a cut, unless it is a

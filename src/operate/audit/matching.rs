@@ -19,6 +19,7 @@ use crate::bank::command::{self, LedgerEntry};
 use crate::bank::named::JournalEvent;
 use crate::base::config::BucketMap;
 use crate::base::types::ShardId;
+use crate::base::vec_map::VecMap;
 use crate::ledger::{NamedTransfer, Request, Stamp};
 use crate::operate::reconcile::{SETTLES, settling_advice};
 
@@ -38,7 +39,7 @@ struct Incomplete {
     sides: Vec<EventLocation>,
     /// The transfers by their index in the request. Each comes with the shards of its payer and
     /// payee, which become `None` once that shard's side has been seen.
-    transfers: BTreeMap<u16, (NamedTransfer, [Option<ShardId>; 2])>,
+    transfers: VecMap<u16, (NamedTransfer, [Option<ShardId>; 2])>,
     is_reported: bool,
 }
 
@@ -121,7 +122,7 @@ impl Matching {
             Entry::Vacant(vacant) => vacant.insert(Incomplete {
                 common,
                 sides: Vec::new(),
-                transfers: BTreeMap::new(),
+                transfers: VecMap::new(),
                 is_reported: false,
             }),
         };

@@ -1,6 +1,6 @@
 //! The result of an audit, as text and as JSON.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 
 use serde_json::{Value, json};
@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::proof::AuditProof;
 use crate::base::print::layout::{count, joined};
 use crate::base::types::ShardId;
+use crate::base::vec_map::VecMap;
 use crate::journal::{JournalCopy, StoredFile};
 use crate::ledger::Stamp;
 
@@ -116,7 +117,7 @@ pub(super) struct Differences {
     listed: Vec<AuditDifference>,
     count: u64,
     /// For each server or directory, the journal positions at which its files differ.
-    damaged: BTreeMap<String, BTreeSet<u64>>,
+    damaged: VecMap<String, BTreeSet<u64>>,
 }
 
 impl Differences {

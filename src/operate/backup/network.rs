@@ -1,6 +1,5 @@
 //! `bank backup --config`: copies a running bank over the network, replacing its previous backup.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
@@ -20,6 +19,7 @@ use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::base::print;
 use crate::base::print::layout::bytes;
 use crate::base::print::progress;
+use crate::base::vec_map::VecMap;
 use crate::client::{self, ClusterConfig};
 use crate::journal::JournalCopy;
 use crate::net::admin::backup::{BackupAnswer, BackupRequest};
@@ -228,7 +228,7 @@ struct NetworkBackup {
 impl NetworkBackup {
     /// Fetches the state of each shard from the servers. `previous` are the states of the previous
     /// backup, from which the logs may continue.
-    fn fetch_states(&self, previous: BTreeMap<ShardId, Rc<Base>>) -> Result<BackupStates, CommandError> {
+    fn fetch_states(&self, previous: VecMap<ShardId, Rc<Base>>) -> Result<BackupStates, CommandError> {
         let dir = &self.backup_dir.partial;
         let file = tempfile::tempfile_in(dir).or_failure(cannot_be("written", dir))?;
         let bar = progress::bar(true, u64::MAX, "reading the states and their logs: {decimal_bytes}");
@@ -257,8 +257,8 @@ impl NetworkBackup {
     /// state is left out, so it is fetched again. Also drops the histories from the first cluster
     /// without buckets on, because that cluster may have been founded again (G12), or may no longer
     /// be part of the bank.
-    fn previous_states(&mut self) -> Result<BTreeMap<ShardId, Rc<Base>>, CommandError> {
-        let mut states = BTreeMap::new();
+    fn previous_states(&mut self) -> Result<VecMap<ShardId, Rc<Base>>, CommandError> {
+        let mut states = VecMap::new();
         let Some(histories) = &mut self.histories else { return Ok(states) };
         let manifest = Manifest::read(&self.backup_dir.dir)?;
         let topology = manifest.content.topology;

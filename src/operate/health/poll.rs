@@ -1,11 +1,11 @@
 //! Queries the servers of a bank for their status, or only checks whether they are up.
 
-use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{self, AskError};
 use crate::net::admin::growth::joined_clusters;
@@ -39,7 +39,7 @@ pub(crate) fn poll_while_settling<T>(mut look: impl FnMut() -> (T, BankHealth)) 
 }
 
 /// Queries all servers. Returns their statuses, and the health that follows from them.
-pub(crate) fn look(context: &Context) -> (BTreeMap<NodeId, StatusResult>, BankHealth) {
+pub(crate) fn look(context: &Context) -> (VecMap<NodeId, StatusResult>, BankHealth) {
     let statuses = ask_all(context);
     let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref().ok()?)));
     let health = BankHealth::new(context.topology, context.roster(), &answers.collect());
@@ -74,7 +74,7 @@ fn with_accounts(context: &Context, status: Status) -> Status {
 
 /// Queries the status of all servers concurrently, because it takes a while to detect that a server
 /// is down.
-pub(crate) fn ask_all(context: &Context) -> BTreeMap<NodeId, StatusResult> {
+pub(crate) fn ask_all(context: &Context) -> VecMap<NodeId, StatusResult> {
     std::thread::scope(|scope| {
         let ask = |server| match connection::ask(context, server, &AdminCommand::Status) {
             Ok(AdminReport::Status(status)) => Ok(with_accounts(context, *status)),

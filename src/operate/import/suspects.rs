@@ -12,6 +12,7 @@ use super::reading::RowParser;
 use super::survey::reads_only_signs;
 use super::table::CsvHeader;
 use super::totals::Turnover;
+use crate::base::vec_map::VecMap;
 use crate::operate::csv::CsvRow;
 use crate::runner::set_file::cell::excerpt;
 
@@ -38,7 +39,7 @@ pub(super) struct Suspects {
     totals: Occurrences,
     multiline_cells: Occurrences,
     /// For each column that may decide the sign: the turnover by value and currency.
-    by_value: BTreeMap<usize, BTreeMap<[SmolStr; 2], Turnover>>,
+    by_value: VecMap<usize, BTreeMap<[SmolStr; 2], Turnover>>,
 }
 
 impl Suspects {

@@ -14,6 +14,7 @@ use crate::bank::named::{JournalEvent, LostSideError};
 use crate::bank::{Bank, StoppedShards, TxnStatus};
 use crate::base::config::BucketMap;
 use crate::base::types::{ShardId, TxnId, Value};
+use crate::base::vec_map::VecMap;
 use crate::ledger::{Account, Stamp, bucket_of, is_world};
 
 /// The time by which the reopening of lost accounts precedes the first lost transaction.
@@ -42,7 +43,7 @@ fn join(sides: &[LedgerEntry<'_>]) -> Value {
 }
 
 /// The encoded entries of one transaction, by the shard in whose journal each was found.
-type Sides = BTreeMap<ShardId, Value>;
+type Sides = VecMap<ShardId, Value>;
 
 /// The transactions that some shard may lack.
 pub(super) struct NamedEvidence {
@@ -62,7 +63,7 @@ struct Unfinished {
     /// The encoded entry, with all transfers that any shard knows.
     entry: Value,
     /// The locks that are waiting for the transaction's outcome.
-    locks: BTreeMap<ShardId, TxnId>,
+    locks: VecMap<ShardId, TxnId>,
     /// The participants that have neither their side nor a lock.
     lacking: BTreeSet<ShardId>,
     /// The shard that owns the idempotency key, if some transfers are lost and the key must be
@@ -169,7 +170,7 @@ impl NamedEvidence {
         let has_committed =
             |id| banks.iter().any(|bank| bank.sessions().status(id) == Some(TxnStatus::YesCommitted));
         locks.sort_unstable_by_key(|(_, vote, id)| (has_committed(*id), *vote));
-        let locks: BTreeMap<ShardId, TxnId> = locks.into_iter().map(|(shard, _, id)| (shard, id)).collect();
+        let locks: VecMap<ShardId, TxnId> = locks.into_iter().map(|(shard, _, id)| (shard, id)).collect();
         entries.extend(locks.iter().filter_map(|(shard, id)| lock_entry(shard, id)));
         let entry = join(&entries);
         let joined = decode(&entry);

@@ -16,6 +16,7 @@ use crate::bank::numbered::keys::hash_key;
 use crate::bank::{Bank, Fingerprint, StoppedShards, TxnLock, TxnStatus};
 use crate::base::config::{AccountMap, Topology};
 use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
+use crate::base::vec_map::VecMap;
 
 /// Identifies a transaction. The id alone is not enough: a client may have given one id to several
 /// transactions, whose fingerprints then differ.
@@ -53,7 +54,7 @@ fn have_applied(banks: &[Bank], txn: FingerprintedId, mut shards: impl Iterator<
 }
 
 /// The transfers that each shard knows of one transaction.
-type TransfersByShard = BTreeMap<ShardId, Vec<Transfer>>;
+type TransfersByShard = VecMap<ShardId, Vec<Transfer>>;
 
 /// Whether the numbered accounts of a shard have changed since the bank was created. The clock of
 /// its keys runs only while there are keys, so it also reveals keys that have been forgotten.
@@ -245,8 +246,8 @@ impl NumberedEvidence {
         banks: &[Bank],
         txn: FingerprintedId,
         known: &mut TransfersByShard,
-    ) -> BTreeMap<ShardId, SideState> {
-        let mut sides: BTreeMap<_, _> = known.keys().map(|shard| (*shard, SideState::Applied)).collect();
+    ) -> VecMap<ShardId, SideState> {
+        let mut sides: VecMap<_, _> = known.keys().map(|shard| (*shard, SideState::Applied)).collect();
         for (shard, bank) in (1..).map(ShardId).zip(banks) {
             let is_same = |lock: &TxnLock<'_>| {
                 let has_applied = |other: &ShardId| sides.get(other) == Some(&SideState::Applied);

@@ -1,6 +1,5 @@
 //! Finds the leaders of the shards that a split involves, and sends requests to them.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::POLL_INTERVAL;
@@ -8,6 +7,7 @@ use crate::bank::command::SplitStep;
 use crate::bank::named::SplitStatus;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, ShardId};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{AdminConnections, AskError};
 use crate::net::admin::growth::SplitReport;
@@ -28,7 +28,7 @@ pub(super) struct Leaders<'a> {
     child: ShardId,
     connections: AdminConnections,
     /// The last known leader of each shard.
-    known: BTreeMap<ShardId, NodeId>,
+    known: VecMap<ShardId, NodeId>,
     /// See [`SplitReport::hears_parent`]; from the last report of the child's leader.
     hears_parent: Option<bool>,
 }
@@ -39,7 +39,7 @@ impl Leaders<'_> {
             context,
             child,
             connections: AdminConnections::default(),
-            known: BTreeMap::new(),
+            known: VecMap::new(),
             hears_parent: None,
         }
     }

@@ -1,7 +1,6 @@
 //! Examines the directories of a bank's servers before a start: opens their logs, and excludes
 //! damaged ones.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::{IfUnformatted, open_log, server_dir, unusable};
@@ -9,6 +8,7 @@ use crate::base::config::Topology;
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::parallel::in_parallel;
 use crate::base::types::{NodeId, Origin};
+use crate::base::vec_map::VecMap;
 use crate::runner::capacity::check_space;
 use crate::wal::{
     DirectoryIdentity, ExpectedIdentity, FileDisk, RecoveredLog, StorageError, Wal, expect_identity,
@@ -21,10 +21,10 @@ pub(super) type OpenedWal = (Wal<FileDisk>, RecoveredLog);
 pub(super) struct BankLogs {
     /// Identifies the whole bank, not one of its clusters.
     pub cluster_id: u128,
-    pub logs: BTreeMap<NodeId, OpenedWal>,
+    pub logs: VecMap<NodeId, OpenedWal>,
     /// The servers that are left out because their directories are damaged or empty, each with the
     /// reason.
-    pub excluded: BTreeMap<NodeId, String>,
+    pub excluded: VecMap<NodeId, String>,
 }
 
 /// Opens the logs of all servers. If no directory holds a log, this creates a new bank.
@@ -39,7 +39,7 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<BankLogs, Com
     let mut identities: Vec<(NodeId, DirectoryIdentity)> = Vec::new();
     let mut missing = None;
     let mut empty = Vec::new();
-    let mut excluded = BTreeMap::new();
+    let mut excluded = VecMap::new();
     for server in topology.roster().servers() {
         let dir = server_dir(data, server);
         if !dir.exists() {
@@ -87,7 +87,7 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<BankLogs, Com
             Err(e) => Err(unusable(&dir, e)),
         }
     };
-    let mut logs = BTreeMap::new();
+    let mut logs = VecMap::new();
     for (server, log) in in_parallel("opening", identities.iter().map(|(server, _)| *server), open)? {
         match log {
             Ok(log) => _ = logs.insert(server, log),
@@ -105,15 +105,15 @@ fn create_bank(topology: Topology, data: &Path) -> Result<BankLogs, CommandError
     let open = |server| {
         Ok((server, open_log(&server_dir(data, server), server, topology, Some(cluster_id), blank)?))
     };
-    let logs = BTreeMap::from_iter(in_parallel("opening", topology.roster().servers(), open)?);
-    Ok(BankLogs { cluster_id, logs, excluded: BTreeMap::new() })
+    let logs = VecMap::from_iter(in_parallel("opening", topology.roster().servers(), open)?);
+    Ok(BankLogs { cluster_id, logs, excluded: VecMap::new() })
 }
 
 fn damaged(dir: &Path, e: &StorageError) -> String {
     format!("{}/{}", dir.display(), e.what())
 }
 
-fn check_majorities(topology: &Topology, excluded: &BTreeMap<NodeId, String>) -> Result<(), CommandError> {
+fn check_majorities(topology: &Topology, excluded: &VecMap<NodeId, String>) -> Result<(), CommandError> {
     for shard in topology.roster().shards() {
         let servers = topology.roster().servers_of(shard);
         let why: Vec<&str> = servers.filter_map(|server| Some(excluded.get(&server)?.as_str())).collect();

@@ -6,7 +6,7 @@
 //! keeps a control channel and the published status, and reserves the port. It reads balances and
 //! logs directly, under the lock of the server's state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -26,6 +26,7 @@ use crate::base::config::{Limits, Settings, Timeouts, Topology, limits};
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::print::waiting;
 use crate::base::types::{NodeId, Origin};
+use crate::base::vec_map::VecMap;
 use crate::journal;
 use crate::journal::Inventory;
 use crate::net::admin::command::{AdminCommand, AdminReport, wal_report};
@@ -319,7 +320,7 @@ pub struct ThreadFleet {
     context: Context,
     settings: Settings,
     data: DataDir,
-    servers: BTreeMap<NodeId, LocalServer>,
+    servers: VecMap<NodeId, LocalServer>,
     /// Servers that cannot start from their directories.
     excluded: BTreeSet<NodeId>,
     clock: Clock,
@@ -350,7 +351,7 @@ impl ThreadFleet {
         let logs = waiting::during("the disk, which is slow to open the servers' logs", || {
             open_logs(topology, data.path())
         })?;
-        let mut servers = BTreeMap::new();
+        let mut servers = VecMap::new();
         for server in topology.roster().servers() {
             let port = Port::reserve().or_usage(format_args!("{server}: no port on this machine"))?;
             let status = Arc::new(Mutex::new(Status::new(server)));

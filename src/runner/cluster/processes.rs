@@ -1,11 +1,10 @@
 //! Controls servers that run as processes, by admin commands over the wire.
 
-use std::collections::BTreeMap;
-
 use crate::base::config::Timeouts;
 use crate::base::config::limits::CLIENT_FRAME_BYTES;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, Slot};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{AdminConnections, AskError};
 use crate::net::admin::growth::outdated_file;
@@ -23,7 +22,7 @@ const BALANCES_PER_FRAME: usize = CLIENT_FRAME_BYTES / 10;
 /// up again. The outcomes of the rows show whether its cluster can work without it.
 pub(crate) struct Processes {
     context: Context,
-    states: BTreeMap<NodeId, ServerState>,
+    states: VecMap<NodeId, ServerState>,
     connections: AdminConnections,
 }
 

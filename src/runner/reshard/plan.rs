@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::config::{AccountMap, Move};
 use crate::base::print::layout::{WIDTH, cluster, count, fold, stack};
 use crate::base::types::{AccountId, ShardId};
+use crate::base::vec_map::VecMap;
 use crate::runner::report::{RowOutcome, RowReport, SetReport};
 use crate::runner::set_file::{Action, RowKey, SetCommand};
 
@@ -172,8 +173,8 @@ impl TradeGraph<'_> {
     }
 
     /// Returns the number of transfers between `account` and each shard.
-    fn ties(&self, account: AccountId) -> BTreeMap<ShardId, i64> {
-        let mut ties = BTreeMap::new();
+    fn ties(&self, account: AccountId) -> VecMap<ShardId, i64> {
+        let mut ties = VecMap::new();
         for (partner, transfers) in self.partners.get(&account).into_iter().flatten() {
             *ties.entry(self.shard_of(*partner)).or_default() += *transfers as i64;
         }

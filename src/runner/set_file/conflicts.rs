@@ -1,6 +1,6 @@
 //! Finds rows that would conflict on a lock if they ran concurrently under exclusive locks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 
 use super::model::{self, ExpectedOutcome};
 use super::{Set, SetCommand, SetFile, SetRow};
@@ -39,7 +39,7 @@ impl SetFile {
         in_flight: usize,
     ) -> Option<Conflict> {
         // The index of the last row that locks each account.
-        let mut locked_by: BTreeMap<AccountId, usize> = BTreeMap::new();
+        let mut locked_by: HashMap<AccountId, usize> = HashMap::new();
         let mut next = 0;
         while let Some(row) = set.rows.get(next) {
             let at = next;

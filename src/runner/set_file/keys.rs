@@ -1,6 +1,6 @@
 //! Idempotency keys and reserved money in the sequential model.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use super::keyed::{Action, RowKey};
 use super::model::{ExpectedOutcome, SetFileModel};
@@ -19,7 +19,7 @@ enum KeyState {
 /// The state of every used key. A key is scoped to the account that pays, or to the lowest one if
 /// several pay.
 #[derive(Clone, Default, Debug)]
-pub(super) struct KeyTable(BTreeMap<(AccountId, String), KeyState>);
+pub(super) struct KeyTable(HashMap<(AccountId, String), KeyState>);
 
 impl SetFileModel {
     /// Runs a row with a key. Its transfers take effect atomically.

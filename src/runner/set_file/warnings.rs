@@ -1,7 +1,8 @@
 //! Warnings about input that the parser of set files repaired, skipped or had to interpret.
 
-use std::collections::BTreeMap;
 use std::fmt;
+
+use crate::base::vec_map::VecMap;
 
 /// One warning for all occurrences of a kind of problem. Its text is one line and begins with the
 /// line number.
@@ -34,7 +35,7 @@ pub(super) enum WarningKind {
 
 #[derive(Default)]
 pub(super) struct Warnings {
-    found: BTreeMap<WarningKind, Warning>,
+    found: VecMap<WarningKind, Warning>,
 }
 
 impl Warnings {

@@ -1,12 +1,13 @@
 //! The background of a trace: the steps that carry no transaction, but explain the rows during
 //! which they happen. These are elections, failures, and the search for a leader.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::recorder::Actor;
 use super::step::{Role, RowStep, TraceStep};
 use crate::base::config::Roster;
 use crate::base::types::{NodeId, ShardId, Time};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardResponse;
 use crate::paxos::Message;
 
@@ -25,10 +26,10 @@ pub(crate) struct Background {
     changes: Vec<RowStep>,
     outages: Vec<Outage>,
     /// The last pre-vote or heartbeat that each server sent to each peer, by sender and receiver.
-    calls: BTreeMap<(NodeId, NodeId), RowStep>,
+    calls: VecMap<(NodeId, NodeId), RowStep>,
     /// The searches that have found no leader yet, by the searching coordinator and the probed
     /// server.
-    searches: BTreeMap<(Actor, NodeId), LeaderSearch>,
+    searches: VecMap<(Actor, NodeId), LeaderSearch>,
 }
 
 #[derive(Default)]
@@ -49,7 +50,7 @@ impl Background {
     pub(crate) fn new(roster: Roster, down: &[NodeId]) -> Background {
         let outage = |server: &NodeId| Outage { server: *server, from: Time::default(), until: None };
         let outages = down.iter().map(outage).collect();
-        Background { roster, changes: Vec::new(), outages, calls: BTreeMap::new(), searches: BTreeMap::new() }
+        Background { roster, changes: Vec::new(), outages, calls: VecMap::new(), searches: VecMap::new() }
     }
 
     pub(crate) fn into_outages(self) -> Vec<Outage> {

@@ -6,10 +6,11 @@
 //! has sent.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use super::recorder::{Actor, TraceEvent, TraceEventKind, TracePacket};
 use crate::base::types::ClientId;
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardRequest;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -26,7 +27,7 @@ struct TracedConnection {
 pub(super) fn callers(events: &[TraceEvent]) -> Vec<Option<Actor>> {
     let connections = connections(events);
     let mut senders: HashMap<(Actor, &ShardRequest), Vec<Actor>> = HashMap::new();
-    let mut received: BTreeMap<TracedConnection, Vec<&ShardRequest>> = BTreeMap::new();
+    let mut received: VecMap<TracedConnection, Vec<&ShardRequest>> = VecMap::new();
     for (event, connection) in events.iter().zip(&connections) {
         match (&event.what, connection) {
             (TraceEventKind::Sent { to, packet: TracePacket::Request(request) }, _) => {
@@ -38,7 +39,7 @@ pub(super) fn callers(events: &[TraceEvent]) -> Vec<Option<Actor>> {
             _ => {}
         }
     }
-    let mut matches: BTreeMap<(TracedConnection, Actor), usize> = BTreeMap::new();
+    let mut matches: VecMap<(TracedConnection, Actor), usize> = VecMap::new();
     for (connection, requests) in &received {
         for sender in requests.iter().filter_map(|r| senders.get(&(connection.server, *r))).flatten() {
             *matches.entry((*connection, *sender)).or_default() += 1;
@@ -48,7 +49,7 @@ pub(super) fn callers(events: &[TraceEvent]) -> Vec<Option<Actor>> {
     // request arrives only once.
     let mut matches: Vec<_> = matches.into_iter().collect();
     matches.sort_by_key(|((connection, _), count)| (Reverse(*count), received[connection].len()));
-    let mut ends = BTreeMap::new();
+    let mut ends = VecMap::new();
     for ((connection, sender), _) in matches {
         if ends.contains_key(&connection) {
             continue;

@@ -1,6 +1,6 @@
 //! Derives the rows of the trace page from the operations of a recording that has no set file.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
 /// began, in the format of `bank run --json`.
 pub fn operations(topology: &Topology, record: &TraceRecording) -> Vec<(Value, RowSubject)> {
     let mut order = Vec::new();
-    let mut ends: BTreeMap<u64, (Time, &Outcome)> = BTreeMap::new();
+    let mut ends: HashMap<u64, (Time, &Outcome)> = HashMap::new();
     for event in &record.events {
         match &event.what {
             TraceEventKind::Submitted { tag, op } => order.push((*tag, op, event.at)),

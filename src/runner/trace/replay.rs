@@ -1,13 +1,14 @@
 //! Replays the recorded slots, transaction by transaction, to find out what each transaction did to
 //! its accounts.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use super::recorder::{Actor, TraceEvent, TraceEventKind, TracePacket};
 use crate::bank::command::{self, Command, Guard, GuardBlock, TxnRange};
 use crate::bank::{Bank, KeyAnswer, SlotEffects, TxnStatus};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Ballot, ShardId, Slot, Transfer, TxnId, Value, named_enum};
+use crate::base::vec_map::VecMap;
 use crate::paxos::Message;
 
 named_enum! {
@@ -55,7 +56,7 @@ pub(crate) struct ReplayedTxn {
     pub effect: Option<TxnEffect>,
 }
 
-pub(crate) type Slots = BTreeMap<(ShardId, Slot), Vec<ReplayedTxn>>;
+pub(crate) type Slots = VecMap<(ShardId, Slot), Vec<ReplayedTxn>>;
 
 /// Lists the transactions that a value refers to, without their effects.
 pub(crate) fn entries(value: &[u8]) -> Vec<ReplayedTxn> {
@@ -84,9 +85,9 @@ fn purpose(command: &Command<'_>, i: usize) -> Purpose {
 /// Returns every slot of the recording with its transactions, and with their effects as far as they
 /// can be determined.
 pub(crate) fn replay(topology: &Topology, events: &[TraceEvent]) -> Slots {
-    let mut states: BTreeMap<(ShardId, Slot), &Bank> = BTreeMap::new();
-    let mut values: BTreeMap<(ShardId, Slot), &Value> = BTreeMap::new();
-    let mut proposals: BTreeMap<(ShardId, Slot), (Ballot, &Value)> = BTreeMap::new();
+    let mut states: VecMap<(ShardId, Slot), &Bank> = VecMap::new();
+    let mut values: VecMap<(ShardId, Slot), &Value> = VecMap::new();
+    let mut proposals: VecMap<(ShardId, Slot), (Ballot, &Value)> = VecMap::new();
     for event in events {
         let Actor::Server(server) = event.actor else { continue };
         let shard = topology.roster().shard_of(server);
@@ -128,8 +129,8 @@ pub(crate) fn replay(topology: &Topology, events: &[TraceEvent]) -> Slots {
 /// Applies the slots of a shard. After a gap, it continues from the next known state.
 fn apply_all(
     shard: ShardId,
-    states: &BTreeMap<(ShardId, Slot), &Bank>,
-    values: &BTreeMap<(ShardId, Slot), &Value>,
+    states: &VecMap<(ShardId, Slot), &Bank>,
+    values: &VecMap<(ShardId, Slot), &Value>,
     slots: &mut Slots,
 ) {
     let mut next = Slot::ZERO;

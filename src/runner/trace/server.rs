@@ -1,10 +1,10 @@
 //! Records the turns of one server. A *turn* is one iteration of its event loop.
 
-use std::collections::BTreeMap;
 use std::io;
 
 use super::recorder::{Actor, Recorder, TraceEvent, TraceEventKind, TracePacket};
 use crate::base::types::{Ballot, ClientId, NodeId, Slot, Time};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::paxos::{self, Message};
@@ -22,12 +22,12 @@ pub struct ServerTap {
     recording: u64,
     applied: Slot,
     /// The ballots of this server's votes for the slots after `applied`.
-    votes: BTreeMap<Slot, Ballot>,
+    votes: VecMap<Slot, Ballot>,
 }
 
 impl ServerTap {
     pub fn new(me: NodeId, recorder: Recorder) -> ServerTap {
-        ServerTap { me, recorder, recording: 0, applied: Slot::ZERO, votes: BTreeMap::new() }
+        ServerTap { me, recorder, recording: 0, applied: Slot::ZERO, votes: VecMap::new() }
     }
 
     #[inline]

@@ -5,7 +5,7 @@
 //! or a slot of a log, refers to many transactions. Such a *carrier* collects its steps once, and
 //! each row takes the steps of its carriers.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use super::background::{Background, Outage};
 use super::callers::callers;
@@ -421,7 +421,7 @@ impl<'a> StoryBuilder<'a> {
     fn finish(mut self, subjects: &[RowSubject]) -> Story {
         // The occurrences of each transaction and read: the index of the carrier, and the index
         // among its items.
-        let mut occurrences: BTreeMap<CarriedItem, Vec<(usize, usize)>> = BTreeMap::new();
+        let mut occurrences: HashMap<CarriedItem, Vec<(usize, usize)>> = HashMap::new();
         for (at, carrier) in self.carriers.iter().enumerate() {
             for (i, (key, ..)) in carrier.items.iter().enumerate() {
                 occurrences.entry(*key).or_default().push((at, i));
@@ -442,7 +442,7 @@ impl<'a> StoryBuilder<'a> {
         Story { steps, rows, outages: self.background.into_outages() }
     }
 
-    fn row(&self, tag: u64, occurrences: &BTreeMap<CarriedItem, Vec<(usize, usize)>>) -> RowStory {
+    fn row(&self, tag: u64, occurrences: &HashMap<CarriedItem, Vec<(usize, usize)>>) -> RowStory {
         let Some(operation) = self.operations.get(&tag) else { return RowStory::default() };
         let submitted = operation.submitted.map(|(at, _)| at);
         let mut row = RowStory { submitted, answered: operation.answered, ..RowStory::default() };

@@ -57,6 +57,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Slot, Time};
+use crate::base::vec_map::VecMap;
 use crate::shard::{Event, Output, PeerMessage};
 
 /// The number of views that a server keeps for agreed slots that it has applied: this many at the
@@ -86,7 +87,7 @@ pub struct Digests {
 struct DigestView {
     reports: Reports,
     /// The last view that each of the other servers has sent.
-    peer_views: BTreeMap<NodeId, Reports>,
+    peer_views: VecMap<NodeId, Reports>,
     /// Whether this view has been sent to all servers since it last gained this server's own
     /// report, or a report that reveals a difference.
     sent: bool,
@@ -109,7 +110,7 @@ enum Conclusion {
 impl DigestView {
     fn conclude(&self, me: NodeId, servers: usize) -> Conclusion {
         let Some(mine) = self.reports.get(&me) else { return Conclusion::Open };
-        let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
+        let mut counts: VecMap<u64, usize> = VecMap::new();
         for digest in self.reports.values() {
             *counts.entry(*digest).or_default() += 1;
         }
@@ -195,7 +196,7 @@ pub(crate) struct DigestComparison {
     /// The time between two transmissions of the latest view.
     resend_interval: Duration,
     dispute_timeout: Duration,
-    views: BTreeMap<Slot, DigestView>,
+    views: VecMap<Slot, DigestView>,
     /// The last slot that this server applied.
     reached: Slot,
     /// Whether a report was added or received since the end of the last turn.
@@ -224,7 +225,7 @@ impl DigestComparison {
             slot_interval,
             resend_interval: timeouts.heartbeat(),
             dispute_timeout: timeouts.election() * DISPUTE_ELECTION_TIMEOUTS,
-            views: BTreeMap::new(),
+            views: VecMap::new(),
             reached: Slot::ZERO,
             has_new_reports: false,
             confirmed: None,

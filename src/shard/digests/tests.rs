@@ -2,6 +2,7 @@
 //! reports.
 
 use super::*;
+use crate::base::vec_map::VecMap;
 
 const WRONG: u64 = 666;
 const RIGHT: u64 = 1;
@@ -18,8 +19,8 @@ fn dispute_timeout() -> Duration {
 /// The servers of one cluster, and the messages in flight.
 struct World {
     now: Time,
-    servers: BTreeMap<NodeId, DigestComparison>,
-    stopped: BTreeMap<NodeId, Divergence>,
+    servers: VecMap<NodeId, DigestComparison>,
+    stopped: VecMap<NodeId, Divergence>,
     /// Sender, receiver, message, and whether it answers another one.
     wire: Vec<(NodeId, NodeId, PeerMessage, bool)>,
     /// Links that are broken in both directions.
@@ -31,13 +32,7 @@ impl World {
         let ids: Vec<NodeId> = (1..=n).map(NodeId).collect();
         let server = |id: &NodeId| (*id, DigestComparison::new(*id, ids.clone(), &timeouts(), 4));
         let servers = ids.iter().map(server).collect();
-        World {
-            now: Time(1_000_000),
-            servers,
-            stopped: BTreeMap::new(),
-            wire: Vec::new(),
-            broken: Vec::new(),
-        }
+        World { now: Time(1_000_000), servers, stopped: VecMap::new(), wire: Vec::new(), broken: Vec::new() }
     }
 
     fn turn(&mut self, id: u16, act: impl FnOnce(&mut DigestComparison, &mut Output)) {

@@ -15,6 +15,7 @@ use crate::bank::command::{self, Command};
 use crate::bank::numbered::commit_list;
 use crate::base::calls::statement::{End, Movement, Statement};
 use crate::base::types::{AccountId, Slot, TxnId, Value};
+use crate::base::vec_map::VecMap;
 use crate::shard::CommitBatch;
 use crate::wal::{AuditEntry, Disk, LogReader, StorageError};
 
@@ -42,7 +43,7 @@ pub(crate) struct StatementQuery {
 /// Reads statements, and caches which segments concern which accounts.
 #[derive(Default)]
 pub(crate) struct StatementReader {
-    filters: BTreeMap<u32, SegmentFilter>,
+    filters: VecMap<u32, SegmentFilter>,
 }
 
 impl StatementReader {

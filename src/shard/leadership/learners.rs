@@ -1,10 +1,9 @@
 //! Lets a leader readmit a *learner*: a server that lost its disk, returned with a new one, and
 //! does not vote yet (W3).
 
-use std::collections::BTreeMap;
-
 use crate::bank::command;
 use crate::base::types::{Incarnation, NodeId, Slot, Time};
+use crate::base::vec_map::VecMap;
 use crate::paxos::Replica;
 use crate::paxos::message::Learner;
 use crate::shard::proposing::requests::ProposalQueue;
@@ -14,7 +13,7 @@ use crate::shard::settings::CoreSettings;
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Readmissions {
     /// The latest proposal for each server.
-    proposed: BTreeMap<NodeId, ProposedRejoin>,
+    proposed: VecMap<NodeId, ProposedRejoin>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

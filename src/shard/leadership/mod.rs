@@ -108,7 +108,7 @@ impl Shard {
         if before == self.settings.configured_timeouts && !before.is_stretched_by(stall) {
             return;
         }
-        let timeouts = self.stalls.0.timeouts(now, &self.settings);
+        let timeouts = self.stalls.0.timeouts(now, self.replica.promised().leader(), &self.settings);
         self.settings.timeouts = timeouts;
         self.replica.set_timeouts(timeouts);
         self.recoverer.set_timeouts(timeouts);

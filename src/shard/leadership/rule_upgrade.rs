@@ -7,11 +7,10 @@
 //! A new bank need not wait for the report of an absent server if one command formatted all
 //! directories. No server of such a bank is expected to run an older release than that command.
 
-use std::collections::BTreeMap;
-
 use crate::bank::{Bank, command};
 use crate::base::config::rules::{Feature, Rules};
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::{Recoverer, RecoveryInput};
 use crate::paxos::Replica;
 use crate::shard::proposing::requests::ProposalQueue;
@@ -23,7 +22,7 @@ use crate::shard::{Event, Output};
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct RuleChanges {
     /// The highest level that each other server has reported, and that an operator allows this one.
-    supported: BTreeMap<NodeId, u32>,
+    supported: VecMap<NodeId, u32>,
     /// The level that is assumed for a server until it reports one: the level of the release that
     /// formatted all directories, or else 0.
     founding_level: u32,

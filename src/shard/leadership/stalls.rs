@@ -97,34 +97,45 @@ impl Stalls {
     ///
     /// A transaction waits for the quickest majority of each of its clusters, so one slow follower
     /// stretches none of its timeouts. Elections allow for one more server, which the majority
-    /// needs after the next failure.
-    pub(crate) fn timeouts(&self, now: Time, settings: &CoreSettings) -> Timeouts {
-        let roster = settings.roster;
-        let clusters = self.reports.iter().map(|report| roster.shard_of(report.server));
-        let of_majorities = clusters.map(|shard| self.of_quickest(now, shard, roster.majority(), settings));
-        let in_bank = of_majorities.fold(self.own(), Duration::max);
-        let in_cluster =
-            self.of_quickest(now, settings.shard, roster.majority() + 1, settings).max(self.own());
+    /// needs after the next failure. Followers that form a majority do not allow for their
+    /// `leader`: a disk that slows down often dies, and they can do without it.
+    pub(crate) fn timeouts(&self, now: Time, leader: Option<NodeId>, settings: &CoreSettings) -> Timeouts {
+        let majority = settings.roster.majority();
+        let mut in_bank = self.own();
+        for report in &self.reports {
+            let stalls = self.of_cluster(now, settings.roster.shard_of(report.server), None, settings);
+            in_bank = stalls.into_iter().take(majority).fold(in_bank, Duration::max);
+        }
+        let mut stalls = self.of_cluster(now, settings.shard, leader, settings);
+        if stalls.len() < majority {
+            stalls = self.of_cluster(now, settings.shard, None, settings);
+        }
+        let in_cluster = stalls.into_iter().take(majority + 1).fold(self.own(), Duration::max);
         Timeouts {
             election_timeout_ms: settings.configured_timeouts.stretched(in_cluster).election_timeout_ms,
             ..settings.configured_timeouts.stretched(in_bank)
         }
     }
 
-    /// The longest stall among the `count` quickest live servers of a cluster.
-    fn of_quickest(&self, now: Time, shard: ShardId, count: usize, settings: &CoreSettings) -> Duration {
+    /// The stalls of a cluster's live servers, `except` one other server, in ascending order.
+    fn of_cluster(
+        &self,
+        now: Time,
+        shard: ShardId,
+        except: Option<NodeId>,
+        settings: &CoreSettings,
+    ) -> Vec<Duration> {
         let mut stalls = Vec::new();
         if shard == settings.shard {
             stalls.push(self.own());
         }
-        for report in &self.reports {
+        for report in self.reports.iter().filter(|report| Some(report.server) != except) {
             if now < report.expires && settings.roster.shard_of(report.server) == shard {
                 stalls.push(report.stall);
             }
         }
         stalls.sort_unstable();
-        stalls.truncate(count);
-        stalls.pop().unwrap_or_default()
+        stalls
     }
 }
 

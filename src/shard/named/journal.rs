@@ -9,7 +9,7 @@
 //! All state here follows from the log or is a hint, so it is ignored when the states of two cores
 //! are compared.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use smallvec::SmallVec;
 
@@ -18,6 +18,7 @@ use crate::bank::{Bank, command};
 use crate::base::config::rules::Feature;
 use crate::base::config::{INDEXING_TIME, Limits, Stagger, Timeouts};
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
+use crate::base::vec_map::VecMap;
 use crate::paxos::Replica;
 use crate::shard::leadership::LeaderStatus;
 use crate::shard::named::books::JournalReadTask;
@@ -202,7 +203,7 @@ pub(crate) struct JournalState {
     /// The position up to which the keeper was asked to sync.
     sync_asked: u64,
     /// The last report of each peer whose journal is complete.
-    reports: BTreeMap<NodeId, IndexReport>,
+    reports: VecMap<NodeId, IndexReport>,
     /// The time since which this server has led without being able to serve all history.
     behind_since: Option<Time>,
     /// The last position up to which this leader proposed to forget idempotency keys, and the time

@@ -13,7 +13,6 @@
 //! A leader without recent readings from a majority delays the requests that need the time. It
 //! could decide nothing without that majority anyway.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -21,6 +20,7 @@ use smallvec::SmallVec;
 use crate::bank::{Bank, command};
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Time};
+use crate::base::vec_map::VecMap;
 use crate::ledger::Stamp;
 use crate::shard::NamedMessage;
 use crate::shard::leadership::LeaderStatus;
@@ -54,9 +54,9 @@ impl ClockReading {
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct WallClocks {
     /// The last reading of each clock, including this server's own.
-    readings: BTreeMap<NodeId, ClockReading>,
+    readings: VecMap<NodeId, ClockReading>,
     /// Readings that may be stale, and wait for a confirmation.
-    unconfirmed: BTreeMap<NodeId, ClockReading>,
+    unconfirmed: VecMap<NodeId, ClockReading>,
     /// The time at which this server next sends its reading to its peers.
     report_due: Time,
     /// The earliest time at which this leader may next propose to end expired reservations.

@@ -1,13 +1,14 @@
 //! The requests that a leader turns into slots. A request is first queued, and then tracked as
 //! proposed until its slot is applied.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::bank::Bank;
 use crate::bank::command::{self, KeyFinding, ShardTime};
 use crate::base::config::Limits;
 use crate::base::types::{ClientId, Slot, Time, Value};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::{ServerRefusal, ShardResponse};
 use crate::paxos::Replica;
 use crate::shard::numbered::key_clock::have_reservations_ended;
@@ -122,7 +123,7 @@ pub(crate) struct ProposalQueue {
     queue: VecDeque<QueuedRequest>,
     /// The total size of the blocks in `queue`, in bytes.
     bytes: usize,
-    batches: BTreeMap<Slot, ProposedBatch>,
+    batches: VecMap<Slot, ProposedBatch>,
 }
 
 impl ProposalQueue {

@@ -2,7 +2,7 @@
 
 use super::rollback_detection::testimony;
 use super::*;
-use crate::paxos::message::ForgottenVotes;
+use crate::paxos::message::{ForgottenVotes, Prepare};
 use crate::shard::witness::Testimony;
 
 pub(super) fn transfer(request: u64) -> Input {
@@ -138,4 +138,15 @@ fn one_pause_stretches_no_timeout_and_two_do_for_a_while() {
         shard.timeouts().election_timeout_ms
     });
     assert_eq!((&election_ms[..6], election_ms[9]), (&[300, 300, 300, 300, 300, 3000][..], 300));
+}
+
+#[test]
+fn followers_wait_for_a_slow_leader_only_if_they_need_it() {
+    let (mut shard, now) = leader_of_three();
+    let prepare = Prepare { ballot: Ballot::new(2, S2), decided: Slot::ZERO };
+    turn(&mut shard, now, from_s2(Message::Prepare(prepare)));
+    turn(&mut shard, now, stall_of(S2, 4000));
+    assert_eq!(shard.timeouts().election().as_secs(), 12);
+    turn(&mut shard, now, stall_of(NodeId(3), 1));
+    assert_eq!(*shard.timeouts(), Timeouts::default());
 }

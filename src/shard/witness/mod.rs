@@ -31,11 +31,12 @@ pub(crate) mod rollback_detection;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::config::{BucketMap, Roster, Timeouts, Topology};
 use crate::base::types::{Incarnation, NodeId, ShardId, Slot, Time};
+use crate::base::vec_map::VecMap;
 
 pub(crate) use marks::{DiskMark, Founding, RollbackCondition, ShardMark};
 pub use marks::{Memory, Testimony};
@@ -106,7 +107,7 @@ pub(crate) struct Witness {
     /// The time between two testimonies, once this server has stopped waiting for answers.
     interval: Duration,
     process: u64,
-    others: BTreeMap<NodeId, OtherWitness>,
+    others: VecMap<NodeId, OtherWitness>,
     /// The mark of this server's disk at the start, with its current incarnation.
     disk: DiskMark,
     /// The current end of the synced log, in bytes.

@@ -10,11 +10,12 @@
 //! A server may have had several disks. For each slot, only the votes of the disk that was admitted
 //! last before that slot are valid (W3).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::bank::command;
 use crate::base::config::Roster;
 use crate::base::types::{Ballot, Incarnation, NodeId, ShardId, Slot, Value};
+use crate::base::vec_map::VecMap;
 use crate::paxos::Message;
 use crate::shard::Shard;
 
@@ -25,9 +26,9 @@ struct AcceptorState {
     promised: Ballot,
     /// By ballot: the highest position, up to which every slot is accepted in that ballot or
     /// decided.
-    positions: BTreeMap<Ballot, Slot>,
+    positions: VecMap<Ballot, Slot>,
     /// The votes above the server's decided slot, as last observed.
-    votes: BTreeMap<Slot, (Ballot, Value)>,
+    votes: VecMap<Slot, (Ballot, Value)>,
     /// The server's ballot and decided slot, if it was the leader when it was last observed.
     led: Option<(Ballot, Slot)>,
 }
@@ -57,17 +58,17 @@ pub(crate) fn first_disk(server: NodeId) -> Incarnation {
 
 pub struct Acceptances {
     roster: Roster,
-    disks: BTreeMap<ServerDisk, AcceptorState>,
+    disks: VecMap<ServerDisk, AcceptorState>,
     /// The disks that were admitted, by the slots whose values admit them.
-    admitted: BTreeMap<(ShardId, Slot), Vec<ServerDisk>>,
+    admitted: VecMap<(ShardId, Slot), Vec<ServerDisk>>,
     /// For each slot: the lowest ballot in which a majority was seen to vote for one value, and
     /// that value.
-    chosen: BTreeMap<(ShardId, Slot), (Ballot, Value)>,
+    chosen: VecMap<(ShardId, Slot), (Ballot, Value)>,
 }
 
 impl Acceptances {
     pub fn new(roster: Roster) -> Acceptances {
-        Acceptances { roster, disks: BTreeMap::new(), admitted: BTreeMap::new(), chosen: BTreeMap::new() }
+        Acceptances { roster, disks: VecMap::new(), admitted: VecMap::new(), chosen: VecMap::new() }
     }
 
     /// Forgets the votes of `server` for the slots after `above`, because they are lost. Its
@@ -75,7 +76,7 @@ impl Acceptances {
     /// flight.
     pub fn forget(&mut self, server: NodeId, above: Slot) {
         for (_, acceptor) in self.disks.iter_mut().filter(|((of, _), _)| *of == server) {
-            acceptor.votes.split_off(&above.next());
+            acceptor.votes.retain(|slot, _| *slot <= above);
             acceptor.led = None;
         }
     }

@@ -2,10 +2,11 @@
 //! pipeline is a sequence of requests that are sent without waiting for replies, and must take
 //! effect in order.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::predictor::Predictor;
 use crate::base::config::rules::Feature;
+use crate::base::vec_map::VecMap;
 use crate::coordinator::{Op, Outcome, PipelineMode, ReadOutcome, WriteOutcome};
 use crate::ledger::Account;
 use crate::sim::coverage::Seen;
@@ -14,14 +15,14 @@ use crate::sim::world::World;
 use crate::sim::world::clients::SubmittedOp;
 
 /// The events of each submission, by the memo that identifies the submission.
-type EventsByMemo<'a> = BTreeMap<&'a str, Vec<&'a AppliedEvent>>;
+type EventsByMemo<'a> = VecMap<&'a str, Vec<&'a AppliedEvent>>;
 
 /// All balances that each predictable account has had in the sequential model.
-type ModelBalances = BTreeMap<Account, BTreeSet<i128>>;
+type ModelBalances = VecMap<Account, BTreeSet<i128>>;
 
 impl World {
     pub(in crate::sim) fn check_pipelines(&mut self) {
-        let mut pipelines: BTreeMap<(u32, u64), Vec<&SubmittedOp>> = BTreeMap::new();
+        let mut pipelines: VecMap<(u32, u64), Vec<&SubmittedOp>> = VecMap::new();
         for (client, submission) in self.all_submissions() {
             if let Some(id) = submission.pipeline {
                 pipelines.entry((client, id.number)).or_default().push(submission);
@@ -72,7 +73,7 @@ pub(super) fn definite(submission: &SubmittedOp) -> Option<&Outcome> {
 /// pipeline whose outcome was never unknown (O1). With `has_guards`, the later transaction must
 /// also get the higher stamp (O3).
 fn check_order(pipeline: &[&SubmittedOp], events: &EventsByMemo<'_>, has_guards: bool) {
-    let mut last: BTreeMap<&Account, &AppliedEvent> = BTreeMap::new();
+    let mut last: VecMap<&Account, &AppliedEvent> = VecMap::new();
     for submission in pipeline {
         for event in events_of(submission, events) {
             for account in event.lines.keys().filter(|account| !account.is_world()) {

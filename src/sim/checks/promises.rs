@@ -1,9 +1,8 @@
 //! Checks P1 from outside a server: compares the promises and acknowledgements that it has sent
 //! with its state after a restart.
 
-use std::collections::BTreeMap;
-
 use crate::base::types::{Ballot, NodeId, Slot, Vote};
+use crate::base::vec_map::VecMap;
 use crate::paxos::Message;
 use crate::shard::Shard;
 use crate::sim::checks::acceptances::acknowledgement;
@@ -16,7 +15,7 @@ pub struct SentPromises {
     /// The kind of the message that raised `promised`, for the text of a violation.
     message_kind: &'static str,
     /// By ballot: the highest position that the server acknowledged.
-    accepted: BTreeMap<Ballot, Slot>,
+    accepted: VecMap<Ballot, Slot>,
     /// The server knew all slots up to this one to be decided. Any vote that it still holds for
     /// them is the decided value.
     decided: Slot,

@@ -10,11 +10,12 @@
 //! that should start empty therefore transfers that balance to a sink account before anything else
 //! happens.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::bank::command::Intent;
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, KeyText, Transfer};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::Op;
 use crate::sim::serializability::{Call, Operation, Reply};
 use crate::sim::world::clients::{SubmittedOp, WithKey, accounts_of};
@@ -34,7 +35,7 @@ pub(crate) struct ReservationAccounts {
     /// The first account after those of the bank. It receives the initial balance of the accounts
     /// that should start empty.
     sink: AccountId,
-    all: BTreeMap<(AccountId, KeyText), Reserved>,
+    all: VecMap<(AccountId, KeyText), Reserved>,
 }
 
 impl ReservationAccounts {
@@ -46,7 +47,7 @@ impl ReservationAccounts {
         let mentioned = submitted.clone().flat_map(|submitted| accounts_of(&submitted.op));
         let later: BTreeSet<AccountId> = mentioned.filter(|account| account.0 > topology.accounts).collect();
         let sink = AccountId(later.last().map_or(topology.accounts, |last| last.0) + 1);
-        let mut all: BTreeMap<(AccountId, KeyText), Reserved> = BTreeMap::new();
+        let mut all: VecMap<(AccountId, KeyText), Reserved> = VecMap::new();
         for submitted in submitted {
             let Op::Keyed { owner: None, key, transfers, intent: Intent::Hold(_) } = &submitted.op else {
                 continue;

@@ -2,13 +2,14 @@
 //! must hold afterwards (T7). A session is a range of transaction ids; its *issuer* is the shard
 //! that opened it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::bank::TxnStatus;
 use crate::bank::command::SessionSpan;
 use crate::bank::participant::ShardSessions;
 use crate::base::config::Roster;
 use crate::base::types::{Session, ShardId, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::sim::coverage::{Coverage, Seen};
 
 /// The sessions that each shard has closed and forgotten.
@@ -25,7 +26,7 @@ pub(crate) struct SessionHistory {
     expired: BTreeSet<(ShardId, Session)>,
     /// The number of added clusters that had joined, according to each shard, when that shard first
     /// closed a session.
-    added: BTreeMap<(Session, ShardId), u16>,
+    added: VecMap<(Session, ShardId), u16>,
 }
 
 impl SessionHistory {

@@ -1,7 +1,7 @@
 //! Imports the export of one simulated bank, the *original*, into another, the *copy*, in several
 //! pieces and under faults. Both must then give the same answers (L9).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::slice;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use super::gateways::Gateways;
 use super::program::Program;
 use crate::base::exit::CommandError;
 use crate::base::types::Time;
+use crate::base::vec_map::VecMap;
 use crate::client::{Bank, Error, TIMEOUT};
 use crate::ledger::{Account, Entry, EntryKind, ListedAccount, Request, Selection, State};
 use crate::operate::export::ExportFormat;
@@ -128,7 +129,7 @@ fn retry_everything(
 
 /// Whether some payment in `journal` has a higher stamp than a freeze that would have stopped it.
 fn has_overtaking_freeze(journal: &[Entry]) -> bool {
-    let mut states: BTreeMap<&Account, State> = BTreeMap::new();
+    let mut states: VecMap<&Account, State> = VecMap::new();
     journal.iter().any(|entry| {
         states.extend(entry.account.as_ref().zip(entry.state));
         let is = |account, one| states.get(account).is_some_and(|state| [State::Frozen, one].contains(state));

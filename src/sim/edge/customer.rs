@@ -5,7 +5,7 @@
 //! It follows the manual's rules for every kind of write: after an unknown outcome it retries under
 //! the same key or cancels that key, and it may cancel the key of a refused request.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use super::wires::Wires;
 use super::{GatewayClient, http};
 use crate::base::config::rules::Feature;
 use crate::base::types::Time;
+use crate::base::vec_map::VecMap;
 use crate::client::Bank;
 use crate::coordinator::{Op, Outcome, PipelineId, PipelineMode, WriteOutcome};
 use crate::ledger::{Cause, Decline, Request, Stamp};
@@ -81,7 +82,7 @@ impl Answered {
 }
 
 /// The stamp of each submission that has taken effect, by its memo.
-type StampsByMemo = BTreeMap<SmolStr, Stamp>;
+type StampsByMemo = VecMap<SmolStr, Stamp>;
 
 pub(super) struct Customer {
     number: u64,

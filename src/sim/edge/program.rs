@@ -6,7 +6,7 @@
 //! sends them as the library's relay does: if the connection breaks, the outcome of a transaction
 //! is *unknown*, and any other operation is retried.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -19,6 +19,7 @@ use super::wires::{ToClient, ToGateway, Wires};
 use crate::base::config::Timeouts;
 use crate::base::print;
 use crate::base::types::{Reason, Time};
+use crate::base::vec_map::VecMap;
 use crate::client::Bank;
 use crate::client::relay::{RelayReply, ReplySender};
 use crate::client::transport::Transport;
@@ -110,7 +111,7 @@ pub(super) struct Program<T> {
     connection: Option<usize>,
     unsent: VecDeque<PendingOperation>,
     sends_at: Time,
-    sent: BTreeMap<u64, PendingOperation>,
+    sent: VecMap<u64, PendingOperation>,
     last_tag: u64,
 }
 
@@ -151,7 +152,7 @@ impl<T: Send + 'static> Program<T> {
             connection: None,
             unsent: VecDeque::new(),
             sends_at: world.now,
-            sent: BTreeMap::new(),
+            sent: VecMap::new(),
             last_tag: 0,
         };
         program.await_thread();

@@ -1,9 +1,10 @@
 //! The connections between gateways and their clients. Each is identified by a token, and delivers
 //! its messages in order until it breaks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use crate::base::types::Time;
+use crate::base::vec_map::VecMap;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::server::Sockets;
 use crate::net::call::named::Stamped;
@@ -48,7 +49,7 @@ pub(super) struct Wires {
     pub break_rate: u64,
     /// The gateways that accept connections.
     pub gateways: Vec<u32>,
-    wires: BTreeMap<usize, Wire>,
+    wires: VecMap<usize, Wire>,
     tokens: usize,
     pub coverage: Coverage,
 }
@@ -60,7 +61,7 @@ impl Wires {
             rng: SplitMix64::new(seed),
             break_rate,
             gateways: Vec::new(),
-            wires: BTreeMap::new(),
+            wires: VecMap::new(),
             tokens: 0,
             coverage: Coverage::default(),
         }

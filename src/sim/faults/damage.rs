@@ -3,9 +3,8 @@
 //!
 //! The *sync point* is the file `mark`, which records how far the log is durable.
 
-use std::collections::BTreeMap;
-
 use crate::base::types::NodeId;
+use crate::base::vec_map::VecMap;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::power::StopCause;
 use crate::sim::workload::SplitMix64;
@@ -251,7 +250,7 @@ pub(crate) fn inflict(rng: &mut SplitMix64, disk: &MemDisk, name: &str, harm: Fi
 /// Returns the start and end offsets of each group of records in the segment `name`, limited to
 /// that segment. Returns `None` if it has no groups.
 fn groups(disk: &MemDisk, name: &str) -> Option<Vec<(usize, usize)>> {
-    let mut groups: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
+    let mut groups: VecMap<u64, (usize, usize)> = VecMap::new();
     let length = disk.contents(name)?.len();
     survey(disk, |seen| {
         if name == format!("wal-{:08}.seg", seen.segment) {

@@ -2,8 +2,9 @@
 //! consistent snapshot. But it must show no reservation twice, and must show each reservation that
 //! stays open while it is read (J8).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use crate::base::vec_map::VecMap;
 use crate::ledger::{HoldCursor, Reading, Stamp, Subject};
 use crate::sim::chaos::Simulation;
 use crate::sim::coverage::Seen;
@@ -21,7 +22,7 @@ pub(crate) struct HoldList {
 
 impl World {
     fn open_holds(&self) -> BTreeSet<Stamp> {
-        let latest: BTreeMap<_, _> = self
+        let latest: VecMap<_, _> = self
             .checker
             .events
             .iter()

@@ -3,14 +3,13 @@
 //! split`, but from the states of random servers, however stale. Its orders may arrive again much
 //! later.
 
-use std::collections::BTreeMap;
-
 use crate::bank::command::SplitStep;
 use crate::bank::named::SplitStatus;
 use crate::bank::named::split_plan::{self, NextStep};
 use crate::base::config::rules::{Feature, LEVEL_OF_0_4, LEVEL_OF_0_5};
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::{NodeId, Reason, ShardId, Time};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::ledger::{Account, Limit, Request};
 use crate::shard::Input;
@@ -45,7 +44,7 @@ pub struct PlannedSplit {
 pub(crate) struct Operator {
     /// The number of splits that the operator has seen finish.
     finished: usize,
-    statuses: BTreeMap<ShardId, SplitStatus>,
+    statuses: VecMap<ShardId, SplitStatus>,
     /// The distinct orders that the operator has given.
     orders: Vec<(ShardId, SplitStep)>,
     /// The number of cuts for which `harm_cut` has already drawn a fault.

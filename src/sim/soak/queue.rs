@@ -4,11 +4,11 @@
 //! later seeds wait, so that the progress file never includes a seed that a resumed range would run
 //! again.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 use super::{SoakPlan, SoakTotals, save};
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use crate::base::vec_map::VecMap;
 use crate::sim::{SeedSummary, SeedViolation};
 
 /// The number of seeds between two checks of the time limit, and between two writes of the progress
@@ -29,7 +29,7 @@ pub(super) struct SeedQueue<'a> {
     counted: Instant,
     next: u64,
     /// The results that wait for an earlier seed.
-    waiting: BTreeMap<u64, SeedResult>,
+    waiting: VecMap<u64, SeedResult>,
     /// Whether a violation has ended the range.
     is_stopped: bool,
     saved: Result<(), CommandError>,
@@ -46,7 +46,7 @@ impl<'a> SeedQueue<'a> {
             started: now,
             counted: now,
             next: first,
-            waiting: BTreeMap::new(),
+            waiting: VecMap::new(),
             is_stopped: false,
             saved: Ok(()),
         }

@@ -1,9 +1,10 @@
 //! The bandwidth of the link into each server. All senders share it, and a packet waits until the
 //! earlier ones have passed. Only values, snapshots and journals count as bytes.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use crate::base::types::{NodeId, Slot, Time, Value};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardResponse;
 use crate::paxos::Message;
 use crate::shard::{NamedMessage, PeerMessage};
@@ -35,8 +36,8 @@ struct Link {
 pub struct Bandwidth {
     /// The bytes per second of every link that is not narrowed. `None` means no limit.
     pub usual: Option<u64>,
-    narrowed: BTreeMap<NodeId, u64>,
-    links: BTreeMap<NodeId, Link>,
+    narrowed: VecMap<NodeId, u64>,
+    links: VecMap<NodeId, Link>,
 }
 
 impl Bandwidth {

@@ -1,13 +1,13 @@
 //! The clients of the world. Each is a coordinator, with the operations that were submitted to it,
 //! the requests that it sends, and the answers that it gave.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::bank::Fingerprint;
 use crate::bank::command::Intent;
 use crate::bank::numbered::transaction;
 use crate::base::types::{AccountId, KeyText, NodeId, Reason, Slot, Time, Transfer, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardRequest;
 use crate::coordinator::{
     self, ControlOutcome, Coordinator, Detail, Found, LinkEvent, Op, Outcome, PipelineId, PipelineMode,
@@ -160,7 +160,7 @@ pub struct SimClient {
     pub(crate) inbox: Vec<coordinator::Input>,
     /// The coordinator is suspended; its input waits.
     pub paused: bool,
-    pub submissions: BTreeMap<u64, SubmittedOp>,
+    pub submissions: VecMap<u64, SubmittedOp>,
     pub clock: SimClock,
     /// Whether this coordinator replaces one that died.
     successor: bool,
@@ -183,7 +183,7 @@ impl World {
                 .with_limits(limits),
             inbox: Vec::new(),
             paused: false,
-            submissions: BTreeMap::new(),
+            submissions: VecMap::new(),
             clock,
             successor: !self.departed.is_empty(),
             spinning: 0,
@@ -384,7 +384,7 @@ impl World {
     /// Sends the requests of one turn, as far as they fit into the buffers of the connections.
     pub(crate) fn send_requests(&mut self, id: u32, requests: Vec<(NodeId, ShardRequest)>) {
         let me = Endpoint::Client(id);
-        let mut buffered = BTreeMap::<NodeId, usize>::new();
+        let mut buffered = VecMap::<NodeId, usize>::new();
         for (to, request) in requests {
             let bytes = buffered.entry(to).or_default();
             if *bytes >= self.buffer_bytes {

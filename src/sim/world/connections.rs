@@ -1,9 +1,10 @@
 //! The connections of coordinators to servers, as seen by their *owners*, the clients or servers
 //! that opened them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::base::types::{ClientId, NodeId};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardRequest;
 use crate::sim::world::network::Endpoint;
 
@@ -16,7 +17,7 @@ struct SimConnection {
 #[derive(Default)]
 pub(crate) struct Connections {
     /// By owner and server.
-    all: BTreeMap<(Endpoint, NodeId), SimConnection>,
+    all: VecMap<(Endpoint, NodeId), SimConnection>,
     /// The number of connections so far.
     begun: u64,
     /// Probes that were sent, so that the log can mark their answers.

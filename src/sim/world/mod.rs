@@ -19,11 +19,12 @@ pub(crate) mod text;
 pub(crate) mod trace;
 pub(crate) mod turn;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::base::config::limits::CLIENT_BUFFER_BYTES;
 use crate::base::config::{Limits, Roster, Timeouts, Topology};
 use crate::base::types::{AccountId, ClientId, NodeId, Origin, Session, Time, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardRequest;
 use crate::coordinator::{self, LinkEvent};
 use crate::paxos::Message;
@@ -89,11 +90,11 @@ pub struct World {
     pub now: Time,
     pub rng: SplitMix64,
     pub network: SimNetwork,
-    pub servers: BTreeMap<NodeId, SimServer>,
-    pub clients: BTreeMap<u32, SimClient>,
+    pub servers: VecMap<NodeId, SimServer>,
+    pub clients: VecMap<u32, SimClient>,
     /// The unread inputs of the coordinators in gateways, whose turns `edge` runs instead of the
     /// world.
-    pub(crate) mailboxes: BTreeMap<u32, Vec<coordinator::Input>>,
+    pub(crate) mailboxes: VecMap<u32, Vec<coordinator::Input>>,
     /// The operations of coordinators that have died, and of the clients of gateways, each with its
     /// client's number.
     pub departed: Vec<(u32, SubmittedOp)>,
@@ -110,7 +111,7 @@ pub struct World {
     pub(crate) events: Schedule,
     pub(crate) connections: Connections,
     /// For each transaction in doubt, the servers that are currently recovering it.
-    pub(crate) recoverers: BTreeMap<TxnId, BTreeSet<NodeId>>,
+    pub(crate) recoverers: VecMap<TxnId, BTreeSet<NodeId>>,
     /// The number of pieces of the largest snapshot that a server was offered.
     pub(crate) max_pieces: u64,
     /// The longest time that the disk of a reader has needed for one backlog of queries.
@@ -140,9 +141,9 @@ impl World {
             now: Time(0),
             rng: SplitMix64::new(seed),
             network: SimNetwork::new(weather),
-            servers: BTreeMap::new(),
-            clients: BTreeMap::new(),
-            mailboxes: BTreeMap::new(),
+            servers: VecMap::new(),
+            clients: VecMap::new(),
+            mailboxes: VecMap::new(),
             departed: Vec::new(),
             opened: Vec::new(),
             checker: Checker::new(topology, roster, &limits),
@@ -152,7 +153,7 @@ impl World {
             chatter: false,
             events: Schedule::default(),
             connections: Connections::default(),
-            recoverers: BTreeMap::new(),
+            recoverers: VecMap::new(),
             max_pieces: 0,
             longest_backlog_us: 0,
             thread_lag_us: 0,

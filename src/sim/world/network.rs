@@ -7,12 +7,14 @@
 //! between servers are kept and delivered again much later, and some requests are delayed and
 //! delivered only then.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 use crate::base::codec::{self, kind};
 use crate::base::config::limits;
 use crate::base::types::{ClientId, NodeId, Time};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::net;
 use crate::shard::PeerMessage;
@@ -83,7 +85,9 @@ impl Packet {
         }
         match self {
             Packet::Peer(message) => check(message),
-            Packet::Testimony(testimony) => check(testimony),
+            Packet::Testimony(testimony) => {
+                check(&(Testimony { stall: Duration::ZERO, ..*testimony.clone() }, testimony.stall))
+            }
             Packet::Request(_, request) | Packet::Late(request) => check(request),
             Packet::Response(_, response) => check(response),
             _ => {}
@@ -164,20 +168,20 @@ pub struct SimNetwork {
     pub coverage: Coverage,
     pub bandwidth: Bandwidth,
     /// Directed links that drop everything, with the shape of the partition to which they belong.
-    cut: BTreeMap<(Endpoint, Endpoint), Seen>,
+    cut: VecMap<(Endpoint, Endpoint), Seen>,
     /// Directed links whose packets wait until they are released.
     paused: BTreeSet<(Endpoint, Endpoint)>,
     /// The packets that wait on paused links, as (from, to, packet).
     pub parked: Vec<(Endpoint, Endpoint, Packet)>,
     /// The additional delay of all packets to and from an endpoint, in microseconds.
-    slow: BTreeMap<Endpoint, u64>,
+    slow: VecMap<Endpoint, u64>,
     /// The additional delay of all packets on a directed link, in microseconds.
-    lag: BTreeMap<(Endpoint, Endpoint), u64>,
+    lag: VecMap<(Endpoint, Endpoint), u64>,
     /// For each link, the arrival time of the last packet that preserves order. The next such
     /// packet arrives later.
-    last: BTreeMap<(Endpoint, Endpoint), Time>,
+    last: VecMap<(Endpoint, Endpoint), Time>,
     /// For each link, the latest arrival time of any packet.
-    latest: BTreeMap<(Endpoint, Endpoint), Time>,
+    latest: VecMap<(Endpoint, Endpoint), Time>,
     kept_frames: Vec<(Time, Endpoint, Endpoint, Packet)>,
 }
 

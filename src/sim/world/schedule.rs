@@ -1,8 +1,9 @@
 //! The queue of future events, in the order of their times.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use crate::base::types::{ClientId, NodeId, Time};
+use crate::base::vec_map::VecMap;
 use crate::sim::world::network::{Endpoint, Packet};
 
 /// The maximum number of events in one run. A run that needs more is in a livelock.
@@ -38,7 +39,7 @@ pub(crate) struct Schedule {
     events: VecDeque<(Time, WorldEvent)>,
     taken: u64,
     /// The time of each endpoint's next turn. `Wake` events with other times are stale.
-    turns: BTreeMap<Endpoint, Option<Time>>,
+    turns: VecMap<Endpoint, Option<Time>>,
 }
 
 impl Schedule {

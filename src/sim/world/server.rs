@@ -1,8 +1,7 @@
 //! A simulated server: its disk, its core while it runs, and its faults.
 
-use std::collections::BTreeMap;
-
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
+use crate::base::vec_map::VecMap;
 use crate::runner::trace::{ServerTap, TraceEventKind};
 use crate::shard::{Input, Shard};
 use crate::sim::checks::promises::SentPromises;
@@ -122,7 +121,7 @@ pub struct SimServer {
     pub is_unplugged: bool,
     pub inbox: Vec<Input>,
     /// The connections to this server, and the endpoints that opened them.
-    pub clients: BTreeMap<ClientId, Endpoint>,
+    pub clients: VecMap<ClientId, Endpoint>,
     /// The time at which the turn and its disk operations end.
     pub busy_until: Time,
     pub dies_before_release: bool,

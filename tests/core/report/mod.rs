@@ -20,6 +20,7 @@ use shardpaxosbank::internal::print::layout;
 use shardpaxosbank::internal::runner::json::SetJson;
 use shardpaxosbank::internal::runner::report::*;
 use shardpaxosbank::internal::runner::reshard::ReshardPlan;
+use shardpaxosbank::internal::vec_map::VecMap;
 use shardpaxosbank::testset::{Action, CrashPoint, RowKey, SetCommand};
 use shardpaxosbank::types::*;
 
@@ -128,7 +129,7 @@ fn report() -> SetReport {
         scope,
         outcome,
     };
-    let on = |servers: [u16; 3], balances: [Option<u64>; 3]| -> BTreeMap<NodeId, Option<u64>> {
+    let on = |servers: [u16; 3], balances: [Option<u64>; 3]| -> VecMap<NodeId, Option<u64>> {
         servers.map(NodeId).into_iter().zip(balances).collect()
     };
     SetReport {

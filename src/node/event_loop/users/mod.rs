@@ -9,7 +9,7 @@
 
 mod gate;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use crate::base::config::limits::WITNESS_REACH;
 use crate::base::config::rules::Feature;
 use crate::base::types::records::Records;
 use crate::base::types::{NodeId, ShardId, Slot, Time};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::command::AdminCommand;
 use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::admin::users::{NOTE_TAG, UsersAnswer, UsersNote, UsersRequest};
@@ -67,11 +68,11 @@ pub(super) struct UserKeeper {
     file_finding: Option<Finding>,
     /// `None` once users are served.
     gate: Option<Gate>,
-    deferred_commands: BTreeMap<usize, AdminCommand>,
+    deferred_commands: VecMap<usize, AdminCommand>,
     /// The highest slot that a leader has reported as decided.
     leader_decided: Slot,
     /// The neighbours that are due a note, each with whether the note includes the records.
-    due_notes: BTreeMap<NodeId, bool>,
+    due_notes: VecMap<NodeId, bool>,
     /// The digest that was last announced to all neighbours, and whether this server led at that
     /// time.
     announced: (u64, bool),
@@ -106,7 +107,7 @@ impl UserKeeper {
             me,
             as_peer,
             gate: security.is_required().then(|| Gate::new(now, awaited, had_older_rules)),
-            deferred_commands: BTreeMap::new(),
+            deferred_commands: VecMap::new(),
             security,
             neighbours,
             refusal_message: if is_unjoined { UNKNOWN_CLUSTER } else { UNCONFIRMED },
@@ -116,7 +117,7 @@ impl UserKeeper {
             compared: None,
             file_finding: None,
             leader_decided: Slot::ZERO,
-            due_notes: BTreeMap::new(),
+            due_notes: VecMap::new(),
             announced: (0, false),
             tick_at: now,
             announce_at: now,
@@ -155,9 +156,9 @@ impl UserKeeper {
     }
 
     /// Returns the deferred commands by connection, once requests are no longer deferred.
-    pub(super) fn release(&mut self, now: Time) -> BTreeMap<usize, AdminCommand> {
+    pub(super) fn release(&mut self, now: Time) -> VecMap<usize, AdminCommand> {
         if self.is_deferring_commands(now) {
-            BTreeMap::new()
+            VecMap::new()
         } else {
             std::mem::take(&mut self.deferred_commands)
         }

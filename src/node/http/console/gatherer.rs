@@ -6,7 +6,6 @@
 //! appears in a later publication. While nobody has the page open, the thread sleeps and keeps no
 //! data.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
@@ -21,6 +20,7 @@ use super::books::{ConsoleAnswer, LedgerLookup};
 use super::time_series::{Seconds, TimeSeries};
 use super::{ConsoleSearch, Rights, SearchTarget, overview};
 use crate::base::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::config_changes::ConfigState;
 use crate::net::admin::connection::AskError;
 use crate::net::admin::status::{Status, Won};
@@ -68,8 +68,8 @@ enum GathererEvent {
 #[derive(Default)]
 struct Published {
     bank: Option<String>,
-    accounts: BTreeMap<AccountId, String>,
-    found: BTreeMap<SearchTarget, ConsoleAnswer>,
+    accounts: VecMap<AccountId, String>,
+    found: VecMap<SearchTarget, ConsoleAnswer>,
 }
 
 /// A handle to the thread, which ends when the handle is dropped.
@@ -97,10 +97,10 @@ impl Gatherer {
             watched_until: now,
             round_at: now,
             publish_at: None,
-            servers: BTreeMap::new(),
+            servers: VecMap::new(),
             total_accounts: 0,
-            accounts: BTreeMap::new(),
-            lookups: BTreeMap::new(),
+            accounts: VecMap::new(),
+            lookups: VecMap::new(),
         };
         let thread = Builder::new().name(format!("{me} console")).spawn(move || worker.run())?;
         Ok(Gatherer { events, published, thread: Some(thread) })
@@ -126,7 +126,7 @@ impl Gatherer {
         let or_null = |text: Option<&String>| text.map_or("null", String::as_str).to_string();
         let account = or_null(search.account.and_then(|account| published.accounts.get(&account)));
         let bank = or_null(if overview { published.bank.as_ref() } else { None });
-        let mut found = BTreeMap::from([("txn", None), ("named", None)]);
+        let mut found = VecMap::from([("txn", None), ("named", None)]);
         found.extend(search.targets.iter().map(|target| (target.field(), published.found.get(target))));
         let mut fields = Vec::new();
         for (name, answer) in found {
@@ -175,8 +175,8 @@ pub(super) struct KnownServer {
     /// The last election that the server won.
     pub won: Option<Won>,
     pub series: TimeSeries,
-    pub in_doubt: BTreeMap<TxnId, InDoubtTransaction>,
-    pub balances: BTreeMap<AccountId, Result<u64, AskError>>,
+    pub in_doubt: VecMap<TxnId, InDoubtTransaction>,
+    pub balances: VecMap<AccountId, Result<u64, AskError>>,
 }
 
 /// A transaction in doubt.
@@ -212,13 +212,13 @@ struct GathererLoop {
     round_at: Instant,
     /// The latest time at which to publish the results of the current round.
     publish_at: Option<Instant>,
-    servers: BTreeMap<NodeId, KnownServer>,
+    servers: VecMap<NodeId, KnownServer>,
     /// The number of numbered accounts in the bank.
     total_accounts: u64,
     /// The numbered accounts that somebody has searched for, each with the time at which to forget
     /// it.
-    accounts: BTreeMap<AccountId, Instant>,
-    lookups: BTreeMap<SearchTarget, LookupState>,
+    accounts: VecMap<AccountId, Instant>,
+    lookups: VecMap<SearchTarget, LookupState>,
 }
 
 impl GathererLoop {

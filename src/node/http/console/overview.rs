@@ -14,8 +14,6 @@
 //! it. The console therefore misses those of `bank bench`, of a client that reaches no server or is
 //! killed before it reports, and of a server that stopped while the page was closed.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 
 use super::ask::ConsoleResult;
@@ -23,6 +21,7 @@ use super::ask::describe_failure;
 use super::gatherer::{InDoubtTransaction, KnownServer};
 use super::time_series::{self, CounterChange, Seconds, quantile};
 use crate::base::types::{AccountId, NodeId, ShardId, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::ledger::Account;
 use crate::net::admin::activity::{Sample, WINDOW};
 use crate::net::admin::connection::AskError;
@@ -44,7 +43,7 @@ const AVERAGING_WINDOW: Seconds = 2.0;
 /// last step.
 const DELAY: Seconds = 0.5;
 
-type KnownServers = BTreeMap<NodeId, KnownServer>;
+type KnownServers = VecMap<NodeId, KnownServer>;
 
 /// Returns the servers of a shard about which the console has data.
 fn members<'a>(
@@ -302,7 +301,7 @@ fn in_doubt(context: &Context, clusters: &[ClusterHealth], servers: &KnownServer
         leader.or_else(|| answering().max_by_key(|(_, status)| status.applied))
     };
     let newest: Vec<(&KnownServer, &Status)> = clusters.iter().filter_map(newest).collect();
-    let mut seen: BTreeMap<TxnId, (Value, Seconds)> = BTreeMap::new();
+    let mut seen: VecMap<TxnId, (Value, Seconds)> = VecMap::new();
     for (id, InDoubtTransaction { first, transfers, since }) in
         newest.iter().flat_map(|(known, _)| &known.in_doubt)
     {

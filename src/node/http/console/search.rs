@@ -1,10 +1,10 @@
 //! Parses the searches of the console, and checks the permissions that each one needs.
 
-use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use super::books::LedgerLookup;
 use crate::base::types::{AccountId, MAX_KEY_BYTES, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::{Detail, Op};
 use crate::ledger::{Account, AccountCursor, HoldCursor, Moment, Request, Stamp};
 use crate::net::connections::login::{Denied, Login};
@@ -68,7 +68,7 @@ impl ConsoleSearch {
     /// Parses a query string. `accounts` is the number of numbered accounts in the bank.
     pub(super) fn parse(query: &str, accounts: u64) -> Result<ConsoleSearch, Malformed> {
         let parts = query.split('&').filter_map(|part| part.split_once('='));
-        let parts: BTreeMap<&str, String> = parts.map(|(name, value)| (name, decode(value))).collect();
+        let parts: VecMap<&str, String> = parts.map(|(name, value)| (name, decode(value))).collect();
         let named = |text: &str| text.parse::<Account>().map_err(|_| Malformed::Name);
         let mut search = ConsoleSearch::default();
         for (name, value) in &parts {

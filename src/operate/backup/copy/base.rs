@@ -1,7 +1,6 @@
 //! The state from which a log starts. It is spooled to disk, so that only one state of each shard
 //! is in memory.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::bank::named::Anchor;
@@ -9,6 +8,7 @@ use crate::bank::{Bank, IncomingImage, ShardSessions};
 use crate::base::config::{Topology, limits};
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::backup_log::LogHash;
 use crate::operate::backup::spool::{Spool, Spooled};
 
@@ -37,7 +37,7 @@ pub(crate) struct Base {
     applied: Slot,
     sessions: ShardSessions,
     pub(super) digest: u64,
-    pub(super) members: BTreeMap<NodeId, Rejoined>,
+    pub(super) members: VecMap<NodeId, Rejoined>,
     pub(super) counted_clusters: u16,
     pub(super) founders: u16,
     pub lineage: StateLineage,

@@ -9,7 +9,6 @@
 //!
 //! If disks contradict each other, reading fails, because nothing shows which of them is right.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::rc::Rc;
 
@@ -22,6 +21,7 @@ use crate::bank::{Bank, SlotEffects, command};
 use crate::base::config::Topology;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::backup_log::LogHash;
 use crate::operate::backup::spool::Spool;
 use crate::paxos::choose;
@@ -54,7 +54,7 @@ pub(super) struct ClusterDisks<'a, D: Disk> {
 #[derive(Default)]
 pub(super) struct FetchedLog {
     spool: Spool,
-    snapshots: BTreeMap<NodeId, (Option<SnapshotInfo>, Rc<Base>)>,
+    snapshots: VecMap<NodeId, (Option<SnapshotInfo>, Rc<Base>)>,
     values: DecidedValues,
 }
 
@@ -221,13 +221,9 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
     /// Returns the promises of the disks that may vote on the slots after `decided`. A disk is
     /// excluded if a vote shows that it was replaced, even if no disk knows that slot to be decided
     /// (W3).
-    fn voting_promises(
-        &self,
-        members: &BTreeMap<NodeId, Rejoined>,
-        decided: Slot,
-    ) -> BTreeMap<NodeId, Promise> {
+    fn voting_promises(&self, members: &VecMap<NodeId, Rejoined>, decided: Slot) -> VecMap<NodeId, Promise> {
         let voters = self.disks.iter().filter(|disk| self.trusts_any || disk.may_vote(members));
-        let mut promises: BTreeMap<_, _> = voters.map(|disk| (disk.server, disk.promise.clone())).collect();
+        let mut promises: VecMap<_, _> = voters.map(|disk| (disk.server, disk.promise.clone())).collect();
         let (votes, _) = choose(&promises, decided, self.topology.roster().majority());
         for (server, known) in votes.values().flat_map(|(_, value)| command::rejoined(value)) {
             promises.retain(|of, promise| {
@@ -343,7 +339,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
 
     /// Checks that all votes for the same slot and ballot have the same value (P2).
     fn compare_votes(&self) -> Result<(), CommandError> {
-        let mut votes = BTreeMap::new();
+        let mut votes = VecMap::new();
         for disk in &self.disks {
             for (slot, ballot, value) in disk.promise.remembered_votes() {
                 let (name, known) = *votes.entry((slot, ballot)).or_insert((disk.name, value));

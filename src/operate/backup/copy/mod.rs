@@ -45,6 +45,7 @@ use crate::bank::{Bank, TxnStatus};
 use crate::base::config::Topology;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, Session, ShardId, Slot, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::backup_log::LogRequester;
 use crate::operate::backup::currencies;
 use crate::operate::backup::logged_events::LoggedEvents;
@@ -68,9 +69,9 @@ pub(super) struct ReadOptions {
     pub scratch: Option<PathBuf>,
     /// The servers that read their logs themselves, each with a function that queries it. The
     /// answers describe the log as it was when the server's source was last opened.
-    pub servers: BTreeMap<NodeId, LogRequester>,
+    pub servers: VecMap<NodeId, LogRequester>,
     /// The states of the previous backup.
-    pub previous: BTreeMap<ShardId, Rc<Base>>,
+    pub previous: VecMap<ShardId, Rc<Base>>,
     /// The minimum time between passes over the logs, from the third pass on. It is zero unless
     /// running servers are read.
     pub reread_interval: Duration,
@@ -114,7 +115,7 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
     }
     let reread_interval = options.reread_interval;
     let polls = crossbeam::channel::tick(reread_interval);
-    let mut reader = BankLogReader { topology, shards, options, fetched: BTreeMap::new() };
+    let mut reader = BankLogReader { topology, shards, options, fetched: VecMap::new() };
     // The ends of the logs and the faults in the previous pass.
     let mut before: Option<(Vec<Slot>, Vec<String>)> = None;
     // `earlier_marks` keeps the witness marks of the first successful pass: a witness may be ahead
@@ -177,7 +178,7 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
 /// Compares the disks within each cluster, and returns an error for each cluster whose disks
 /// contradict each other. The sources may belong to different banks.
 pub(crate) fn contradictions<D: Disk, F: Fn() -> D>(sources: &[DiskSource<F>]) -> Vec<CommandError> {
-    let mut clusters: BTreeMap<_, Vec<IdentifiedDisk<'_, F>>> = BTreeMap::new();
+    let mut clusters: VecMap<_, Vec<IdentifiedDisk<'_, F>>> = VecMap::new();
     for source in sources {
         if let Ok((identity, _)) = read_identity(&(source.open)()) {
             let shard = identity.topology.roster().shard_of(identity.server);
@@ -192,7 +193,7 @@ pub(crate) fn contradictions<D: Disk, F: Fn() -> D>(sources: &[DiskSource<F>]) -
     opened.filter_map(|mut cluster| cluster.compare(Slot(u64::MAX)).err()).collect()
 }
 
-type Shards<'a, F> = BTreeMap<ShardId, Vec<IdentifiedDisk<'a, F>>>;
+type Shards<'a, F> = VecMap<ShardId, Vec<IdentifiedDisk<'a, F>>>;
 
 /// The directories of one bank, grouped by shard.
 struct GroupedDirs<'a, F> {
@@ -240,7 +241,7 @@ struct BankLogReader<'a, F> {
     topology: Topology,
     shards: Shards<'a, F>,
     options: ReadOptions,
-    fetched: BTreeMap<ShardId, FetchedLog>,
+    fetched: VecMap<ShardId, FetchedLog>,
 }
 
 impl<D: Disk, F: Fn() -> D> BankLogReader<'_, F> {
@@ -481,7 +482,7 @@ fn find_overlong_log(
         // T4: if one shard still holds a transfer in doubt, it would read the status *finished* in
         // another shard as a NO. Collect the lowest such sequence number for each other shard and
         // session.
-        let mut passed: BTreeMap<usize, BTreeMap<Session, u64>> = BTreeMap::new();
+        let mut passed: VecMap<usize, BTreeMap<Session, u64>> = VecMap::new();
         for (id, lock) in bank.locks().iter() {
             for other in lock.participants().iter().map(|shard| shard.index()) {
                 let status = states.get(other).and_then(|(there, _)| there.sessions().status(id));

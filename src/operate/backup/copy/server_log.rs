@@ -1,12 +1,12 @@
 //! The log of one server, which is read either by this process or remotely by the server itself.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 
 use super::base::{Base, StateLineage};
 use crate::bank::command;
 use crate::base::types::{NodeId, Rejoined, Slot, SnapshotInfo, Value};
+use crate::base::vec_map::VecMap;
 use crate::net::admin::backup_log::{LogAnswer, LogHash, LogRequest, LogRequester, LogSummary, OpenLog};
 use crate::operate::backup::remote::unexpected_answer;
 use crate::paxos::message::Promise;
@@ -128,7 +128,7 @@ impl<'a, D: Disk> OpenedServerLog<'a, D> {
     /// Whether the disk may vote in a cluster with these `members` (W3). A disk that was never
     /// admitted may not, and neither may one that was replaced. For a disk that founds the bank,
     /// its own vote for slot 1 may be the only evidence.
-    pub(super) fn may_vote(&self, members: &BTreeMap<NodeId, Rejoined>) -> bool {
+    pub(super) fn may_vote(&self, members: &VecMap<NodeId, Rejoined>) -> bool {
         let is_mine = |known: &Rejoined| known.incarnation == self.promise.incarnation;
         let founds = || {
             let first = self.promise.remembered_votes().filter(|(slot, ..)| *slot == Slot(1));

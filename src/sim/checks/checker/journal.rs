@@ -1,8 +1,6 @@
 //! Derives the only journal that the servers of a shard may have (J1), and checks the blocks and
 //! answers that concern it. The journal is the sequence of all events of named accounts.
 
-use std::collections::BTreeMap;
-
 use zerocopy::IntoBytes;
 
 use crate::bank::SlotEffects;
@@ -10,6 +8,7 @@ use crate::bank::command::{self, Command, KeyFinding};
 use crate::bank::named::Anchor;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Slot, Value};
+use crate::base::vec_map::VecMap;
 use crate::ledger::{Account, Query, Reading};
 use crate::shard::Shard;
 use crate::sim::checks::checker::Checker;
@@ -26,7 +25,7 @@ pub(super) struct ExpectedJournal {
     bytes: Vec<u8>,
     head: Anchor,
     /// The hash of the journal after each event, by the position at which the event ends.
-    hashes: BTreeMap<u64, [u8; 32]>,
+    hashes: VecMap<u64, [u8; 32]>,
     /// The journal's length after slots 1, 2, …
     ends: Vec<u64>,
     /// The time of the shard after the last slot.

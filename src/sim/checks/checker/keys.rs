@@ -1,6 +1,6 @@
 //! Checks the idempotency keys of numbered accounts: under one key, money moves at most once (B4).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::bank::command::{AttemptKey, Intent, ShardTime, hash_contents};
 use crate::bank::numbered::keys::hash_key;
@@ -8,6 +8,7 @@ use crate::bank::numbered::transaction;
 use crate::bank::{Bank, KeyAnswer, TxnStatus};
 use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, ShardId, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::{Outcome, WriteOutcome};
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::Seen;
@@ -31,13 +32,13 @@ struct KeyedAttempt {
 #[derive(Default)]
 pub(super) struct KeyHistory {
     /// The number of requests of each client with each key.
-    request_counts: BTreeMap<(u32, AccountKey), u32>,
+    request_counts: VecMap<(u32, AccountKey), u32>,
     /// The attempts that each client sent.
-    sent: BTreeMap<(u32, AccountKey), BTreeSet<TxnId>>,
+    sent: VecMap<(u32, AccountKey), BTreeSet<TxnId>>,
     /// Each attempt that was decided in the shard of its key.
-    attempts: BTreeMap<TxnId, KeyedAttempt>,
+    attempts: VecMap<TxnId, KeyedAttempt>,
     /// The attempt that took effect under each key, with its shard and that shard's time.
-    effects: BTreeMap<AccountKey, (TxnId, ShardId, ShardTime)>,
+    effects: VecMap<AccountKey, (TxnId, ShardId, ShardTime)>,
     /// The keys under which money was reserved.
     reserved: BTreeSet<AccountKey>,
     /// The keys that were cancelled.

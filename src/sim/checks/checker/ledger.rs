@@ -11,6 +11,7 @@ use crate::bank::command::{self, Command};
 use crate::bank::{self, Bank, SlotEffects, TxnStatus};
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::{ShardId, TxnId, Value};
+use crate::base::vec_map::VecMap;
 use crate::ledger::{Account, AccountInfo, Kind, Request, Stamp};
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::{Coverage, Seen};
@@ -26,17 +27,17 @@ struct InDoubtYes {
 /// The state of one shard's named accounts, as the checker derives it from the log.
 #[derive(Default)]
 pub(super) struct ExpectedLedger {
-    locks: BTreeMap<TxnId, InDoubtYes>,
+    locks: VecMap<TxnId, InDoubtYes>,
     /// The nanoseconds of the highest stamp of all votes and events.
     time: u64,
     /// The time up to which the shard has reported each account as settled.
-    settled: BTreeMap<Account, u64>,
+    settled: VecMap<Account, u64>,
     /// The time up to which the shard has reported all of its accounts as settled.
     all_settled: u64,
     /// The stamp of each account's last freeze or change of its limit.
-    changed: BTreeMap<Account, Stamp>,
+    changed: VecMap<Account, Stamp>,
     /// The deadlines of the open reservations, by account and key.
-    deadlines: BTreeMap<(Account, Vec<u8>), u64>,
+    deadlines: VecMap<(Account, Vec<u8>), u64>,
 }
 
 impl ExpectedLedger {
@@ -168,8 +169,8 @@ fn executed(shard: ShardId, value: &Value, effects: &SlotEffects) -> Vec<TxnId> 
 }
 
 /// Returns the YES votes on transactions of named accounts that a slot reports.
-fn yes_votes(value: &Value, effects: &SlotEffects, wall: u64) -> BTreeMap<TxnId, InDoubtYes> {
-    let mut all = BTreeMap::new();
+fn yes_votes(value: &Value, effects: &SlotEffects, wall: u64) -> VecMap<TxnId, InDoubtYes> {
+    let mut all = VecMap::new();
     for (block, result) in command::blocks(&value.0).flatten().zip(&effects.results) {
         let Command::Ledger(block) = block else { continue };
         let votes = result.unpack().unwrap_or_default().into_iter().zip(result.notes());
@@ -211,7 +212,7 @@ impl Checker {
         done.dedup();
         let mut new_locks = yes_votes(value, effects, wall);
         let ended = effects.tally.general_commits().filter_map(|(id, _)| {
-            expected.locks.remove_entry(&id).or_else(|| {
+            expected.locks.remove(&id).map(|lock| (id, lock)).or_else(|| {
                 // O7: the vote and its outcome share this slot.
                 let lock = new_locks.remove(&id)?;
                 ExpectedLedger::check_issued(lock.vote, expected.time);

@@ -2,11 +2,12 @@
 //! which holds a shard's vote on one transaction, is written once (T1), and the outcomes follow
 //! from the votes (T2).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::bank::TxnStatus;
 use crate::bank::command::{self, Command, TxnRange};
 use crate::base::types::{Reason, Session, ShardId, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::{Coverage, Seen};
 
@@ -16,7 +17,7 @@ pub(super) struct TxnHistory {
     pub participants: Vec<ShardId>,
     /// For each shard, whether the first decided reference to the transaction set its vote to YES
     /// (T1).
-    pub votes: BTreeMap<ShardId, bool>,
+    pub votes: VecMap<ShardId, bool>,
     pub committed: BTreeSet<ShardId>,
     pub aborted: BTreeSet<ShardId>,
     /// The shards in which a fence (a request for the vote that writes NO if there is none) set the

@@ -17,7 +17,7 @@ mod splits;
 mod votes;
 mod wall_time;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::bank::command::{self, Command, ReadTarget, TxnRange};
 use crate::bank::{Bank, BlockResult, Committed, Fingerprint, SlotEffects, TxnStatus, VoteNote};
@@ -25,6 +25,7 @@ use crate::base::config::{AccountMap, BucketMap, Limits, Roster, Topology};
 use crate::base::types::{
     AccountId, ClientId, NodeId, Session, ShardId, Slot, Transfer, Transfers, TxnId, Value,
 };
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::{Outcome, WriteOutcome};
 use crate::shard::{Divergence, Shard};
@@ -57,7 +58,7 @@ struct ExpectedShard {
     digests: Vec<u64>,
     bank: Bank,
     /// By account: the slot of each change, and the balance after it.
-    balances: BTreeMap<AccountId, Vec<(Slot, u64)>>,
+    balances: VecMap<AccountId, Vec<(Slot, u64)>>,
     ledger: ExpectedLedger,
     journal: ExpectedJournal,
     lineage: SplitHistory,
@@ -84,11 +85,11 @@ pub struct Checker {
     pub(crate) account_map: AccountMap,
     logs: Vec<ExpectedShard>,
     /// The last slot up to which each server's log has been compared.
-    compared: BTreeMap<NodeId, Slot>,
+    compared: VecMap<NodeId, Slot>,
     pub acceptances: Acceptances,
     /// Decided slots that only servers without durable records have reported.
     unchecked: BTreeSet<(ShardId, Slot)>,
-    txns: BTreeMap<TxnKey, TxnHistory>,
+    txns: VecMap<TxnKey, TxnHistory>,
     /// Ids that clients chose.
     client_ids: BTreeSet<TxnId>,
     /// The ids of the reads that a log has answered (O6).
@@ -97,10 +98,10 @@ pub struct Checker {
     /// transfers.
     premature: BTreeSet<TxnId>,
     /// The transfers of each submitted `Op::Transaction`, by its fingerprint.
-    transfers_of: BTreeMap<Fingerprint, Transfers>,
+    transfers_of: VecMap<Fingerprint, Transfers>,
     /// The fingerprint of the transaction to which a client's transfer belongs.
-    transaction_of: BTreeMap<ClientTransfer, Fingerprint>,
-    ids: BTreeMap<ClientTransfer, TxnId>,
+    transaction_of: VecMap<ClientTransfer, Fingerprint>,
+    ids: VecMap<ClientTransfer, TxnId>,
     keys: KeyHistory,
     /// The ids that their coordinator replaced by new ones, because their session was lost.
     replaced_ids: BTreeSet<TxnId>,
@@ -110,13 +111,13 @@ pub struct Checker {
     /// Transfers whose outcome was reported as unknown.
     unknown: BTreeSet<ClientTransfer>,
     /// The decided slot when a read or probe arrived, by server, client and request number.
-    arrivals: BTreeMap<(NodeId, ClientId, u64), Slot>,
+    arrivals: VecMap<(NodeId, ClientId, u64), Slot>,
     sent_votes: SentVotes,
     /// Applied debits minus applied credits of all transactions between shards.
     in_transit: i128,
     /// Servers that stopped although their state was right, by the shard, the slot, and the digest
     /// that contradicted theirs.
-    stopped: BTreeMap<(ShardId, Slot, u64), BTreeSet<NodeId>>,
+    stopped: VecMap<(ShardId, Slot, u64), BTreeSet<NodeId>>,
     walls: WallTimes,
     /// Everything that has happened to named accounts, in the order in which it was decided.
     pub(crate) events: Vec<AppliedEvent>,
@@ -152,25 +153,25 @@ impl Checker {
             map: topology.placement().founding_map(),
             account_map: topology.unmoved(),
             logs: logs.collect(),
-            compared: BTreeMap::new(),
+            compared: VecMap::new(),
             acceptances: Acceptances::new(roster),
             unchecked: BTreeSet::new(),
-            txns: BTreeMap::new(),
+            txns: VecMap::new(),
             client_ids: BTreeSet::new(),
             logged_reads: BTreeSet::new(),
             premature: BTreeSet::new(),
-            transfers_of: BTreeMap::new(),
-            transaction_of: BTreeMap::new(),
-            ids: BTreeMap::new(),
+            transfers_of: VecMap::new(),
+            transaction_of: VecMap::new(),
+            ids: VecMap::new(),
             keys: KeyHistory::default(),
             replaced_ids: BTreeSet::new(),
             sessions: SessionHistory::default(),
             never_sent: BTreeSet::new(),
             unknown: BTreeSet::new(),
-            arrivals: BTreeMap::new(),
+            arrivals: VecMap::new(),
             sent_votes: SentVotes::default(),
             in_transit: 0,
-            stopped: BTreeMap::new(),
+            stopped: VecMap::new(),
             walls: WallTimes::default(),
             events: Vec::new(),
             raises: 0,
@@ -342,7 +343,7 @@ impl Checker {
         let mut effects = SlotEffects::default();
         let log = &mut self.logs[shard.index()];
         assert_eq!(log.values.len() as u64 + 1, slot.0, "P2: slots are decided in order");
-        let locked: BTreeMap<TxnId, Vec<Transfer>> =
+        let locked: VecMap<TxnId, Vec<Transfer>> =
             log.bank.locks().iter().map(|(id, lock)| (id, lock.transfers().to_vec())).collect();
         let rules = log.bank.rules();
         let reservation_count = log.bank.reservations().table().len();

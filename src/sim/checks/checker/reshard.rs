@@ -1,12 +1,11 @@
 //! Compares the states after a reshard with those before it, and continues from them (B6 to B8).
 
-use std::collections::BTreeMap;
-
 use super::Checker;
 use crate::bank::numbered::keys::hash_key;
 use crate::bank::{Bank, Resharded};
 use crate::base::config::Move;
 use crate::base::types::{AccountId, ShardId, Slot, Value};
+use crate::base::vec_map::VecMap;
 use crate::sim::checks::acceptances::Acceptances;
 use crate::sim::coverage::Seen;
 
@@ -88,7 +87,7 @@ impl Checker {
 }
 
 fn check_accounts(moves: &[Move], old: &[Bank], new: &[Bank]) {
-    let targets = BTreeMap::from_iter(moves.iter().map(|one| (one.account, one.to)));
+    let targets = VecMap::from_iter(moves.iter().map(|one| (one.account, one.to)));
     for account in (1..=old[0].total_accounts()).map(AccountId) {
         let (from, before) = owner(old, account).expect("B5: all shards have grown");
         let (to, after) = owner(new, account).expect("B6: no account vanishes");

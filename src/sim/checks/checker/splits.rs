@@ -4,7 +4,6 @@
 //! bucket has one owner (G4).
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 use zerocopy::IntoBytes;
 
@@ -13,6 +12,7 @@ use crate::bank::named::{Ledger, SplitStatus};
 use crate::bank::{Bank, BlockResult, KeyAnswer, SlotEffects, TxnStatus, VoteNote};
 use crate::base::config::{BucketMap, Cut, Placement};
 use crate::base::types::{ShardId, Value};
+use crate::base::vec_map::VecMap;
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::Seen;
 
@@ -20,7 +20,7 @@ use crate::sim::coverage::Seen;
 #[derive(Default)]
 pub(super) struct SplitHistory {
     /// The shard's ledger after each slot with events, by the length of its journal.
-    ledgers: BTreeMap<u64, Ledger>,
+    ledgers: VecMap<u64, Ledger>,
     /// For a child: the length of its parent's journal including the cut, and the clients' logical
     /// time at the cut.
     cut: Option<(u64, u64)>,

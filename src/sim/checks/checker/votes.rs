@@ -4,12 +4,13 @@
 //! must not return the balance of a locked account without the transaction's outcome. Nor may any
 //! other server of the shard, if the read arrived after the YES was sent.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use crate::bank::command::{self, Command};
 use crate::bank::{AccountRef, TxnStatus};
 use crate::base::types::{ClientId, NodeId, ShardId, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::shard::Shard;
 
@@ -25,10 +26,10 @@ struct ArrivedRequest {
 #[derive(Default)]
 pub(crate) struct SentVotes {
     /// Requests without an answer, by server, client and number.
-    unanswered: BTreeMap<(NodeId, ClientId, u64), ArrivedRequest>,
+    unanswered: VecMap<(NodeId, ClientId, u64), ArrivedRequest>,
     /// For each YES of a shard: the number of votes that were sent before it, and the servers that
     /// have sent it.
-    sent: BTreeMap<(ShardId, TxnId), (usize, BTreeSet<NodeId>)>,
+    sent: VecMap<(ShardId, TxnId), (usize, BTreeSet<NodeId>)>,
 }
 
 impl SentVotes {

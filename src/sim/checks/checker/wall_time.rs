@@ -4,11 +4,11 @@
 //! set back meanwhile. The check therefore credits each clock with the greatest lead over the true
 //! time that it has ever had.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::bank::command::{self, Command};
 use crate::base::types::{NodeId, ShardId, Time, Value};
+use crate::base::vec_map::VecMap;
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::wall_clocks::YEAR_NANOS;
@@ -25,14 +25,14 @@ struct ClockReadings {
 
 #[derive(Default)]
 pub(super) struct WallTimes {
-    shown: BTreeMap<NodeId, ClockReadings>,
+    shown: VecMap<NodeId, ClockReadings>,
     /// The true time of the last reading, in nanoseconds.
     now: u64,
     /// For each shard, the nanoseconds by which a leader with a faulty timer may overestimate the
     /// age of a reading.
-    allowance: BTreeMap<ShardId, u64>,
+    allowance: VecMap<ShardId, u64>,
     /// The wall time in the last slot of each shard that had one.
-    logged: BTreeMap<ShardId, u64>,
+    logged: VecMap<ShardId, u64>,
 }
 
 impl Checker {

@@ -1,7 +1,7 @@
 //! Checks named accounts after a recovery: each transaction is complete or reported as partial, and
 //! clients can retry their requests (R2, R4).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::ReplayedShard;
 use crate::bank::command::{self, KeyFinding, LedgerEntry, TxnRange};
@@ -9,13 +9,14 @@ use crate::bank::named::JournalEvent;
 use crate::bank::{Bank, BlockResult, KeyAnswer, SlotEffects, TxnStatus, VoteNote};
 use crate::base::config::{BucketMap, Limits};
 use crate::base::types::{Session, ShardId, Value};
+use crate::base::vec_map::VecMap;
 use crate::ledger::{Account, Cause, Decline, Kind, Request, Stamp};
 use crate::operate::reconcile::{Reconciled, RecoveryItem};
 use crate::sim::serializability::ledger::home_at;
 use crate::sim::world::World;
 
 /// The requests that have moved money, each with the shards that have its event.
-type PaymentsByStamp = BTreeMap<Stamp, (Request, Vec<ShardId>)>;
+type PaymentsByStamp = VecMap<Stamp, (Request, Vec<ShardId>)>;
 
 /// A recovered shard to which clients send their requests again.
 struct Restarted<'a> {
@@ -158,7 +159,7 @@ pub(super) fn check(
 /// Checks that exactly the participants have each payment, and that the payments add up to the
 /// balances.
 fn check_sides(map: &BucketMap, paid: &PaymentsByStamp, items: &[RecoveryItem], banks: &[Bank]) {
-    let mut balances = BTreeMap::<&Account, i128>::new();
+    let mut balances = VecMap::<&Account, i128>::new();
     for (stamp, (request, found)) in paid {
         let kept = part(items, *stamp).unwrap_or(request);
         assert_eq!(

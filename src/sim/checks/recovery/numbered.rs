@@ -1,13 +1,14 @@
 //! Checks numbered accounts after a recovery: each transaction has taken effect completely or not
 //! at all (R3).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::ReplayedShard;
 use crate::bank::Committed;
 use crate::bank::command::{self, Command};
 use crate::bank::numbered::keys::hash_key;
 use crate::base::types::{AccountId, ShardId, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::operate::reconcile::{Reconciled, RecoveryItem};
 use crate::sim::world::World;
 
@@ -25,7 +26,7 @@ pub(super) fn check(world: &World, shards: &[ReplayedShard], recovered: &Reconci
         })
     };
     for (shard, bank) in topology.roster().shards().zip(&recovered.banks) {
-        let mut changes = BTreeMap::<AccountId, i128>::new();
+        let mut changes = VecMap::<AccountId, i128>::new();
         for &Committed { id, transfer, .. } in world.checker.committed_in(shard) {
             let participants = world.checker.participants_of(id, shard);
             let has_survived = participants.iter().any(|shard| applied[shard.index()].contains(&id))

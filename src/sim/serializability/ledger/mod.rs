@@ -34,6 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::config::BucketMap;
 use crate::base::types::ShardId;
+use crate::base::vec_map::VecMap;
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{
     Account, AccountInfo, Decline, Kind, NamedTransfer, Query, Reading, Request, Stamp, Unread,
@@ -195,7 +196,7 @@ struct AppliedTransaction<'a> {
     stamp: Stamp,
     request: &'a Request,
     is_expiry: bool,
-    events: BTreeMap<ShardId, &'a AppliedEvent>,
+    events: VecMap<ShardId, &'a AppliedEvent>,
 }
 
 impl AppliedTransaction<'_> {
@@ -265,7 +266,7 @@ impl Transcript {
             let request = by_memo[part.memo.as_str()];
             let first = *stamps.entry((&request.memo, is_expiry)).or_insert(stamp);
             ensure!(first == stamp, "L3", "one submission of {request} has the stamps {first} and {stamp}");
-            let new = AppliedTransaction { stamp, request, is_expiry, events: BTreeMap::new() };
+            let new = AppliedTransaction { stamp, request, is_expiry, events: VecMap::new() };
             let known = all.entry(stamp).or_insert(new);
             let is_same = (known.request, known.is_expiry) == (request, is_expiry);
             ensure!(is_same, "L3", "{stamp} is the stamp of {} and of {request}", known.request);

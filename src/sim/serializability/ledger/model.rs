@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{AccountPart, AppliedTransaction, Broken};
 use crate::base::config::{BucketMap, Topology};
 use crate::base::types::ShardId;
+use crate::base::vec_map::VecMap;
 use crate::ledger::{
     Account, AccountInfo, Amount, Direction, Kind, Limit, NamedTransfer, Request, Stamp, State,
 };
@@ -171,8 +172,7 @@ impl NamedAccountsModel {
     ///
     /// Returns the rule that forbids the request. The request may have changed the model in part.
     pub fn book(&mut self, stamp: Stamp, request: &Request) -> Result<(), Broken> {
-        self.apply(&AppliedTransaction { stamp, request, is_expiry: false, events: BTreeMap::new() })
-            .map(drop)
+        self.apply(&AppliedTransaction { stamp, request, is_expiry: false, events: VecMap::new() }).map(drop)
     }
 
     /// Answers a request, and applies it if the rules allow that.
