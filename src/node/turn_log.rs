@@ -337,9 +337,12 @@ impl StatusPublisher {
         status.disputed = shard.is_silent();
         status.ballot = replica.promised();
         status.decided = replica.decided();
+        // Only a slot changes the state. A new status has no digest yet.
+        if status.applied != bank.applied() || status.digest == 0 {
+            status.digest = bank.digest();
+        }
         status.applied = bank.applied();
         status.lag = known_decided.0.saturating_sub(bank.applied().0);
-        status.digest = bank.digest();
         status.level = bank.rules().level;
         status.room = replica.free_space();
         status.log_bytes = log_bytes;

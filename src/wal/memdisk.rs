@@ -137,11 +137,13 @@ struct Dirty {
 
 fn put(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
     let start = offset as usize;
-    let end = start + bytes.len();
-    if content.len() < end {
-        content.resize(end, 0);
+    if content.len() < start {
+        content.resize(start, 0);
     }
-    content[start..end].copy_from_slice(bytes);
+    // Without optimisation, `resize` writes one byte at a time, so it fills only a gap.
+    let (inside, beyond) = bytes.split_at(bytes.len().min(content.len() - start));
+    content[start..start + inside.len()].copy_from_slice(inside);
+    content.extend_from_slice(beyond);
 }
 
 /// Writes those aligned parts of `bytes`, each of `size` bytes, whose bit is set in `mask`.

@@ -188,10 +188,15 @@ fn read_copy<D: Disk>(
             fault(Some(at), what.into());
         }
     }
-    let unused = (from..)
-        .zip(&image[from as usize..])
-        .find(|(at, byte)| (at - from) % SLOT_BYTES >= size_of::<SyncPointBytes>() as u64 && **byte != 0);
-    if let Some((at, _)) = unused {
+    let unused = [from, from + SLOT_BYTES].into_iter().find_map(|slot| {
+        let start = slot + size_of::<SyncPointBytes>() as u64;
+        let padding = &image[start as usize..(slot + SLOT_BYTES) as usize];
+        if *padding == [0; SLOT_BYTES as usize][..padding.len()] {
+            return None;
+        }
+        Some(start + padding.iter().position(|byte| *byte != 0)? as u64)
+    });
+    if let Some(at) = unused {
         fault(Some(at), "not zero where nothing is ever written".into());
     }
     Ok(SyncPointCopy { stored, faults, has_right_length: len == expected })

@@ -147,3 +147,15 @@ fn a_missing_or_older_rust_is_named_in_one_line() {
     }
     checkout.make(&["help", "CARGO=no-such-cargo"]).with_code(0);
 }
+
+#[test]
+fn the_last_line_of_the_tests_has_their_totals_and_a_failure_stays_one() {
+    let results = "echo 'test result: ok. 12 passed; 0 failed; 0 ignored'; \
+                   echo 'test result: FAILED. 30 passed; 2 failed; 0 ignored'; exit 101";
+    let mut count = Command::new("bash");
+    count.current_dir(env!("CARGO_MANIFEST_DIR")).args(["tests/support/count-tests", "sh", "-c", results]);
+    let out = Running::start(count).finish().with_code(101).out;
+    let rest = out.lines().nth(2).and_then(|line| line.strip_prefix("42 tests passed, 2 failed. "));
+    let (long, advice) = rest.and_then(|rest| rest.split_once(' ')).expect(&out);
+    assert!(long.parse::<u32>().is_ok_and(|long| long > 300) && advice.contains("make test-long"), "{out}");
+}

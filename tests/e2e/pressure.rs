@@ -170,8 +170,14 @@ fn a_log_that_nobody_reads_stops_no_server() {
     eventually("a start", || all.status(1));
     let address = all.client_address(1);
     // Each connection that ends causes a line.
-    for _ in 0..10_000 {
-        assert_eq!(Guest::at(&address).ask("QUIT"), "+OK", "Q4");
+    for _ in 0..200 {
+        let mut guests = [(); 50].map(|()| Guest::at(&address));
+        for guest in &mut guests {
+            guest.send("QUIT");
+        }
+        for guest in &mut guests {
+            assert_eq!(guest.line(), "+OK", "Q4");
+        }
     }
     let mut lines = BufReader::new(server.0.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
     assert!(lines.any(|line| line.contains("lines of the log were dropped")));

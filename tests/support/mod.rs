@@ -241,15 +241,16 @@ fn state_of(process: i32) -> String {
     String::from_utf8_lossy(&ps.expect("ps starts").stdout).into_owned()
 }
 
-/// Polls until the answer is `Some`.
+/// Polls until the answer is `Some`. The pauses grow, because a question often starts a process,
+/// which takes the processor from the servers that are awaited.
 pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + LIMIT;
+    let begun = Instant::now();
     loop {
         if let Some(answer) = ask() {
             return answer;
         }
-        assert!(Instant::now() < end, "waited {LIMIT:?} for {what}");
-        std::thread::sleep(Duration::from_millis(2));
+        assert!(begun.elapsed() < LIMIT, "waited {LIMIT:?} for {what}");
+        std::thread::sleep((begun.elapsed() / 8).clamp(Duration::from_millis(2), Duration::from_millis(40)));
     }
 }
 

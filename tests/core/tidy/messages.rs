@@ -33,7 +33,7 @@ fn check_messages(source: &Source) -> Vec<String> {
         return Vec::new();
     }
     let mut found = Vec::new();
-    for Literal { start, text } in literals(&source.text) {
+    for Literal { start, text } in literals(source) {
         let Some(rule) = text.split(|c: char| !c.is_alphanumeric()).find(|word| is_rule(word)) else {
             continue;
         };

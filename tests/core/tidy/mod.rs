@@ -132,7 +132,7 @@ const TOP_LEVEL: &[&str] = &[
 /// Complains where the shipped code names one of `banned`: the beginning of a path, or a type
 /// anywhere in it.
 fn bans(source: &Source, banned: &[&str]) -> Vec<String> {
-    let named = paths(&source.shipped);
+    let named = &source.paths;
     // A module of one's own may share its name with a crate, as paxos/log.rs does.
     let is_local = |path: &[String]| matches!(path[0].as_str(), "crate" | "self" | "super");
     let local: BTreeSet<&String> = named
@@ -142,7 +142,7 @@ fn bans(source: &Source, banned: &[&str]) -> Vec<String> {
         .chain(named.windows(2).filter(|w| w[0].path == ["mod"]).map(|w| &w[1].path[0]))
         .collect();
     let mut complaints = Vec::new();
-    for Named { line, path, in_use } in &named {
+    for Named { line, path, in_use } in named {
         let is_crate = (*in_use || path.len() > 1) && !local.contains(&path[0]) && !is_local(path);
         let hit = banned.iter().find(|ban| {
             if ban.starts_with(char::is_uppercase) {
@@ -211,7 +211,7 @@ fn check_imports(source: &Source) -> Vec<String> {
     let may_use = |target: &[String]| own == part_of(target) || allowed.contains(&part_of(target));
     let mut complaints = Vec::new();
     // A visibility names a module without using it.
-    for Named { line, path, .. } in paths(&source.shipped.replace("pub(in crate::", "pub(in ")) {
+    for Named { line, path, .. } in &source.paths {
         let supers = path.iter().take_while(|part| *part == "super").count();
         let around: &[&str] = match path[0].as_str() {
             // One word alone is a visibility, such as `pub(crate)`.
@@ -298,11 +298,11 @@ fn check_printing(source: &Source) -> Vec<String> {
     if source.is_in("src/base/print/") || !(source.is_in("src/") || source.is_in("bin/")) {
         return Vec::new();
     }
-    let tokens = tokens(&source.shipped);
+    let tokens = &source.tokens;
     let macros = tokens.windows(2).filter(|pair| {
         pair[1].1 == "!" && ["print", "println", "eprint", "eprintln", "dbg"].contains(&pair[0].1.as_str())
     });
-    let named = paths(&source.shipped);
+    let named = &source.paths;
     let streams = named.iter().filter(|n| {
         n.path.windows(2).any(|pair| pair[0] == "io" && matches!(pair[1].as_str(), "stdout" | "stderr"))
     });
@@ -469,7 +469,7 @@ fn code_is_told_from_comments_and_literals() {
 fn use_trees_are_expanded() {
     let code =
         "use std::{fs::{self, File}, io as i, time::*}; x.log(); log::info!(a); fn f() -> impl A + use<> {}";
-    let named: Vec<String> = paths(code).into_iter().map(|n| n.path.join("::")).collect();
+    let named: Vec<String> = paths(&tokens(code)).into_iter().map(|n| n.path.join("::")).collect();
     let expected = ["std::fs", "std::fs::File", "std::io", "std::time::*", "x", "log::info", "a", "fn", "f"];
     assert_eq!(named[..9], expected);
 }

@@ -1,7 +1,7 @@
 //! The seam between the core and the accounts. The layers keep the participant apart from both
 //! kinds of accounts. These checks do the same for the coordinator and the rest of the core.
 
-use super::source::{Source, paths};
+use super::source::Source;
 use super::{SOURCES, assert_sources_pass, complaints};
 
 const CORE: [&str; 6] =
@@ -58,7 +58,7 @@ const MACHINE_IMPORTS: [&str; 11] = [
 
 /// The lines of shipped code with a path through this module, or with one of these methods.
 fn reaches(source: &Source, module: &str, methods: &[&str]) -> Vec<usize> {
-    let named = paths(&source.shipped).into_iter().filter(|named| named.path.len() > 1);
+    let named = source.paths.iter().filter(|named| named.path.len() > 1);
     let imports = named.filter(|named| named.path.iter().any(|part| part == module)).map(|named| named.line);
     let calls = source
         .shipped
@@ -94,7 +94,7 @@ fn check_seam(source: &Source) -> Vec<String> {
             .push(format!("{path}:{line}: knows numbered accounts; go through `Transaction` or `Block`"));
     }
     if source.is_in("src/two_phase/") {
-        for named in paths(&source.shipped) {
+        for named in &source.paths {
             if let [root, .., item] = &named.path[..]
                 && root == "crate"
                 && !MACHINE_IMPORTS.contains(&item.as_str())

@@ -11,6 +11,9 @@ pub struct Source {
     pub code: String,
     /// The code without what is compiled for tests only; empty if that is the whole file.
     pub shipped: String,
+    /// The tokens and the paths of `shipped`, which several checks need.
+    pub tokens: Vec<(usize, String)>,
+    pub paths: Vec<Named>,
 }
 
 impl Source {
@@ -18,7 +21,9 @@ impl Source {
         let code = code_of(text);
         let is_test = path.starts_with("tests/") || path.ends_with("/tests.rs") || path.contains("/tests/");
         let shipped = if is_test { String::new() } else { without_tests(&code) };
-        Source { path: path.into(), text: text.into(), code, shipped }
+        // A visibility names a module, but does not use it.
+        let tokens = tokens(&shipped.replace("pub(in crate::", "pub(in "));
+        Source { path: path.into(), text: text.into(), code, shipped, paths: paths(&tokens), tokens }
     }
 
     /// `crate::paxos::log` as `["paxos", "log"]`; empty for lib.rs and outside `src/`.
@@ -72,9 +77,9 @@ pub struct Literal {
 }
 
 /// All literals of a text, without those in comments.
-pub fn literals(text: &str) -> Vec<Literal> {
+pub fn literals(Source { text, code, .. }: &Source) -> Vec<Literal> {
     let chars: Vec<char> = text.chars().collect();
-    let code: Vec<char> = code_of(text).chars().collect();
+    let code: Vec<char> = code.chars().collect();
     let mut found = Vec::new();
     let mut i = 0;
     while i < chars.len() {
@@ -199,14 +204,13 @@ fn is_word(token: &str) -> bool {
 }
 
 /// All paths that the code names; a `use` of a tree gives one path per leaf.
-pub fn paths(code: &str) -> Vec<Named> {
-    let tokens = tokens(code);
+pub fn paths(tokens: &[(usize, String)]) -> Vec<Named> {
     let word = |i: usize| tokens.get(i).map_or("", |(_, t)| t.as_str());
     let mut found = Vec::new();
     let mut i = 0;
     while i < tokens.len() {
         if word(i) == "use" && word(i + 1) != "<" {
-            i = use_tree(&tokens, i + 1, &[], &mut found);
+            i = use_tree(tokens, i + 1, &[], &mut found);
         } else if is_word(word(i)) && word(i.wrapping_sub(1)) != "." {
             let line = tokens[i].0;
             let mut path = vec![word(i).to_string()];

@@ -1,7 +1,7 @@
 //! No behaviour depends on the wording of a message. Code asks a failure for its variant or its
 //! code, so anybody may improve a text.
 
-use super::source::{Source, tokens};
+use super::source::Source;
 use super::{assert_sources_pass, complaints};
 
 /// The methods that look into a text.
@@ -42,7 +42,7 @@ fn check_wording(source: &Source) -> Vec<String> {
     if !is_product || is_client || EXCEPTIONS.iter().any(|(file, _)| source.is_in(file)) {
         return Vec::new();
     }
-    let tokens = tokens(&source.shipped);
+    let tokens = &source.tokens;
     let words: Vec<&str> = tokens.iter().map(|(_, word)| word.as_str()).collect();
     let mut found = Vec::new();
     for (place, (line, _)) in tokens.iter().enumerate() {
