@@ -8,8 +8,13 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use shardpaxosbank::ledger::Stamp;
+
 use crate::local::{Local, Stops};
+use crate::requests::three_running_shards;
 use crate::support::ports::base_port;
+use crate::support::processes::Processes;
+use crate::support::programs::tool;
 use crate::support::{eventually, run, temp};
 
 fn read(page: &str) -> String {
@@ -39,6 +44,22 @@ pub fn blocks(page: &str) -> Vec<(String, String)> {
     let shell = infos.into_iter().zip(codes).filter(|(info, _)| info.split(' ').next() == Some("sh"));
     let runs = shell.filter(|(info, _)| !info.contains("no-run"));
     runs.map(|(info, code)| (code.to_string(), info.to_string())).collect()
+}
+
+/// Compares a reply with the comment that a page has for it, in which `…` stands for any text. A
+/// reply that is announced as `a stamp` is added to `stamps`.
+pub fn reply_fits(comment: &str, reply: &str, stamps: &mut Vec<Stamp>) -> bool {
+    match comment {
+        "a stamp" => reply.parse().map(|stamp| stamps.push(stamp)).is_ok(),
+        "the same stamp" => reply.parse().is_ok_and(|stamp| stamps.last() == Some(&stamp)),
+        pattern => matches_pattern(pattern, reply),
+    }
+}
+
+fn matches_pattern(pattern: &str, text: &str) -> bool {
+    let Some((start, later)) = pattern.split_once('…') else { return pattern == text };
+    let Some(rest) = text.strip_prefix(start) else { return false };
+    (0..=rest.len()).filter_map(|at| rest.get(at..)).any(|end| matches_pattern(later, end))
 }
 
 /// Stops the servers of all banks in a directory, whichever the commands have started.
@@ -116,6 +137,74 @@ fn interop_the_commands_of_the_manual_run() {
             "the HTTP API refuses a request of {page}: {printed}"
         );
     }
+}
+
+/// Runs a script against three servers, which stand in for the nine of the manual.
+fn run_script(all: &Processes, script: &str) -> String {
+    let mut script = script.to_string();
+    for n in 0..9 {
+        let address = all.client_address(n % 3 + 1);
+        script = script.replace(&format!("-p {}", 7101 + n), &format!("-u redis://{address}"));
+    }
+    tool("sh", &["-eu", "-c", &script])
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Pass {
+    First,
+    Rerun,
+}
+
+/// Runs a page whose comments are the replies to its commands, and checks them. A comment such as
+/// `a stamp; rerun: IDREUSED …` has one reply for each pass. Returns the stamps.
+fn check_replies(all: &Processes, page: &str, pass: Pass) -> Vec<Stamp> {
+    let mut stamps = Vec::new();
+    for (code, _) in blocks(page) {
+        let mut script = String::new();
+        let mut commented = Vec::new();
+        for line in code.lines() {
+            if let Some((command, comment)) = line.split_once(" # ") {
+                // Puts each reply on one line.
+                script += &format!("{command} | tr '\\n' ' '; echo\n");
+                commented.push((command, comment));
+            } else {
+                script += &format!("{line}\n");
+            }
+        }
+        let printed = run_script(all, &script);
+        assert_eq!(printed.lines().count(), commented.len(), "{page}:\n{code}\n{printed}");
+        for ((command, comment), reply) in commented.into_iter().zip(printed.lines()) {
+            let expected = match (comment.split_once("; rerun: "), pass) {
+                (Some((first, _)), Pass::First) => first,
+                (Some((_, rerun)), Pass::Rerun) => rerun,
+                (None, _) => comment,
+            };
+            let fits = reply_fits(expected, reply.trim_end(), &mut stamps);
+            assert!(fits, "{page}, {pass:?}: {command} # {expected}\nbut the reply is {reply}");
+        }
+    }
+    stamps
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_the_client_guide_shows_the_real_replies() {
+    check_replies(&three_running_shards(), "docs/guides/clients.md", Pass::First);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_the_recipes_work_and_a_rerun_changes_nothing() {
+    let all = three_running_shards();
+    let page = "docs/guides/recipes.md";
+    let journal = || run_script(&all, "redis-cli -p 7101 XRANGE journal - +");
+
+    let stamps = check_replies(&all, page, Pass::First);
+    let booked = journal();
+    assert!(!stamps.is_empty(), "{page} has no commands that run");
+    assert!(stamps.iter().all(|stamp| booked.contains(&stamp.to_string())), "{booked}");
+
+    let repeated = check_replies(&all, page, Pass::Rerun);
+    assert!(repeated.iter().all(|stamp| stamps.contains(stamp)), "{repeated:?}");
+    assert_eq!(journal(), booked);
 }
 
 /// People attach profilers and debuggers by these names.
