@@ -7,11 +7,12 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
 
-use crate::docs::blocks;
+use crate::docs::{blocks, reply_fits};
 use crate::examples::example;
 use crate::requests::{three_running_shards, three_shards};
 use crate::support::processes::{Guest, Processes};
@@ -102,10 +103,11 @@ fn connect(all: &Processes) -> Bank {
     Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT)
 }
 
-/// The commands of the page: those that the programs repeat, and the recipe for partial refunds.
-fn story_and_recipe() -> (String, String) {
+/// The commands of the page in one currency. Each story has its own, and the programs repeat the
+/// one in euros.
+fn story_in(currency: &str) -> String {
     let codes = blocks("docs/guides/wallet.md").into_iter().map(|(code, _)| code + "\n");
-    codes.partition(|code| !code.contains("/REFUND"))
+    codes.filter(|code| code.contains(&format!("/{currency}"))).collect()
 }
 
 /// Types the lines that have their reply in a comment, and returns the stamps.
@@ -114,25 +116,33 @@ fn type_lines(code: &str, mut reply_to: impl FnMut(&str) -> String) -> Vec<Stamp
     for line in code.replace("\\\n", "").lines() {
         let Some((typed, expected)) = line.split_once(" # ") else { continue };
         let said = reply_to(typed);
-        let fits = match expected {
-            "a stamp" => said.parse().map(|stamp| stamps.push(stamp)).is_ok(),
-            "the same stamp" => said.parse().ok().as_ref() == stamps.last(),
-            _ => expected.strip_suffix(" …").map_or(said == expected, |start| said.starts_with(start)),
-        };
-        assert!(fits, "{line}\nbut the reply is {said}");
+        assert!(reply_fits(expected, &said, &mut stamps), "{line}\nbut the reply is {said}");
     }
     stamps
+}
+
+/// Like [`type_lines`], without redis-cli.
+fn send_lines(code: &str, guest: &mut Guest) -> Vec<Stamp> {
+    type_lines(code, |line| {
+        let request = line.strip_prefix("redis-cli -p 7101 ").expect("a request");
+        guest.ask(request.trim()).trim_start_matches(['-', ':']).into()
+    })
+}
+
+#[test]
+fn the_refused_capture_of_the_page_pays_nothing() {
+    let all = three_running_shards();
+    let mut guest = Guest::of(&all, 1);
+    send_lines(&story_in("CHF"), &mut guest);
+    assert_eq!(guest.ask("BALANCE hotel/CHF").trim_start_matches(':'), "0");
 }
 
 #[test]
 fn partial_refunds_cannot_exceed_their_order() {
     let all = three_running_shards();
     let mut guest = Guest::of(&all, 1);
-    let stamps = type_lines(&story_and_recipe().1, |line| {
-        let request = line.strip_prefix("redis-cli -p 7101 ").expect("a request");
-        guest.ask(request.trim()).trim_start_matches(['-', ':']).into()
-    });
-    let [.., paid, first_refund, second_refund] = stamps[..] else { panic!("{stamps:?}") };
+    let stamps = send_lines(&story_in("GBP"), &mut guest);
+    let [.., paid, first_refund, _cancelled, second_refund] = stamps[..] else { panic!("{stamps:?}") };
     let mut reverse = |stamp| guest.ask(&format!("REVERSE {stamp}"));
     for refund in [second_refund, first_refund] {
         assert!(reverse(paid).starts_with("-INSUFFICIENT order:21/REFUND"));
@@ -144,7 +154,7 @@ fn partial_refunds_cannot_exceed_their_order() {
 
 /// The page does the work, and every program finds it done.
 fn the_programs_repeat_the_page(setting: &Setting) {
-    let mut typed = type_lines(&story_and_recipe().0, |line| setting.redis_cli(line));
+    let mut typed = type_lines(&story_in("EUR"), |line| setting.redis_cli(line));
     // The programs do not print the stamp of `CANCEL`.
     typed.pop();
     for program in PROGRAMS {
@@ -189,6 +199,55 @@ fn interop_each_program_works_once_on_an_open_bank() {
 #[cfg_attr(feature = "full", test)]
 fn interop_each_program_works_once_on_a_secured_bank() {
     each_program_works_once(&PROGRAMS, Setting::secured);
+}
+
+/// The capture that the programs send.
+const CAPTURE: &str = "TRANSACT alice/EUR KEY capture-17 HOLD order-17 \
+                       POST alice/EUR shop/EUR 3500 TRANSFER shop/EUR fees/EUR 70";
+
+/// Makes the capture fail with `FROZEN`, which leaves its hold open.
+fn freeze_the_fees(guest: &mut Guest) {
+    guest.stamp("OPEN fees/EUR");
+    guest.stamp("FREEZE fees/EUR KEY review");
+}
+
+/// Makes the capture fail with `NOHOLD`. The program's `HOLD` counts as a retry of this one.
+fn let_the_hold_expire(guest: &mut Guest) {
+    guest.stamp("OPEN alice/EUR");
+    guest.stamp("DEPOSIT alice/EUR 10000 KEY event-1001");
+    guest.stamp("HOLD alice/EUR shop/EUR 4000 KEY order-17 TTL 1");
+    thread::sleep(Duration::from_millis(1100));
+}
+
+/// The program cancels the capture, releases the hold, and refunds nothing. Its verdict stays true
+/// after the cause of the refusal is gone.
+fn gives_up_a_refused_capture(program: Program) {
+    for obstruct in [freeze_the_fees, let_the_hold_expire] {
+        let setting = Setting::open();
+        let mut guest = Guest::of(&setting.all, 1);
+        obstruct(&mut guest);
+        let said = setting.run(program);
+        assert!(said.contains("\ncapture declined\nexchange "), "{program:?}: {said}");
+        assert!(said.contains("\nshop/EUR 15000\nfees/EUR 0\n"), "{program:?}: {said}");
+        let alice = connect(&setting.all).account(&"alice/EUR".parse().expect("a name")).expect("an account");
+        assert_eq!(alice.reserved.to_string(), "0", "{program:?}");
+
+        guest.stamp("UNFREEZE fees/EUR KEY review-done");
+        let late = guest.ask(CAPTURE);
+        assert!(late.starts_with("-CANCELLED "), "{program:?}: {late}");
+        assert_eq!(setting.run(program), said, "{program:?}");
+    }
+}
+
+#[test]
+fn the_rust_program_gives_up_a_refused_capture() {
+    gives_up_a_refused_capture(Program::Rust);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_programs_give_up_a_refused_capture() {
+    gives_up_a_refused_capture(Program::Python);
+    gives_up_a_refused_capture(Program::JavaScript);
 }
 
 /// Passes connections on to a server. `meddle` sees each line from the server, and returns what the
@@ -262,5 +321,27 @@ fn interop_programs_notice_a_payment_that_overtakes_their_cancel() {
         let said = setting.run(program);
         let stamp = bank.execute(late).expect("a repetition");
         assert!(said.contains(&format!("order-19 {stamp}\nalice/EUR -25000\n")), "{program:?}: {said}");
+    }
+}
+
+/// An earlier attempt at the capture takes effect between the refusal and the `CANCEL`.
+#[cfg_attr(feature = "full", test)]
+fn interop_programs_notice_a_capture_that_overtakes_their_cancel() {
+    for program in [Program::Python, Program::JavaScript] {
+        let mut setting = Setting::open();
+        let mut guest = Guest::of(&setting.all, 1);
+        freeze_the_fees(&mut guest);
+        let meddle = move |line: String| {
+            if line.starts_with("-FROZEN ") {
+                guest.stamp("UNFREEZE fees/EUR KEY review-done");
+                guest.stamp(CAPTURE);
+            }
+            Some(line)
+        };
+        setting.address = proxy(setting.address, meddle);
+        let said = setting.run(program);
+        let stamp = Guest::of(&setting.all, 1).stamp(CAPTURE);
+        assert!(said.contains(&format!("\ncapture {stamp}\n")), "{program:?}: {said}");
+        assert!(said.ends_with(BALANCES), "{program:?}: {said}");
     }
 }
