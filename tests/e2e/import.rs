@@ -107,8 +107,23 @@ fn overlapping_statements_book_each_row_once() {
     import_text(&all, &start, &flags).with_code(0);
     let ran = import_text(&all, &whole, &flags).with_code(0);
     assert!(ran.out.contains("1 new, 3 already there") && !ran.err.contains("warning"), "{ran:?}");
-    assert!(ran.err.ends_with("net 1293.10\n"), "{ran:?}");
+    assert!(ran.err.contains("booked on alice/EUR: in 0.00, out 3.20, net -3.20\n"), "{ran:?}");
+    assert!(ran.err.ends_with("duplicates on alice/EUR: in 2500.00, out 1203.70, net 1296.30\n"), "{ran:?}");
     assert_eq!(sorted_accounts(&all), ["alice/EUR,129310,none,open"]);
+}
+
+#[test]
+fn totals_leave_out_refused_and_unsent_rows() {
+    let all = three_running_shards();
+    let file = "key,amount\na,10\nb,-50\nc,-3\n";
+    let mut flags = vec!["--counter-account=world", "--statement-of=me/E", "--open-missing=0"];
+    let ran = import_text(&all, file, &flags).with_code(1);
+    assert!(ran.err.contains("booked on me/E: in 10, out 0,") && !ran.err.contains("skipped"), "{ran:?}");
+
+    flags.push("--keep-going");
+    let ran = import_text(&all, file, &flags).with_code(1);
+    assert!(ran.err.contains("booked on me/E: in 0, out 3,"), "{ran:?}");
+    assert!(ran.err.contains("skipped as duplicates on me/E: in 10, out 0,"), "{ran:?}");
 }
 
 #[test]

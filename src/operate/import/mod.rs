@@ -14,7 +14,7 @@
 //! accounts, `replays` looks for payments that an earlier import has booked in another form, `send`
 //! executes the requests, `reversals` fills in the new stamps of the entries that they reverse, and
 //! `repetitions` compares the duplicates with the entries that the bank already had. `out_of_order`
-//! reports the rows that were booked after later rows.
+//! reports the rows that were booked after later rows, and `totals` sums the booked money.
 
 mod accounts;
 mod amount;
@@ -67,6 +67,7 @@ use replays::Replays;
 use reversals::Originals;
 use send::ImportTally;
 use source::InputFile;
+use totals::ImportTotals;
 
 /// The timeout of the optional reads, whose failure does not stop the import.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -114,24 +115,23 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     for warning in &plan.warnings {
         args.warn(warning);
     }
-    let totals = args.layout.is_one_sided().then(|| totals::of_accounts(&plan, &args.layout));
-    let totals = totals.transpose().or_usage(&name)?.unwrap_or_default();
-    let mut exit = Exit::Success;
-    if let Some(config) = config {
-        if is_down(&config.context) {
-            return Err(CommandError::usage(advise_start(&config.context, &args.config)));
+    let Some(config) = config else {
+        let exit = dry_run::show(&plan).or_failure(&name)?;
+        if args.layout.is_one_sided() {
+            for line in ImportTotals::of_plan(&plan).or_usage(&name)?.lines("totals of", &args.layout) {
+                args.note(&line);
+            }
         }
-        let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
-        let tally = execute(&bank, &mut plan, args, interrupt_or_exit).map_err(|e| e.about(&name))?;
-        let total = plan.contents.format_count(plan.total());
-        print::remark(Tone::Good.paint(format!("the bank has the {total} of {name}: {tally}")));
-    } else {
-        exit = dry_run::show(&plan).or_failure(&name)?;
+        return Ok(exit);
+    };
+    if is_down(&config.context) {
+        return Err(CommandError::usage(advise_start(&config.context, &args.config)));
     }
-    for line in totals {
-        args.note(&format!("totals of {line}"));
-    }
-    Ok(exit)
+    let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
+    let tally = execute(&bank, &mut plan, args, interrupt_or_exit).map_err(|e| e.about(&name))?;
+    let total = plan.contents.format_count(plan.total());
+    print::remark(Tone::Good.paint(format!("the bank has the {total} of {name}: {tally}")));
+    Ok(Exit::Success)
 }
 
 fn plan_of(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan, Mistakes> {
@@ -165,6 +165,7 @@ fn execute(
     accounts::prepare(bank, &plan.needed_accounts(), args)?;
     let mut duplicate_check = DuplicateChecker::new(bank.with_timeout(CHECK_TIMEOUT));
     let mut out_of_order = OutOfOrder::default();
+    let mut totals = ImportTotals::default();
     let mut originals = Originals::of(bank, plan).or_usage(UNREADABLE)?;
     let tally = send::send(
         || bank.wall_time(),
@@ -184,6 +185,9 @@ fn execute(
                 },
             );
             duplicate_check.add(steps, &results);
+            if args.layout.is_one_sided() {
+                totals.add(steps, &results);
+            }
             // Journals are not checked: in this bank, a reservation may have ended before the lines
             // that precede its end in the file were booked.
             if plan.contents != FileKind::Journal {
@@ -196,6 +200,12 @@ fn execute(
     duplicate_check.report(args);
     if let Some(warning) = out_of_order.warning() {
         args.warn(&warning);
+    }
+    // After an unknown outcome, the bank may have booked more than it has confirmed.
+    if !tally.as_ref().is_err_and(|error| error.exit == Exit::Unknown) {
+        for line in totals.lines("booked on", &args.layout) {
+            args.note(&line);
+        }
     }
     tally
 }

@@ -12,10 +12,11 @@ use super::layout::{Column, CsvLayout, Renamed};
 use super::mistake::Culprit::{self, Cell};
 use super::mistake::Mistakes;
 use super::reading::RowParser;
+use super::requests;
 use super::source::InputFile;
 use super::survey::sign_of_direction;
 use super::table::top_rows;
-use super::{requests, totals};
+use super::totals::ImportTotals;
 use crate::operate::configuration::shell_word;
 use crate::operate::csv::SEPARATORS;
 
@@ -53,7 +54,7 @@ pub(super) fn advice(source: &InputFile, layout: &CsvLayout, mistakes: &Mistakes
         }
         match requests::plan(source, &proposal.layout) {
             Ok(plan) => {
-                let totals = totals::of_accounts(&plan, &proposal.layout).ok()?;
+                let totals = ImportTotals::of_plan(&plan).ok()?.lines("totals of", &proposal.layout);
                 let mut lines =
                     vec![format!("further flags read {}", plan.contents.format_count(plan.total()))];
                 lines.extend(totals.iter().map(|line| format!("  {line}")).chain(plan.warnings));

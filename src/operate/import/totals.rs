@@ -1,4 +1,7 @@
-//! The sums of the money that a file books, which a user can compare with the paper.
+//! The money in and out of each account, which a user can compare with the original statement.
+//!
+//! Rows that the bank skips as duplicates are summed separately. Otherwise the totals would match
+//! the statement even if a new payment was dropped because its key was already in use.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,10 +9,11 @@ use std::io;
 use super::balances::shown;
 use super::layout::CsvLayout;
 use super::mistake::MAX_LISTED;
-use super::plan::ImportPlan;
+use super::plan::{ImportPlan, ImportStep};
 use super::reading::account_in;
 use crate::base::print::layout::count;
-use crate::ledger::{Account, NamedTransfer};
+use crate::client::{Error, Executed};
+use crate::ledger::{Account, NamedTransfer, Request};
 
 /// The money that arrives and the money that leaves, in minor units.
 #[derive(Clone, Copy, Default)]
@@ -31,22 +35,66 @@ impl Turnover {
     }
 }
 
-/// Returns a line with the totals of each account of a plan, except for the counter-account.
-pub(super) fn of_accounts(plan: &ImportPlan, layout: &CsvLayout) -> io::Result<Vec<String>> {
-    let mut totals: BTreeMap<Account, Turnover> = BTreeMap::new();
-    let mut steps = plan.steps()?;
-    while let Some(step) = steps.read()? {
-        for NamedTransfer { from, to, amount } in step.request.transfers {
-            totals.entry(from).or_default().add(-i128::from(amount.0));
-            totals.entry(to).or_default().add(amount.0.into());
+#[derive(Default)]
+struct AccountTotals {
+    booked: Turnover,
+    skipped: Option<Turnover>,
+}
+
+#[derive(Default)]
+pub(super) struct ImportTotals {
+    accounts: BTreeMap<Account, AccountTotals>,
+}
+
+impl ImportTotals {
+    /// Returns what a plan would book in a bank that has none of its rows.
+    pub(super) fn of_plan(plan: &ImportPlan) -> io::Result<ImportTotals> {
+        let mut totals = ImportTotals::default();
+        let mut steps = plan.steps()?;
+        while let Some(step) = steps.read()? {
+            totals.add_request(&step.request, false);
+        }
+        Ok(totals)
+    }
+
+    /// Adds the steps that the bank has booked or already had.
+    pub(super) fn add(&mut self, steps: &[ImportStep], results: &[Result<Executed, Error>]) {
+        for (step, result) in steps.iter().zip(results) {
+            if let Ok(executed) = result {
+                self.add_request(&step.request, executed.is_repeated);
+            }
         }
     }
-    if let Some(other) = &layout.counter_account {
-        totals.retain(|account, _| account_in(other, Some(account.currency())).as_ref() != Ok(account));
+
+    fn add_request(&mut self, request: &Request, is_skipped: bool) {
+        for NamedTransfer { from, to, amount } in request.transfers() {
+            let amount = i128::from(amount.0);
+            for (account, change) in [(from, -amount), (to, amount)] {
+                let totals = self.accounts.entry(account.clone()).or_default();
+                let turnover =
+                    if is_skipped { totals.skipped.get_or_insert_default() } else { &mut totals.booked };
+                turnover.add(change);
+            }
+        }
     }
-    let lines = totals.iter().take(MAX_LISTED).map(|(account, turnover)| {
-        format!("{account}: {}", turnover.describe(layout.decimals_of(account.currency())))
-    });
-    let others = totals.len().saturating_sub(MAX_LISTED) as u64;
-    Ok(lines.chain((others > 0).then(|| format!("and {}", count(others, "more account")))).collect())
+
+    /// Describes each account except the counter-account. `label` introduces the booked money.
+    pub(super) fn lines(mut self, label: &str, layout: &CsvLayout) -> Vec<String> {
+        if let Some(other) = &layout.counter_account {
+            self.accounts
+                .retain(|account, _| account_in(other, Some(account.currency())).as_ref() != Ok(account));
+        }
+        let mut lines = Vec::new();
+        for (account, totals) in self.accounts.iter().take(MAX_LISTED) {
+            let decimals = layout.decimals_of(account.currency());
+            lines.push(format!("{label} {account}: {}", totals.booked.describe(decimals)));
+            if let Some(skipped) = totals.skipped {
+                lines.push(format!("skipped as duplicates on {account}: {}", skipped.describe(decimals)));
+            }
+        }
+        if let unlisted @ 1.. = self.accounts.len().saturating_sub(MAX_LISTED) {
+            lines.push(format!("and {}", count(unlisted as u64, "more account")));
+        }
+        lines
+    }
 }
