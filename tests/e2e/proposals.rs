@@ -114,6 +114,38 @@ fn unique_ids_become_keys_but_neither_parties_nor_row_numbers_do() {
 }
 
 #[test]
+fn equal_payments_around_a_local_midnight_get_different_keys() {
+    let files = ["2026-03-31 19:00:00 -0700", "2026-04-01 08:00:00 -0700"]
+        .map(|time| format!("Date,Amount\n{time},2.00\n"));
+    let [march, april] = files.each_ref().map(|file| assert_proposed(file, "--derive-keys", "net 2.00").out);
+    assert_ne!(march, april);
+
+    let [march, april] = files.each_ref().map(|file| dry_run(file, STATEMENT).with_code(0).out);
+    assert_eq!(march, april, "the flag without a value keeps its keys");
+    assert!(dry_run(&files[1], "").err.contains("use the flags of that import"));
+}
+
+#[test]
+fn proposed_keys_use_the_most_exact_time() {
+    for (names, cells, value) in [
+        ("Date,Uhrzeit", "2026-04-01,9:30 PM", "=Uhrzeit"),
+        ("Date,Time", "2026-04-01,093015", "=Time"),
+        ("Date,Paid", "2026-04-01 09:30,2026-04-01T09:30:15.120Z", "=Paid"),
+        ("Date,Timestamp", "2026-04-01 09:30:15,1775035815120", "=Timestamp"),
+        ("Available,Date", "2026-04-03 12:00,2026-04-01 9:30", "=Date"),
+        ("Date,Updated", "2026-04-01 09:30,2026-04-02 10:00:01", "=Date"),
+        ("Date,Time", "2026-04-01 00:00:00,09:30", "=Time"),
+        ("Date,\"Time, local\"", "2026-04-01,09:30", "='#2'"),
+        ("Date,Text", "2026-04-01,Train at 09:30", ""),
+    ] {
+        let file = format!("{names},Amount\n{cells},2.00\n");
+        assert_proposed(&file, &format!("--derive-keys{value} "), "net 2.00");
+    }
+    let with_gap = "Date,Done,Amount\n2026-04-01 09:30,2026-04-01 09:30:15,2.00\n2026-04-01 09:40,,2.00\n";
+    assert_proposed(with_gap, "--derive-keys=Date ", "net 4.00");
+}
+
+#[test]
 fn a_column_that_may_decide_the_sign_gets_totals_for_each_value() {
     for (rows, totals) in [
         ("5.00,Otto\n3.00,Otto\n1.00,Pano\n", Some("\"Otto\": in 8.00, out 0.00")),

@@ -113,6 +113,14 @@ pub(super) fn is_date(text: &str) -> bool {
     meaning(text, true).is_ok()
 }
 
+/// Returns the time of day, such as `14:05:59.120`, of a cell that has one, with or without a date.
+pub(super) fn time_of_day(text: &str) -> Option<&str> {
+    let before_hours = text[..text.find(':')?].trim_end_matches(|c: char| c.is_ascii_digit());
+    let day = before_hours.trim_end_matches([' ', 'T', 't']);
+    let clock = text[before_hours.len()..].split(|c| !matches!(c, '0'..='9' | ':' | '.')).next()?;
+    (minutes_of(clock).is_some() && (day.is_empty() || is_date(day))).then_some(clock)
+}
+
 /// Parses the most common spelling, `2026-11-30`, without allocating.
 fn iso_date(text: &str) -> Option<Date> {
     let [_, _, _, _, b'-', _, _, b'-', _, _] = text.as_bytes() else { return None };

@@ -1,8 +1,9 @@
 //! Guesses the columns of a CSV file from another program, from its header and its first rows.
 
+use std::cmp::Reverse;
 use std::collections::HashSet;
 
-use super::date::is_date;
+use super::date::{is_date, time_of_day};
 use super::ignored::{is_fee_name, is_net_name};
 use super::layout::Column::{self, *};
 use super::layout::CsvLayout;
@@ -42,6 +43,12 @@ fn synonyms(column: Column) -> &'static str {
 
 /// Shorter numbers may just count the rows of each file.
 const MIN_ID_DIGITS: usize = 7;
+
+/// The columns that distinguish equal payments in a file without dates.
+const TIMES: [&str; 4] = ["step", "time", "timestamp", "date"];
+/// Parts of the names of times that may differ between two downloads of the same payment. A key
+/// derived from such a time would book the payment twice.
+const UNSTABLE_TIMES: [&str; 7] = ["update", "modif", "changed", "export", "download", "generated", "report"];
 
 /// A row that may be the header, and the rows below it.
 pub(super) struct HeaderCandidate<'a> {
@@ -127,6 +134,50 @@ impl<'a> HeaderCandidate<'a> {
         };
         let unique = || self.header.ignored().filter(|at| self.fits(Key, *at) && self.cells(*at).all(is_id));
         unique().find(is_named).or_else(|| unique().find(is_uniform))
+    }
+
+    /// Returns the columns that a derived key needs to tell equal payments apart by their time.
+    pub(super) fn indexes_of_times(&self) -> Vec<usize> {
+        let date = self.find(Date);
+        let instead_of_date =
+            self.names.iter().position(|name| date.is_none() && TIMES.contains(&name.as_str()));
+        let is_stable = |index: &usize| {
+            date == Some(*index) || !UNSTABLE_TIMES.iter().any(|part| self.names[*index].contains(part))
+        };
+        let times = (0..self.names.len()).filter(is_stable).filter(|index| self.time_digits(*index) > 0);
+        // A column with gaps ranks lower, because a later file may have filled them.
+        let most_exact = times.max_by_key(|index| {
+            (self.cells(*index).count(), self.time_digits(*index), date == Some(*index), Reverse(*index))
+        });
+        let mut indexes: Vec<usize> = instead_of_date.into_iter().chain(most_exact).collect();
+        indexes.dedup();
+        indexes
+    }
+
+    /// Returns the precision of a column of times as the number of digits after the hour: 2 for
+    /// minutes, 4 for seconds, and so on. It is 0 for other columns, and if all times are midnight.
+    fn time_digits(&self, index: usize) -> usize {
+        let name = &self.names[index];
+        let may_be_numeric = name.contains("time") || name.starts_with("created");
+        let mut most = 0;
+        for text in self.cells(index) {
+            let digits = match time_of_day(text) {
+                Some(clock) if !clock.contains(|c| matches!(c, '1'..='9')) => 0,
+                Some(clock) => {
+                    clock.bytes().skip_while(u8::is_ascii_digit).filter(u8::is_ascii_digit).count()
+                }
+                // Concatenated files repeat their header.
+                None if is_date(text) || normalized(text) == self.header.name(index) => 0,
+                None if may_be_numeric && is_digits(text) => match text.len() {
+                    // Unix time has ten digits up to the second. Shorter numbers are like `140559`.
+                    length @ 10.. => length - 6,
+                    length => length.saturating_sub(2),
+                },
+                None => return 0,
+            };
+            most = most.max(digits);
+        }
+        most
     }
 
     /// Whether the cells at `index` look like those of `column`.

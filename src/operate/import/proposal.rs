@@ -20,15 +20,14 @@ use super::totals::ImportTotals;
 use crate::operate::configuration::shell_word;
 use crate::operate::csv::SEPARATORS;
 
-/// The columns that distinguish equal payments in a file without dates.
-const TIMES: [&str; 4] = ["step", "time", "timestamp", "date"];
-
 /// Widely used currencies that do not have two decimals in ISO 4217, with their number of decimals.
 const OTHER_DECIMALS: [(&str, u8); 2] =
     [("CLP ISK JPY KRW PYG UGX VND XAF XOF", 0), ("BHD IQD JOD KWD LYD OMR TND", 3)];
 
 const KEY_ADVICE: &str = "a key must name one payment in all files; if this one does not, or if earlier \
                           imports had --derive-keys, use that flag instead";
+const DERIVED_KEY_ADVICE: &str = "if this file overlaps one that you have imported, use the flags of that import \
+                                  instead; other flags derive other keys, and book the rows again";
 
 /// Returns advice to append to the mistakes of a file, if further flags may help. If they do, they
 /// are its last line.
@@ -59,6 +58,7 @@ pub(super) fn advice(source: &InputFile, layout: &CsvLayout, mistakes: &Mistakes
                     vec![format!("further flags read {}", plan.contents.format_count(plan.total()))];
                 lines.extend(totals.iter().map(|line| format!("  {line}")).chain(plan.warnings));
                 lines.extend(proposal.layout.name_of(Column::Key).map(|_| KEY_ADVICE.into()));
+                lines.extend(proposal.layout.key_columns.map(|_| DERIVED_KEY_ADVICE.into()));
                 lines.push(format!("if that is right, fill in any <value>, and add them:\n  {flags}"));
                 return Some(lines.join("\n"));
             }
@@ -170,18 +170,23 @@ impl Proposal<'_> {
     fn add_key_and_texts(&mut self) {
         let file = self.file;
         self.read_guessed(&[Column::Date, Column::Memo]);
-        let time = file.names.iter().position(|name| TIMES.contains(&&name[..]) && !file.has(Column::Date));
-        match (file.find(Column::Key), time.map(|index| file.header.label(index))) {
+        match file.find(Column::Key) {
             _ if self.layout.key_columns.is_some() || file.header.has(Column::Key) => {}
-            (index @ Some(_), _) if !self.culprits.contains(&Cell(Column::Key)) => {
-                self.read(Column::Key, index)
-            }
-            (_, None) => self.add("--derive-keys").key_columns = Some(Vec::new()),
-            (_, Some(name)) => {
-                let flag = format!("--derive-keys={}", shell_word(&name));
-                self.add(flag).key_columns = Some(vec![name]);
-            }
+            index @ Some(_) if !self.culprits.contains(&Cell(Column::Key)) => self.read(Column::Key, index),
+            _ => self.add_derived_keys(),
         }
+    }
+
+    fn add_derived_keys(&mut self) {
+        let mut names = Vec::new();
+        for index in self.file.indexes_of_times() {
+            let label = self.file.header.label(index);
+            // The flag splits its value at commas.
+            names.push(if label.contains(',') { format!("#{}", index + 1) } else { label });
+        }
+        let value =
+            if names.is_empty() { String::new() } else { format!("={}", shell_word(&names.join(","))) };
+        self.add(format!("--derive-keys{value}")).key_columns = Some(names);
     }
 
     /// Adds the currency and the decimals.
