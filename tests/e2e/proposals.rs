@@ -146,6 +146,16 @@ fn proposed_keys_use_the_most_exact_time() {
 }
 
 #[test]
+fn descriptions_replace_a_memo_column_with_gaps() {
+    for (first, second, expected) in [("", "", ",Bus\n"), ("gift", "", ",Bus\n"), ("gift", "work", ",work\n")]
+    {
+        let file = format!("Description,Amount,Memo\nTea,-2.00,{first}\nBus,-3.00,{second}\n");
+        let ran = assert_proposed(&file, "--derive-keys", "net -5.00");
+        assert!(ran.out.ends_with(expected), "{ran:?}");
+    }
+}
+
+#[test]
 fn a_column_that_may_decide_the_sign_gets_totals_for_each_value() {
     for (rows, totals) in [
         ("5.00,Otto\n3.00,Otto\n1.00,Pano\n", Some("\"Otto\": in 8.00, out 0.00")),
