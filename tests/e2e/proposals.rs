@@ -155,20 +155,59 @@ fn descriptions_replace_a_memo_column_with_gaps() {
     }
 }
 
+/// Returns the line that warns about signs, if there is one.
+fn sign_warning(file: &str, flags: &str) -> Option<String> {
+    let message = dry_run(file, &format!("{STATEMENT} {flags}")).with_code(0).err;
+    let mut lines = message.lines().filter(|line| line.contains("the sign") || line.starts_with(' '));
+    let warning = lines.next().map(String::from);
+    assert_eq!(lines.next(), None, "{message}");
+    warning
+}
+
 #[test]
-fn a_column_that_may_decide_the_sign_gets_totals_for_each_value() {
-    for (rows, totals) in [
-        ("5.00,Otto\n3.00,Otto\n1.00,Pano\n", Some("\"Otto\": in 8.00, out 0.00")),
-        ("5.00,Otto\n3.00,Otto\n-1.00,Pano\n", Some("\"Pano\": in 0.00, out 1.00")),
-        ("5.00,\n3.00,\n1.00,2\n", Some("\"2\": in 1.00")),
-        ("5.00,Otto\n-3.00,Otto\n-1.00,Pano\n", None),
+fn unproven_signs_get_one_line_with_the_flags_that_reverse_them() {
+    for (file, flags, remedy) in [
+        ("Amount\n5.00\n-1.00\n", "", "--column debit=Amount"),
+        (
+            "Amount,Net\n5.10,5.00\n-1.00,-1.00\n",
+            "--column amount=Net",
+            "--column amount= --column debit=Net",
+        ),
     ] {
-        let file = format!("Amount,Laji\n{rows}");
-        for message in [dry_run(&file, "").err, dry_run(&file, STATEMENT).with_code(0).err] {
-            assert_eq!(message.contains("may decide the sign"), totals.is_some(), "{message}");
-            assert!(totals.is_none_or(|totals| message.contains(totals)), "{message}");
+        let warning = sign_warning(file, flags).expect("a warning");
+        assert!(warning.contains("line 2 pays 5.00 into me/EUR") && warning.contains(remedy), "{warning}");
+        assert!(dry_run(file, flags).with_code(2).err.contains(remedy), "the proposal warns too");
+        assert!(dry_run(file, &format!("{STATEMENT} {remedy}")).err.ends_with("net -4.00\n"));
+        assert_eq!(sign_warning(file, remedy), None);
+        assert_eq!(sign_warning(file, &format!("{flags} --column direction=")), None);
+    }
+}
+
+#[test]
+fn running_balances_silence_the_warning_only_if_they_prove_the_signs() {
+    for (file, is_proof) in [
+        ("Kind,Amount,Balance\nWage,9,9\nCard,-2,7\nCard,-3,4\n", true),
+        ("Date,Amount,Balance\n2026-04-01,5,90\n2026-04-02,5,95\n", true),
+        ("Date,Amount,Balance\n2026-04-01,5,95\n2026-04-02,5,90\n", false),
+        ("Amount,Balance\n5,95\n", false),
+        ("Amount,Balance\n5,\n-2,\n", false),
+    ] {
+        for file in in_both_orders(file) {
+            assert_eq!(sign_warning(&file, "").is_none(), is_proof, "{file}");
         }
-        let dismissed = dry_run(&file, &format!("{STATEMENT} --column direction=")).with_code(0);
-        assert!(!dismissed.err.contains("may decide"), "{dismissed:?}");
+    }
+}
+
+#[test]
+fn a_column_that_may_decide_the_signs_is_named_if_all_rows_have_one_sign() {
+    for (rows, is_named) in [
+        ("5.00,Otto\n3.00,Otto\n1.00,Pano\n", true),
+        ("5.00,\n3.00,\n1.00,2\n", true),
+        ("5.00,Otto\n3.00,Otto\n-1.00,Pano\n", false),
+    ] {
+        for flags in ["", "--column debit=Amount"] {
+            let warning = sign_warning(&format!("Amount,Laji\n{rows}"), flags).unwrap_or_default();
+            assert_eq!(warning.contains("Laji"), is_named, "{warning}");
+        }
     }
 }

@@ -15,7 +15,7 @@ use super::layout::{Column, SkippedRows};
 use super::mistake::{Culprit, ImportMistake, Occurrences};
 use super::reading::RowParser;
 use crate::base::print::layout::count;
-use crate::ledger::Account;
+use crate::ledger::{Account, Date};
 use crate::operate::configuration::shell_word;
 use crate::operate::csv::CsvRow;
 
@@ -42,6 +42,7 @@ pub(super) fn is_balance_name(name: &str) -> bool {
 /// A row with a balance. All figures are in minor units.
 struct Checkpoint {
     line: usize,
+    date: Option<Date>,
     balance: i128,
     change: i128,
     /// The fee from `--column fee`, which has been subtracted from `change`.
@@ -81,6 +82,8 @@ struct Interpretation {
     first: Option<(usize, String, Option<Culprit>)>,
     /// A row that is left out, although it has changed the balance.
     gap: Option<LeftOutRow>,
+    /// Whether two balances fit that would not fit if the amounts had the opposite signs.
+    proves_signs: bool,
 }
 
 #[derive(Default)]
@@ -146,7 +149,8 @@ impl BalanceChecker {
         };
         let ignored = ignored_figures(parser, row, unit);
         let fee = i128::from(parser.change_before_fee(row, unit)?) - change;
-        let below = Checkpoint { line: row.line, balance: balance.into(), change, fee, ignored };
+        let date = parser.date(row).ok().flatten();
+        let below = Checkpoint { line: row.line, date, balance: balance.into(), change, fee, ignored };
         for interpretation in &mut self.interpretations {
             interpretation.compare(parser, unit, chain, &below);
         }
@@ -155,6 +159,11 @@ impl BalanceChecker {
         }
         *chain = Chain { last: Some(below), ..Chain::default() };
         Ok(())
+    }
+
+    /// Whether the balances fit the amounts as they are read, but not with the opposite signs.
+    pub(super) fn proves_signs(&self) -> bool {
+        self.interpretations.iter().any(|one| one.differences == 0 && one.proves_signs)
     }
 
     /// Returns a warning if the newest rows have no balance.
@@ -210,6 +219,8 @@ impl Interpretation {
         let moved = (later.balance - earlier.balance) * self.sign;
         let booked = later.change + chain.between.map_or(0, |(_, sum)| sum);
         if moved == booked {
+            // Equal amounts also fit with the opposite signs in the opposite order of time.
+            self.proves_signs |= booked != 0 && (earlier.change != later.change || earlier.date < later.date);
             return;
         }
         let filling = chain.left_out.iter().find(|row| row.change == moved - booked);

@@ -374,6 +374,9 @@ impl PlanBuilder<'_> {
     fn finish(mut self) -> Result<ImportPlan, Mistakes> {
         self.end_transaction()?;
         let PlanBuilder { parser, mut plan, mut mistakes, mut remarks, balances, key_uses, .. } = self;
+        if !balances.proves_signs() {
+            plan.warnings.extend(remarks.suspects.sign_warning(parser));
+        }
         plan.warnings.extend(mistakes.record(balances.finish()).flatten());
         let conflict = match parser.layout {
             CsvLayout { lists_accounts: true, .. } => {
@@ -406,8 +409,8 @@ impl PlanBuilder<'_> {
 impl Remarks {
     fn add_to(mut self, plan: &mut ImportPlan, parser: &RowParser) {
         plan.notes = parser.notes();
-        plan.notes.extend(self.suspects.note(parser).into_iter().chain(self.example));
-        plan.warnings.extend(self.suspects.warnings(parser));
+        plan.notes.extend(self.example);
+        plan.warnings.extend(self.suspects.warnings());
         plan.warnings.extend(parser.survey.ignored.warnings(parser));
         let occurrences = [self.repeated_lines, self.equal_rows, self.no_ops, self.skipped];
         plan.notes.extend(occurrences.into_iter().filter_map(Occurrences::note));

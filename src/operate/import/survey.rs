@@ -37,8 +37,6 @@ pub(super) struct CsvSurvey {
     pub ignored: IgnoredColumns,
     /// The indexes of the ignored columns that contain amounts.
     pub ignored_amounts: Vec<usize>,
-    /// The indexes of the ignored columns whose few, unknown values may decide the sign.
-    pub possible_signs: Vec<usize>,
     pub has_row_without_balance: bool,
 }
 
@@ -73,9 +71,6 @@ impl CsvSurvey {
             bar.set_position(row.line as u64);
         }
         survey.ignored_amounts = survey.ignored.amounts(header);
-        if reads_only_signs(header, layout) {
-            survey.possible_signs = survey.ignored.with_few_unknown_values(header);
-        }
         contradiction.map_or(Ok(survey), Err)
     }
 

@@ -1,18 +1,16 @@
 //! Finds rows that are well-formed but probably not meant as written: totals, rows whose quotes
-//! have swallowed other rows, and rows whose sign an unread column may decide. A clear case is a
-//! mistake, and any other gets a warning.
+//! have swallowed other rows, and amounts whose signs may be reversed. A clear case is a mistake,
+//! and any other gets a warning.
 
-use std::collections::BTreeMap;
-
-use smol_str::SmolStr;
-
+use super::balances::shown;
 use super::layout::Column;
 use super::mistake::{ImportMistake, Occurrences};
 use super::reading::RowParser;
 use super::survey::reads_only_signs;
 use super::table::CsvHeader;
 use super::totals::Turnover;
-use crate::base::vec_map::VecMap;
+use crate::base::print::layout::joined;
+use crate::operate::configuration::shell_word;
 use crate::operate::csv::CsvRow;
 use crate::runner::set_file::cell::excerpt;
 
@@ -29,8 +27,6 @@ const TOTALS: [&str; 10] = [
     "ending balance",
     "saldo",
 ];
-const SIGN_ADVICE: &str = "if these totals are wrong, read the amounts with --column debit=NAME, or replace \
-                           the values with debit and credit; if they are right, add --column direction=";
 const LINE_ENDS: [char; 2] = ['\n', '\r'];
 
 #[derive(Default)]
@@ -38,8 +34,8 @@ pub(super) struct Suspects {
     turnover: Turnover,
     totals: Occurrences,
     multiline_cells: Occurrences,
-    /// For each column that may decide the sign: the turnover by value and currency.
-    by_value: VecMap<usize, BTreeMap<[SmolStr; 2], Turnover>>,
+    /// How the first row that moves money is read.
+    first_payment: Option<String>,
 }
 
 impl Suspects {
@@ -71,7 +67,8 @@ impl Suspects {
     /// may have such a name, too.
     pub(super) fn check_one_sided(&mut self, parser: &RowParser, row: &CsvRow) -> Result<(), ImportMistake> {
         let account = parser.own_account(row)?;
-        let change = i128::from(parser.change(row, parser.unit(row, &account)?)?);
+        let unit = parser.unit(row, &account)?;
+        let change = i128::from(parser.change(row, unit)?);
         let sum = self.turnover.inflow - self.turnover.outflow;
         let is_total =
             |text: &str| TOTALS.iter().any(|word| word.eq_ignore_ascii_case(text.trim_end_matches(':')));
@@ -84,30 +81,44 @@ impl Suspects {
             self.totals.add(|| format!("line {} may be a total, but is booked as a payment", row.line));
         }
         self.turnover.add(change);
-        for index in &parser.survey.possible_signs {
-            let value = [row.cells.get(*index).map_or("", |cell| cell.text.trim()), account.currency()];
-            self.by_value.entry(*index).or_default().entry(value.map(SmolStr::new)).or_default().add(change);
+        if self.first_payment.is_none() && change != 0 {
+            let amount = shown(change.abs(), unit.decimals);
+            let direction = if change > 0 { "into" } else { "out of" };
+            self.first_payment = Some(format!("line {} pays {amount} {direction} {account}", row.line));
         }
         Ok(())
     }
 
-    pub(super) fn note(&self, parser: &RowParser) -> Option<String> {
-        let note = "every row pays into its account; --column debit=NAME reads a column of charges";
-        (self.turnover.outflow == 0 && reads_only_signs(&parser.header, parser.layout)).then(|| note.into())
+    /// Returns one line for a statement whose signs no running balance proves. Banks write charges
+    /// with a minus sign and many card issuers without, and the amounts do not show which it is.
+    pub(super) fn sign_warning(&self, parser: &RowParser) -> Option<String> {
+        let RowParser { header, layout, survey, .. } = parser;
+        let payment = self.first_payment.as_ref().filter(|_| reads_only_signs(header, layout))?;
+        let mut remedies = Vec::new();
+        if let Some(index) = header.index_of(Column::Amount) {
+            let name = shell_word(&header.label(index));
+            remedies.push(match layout.name_of(Column::Amount) {
+                Some(_) => {
+                    format!("if they are reversed, use --column amount= --column debit={name} instead")
+                }
+                None => format!("if they are reversed, add --column debit={name}"),
+            });
+        }
+        let columns = survey.ignored.with_few_unknown_values(header);
+        if !columns.is_empty() && (self.turnover.inflow == 0 || self.turnover.outflow == 0) {
+            let names = joined(columns.iter().map(|index| excerpt(&header.label(*index))));
+            remedies.push(format!("if another column ({names}) decides them, write debit or credit in it"));
+        }
+        if remedies.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "check the signs: {payment}; {}; --column direction= confirms them",
+            remedies.join("; ")
+        ))
     }
 
-    pub(super) fn warnings(mut self, parser: &RowParser) -> impl Iterator<Item = String> {
-        self.by_value.retain(|_, sums| sums.values().all(|sum| sum.inflow == 0 || sum.outflow == 0));
-        let of_signs = self.by_value.into_iter().map(|(index, sums)| {
-            let name = excerpt(&parser.header.label(index));
-            let mut warning =
-                format!("the column {name} is not read, but may decide the sign; {SIGN_ADVICE}");
-            for ([value, currency], sum) in sums {
-                let sum = sum.describe(parser.layout.decimals_of(&currency));
-                warning += &format!("\n  {}: {sum} {currency}", excerpt(&value));
-            }
-            warning
-        });
-        [self.totals, self.multiline_cells].into_iter().filter_map(Occurrences::note).chain(of_signs)
+    pub(super) fn warnings(self) -> impl Iterator<Item = String> {
+        [self.totals, self.multiline_cells].into_iter().filter_map(Occurrences::note)
     }
 }

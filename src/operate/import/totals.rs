@@ -28,7 +28,7 @@ impl Turnover {
         self.outflow -= change.min(0);
     }
 
-    pub(super) fn describe(self, decimals: Option<usize>) -> String {
+    fn describe(self, decimals: Option<usize>) -> String {
         let sums = [self.inflow, self.outflow, self.inflow - self.outflow];
         let [inflow, outflow, net] = sums.map(|sum| shown(sum, decimals));
         format!("in {inflow}, out {outflow}, net {net}")

@@ -125,7 +125,7 @@ fn a_row_has_the_same_derived_key_in_every_file_and_release() {
 
     let by_step = CsvLayout { key_columns: Some(vec!["step".into()]), ..statement() };
     assert_ne!(keys("step,amount\n1,5\n", &by_step), keys("step,amount\n2,5\n", &by_step));
-    assert_starts(&valid("step,amount\n1,5\n", &statement()).warnings[0], "the rows have no date");
+    assert_starts(&valid("step,amount\n1,5\n", &statement()).warnings[1], "the rows have no date");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn doubtful_rows_get_a_warning() {
         ("2026-01-02,-2,Total\n", "line 2 may be a total"),
         ("2026-01-02,1,\"Tea\n2026-01-03,2,Nails of 5\"\n", "a cell of line 2 goes on"),
     ] {
-        assert_starts(&valid(format!("date,amount,memo\n{rows}"), &statement()).warnings[0], start);
+        assert_starts(&valid(format!("date,amount,memo\n{rows}"), &statement()).warnings[1], start);
     }
 }
 

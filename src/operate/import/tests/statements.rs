@@ -119,7 +119,7 @@ fn rows_are_left_out_by_a_value() {
 fn ignored_amounts_marks_and_states_get_a_warning_each() {
     let file = "amount,Fee,Side,Status,Phase,Row,Day\n5.00,0.10,CR,new,ok,1,30.11.26\n-2.00,0,DR,old,failed,2,1.12.26\n";
     let warnings = valid(file, &CsvLayout { key_columns: Some(vec!["Row".into()]), ..statement() }).warnings;
-    let kinds = ["has amounts", "has marks", "has several states", "has states"];
+    let kinds = ["check the signs", "has amounts", "has marks", "has several states", "has states"];
     assert_eq!(warnings.len(), kinds.len(), "{warnings:?}");
     for (warning, kind) in warnings.iter().zip(kinds) {
         assert_has(warning, &[kind]);
