@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Limit, NamedTransfer, Request, Selection, Stamp};
 
+use crate::import::import_text;
 use crate::requests::three_running_shards;
 use crate::support::processes::{Processes, name_in};
 use crate::support::{LIMIT, Ran, Running, bank, put, run};
@@ -63,7 +64,7 @@ fn names_keys_and_memos_survive_an_export_and_an_import() {
         run(&[&["import", "--config", &second.path, &file], flags].concat()).with_code(0);
     };
     import(&["--accounts"], &listed);
-    assert!(transfers.ends_with(",2,\n"), "legs are numbered: {transfers}");
+    assert!(transfers.ends_with(",2,,\n"), "legs are numbered: {transfers}");
     import(&[], &transfers);
     let unstamped = |all, csv: String| {
         let times = |entry: &Value| ["stamp", "time"].map(|name| entry[name].as_str().expect(name)).join(",");
@@ -97,6 +98,41 @@ fn names_keys_and_memos_survive_an_export_and_an_import() {
         let (_, unread) = std::io::pipe().expect("a pipe");
         let closed = ended(flags, unread.into());
         assert!(closed.status.success() && closed.stderr.is_empty(), "{closed:?}");
+    }
+}
+
+#[test]
+fn request_keys_of_captures_and_refunds_survive_a_csv_export_and_an_import() {
+    let first = three_running_shards();
+    let bank = connect(&first);
+    let execute = |request| bank.execute(request).expect("it takes effect");
+    let [buyer, shop] = [1, 2].map(|shard| name_in(&first, shard).parse::<Account>().expect("a name"));
+    for account in [&buyer, &shop] {
+        execute(Request::open(account, Limit::NONE));
+    }
+    execute(Request::hold("card", &buyer, &shop, Amount(9), Duration::from_secs(3600)));
+    let capture =
+        Request::post("card", &buyer, &shop, Amount(7)).and_transfer(&shop, &shop.world(), Amount(1));
+    let paid = execute(capture.request_key("=parcel,1"));
+    execute(bank.reversal(paid).expect("it has moved money").request_key("007"));
+
+    let csv = export(&first, &[]);
+    let ends = [",request_key\n", ",\"'=parcel,1\"\n", ",'007\n"];
+    for text in [&csv, &import_text(&first, &csv, &["--dry-run"]).with_code(0).out] {
+        assert_eq!(ends.map(|end| text.matches(end).count()), [1, 2, 2], "{text}");
+    }
+    let older = ends.iter().fold(csv.clone(), |text, end| text.replace(end, "\n"));
+    for (file, keeps_keys) in [(&csv, true), (&older, false)] {
+        let second = three_running_shards();
+        import_text(&second, file, &["--open-missing=none"]).with_code(0);
+        for again in [&csv, &older] {
+            assert!(import_text(&second, again, &[]).with_code(0).out.contains("0 new, 2 already there"));
+        }
+        let copy = connect(&second);
+        for (account, key) in [(&buyer, "=parcel,1"), (&shop, "007")] {
+            assert_eq!(copy.lookup_key(account, key).expect("lines").len(), usize::from(keeps_keys));
+            assert_eq!(copy.execute(Request::cancel(key, account)).is_err(), keeps_keys);
+        }
     }
 }
 

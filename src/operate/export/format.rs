@@ -22,7 +22,7 @@ impl ExportFormat {
     pub(super) fn header(self, subject: &ExportSubject) -> &'static str {
         match (self, subject) {
             (ExportFormat::Csv, ExportSubject::Journal(_)) => {
-                "stamp,time,type,account,key,from,to,amount,date,memo,user,leg,ref\n"
+                "stamp,time,type,account,key,from,to,amount,date,memo,user,leg,ref,request_key\n"
             }
             (ExportFormat::Csv, ExportSubject::Accounts { .. }) => "account,balance,limit,state\n",
             (ExportFormat::Json, _) => "",
@@ -60,13 +60,13 @@ fn transfer_rows(entry: &Entry) -> String {
     let time = entry.stamp.to_rfc3339();
     let kind = entry.kind;
     let account = entry.account.as_ref().map_or("", Account::as_str);
-    let [account, key, memo, user, reference] =
-        [account, &entry.key, &entry.memo, &entry.user, entry.reference()].map(cell);
+    let [account, key, memo, user, reference, request_key] =
+        [account, &entry.key, &entry.memo, &entry.user, entry.reference(), entry.request_key()].map(cell);
     let date = entry.date.map(|date| date.to_string()).unwrap_or_default();
     let row = |(NamedTransfer { from, to, amount }, leg): (&NamedTransfer, usize)| {
         let [from, to] = [from, to].map(|account| cell(account.as_str()));
         format!(
-            "{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user},{leg},{reference}\n"
+            "{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user},{leg},{reference},{request_key}\n"
         )
     };
     entry.transfers.iter().zip(1..).map(row).collect()

@@ -12,9 +12,13 @@ pub(super) const TRANSFERS_HEADER: &str = "key,from,to,amount,account,date,memo"
 
 pub(super) fn show(plan: &ImportPlan) -> io::Result<Exit> {
     let mut out = print::buffered();
+    let (label_names, label_count) = match (plan.has_references, plan.has_request_keys) {
+        (_, true) => (",ref,request_key", 2),
+        (true, false) => (",ref", 1),
+        (false, false) => ("", 0),
+    };
     let mut written = match plan.contents {
-        FileKind::Transfers if plan.has_references => writeln!(out, "{TRANSFERS_HEADER},ref"),
-        FileKind::Transfers => writeln!(out, "{TRANSFERS_HEADER}"),
+        FileKind::Transfers => writeln!(out, "{TRANSFERS_HEADER}{label_names}"),
         FileKind::Accounts => writeln!(out, "account,limit"),
         FileKind::Journal => Ok(()),
     };
@@ -24,7 +28,7 @@ pub(super) fn show(plan: &ImportPlan) -> io::Result<Exit> {
     {
         let rows = match plan.contents {
             FileKind::Journal => format!("{}\n", step.request),
-            _ => rows_of(&step.request, plan.has_references),
+            _ => rows_of(&step.request, label_count),
         };
         // Escape ESC too, so that a colour code in a memo does not reach the terminal.
         written = out.write_all(print::escape_hidden(&rows).replace('\x1b', r"\u001b").as_bytes());
@@ -32,8 +36,8 @@ pub(super) fn show(plan: &ImportPlan) -> io::Result<Exit> {
     Ok(after_output(written.and_then(|()| out.flush()), Exit::Success))
 }
 
-/// Returns the CSV rows of a request.
-pub(super) fn rows_of(request: &Request, has_references: bool) -> String {
+/// Returns the CSV rows of a request, with the first `label_count` of `ref` and `request_key`.
+pub(super) fn rows_of(request: &Request, label_count: usize) -> String {
     let account = csv::cell(request.account().as_str());
     if let Kind::Open(limit) = request.kind() {
         return format!("{account},{limit}\n");
@@ -41,8 +45,8 @@ pub(super) fn rows_of(request: &Request, has_references: bool) -> String {
     let key = csv::cell(request.key.as_deref().unwrap_or_default());
     let memo = csv::cell(&request.memo);
     let date = request.date.map(|date| date.to_string()).unwrap_or_default();
-    let last =
-        if has_references { format!(",{}", csv::cell(request.labels.reference())) } else { String::new() };
+    let labels = [request.labels.reference(), request.labels.request_key()];
+    let last: String = labels[..label_count].iter().map(|text| format!(",{}", csv::cell(text))).collect();
     let rows = request.transfers().iter().map(|transfer| {
         let [from, to] = [&transfer.from, &transfer.to].map(|account| csv::cell(account.as_str()));
         format!("{key},{from},{to},{},{account},{date},{memo}{last}\n", transfer.amount)

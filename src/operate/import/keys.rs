@@ -67,7 +67,7 @@ fn stable_letters(memo: &str) -> impl Iterator<Item = u8> {
     stable.map(|(_, byte)| byte.to_ascii_lowercase())
 }
 
-/// One use of a key by a request. It takes 32 bytes, however long the request's texts are.
+/// One use of a key by a request. It takes 40 bytes, however long the request's texts are.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct HashedKeyUse {
     /// A hash of the account and the key.
@@ -76,6 +76,9 @@ struct HashedKeyUse {
     /// A hash of the request. Unlike the bank's hash, it covers date and memo: the rents of two
     /// months under one key are a mistake, and the bank would drop the second one as a retry.
     request: u64,
+    /// A hash of the request key, or 0 without one. An older export lists the same request without
+    /// its request key, so a missing one matches any other.
+    request_key: u64,
 }
 
 /// A line whose key an earlier line has used.
@@ -101,8 +104,13 @@ impl KeyUses {
             hasher.write_u8(half);
             hasher.finish()
         });
-        (request.kind, &request.transfers, &request.memo, request.date, &request.labels).hash(&mut hasher);
-        self.uses.push(HashedKeyUse { key, line: *line, request: hasher.finish() });
+        (request.kind, &request.transfers, &request.memo, request.date, request.labels.reference())
+            .hash(&mut hasher);
+        let request_key = match request.labels.request_key() {
+            "" => 0,
+            text => self.hasher.hash_one(text),
+        };
+        self.uses.push(HashedKeyUse { key, line: *line, request: hasher.finish(), request_key });
     }
 
     /// Returns every use of a key after its first, in line order.
@@ -111,8 +119,11 @@ impl KeyUses {
         let mut reuses = Vec::new();
         for uses in self.uses.chunk_by(|a, b| a.key == b.key) {
             let first = &uses[0];
-            for &HashedKeyUse { line, request, .. } in &uses[1..] {
-                reuses.push(Reuse { line, earlier: first.line, is_copy: request == first.request });
+            let first_request_key = uses.iter().map(|one| one.request_key).find(|hash| *hash != 0);
+            for &HashedKeyUse { line, request, request_key, .. } in &uses[1..] {
+                let is_copy =
+                    request == first.request && (request_key == 0 || Some(request_key) == first_request_key);
+                reuses.push(Reuse { line, earlier: first.line, is_copy });
             }
         }
         reuses.sort_unstable();

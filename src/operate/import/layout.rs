@@ -23,6 +23,7 @@ named_enum! {
         Date => "date",
         Memo => "memo",
         Ref => "ref",
+        RequestKey => "request_key",
         Leg => "leg",
         Debit => "debit",
         Credit => "credit",
@@ -172,7 +173,7 @@ impl CsvLayout {
             Column::Key | Column::Amount | Column::Date | Column::Memo | Column::Ref => !self.lists_accounts,
             Column::From | Column::To => is_two_sided,
             Column::Account => !is_two_sided || self.key_columns.is_none(),
-            Column::Leg => is_two_sided && self.key_columns.is_none(),
+            Column::Leg | Column::RequestKey => is_two_sided && self.key_columns.is_none(),
             Column::Debit | Column::Credit | Column::Direction | Column::Fee | Column::Balance => {
                 self.is_one_sided()
             }

@@ -65,6 +65,7 @@ pub(super) struct ImportPlan {
     /// For a journal: its reversals, each with the stamp of its original.
     pub reversals: Vec<(Stamp, Request)>,
     pub has_references: bool,
+    pub has_request_keys: bool,
     /// The encoded steps, each prefixed with its length.
     file: BufWriter<File>,
     encoded: Vec<u8>,
@@ -89,6 +90,7 @@ impl ImportPlan {
             first_replayed: None,
             reversals: Vec::new(),
             has_references: false,
+            has_request_keys: false,
             file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?),
             encoded: Vec::new(),
             written: 0,
@@ -118,6 +120,7 @@ impl ImportPlan {
         }
         self.reversals.extend(request.labels.reverses().map(|stamp| (stamp, request.clone())));
         self.has_references |= !request.labels.reference().is_empty();
+        self.has_request_keys |= !request.labels.request_key().is_empty();
         self.encoded.clear();
         codec::encode(step, &mut self.encoded);
         self.written += 1;

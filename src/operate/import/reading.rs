@@ -101,19 +101,19 @@ impl<'s> RowParser<'s> {
             .map_err(|what| ImportMistake::at(row.line, format!("in the column {column}, {what}")))
     }
 
-    /// Returns the row's idempotency key. It rejects a key that may have been altered, because a
+    /// Returns the row's key in `column`. It rejects a key that may have been altered, because a
     /// key that differs from the one in an earlier import would move the money again.
-    pub(super) fn key<'a>(&self, row: &'a CsvRow) -> Result<&'a str, ImportMistake> {
-        let key = self.required(row, Column::Key)?;
+    pub(super) fn key<'a>(&self, row: &'a CsvRow, column: Column) -> Result<&'a str, ImportMistake> {
+        let key = self.required(row, column)?;
         let may_be_rounded = !inexact_digits(key).is_empty() && !self.survey.has_exact_long_key;
-        if (may_be_rounded || is_spreadsheet_value(key)) && !self.header.cell(row, Column::Key).is_marked {
+        if (may_be_rounded || is_spreadsheet_value(key)) && !self.header.cell(row, column).is_marked {
             let what = "looks as if a spreadsheet has changed it; load the original with this column as text, \
                         or put an apostrophe before a key that is meant like this";
-            return Err(self.cell_mistake(row, Column::Key, what));
+            return Err(self.cell_mistake(row, column, what));
         }
         if self.source.first_non_utf8_line.is_some() && !key.is_ascii() {
             let what = format!("is in an unknown encoding; {SAVE_AS_UTF8}");
-            return Err(self.cell_mistake(row, Column::Key, what));
+            return Err(self.cell_mistake(row, column, what));
         }
         Ok(key)
     }

@@ -201,7 +201,7 @@ impl PlanBuilder<'_> {
         let parser = self.parser;
         let layout = parser.layout;
         let line = row.line;
-        let key = layout.key_columns.is_none().then(|| parser.key(row)).transpose()?;
+        let key = layout.key_columns.is_none().then(|| parser.key(row, Column::Key)).transpose()?;
         self.remarks.suspects.check_quotes(&parser.header, row)?;
         let transfer = parser.transfer(row)?;
         if layout.is_one_sided() {
@@ -222,6 +222,9 @@ impl PlanBuilder<'_> {
         step.request.date = parser.date(row)?;
         step.request.memo = parser.text(row, Column::Memo).into();
         step.request.labels.set_reference(parser.text(row, Column::Ref));
+        if !parser.text(row, Column::RequestKey).is_empty() {
+            step.request.labels.set_request_key(parser.key(row, Column::RequestKey)?);
+        }
         match key {
             Some(key) => step.request.key = Some(key.into()),
             None => self.derive_key(&mut step, row, header_line)?,
@@ -299,10 +302,17 @@ impl PlanBuilder<'_> {
         } else if !part.memo.is_empty() && part.memo != request.memo {
             return differs(Column::Memo);
         }
-        if request.labels.is_empty() {
-            request.labels = part.labels;
-        } else if !part.labels.is_empty() && part.labels != request.labels {
-            return differs(Column::Ref);
+        match (request.labels.reference(), part.labels.reference()) {
+            (_, "") => {}
+            ("", reference) => request.labels.set_reference(reference),
+            (first, other) if first != other => return differs(Column::Ref),
+            _ => {}
+        }
+        match (request.labels.request_key(), part.labels.request_key()) {
+            (_, "") => {}
+            ("", key) => request.labels.set_request_key(key),
+            (first, other) if first != other => return differs(Column::RequestKey),
+            _ => {}
         }
         request.date = request.date.or(part.date);
         match transaction.lines.get(leg - 1) {

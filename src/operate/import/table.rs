@@ -18,10 +18,12 @@ const HEADER_ROWS: usize = 100;
 /// The number of bytes within which the header must begin, because the searched rows are kept in
 /// memory.
 const HEADER_BYTES: usize = 2 << 20;
-/// The header of exports up to release 0.3.0. Rows that a later release has appended to such a file
-/// also have `leg` and `ref`.
+/// The header of exports up to release 0.3.0.
 const OLD_EXPORT: [&str; 11] =
     ["stamp", "time", "type", "account", "key", "from", "to", "amount", "date", "memo", "user"];
+/// The columns that later releases have added. Rows appended to an older export have them,
+/// although its header does not.
+const ADDED_TO_EXPORT: [&str; 3] = ["leg", "ref", "request_key"];
 
 /// A row, interpreted as the header of a CSV file.
 pub(super) struct CsvHeader {
@@ -104,8 +106,13 @@ impl CsvHeader {
         for column in layout.columns() {
             header.column_indexes[column as usize] = match layout.name_of(column) {
                 Some(name) => header.indexes_of(name).pop(),
-                None if column == Column::Leg && header.names == OLD_EXPORT => Some(OLD_EXPORT.len()),
-                None if column == Column::Ref && header.names == OLD_EXPORT => Some(OLD_EXPORT.len() + 1),
+                None if let Some(index) =
+                    header.appended_columns().iter().position(|name| *name == column.name()) =>
+                {
+                    Some(header.width() + index)
+                }
+                // Other programs may mean something else by this name.
+                None if column == Column::RequestKey && !header.is_export() => None,
                 // In a file from another program, a column with this name often holds the keys.
                 None if column == Column::Ref && header.indexes_of(Column::Key.name()).is_empty() => None,
                 // Fees are read only with `--column`: they change the amounts, and thus the keys
@@ -249,6 +256,18 @@ impl CsvHeader {
         self.names.get(..OLD_EXPORT.len()).is_some_and(|names| names == OLD_EXPORT)
     }
 
+    /// For the header of an older export: the further columns that appended rows may have.
+    fn appended_columns(&self) -> &'static [&'static str] {
+        if !self.is_export() {
+            return &[];
+        }
+        let added = &self.names[OLD_EXPORT.len()..];
+        match ADDED_TO_EXPORT.split_at_checked(added.len()) {
+            Some((present, absent)) if added == present => absent,
+            _ => &[],
+        }
+    }
+
     pub(super) fn width(&self) -> usize {
         self.names.len()
     }
@@ -360,8 +379,7 @@ impl DataRowReader<'_> {
     /// `false` at the end. The pass can continue after an [`ImportMistake::Line`].
     pub(super) fn read(&mut self, row: &mut CsvRow) -> Result<bool, ImportMistake> {
         let width = self.header.width();
-        let max_width =
-            self.header.column_indexes.iter().flatten().fold(width, |width, index| width.max(index + 1));
+        let max_width = width + self.header.appended_columns().len();
         while self.rows.read_into(row)? {
             if self.is_header(row) {
                 self.header_line = row.line;

@@ -82,7 +82,7 @@ fn adjacent_rows_of_one_account_and_key_are_one_transaction() {
 
     let file = "account,key,from,to,amount,memo\nb/E,k,a/E,b/E,1,\nb/E,k,b/E,c/E,2,m\na/E,k,a/E,b/E,3,\n";
     let rows: Vec<String> =
-        requests(file, FileKind::Transfers).iter().map(|request| rows_of(request, false)).collect();
+        requests(file, FileKind::Transfers).iter().map(|request| rows_of(request, 0)).collect();
     assert_eq!(rows, ["k,a/E,b/E,1,b/E,,m\nk,b/E,c/E,2,b/E,,m\n", "k,a/E,b/E,3,a/E,,\n"]);
 }
 
@@ -138,6 +138,32 @@ fn overlapping_exports_never_pay_twice() {
         FileKind::Transfers,
         "line 4: the leg \"2\" is another transfer",
     );
+}
+
+#[test]
+fn exports_with_and_without_request_keys_can_be_joined() {
+    let row = |key: &str, end: &str| format!("s,t,post,a/E,{key},a/E,b/E,5,,,,1,order{end}\n");
+    let request_keys = |file: &str, layout: &CsvLayout| -> Vec<String> {
+        requests_of(&valid(file, layout)).iter().map(|request| request.labels.request_key().into()).collect()
+    };
+    let plain = CsvLayout::default();
+    let ignoring = CsvLayout { renamed: layouts::parsed(&["request_key="]), ..CsvLayout::default() };
+    for added in ["", ",leg,ref", ",leg,ref,request_key"] {
+        let header = format!("stamp,time,type,account,key,from,to,amount,date,memo,user{added}\n");
+        let old = header + &row("j", "") + &row("k", "");
+        assert_eq!(request_keys(&old, &plain), ["", ""]);
+        let joined = old + &row("k", ",x") + &row("j", ",y") + &row("l", ",z");
+        assert_eq!(request_keys(&joined, &plain), ["", "x", "z"]);
+        assert_eq!(request_keys(&joined, &ignoring), ["", "", ""]);
+        for (last, start) in [
+            (row("l", ",other"), "line 7: the request_key \"other\" differs"),
+            (row("j", ",other"), "line 7: line 2 uses this key"),
+            (row("m", ",1.2E+15"), "line 7: the request_key \"1.2E+15\" looks as if"),
+        ] {
+            assert_starts(&error(format!("{joined}{last}"), &plain), start);
+        }
+    }
+    assert_eq!(request_keys("key,from,to,amount,request_key\nk,a/E,b/E,1,x\n", &plain), [""]);
 }
 
 #[test]
@@ -339,7 +365,7 @@ proptest! {
         memo in "[-=+@'\" ,;|\t\r\n\0aé1]{0,5}",
     ) {
         let request = Request::deposit(&key, &account(&format!("{holder}/EUR")), Amount::MAX).memo(&memo);
-        let file = format!("{TRANSFERS_HEADER}\n{}", rows_of(&request, false));
+        let file = format!("{TRANSFERS_HEADER}\n{}", rows_of(&request, 0));
         prop_assert_eq!(requests(file, FileKind::Transfers), [request]);
     }
 }
