@@ -70,7 +70,7 @@ impl Shard {
         // transactions normally take.
         let undisturbed = self.reads.drain().undisturbed_since(now);
         self.recovery_timers.applied(now, effects, undisturbed, &self.settings, &mut self.jitter);
-        self.reads.applied(&self.bank, value, effects);
+        self.reads.applied(self.settings.shard, &self.bank, value, effects);
         let session_idle = self.settings.shared_timeouts.session_idle;
         self.session_expiry.used(now, session_idle, &effects.used_sessions, is_own, &self.bank);
         if effects.is_session_table_full {

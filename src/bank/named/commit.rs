@@ -2,7 +2,7 @@
 //! reservations.
 
 use super::accounts::AccountRow;
-use super::events::{EventBuffer, EventDetails, EventHeader, EventLine, reference_hash};
+use super::events::{EventBuffer, EventDetails, EventHeader, EventLine, Release, reference_hash};
 use super::keys::{
     KeyPurpose, KeyUseRecord, LOST_HOLD, contents_of, ends_reservation, reservation_end_hash, short_hash,
 };
@@ -123,6 +123,8 @@ impl Ledger {
                     details.is_stand_in || entry.is_replayed_post() && !self.is_reserved(hash);
                 if !is_unreserved {
                     let reservation = self.release(hash);
+                    let amount = reservation.transfer().amount.into();
+                    events.releases.push(Release { stamp, payer: reservation.payer, amount });
                     let hold = reservation.entry();
                     details.held_reference =
                         if entry.reference.is_empty() { reference_hash(hold.reference) } else { None };

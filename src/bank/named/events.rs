@@ -380,11 +380,21 @@ pub(super) struct EventHeader {
     pub details: EventDetails,
 }
 
+/// Reserved money that a `POST` or `VOID` has freed. The event itself does not have this amount.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Release {
+    pub stamp: Stamp,
+    /// The row position of the account on which the money was reserved.
+    pub payer: u32,
+    pub amount: i128,
+}
+
 /// The encoded events of one slot, and their index records. The next slot reuses the buffer.
 #[derive(Clone, Default, Debug)]
 pub struct EventBuffer {
     bytes: Vec<u8>,
     index_records: Vec<IndexRecord>,
+    pub(super) releases: Vec<Release>,
     /// The size of the last events, which have neither their checksums nor a place in the hash
     /// chain yet.
     unsealed_bytes: usize,
@@ -399,6 +409,10 @@ impl EventBuffer {
 
     pub(crate) fn index_records(&self) -> &[IndexRecord] {
         &self.index_records
+    }
+
+    pub(crate) fn releases(&self) -> &[Release] {
+        &self.releases
     }
 
     pub fn iter(&self) -> impl Iterator<Item = JournalEvent<'_>> {
@@ -530,6 +544,7 @@ impl EventBuffer {
         assert_eq!(self.unsealed_bytes, 0, "J1: every block seals its events");
         self.bytes.clear();
         self.index_records.clear();
+        self.releases.clear();
     }
 }
 

@@ -1,9 +1,10 @@
 //! The parts of a server's core that only named accounts need: the newest events of the journal
-//! (their history), queries about that history, the wall clocks of the cluster, and the copying of
-//! the journal that starts a split. `turn.rs` connects these parts to a server's turn.
+//! (their history), reads and queries about that history, the wall clocks of the cluster, and the
+//! copying of the journal that starts a split. `turn.rs` connects these parts to a server's turn.
 
 pub(crate) mod books;
 pub(crate) mod copying;
+pub(crate) mod final_reads;
 pub(crate) mod journal;
 mod status;
 pub(super) mod turn;

@@ -1,4 +1,4 @@
-//! Lets a leader answer reads of an account that always has a transaction in progress (T6).
+//! Lets a leader answer reads of a numbered account that always has a transaction in progress (T6).
 //!
 //! The client of a transaction in progress may already know that it committed, so a read has to
 //! wait for its outcome. On a busy account, new transactions arrive before the earlier ones end.
@@ -29,8 +29,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::bank::command::{self, Command};
-use crate::bank::{AccountRef, Bank, SlotEffects, TxnStatus};
-use crate::base::types::{ClientId, Time, TxnId, Value};
+use crate::bank::{Bank, SlotEffects, TxnStatus};
+use crate::base::types::{AccountId, ClientId, Time, TxnId, Value};
 use crate::coordinator::message::ShardResponse;
 use crate::shard::jitter::Jitter;
 use crate::shard::leadership::peer_timeouts::SharedTimeouts;
@@ -46,9 +46,9 @@ const MIN_DRAIN_LIMIT: Duration = Duration::from_millis(2);
 #[derive(Default)]
 pub(crate) struct ReadAccounts {
     /// The accounts for which reads are still waiting.
-    pub waiting: BTreeSet<AccountRef>,
+    pub waiting: BTreeSet<AccountId>,
     /// The accounts whose balances were just sent.
-    pub served: BTreeSet<AccountRef>,
+    pub served: BTreeSet<AccountId>,
 }
 
 /// The facts about a leader that decide whether it may drain, and for how long.
@@ -75,7 +75,7 @@ impl DrainConditions {
 pub(crate) struct Drain {
     /// The accounts that are being drained. Their reads need the outcomes of the transactions that
     /// locked the account when its drain began. Empty between two drains.
-    awaited: BTreeSet<AccountRef>,
+    awaited: BTreeSet<AccountId>,
     /// Tracks the locks of the drained accounts, and of accounts that are still locked by a
     /// transaction that outlived their drain.
     later: LaterLocks,
@@ -93,7 +93,7 @@ pub(crate) struct Drain {
     /// The last time at which a drain was active.
     last_active: Time,
     /// The accounts whose last drain timed out, with the limit of that drain.
-    timed_out: BTreeMap<AccountRef, Duration>,
+    timed_out: BTreeMap<AccountId, Duration>,
 }
 
 impl Drain {
@@ -119,7 +119,7 @@ impl Drain {
     /// Whether the results of `blocks` contain a vote that the drain withholds.
     pub(crate) fn withholds_any_vote<'a>(&self, blocks: impl Iterator<Item = Command<'a>>) -> bool {
         let withholds_vote = |block: Command<'a>| match block {
-            Command::Transfers { .. } | Command::Outcome { .. } => false,
+            Command::Transfers { .. } | Command::Outcome { .. } | Command::Ledger(_) => false,
             _ => {
                 block.range().is_some_and(|range| range.seqs().any(|seq| self.withholds_vote(range.id(seq))))
             }
@@ -147,7 +147,7 @@ impl Drain {
 
     /// Whether `account` is being drained, and its balance includes every transaction that a client
     /// may know to be committed.
-    pub(crate) fn is_drained(&self, account: AccountRef, bank: &Bank) -> bool {
+    pub(crate) fn is_drained(&self, account: AccountId, bank: &Bank) -> bool {
         self.awaited.contains(&account) && !self.later.has_earlier(account, bank)
     }
 
@@ -191,14 +191,14 @@ impl Drain {
     }
 
     #[cfg(test)]
-    pub(crate) fn timed_out_accounts(&self) -> Vec<AccountRef> {
+    pub(crate) fn timed_out_accounts(&self) -> Vec<AccountId> {
         self.timed_out.keys().copied().collect()
     }
 
     /// Ends the drain although reads are still waiting for its accounts.
-    fn give_up(&mut self, waiting: &BTreeSet<AccountRef>, bank: &Bank) {
+    fn give_up(&mut self, waiting: &BTreeSet<AccountId>, bank: &Bank) {
         let ended =
-            |account: &AccountRef| !waiting.contains(account) && !self.later.has_earlier(*account, bank);
+            |account: &AccountId| !waiting.contains(account) && !self.later.has_earlier(*account, bank);
         for account in self.timed_out.keys().copied().filter(ended).collect::<Vec<_>>() {
             self.timed_out.remove(&account);
             self.later.unwatch(account);
@@ -219,7 +219,7 @@ impl Drain {
     ) -> Vec<(ResponseTarget, ShardResponse)> {
         let ReadAccounts { waiting, served } = accounts;
         if self.is_active() {
-            let is_over = |account: &AccountRef| !waiting.contains(account) || served.contains(account);
+            let is_over = |account: &AccountId| !waiting.contains(account) || served.contains(account);
             for account in self.awaited.extract_if(.., is_over) {
                 self.later.unwatch(account);
             }
@@ -247,7 +247,7 @@ impl Drain {
     fn begin(
         &mut self,
         now: Time,
-        waiting: &BTreeSet<AccountRef>,
+        waiting: &BTreeSet<AccountId>,
         bank: &Bank,
         conditions: &DrainConditions,
         out: &mut Output,

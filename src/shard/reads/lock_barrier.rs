@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::bank::{AccountRef, Bank, SlotEffects};
-use crate::base::types::{Slot, TxnId};
+use crate::bank::{Bank, SlotEffects};
+use crate::base::types::{AccountId, Slot, TxnId};
 
 /// The transactions in doubt that locked some accounts after the watch on these accounts began.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct LaterLocks {
-    accounts: BTreeMap<AccountRef, Watched>,
+    accounts: BTreeMap<AccountId, Watched>,
     transactions: BTreeMap<TxnId, LaterTransaction>,
 }
 
@@ -29,16 +29,16 @@ struct Watched {
 struct LaterTransaction {
     slot: Slot,
     /// The transaction's accounts that were being watched when it was prepared.
-    accounts: Vec<AccountRef>,
+    accounts: Vec<AccountId>,
 }
 
 impl LaterLocks {
     /// Starts or restarts the watch on an account. All of its current locks count as earlier ones.
-    pub(crate) fn watch(&mut self, account: AccountRef, bank: &Bank) {
+    pub(crate) fn watch(&mut self, account: AccountId, bank: &Bank) {
         self.accounts.insert(account, Watched { since: bank.applied(), later: 0 });
     }
 
-    pub(crate) fn unwatch(&mut self, account: AccountRef) {
+    pub(crate) fn unwatch(&mut self, account: AccountId) {
         self.accounts.remove(&account);
         if self.accounts.is_empty() {
             self.transactions.clear();
@@ -57,15 +57,15 @@ impl LaterLocks {
 
     /// Whether `account` is watched, and is locked by a transaction that was prepared before the
     /// watch began.
-    pub(crate) fn has_earlier(&self, account: AccountRef, bank: &Bank) -> bool {
+    pub(crate) fn has_earlier(&self, account: AccountId, bank: &Bank) -> bool {
         self.accounts.get(&account).is_some_and(|watched| watched.later < bank.locks_on(account))
     }
 
     /// Returns the watched accounts that the in-doubt transaction `id` locked after their watch
     /// began.
-    pub(crate) fn accounts_of(&self, id: TxnId) -> impl Iterator<Item = AccountRef> + '_ {
+    pub(crate) fn accounts_of(&self, id: TxnId) -> impl Iterator<Item = AccountId> + '_ {
         self.transactions.get(&id).into_iter().flat_map(|LaterTransaction { slot, accounts }| {
-            let is_later = |account: &AccountRef| self.accounts.get(account).is_some_and(|w| w.since < *slot);
+            let is_later = |account: &AccountId| self.accounts.get(account).is_some_and(|w| w.since < *slot);
             accounts.iter().copied().filter(is_later)
         })
     }
@@ -88,8 +88,7 @@ impl LaterLocks {
         for id in effects.tally.prepared.iter().flat_map(|range| range.seqs().map(|seq| range.id(seq))) {
             // The same slot may have ended the transaction.
             let Some(lock) = bank.locks().get(&id) else { continue };
-            let mut accounts: Vec<_> =
-                lock.account_refs().filter(|a| self.accounts.contains_key(a)).collect();
+            let mut accounts: Vec<_> = lock.accounts().filter(|a| self.accounts.contains_key(a)).collect();
             // A transaction locks an account once, however many of its transfers name it.
             accounts.sort_unstable();
             accounts.dedup();

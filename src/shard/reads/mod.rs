@@ -3,8 +3,8 @@
 //! Each query waits for a heartbeat round that starts after its arrival, and so confirms that the
 //! server still leads (P5).
 //!
-//! A read of a locked account also waits for the outcomes of transactions (T6). A *drain* bounds
-//! that wait; see [`drain`].
+//! A read of a locked account also waits for the outcomes of transactions (T6). A [`drain`] bounds
+//! that wait for a numbered account. A named account is read at a stamp; see [`FinalReads`].
 
 pub(crate) mod drain;
 pub(crate) mod lock_barrier;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::bank::command::{Command, ShardTime};
-use crate::bank::{AccountRef, Bank, SlotEffects, TxnStatus};
+use crate::bank::{Bank, SlotEffects, TxnStatus};
 use crate::base::config::AccountMap;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ClientId, Reason, ShardId, Slot, Time, TxnId, Value};
@@ -23,6 +23,7 @@ use crate::ledger::{Account, AccountInfo, Stamp, Unread};
 use crate::paxos::Replica;
 use crate::shard::jitter::Jitter;
 use crate::shard::named::books::{HistoryQuery, HistoryQueryStep, TimeRaises};
+use crate::shard::named::final_reads::{FinalRead, FinalReads};
 use crate::shard::named::journal::JournalState;
 use crate::shard::numbered::key_clock::KeyClock;
 use crate::shard::numbered::key_limit::keys_in_use;
@@ -46,12 +47,12 @@ pub(super) enum LeaderQuery {
         detail: Detail,
     },
     /// The state of a named account. If `settled` has a stamp, the query waits until the account is
-    /// settled up to that stamp (L6). A drain does not shorten that wait, because the votes that it
-    /// withholds still keep the account from being settled.
+    /// settled up to that stamp (L6).
     Account {
         account: Account,
         settled: Option<Stamp>,
         range_code: u16,
+        progress: FinalRead,
     },
     /// The status of a transaction in this shard.
     Status(TxnId),
@@ -96,29 +97,21 @@ impl LeaderQuery {
         }
     }
 
-    /// The account whose balance this query reads, if any.
-    fn account_to_read(&self, bank: &Bank) -> Option<AccountRef> {
+    /// The numbered account whose balance this query reads, if any.
+    fn account_to_read(&self) -> Option<AccountId> {
         match self {
-            LeaderQuery::Balance { account, .. } => Some((*account).into()),
-            LeaderQuery::Account { account, settled: None, .. } => {
-                bank.ledger().position(account).map(AccountRef::Named)
-            }
+            LeaderQuery::Balance { account, .. } => Some(*account),
             _ => None,
         }
     }
 }
 
 impl Input {
-    /// The account whose balance this input requests from a leader, if any.
-    fn account_to_read(&self, bank: &Bank) -> Option<AccountRef> {
+    /// The numbered account whose balance this input requests from a leader, if any.
+    fn account_to_read(&self) -> Option<AccountId> {
         let Input::Request { request, .. } = self else { return None };
         match request {
-            ShardRequest::Read { account, .. } | ShardRequest::Statement { account, .. } => {
-                Some((*account).into())
-            }
-            ShardRequest::Account { account, settled: None, .. } => {
-                bank.ledger().position(account).map(AccountRef::Named)
-            }
+            ShardRequest::Read { account, .. } | ShardRequest::Statement { account, .. } => Some(*account),
             _ => None,
         }
     }
@@ -154,11 +147,16 @@ impl ReadPass {
         &self.accounts
     }
 
-    /// Whether `read` may be answered: the state includes everything that was decided when the
-    /// query arrived (P5).
+    /// Whether the state includes everything that was decided when `read` arrived, provided that
+    /// its round will be confirmed.
+    fn is_current_for(&self, read: &PendingLeaderQuery) -> bool {
+        self.is_phase1_decided && read.slot <= self.applied
+    }
+
+    /// Whether `read` may be answered (P5).
     fn may_answer(&self, read: &PendingLeaderQuery) -> bool {
         let is_confirmed = read.round.is_some_and(|round| round <= self.confirmed_round);
-        let is_current = self.is_phase1_decided && is_confirmed && read.slot <= self.applied;
+        let is_current = is_confirmed && self.is_current_for(read);
         is_current && (read.query == LeaderQuery::Leading || !self.is_silent)
     }
 }
@@ -168,6 +166,7 @@ impl ReadPass {
 pub(super) struct WaitingReads {
     pending: Vec<PendingLeaderQuery>,
     drain: Drain,
+    final_reads: FinalReads,
     time_raises: TimeRaises,
 }
 
@@ -180,10 +179,12 @@ impl WaitingReads {
     pub(super) fn forget(&mut self, client: ClientId) {
         self.pending.retain(|read| read.requester != ResponseTarget::Client(client));
         self.drain.forget(client);
+        self.drop_unused_copies();
     }
 
     /// Removes all pending queries, and returns the requester and request number of each.
     pub(super) fn abandon(&mut self) -> impl Iterator<Item = (ResponseTarget, u64)> + use<> {
+        self.final_reads = FinalReads::default();
         std::mem::take(&mut self.pending).into_iter().map(|read| (read.requester, read.request))
     }
 
@@ -191,9 +192,17 @@ impl WaitingReads {
         &self.drain
     }
 
-    /// Updates the drain for the slot that the bank has just applied.
-    pub(super) fn applied(&mut self, bank: &Bank, value: &Value, effects: &SlotEffects) {
+    fn drop_unused_copies(&mut self) {
+        self.final_reads.retain(self.pending.iter().filter_map(|read| match &read.query {
+            LeaderQuery::Account { progress, .. } => Some(progress),
+            _ => None,
+        }));
+    }
+
+    /// Updates the waiting reads for the slot that the bank of `shard` has just applied.
+    pub(super) fn applied(&mut self, shard: ShardId, bank: &Bank, value: &Value, effects: &SlotEffects) {
         self.drain.applied(bank, value, effects);
+        self.final_reads.applied(shard, effects);
     }
 
     /// Returns `response`, the response to `blocks`, if it may be sent. If it has a vote that the
@@ -237,14 +246,14 @@ impl WaitingReads {
         if self.drain.is_active() || bank.locks().is_empty() {
             return None;
         }
-        let requested = inputs.iter().filter_map(|input| input.account_to_read(bank));
-        let mut accounts: BTreeSet<AccountRef> =
+        let requested = inputs.iter().filter_map(|input| input.account_to_read());
+        let mut accounts: BTreeSet<AccountId> =
             requested.filter(|account| bank.is_locked(*account)).collect();
         if accounts.is_empty() {
             return None;
         }
         // Earlier reads join the drain, so that the new reads cannot starve them.
-        accounts.extend(self.pending.iter().filter_map(|read| read.query.account_to_read(bank)));
+        accounts.extend(self.pending.iter().filter_map(|read| read.query.account_to_read()));
         Some(ReadAccounts { waiting: accounts, served: BTreeSet::new() })
     }
 
@@ -369,6 +378,9 @@ impl WaitingReads {
         out: &mut Output,
     ) -> Option<(ResponseTarget, ShardResponse)> {
         while let Some(mut read) = pass.remaining.next() {
+            if pass.is_current_for(&read) {
+                self.advance_named_read(&mut read.query, view.bank);
+            }
             let response = if !pass.may_answer(&read) {
                 let why = ServerRefusal::NotLeader(None);
                 (read.deadline <= now).then_some(ShardResponse::Refused { request: read.request, why })
@@ -401,7 +413,7 @@ impl WaitingReads {
             } else {
                 self.answer_to(now, &mut read, view, out)
             };
-            let account = if pass.may_drain { read.query.account_to_read(view.bank) } else { None };
+            let account = if pass.may_drain { read.query.account_to_read() } else { None };
             match (response, &read.query) {
                 (Some(response), LeaderQuery::Status(id)) if self.drain.withholds_vote(*id) => {
                     self.drain.withhold(read.requester, response);
@@ -418,29 +430,28 @@ impl WaitingReads {
                 }
             }
         }
+        self.drop_unused_copies();
         None
     }
 
     /// Whether the balance of `account` may be missing a transaction that some client already knows
     /// to be committed (T6).
-    fn may_miss_outcomes(&self, account: AccountRef, bank: &Bank) -> bool {
+    fn may_miss_outcomes(&self, account: AccountId, bank: &Bank) -> bool {
         bank.is_locked(account) && !self.drain.is_drained(account, bank)
     }
 
-    /// Returns the state of a named account, or `None` while outcomes are missing (T6, L6).
-    fn account_info(
-        &self,
-        account: &Account,
-        settled: Option<Stamp>,
-        bank: &Bank,
-    ) -> Option<Result<AccountInfo, Reason>> {
+    /// Lets a read of a named account wait for outcomes (L11) while it waits for its round.
+    fn advance_named_read(&mut self, query: &mut LeaderQuery, bank: &Bank) {
+        let LeaderQuery::Account { account, settled: None, range_code, progress } = query else { return };
         let ledger = bank.ledger();
-        let Some(position) = ledger.position(account) else { return Some(Err(Reason::UnknownAccount)) };
-        let must_wait = match settled {
-            Some(stamp) => ledger.settled(position) < stamp.nanos(),
-            None => self.may_miss_outcomes(AccountRef::Named(position), bank),
-        };
-        (!must_wait).then(|| Ok(ledger.info(position)))
+        if !ledger.has_range(*range_code) {
+            return;
+        }
+        if *progress != FinalRead::New {
+            self.final_reads.advance(progress, ledger);
+        } else if let Some(position) = ledger.position(account) {
+            *progress = self.final_reads.begin(position, ledger);
+        }
     }
 
     /// Returns the response to a query whose round is confirmed, or `None` if the query has to
@@ -489,15 +500,15 @@ impl WaitingReads {
                 Some(ShardResponse::Key { request, is_used: is_reserved || bank.keys().get(key).is_some() })
             }
             LeaderQuery::Books { .. } => unreachable!("only clients ask about the past"),
-            LeaderQuery::Account { ref account, settled, .. } => {
-                let info = match self.account_info(account, settled, bank) {
+            LeaderQuery::Account { ref account, settled, ref progress, .. } => {
+                let info = match account_info(account, settled, progress, bank) {
                     Some(info) => info,
                     None if read.deadline <= now => Err(Reason::LockContention),
                     None => return None,
                 };
                 Some(ShardResponse::Account { request, info: info.map(Box::new) })
             }
-            LeaderQuery::Balance { account, detail } => match self.may_miss_outcomes(account.into(), bank) {
+            LeaderQuery::Balance { account, detail } => match self.may_miss_outcomes(account, bank) {
                 false => {
                     let balance = bank.balance(account).ok_or(Reason::UnknownAccount);
                     let has_reserved = balance.is_ok() && detail == Detail::WithReserved;
@@ -523,6 +534,24 @@ impl WaitingReads {
     }
 }
 
+/// Returns the state of a named account, or `None` while outcomes are missing (L6, L11).
+fn account_info(
+    account: &Account,
+    settled: Option<Stamp>,
+    progress: &FinalRead,
+    bank: &Bank,
+) -> Option<Result<AccountInfo, Reason>> {
+    match progress {
+        FinalRead::Done(info) => return Some(Ok(AccountInfo::clone(info))),
+        FinalRead::Waiting { .. } => return None,
+        FinalRead::New => {}
+    }
+    let ledger = bank.ledger();
+    let Some(position) = ledger.position(account) else { return Some(Err(Reason::UnknownAccount)) };
+    let is_settled = settled.is_some_and(|stamp| stamp.nanos() <= ledger.settled(position));
+    is_settled.then(|| Ok(ledger.info(position)))
+}
+
 /// Returns the response to a [`LeaderQuery::Status`].
 fn transaction_status(request: u64, id: TxnId, bank: &Bank) -> ShardResponse {
     let status = bank.sessions().lookup(id).map(TxnStatus::code);
@@ -538,13 +567,7 @@ fn transaction_status(request: u64, id: TxnId, bank: &Bank) -> ShardResponse {
 
 /// Whether the response to a read has no balance.
 fn has_failed(response: &ShardResponse) -> bool {
-    matches!(
-        response,
-        ShardResponse::Balance { balance: Err(_), .. }
-            | ShardResponse::Account { info: Err(_), .. }
-            | ShardResponse::Moved { .. }
-            | ShardResponse::Refused { .. }
-    )
+    matches!(response, ShardResponse::Balance { balance: Err(_), .. } | ShardResponse::Refused { .. })
 }
 
 impl Shard {
@@ -560,7 +583,7 @@ impl Shard {
                 LeaderQuery::Balance { account, detail: Detail::WithReserved }
             }
             ShardRequest::Account { account, settled, range_code, .. } => {
-                LeaderQuery::Account { account, settled, range_code }
+                LeaderQuery::Account { account, settled, range_code, progress: FinalRead::New }
             }
             ShardRequest::Books { ask, .. }
                 if !self.bank.rules().has(Feature::NamedAccounts) || !ask.is_valid() =>

@@ -1,4 +1,5 @@
-//! Tests the wall time in a leader's slots (L4), and answers that wait for a settled account (L6).
+//! Tests the wall time in a leader's slots (L4), and answers that wait for a final account (L6,
+//! L11).
 
 use super::*;
 use crate::coordinator::message::QueryRound;
@@ -144,6 +145,69 @@ fn an_account_is_settled_once_its_earlier_votes_are_decided() {
     assert!(!is_settled(confirm(&mut shard, now, 99, 1)));
     turn(&mut shard, now, submit(5, |out| command::put_stamped_outcome(out, one(2), &[None])));
     assert!(is_settled(decide(&mut shard, now, 2)), "the later vote does not matter");
+}
+
+/// A leader with one named account, which pays an account of another shard.
+struct Payer {
+    shard: Shard,
+    now: Time,
+}
+
+impl Payer {
+    /// Opens the account, executes `requests` with the following stamps, and begins a read.
+    fn read_after(requests: Vec<Input>) -> Payer {
+        let (shard, now) = leader_of_three();
+        let mut payer = Payer { shard, now };
+        payer.decide([clock(S1, TODAY), clock(S2, TODAY), open()].into_iter().chain(requests).collect());
+        let account = account_in(BOTH[0]);
+        let request = ShardRequest::Account { request: 99, account, settled: None, range_code: 0 };
+        turn(&mut payer.shard, now, Input::Request { client: ClientId(1), request });
+        assert!(confirm(&mut payer.shard, now, 99, 1).replies.is_empty());
+        payer
+    }
+
+    /// Decides a slot. Returns the balance and the reserved money if the read is answered.
+    fn decide(&mut self, inputs: Vec<Input>) -> Option<(i128, i128)> {
+        let requests = inputs.iter().filter(|input| matches!(input, Input::Request { .. })).count();
+        turn_of_many(&mut self.shard, self.now, inputs);
+        let slot = self.shard.bank().applied().next();
+        let replies = decide(&mut self.shard, self.now, slot.0).replies;
+        let answered = replies.iter().filter(|(_, reply)| matches!(reply, ShardResponse::Done { .. }));
+        assert_eq!(answered.count(), requests, "a read delays no vote");
+        replies.into_iter().find_map(|(_, reply)| match reply {
+            ShardResponse::Account { info: Ok(info), .. } => Some((info.balance, info.reserved)),
+            _ => None,
+        })
+    }
+}
+
+fn pay(seq: u64, amount: u64) -> Input {
+    let [from, to] = BOTH.map(account_in);
+    execute(seq, &BOTH, &ledger::Request::transfer(&seq.to_string(), &from, &to, Amount(amount)))
+}
+
+/// Commits a transaction with a stamp of the other shard, `nanos` after the account was opened.
+fn commit(seq: u64, nanos: u64) -> Input {
+    let stamp = Stamp::new(TODAY + nanos, BOTH[1]);
+    submit(50 + seq, |out| command::put_stamped_outcome(out, one(seq), &[Some(stamp)]))
+}
+
+#[test]
+fn a_read_shows_no_transaction_without_those_before_it() {
+    let mut payer = Payer::read_after(vec![pay(2, 1)]);
+    assert_eq!(payer.decide(vec![pay(3, 2)]), None);
+    assert_eq!(payer.decide(vec![commit(2, 20)]), None, "L11: the payment of 2 may get an earlier stamp");
+    assert_eq!(payer.decide(vec![pay(4, 4), pay(5, 8), commit(5, 30)]), None);
+    assert_eq!(payer.decide(vec![commit(3, 10)]), Some((-3, 0)), "L11: these are the books at 20");
+}
+
+#[test]
+fn a_read_shows_a_post_together_with_the_end_of_its_reservation() {
+    let [from, to] = BOTH.map(account_in);
+    let hold = ledger::Request::hold("h", &from, &to, Amount(40), Duration::from_secs(60));
+    let post = ledger::Request::post("h", &from, &to, Amount(30));
+    let mut payer = Payer::read_after(vec![execute(2, &BOTH[..1], &hold), execute(3, &BOTH, &post)]);
+    assert_eq!(payer.decide(vec![pay(4, 1), commit(3, 2)]), Some((-30, 0)), "L11");
 }
 
 #[test]

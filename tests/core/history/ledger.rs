@@ -110,14 +110,15 @@ const FALSIFICATIONS: [(&str, Falsification); 14] = [
     ("T8", |run| answer(run, WriteReply::Aborted)),
     ("L2", |run| run.events.last_mut()?.lines.values_mut().next().map(|(_, balance)| *balance += 1)),
     ("L2", |run| run.accounts.values_mut().next().map(|info| info.reserved += 1)),
-    ("T6", |run| {
+    ("L11", |run| {
         run.reads
             .iter_mut()
+            .filter(|read| !read.account.is_world())
             .find_map(|read| if let ReadAnswer::Account(info) = &mut read.info { Some(info) } else { None })
             .map(|info| info.reserved = -1)
     }),
     // A read that began after everything else shows an earlier state.
-    ("T6", |run| {
+    ("L11", |run| {
         let mut reads = run.reads.iter_mut().filter(|read| !read.info.fits(None) && !read.account.is_world());
         let stale = reads.find(|read| run.accounts.values().all(|last| !read.info.fits(Some(last))))?;
         stale.invoked = u64::MAX;

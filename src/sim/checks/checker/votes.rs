@@ -1,8 +1,9 @@
 //! Checks that reads wait for the transactions that may have committed (T6).
 //!
-//! A transaction may commit as soon as a server has sent the shard's YES. From then on, that server
-//! must not return the balance of a locked account without the transaction's outcome. Nor may any
-//! other server of the shard, if the read arrived after the YES was sent.
+//! A transaction may commit as soon as a server has sent the shard's YES. No server of the shard
+//! may answer a later read of a locked account without the transaction's outcome. The sender must
+//! not answer an earlier read of a numbered account either. Named accounts are read at a stamp
+//! (L11).
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -92,11 +93,12 @@ impl SentVotes {
     /// Checks a read that arrived when `before` votes had been sent.
     fn check_read(&self, server: &Shard, account: AccountRef, name: impl Display, before: usize) {
         let me = server.id();
+        let is_named = matches!(account, AccountRef::Named(_));
         let locks = server.bank().locks().iter();
         for (id, _) in locks.filter(|(_, lock)| lock.account_refs().any(|locked| locked == account)) {
             let sent = self.sent.get(&(server.shard(), id));
             assert!(
-                sent.is_none_or(|(order, servers)| *order >= before && !servers.contains(&me)),
+                sent.is_none_or(|(order, servers)| *order >= before && (is_named || !servers.contains(&me))),
                 "T6: {me} answered the balance of {name} without {id}, which may have committed"
             );
         }

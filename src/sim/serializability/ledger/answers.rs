@@ -13,7 +13,9 @@ use crate::ledger::{Account, AccountInfo, Cause, Decline, Kind, NamedTransfer, R
 struct AnswerChecker<'a> {
     map: &'a BucketMap,
     transactions: &'a Transactions<'a>,
+    /// The states in the order of application, and in that of the stamps.
     states: &'a States,
+    books: &'a States,
     /// For each transaction, the first logical time at which a client had received its stamp or a
     /// shard had applied it.
     known: &'a BTreeMap<Stamp, u64>,
@@ -23,9 +25,10 @@ pub(super) fn check(
     transcript: &Transcript,
     transactions: &Transactions<'_>,
     states: &States,
+    books: &States,
     known: &BTreeMap<Stamp, u64>,
 ) -> Result<(), Broken> {
-    let checker = AnswerChecker { map: &transcript.map, transactions, states, known };
+    let checker = AnswerChecker { map: &transcript.map, transactions, states, books, known };
     for write in &transcript.writes {
         checker.check_write(write)?;
     }
@@ -177,18 +180,18 @@ impl AnswerChecker<'_> {
         window.iter().any(|state| state.as_ref().map_or(decline.cause == Cause::UnknownAccount, holds))
     }
 
-    /// Checks that a read shows a state that the account has had, including every transaction that
+    /// Checks that a read shows the books at some stamp (L11), including every transaction that
     /// was known when the read began. Each shard's part of `world` may be read at a different time.
     fn check_read(&self, read: &AnsweredRead) -> Result<(), Broken> {
         let AnsweredRead { account, invoked, answered, info } = read;
-        let window = |part| self.states.window(part, |_, stamp| self.known[&stamp] <= *invoked, *answered);
+        let window = |part| self.books.window(part, |_, stamp| self.known[&stamp] <= *invoked, *answered);
         if let Some(home) = account.home_in(self.map) {
             let part = (home, account.clone());
             let states = window(&part);
             ensure!(
                 states.iter().any(|state| info.fits(state.as_ref())),
-                "T6",
-                "{account} was read as {info:?}, but it was one of {states:?}"
+                "L11",
+                "{account} was read as {info:?}, but the books had one of {states:?}"
             );
             return Ok(());
         }

@@ -9,7 +9,7 @@
 //! 2. [`model`] executes the transactions in the order of their stamps, and must allow each one.
 //! 3. [`states`] adds their effects up in the order in which each shard applied them. The results
 //!    must match the lines of the events, and in the end the accounts of the shards.
-//! 4. [`answers`] compares the clients' answers with those states.
+//! 4. [`answers`] compares refusals with those states, and reads with the states in stamp order.
 //! 5. [`readings`] compares statements, past balances and the stream with the model's changes.
 //!
 //! Every submission has a unique memo, which distinguishes it from other submissions with its
@@ -230,7 +230,8 @@ impl Transcript {
         let states = States::of(&self.map, &self.events, &changes)?;
         states.check_end(&self.accounts)?;
         let known = self.known();
-        answers::check(self, &transactions, &states, &known)?;
+        let books = States::by_stamp(&self.map, &transactions, &changes);
+        answers::check(self, &transactions, &states, &books, &known)?;
         let past = Past { map: &self.map, transactions: &transactions, changes: &changes, known: &known };
         for query in &self.queries {
             past.check(query)?;

@@ -1,11 +1,11 @@
-//! The states through which each account goes in its shard. They follow the order in which the
-//! shard applies transactions, which differs from the order of the stamps while a transaction is in
-//! doubt.
+//! The states through which each account goes. A shard applies transactions in another order than
+//! that of their stamps while one is in doubt. Its refusals follow the order of application, and
+//! its reads that of the stamps (L11).
 
 use std::collections::BTreeMap;
 
-use super::model::AccountChanges;
-use super::{AccountPart, AppliedEvent, Broken, owner_at};
+use super::model::{AccountChange, AccountChanges};
+use super::{AccountPart, AppliedEvent, Broken, Transactions, owner_at};
 use crate::base::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Kind, Stamp};
 
@@ -28,8 +28,43 @@ fn at_first(account: &Account) -> Option<AccountInfo> {
     account.is_world().then_some(AccountInfo::WORLD)
 }
 
+/// Appends the state of an account after `event`, and returns its balance.
+fn push_state(states: &mut Vec<StateAfter>, event: &AppliedEvent, change: &AccountChange) -> i128 {
+    let mut info = states.last().map_or(AccountInfo::WORLD, |last| last.info.clone());
+    info.balance += change.balance;
+    info.reserved += change.reserved;
+    if let Some(terms) = change.terms {
+        info.limit = terms.limit;
+        info.state = terms.state();
+    }
+    if matches!(event.request.kind, Kind::Open(_)) {
+        info.opened = event.stamp;
+    }
+    states.push_mut(StateAfter { decided_at: event.decided_at, stamp: event.stamp, info }).info.balance
+}
+
 impl States {
-    /// Adds up the changes that the model has made, and compares them with the lines of the events.
+    /// Adds up the changes that the model has made in the order of their stamps, as the books do.
+    pub(super) fn by_stamp(
+        map: &BucketMap,
+        transactions: &Transactions<'_>,
+        changes: &BTreeMap<Stamp, AccountChanges>,
+    ) -> States {
+        let mut parts: BTreeMap<AccountPart, Vec<StateAfter>> = BTreeMap::new();
+        for (stamp, changes) in changes {
+            for (part, change) in changes {
+                push_state(
+                    parts.entry(part.clone()).or_default(),
+                    transactions[stamp].event(map, part.0),
+                    change,
+                );
+            }
+        }
+        States { parts, worlds: BTreeMap::new() }
+    }
+
+    /// Adds up the changes in the order of application, and compares them with the lines of the
+    /// events.
     pub(super) fn of(
         map: &BucketMap,
         events: &[AppliedEvent],
@@ -37,24 +72,14 @@ impl States {
     ) -> Result<States, Broken> {
         let mut all: BTreeMap<AccountPart, Vec<StateAfter>> = BTreeMap::new();
         let mut worlds = BTreeMap::new();
-        for &AppliedEvent { shard, decided_at, stamp, ref request, ref lines, .. } in events {
+        for event @ &AppliedEvent { shard, stamp, ref request, ref lines, .. } in events {
             let mut expected = BTreeMap::new();
             for (part, change) in
                 changes[&stamp].iter().filter(|((home, _), _)| owner_at(map, *home, stamp) == shard)
             {
-                let states = all.entry(part.clone()).or_default();
-                let mut info = states.last().map_or(AccountInfo::WORLD, |last| last.info.clone());
-                info.balance += change.balance;
-                info.reserved += change.reserved;
-                if let Some(terms) = change.terms {
-                    info.limit = terms.limit;
-                    info.state = terms.state();
-                }
-                if matches!(request.kind, Kind::Open(_)) {
-                    info.opened = stamp;
-                }
+                let balance = push_state(all.entry(part.clone()).or_default(), event, change);
                 if !part.1.is_world() {
-                    expected.insert(part.1.clone(), (change.balance, info.balance));
+                    expected.insert(part.1.clone(), (change.balance, balance));
                 } else if request.kind.pays() {
                     // A reservation has no line on `world`.
                     let balance: &mut i128 = worlds.entry((shard, part.1.clone())).or_default();
@@ -62,7 +87,6 @@ impl States {
                     let line = expected.entry(part.1.clone()).or_insert((0, 0));
                     *line = (line.0 + change.balance, *balance);
                 }
-                states.push(StateAfter { decided_at, stamp, info });
             }
             ensure!(
                 *lines == expected,
