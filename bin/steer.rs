@@ -7,13 +7,16 @@ use shardpaxosbank::internal::operate::steer;
 
 use crate::BankOperand;
 
-/// The level of the oldest release from which servers upgrade one by one.
-const LOWEST_HELD_LEVEL: i64 = HIGHEST_LEVEL as i64 - 2;
+/// The lowest level that any release has accepted. It never rises, because unit files keep their
+/// flags.
+const LOWEST_HELD_LEVEL: i64 = 6;
 
 #[derive(Args)]
 pub struct HoldLevel {
     /// Keep the level from rising above this one, so that servers can go back to the release that
-    /// has it: 7 for 0.5.0. Servers remember this until `bank raise-level`.
+    /// has it: 7 for 0.5.0. Servers remember this until `bank raise-level`. Below level 8, the own
+    /// key of a capture or a refund cannot be looked up, and cancelling it does not stop the
+    /// payment.
     #[arg(long = "hold-level", value_name = "LEVEL", env = "BANK_HOLD_LEVEL")]
     #[arg(value_parser = clap::value_parser!(u32).range(LOWEST_HELD_LEVEL..=HIGHEST_LEVEL.into()))]
     pub level: Option<u32>,

@@ -6,7 +6,7 @@
 #   bank user add shop --role transfer --password --offline
 #   sudo chown -R 999 certificates
 #   docker compose up
-#   sudo redis-cli -p 7101 --tls --cacert certificates/ca.crt --user shop --askpass TRANSFER 100 1501 8
+#   sudo redis-cli -p 7101 --tls --cacert certificates/ca.crt --user shop --askpass TRANSFER 100 1501 8 KEY first
 #
 # The second command adds the names by which clients on this machine reach the published ports.
 # The user 999 runs the servers. All of them see all keys, which is no loss on one machine.

@@ -33,10 +33,6 @@ impl BankFlags {
             initial_balance: self.balance.unwrap_or(topology.initial_balance),
         }
     }
-
-    fn has_shape(self) -> bool {
-        self.clusters.is_some() || self.servers.is_some() || self.accounts.is_some()
-    }
 }
 
 /// The bank of a run.
@@ -60,9 +56,12 @@ impl BankChoice {
         let stored = args.data_dir.as_deref().filter(|_| !args.fresh).and_then(stored_topology);
         let found = match stored {
             _ if configured.is_some() => None,
-            Some(_) if args.bank.has_shape() => None,
+            // The directory refuses a flag that contradicts it, and names both banks.
+            Some(stored) if args.bank.over(stored) != stored => {
+                Some(BankChoice { topology: args.bank.over(stored), reason: None, ..given })
+            }
             Some(stored) => Some(BankChoice {
-                topology: Topology { initial_balance: topology.initial_balance, ..stored },
+                topology: stored,
                 resets_each_set: given.resets_each_set,
                 reason: Some("the data directory holds it".into()),
             }),

@@ -5,6 +5,7 @@ use std::fmt;
 use crate::base::calls::Op;
 use crate::base::calls::failure::Failure;
 use crate::base::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
+use crate::ledger::Mention;
 use crate::ledger::{Account, Cause, Invalid, Unread};
 
 /// The reason why a call failed, or why its outcome is unknown. [`Error::is_definite`] says whether
@@ -14,8 +15,9 @@ use crate::ledger::{Account, Cause, Invalid, Unread};
 pub enum Error {
     /// The call changed nothing. If `id` is set, the transfer will never take effect under this id,
     /// and a retry gets the same answer. `id` is `None` for reads, for requests with an idempotency
-    /// key and for requests of named accounts. A retry of those may succeed. A post of more than is
-    /// reserved gets [`Reason::InvalidAmount`], and its reservation stays open.
+    /// key and for requests of named accounts. A retry of those may succeed. A post of more than a
+    /// numbered account has reserved gets [`Reason::InvalidAmount`], and its reservation stays
+    /// open.
     #[error("{}aborted: {reason}", .id.map_or(String::new(), |id| format!("{id} ")))]
     Aborted { id: Option<TxnId>, reason: Reason },
     /// The transfer may or may not take effect; its outcome was still unknown at the timeout. Look
@@ -72,7 +74,8 @@ pub enum Error {
     #[error(transparent)]
     Invalid(#[from] Invalid),
     /// The state of a named account, or of one of its keys, prevents the request. This call did
-    /// nothing.
+    /// nothing. A post of more than is reserved gets [`Cause::Insufficient`], and its reservation
+    /// stays open.
     #[error("{}", .cause.explain(.account))]
     Declined { cause: Cause, account: Account },
     /// A read of the history of named accounts failed.
@@ -117,8 +120,14 @@ impl Error {
                 Error::Aborted { id, reason: Reason::IdReused }
             }
             (Failure::Declined { cause, account }, _) => Error::Declined { cause, account },
-            (Failure::ReversalDiffers(account) | Failure::PostedWithoutKey(account), _) => {
-                Error::Declined { cause: Cause::KeyReused, account }
+            (
+                Failure::ReversalDiffers(account)
+                | Failure::KeyConflict(_, account)
+                | Failure::PostedWithoutKey(account),
+                _,
+            ) => Error::Declined { cause: Cause::KeyReused, account },
+            (Failure::AboveHold, _) if let Op::Ledger { request, .. } = op => {
+                Error::Declined { cause: Cause::Insufficient, account: request.account_at(Mention::OWNER) }
             }
             (Failure::AboveHold, _) => Error::Aborted { id, reason: Reason::InvalidAmount },
             (Failure::QueryRefused(Unread::UnknownAccount(account)), _) => {

@@ -145,7 +145,7 @@ fn is_permanent(op: &Op, failure: &Failure) -> bool {
         Failure::Aborted(reason) => op.id().is_some() || *reason == Reason::IdReused,
         Failure::SessionFull { .. } | Failure::SessionClosed | Failure::SessionForgotten => true,
         Failure::Cancelled | Failure::CancelTooLate | Failure::KeyMismatch | Failure::AboveHold => true,
-        Failure::ReversalDiffers(_) | Failure::PostedWithoutKey(_) => true,
+        Failure::ReversalDiffers(_) | Failure::KeyConflict(..) | Failure::PostedWithoutKey(_) => true,
         Failure::Declined { cause: Cause::Cancelled | Cause::KeyReused | Cause::Exists, .. } => true,
         // Only the account that owns the key is conclusive. A closed account in another shard
         // proves nothing: an earlier attempt may have paid into it after this attempt checked the

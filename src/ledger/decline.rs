@@ -14,7 +14,8 @@ named_enum! {
     pub enum Cause {
         /// The idempotency key was cancelled.
         Cancelled = 1 => "cancelled",
-        /// The idempotency key was used for a different request.
+        /// The idempotency key was used for a different request, or another request has posted the
+        /// reservation.
         KeyReused = 2 => "id-reused",
         /// No money is reserved under the key.
         NotReserved = 3 => "not-reserved",
@@ -26,7 +27,8 @@ named_enum! {
         Frozen = 7 => "frozen",
         /// The account cannot be closed, because it has money, debts or reservations.
         NotEmpty = 8 => "not-empty",
-        /// The available balance and the limit do not cover the debit.
+        /// The available balance and the limit do not cover the debit, or a post exceeds its
+        /// reservation.
         Insufficient = 9 => "insufficient-balance",
         /// The balance would not fit into 64 signed bits.
         Overflow = 10 => "overflow",
@@ -39,10 +41,9 @@ impl Cause {
         let (fault, remedy) = match self {
             Cause::Cancelled => ("has cancelled this KEY", "a new request needs another KEY"),
             Cause::KeyReused => (
-                "has used this KEY for another request",
-                "while a reservation is open, VOID ends it and POST pays up to its amount to its receiver; otherwise \
-                 LOOKUP shows what has taken effect, and a different request needs its own KEY; if LOOKUP says \
-                 `recovered in part`, leave the payment to an operator",
+                "has another request that took effect under this KEY, or on this reservation",
+                "LOOKUP shows that request, which may have made this payment already; if it says `recovered in \
+                 part`, leave the payment to an operator; while a reservation is open, VOID ends it",
             ),
             Cause::NotReserved => {
                 ("has no reservation under this KEY", "it never had one, or that was voided or has ended")

@@ -325,3 +325,67 @@ fn one_text_serves_a_hold_and_its_capture_a_payment_and_its_refund_and_several_c
     assert!(guest.ask(&format!("REVERSE {paid} KEY another")).starts_with("-IDREUSED"));
     assert_eq!(guest.stamp(&format!("REVERSE {paid}")), stamps[1]);
 }
+
+#[test]
+fn quotes_in_a_path_belong_to_a_key_that_has_them() {
+    let mut doors = Doors::start();
+    let Stage { payer, shop, .. } = doors.stage();
+    let pay = |key| doors.bank.execute(Request::transfer(key, &payer, &shop, Amount(1)));
+    let ask =
+        |path: &str| Http::to(&doors.all.config, GATEWAY).ask(&format!("POST /accounts/{payer}/{path}"));
+    let reserved = || doors.bank.account(&payer).expect("an account").reserved;
+
+    pay("\"paid\"").expect("it pays");
+    assert_eq!(Answer::of_http(&ask("keys/%22paid%22/cancel")), Answer::refused("IDREUSED"));
+    assert!(matches!(Answer::of_http(&ask("keys/%22unused%22/cancel")), Answer::Done(_)));
+    for key in ["\"unused\"", "unused"] {
+        assert!(matches!(pay(key), Err(Error::Declined { cause: Cause::Cancelled, .. })), "{key}");
+    }
+
+    for (key, action) in [("\"card\"", "post"), ("\"a\"", "void"), ("b", "post"), ("c", "void")] {
+        let hold = Request::hold(key, &payer, &shop, Amount(2), Duration::from_secs(900));
+        doors.bank.execute(hold).expect("it reserves");
+        ask(&format!("holds/%22{}%22/{action}", key.trim_matches('"')));
+        assert_eq!(reserved(), 40, "{action} {key}");
+    }
+}
+
+#[test]
+fn an_optional_key_may_be_long() {
+    let mut doors = Doors::start();
+    let long = "k".repeat(200);
+    for (_, write) in doors.cases(&[Door::Http]) {
+        let mut http = Http::to(&doors.all.config, GATEWAY);
+        let first = Answer::of_http(&http.keyed(&long, &write.http));
+        if ["POST /transactions ", "POST /holds "].iter().any(|route| write.http.starts_with(route)) {
+            assert_eq!(first, Answer::refused("ERR"));
+            continue;
+        }
+        let Answer::Done(stamp) = first else { panic!("{}: {first:?}", write.http) };
+        assert_eq!(Answer::of_http(&http.keyed(&long, &write.http)), Answer::Repeated(stamp));
+        let cancel = format!("POST /accounts/{}/keys/{long}/cancel", write.request.account());
+        assert_eq!(Answer::of_http(&http.ask(&cancel)), Answer::refused("IDREUSED"), "{}", write.http);
+    }
+}
+
+#[test]
+fn a_refusal_says_what_has_happened_to_the_key() {
+    let mut doors = Doors::start();
+    let Stage { payer, shop, .. } = doors.stage();
+    let post =
+        |amount| doors.bank.execute(Request::post("card", &payer, &shop, Amount(amount)).request_key(KEY));
+    assert_eq!(post(41), Err(Error::Declined { cause: Cause::Insufficient, account: payer.clone() }));
+    post(40).expect("the reservation is still open");
+    for (request, cause) in [
+        (format!("POST {payer} {shop} 40 HOLD card KEY fresh"), "has posted this reservation already"),
+        (format!("VOID {payer} HOLD card KEY fresh"), "has posted this reservation already"),
+        (format!("CANCEL {payer} KEY {KEY}"), "CANCEL came too late"),
+        (format!("TRANSFER {payer} {shop} 8 KEY order"), "may have made this payment already"),
+    ] {
+        let reply = Guest::of(&doors.all, GATEWAY).ask(&request);
+        assert!(
+            reply.starts_with("-IDREUSED") && reply.contains(cause) && !reply.contains("own KEY"),
+            "{reply}"
+        );
+    }
+}

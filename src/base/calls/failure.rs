@@ -10,6 +10,7 @@
 use std::fmt::{self, Display};
 
 use crate::base::types::{Reason, TxnId, named_enum};
+use crate::ledger::Kind;
 use crate::ledger::reversal::Irreversible;
 use crate::ledger::{Account, Cause, Invalid, Unread};
 
@@ -64,6 +65,9 @@ pub enum Failure {
     /// The entry was already reversed, by a request that differs from this one in `FORCE` or in its
     /// request key. The account is the owner of the reversal's key.
     ReversalDiffers(Account),
+    /// A `POST`, `VOID` or `CANCEL` does not fit what has taken effect under the key that it names.
+    /// The account is the owner of that key.
+    KeyConflict(Kind, Account),
     /// A `POST` exceeds its reservation, which stays open.
     AboveHold,
     /// A `POST` with a request key equals the one that has taken effect without any. The account is
@@ -142,6 +146,7 @@ impl Failure {
             Failure::Aborted(reason) => describe_abort(*reason).0,
             Failure::Declined { cause, .. } => Code::from(*cause),
             Failure::ReversalDiffers(_)
+            | Failure::KeyConflict(..)
             | Failure::PostedWithoutKey(_)
             | Failure::CancelTooLate
             | Failure::KeyMismatch => Code::IdReused,
@@ -185,6 +190,7 @@ impl Failure {
             Failure::Aborted(reason) => reason.name(),
             Failure::Declined { cause, .. } => cause.name(),
             Failure::ReversalDiffers(_)
+            | Failure::KeyConflict(..)
             | Failure::PostedWithoutKey(_)
             | Failure::CancelTooLate
             | Failure::KeyMismatch => Reason::IdReused.name(),
@@ -209,14 +215,30 @@ impl Display for Failure {
                 "this entry is reversed already; nothing was done: a retry gets the stamp only if it agrees on \
                  KEY and FORCE",
             ),
+            Failure::KeyConflict(Kind::Cancel, account) => write!(
+                f,
+                "{account} has a request that took effect with this KEY, so CANCEL came too late; nothing was done: \
+                 LOOKUP shows whether it has paid or only reserved; while a reservation is open, VOID ends it"
+            ),
+            Failure::KeyConflict(Kind::Void, account) => write!(
+                f,
+                "{account} has posted this reservation already, or this KEY belongs to no reservation; nothing was \
+                 done: LOOKUP shows what was paid"
+            ),
+            Failure::KeyConflict(_, account) => write!(
+                f,
+                "{account} has posted this reservation already with another request, or this POST does not match \
+                 what its key has reserved; nothing was done: LOOKUP with the reservation's key shows what was \
+                 reserved and paid; while a reservation is open, VOID ends it"
+            ),
             Failure::AboveHold => f.write_str(
                 "the amount is more than is reserved; nothing was done, and the reservation is still open: post up to \
                  its amount, or VOID it",
             ),
             Failure::PostedWithoutKey(account) => write!(
                 f,
-                "{account} has posted this reservation already, without this KEY; nothing was done: a reservation is \
-                 posted once, so a further payment needs a request of its own"
+                "{account} has posted this reservation already, without this KEY; nothing was done: LOOKUP with the \
+                 reservation's key shows that payment"
             ),
             Failure::Cancelled => f.write_str("this KEY is cancelled; nothing was done: a new request needs another KEY"),
             Failure::CancelTooLate => {
@@ -309,7 +331,7 @@ fn describe_abort(reason: Reason) -> (Code, &'static str) {
         }
         Reason::IdReused => (
             Code::IdReused,
-            "this ID or KEY belongs to another transfer; nothing was done, send this one under one of its own",
+            "this ID or KEY belongs to another transfer; nothing was done, check whether that one made this payment",
         ),
         Reason::NoSession => (
             Code::Busy,

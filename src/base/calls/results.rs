@@ -90,6 +90,9 @@ fn refusal(op: &Op, outcome: WriteOutcome) -> Option<Failure> {
                 Cause::KeyReused if request.decode().labels.reverses().is_some() => {
                     Failure::ReversalDiffers(account)
                 }
+                Cause::KeyReused if request.entry().kind.refers_to_key() => {
+                    Failure::KeyConflict(request.entry().kind, account)
+                }
                 cause => Failure::Declined { cause, account },
             }
         }

@@ -15,11 +15,12 @@ use crate::gateway::api::events::EventStream;
 use crate::gateway::api::list::EntryPage;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::{Encoder, Status};
-use crate::gateway::api::routes::{self, RequestPlan};
+use crate::gateway::api::routes::{self, QuotedPlans, RequestPlan};
 use crate::gateway::api::{OPENAPI_DESCRIPTION, posting};
 use crate::ledger::read::Read;
 use crate::ledger::{
-    Account, AccountInfo, Entry, EntryKind, Page, Query, Reading, Request, Stamp, Subject, json, reversal,
+    Account, AccountInfo, Entry, EntryKind, Kind, Page, Query, Reading, Request, Stamp, Subject, json,
+    reversal,
 };
 
 /// The next thing that the gateway has to do for a request.
@@ -31,6 +32,8 @@ pub(crate) enum ExchangeStep {
     /// Read with the permissions of the server. The exchange passes on only those parts of the
     /// answer that the user may see.
     ReadAsServer(Box<Read>),
+    /// Read with the permissions of the server, provided that the user may send this write.
+    ReadForWrite(Box<Read>, Arc<Request>),
     /// Send this piece of an event stream, and run the read once the socket has accepted the piece.
     Stream(Vec<u8>, Box<Read>),
     /// Send the response, or the rest of it.
@@ -57,6 +60,10 @@ pub(super) enum ExchangeState {
     Events(EventStream),
     /// The lines under the key of a hold are being read.
     Hold(String),
+    /// The lines under a key in quotes are being read, to find out whether the quotes belong to it.
+    Quoted(Box<QuotedPlans>),
+    /// A key is being cancelled with its quotes. This request then cancels it without them.
+    CancellingQuoted(Arc<Request>),
     /// A write is in progress whose `Idempotency-Key` older rules cannot store in this form.
     Keyed(Arc<Request>),
     /// The shard answered this post, which is in an older form, with the stamp of an earlier one.
@@ -91,7 +98,32 @@ impl Exchange {
         };
         self.creates = route.creates;
         self.account_is_in_path = route.names_account();
+        self.start(plan)
+    }
+
+    fn start(&mut self, plan: RequestPlan) -> ExchangeStep {
         match plan {
+            RequestPlan::Quoted { lookup, plans } => match *plans {
+                QuotedPlans {
+                    literal: RequestPlan::Write(mut literal),
+                    unquoted: RequestPlan::Write(unquoted),
+                } if literal.kind == Kind::Cancel => {
+                    // The response has the stamp of the second request, so only that gets the
+                    // header's key.
+                    Arc::make_mut(&mut literal).labels.set_request_key("");
+                    self.state = ExchangeState::CancellingQuoted(unquoted);
+                    ExchangeStep::Write(literal)
+                }
+                plans => {
+                    let read = Read::unlimited(lookup, None).into();
+                    let step = match &plans.unquoted {
+                        RequestPlan::Write(request) => ExchangeStep::ReadForWrite(read, request.clone()),
+                        _ => ExchangeStep::Read(read),
+                    };
+                    self.state = ExchangeState::Quoted(plans.into());
+                    step
+                }
+            },
             RequestPlan::Describe => self.respond(OPENAPI_DESCRIPTION.trim_end()),
             RequestPlan::Write(request) => self.write(request),
             RequestPlan::Account(account) => {
@@ -160,6 +192,9 @@ impl Exchange {
 
     /// Handles a successful write. `is_replay` is set if an earlier request produced the stamp.
     pub(crate) fn handle_stamp(&mut self, stamp: Stamp, is_replay: bool) -> ExchangeStep {
+        if let ExchangeState::CancellingQuoted(unquoted) = &self.state {
+            return self.write(unquoted.clone());
+        }
         if is_replay
             && let ExchangeState::Keyed(request) = &self.state
             && request.labels.request_key().is_empty()
@@ -269,7 +304,15 @@ impl Exchange {
                     Err(problem) => ExchangeStep::Refuse(problem),
                 }
             }
-            ExchangeState::Plain | ExchangeState::Account(_) | ExchangeState::Keyed(_) => {
+            ExchangeState::Quoted(_) => {
+                let ExchangeState::Quoted(plans) = std::mem::take(&mut self.state) else { unreachable!() };
+                let is_used = page.entries.iter().any(|line| line.kind != EntryKind::Cancel);
+                self.start(if is_used { plans.literal } else { plans.unquoted })
+            }
+            ExchangeState::Plain
+            | ExchangeState::Account(_)
+            | ExchangeState::CancellingQuoted(_)
+            | ExchangeState::Keyed(_) => {
                 unreachable!("no entries were asked for")
             }
         })

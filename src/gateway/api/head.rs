@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use httparse::Header;
 use smol_str::SmolStr;
 
+use crate::gateway::api::keys::unquoted;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::{EVENTS, JSON, Status};
 use crate::gateway::resp::command::Credentials;
@@ -216,17 +217,6 @@ impl<'a> Headers<'a> {
 /// Strips parameters such as `; charset=utf-8` from a value.
 fn without_parameters(value: &[u8]) -> &[u8] {
     value.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii()
-}
-
-/// Removes the quotes from an idempotency key, if it has any. The IETF draft puts the key in
-/// quotes, but most clients do not. Both forms mean the same key.
-pub(super) fn unquoted(key: &str) -> SmolStr {
-    if key.starts_with('"')
-        && let Ok(inner) = serde_json::from_str(key)
-    {
-        return inner;
-    }
-    key.into()
 }
 
 /// Decodes `Basic` and the base64 of `user:password`; see RFC 7617.

@@ -22,6 +22,7 @@ mod fields;
 pub(crate) mod guards;
 pub(crate) mod head;
 mod json;
+mod keys;
 mod list;
 mod posting;
 pub(crate) mod problem;

@@ -37,7 +37,7 @@ pub(super) fn check_same_key(request: &Request, first: &Entry, has_older_rules: 
     }
     let detail = format!(
         "this hold was posted without this Idempotency-Key, with the stamp {}; nothing was done: a hold is \
-         posted once, so a further payment needs a hold or a transaction of its own",
+         posted once, and that entry shows what was paid",
         first.stamp
     );
     Err(Problem::coded(Code::IdReused, detail))

@@ -178,6 +178,9 @@ impl Gateway {
             ExchangeStep::Account(account) => self.submit(now, from, Op::Account(account), ReplyShape::Array),
             ExchangeStep::Read(read) => self.queue_read(from, *read),
             ExchangeStep::ReadAsServer(read) => self.queue_read_as(from, *read, Login::Open),
+            ExchangeStep::ReadForWrite(read, request) => self
+                .permission_refusal(from.token, &Op::ledger(request))
+                .or_else(|| self.queue_read_as(from, *read, Login::Open)),
             ExchangeStep::Stream(piece, read) => {
                 self.clients.entry(from.token).or_default().add_part(piece, false);
                 self.ready.push(from.token);

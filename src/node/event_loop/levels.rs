@@ -4,6 +4,7 @@
 //! leader of any release waits. The server still applies every level that its release knows.
 
 use crate::base::codec::{Capabilities, kind};
+use crate::base::config::rules::Feature;
 use crate::net::admin::command::AdminReport;
 use crate::net::admin::findings::{Finding, FindingKind};
 use crate::node::event_loop::Node;
@@ -39,7 +40,12 @@ impl<D: SharedDisk> Node<D> {
 pub(super) fn finding<D: SharedDisk>(state: &NodeState<D>) -> Option<Finding> {
     let level = state.wal.held_level()?.max(state.shard.bank().rules().level);
     (level < state.shard.limits().highest_level).then(|| {
-        let text = format!("level {level} is held; `bank raise-level` makes the upgrade final");
+        let missing = if Feature::RequestKeys.is_in(level) {
+            ""
+        } else {
+            ", so the own key of a capture or a refund cannot be looked up, and cancelling it does not stop the payment"
+        };
+        let text = format!("level {level} is held{missing}; `bank raise-level` makes the upgrade final");
         Finding::new(FindingKind::LevelHeld, text)
     })
 }

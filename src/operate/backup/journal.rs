@@ -412,7 +412,7 @@ mod tests {
         let target = MemDisk::new();
         let mut files = Files::open(target.clone(), FILE_BYTES).expect("a disk");
         let journal_bytes = earlier.position;
-        let journal_hash = super::super::manifest::hex(&earlier.hash);
+        let journal_hash = crate::base::types::text::hex(&earlier.hash);
         let earlier = BackupHistory { restoration: 0, decided_slot: 0, journal_bytes, journal_hash };
         fetch(&mut copies, piece(0..12).end, Some(&earlier), FILE_BYTES, |span, bytes| {
             files.store(span, bytes)

@@ -15,6 +15,7 @@ use crate::bank::named::Anchor;
 use crate::base::config::Topology;
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::hash::crc32c;
+use crate::base::types::text::hex;
 use crate::base::types::{ShardId, Slot};
 use crate::net::admin::backup_log::LogHash;
 use crate::wal::Disk;
@@ -122,10 +123,6 @@ pub(super) fn format_for(banks: &[Bank]) -> u32 {
     } else {
         FORMAT_WITHOUT_JOURNAL
     }
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn parse_hash(hex: &str) -> Option<[u8; 32]> {

@@ -43,7 +43,7 @@ pub(crate) use self::journal::{journal_dir, journal_disk};
 use self::logged_events::LoggedEvents;
 pub(crate) use self::manifest::find_manifest;
 use self::manifest::{
-    BackupHistory, MANIFEST, Manifest, ManifestContent, ManifestDetails, ShardFile, format_for, hex,
+    BackupHistory, MANIFEST, Manifest, ManifestContent, ManifestDetails, ShardFile, format_for,
 };
 pub use self::network::{backup_servers, report_backup};
 use self::place::LayeredDir;
@@ -58,6 +58,7 @@ use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::base::hash::crc32c;
 use crate::base::os::flush;
 use crate::base::print;
+use crate::base::types::text::hex;
 use crate::client::config_file;
 use crate::ledger::Stamp;
 use crate::net::security::users::{self, Users};

@@ -182,7 +182,8 @@ pub(super) fn explain(error: &Error) -> (Exit, String, &'static str) {
         }
         Error::Declined { cause: Cause::KeyReused, account } => {
             format!(
-                "{account} has used this key for another request; nothing was done: give a new transaction its own key"
+                "{account} has used this key for another request; nothing was done: look the key up, because that \
+                 request may have booked this row already"
             )
         }
         Error::Declined { cause: Cause::UnknownAccount, account } => {

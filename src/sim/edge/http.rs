@@ -40,8 +40,8 @@ fn format_write(request: &Request) -> String {
         "" => first,
         own => own,
     };
-    // Some clients put their keys in quotes.
-    let is_quoted = request.memo.ends_with(['0', '5']);
+    // Some clients put their keys in quotes. That would make a cancellation two transactions.
+    let is_quoted = request.memo.ends_with(['0', '5']) && request.kind != Kind::Cancel;
     let key = if is_quoted { format!("%22{first}%22") } else { first.into() };
     let header = if is_quoted && !own.is_empty() { format!("\"{own}\"") } else { own.into() };
     let (path, mut body) = match request.kind {

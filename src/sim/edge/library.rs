@@ -7,6 +7,8 @@ use crate::base::calls::failure::Failure;
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, Executed};
 use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
+use crate::ledger::Cause;
+use crate::ledger::Kind;
 use crate::ledger::{AccountCursor, Filter, HoldCursor, Request, Selection};
 
 /// The size of a page, which exceeds the number of accounts and reservations of any customer.
@@ -82,6 +84,12 @@ fn of_write(request: &Request, result: Result<Executed, Error>) -> CustomerAnswe
     match result {
         Ok(Executed { stamp, is_late: true, .. }) => CustomerAnswer::Late(stamp),
         Ok(Executed { stamp, .. }) => CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Stamped(stamp))),
+        // A single post spends only reserved money.
+        Err(Error::Declined { cause: Cause::Insufficient, .. })
+            if request.kind == Kind::Post && request.transfers.len() == 1 =>
+        {
+            CustomerAnswer::ABOVE_HOLD
+        }
         Err(Error::Declined { cause, account }) => {
             CustomerAnswer::declined(request, cause, |other| *other == account)
         }
@@ -94,7 +102,6 @@ fn of_error(error: Error) -> CustomerAnswer {
         Error::Aborted { reason: reason @ Reason::InsufficientBalance, .. } => {
             CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Aborted(reason)))
         }
-        Error::Aborted { reason: Reason::InvalidAmount, .. } => CustomerAnswer::ABOVE_HOLD,
         Error::Aborted { .. } => CustomerAnswer::NOT_DONE,
         _ if !error.is_definite() => CustomerAnswer::UNKNOWN,
         _ => panic!("T8: a valid request was told {error}"),

@@ -43,6 +43,7 @@ fn one_line_announces_the_guess_with_the_flag_that_undoes_it() {
 fn flags_win_over_the_guess() {
     let dir = temp();
     let kept = dir.path().join("kept").display().to_string();
+    let shaped = dir.path().join("shaped").display().to_string();
     for (flags, expected) in [
         (&["--accounts", "9000"][..], "committed committed committed"),
         (&["--accounts", "3000"], "committed insufficient-balance unknown-account"),
@@ -50,6 +51,8 @@ fn flags_win_over_the_guess() {
         (&["--reset-each-set", "--no-guess"], "committed committed unknown-account"),
         (&["--data-dir", &kept], "committed insufficient-balance committed"),
         (&["--data-dir", &kept], "insufficient-balance insufficient-balance committed"),
+        (&["--servers", "3", "--data-dir", &shaped], "committed insufficient-balance committed"),
+        (&["--servers", "3", "--data-dir", &shaped], "insufficient-balance insufficient-balance committed"),
     ] {
         assert_eq!(outcomes(&run_json(&two_sets(), flags).with_code(0)), expected, "{flags:?}");
     }

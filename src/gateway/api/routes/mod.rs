@@ -5,11 +5,11 @@ mod writes;
 
 use std::sync::Arc;
 
-use crate::base::types::MAX_KEY_BYTES;
 use crate::gateway::api::decoder::HttpMessage;
 use crate::gateway::api::exchange::ExchangeState;
 use crate::gateway::api::fields::{FieldSource, RequestFields, parse_query, percent_decode};
-use crate::gateway::api::head::{RequestHead, unquoted};
+use crate::gateway::api::head::RequestHead;
+use crate::gateway::api::keys;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::Status;
 use crate::gateway::api::{PREFIX, guards, json};
@@ -62,6 +62,17 @@ pub(super) enum RequestPlan {
     Write(Arc<Request>),
     Account(Account),
     Read(Box<Read>, ExchangeState),
+    /// The key in the path has quotes, which may be part of it. `lookup` finds its uses as written.
+    Quoted {
+        lookup: Query,
+        plans: Box<QuotedPlans>,
+    },
+}
+
+/// The plans for both readings of a key in quotes.
+pub(super) struct QuotedPlans {
+    pub literal: RequestPlan,
+    pub unquoted: RequestPlan,
 }
 
 impl RequestPlan {
@@ -140,7 +151,23 @@ pub(super) fn plan(
         members = json::parse_object(body)?;
         RequestFields::new(FieldSource::Body, &members, &[route.names, COMMON_WRITE_FIELDS])?
     };
-    Ok((route, (route.handler)(&RouteInput { head, route, path, fields })?))
+    Ok((route, handle(RouteInput { head, route, path, fields, key: String::new() })?))
+}
+
+/// Runs the route's handler, once for each reading of the key in the path.
+fn handle(mut input: RouteInput<'_>) -> Planned {
+    let handler = input.route.handler;
+    if !input.route.path.contains("{key}") {
+        return handler(&input);
+    }
+    let written = input.segment("{key}")?;
+    let (key, literal_key) = keys::in_path(&written);
+    input.key = key;
+    let unquoted = handler(&input)?;
+    let Some(key) = literal_key else { return Ok(unquoted) };
+    input.key = key.into();
+    let plans = QuotedPlans { literal: handler(&input)?, unquoted }.into();
+    Ok(RequestPlan::Quoted { lookup: Query::Lookup { account: input.owner()?, key: input.key }, plans })
 }
 
 fn find_route(head: &RequestHead, path: &str) -> Result<&'static Route, Problem> {
@@ -167,6 +194,8 @@ struct RouteInput<'a> {
     route: &'a Route,
     path: &'a str,
     fields: RequestFields<'a>,
+    /// The key in the path, if the route has one.
+    key: String,
 }
 
 impl RouteInput<'_> {
@@ -191,16 +220,6 @@ impl RouteInput<'_> {
     fn owner(&self) -> Result<Account, Problem> {
         let account = self.account()?;
         if account.is_world() { Err(Invalid::World(account).into()) } else { Ok(account) }
-    }
-
-    /// Returns the key in the path. As in the header, quotes around it are not part of it.
-    fn key(&self) -> Result<String, Problem> {
-        let key = String::from(unquoted(&self.segment("{key}")?));
-        if (1..=MAX_KEY_BYTES).contains(&key.len()) {
-            Ok(key)
-        } else {
-            Err(Invalid::KeyLength { bytes: key.len() }.into())
-        }
     }
 
     fn stamp(&self) -> Result<Stamp, Problem> {

@@ -26,14 +26,14 @@ pub(super) fn statement(input: &RouteInput<'_>) -> Planned {
 pub(super) fn lookup(input: &RouteInput<'_>) -> Planned {
     let page = EntryPage::new(Cursor(Selection::ALL, 0), MAX_LIMIT);
     Ok(RequestPlan::query(
-        Query::Lookup { account: input.owner()?, key: input.key()? },
+        Query::Lookup { account: input.owner()?, key: input.key.clone() },
         ExchangeState::Page(page),
     ))
 }
 
 /// Reads a hold and its state from the statement lines under its key.
 pub(super) fn hold(input: &RouteInput<'_>) -> Planned {
-    let key = input.key()?;
+    let key = input.key.clone();
     let view = ExchangeState::Hold(key.clone());
     Ok(RequestPlan::query(Query::Lookup { account: input.owner()?, key }, view))
 }

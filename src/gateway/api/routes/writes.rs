@@ -1,10 +1,13 @@
 //! The handlers of the routes that change the bank.
 
+use std::borrow::Cow;
+
 use super::{Planned, RequestPlan, RouteInput};
 use crate::base::calls::failure::Code;
 use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::gateway::api::exchange::ExchangeState;
 use crate::gateway::api::fields::RequestFields;
+use crate::gateway::api::keys;
 use crate::gateway::api::problem::Problem;
 use crate::ledger::follow_up::Posting;
 use crate::ledger::read::Read;
@@ -32,8 +35,8 @@ pub(super) fn hold(input: &RouteInput<'_>) -> Planned {
 /// Posts a hold. Unless the body names both accounts, the plan first looks the hold up by its key.
 pub(super) fn post(input: &RouteInput<'_>) -> Planned {
     let account = input.owner()?;
-    let key = input.key()?;
-    let header = own_key(input);
+    let key = &input.key;
+    let header = input.head.idempotency_key.as_deref().filter(|key| !key.is_empty());
     let complete = |mut request: Request| {
         request.transfers.extend(transfers(&input.fields)?);
         request.is_forced = input.fields.flag("force")?;
@@ -41,7 +44,7 @@ pub(super) fn post(input: &RouteInput<'_>) -> Planned {
         complete(input, request)
     };
     if input.fields.has("from") || input.fields.has("to") {
-        let request = Request::single(Kind::Post, transfer(&input.fields)?).key(&key);
+        let request = Request::single(Kind::Post, transfer(&input.fields)?).key(key);
         if request.account != account {
             return Err(input.fields.invalid(
                 "from",
@@ -51,7 +54,7 @@ pub(super) fn post(input: &RouteInput<'_>) -> Planned {
         return Ok(RequestPlan::Write(complete(request)?.into()));
     }
     let amount = input.fields.number("amount")?;
-    let request = Request::post(&key, &account, &account.world(), amount.unwrap_or(Amount(1)));
+    let request = Request::post(key, &account, &account.world(), amount.unwrap_or(Amount(1)));
     let posting = Posting { request: complete(request)?, amount };
     Ok(RequestPlan::Read(Read::posting(posting).into(), ExchangeState::Plain))
 }
@@ -92,17 +95,17 @@ pub(super) fn close(input: &RouteInput<'_>) -> Planned {
 }
 
 pub(super) fn void(input: &RouteInput<'_>) -> Planned {
-    write(input, Request::void(&input.key()?, &input.account()?))
+    write(input, Request::void(&input.key, &input.account()?))
 }
 
 pub(super) fn cancel(input: &RouteInput<'_>) -> Planned {
-    write(input, Request::cancel(&input.key()?, &input.account()?))
+    write(input, Request::cancel(&input.key, &input.account()?))
 }
 
 /// Returns the header `Idempotency-Key` of a write that is identified without it. Such a write
 /// treats an empty header as none.
-fn own_key<'a>(input: &RouteInput<'a>) -> Option<&'a str> {
-    input.head.idempotency_key.as_deref().filter(|key| !key.is_empty())
+fn own_key<'a>(input: &RouteInput<'a>) -> Option<Cow<'a, str>> {
+    input.head.idempotency_key.as_deref().filter(|key| !key.is_empty()).map(keys::shortened)
 }
 
 fn write(input: &RouteInput<'_>, request: Request) -> Planned {
@@ -113,9 +116,14 @@ fn write(input: &RouteInput<'_>, request: Request) -> Planned {
 /// request.
 fn complete(input: &RouteInput<'_>, mut request: Request) -> Result<Request, Problem> {
     let fields = &input.fields;
-    let key = if request.lacks_key() { input.head.idempotency_key.as_deref() } else { own_key(input) };
+    let header = input.head.idempotency_key.as_deref();
+    let key = match (request.lacks_key(), request.kind.needs_key()) {
+        (true, true) => header.map(Cow::from),
+        (true, false) => header.map(keys::shortened),
+        (false, _) => own_key(input),
+    };
     if let Some(key) = key {
-        request = request.request_key(key);
+        request = request.request_key(&key);
     }
     let request = Request { date: fields.get("date")?, ..request }
         .memo(fields.text("memo")?.unwrap_or_default())

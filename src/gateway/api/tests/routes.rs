@@ -64,7 +64,7 @@ fn a_request_means_the_same_as_in_resp() {
         assert_means(request, WRITE, words);
     }
     for (request, words) in [
-        ("POST /accounts/a/EUR/keys/%22c%22/cancel", "CANCEL a/EUR KEY c"),
+        ("POST /accounts/a/EUR/keys/c/cancel", "CANCEL a/EUR KEY c"),
         (
             r#"POST /accounts/a/EUR/holds/h/post {"from":"world/EUR","to":"a/EUR","amount":5,"force":true}"#,
             "TRANSACT a/EUR KEY h POST world/EUR a/EUR 5 FORCE",

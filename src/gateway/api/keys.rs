@@ -1,0 +1,41 @@
+//! Turns the text of an idempotency key, in a header or in a path, into the key that the bank
+//! stores.
+
+use std::borrow::Cow;
+
+use smol_str::SmolStr;
+
+use crate::base::hash::sha256;
+use crate::base::types::MAX_KEY_BYTES;
+use crate::base::types::text::hex;
+
+/// Removes the quotes from a key, if it has any. The IETF draft puts the header in quotes, but most
+/// clients do not. Both forms mean the same key.
+pub(super) fn unquoted(key: &str) -> SmolStr {
+    if key.starts_with('"')
+        && let Ok(inner) = serde_json::from_str(key)
+    {
+        return inner;
+    }
+    key.into()
+}
+
+/// Replaces a key that is too long to store by its hash. Banks store the result, so this function
+/// must never change.
+pub(super) fn shortened(key: &str) -> Cow<'_, str> {
+    if key.len() <= MAX_KEY_BYTES {
+        return key.into();
+    }
+    format!("sha256:{}", hex(&sha256::of(&[key.as_bytes()]))).into()
+}
+
+/// Returns the key that a header with the text `written` would have set. If the quotes of `written`
+/// may be part of a key, for example one from a Redis client, this also returns that key.
+pub(super) fn in_path(written: &str) -> (String, Option<&str>) {
+    let inner = unquoted(written);
+    if inner.is_empty() {
+        return (written.into(), None);
+    }
+    let is_ambiguous = inner != written && written.len() <= MAX_KEY_BYTES;
+    (shortened(&inner).into(), is_ambiguous.then_some(written))
+}
