@@ -29,4 +29,6 @@ pub(crate) mod usage;
 pub(crate) mod varint;
 pub(crate) mod vec_map;
 #[cfg(feature = "server")]
+pub(crate) mod window;
+#[cfg(feature = "server")]
 pub(crate) mod worker;

@@ -23,7 +23,15 @@ use source::{Named, Source, code_of, paths, tokens, without_tests};
 /// The import rule: a part may use only the parts in earlier rows, and a pure part only pure ones.
 const LAYERS: &[&[&str]] = &[
     &["base::types", "base::hash", "base::os", "base::prefetch", "base::varint", "base::vec_map"],
-    &["base::config", "base::metrics", "base::clock", "base::usage", "base::patience", "base::data_files"],
+    &[
+        "base::config",
+        "base::metrics",
+        "base::clock",
+        "base::usage",
+        "base::patience",
+        "base::window",
+        "base::data_files",
+    ],
     &["ledger", "base::codec", "base::worker", "base::tagged"],
     &["base::calls", "net::security"],
     &["net"],
@@ -67,6 +75,7 @@ const PURE: &[&str] = &[
     "base::data_files",
     "base::hash",
     "base::patience",
+    "base::window",
     "ledger",
     "base::calls",
     "base::prefetch",
