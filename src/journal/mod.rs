@@ -14,8 +14,8 @@
 //!            └─ queries, each with a view ────────────────────────► reader.rs, order.rs
 //! ```
 //!
-//! The three parts communicate through channels. A server runs the [`Keeper`] and the
-//! [`JournalReader`] on a thread each, and the simulator calls them between its turns.
+//! The three parts communicate through channels. A server runs the [`Keeper`] and two
+//! [`JournalReader`]s on a thread each, and the simulator calls them between its turns.
 //!
 //! # Invariants
 //!
@@ -66,9 +66,13 @@ use std::sync::Arc;
 
 use crossbeam::channel::{Receiver, Sender, unbounded};
 
+use crate::base::types::ClientId;
 use crate::base::types::Time;
+use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardResponse;
 use crate::ledger::Unread;
+use crate::ledger::cost::QueryCost;
+use crate::shard::JournalReadTask;
 use crate::shard::drive::Ports;
 use crate::shard::{Event, JournalProgress, NamedMessage, Shard};
 use crate::wal::Disk;
@@ -87,7 +91,7 @@ pub use stored::{Inventory, StoredFile};
 
 use cold::Volume;
 use keeper::{JournalOutput, KeeperJob};
-use reader::{ReaderQueues, reader_queues};
+use reader::{QueuedTask, ReaderQueues, reader_queues};
 use search::KeySearcher;
 use view::{JournalView, ReadFailure};
 
@@ -104,7 +108,12 @@ pub struct Journal<D: Disk> {
     view: Arc<JournalView<D::File>>,
     jobs: Sender<KeeperJob>,
     updates: Receiver<JournalOutput<D::File>>,
-    reader: ReaderQueues<D::File>,
+    /// The queues of the reader for which payments wait, and of the one for reports.
+    urgent: ReaderQueues<D::File>,
+    reports: ReaderQueues<D::File>,
+    /// The queries that the readers have not answered, by client and request. A reader skips a
+    /// query whose entry is gone.
+    awaited: VecMap<(ClientId, u64), Arc<()>>,
     keys: KeySearcher<D::File>,
     volume: Option<Arc<Volume>>,
 }
@@ -115,7 +124,8 @@ impl<D: Disk> Drop for Journal<D> {
     }
 }
 
-/// Opens the journal of a server whose state was just loaded from `disk`.
+/// Opens the journal of a server whose state was just loaded from `disk`. The first reader serves
+/// payments, and the second one reports.
 ///
 /// # Errors
 ///
@@ -123,10 +133,11 @@ impl<D: Disk> Drop for Journal<D> {
 pub fn open<D: Disk + Clone>(
     disk: &D,
     shard: &Shard,
-) -> io::Result<(Journal<D>, Keeper<D>, JournalReader<D>)> {
+) -> io::Result<(Journal<D>, Keeper<D>, [JournalReader<D>; 2])> {
     let (jobs, queued_jobs) = unbounded();
     let (update_sender, updates) = unbounded();
-    let (queues, inbox) = reader_queues();
+    let (urgent, urgent_inbox) = reader_queues();
+    let (reports, inbox) = reader_queues();
     let reader = JournalReader::new(
         disk.clone(),
         shard.shard(),
@@ -137,9 +148,19 @@ pub fn open<D: Disk + Clone>(
     );
     let keeper = Keeper::open(disk, shard, queued_jobs, update_sender)?;
     let view = Arc::new(keeper.view());
-    let keys = KeySearcher::new(queues.lookups.clone());
-    let journal = Journal { disk: disk.clone(), view, jobs, updates, reader: queues, keys, volume: None };
-    Ok((journal, keeper, reader))
+    let keys = KeySearcher::new(urgent.lookups.clone());
+    let journal = Journal {
+        disk: disk.clone(),
+        view,
+        jobs,
+        updates,
+        urgent,
+        reports,
+        awaited: VecMap::new(),
+        keys,
+        volume: None,
+    };
+    Ok((journal, keeper, [reader.sibling(urgent_inbox), reader]))
 }
 
 impl<D: Disk> Journal<D> {
@@ -154,7 +175,10 @@ impl<D: Disk> Journal<D> {
             match update {
                 JournalOutput::View(view) => self.view = view,
                 JournalOutput::Message(to, bytes) => ports.peer(to, &NamedMessage::Journal(bytes).into()),
-                JournalOutput::Answer(client, response) => ports.client(client, response),
+                JournalOutput::Answer(client, response) => {
+                    self.awaited.remove(&(client, response.number()));
+                    ports.client(client, response)
+                }
                 JournalOutput::Lookup(entry, result) => self.keys.receive(entry, result),
                 JournalOutput::Notice(notice) => ports.shard_event(Event::Journal(notice)),
                 JournalOutput::Failed(error) => return Err(error),
@@ -175,19 +199,36 @@ impl<D: Disk> Journal<D> {
         }
         for excerpt in orders.excerpts {
             // A child that gets no answer asks another server.
-            let _ = self.reader.excerpts.try_send((excerpt, self.view.clone()));
+            let _ = self.urgent.excerpts.try_send((excerpt, self.view.clone()));
         }
         for task in orders.tasks {
             let client = task.client;
             let request = task.request;
-            if self.reader.tasks.try_send((task, self.view.clone())).is_err() {
+            if !self.enqueue(task) {
                 ports.client(
                     client,
                     ShardResponse::Books { request, told: Box::new(Err(Unread::Busy(shard.shard()))) },
                 );
             }
         }
+        self.awaited.retain(|(client, _), _| !orders.gone.contains(client));
         Ok(())
+    }
+    /// Passes a query to its reader, unless it is a copy of one that waits there (Q10). Returns
+    /// `false` if the queue is full.
+    fn enqueue(&mut self, task: JournalReadTask) -> bool {
+        let request = (task.client, task.request);
+        if self.awaited.contains_key(&request) {
+            return true;
+        }
+        let reader = if task.query.cost() == QueryCost::Lookup { &self.urgent } else { &self.reports };
+        let interest = Arc::new(());
+        let queued = QueuedTask { task, view: self.view.clone(), interest: Arc::downgrade(&interest) };
+        let is_queued = reader.tasks.try_send(queued).is_ok();
+        if is_queued {
+            self.awaited.insert(request, interest);
+        }
+        is_queued
     }
 
     /// Makes the keeper verify the file that contains `position`, and repair it if it is damaged.

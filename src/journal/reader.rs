@@ -5,11 +5,12 @@
 //! therefore go first: before each answer, and during the *breaks* that a sum takes (Q3). The
 //! result of a long sum is cached for the retries that clients and coordinators send meanwhile.
 //!
-//! The reader also looks up old idempotency keys for the leader (J3). Payments wait for these
-//! lookups, so some of them go before each query.
+//! A journal has two readers, so that no payment waits behind a report (Q10). One looks up old
+//! idempotency keys for the leader (J3), and answers the lookups that captures and refunds need. It
+//! also serves the child of a split. The other one answers all other queries.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crossbeam::channel::{Receiver, Select, Sender, bounded, unbounded};
 
@@ -43,7 +44,12 @@ const MAX_SHARING_REQUESTS: usize = 20;
 const BREAKS_PER_FILE: u64 = 64;
 
 /// A query, with the view of the journal in which it is answered.
-type QueuedTask<D> = (JournalReadTask, Arc<JournalView<<D as Disk>::File>>);
+pub(super) struct QueuedTask<F> {
+    pub task: JournalReadTask,
+    pub view: Arc<JournalView<F>>,
+    /// Alive as long as the client awaits the answer.
+    pub interest: Weak<()>,
+}
 
 /// The number of keys that are looked up in a row, and that number while a query waits.
 const LOOKUPS_AT_ONCE: usize = 64;
@@ -51,7 +57,7 @@ const LOOKUPS_BEFORE_QUERY: usize = 4;
 
 /// The sending ends of a reader's queues.
 pub(super) struct ReaderQueues<F> {
-    pub tasks: Sender<(JournalReadTask, Arc<JournalView<F>>)>,
+    pub tasks: Sender<QueuedTask<F>>,
     pub excerpts: Sender<(ExcerptRequest, Arc<JournalView<F>>)>,
     /// The [search](super::search) limits the number of lookups.
     pub lookups: Sender<KeyLookup<F>>,
@@ -59,7 +65,7 @@ pub(super) struct ReaderQueues<F> {
 
 /// The receiving ends of a reader's queues.
 pub(super) struct ReaderInbox<F> {
-    tasks: Receiver<(JournalReadTask, Arc<JournalView<F>>)>,
+    tasks: Receiver<QueuedTask<F>>,
     excerpts: Receiver<(ExcerptRequest, Arc<JournalView<F>>)>,
     lookups: Receiver<KeyLookup<F>>,
 }
@@ -137,7 +143,7 @@ pub struct JournalReader<D: Disk> {
     break_bytes: u64,
     pub(super) forwarder: Option<ColdForwarder<D::File>>,
     /// The queries that a break has taken from `tasks` without answering them, oldest first.
-    postponed: VecDeque<QueuedTask<D>>,
+    postponed: VecDeque<QueuedTask<D::File>>,
     /// The results of the last sums that took a break, each with its query and its stamp.
     sums: VecDeque<(Arc<Query>, Stamp, Result<Reading, Unread>)>,
 }
@@ -213,10 +219,14 @@ impl<D: Disk + Clone> JournalReader<D> {
 
     /// Answers a query, after answering all cheaper ones. Returns `false` if the server has
     /// stopped.
-    fn serve(&mut self, (task, view): &QueuedTask<D>, wake: &dyn Fn()) -> bool {
+    fn serve(&mut self, queued: &QueuedTask<D::File>, wake: &dyn Fn()) -> bool {
+        if queued.interest.strong_count() == 0 {
+            return true;
+        }
+        let task = &queued.task;
         let answer = self.cached_sum(task).or_else(|| {
             self.take_break(task.query.cost(), wake);
-            self.answer(task, view, wake)
+            self.answer(queued, wake)
         });
         answer.is_none_or(|answer| self.send_answer(task, answer, wake))
     }
@@ -261,7 +271,7 @@ impl<D: Disk + Clone> JournalReader<D> {
         }
     }
 
-    /// Answers the request of a child shard, if one waits. It overtakes the queries, because the
+    /// Answers the request of a child shard, if one waits. It overtakes the lookups, because the
     /// child's accounts may be waiting for these bytes.
     fn send_excerpt(&self, wake: &dyn Fn()) {
         let Ok((wanted, view)) = self.inbox.excerpts.try_recv() else { return };
@@ -285,18 +295,15 @@ impl<D: Disk + Clone> JournalReader<D> {
         Some(answer.clone())
     }
 
-    /// Answers waiting lookups, a request for an excerpt, and the queries that are cheaper than
-    /// `cost` or have a cached answer. The other queries are postponed, or refused as busy if too
-    /// many are. The cheapest kind of query takes no break.
+    /// Answers the waiting queries that are cheaper than `cost` or have a cached answer. The others
+    /// are postponed, or refused as busy if too many are. Only lists and sums take breaks.
     fn take_break(&mut self, cost: QueryCost, wake: &dyn Fn()) {
-        if cost == QueryCost::Page {
+        if cost <= QueryCost::Page {
             return;
         }
-        self.look_up_keys(wake);
-        self.send_excerpt(wake);
         for _ in 0..self.inbox.tasks.len() {
             let Ok(queued) = self.inbox.tasks.try_recv() else { break };
-            let (task, _) = &queued;
+            let task = &queued.task;
             if task.query.cost() == QueryCost::Page || self.cached_sum(task).is_some() {
                 self.serve(&queued, wake);
             } else if self.count_postponed(task.query.cost()) < MAX_QUEUED_TASKS {
@@ -305,8 +312,9 @@ impl<D: Disk + Clone> JournalReader<D> {
                 self.send_answer(task, Err(Unread::Busy(self.shard)), wake);
             }
         }
-        let (cheaper, others) =
-            std::mem::take(&mut self.postponed).into_iter().partition(|(task, _)| task.query.cost() < cost);
+        let (cheaper, others) = std::mem::take(&mut self.postponed)
+            .into_iter()
+            .partition(|queued| queued.task.query.cost() < cost);
         self.postponed = others;
         for queued in cheaper {
             self.serve(&queued, wake);
@@ -314,17 +322,13 @@ impl<D: Disk + Clone> JournalReader<D> {
     }
 
     fn count_postponed(&self, cost: QueryCost) -> usize {
-        self.postponed.iter().filter(|(task, _)| task.query.cost() == cost).count()
+        self.postponed.iter().filter(|queued| queued.task.query.cost() == cost).count()
     }
 
     /// Computes the answer to `task`. Returns `None` if the reader of the cold directory will
     /// answer.
-    fn answer(
-        &mut self,
-        task: &JournalReadTask,
-        view: &JournalView<D::File>,
-        wake: &dyn Fn(),
-    ) -> Option<Result<Reading, Unread>> {
+    fn answer(&mut self, queued: &QueuedTask<D::File>, wake: &dyn Fn()) -> Option<Result<Reading, Unread>> {
+        let QueuedTask { task, view, .. } = queued;
         if let Some(selection) = task.query.selection()
             && !task.checks_cursor
             && (selection.count == 0 || selection.from > selection.to.min(task.at))
@@ -367,7 +371,7 @@ impl<D: Disk + Clone> JournalReader<D> {
             Ok(answer) => answer,
             Err(failure) => {
                 if let Some(is_queued) =
-                    self.forwarder.as_ref().and_then(|cold| cold.forward_task(&disk, view, failure, task))
+                    self.forwarder.as_ref().and_then(|cold| cold.forward_task(&disk, failure, queued))
                 {
                     return if is_queued { None } else { Some(Err(Unread::Busy(self.shard))) };
                 }

@@ -6,12 +6,19 @@ use crate::ledger::{Query, Subject};
 /// The amount of a shard's data that a query may have to read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum QueryCost {
+    /// The few events of one key or one stamp. Captures and refunds wait for these (Q10).
+    Lookup,
     /// One page of events, which the index finds.
     Page,
     /// The names of all accounts or reservations, and the history of a few.
     List,
     /// The history of all accounts.
     Sum,
+}
+
+impl QueryCost {
+    pub(crate) const ALL: [QueryCost; 4] =
+        [QueryCost::Lookup, QueryCost::Page, QueryCost::List, QueryCost::Sum];
 }
 
 impl Query {
@@ -21,6 +28,7 @@ impl Query {
             Query::Accounts { .. } | Query::Search(Subject::Accounts { .. } | Subject::Holds { .. }, _) => {
                 QueryCost::List
             }
+            Query::Lookup { .. } | Query::Search(Subject::Original(_), _) => QueryCost::Lookup,
             _ => QueryCost::Page,
         }
     }

@@ -1,9 +1,23 @@
 //! Sends decided entries to servers that lack them, from memory or from disk.
+//!
+//! A candidate gets one message for each request. A learner asks again after each message, so its
+//! leader takes these requests as confirmations, and keeps further messages under way (Q7).
 
 use crate::base::types::{Ballot, NodeId, Record, Slot, Time, Value};
+use crate::paxos::in_flight::InFlight;
 use crate::paxos::message::*;
 use crate::paxos::output::{Event, Output, ReadLog, ReadPurpose};
 use crate::paxos::replica::{Replica, Role};
+
+/// The decided entries that a leader has sent to a learner.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct LearnerFeed {
+    /// The first slot of the learner's last request.
+    asked: Slot,
+    /// The first slot that has not been sent.
+    next: Slot,
+    in_flight: InFlight,
+}
 
 impl Replica {
     /// Handles the entries that a [`ReadLog`] asked for.
@@ -18,7 +32,7 @@ impl Replica {
         match purpose {
             ReadPurpose::Salvage => self.salvage(now, first, entries, out),
             ReadPurpose::Fetch(to) if entries.is_empty() => out.gone.push(to),
-            ReadPurpose::Fetch(to) => out.now.push((to, Message::Entries(Entries { first, entries }))),
+            ReadPurpose::Fetch(to) => self.send_decided(now, to, Entries { first, entries }, out),
             ReadPurpose::CatchUp(to) => {
                 let Role::Leader(leader) = &mut self.role else { return };
                 let Some(progress) = leader.progress.get_mut(&to) else { return };
@@ -30,8 +44,8 @@ impl Replica {
                     progress.needs_snapshot = true;
                     return out.gone.push(to);
                 }
-                self.send_values(to, entries, out);
-                self.send_entries(to, out);
+                self.send_values(now, to, entries, out);
+                self.send_entries(now, to, out);
             }
         }
     }
@@ -79,14 +93,60 @@ impl Replica {
         }
     }
 
-    pub(super) fn on_fetch(&mut self, from: NodeId, m: Fetch, out: &mut Output) {
+    /// Notes that `server` is a learner, if this server leads.
+    pub(super) fn open_feed(&mut self, server: NodeId) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.progress_of(server).feed.0.get_or_insert_default();
+        }
+    }
+
+    fn feed_of(&mut self, server: NodeId) -> Option<&mut LearnerFeed> {
+        let Role::Leader(leader) = &mut self.role else { return None };
+        leader.progress_of(server).feed.0.as_mut()
+    }
+
+    pub(super) fn on_fetch(&mut self, now: Time, from: NodeId, m: Fetch, out: &mut Output) {
         if m.from > self.known_decided() {
-            out.events.push(Event::Ignored { from, what: "a fetch of undecided slots" });
-        } else if m.from <= self.log.floor() || m.from > self.decided {
-            out.reads.push(self.read_log(ReadPurpose::Fetch(from), m.from));
+            return out.events.push(Event::Ignored { from, what: "a fetch of undecided slots" });
+        }
+        match self.feed_of(from) {
+            Some(feed) if feed.asked < m.from && m.from <= feed.next => {
+                feed.asked = m.from;
+                feed.in_flight.confirm(now, Slot(m.from.0 - 1));
+                return self.continue_feed(now, from, out);
+            }
+            // A repeated request means that a message was lost.
+            Some(feed) => *feed = LearnerFeed { asked: m.from, next: m.from, in_flight: InFlight::default() },
+            None => {}
+        }
+        self.serve_from(now, from, m.from, out);
+    }
+
+    /// Sends the decided entries from `first` on, or begins to read them.
+    fn serve_from(&mut self, now: Time, to: NodeId, first: Slot, out: &mut Output) {
+        if first <= self.log.floor() || first > self.decided {
+            out.reads.push(self.read_log(ReadPurpose::Fetch(to), first));
         } else {
-            let entries = self.log.slice(m.from, self.decided, self.limits.catch_up_bytes);
-            out.now.push((from, Message::Entries(Entries { first: m.from, entries })));
+            let entries = self.log.slice(first, self.decided, self.limits.catch_up_bytes);
+            self.send_decided(now, to, Entries { first, entries }, out);
+        }
+    }
+
+    fn send_decided(&mut self, now: Time, to: NodeId, m: Entries, out: &mut Output) {
+        let Some(feed) = self.feed_of(to).filter(|feed| feed.next == m.first) else {
+            return out.now.push((to, Message::Entries(m)));
+        };
+        let last = Slot(m.first.0 + m.entries.len() as u64 - 1);
+        feed.next = last.next();
+        feed.in_flight.record_sent(now, last, &m.entries);
+        out.now.push((to, Message::Entries(m)));
+        self.continue_feed(now, to, out);
+    }
+
+    fn continue_feed(&mut self, now: Time, to: NodeId, out: &mut Output) {
+        let next = self.feed_of(to).filter(|feed| feed.in_flight.has_room()).map(|feed| feed.next);
+        if let Some(next) = next.filter(|next| *next <= self.decided) {
+            self.serve_from(now, to, next, out);
         }
     }
 

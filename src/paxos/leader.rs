@@ -13,8 +13,11 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+use crate::base::types::Incidental;
 use crate::base::types::{NodeId, Slot, Time};
 use crate::base::vec_map::VecMap;
+use crate::paxos::entries::LearnerFeed;
+use crate::paxos::in_flight::InFlight;
 use crate::paxos::message::ForgottenVotes;
 
 /// The progress of one server. A leader also keeps one for itself.
@@ -25,6 +28,10 @@ pub(crate) struct Progress {
     pub acked: Option<Slot>,
     /// The last slot that was sent.
     pub sent: Slot,
+    /// It only paces messages, which has no effect where no time passes, as in the model checker.
+    pub in_flight: Incidental<InFlight>,
+    /// Set once the server has answered as a learner (W3).
+    pub feed: Incidental<Option<LearnerFeed>>,
     /// The decided slot in the last message to this server.
     pub sent_decided: Slot,
     /// The deadline for sending new decisions and proposals to this server. `None` if it has all of
@@ -59,6 +66,8 @@ impl Progress {
         Progress {
             acked,
             sent: acked.unwrap_or(Slot::ZERO),
+            in_flight: Incidental::default(),
+            feed: Incidental(None),
             sent_decided: Slot::ZERO,
             notify_due: None,
             raced: Default::default(),

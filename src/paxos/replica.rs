@@ -284,7 +284,7 @@ impl Replica {
                 let echo = Echo { round: m.round, space: m.space, forgotten_votes: m.forgotten_votes };
                 self.on_progress(now, from, m.ballot, m.position, Some(echo), out);
             }
-            Message::Fetch(m) => self.on_fetch(from, m, out),
+            Message::Fetch(m) => self.on_fetch(now, from, m, out),
             Message::Entries(m) => self.on_entries(now, from, m, out),
             Message::Snapshot(_) | Message::GetPiece { .. } | Message::Piece { .. } => {
                 out.events.push(Event::Ignored { from, what: "a snapshot where there is no state" });
@@ -293,6 +293,7 @@ impl Replica {
             Message::Outdated(m) => self.on_outdated(now, m, out),
             Message::Learner(m) => {
                 self.note_decided(&m);
+                self.open_feed(from);
                 self.on_learner(now, from, &m, out);
             }
         }
@@ -578,6 +579,7 @@ impl Replica {
         progress.heard = now;
         progress.needs_snapshot = false;
         progress.acked = progress.acked.max(Some(position));
+        progress.in_flight.0.confirm(now, position);
         if position >= race && progress.raced.0 < race {
             progress.raced = (race, now.since(begun));
         }
@@ -594,6 +596,7 @@ impl Replica {
             // been lost.
             if round > progress.sent_in_round && position < progress.sent && !progress.reading {
                 progress.sent = position;
+                progress.in_flight = Incidental::default();
                 out.events.push(Event::Resending { to: from, from: position.next() });
             }
         }

@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use crate::base::config::limits::RECORD_BYTES;
+use crate::base::config::limits::{READ_SLOTS, RECORD_BYTES};
 use crate::base::types::{Ballot, NodeId, Slot, Time, Value};
 use crate::paxos::disk_space::record_bytes;
 use crate::paxos::leader::Leader;
@@ -82,7 +82,7 @@ impl Replica {
         let is_far_behind = progress.acked.is_some_and(|acked| acked.0 + half_window < last.0)
             || progress.sent.0 + MAX_DELAYED_SLOTS <= last.0;
         if due || is_far_behind || !leader.can_wait(to, me, majority, NOTIFY_DELAY) {
-            self.send_entries(to, out);
+            self.send_entries(now, to, out);
         }
         if due && self.leading().progress_of(to).sent_decided < decided {
             self.send_heartbeat(to, out);
@@ -102,11 +102,16 @@ impl Replica {
     }
 
     /// The first and last slot that a follower can receive next, if its window and its disk have
-    /// space.
+    /// space. It may always have as many slots under way as the leader has open, and more if its
+    /// link carries their bytes (Q7).
     fn next_entries(&self, to: NodeId) -> Option<(Slot, Slot)> {
         let Role::Leader(leader) = &self.role else { return None };
         let progress = &leader.progress[&to];
-        let end = self.log.last().min(Slot(progress.acked?.0 + self.limits.window_slots));
+        let mut end = Slot(progress.acked?.0 + self.limits.window_slots);
+        if progress.in_flight.0.has_room() {
+            end = end.max(Slot(progress.sent.0 + READ_SLOTS as u64));
+        }
+        let end = end.min(self.log.last());
         if progress.reading || progress.needs_snapshot || progress.sent >= end {
             return None;
         }
@@ -119,7 +124,7 @@ impl Replica {
 
     /// Sends a follower every entry that it can receive now. If entries have to be read from disk,
     /// [`Replica::log_read`] continues.
-    pub(super) fn send_entries(&mut self, to: NodeId, out: &mut Output) {
+    pub(super) fn send_entries(&mut self, now: Time, to: NodeId, out: &mut Output) {
         while let Some((first, end)) = self.next_entries(to) {
             if first <= self.log.floor() {
                 self.leading().progress_of(to).reading = true;
@@ -129,12 +134,18 @@ impl Replica {
             let space = self.leading().progress_of(to).space.unwrap_or(u64::MAX);
             let bytes = space.min(self.limits.catch_up_bytes as u64) as usize;
             let entries = self.log.slice(first, end, bytes);
-            self.send_values(to, entries, out);
+            self.send_values(now, to, entries, out);
         }
     }
 
     /// Sends a follower the next values, together with the decided slot.
-    pub(super) fn send_values(&mut self, to: NodeId, entries: Vec<(Ballot, Value)>, out: &mut Output) {
+    pub(super) fn send_values(
+        &mut self,
+        now: Time,
+        to: NodeId,
+        entries: Vec<(Ballot, Value)>,
+        out: &mut Output,
+    ) {
         let ballot = self.promised;
         let decided = self.decided;
         let leader = self.leading();
@@ -142,6 +153,7 @@ impl Replica {
         let progress = leader.progress_of(to);
         let first = progress.sent.next();
         progress.sent = Slot(progress.sent.0 + entries.len() as u64);
+        progress.in_flight.0.record_sent(now, progress.sent, &entries);
         progress.sent_in_round = round;
         progress.sent_decided = decided;
         let values = entries.into_iter().map(|(_, value)| value).collect();

@@ -46,6 +46,7 @@ use crate::shard::digests::DigestComparison;
 use crate::shard::disk_reads::DiskReads;
 use crate::shard::jitter::Jitter;
 use crate::shard::leadership::LeadershipHandover;
+use crate::shard::leadership::lag::Lag;
 use crate::shard::leadership::learners::Readmissions;
 use crate::shard::leadership::peer_timeouts::SharedTimeouts;
 use crate::shard::leadership::rule_upgrade::RuleChanges;
@@ -115,6 +116,7 @@ pub struct Shard {
     key_clock: KeyClock,
     session_expiry: SessionExpiry,
     readmissions: Readmissions,
+    lag: Incidental<Lag>,
     slow_leader: SlowLeaderDetector,
 }
 
@@ -175,6 +177,7 @@ impl Shard {
             key_clock: KeyClock::default(),
             session_expiry: SessionExpiry::default(),
             readmissions: Readmissions::default(),
+            lag: Incidental::default(),
             slow_leader: SlowLeaderDetector::default(),
         }
         .with_roster(roster, now)
@@ -319,6 +322,7 @@ impl Shard {
             Input::ClientGone(client) => {
                 self.reads.forget(client);
                 self.requests.forget(client);
+                self.forget_queries(client);
             }
             Input::LogRead { purpose, first, entries } => {
                 self.replica.log_read(now, purpose, first, entries, &mut out.paxos);
@@ -394,6 +398,9 @@ impl Shard {
     }
 
     fn on_paxos_message(&mut self, now: Time, from: NodeId, message: Message, out: &mut Output) {
+        if let Some(decided) = message.decided() {
+            self.lag.0.record(now, self.replica.decided(), decided, &self.settings);
+        }
         if let Message::Learner(learner) = &message {
             self.readmissions.on_learner(
                 now,

@@ -116,7 +116,8 @@ fn run_recorded(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> See
     let with_gateways = edge::is_due(seed).then(|| edge::run(seed, &trace));
     let resharded = reshard::is_due(seed).then(|| reshard::run(seed, &trace));
     let slow = slow_disks::is_due(seed).then(|| slow_disks::run(seed, &trace));
-    for other in with_gateways.into_iter().flatten().chain(resharded).chain(slow) {
+    let loaded = edge::steady::is_due(seed).then(|| edge::steady::run(seed, &trace));
+    for other in with_gateways.into_iter().flatten().chain(resharded).chain(slow).chain(loaded) {
         summary.hash = summary.hash.rotate_left(1) ^ other.hash;
         summary.is_search_complete &= other.is_search_complete;
         summary.coverage.merge(&other.coverage);

@@ -435,6 +435,18 @@ impl Simulation {
         self.kept_down = kept_down;
     }
 
+    /// Like [`Simulation::heal`], but no server stays down. No disk may be lost.
+    pub(crate) fn heal_all(&mut self) {
+        self.heal();
+        for id in std::mem::take(&mut self.kept_down) {
+            self.world.disarm(id);
+            if self.world.servers[&id].running.is_some() {
+                self.world.recover(id);
+            }
+        }
+        self.pass_time(0);
+    }
+
     /// Chooses the servers that stay down: those that are lost, and sometimes others.
     fn choose_kept_down(&mut self) -> BTreeSet<NodeId> {
         let roster = self.world.options.roster();
@@ -517,9 +529,8 @@ impl Simulation {
             // disk failure that was armed before the healing may stop the receiver, which then
             // needs all pieces again.
             let snapshot_transfers = 1 + failures(&self.world) - failed_before;
-            let limit_us = QUIESCENCE_LIMIT_US
-                + snapshot_transfers * self.world.max_pieces * 2 * self.plan.steady_us
-                + self.world.longest_backlog_us;
+            let limit_us =
+                QUIESCENCE_LIMIT_US + snapshot_transfers * self.world.max_pieces * 2 * self.plan.steady_us;
             let Some(work) = self.world.unfinished_work() else {
                 self.steady_network(FAST_US);
                 return self.world.now.0 - healed.0;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::base::config::limits::CLIENT_BUFFER_BYTES;
 use crate::base::config::rules::{LEVEL_OF_0_2, LEVEL_OF_0_3, LEVEL_OF_0_5};
-use crate::base::config::{Limits, Timeouts, Topology};
+use crate::base::config::{Limits, Locks, Timeouts, Topology};
 use crate::base::types::AccountId;
 use crate::sim::faults::wall_clocks::WallFaults;
 use crate::sim::load::splits::PlannedSplit;
@@ -203,6 +203,41 @@ impl Plan {
         if rng.one_in(2) {
             plan.charge_for_bytes(rng);
         }
+        plan
+    }
+
+    /// Draws a usual plan for numbered accounts that `is_wanted`, and gives it the default
+    /// settings.
+    pub(super) fn with_default_settings(rng: &mut SplitMix64, is_wanted: impl Fn(&Plan) -> bool) -> Plan {
+        let mut plan = loop {
+            let plan = Plan::draw(rng.next_u64());
+            let has_usual_window = plan.options.limits.window_slots == Limits::default().window_slots;
+            if has_usual_window && plan.swarm.ledger == 0 && plan.splits.is_empty() && is_wanted(&plan) {
+                break plan;
+            }
+        };
+        let Limits { reserve_bytes, batch_bytes, frame_bytes, group_max, .. } = plan.options.limits;
+        plan.options.limits =
+            Limits { reserve_bytes, batch_bytes, frame_bytes, group_max, ..Limits::default() };
+        plan.options.timeouts = Timeouts::default();
+        plan.options.releases = Releases::newest(Locks::Shared).with_witnesses();
+        plan.steady_us = FAST_US;
+        // These faults leave nothing that could strike after the healing.
+        let Swarm { crash, fail, stall, partition, rupture, death, mend, keyed, transactions, .. } =
+            plan.swarm;
+        plan.swarm = Swarm {
+            crash,
+            fail,
+            stall,
+            partition,
+            rupture,
+            death,
+            mend,
+            keyed,
+            transactions,
+            submit: 30,
+            ..Swarm::default()
+        };
         plan
     }
 

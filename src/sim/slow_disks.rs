@@ -7,13 +7,12 @@
 //!
 //! Most runs stay slow to their end. In the others, the disks recover, and so must the timeouts.
 
-use crate::base::config::{Limits, Locks, Timeouts};
+use crate::base::config::Timeouts;
 use crate::base::types::{Ballot, Reason, ShardId, Time};
 use crate::coordinator::{Detail, Input, Op, Outcome};
 use crate::sim::chaos::{SeedSummary, Simulation};
-use crate::sim::plan::{FAST_US, Plan, Swarm};
+use crate::sim::plan::Plan;
 use crate::sim::workload::SplitMix64;
-use crate::sim::world::releases::Releases;
 use crate::sim::world::trace::TraceSink;
 
 /// One in this many seeds simulates the further bank.
@@ -57,37 +56,10 @@ pub(super) fn run(seed: u64, trace: &TraceSink) -> SeedSummary {
     run.summary(seed, quiescence_us, is_search_complete)
 }
 
-/// Draws a usual plan for numbered accounts, and gives it the default settings and slow disks.
 fn draw_plan(rng: &mut SplitMix64) -> Plan {
-    let mut plan = loop {
-        let plan = Plan::draw(rng.next_u64());
-        let has_usual_window = plan.options.limits.window_slots == Limits::default().window_slots;
-        if has_usual_window && plan.swarm.ledger == 0 && plan.splits.is_empty() {
-            break plan;
-        }
-    };
-    let Limits { reserve_bytes, batch_bytes, frame_bytes, group_max, .. } = plan.options.limits;
-    plan.options.limits = Limits { reserve_bytes, batch_bytes, frame_bytes, group_max, ..Limits::default() };
-    plan.options.timeouts = Timeouts::default();
-    plan.options.releases = Releases::newest(Locks::Shared).with_witnesses();
+    let mut plan = Plan::with_default_settings(rng, |_| true);
     let slowest_us = Timeouts::MAX_SYNC.as_micros() as u64 >> rng.below(6);
     plan.options.sync_us = (slowest_us / (1 + rng.below(3)), slowest_us);
-    plan.steady_us = FAST_US;
-    // These faults leave nothing that could strike after the healing.
-    let Swarm { crash, fail, stall, partition, rupture, death, mend, keyed, transactions, .. } = plan.swarm;
-    plan.swarm = Swarm {
-        crash,
-        fail,
-        stall,
-        partition,
-        rupture,
-        death,
-        mend,
-        keyed,
-        transactions,
-        submit: 30,
-        ..Swarm::default()
-    };
     plan
 }
 

@@ -431,7 +431,7 @@ fn findings_keep_their_severity_and_all_but_notes_have_a_runbook() {
         let expected = match name {
             "journal-unchecked" | "short-history" | "timeouts-differ" => Severity::Note,
             "level-held" | "users-file-behind" | "users-unconfirmed" => Severity::Note,
-            "certificate-expires" | "clock-differs" | "cold-slow" => Severity::Warning,
+            "behind" | "certificate-expires" | "clock-differs" | "cold-slow" => Severity::Warning,
             "disk-filling" | "inodes-low" | "restart-needed" | "users-file-ignored" => Severity::Warning,
             _ => Severity::Fault,
         };

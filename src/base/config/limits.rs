@@ -8,9 +8,11 @@ pub const VALUE_BYTES: usize = 256 * 1024;
 /// Number of slots that a leader keeps in flight above its decided one. It also bounds the votes in
 /// a promise.
 pub(crate) const WINDOW_SLOTS: u64 = 64;
+/// Upper bound of the bytes that a vote takes in a message in addition to its value.
+pub(crate) const VOTE_BYTES: usize = 256;
 /// Size of the largest frame between servers: a promise with the votes of two full windows, plus
 /// headers. A server may restart one window behind the decided slot.
-pub const PEER_FRAME_BYTES: usize = (2 * WINDOW_SLOTS as usize + 2) * (VALUE_BYTES + 256);
+pub const PEER_FRAME_BYTES: usize = (2 * WINDOW_SLOTS as usize + 2) * (VALUE_BYTES + VOTE_BYTES);
 /// Size of the largest frame from a client. Its contents must fit into one slot.
 pub const CLIENT_FRAME_BYTES: usize = VALUE_BYTES + 4096;
 /// Bytes of client requests that may wait for the leader's next batch. Above this limit, the leader

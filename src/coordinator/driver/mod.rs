@@ -253,7 +253,10 @@ impl Driver {
 
     pub(super) fn next_deadline(&self, clients: &dyn Clients) -> Option<Time> {
         let wanted = clients.wanted_leaders();
-        self.links.iter().filter_map(|link| link.next_deadline(self.is_idle(link, wanted))).min()
+        self.links
+            .iter()
+            .filter_map(|link| link.next_deadline(self.is_idle(link, wanted), &self.timeouts))
+            .min()
     }
 
     /// Whether nobody waits for anything that the shard of `link` could answer.

@@ -12,6 +12,7 @@ use crate::coordinator::io::{CoordinatorEvent, LinkEvent, Output};
 use crate::coordinator::links::cuts;
 use crate::coordinator::links::link::{SentRequest, TaskId, TaskKind};
 use crate::coordinator::message::{ServerRefusal, ShardResponse};
+use crate::coordinator::reads::ReadKind;
 use crate::two_phase::{Contradiction, Delivery, GroupId, Request};
 
 /// How long a coordinator sends no new work to a shard without disk space.
@@ -27,7 +28,13 @@ impl Driver {
     ) {
         self.dormant &= matches!(event, LinkEvent::Connected(_) | LinkEvent::Disconnected(_));
         match event {
-            LinkEvent::Response { from, response } => self.on_response(now, from, response, clients, out),
+            LinkEvent::Response { from, response } => {
+                self.on_response(now, from, response, clients, out);
+                let servers = &mut self.links.of_server(from).servers;
+                if servers.leader() == Some(from) {
+                    servers.leader_heard = now;
+                }
+            }
             LinkEvent::Connected(server) => self.links.of_server(server).set_connected(server, true),
             LinkEvent::Disconnected(server) => self.on_disconnected(now, server, clients, out),
             LinkEvent::Unsent { to, request } => {
@@ -143,7 +150,7 @@ impl Driver {
         if let Some(read) = self.links.of_server(sent.to).read_of(sent)
             && clients.on_read(now, read, response, self, out)
         {
-            self.links.of_server(sent.to).remove(sent.tasks[0]);
+            self.links.of_server(sent.to).complete_read(now, sent, &self.timeouts);
         }
     }
 
@@ -338,9 +345,29 @@ impl Driver {
         Some(server)
     }
 
+    /// Sends a query for the journal's reader again under its own number, so that the copy joins
+    /// the original if that still waits there (Q10). Returns `None` for any other request.
+    fn repeat_query(
+        &mut self,
+        now: Time,
+        index: usize,
+        request: u64,
+        clients: &mut dyn Clients,
+        out: &mut Output,
+    ) -> Option<()> {
+        let deadline = self.read_deadline(now);
+        let link = &mut self.links[index];
+        let sent = link.sent_reads.get(&request)?;
+        let read =
+            link.read_of(sent).filter(|read| matches!(read.read_kind, ReadKind::Books { cost: Some(_) }))?;
+        out.send.push((sent.to, clients.read_request(now, read, request, link)));
+        link.sent_reads.get_mut(&request)?.deadline = deadline;
+        Some(())
+    }
+
     /// Gives up requests that were not answered in time, and queues their tasks again. A read has a
-    /// longer timeout. It may be slow because it waits for a lock (T6) or because its leader has
-    /// stopped, so the coordinator checks once meanwhile which server leads.
+    /// longer timeout, because it may wait for a lock (T6). Its leader must answer probes
+    /// meanwhile.
     pub(super) fn resend_timed_out(
         &mut self,
         now: Time,
@@ -348,17 +375,13 @@ impl Driver {
         clients: &mut dyn Clients,
         out: &mut Output,
     ) {
-        let link = &mut self.links[index];
-        let leader = link.leader();
-        let mut is_leader_suspect = false;
-        for sent in link.sent_reads.values_mut().filter(|s| s.leader_check_at.is_some_and(|at| at <= now)) {
-            sent.leader_check_at = None;
-            is_leader_suspect |= leader == Some(sent.to);
-        }
-        if is_leader_suspect {
+        if self.links[index].silent_since().is_some_and(|since| since + self.timeouts.unreachable() <= now) {
             self.links.search(now, index);
         }
         for request in self.links[index].lost_requests(now, None) {
+            if self.repeat_query(now, index, request, clients, out).is_some() {
+                continue;
+            }
             let server = self.resend(now, index, request, clients, out);
             if server.is_some() && self.links[index].leader() == server {
                 self.links.search(now, index);

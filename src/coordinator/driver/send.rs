@@ -172,7 +172,7 @@ impl Driver {
         let request = self.links.take_request_number();
         out.send.push((to, ShardRequest::Submit { request, blocks: Value::from_slice(&blocks) }));
         let deadline = now + self.timeouts.unreachable();
-        let sent = SentRequest { to, deadline, leader_check_at: None, tasks, marks, blocks: counts };
+        let sent = SentRequest { to, deadline, sent_at: now, tasks, marks, blocks: counts };
         self.links[index].sent.insert(request, sent);
     }
 
@@ -186,19 +186,27 @@ impl Driver {
         out: &mut Output,
     ) {
         let request = self.links.take_request_number();
+        let deadline = self.read_deadline(now);
         let link = &mut self.links[read.shard.index()];
         out.send.push((to, clients.read_request(now, read, request, link)));
-        let leader_check_at = Some(now + self.timeouts.unreachable());
-        let deadline = now + self.timeouts.read() + self.timeouts.unreachable();
-        let sent =
-            SentRequest { to, deadline, leader_check_at, tasks: vec![id], marks: 0, blocks: Vec::new() };
+        let sent = SentRequest { to, deadline, sent_at: now, tasks: vec![id], marks: 0, blocks: Vec::new() };
         link.sent_reads.insert(request, sent);
     }
 
+    pub(super) fn read_deadline(&self, sent: Time) -> Time {
+        sent + self.timeouts.read() + self.timeouts.unreachable()
+    }
+
     fn probe_for_leader(&mut self, now: Time, index: usize, out: &mut Output) {
+        let link = &self.links[index];
+        if link.servers.next_probe(link.doubts_leader_from(&self.timeouts)).is_none_or(|due| due > now) {
+            return;
+        }
+        let is_searching = link.leader().is_none();
         for (server, connected) in self.links[index].servers.take_due_probes(now, &self.timeouts) {
             if connected {
-                let campaign = self.links[index].servers.may_campaign(now, server, &self.timeouts);
+                let campaign =
+                    is_searching && self.links[index].servers.may_campaign(now, server, &self.timeouts);
                 let request = self.links.take_request_number();
                 out.send.push((server, ShardRequest::Probe { request, campaign }));
             } else if self.links.has_address(server) {

@@ -13,6 +13,8 @@ use crate::coordinator::driver::Driver;
 use crate::coordinator::front::Front;
 use crate::coordinator::io::{CoordinatorEvent, OpAnswer, Output};
 use crate::coordinator::kinds::AnyTxn;
+use crate::coordinator::links::link::ShardLink;
+use crate::coordinator::links::link::TaskKind;
 use crate::coordinator::links::{ShardLinks, cuts};
 use crate::coordinator::payload::TxnGroup;
 use crate::coordinator::reads::{self, RefusalCause};
@@ -130,6 +132,7 @@ impl Front {
 
     /// Ends the transactions whose tags are in `given_up`: refuses those that were never sent, and
     /// fences the others (T8). The other transactions of their groups are treated in the same way.
+    /// Unsent queries are dropped (Q10).
     pub(in crate::coordinator) fn give_up_overdue(
         &mut self,
         now: Time,
@@ -138,6 +141,12 @@ impl Front {
         out: &mut Output,
     ) {
         self.pipelines.0.give_up(given_up, out);
+        let is_given_up =
+            |kind: &TaskKind| matches!(kind, TaskKind::Read { tag, .. } if given_up.contains(tag));
+        let unwanted = |link: &ShardLink| {
+            link.unsent_queries().filter(|(kind, _)| is_given_up(kind)).map(|(_, id)| id).collect()
+        };
+        self.reads.refuse_queries(now, unwanted, &mut driver.links, out);
         for (tag, txn) in self.admission.take_overdue(given_up) {
             self.refuse(now, tag, txn, Reason::NoQuorum, &driver.links, out);
         }

@@ -11,7 +11,9 @@ use crate::base::types::{Incidental, NodeId, Session, ShardId, Time};
 use crate::coordinator::admission::level_gate::KnownLevel;
 use crate::coordinator::links::servers::ShardServers;
 use crate::coordinator::numbered::clock::ShardClock;
+use crate::coordinator::reads::backlog::QueryBacklog;
 use crate::coordinator::reads::{ReadKind, ShardRead};
+use crate::ledger::cost::QueryCost;
 use crate::two_phase::{GroupId, Request};
 
 pub(crate) type TaskId = u64;
@@ -43,6 +45,11 @@ impl TaskKind {
         if let TaskKind::Read { question, .. } = self { question.weight() } else { 0 }
     }
 
+    /// The work for the shard's journal reader, if this is a query that needs it.
+    pub(crate) fn cost(self) -> Option<QueryCost> {
+        if let TaskKind::Read { question: ReadKind::Books { cost }, .. } = self { cost } else { None }
+    }
+
     pub(crate) fn group(self) -> Option<GroupId> {
         if let TaskKind::Commit(request) = self { request.group() } else { None }
     }
@@ -54,9 +61,7 @@ pub(crate) struct SentRequest {
     pub to: NodeId,
     /// The time at which the request times out.
     pub deadline: Time,
-    /// When to check that the server still leads. Only reads have this check, because they may take
-    /// long.
-    pub leader_check_at: Option<Time>,
+    pub sent_at: Time,
     pub tasks: Vec<TaskId>,
     /// The number of blocks with low-water marks, which precede the blocks of the tasks.
     pub marks: usize,
@@ -135,8 +140,10 @@ pub(crate) struct ShardLink {
     pub ready: BTreeSet<(TaskKind, TaskId)>,
     /// The total [weight](ReadKind::weight) of all tasks.
     weight: usize,
-    /// The requests in flight, by number. In each of the two maps, requests time out in order.
-    /// Reads may wait for a lock (T6), so they have a longer timeout than all other requests.
+    /// The queries among the tasks, by their cost.
+    backlogs: Incidental<[QueryBacklog; QueryCost::ALL.len()]>,
+    /// The requests in flight, by number. Those in `sent` time out in order. Reads may wait for a
+    /// lock (T6), so they have a longer timeout.
     pub sent: BTreeMap<u64, SentRequest>,
     pub sent_reads: BTreeMap<u64, SentRequest>,
     /// The requests that have timed out or were resent, by number. A late answer to one of them is
@@ -175,6 +182,7 @@ impl ShardLink {
             tasks: BTreeMap::new(),
             ready: BTreeSet::new(),
             weight: 0,
+            backlogs: Incidental::default(),
             sent: BTreeMap::new(),
             sent_reads: BTreeMap::new(),
             late: BTreeMap::new(),
@@ -190,12 +198,18 @@ impl ShardLink {
         self.tasks.insert(id, kind);
         self.ready.insert((kind, id));
         self.weight += kind.weight();
+        if let Some(cost) = kind.cost() {
+            self.backlogs.0[cost as usize].add();
+        }
     }
 
     /// Removes a task that was answered or that nobody waits for.
     pub(crate) fn remove(&mut self, id: TaskId) -> Option<TaskKind> {
         let kind = self.tasks.remove(&id)?;
         self.weight -= kind.weight();
+        if let Some(cost) = kind.cost() {
+            self.backlogs.0[cost as usize].remove();
+        }
         self.ready.remove(&(kind, id));
         Some(kind)
     }
@@ -288,10 +302,56 @@ impl ShardLink {
         self.weight < ReadKind::MAX_WEIGHT / 2
     }
 
+    /// Like [`ShardLink::has_spare_weight`], for a query with this cost.
+    pub(crate) fn has_spare_room(&self, cost: QueryCost) -> bool {
+        match cost {
+            QueryCost::Lookup => self.backlogs.0[cost as usize].len() < ReadKind::MAX_LOOKUPS / 2,
+            _ => self.has_spare_weight(),
+        }
+    }
+
+    /// Removes the task of a read that was answered.
+    pub(crate) fn complete_read(&mut self, now: Time, sent: &SentRequest, timeouts: &Timeouts) {
+        if let Some(cost) = self.tasks.get(&sent.tasks[0]).and_then(|kind| kind.cost()) {
+            self.backlogs.0[cost as usize].record_answer(now, sent.sent_at, timeouts);
+        }
+        self.remove(sent.tasks[0]);
+    }
+
+    /// Returns the reads of a shard's disk that wait to be sent, the newest first.
+    pub(crate) fn unsent_queries(&self) -> impl Iterator<Item = (TaskKind, TaskId)> {
+        self.ready.iter().rev().copied().filter(|(kind, _)| kind.cost().is_some() || kind.weight() > 0)
+    }
+
+    /// Returns the unsent queries that the shard would answer too late (Q10).
+    pub(crate) fn hopeless_queries(&self, timeouts: &Timeouts) -> Vec<TaskId> {
+        let mut hopeless = Vec::new();
+        for (cost, backlog) in
+            QueryCost::ALL.into_iter().zip(&self.backlogs.0).filter(|(_, all)| all.len() > 0)
+        {
+            let unsent = self.unsent_queries().filter(|(kind, _)| kind.cost() == Some(cost));
+            hopeless.extend(unsent.take(backlog.excess(timeouts)).map(|(_, id)| id));
+        }
+        hopeless
+    }
+
+    /// The time since which the leader has owed an answer, and has sent nothing.
+    pub(crate) fn silent_since(&self) -> Option<Time> {
+        let oldest = self.sent.values().next().into_iter().chain(self.sent_reads.values().next());
+        let asked = oldest.map(|sent| sent.sent_at).min()?;
+        self.leader().map(|_| asked.max(self.servers.leader_heard))
+    }
+
+    /// The time from which all servers are probed, because a silent leader may have a successor by
+    /// then (Q12).
+    pub(crate) fn doubts_leader_from(&self, timeouts: &Timeouts) -> Option<Time> {
+        self.silent_since().map(|since| since + timeouts.election())
+    }
+
     /// Whether the shard has no known leader, or one that has left a request unanswered for an
     /// election timeout.
     pub(crate) fn has_stalled(&self, now: Time, timeouts: &Timeouts) -> bool {
-        let is_old = |sent: &SentRequest| sent.deadline + timeouts.election() <= now + timeouts.unreachable();
+        let is_old = |sent: &SentRequest| sent.sent_at + timeouts.election() <= now;
         self.leader().is_none() || self.sent.values().next().is_some_and(is_old)
     }
 
@@ -318,10 +378,10 @@ impl ShardLink {
                 let all = self.sent.iter().chain(&self.sent_reads);
                 all.filter(|(_, s)| s.to == server).map(|(request, _)| *request).collect()
             }
-            None => [&self.sent, &self.sent_reads]
-                .into_iter()
-                .flat_map(|sent| sent.iter().map_while(if_timed_out))
-                .collect(),
+            None => {
+                let reads = self.sent_reads.iter().filter_map(if_timed_out);
+                self.sent.iter().map_while(if_timed_out).chain(reads).collect()
+            }
         }
     }
 
@@ -358,14 +418,10 @@ impl ShardLink {
 
     /// The time at which this link needs a turn even if no input arrives. `idle` links do not
     /// probe.
-    pub(crate) fn next_deadline(&self, idle: bool) -> Option<Time> {
-        let lost = [&self.sent, &self.sent_reads]
-            .into_iter()
-            .filter_map(|s| s.values().next())
-            .map(|s| s.deadline)
-            .min();
-        let probe = if idle { None } else { self.servers.next_probe() };
-        let check = self.sent_reads.values().filter_map(|s| s.leader_check_at).min();
+    pub(crate) fn next_deadline(&self, idle: bool, timeouts: &Timeouts) -> Option<Time> {
+        let lost = self.sent.values().take(1).chain(self.sent_reads.values()).map(|s| s.deadline).min();
+        let probe = if idle { None } else { self.servers.next_probe(self.doubts_leader_from(timeouts)) };
+        let check = self.silent_since().map(|since| since + timeouts.unreachable());
         let outcomes =
             self.outcomes_due.filter(|_| self.leader().is_some()).map(|due| due.max(self.backoff_until));
         let pause = (self.backoff_until > Time::default()).then_some(self.backoff_until);

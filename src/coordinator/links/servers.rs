@@ -1,9 +1,10 @@
 //! The coordinator's view of the servers of one shard, and its search for their leader.
 //!
-//! While no leader is known, the coordinator probes all servers. A leader answers after a majority
-//! has confirmed it. The search ends as *no quorum* when it has shown that no server can lead, or
-//! has lasted too long (T8). The next search then ends as soon as every server has shown that
-//! nothing has changed. A search never fails while the shard is reported to have a live majority.
+//! While no leader is known, or the leader is silent, the coordinator probes all servers. A leader
+//! answers after a majority has confirmed it. The search ends as *no quorum* when it has shown that
+//! no server can lead, or has lasted too long (T8). The next search then ends as soon as every
+//! server has shown that nothing has changed. A search never fails while the shard is reported to
+//! have a live majority.
 
 use std::collections::BTreeSet;
 
@@ -41,6 +42,8 @@ pub(crate) struct ShardServers {
     /// Whether an operator has reported a live majority, so that silence only means slowness.
     pub is_reported_live: bool,
     pub search_since: Time,
+    /// The time of the known leader's last response.
+    pub leader_heard: Time,
     probe_due: Time,
     /// The number of the first request of the current search. Answers to older requests do not show
     /// which server leads now.
@@ -59,6 +62,7 @@ impl ShardServers {
             absent: BTreeSet::new(),
             is_reported_live: false,
             search_since: now,
+            leader_heard: now,
             probe_due: now,
             first_current_probe: 0,
             was_down: false,
@@ -149,12 +153,13 @@ impl ShardServers {
     /// Returns the servers to probe now, and whether each is connected, and records the connected
     /// ones as probed. The list is empty until the next probe is due.
     pub(crate) fn take_due_probes(&mut self, now: Time, timeouts: &Timeouts) -> Vec<(NodeId, bool)> {
-        if self.leader().is_some() || self.probe_due > now {
+        if self.probe_due > now {
             return Vec::new();
         }
         let interval = match self.reach {
             ShardReach::NoQuorum => timeouts.heartbeat() * 2,
-            _ => timeouts.heartbeat() / 4,
+            ShardReach::Leader { .. } => timeouts.heartbeat(),
+            ShardReach::Searching => timeouts.heartbeat() / 4,
         };
         self.probe_due = now + interval;
         // A leader answers a probe only after a majority has confirmed it. Probing it again in the
@@ -225,9 +230,12 @@ impl ShardServers {
         self.servers.values().all(negative) || waited >= timeouts.unreachable() * SEARCH_LIMIT
     }
 
-    /// When the next probe is due, `None` while a leader is known.
-    pub(crate) fn next_probe(&self) -> Option<Time> {
-        self.leader().is_none().then_some(self.probe_due)
+    /// When the next probe is due. A known leader needs none before `doubted_from`.
+    pub(crate) fn next_probe(&self, doubted_from: Option<Time>) -> Option<Time> {
+        match self.leader() {
+            Some(_) => doubted_from.map(|from| from.max(self.probe_due)),
+            None => Some(self.probe_due),
+        }
     }
 }
 

@@ -114,7 +114,9 @@ impl Queries {
             wall: 0,
             parts: Vec::new(),
         };
-        if is_statement_or_lookup(&pending.query) && links[shards[0].index()].has_spare_weight() {
+        if is_statement_or_lookup(&pending.query)
+            && links[shards[0].index()].has_spare_room(pending.query.cost())
+        {
             pending.round = pending.read_round(None, &shards, links);
         } else if let Query::Stream { selection, wait_ms: wait_ms @ 1.. } = *pending.query {
             pending.round = QueryRound::Watch { from: selection.from, wait_ms };

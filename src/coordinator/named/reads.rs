@@ -108,6 +108,11 @@ impl NamedReads {
         }
     }
 
+    /// Whether the query `tag` has its page, and only lacks some texts.
+    pub(crate) fn is_nearly_done(&self, tag: u64) -> bool {
+        self.held_texts.awaits(tag)
+    }
+
     /// Builds the request for the read `tag` to the shard of `link`. `request` is its number.
     pub(crate) fn request(
         &self,

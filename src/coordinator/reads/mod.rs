@@ -3,6 +3,7 @@
 //! Each kind of read that needs several answers keeps its state in its own module. [`PendingReads`]
 //! builds the requests, routes the responses, and answers the clients.
 
+pub(crate) mod backlog;
 mod key_checks;
 mod lookup;
 pub(crate) mod waiters;
@@ -18,6 +19,7 @@ use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
 use crate::coordinator::io::Output;
 use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::ShardLinks;
+use crate::coordinator::links::link::TaskId;
 use crate::coordinator::links::link::{ShardLink, TaskKind};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::named::accounts::AccountChange;
@@ -26,6 +28,7 @@ use crate::coordinator::payload::TxnGroup;
 use crate::coordinator::reads::key_checks::{KeyChecks, Refused};
 use crate::coordinator::reads::lookup::{LookupAnswer, Lookups};
 use crate::coordinator::transaction::{Participants, Transaction};
+use crate::ledger::Unread;
 use crate::ledger::cost::QueryCost;
 
 pub(super) use key_checks::{KeyUse, RefusalCause};
@@ -107,12 +110,16 @@ impl ReadKind {
     pub(crate) const MAX_LISTS: usize = 3;
     pub(crate) const MAX_SUMS: usize = 6;
 
+    /// The maximum number of lookups in flight to one leader. Payments wait for them, and their
+    /// answers are short, so they need no weight (Q10).
+    pub(crate) const MAX_LOOKUPS: usize = 64;
+
     /// The load that the read puts on the leader. It is 0 for a read that the shard's core answers
     /// from memory.
     pub(crate) fn weight(self) -> usize {
         match self {
             ReadKind::History(..) => 3,
-            ReadKind::Books { cost } => cost.is_some().into(),
+            ReadKind::Books { cost } => (cost > Some(QueryCost::Lookup)).into(),
             _ => 0,
         }
     }
@@ -132,6 +139,7 @@ pub(crate) struct ShardRead {
 #[derive(Default)]
 pub(crate) struct Quota {
     weight: Option<usize>,
+    lookups: Option<usize>,
     lists: Option<usize>,
     sums: Option<usize>,
 }
@@ -141,6 +149,9 @@ impl Quota {
     pub(crate) fn admits(&mut self, kind: TaskKind, link: &ShardLink) -> bool {
         let TaskKind::Read { question: read_kind, .. } = kind else { return true };
         let limited = match read_kind {
+            ReadKind::Books { cost: Some(QueryCost::Lookup) } => {
+                Some((&mut self.lookups, ReadKind::MAX_LOOKUPS))
+            }
             ReadKind::Books { cost: Some(QueryCost::List) } => Some((&mut self.lists, ReadKind::MAX_LISTS)),
             ReadKind::Books { cost: Some(QueryCost::Sum) } => Some((&mut self.sums, ReadKind::MAX_SUMS)),
             _ => None,
@@ -364,6 +375,33 @@ impl PendingReads {
             _ => return false,
         }
         true
+    }
+
+    /// Refuses as *busy* the queries whose unsent tasks `select` returns (Q10). A task in flight
+    /// keeps its place, because its shard works on it.
+    pub(super) fn refuse_queries(
+        &mut self,
+        now: Time,
+        select: impl Fn(&ShardLink) -> Vec<TaskId>,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) {
+        for shard in links.shards() {
+            for id in select(&links[shard.index()]) {
+                let link = &mut links[shard.index()];
+                if let Some(&TaskKind::Read { tag, question: read_kind }) = link.tasks.get(&id)
+                    && !self.named.is_nearly_done(tag)
+                {
+                    link.remove(id);
+                    if matches!(read_kind, ReadKind::History(..)) {
+                        self.answer(tag, Unserved::NoAnswer, out);
+                        continue;
+                    }
+                    let busy = ShardResponse::Books { request: 0, told: Box::new(Err(Unread::Busy(shard))) };
+                    self.on_response(now, ShardRead { shard, tag, read_kind }, busy, links, out);
+                }
+            }
+        }
     }
 
     /// Handles a read one of whose shards has no majority. The read fails, unless a newer bucket

@@ -208,3 +208,39 @@ fn sums_leave_places_for_a_statement() {
     let statement = Query::Statement { account: account_in(1), selection: Selection::ALL };
     assert_eq!(send(vec![submit(48, statement)]), [QueryCost::Page], "Q3");
 }
+
+/// Submits 20 statements, and returns the numbers of the requests that reach the shard's reader.
+fn burst(world: &mut World) -> Vec<u64> {
+    let statement = Arc::new(Query::Statement { account: account_in(1), selection: Selection::ALL });
+    let mut out = world.turn((100..120).map(|tag| Input::Submit { tag, op: Op::Query(statement.clone()) }));
+    let is_read = |(_, request): &mut (NodeId, ShardRequest)| {
+        matches!(request, ShardRequest::Books { ask: QueryRound::Read { .. }, .. })
+    };
+    let mut sent: Vec<_> = out.send.extract_if(.., is_read).map(|(_, request)| request.number()).collect();
+    sent.extend(asks(&tell(world, &out, [5; 14].map(time))).map(|(_, request, _)| request));
+    sent
+}
+
+#[test]
+fn a_slow_query_is_repeated_under_its_own_number() {
+    let mut world = client();
+    let sent = burst(&mut world);
+    let out = world.later(Duration::from_secs(7), []);
+    assert_eq!(asks(&out).map(|(_, request, _)| request).collect::<Vec<_>>(), sent, "Q10");
+}
+
+#[test]
+fn unsent_queries_end_when_nobody_awaits_them() {
+    let mut world = client();
+    let sent = burst(&mut world);
+    let out = world.turn([Input::GiveUp((100..120).collect())]);
+    assert_eq!((sent.len(), out.answers.len()), (12, 8), "Q10");
+}
+
+#[test]
+fn the_lookup_of_a_capture_waits_for_no_statement() {
+    let mut world = client();
+    burst(&mut world);
+    let out = world.turn([ask(Query::Lookup { account: account_in(1), key: "card".into() })]);
+    assert!(matches!(asks(&out).next(), Some((S1, _, QueryRound::Read { .. }))), "Q10: {out:?}");
+}

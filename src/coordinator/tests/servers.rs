@@ -13,7 +13,7 @@ fn a_refused_connection_is_not_tried_again_at_once() {
     assert_eq!(link.servers.take_due_probes(now, &timeouts), [(NodeId(1), false)]);
     link.set_connected(NodeId(1), false);
     assert_eq!(link.servers.take_due_probes(now, &timeouts), []);
-    assert!(link.next_deadline(false).is_some_and(|at| at > now));
+    assert!(link.next_deadline(false, &Timeouts::default()).is_some_and(|at| at > now));
 }
 
 const S3: NodeId = NodeId(3);
@@ -64,7 +64,7 @@ fn servers_are_asked_again_when_they_have_answered_or_seem_to_have_missed_it() {
     let mut link = three();
     link.set_connected(S3, false);
     assert_eq!(link.servers.take_due_probes(START, &timeouts), [(S1, true), (S2, true), (S3, false)]);
-    assert_eq!(link.next_deadline(false), Some(START + timeouts.heartbeat() / 4));
+    assert_eq!(link.next_deadline(false, &Timeouts::default()), Some(START + timeouts.heartbeat() / 4));
     link.servers.probe_refused(after(5), S1, &ServerRefusal::NotLeader(None));
     assert_eq!(link.servers.take_due_probes(after(12), &timeouts), []);
     assert_eq!(link.servers.take_due_probes(after(13), &timeouts), [(S1, true), (S3, false)]);
@@ -80,11 +80,11 @@ fn servers_are_asked_again_when_they_have_answered_or_seem_to_have_missed_it() {
     link.servers.reach = ShardReach::NoQuorum;
     link.servers.probe_refused(after(126), S1, &ServerRefusal::NoQuorum);
     assert_eq!(link.servers.take_due_probes(after(139), &timeouts), [(S1, true)]);
-    assert_eq!(link.next_deadline(false), Some(after(139) + timeouts.heartbeat() * 2));
-    assert_eq!(link.next_deadline(true), None, "nobody waits for it");
+    assert_eq!(link.next_deadline(false, &Timeouts::default()), Some(after(139) + timeouts.heartbeat() * 2));
+    assert_eq!(link.next_deadline(true, &Timeouts::default()), None, "nobody waits for it");
     assert!(leads(&mut link, 10, S1, 1));
     assert_eq!(link.servers.take_due_probes(after(999), &timeouts), [], "a leader is known");
-    assert_eq!(link.next_deadline(false), None);
+    assert_eq!(link.next_deadline(false, &Timeouts::default()), None);
 }
 
 #[test]
@@ -161,26 +161,20 @@ fn a_search_ends_at_once_if_it_is_lookup_consistent_that_a_majority_is_down() {
 fn a_link_wakes_for_whatever_comes_first() {
     let mut link = three();
     assert!(leads(&mut link, 10, S1, 1));
-    let sent = |deadline, leader_check_at| SentRequest {
-        to: S1,
-        deadline,
-        leader_check_at,
-        tasks: vec![],
-        marks: 0,
-        blocks: vec![],
-    };
-    let due = |link: &ShardLink| link.next_deadline(false);
-    link.sent.insert(10, sent(after(70), None));
-    link.sent.insert(11, sent(after(80), None));
+    let sent =
+        |deadline| SentRequest { to: S1, deadline, sent_at: START, tasks: vec![], marks: 0, blocks: vec![] };
+    let due = |link: &ShardLink| link.next_deadline(false, &Timeouts::default());
+    link.sent_reads.insert(12, sent(after(900)));
+    assert_eq!(due(&link), Some(after(300)), "Q12: whether the leader of a read still leads");
+    link.sent.insert(10, sent(after(70)));
+    link.sent.insert(11, sent(after(80)));
     assert_eq!(due(&link), Some(after(70)));
-    link.sent_reads.insert(12, sent(after(90), Some(after(60))));
-    assert_eq!(due(&link), Some(after(60)), "whether the leader of a read still leads");
     link.outcomes_due = Some(after(50));
     assert_eq!(due(&link), Some(after(50)));
     link.backoff_until = after(55);
     assert_eq!(due(&link), Some(after(55)), "outcomes wait for a busy server, too");
     assert_eq!(link.lost_requests(after(70), None), [10]);
-    assert_eq!(link.lost_requests(after(95), None), [10, 11, 12]);
+    assert_eq!(link.lost_requests(after(950), None), [10, 11, 12]);
     assert_eq!(
         (link.lost_requests(START, Some(S1)), link.lost_requests(START, Some(S2))),
         (vec![10, 11, 12], vec![])

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::base::types::{Reason, Time};
 use crate::coordinator::{Input, Op, Outcome, Unserved, WriteOutcome};
 use crate::gateway::server::Sockets;
-use crate::gateway::server::{Gateway, OutcomeRecipient};
+use crate::gateway::server::{Gateway, OutcomeRecipient, RequestId};
 use crate::net::admin::findings::{Finding, FindingKind};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -48,6 +48,18 @@ impl Gateway {
             if pending.since < oldest && !self.coordinator.has_unanswered_predecessors(tag) {
                 oldest = pending.since;
             }
+            // Q10: a client that has just closed its side of the connection may still read.
+            let is_unwanted = || match pending.from {
+                OutcomeRecipient::Reader(RequestId { token, .. })
+                | OutcomeRecipient::Program { token, .. } => {
+                    conns.has_hung_up(token)
+                        && now.since(pending.since) >= self.settings.timeouts.unreachable()
+                }
+                from => matches!(from, OutcomeRecipient::Nobody),
+            };
+            if matches!(pending.op, Op::Query(_) | Op::History(..)) && is_unwanted() {
+                tags.insert(tag);
+            }
             // A long pipeline may need a round trip for each request (O1), so the time limit
             // restarts with each reply.
             let is_stuck = || match pending.from {
@@ -70,7 +82,9 @@ impl Gateway {
         if tags.is_empty() {
             return;
         }
-        log::warn!("gateway: gives up {} requests that have had no answer for {limit:?}", overdue.len());
+        if !overdue.is_empty() {
+            log::warn!("gateway: gives up {} requests that have had no answer for {limit:?}", overdue.len());
+        }
         self.coordinator.step(now, Input::GiveUp(tags), &mut self.out);
         for (from, op, form) in overdue {
             self.deliver(now, conns, from, &op, form, timeout_outcome(&op));

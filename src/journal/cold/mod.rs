@@ -25,10 +25,10 @@ use std::sync::Arc;
 use crossbeam::channel::bounded;
 
 use super::lookup::EncodedEntry;
-use super::reader::{ReaderQueues, reader_queues};
+use super::reader::{QueuedTask, ReaderQueues, reader_queues};
 use super::view::{JournalView, ReadFailure};
 use super::{Journal, JournalReader, Keeper};
-use crate::shard::{ExcerptRequest, JournalReadTask};
+use crate::shard::ExcerptRequest;
 use crate::wal::Disk;
 
 pub(super) use directory::ReadCheck;
@@ -48,7 +48,8 @@ pub(crate) struct ColdWorkers<D: Disk> {
     pub files: ColdWorker<D>,
     /// Reads the chunks that peers request.
     pub reads: ColdWorker<D>,
-    pub reader: JournalReader<D>,
+    /// One for each reader of the journal.
+    pub readers: [JournalReader<D>; 2],
 }
 
 /// Connects a journal that was just opened to its cold directory, if it has one.
@@ -60,23 +61,25 @@ pub(crate) fn attach<D: Disk + Clone>(
     volume: Option<&Arc<Volume>>,
     journal: &mut Journal<D>,
     keeper: &mut Keeper<D>,
-    reader: &mut JournalReader<D>,
+    readers: &mut [JournalReader<D>; 2],
 ) -> io::Result<Option<ColdWorkers<D>>> {
     let Some(volume) = volume else {
         return if keeper.has_moved_files() { Err(location::missing_path_error()) } else { Ok(None) };
     };
     let (files, queued_files) = bounded(1);
     let (reads, queued_reads) = bounded(MAX_QUEUED_READS);
-    let (queues, inbox) = reader_queues();
     journal.volume = Some(volume.clone());
     keeper.mover = Some(Mover::new(volume.clone(), files, reads, keeper.stagger));
-    reader.forwarder = Some(ColdForwarder { volume: volume.clone(), queues });
+    let readers = readers.each_mut().map(|reader| {
+        let (queues, inbox) = reader_queues();
+        reader.forwarder = Some(ColdForwarder { volume: volume.clone(), queues });
+        reader.sibling(inbox)
+    });
     let worker = |jobs| ColdWorker::new(journal.disk.clone(), volume.clone(), jobs, journal.jobs.clone());
-    let reader = reader.sibling(inbox);
-    Ok(Some(ColdWorkers { files: worker(queued_files), reads: worker(queued_reads), reader }))
+    Ok(Some(ColdWorkers { files: worker(queued_files), reads: worker(queued_reads), readers }))
 }
 
-/// Passes the queries that need a cold file to the second reader, so that they delay no others.
+/// Passes the queries that need a cold file to a further reader, so that they delay no others.
 pub(super) struct ColdForwarder<F> {
     volume: Arc<Volume>,
     queues: ReaderQueues<F>,
@@ -89,11 +92,12 @@ impl<F> ColdForwarder<F> {
     pub(super) fn forward_task(
         &self,
         disk: &impl Disk,
-        view: &JournalView<F>,
         failure: ReadFailure,
-        task: &JournalReadTask,
+        QueuedTask { task, view, interest }: &QueuedTask<F>,
     ) -> Option<bool> {
-        Some(self.queues.tasks.try_send((task.clone(), self.view(disk, view, failure)?)).is_ok())
+        let view = self.view(disk, view, failure)?;
+        let queued = QueuedTask { task: task.clone(), view, interest: interest.clone() };
+        Some(self.queues.tasks.try_send(queued).is_ok())
     }
 
     /// Like [`ColdForwarder::forward_task`], for the request of a child shard.

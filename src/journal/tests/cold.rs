@@ -59,7 +59,7 @@ impl Tiered {
         let options = ColdOptions { dir: "cold".into(), after: Duration::from_nanos(HOUR) };
         let volume = Arc::new(Volume::new(options, server.wal.identity(), || TODAY + 2 * HOUR, open));
         let workers =
-            cold::attach(Some(&volume), &mut server.journal, &mut server.keeper, &mut server.reader);
+            cold::attach(Some(&volume), &mut server.journal, &mut server.keeper, &mut server.readers);
         server.turn(Input::WallTime(server.wall));
         Tiered { server, workers: workers.expect("a volume").expect("workers"), volume, mount }
     }
@@ -76,11 +76,11 @@ impl Tiered {
     /// Lets each worker execute one job. Returns whether there was any.
     fn step(&mut self) -> bool {
         self.mount.lock().is_workers_turn = true;
-        let ColdWorkers { files, reads, reader } = &mut self.workers;
+        let ColdWorkers { files, reads, readers } = &mut self.workers;
         let worked = [
             !files.jobs.is_empty() && files.work(),
             !reads.jobs.is_empty() && reads.work(),
-            reader.has_work() && reader.work(),
+            readers.iter_mut().any(|reader| reader.has_work() && reader.work()),
         ];
         self.mount.lock().is_workers_turn = false;
         worked.contains(&true)
@@ -359,12 +359,14 @@ fn a_state_that_lags_behind_cold_files_keeps_them() {
 #[test]
 fn a_server_with_stubs_needs_to_know_its_cold_directory() {
     let (mut tiered, _) = Tiered::moved(&old_payment(), 20);
-    let Server { disk, wal, journal, keeper, reader, .. } = &mut tiered.server;
+    let Server { disk, wal, journal, keeper, readers, .. } = &mut tiered.server;
     assert!(
         Volume::of(disk, "hot".into(), wal.identity(), None, false)
             .is_some_and(|volume| volume.path() == tiered.volume.path())
     );
-    assert!(cold::attach(None, journal, keeper, reader).is_err_and(|e| e.to_string().contains("--cold-dir")));
+    assert!(
+        cold::attach(None, journal, keeper, readers).is_err_and(|e| e.to_string().contains("--cold-dir"))
+    );
 }
 
 fn only_stubs() -> (MemDisk, Files<MemDisk>) {

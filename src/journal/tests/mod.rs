@@ -62,7 +62,7 @@ struct Server {
     wal: Wal<MemDisk>,
     journal: Journal<MemDisk>,
     keeper: Keeper<MemDisk>,
-    reader: JournalReader<MemDisk>,
+    readers: [JournalReader<MemDisk>; 2],
     outbox: Outbox,
     now: Time,
     wall: u64,
@@ -70,6 +70,8 @@ struct Server {
     runs_keeper: bool,
     /// Whether the reader gets its turns.
     runs_reader: bool,
+    /// The number of the last query.
+    queries: u64,
     /// The last transaction.
     range: TxnRange,
     /// All events that the server has computed, by position.
@@ -126,7 +128,7 @@ impl Server {
         let journal_stored = super::contiguous_end(&disk).expect("a directory");
         let config = ServerConfig { limits, journal_stored, ..ServerConfig::new(me, TOPOLOGY) };
         let shard = drive::restore(config, Time(0), 1, &mut wal, recovered).expect("a sound log");
-        let (journal, keeper, reader) = super::open(&disk, &shard).expect("a directory");
+        let (journal, keeper, readers) = super::open(&disk, &shard).expect("a directory");
         let (outbox, now, pieces) = Default::default();
         let mut server = Server {
             disk,
@@ -134,12 +136,13 @@ impl Server {
             wal,
             journal,
             keeper,
-            reader,
+            readers,
             outbox,
             now,
             wall,
             runs_keeper: false,
             runs_reader: true,
+            queries: 0,
             range,
             pieces,
         };
@@ -181,7 +184,8 @@ impl Server {
             if is_due {
                 self.keeper.work(self.now);
             }
-            let has_read = self.runs_reader && self.reader.has_work() && self.reader.work();
+            let has_read =
+                self.runs_reader && self.readers.iter_mut().any(|reader| reader.has_work() && reader.work());
             if !(has_worked || is_due || has_read || self.journal.has_work() || self.shard.has_backlog()) {
                 return;
             }
@@ -243,8 +247,9 @@ impl Server {
 
     /// Returns the answer to `query`, or `None` while the query waits.
     fn read(&mut self, query: Query, at: Option<Stamp>) -> Option<Result<Reading, Unread>> {
+        self.queries += 1;
         let response = self.ask(ShardRequest::Books {
-            request: 1,
+            request: self.queries,
             ask: QueryRound::Read { query: Arc::new(query), at },
             range_code: 0,
         })?;

@@ -191,12 +191,12 @@ fn a_long_sum_lets_other_questions_pass_and_is_computed_once() {
     for subject in [sum.clone(), sum, Subject::Entry(at)] {
         assert_eq!(server.read(subject.into(), Some(at)), None);
     }
-    server.reader.work();
+    server.readers[1].work();
     // The copy needs no file.
     for name in server.files("journal-") {
         server.disk.take_away(&name);
     }
-    server.reader.work();
+    server.readers[1].work();
     server.turn(Input::WallTime(server.wall));
     let answers: Vec<_> = server.outbox.responses.drain(..).map(reading_in).collect();
     let [Ok(Reading::Page(_)), Ok(Reading::Books(first)), Ok(Reading::Books(copy))] = &answers[..] else {
@@ -279,4 +279,23 @@ fn a_hold_without_a_reference_keeps_its_memo_to_itself() {
     server.done(&hold("plain").memo("card"));
     let voided = server.done(&ledger::Request::void("plain", &own(0)));
     assert_eq!(server.entries(Subject::Entry(voided))[0].memo, "");
+}
+
+#[test]
+fn a_query_is_executed_once_and_only_for_a_client_that_waits() {
+    for (is_gone, answers) in [(false, 1), (true, 0)] {
+        let mut server = Server::new(2, limits());
+        server.fill(3);
+        server.runs_reader = false;
+        for _ in 0..2 {
+            server.queries = 0;
+            assert_eq!(server.read(Query::Books, None), None);
+        }
+        if is_gone {
+            server.turn(Input::ClientGone(ClientId(1)));
+        }
+        server.runs_reader = true;
+        server.turn(Input::WallTime(server.wall));
+        assert_eq!(server.outbox.responses.len(), answers, "Q10");
+    }
 }

@@ -91,6 +91,8 @@ named_enum! {
         SecondServer => "second-server",
         /// An operator keeps the cluster below the level of this server's release.
         LevelHeld => "level-held",
+        /// This server is too far behind its leader to stand in for another one (Q11).
+        Behind => "behind",
     }
 }
 
@@ -119,6 +121,7 @@ impl FindingKind {
             FindingKind::UsersFileIgnored
             | FindingKind::DiskFilling
             | FindingKind::ColdSlow
+            | FindingKind::Behind
             | FindingKind::InodesLow => Severity::Warning,
             FindingKind::UsersFileBehind | FindingKind::UsersUnconfirmed | FindingKind::LevelHeld => {
                 Severity::Note

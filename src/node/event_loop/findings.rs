@@ -68,8 +68,11 @@ impl<D: SharedDisk> Node<D> {
     /// due. Called in every turn.
     pub(super) fn inspect_when_due(&mut self, state: &mut NodeState<D>, now: Time) {
         // Inspect at once after a snapshot, so that no status shows the server as ready with the
-        // gap that the snapshot left in its journal.
-        let is_due = self.inspect_at <= now || self.publisher.turn().has_installed_snapshot;
+        // gap that the snapshot left in its journal. The same holds for a server that finds itself
+        // behind.
+        let is_behind = state.shard.is_behind();
+        let has_changed = std::mem::replace(&mut self.was_behind, is_behind) != is_behind;
+        let is_due = self.inspect_at <= now || has_changed || self.publisher.turn().has_installed_snapshot;
         // The probes need a turn after an event on their sockets, and periodically to redial.
         if let Some(probes) = &mut self.probes
             && !self.is_disconnected
@@ -183,6 +186,11 @@ impl<D: SharedDisk> Node<D> {
                 Finding::new(FindingKind::ShardFromThePast, rollback.to_string())
             }
         }));
+        if state.shard.is_behind() {
+            let text = "it is too far behind its leader to stand in for another server, and is catching up; if this \
+                        lasts, check its disk and the bandwidth of its link";
+            findings.push(Finding::new(FindingKind::Behind, text).unready());
+        }
         findings.extend(self.storage_findings(state));
         findings.extend(self.sent_rejections.findings(now));
         findings.extend(levels::finding(state));

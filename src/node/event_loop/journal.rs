@@ -1,5 +1,6 @@
-//! The threads of a server's journal: the *keeper* maintains its files, and the *reader* reads them
-//! for clients. A cold directory (for old files) adds three threads that may block on it.
+//! The threads of a server's journal: the *keeper* maintains its files, and two *readers* read them
+//! for payments and for reports. A cold directory (for old files) adds four threads that may block
+//! on it.
 
 use std::io;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// hang.
 const COLD_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
+const READER_NAMES: [&str; 2] = ["keys", "books"];
+
 /// The handles of the journal's threads. The threads end once their [`Journal`] is dropped, so this
 /// value has to be dropped after the journal.
 pub(super) struct JournalThreads {
@@ -37,14 +40,13 @@ pub(super) fn start<D: SharedDisk>(
     clock: Clock,
     waker: &Arc<Waker>,
 ) -> io::Result<(Journal<D>, JournalThreads)> {
-    let (mut journal, mut keeper, mut reader) = journal::open(disk, shard)?;
-    let workers = cold::attach(volume, &mut journal, &mut keeper, &mut reader)?;
+    let (mut journal, mut keeper, mut readers) = journal::open(disk, shard)?;
+    let workers = cold::attach(volume, &mut journal, &mut keeper, &mut readers)?;
     let cold_ended = workers.map(|workers| start_cold(workers, waker.clone())).transpose()?;
     let thread = |job| std::thread::Builder::new().name(format!("{} {job}", shard.id()));
     // Waking fails only if the event loop has ended.
     let wake_with = |waker: Arc<Waker>| move || _ = waker.wake();
     let keeper_wakes = wake_with(waker.clone());
-    let reader_wakes = wake_with(waker.clone());
     let keeper_loop = move || {
         while keeper
             .wait(keeper.next_deadline(clock.now()).map_or(IDLE_TIMEOUT, |due| until(clock.now(), due)))
@@ -55,15 +57,16 @@ pub(super) fn start<D: SharedDisk>(
             }
         }
     };
-    let reads = move || {
-        while reader.work_and_wake(&reader_wakes) {}
-    };
-    let threads = vec![thread("journal").spawn(keeper_loop)?, thread("books").spawn(reads)?];
+    let mut threads = vec![thread("journal").spawn(keeper_loop)?];
+    for (name, mut reader) in READER_NAMES.into_iter().zip(readers) {
+        let wake = wake_with(waker.clone());
+        threads.push(thread(name).spawn(move || while reader.work_and_wake(&wake) {})?);
+    }
     Ok((journal, JournalThreads { threads, cold_ended }))
 }
 
 fn start_cold<D: SharedDisk>(workers: ColdWorkers<D>, waker: Arc<Waker>) -> io::Result<Receiver<()>> {
-    let ColdWorkers { files, reads, mut reader } = workers;
+    let ColdWorkers { files, reads, readers } = workers;
     let (running, ended) = bounded(0);
     let spawn = |name: &str, mut work: Box<dyn FnMut() -> bool + Send>| {
         let running = running.clone();
@@ -74,7 +77,10 @@ fn start_cold<D: SharedDisk>(workers: ColdWorkers<D>, waker: Arc<Waker>) -> io::
     };
     spawn("cold files", Box::new(move || files.work()))?;
     spawn("cold reads", Box::new(move || reads.work()))?;
-    spawn("cold books", Box::new(move || reader.work_and_wake(&|| _ = waker.wake())))?;
+    for (name, mut reader) in READER_NAMES.into_iter().zip(readers) {
+        let waker = waker.clone();
+        spawn(&format!("cold {name}"), Box::new(move || reader.work_and_wake(&|| _ = waker.wake())))?;
+    }
     Ok(ended)
 }
 

@@ -199,6 +199,7 @@ struct Node<D: SharedDisk> {
     completeness: Completeness,
     volumes: Volumes,
     inspect_at: Time,
+    was_behind: bool,
     logged_cuts: usize,
     /// Whether an operator has disconnected the server with [`AdminCommand::Fail`].
     is_disconnected: bool,
@@ -310,6 +311,7 @@ impl<D: SharedDisk> Node<D> {
             completeness: Completeness::default(),
             volumes: Volumes::new(me, directories.data, cold),
             inspect_at: now,
+            was_behind: false,
             logged_cuts: 0,
             is_disconnected: false,
             shutdown: None,

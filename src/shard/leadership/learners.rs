@@ -2,10 +2,12 @@
 //! does not vote yet (W3).
 
 use crate::bank::command;
+use crate::base::types::Incidental;
 use crate::base::types::{Incarnation, NodeId, Slot, Time};
 use crate::base::vec_map::VecMap;
 use crate::paxos::Replica;
 use crate::paxos::message::Learner;
+use crate::shard::leadership::lag::Lag;
 use crate::shard::proposing::requests::ProposalQueue;
 use crate::shard::settings::CoreSettings;
 
@@ -14,6 +16,8 @@ use crate::shard::settings::CoreSettings;
 pub(crate) struct Readmissions {
     /// The latest proposal for each server.
     proposed: VecMap<NodeId, ProposedRejoin>,
+    /// The lag of each learner's disk.
+    lags: Incidental<VecMap<(NodeId, Incarnation), Lag>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -25,9 +29,9 @@ struct ProposedRejoin {
 }
 
 impl Readmissions {
-    /// Handles a learner's message, and proposes to readmit the learner once it has nearly caught
-    /// up. After the readmission its answers count towards majorities, so a lagging learner would
-    /// slow down every decision that needs them. If the proposal is lost, the learner's next
+    /// Handles a learner's message, and proposes to readmit the learner once it keeps up
+    /// (Q11). After the readmission its answers count towards majorities, so a lagging learner
+    /// would slow down every decision that needs them. If the proposal is lost, the learner's next
     /// message triggers another one.
     pub(crate) fn on_learner(
         &mut self,
@@ -39,7 +43,8 @@ impl Readmissions {
         queue: &mut ProposalQueue,
     ) {
         let leads = replica.is_leader() && replica.promised() == learner.ballot;
-        let is_nearly_caught_up = learner.decided.0 + settings.limits.window_slots >= replica.decided().0;
+        let lag = self.lags.0.entry((from, learner.incarnation)).or_default();
+        lag.record(now, learner.decided, replica.decided(), settings);
         let is_excluded = replica.membership().lacks_rejoin(from, learner.incarnation);
         let is_in_cluster =
             settings.topology.roster().servers_of(settings.shard).any(|server| server == from);
@@ -57,7 +62,7 @@ impl Readmissions {
             (took_effect || may_take_effect) && learner.decided <= last.decided
         });
         if !leads
-            || !is_nearly_caught_up
+            || lag.is_behind()
             || !is_excluded
             || !is_in_cluster
             || was_proposed_recently

@@ -6,6 +6,7 @@
 //! space, is [too slow](slow_leader), or lacks journal files that a peer has. Safety depends on
 //! none of this.
 
+pub(crate) mod lag;
 pub(crate) mod learners;
 pub(crate) mod peer_timeouts;
 pub(crate) mod rule_upgrade;
@@ -67,6 +68,12 @@ impl Shard {
     /// leader nor timed out.
     pub(crate) fn is_handing_over(&self) -> bool {
         self.handover.is_some()
+    }
+
+    /// Whether this server votes, but is too far behind its leader to stand in for another one
+    /// (Q11).
+    pub(crate) fn is_behind(&self) -> bool {
+        self.leading.is_none() && self.lag.0.is_behind() && self.replica.is_voter()
     }
 
     pub(super) fn leader_status(&self, now: Time) -> LeaderStatus {

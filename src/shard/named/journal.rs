@@ -111,6 +111,8 @@ pub(crate) struct JournalWork {
     pub messages: Vec<(NodeId, Value)>,
     pub tasks: Vec<JournalReadTask>,
     pub excerpts: Vec<ExcerptRequest>,
+    /// The clients that have disconnected, so that nobody awaits their queries.
+    pub gone: Vec<ClientId>,
 }
 
 /// A request from the child of a split for bytes of the journal, which is confirmed up to `end`
@@ -231,6 +233,10 @@ impl JournalState {
     /// Passes a query on to the reader.
     pub(crate) fn read(&mut self, task: JournalReadTask) {
         self.work.tasks.push(task);
+    }
+
+    pub(crate) fn forget(&mut self, client: ClientId) {
+        self.work.gone.push(client);
     }
 
     /// Passes a child's request for bytes of the journal on to the reader.

@@ -73,6 +73,11 @@ impl Shard {
         Some(self.serve_child(now, client, request, event, position))
     }
 
+    /// Drops the queries of a client that has disconnected (Q10).
+    pub(in crate::shard) fn forget_queries(&mut self, client: ClientId) {
+        self.services.journal.0.forget(client);
+    }
+
     /// Consumes an input from another cluster, or returns the input if it is meant for the
     /// recoverer.
     pub(in crate::shard) fn take_remote(&mut self, now: Time, input: LinkEvent) -> Option<LinkEvent> {

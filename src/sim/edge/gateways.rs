@@ -74,6 +74,13 @@ impl Gateways {
         }
     }
 
+    /// Creates gateways with the default budget, which fail only with their servers.
+    pub(super) fn healthy(rng: &mut SplitMix64) -> Gateways {
+        let mut gateways = Gateways { budget: Budget::default(), ..Gateways::new(rng) };
+        gateways.heal();
+        gateways
+    }
+
     /// Runs the world, the gateways and `clients` for `length_us`.
     pub(super) fn run_for(&mut self, world: &mut World, length_us: u64, clients: &mut [impl GatewayClient]) {
         let end = Time(world.now.0 + length_us);

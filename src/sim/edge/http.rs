@@ -9,11 +9,15 @@ use crate::coordinator::WriteOutcome;
 use crate::ledger::{Kind, NamedTransfer, Request};
 
 pub(super) fn send(wires: &mut Wires, connection: usize, step: &CustomerStep) {
-    let request = match step {
-        CustomerStep::Write(request) => format_write(request),
-        CustomerStep::Read(read) => format!("GET /v1{} HTTP/1.1\r\nHost: localhost\r\n\r\n", target(read)),
+    match step {
+        CustomerStep::Write(request) => wires.send(connection, ToGateway::Http(format_write(request).into())),
+        CustomerStep::Read(read) => get(wires, connection, &target(read)),
         CustomerStep::Numbered(_) => unreachable!("the API has only named accounts"),
-    };
+    }
+}
+
+pub(super) fn get(wires: &mut Wires, connection: usize, target: &str) {
+    let request = format!("GET /v1{target} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     wires.send(connection, ToGateway::Http(request.into()));
 }
 

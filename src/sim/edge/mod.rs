@@ -8,6 +8,8 @@
 //! The [`copy`] then imports an export of the original, under faults of its own, and must give the
 //! same answers as the original.
 //!
+//! Other seeds simulate a bank with gateways under a [`steady`] load.
+//!
 //! Deliberately absent: logins, and the library's relay and lanes, which choose among sockets.
 
 mod answers;
@@ -18,6 +20,8 @@ mod http;
 mod library;
 mod program;
 mod resp;
+mod shop;
+pub(super) mod steady;
 mod steps;
 mod wires;
 

@@ -411,7 +411,7 @@ impl Simulation {
 
     /// Kills a server and replaces its disk at once. Does nothing and returns false if the server
     /// is stopped, or its cluster cannot spare it.
-    fn lose_disk(&mut self, id: NodeId) -> bool {
+    pub(crate) fn lose_disk(&mut self, id: NodeId) -> bool {
         if self.world.servers[&id].running.is_none() || !self.world.can_spare(id) {
             return false;
         }

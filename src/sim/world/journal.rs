@@ -1,5 +1,5 @@
-//! Runs the two workers of each server's journal: the *keeper*, which writes its files, and the
-//! *reader*, which answers queries. A real server gives each of them a thread. Here they work
+//! Runs the workers of each server's journal: the *keeper*, which writes its files, and the
+//! *readers*, which answer queries. A real server gives each of them a thread. Here they work
 //! between the server's turns, after random delays.
 
 use std::io;
@@ -14,18 +14,22 @@ use crate::sim::world::network::Endpoint;
 use crate::sim::world::outbox::Outbox;
 use crate::sim::world::schedule::WorldEvent;
 
-/// The journal of a running server, with its two threads.
+struct SimReader {
+    reader: JournalReader<SimDisk>,
+    /// The time at which the reader answers its next query.
+    due: Option<Time>,
+    /// The time at which the reader's last reads end.
+    busy_until: Time,
+}
+
+/// The journal of a running server, with its threads.
 pub struct SimJournal {
     journal: Journal<SimDisk>,
     keeper: Keeper<SimDisk>,
-    reader: JournalReader<SimDisk>,
+    readers: [SimReader; 2],
     /// The time at which the keeper's next work is due, and the later time at which it does that
     /// work.
     keeper_due: Option<(Time, Time)>,
-    /// The time at which the reader answers its next query.
-    reader_due: Option<Time>,
-    /// The time at which the reader's last reads end.
-    reader_busy_until: Time,
     /// The keeper does nothing before this time.
     stalled_until: Time,
     /// Whether the server reported its journal as complete after its last turn.
@@ -36,14 +40,12 @@ pub struct SimJournal {
 
 impl SimJournal {
     pub(crate) fn open(disk: &SimDisk, shard: &Shard) -> io::Result<SimJournal> {
-        let (journal, keeper, reader) = journal::open(disk, shard)?;
+        let (journal, keeper, readers) = journal::open(disk, shard)?;
         Ok(SimJournal {
             journal,
             keeper,
-            reader,
+            readers: readers.map(|reader| SimReader { reader, due: None, busy_until: Time(0) }),
             keeper_due: None,
-            reader_due: None,
-            reader_busy_until: Time(0),
             stalled_until: Time(0),
             was_complete: false,
             reported: None,
@@ -137,9 +139,11 @@ impl World {
             threads.keeper_due = Some((due, at));
             self.events.add(at, WorldEvent::Keeper(id));
         }
-        if threads.reader_due.is_none() && threads.reader.has_work() {
-            let at = lagging(now.max(threads.reader_busy_until));
-            threads.reader_due = Some(at);
+        for thread in
+            threads.readers.iter_mut().filter(|thread| thread.due.is_none() && thread.reader.has_work())
+        {
+            let at = lagging(now.max(thread.busy_until));
+            thread.due = Some(at);
             self.events.add(at, WorldEvent::Reader(id));
         }
     }
@@ -164,12 +168,16 @@ impl World {
         let seek_us = self.seek_us;
         let server = self.server(id);
         let Some(running) = &mut server.running else { return };
-        if running.journal.reader_due.take_if(|at| *at == now).is_some() {
+        let [urgent, reports] = &mut running.journal.readers;
+        let is_report = urgent.due != Some(now);
+        let thread = if is_report { reports } else { urgent };
+        if thread.due == Some(now) {
             server.disk.meter.reset();
-            running.journal.reader.work();
-            let busy_us = server.disk.meter.reads().duration_us(seek_us);
-            running.journal.reader_busy_until = Time(now.0 + busy_us);
-            self.longest_backlog_us = self.longest_backlog_us.max(busy_us);
+            thread.reader.work();
+            thread.due = None;
+            let reads = server.disk.meter.reads();
+            thread.busy_until = Time(now.0 + reads.duration_us(seek_us));
+            self.executed_reports += usize::from(is_report && reads.calls > 0);
             self.end_thread_turn(id);
         }
     }

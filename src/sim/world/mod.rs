@@ -114,12 +114,12 @@ pub struct World {
     pub(crate) recoverers: VecMap<TxnId, BTreeSet<NodeId>>,
     /// The number of pieces of the largest snapshot that a server was offered.
     pub(crate) max_pieces: u64,
-    /// The longest time that the disk of a reader has needed for one backlog of queries.
-    pub(crate) longest_backlog_us: u64,
     /// The longest delay before a thread of a journal begins its work.
     pub(crate) thread_lag_us: u64,
     /// The time that a disk takes for a read that does not continue the previous one.
     pub seek_us: u64,
+    /// How often a reader of reports has read its disk for one.
+    pub(crate) executed_reports: usize,
     /// The bytes that a coordinator can send to one server in a turn.
     pub(crate) buffer_bytes: usize,
     /// Whether clients sometimes query a named account as soon as their payment is acknowledged.
@@ -155,9 +155,9 @@ impl World {
             connections: Connections::default(),
             recoverers: VecMap::new(),
             max_pieces: 0,
-            longest_backlog_us: 0,
             thread_lag_us: 0,
             seek_us: 0,
+            executed_reports: 0,
             buffer_bytes: CLIENT_BUFFER_BYTES,
             reads_back: false,
             has_pipelines: false,
