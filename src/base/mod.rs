@@ -1,6 +1,8 @@
 //! The foundations that every other module may use: types, configuration, encoding and hashes, and
 //! the process's clock, output, signals and exit codes.
 
+#[cfg(feature = "server")]
+pub(crate) mod bulk;
 pub(crate) mod calls;
 pub(crate) mod clock;
 pub(crate) mod codec;

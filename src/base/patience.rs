@@ -11,7 +11,7 @@ use crate::base::types::Time;
 /// The longest timeout, as a multiple of the shortest. It bounds the delay after a lost request.
 const MAX_FACTOR: u32 = 16;
 
-/// The timeout of one series of requests, of which one is outstanding at a time.
+/// The timeout of one series of requests.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Patience {
     /// The time at which the outstanding request was first sent.
@@ -27,7 +27,7 @@ impl Patience {
             Some(_) => self.timeout *= 2,
             None => self.asked = Some(now),
         }
-        self.timeout = self.timeout.clamp(shortest, shortest * MAX_FACTOR);
+        self.timeout = self.timeout_from(shortest);
         self.timeout
     }
 
@@ -36,6 +36,17 @@ impl Patience {
         if let Some(asked) = self.asked.take() {
             self.timeout = (2 * now.since(asked)).max(self.timeout / 2);
         }
+    }
+
+    /// Records an answer to one of several outstanding requests, which was last sent at `sent`.
+    pub(crate) fn record_answer_to(&mut self, sent: Time, now: Time) {
+        self.asked.get_or_insert(sent);
+        self.record_answer(now);
+    }
+
+    /// The timeout for the next answer, which is at least `shortest`.
+    pub(crate) fn timeout_from(&self, shortest: Duration) -> Duration {
+        self.timeout.clamp(shortest, shortest * MAX_FACTOR)
     }
 
     /// The timeout of the outstanding request.

@@ -63,7 +63,8 @@ pub(crate) struct JournalCopy {
 }
 
 impl JournalCopy {
-    /// Creates a copy whose inventory and tail are still empty.
+    /// Creates a copy whose inventory and tail are still empty. `read` returns the first
+    /// [`Extent::MAX_BYTES`] of an extent. It is asked for the rest next, so it may read ahead.
     pub(crate) fn new(
         name: String,
         read: impl FnMut(Extent) -> io::Result<Vec<u8>> + 'static,
@@ -129,7 +130,7 @@ impl JournalCopy {
                 if self.failure.as_ref().is_some_and(|e| !location::is_unavailable(e)) {
                     return bytes;
                 }
-                let length = Extent::MAX_BYTES.min(end - from);
+                let length = end - from;
                 match (self.read)(Extent { file: file.position, skip: from - file.position, length }) {
                     Ok(read) => overlay(&mut bytes, positions.start, &read, from),
                     Err(e) => self.failure = Some(e),

@@ -1,8 +1,11 @@
-//! Fetches the missing or damaged parts of a journal from the server's peers, one file at a time.
+//! Fetches the missing or damaged parts of a journal from the server's peers.
 //!
 //! It works backwards, because only the hash at the end of a gap can be traced to the replicated
 //! state. A file is stored only after its events have led to that hash (J1). If a peer's copy is
 //! damaged too, the next peer continues at the damaged event.
+//!
+//! A window of chunks is under way (Q7). Only the first chunk of a file shows where the file
+//! begins, so it is requested early, while the file after it is still arriving.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::files::{FileSpan, Files};
 use crate::bank::named::{Anchor, JournalEvent};
+use crate::base::bulk::{BulkRequests, MAX_PARTS};
 use crate::base::config::{Limits, Timeouts};
-use crate::base::patience::Patience;
 use crate::base::types::{NodeId, Time, Value};
 use crate::shard::Notice;
 use crate::wal::Disk;
@@ -63,12 +66,34 @@ impl RequestedChunk {
     }
 }
 
+/// The fields of a [`KeeperMessage::Want`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct WantedChunk {
+    end: u64,
+    from: Option<u64>,
+}
+
+/// The bytes at `from` of a file that begins at `start`, as `peer` has sent them.
+struct ReceivedChunk {
+    peer: NodeId,
+    start: Anchor,
+    from: u64,
+    bytes: Value,
+}
+
 /// The bytes that have arrived so far of the last file of a gap.
 struct PartialFile {
     start: Anchor,
     /// The end of the intact events in `bytes`.
     reached: Anchor,
     bytes: Vec<u8>,
+}
+
+impl PartialFile {
+    /// The position of the first byte that has not arrived.
+    fn next(&self) -> u64 {
+        self.start.position + self.bytes.len() as u64
+    }
 }
 
 /// Requests missing files from peers, and answers their requests.
@@ -82,12 +107,12 @@ pub(super) struct Fetcher {
     failed_rounds: usize,
     /// The end of the gap that is being fetched, and the bytes that have arrived.
     current: Option<(Anchor, Option<PartialFile>)>,
-    is_request_pending: bool,
-    /// The time of the next request, at which a pending one counts as failed.
-    pub due: Time,
+    /// An answer is `None` if the source cannot provide the chunk.
+    chunks: BulkRequests<WantedChunk, Option<ReceivedChunk>>,
+    /// Nothing is requested or stored before this time.
+    pub not_before: Time,
     /// The shortest timeout of a request.
     timeout: Duration,
-    patience: Patience,
     /// The delay between a useless answer and the next request.
     backoff: Duration,
     piece_bytes: u64,
@@ -104,10 +129,9 @@ impl Fetcher {
             failures: 0,
             failed_rounds: 0,
             current: None,
-            is_request_pending: false,
-            due: Time::default(),
+            chunks: BulkRequests::new(limits.piece_bytes.into()),
+            not_before: Time::default(),
             timeout: timeouts.election(),
-            patience: Patience::default(),
             backoff: timeouts.heartbeat(),
             piece_bytes: limits.piece_bytes.into(),
             max_file_bytes: limits.journal_file_bytes + JournalEvent::MAX_BYTES as u64,
@@ -116,18 +140,49 @@ impl Fetcher {
         }
     }
 
-    /// Requests bytes of one of the `gaps` if a request is due. When all servers have failed, it
-    /// backs off, and starts over with another gap and another server, because the first bytes may
-    /// have come from a different journal.
-    pub(super) fn request(&mut self, now: Time, gaps: &[(u64, Anchor)]) {
+    /// The time at which [`Fetcher::fetch`] has work on a gap, unless a message arrives earlier.
+    pub(super) fn due(&self) -> Time {
+        self.chunks.deadline().unwrap_or_default().max(self.not_before)
+    }
+
+    /// Uses the chunks that have arrived for one of the `gaps`, and either stores a file or
+    /// requests more. When all servers have failed, it backs off, and starts over with another gap
+    /// and another server, because the first bytes may have come from a different journal.
+    ///
+    /// Returns whether it has stored a file. It must then be called again at once.
+    pub(super) fn fetch<D: Disk>(
+        &mut self,
+        now: Time,
+        gaps: &[(u64, Anchor)],
+        files: &mut Files<D>,
+    ) -> io::Result<bool> {
         if gaps.is_empty() {
             self.current = None;
-            self.is_request_pending = false;
+            self.chunks.restart();
         }
-        if gaps.is_empty() || self.due > now {
-            return;
+        if gaps.is_empty() || now < self.not_before {
+            return Ok(false);
         }
-        if std::mem::take(&mut self.is_request_pending) {
+        let (gap_start, end) = gaps[self.failed_rounds % gaps.len()];
+        self.current.take_if(|(other, _)| *other != end);
+        self.current.get_or_insert((end, None));
+        while let Some(answer) = self.chunks.take_answer(&self.next_chunk(end.position)) {
+            let Some(chunk) = answer else {
+                self.chunks.record_failure(now, self.backoff);
+                break;
+            };
+            if let Some(PartialFile { start, bytes, .. }) = self.receive(now, &chunk) {
+                files.insert(start, end, &bytes)?;
+                files.notices.push(Notice::Fetched {
+                    from: chunk.peer,
+                    start: start.position,
+                    end: end.position,
+                });
+                return Ok(true);
+            }
+        }
+        if self.chunks.is_overdue(now) {
+            self.chunks.restart();
             self.sources.rotate_left(1);
             self.failures += 1;
         }
@@ -135,16 +190,46 @@ impl Fetcher {
             self.current = None;
             self.failures = 0;
             self.failed_rounds += 1;
-            self.due = now + self.timeout * ROUND_BACKOFF;
-            return;
+            self.not_before = now + self.timeout * ROUND_BACKOFF;
+            return Ok(false);
         }
-        self.is_request_pending = true;
-        let (_, end) = gaps[self.failed_rounds % gaps.len()];
-        self.current.take_if(|(other, _)| *other != end);
-        let (_, received) = self.current.get_or_insert((end, None));
-        let from = received.as_ref().map(|got| got.start.position + got.bytes.len() as u64);
-        self.outbox.push((self.sources[0], KeeperMessage::Want { end: end.position, from }));
-        self.due = now + self.patience.ask(now, self.timeout);
+        let wanted = self.wanted_chunks(gap_start, end.position);
+        for WantedChunk { end, from } in self.chunks.request(now, &wanted, self.timeout) {
+            self.outbox.push((self.sources[0], KeeperMessage::Want { end, from }));
+        }
+        Ok(false)
+    }
+
+    fn partial_file(&self) -> Option<&PartialFile> {
+        self.current.as_ref()?.1.as_ref()
+    }
+
+    fn next_chunk(&self, end: u64) -> WantedChunk {
+        WantedChunk { end, from: self.partial_file().map(PartialFile::next) }
+    }
+
+    /// Returns the next chunks of a gap, as far as the beginnings of its files are known.
+    fn wanted_chunks(&self, gap_start: u64, mut end: u64) -> Vec<WantedChunk> {
+        let mut wanted = vec![self.next_chunk(end)];
+        // The start of a file, and the position of its last chunk in the list.
+        let mut file = self.partial_file().map(|file| (file.start.position, file.next()));
+        while let Some((start, listed)) = file.take()
+            && wanted.len() < MAX_PARTS
+        {
+            if start > gap_start {
+                let earlier = WantedChunk { end: start, from: None };
+                wanted.push(earlier);
+                if let Some(Some(first)) = self.chunks.answer(&earlier) {
+                    file = Some((first.start.position, first.from));
+                }
+            }
+            let rest = (listed..end).step_by(self.piece_bytes as usize).skip(1);
+            wanted.extend(
+                rest.take(MAX_PARTS - wanted.len()).map(|from| WantedChunk { end, from: Some(from) }),
+            );
+            end = start;
+        }
+        wanted
     }
 
     /// Handles a message from `peer`.
@@ -153,32 +238,32 @@ impl Fetcher {
         now: Time,
         peer: NodeId,
         message: KeeperMessage,
-        files: &mut Files<D>,
+        files: &Files<D>,
     ) -> io::Result<()> {
-        let is_awaited = |end| {
-            self.is_request_pending && self.current.as_ref().is_some_and(|(open, _)| open.position == end)
-        };
         match message {
             KeeperMessage::Want { end, from } => {
                 let answer = self.serve(peer, end, from, files)?;
                 self.outbox.extend(answer.map(|answer| (peer, answer)));
             }
-            KeeperMessage::Part { end, start, from, bytes } if is_awaited(end) => {
-                if let Some((end, PartialFile { start, bytes, .. })) =
-                    self.receive(now, start, from, &bytes.0)
-                    && files.gaps().iter().any(|(_, gaps)| *gaps == end)
-                {
-                    files.insert(start, end, &bytes)?;
-                    files.notices.push(Notice::Fetched {
-                        from: peer,
-                        start: start.position,
-                        end: end.position,
-                    });
-                }
+            KeeperMessage::Part { end, start, from, bytes } => {
+                let wanted = if from == start.position {
+                    // The start of a file also answers a request for an earlier position.
+                    let is_answered = |chunk: &WantedChunk| chunk.end == end && chunk.from <= Some(from);
+                    self.chunks
+                        .under_way()
+                        .copied()
+                        .find(is_answered)
+                        .unwrap_or(WantedChunk { end, from: None })
+                } else {
+                    WantedChunk { end, from: Some(from) }
+                };
+                self.chunks.record_answer(now, wanted, Some(ReceivedChunk { peer, start, from, bytes }));
             }
-            KeeperMessage::Unavailable { end } if is_awaited(end) && peer == self.sources[0] => {
-                self.patience.record_answer(now);
-                self.due = now + self.backoff;
+            KeeperMessage::Unavailable { end } if peer == self.sources[0] => {
+                let oldest = self.chunks.under_way().copied().find(|chunk| chunk.end == end);
+                if let Some(wanted) = oldest {
+                    self.chunks.record_answer(now, wanted, None);
+                }
             }
             _ => {}
         }
@@ -208,18 +293,13 @@ impl Fetcher {
         Ok(Some(wanted.answer(files.read(start.position, wanted.skip(), wanted.length)?)))
     }
 
-    /// Appends `bytes` to those that have arrived. Once the file is complete and verified, returns
-    /// its end and the file. After a failure the request stays pending, so that the next one goes
-    /// to another peer.
-    fn receive(
-        &mut self,
-        now: Time,
-        start: Anchor,
-        from: u64,
-        bytes: &[u8],
-    ) -> Option<(Anchor, PartialFile)> {
+    /// Appends `chunk` to the bytes that have arrived. Returns the file once it is complete and
+    /// verified. After a useless chunk, the next request goes to another peer.
+    fn receive(&mut self, now: Time, chunk: &ReceivedChunk) -> Option<PartialFile> {
+        let ReceivedChunk { start, from, .. } = *chunk;
+        let bytes = &chunk.bytes.0;
         let (end, received) = self.current.as_mut()?;
-        let follows = |got: &PartialFile| got.start.position + got.bytes.len() as u64 == from;
+        let follows = |got: &PartialFile| got.next() == from;
         let is_other_file = received.as_ref().is_none_or(|got| !follows(got) && got.start != start);
         if is_other_file
             && from == start.position
@@ -227,8 +307,10 @@ impl Fetcher {
         {
             *received = Some(PartialFile { start, reached: start, bytes: Vec::new() });
         }
-        let got = received.as_mut().filter(|got| follows(got))?;
-        self.patience.record_answer(now);
+        let Some(got) = received.as_mut().filter(|got| follows(got)) else {
+            self.chunks.record_failure(now, self.backoff);
+            return None;
+        };
         got.bytes.extend_from_slice(&bytes[..bytes.len().min((end.position - from) as usize)]);
         let intact = |got: &PartialFile| (got.reached.position - got.start.position) as usize;
         let reached = got.reached.follow(&got.bytes[intact(got)..], end.position);
@@ -244,13 +326,8 @@ impl Fetcher {
             None => rest.len() < size_of::<u32>().min(left),
         };
         if got.reached == *end {
-            self.is_request_pending = false;
-            self.due = now;
-            let (end, received) = self.current.take()?;
-            return Some((end, received?));
+            return self.current.take()?.1;
         } else if may_grow {
-            self.is_request_pending = false;
-            self.due = now;
             return None;
         }
         got.bytes.truncate(intact(got));
@@ -259,7 +336,7 @@ impl Fetcher {
             *received = None;
             self.failures = self.sources.len();
         }
-        self.due = now + self.backoff;
+        self.chunks.record_failure(now, self.backoff);
         None
     }
 }

@@ -186,7 +186,7 @@ impl<D: Disk + Clone> Keeper<D> {
             return Some(now);
         }
         let has_gaps = self.published.as_ref().is_some_and(|view| view.progress.missing_bytes > 0);
-        let fetch = has_gaps.then_some(self.fetcher.due);
+        let fetch = has_gaps.then(|| self.fetcher.due());
         let has_files = self.files.spans().next().is_some() || self.index.has_retired();
         let backoff_end = self.backoffs[WorkKind::Journal as usize].unwrap_or_default();
         let check = has_files.then(|| self.check_due.min(self.census.due()).max(backoff_end));
@@ -250,7 +250,6 @@ impl<D: Disk + Clone> Keeper<D> {
         }
         self.is_busy = false;
         let done = self.work_on_disk(now);
-        self.fetch(now);
         self.durable.request_syncs(now, &mut self.fetcher.outbox);
         self.report(done);
     }
@@ -264,7 +263,8 @@ impl<D: Disk + Clone> Keeper<D> {
         })?;
         self.handle_messages(now)?;
         self.attempt(now, WorkKind::Index, |keeper| keeper.index.work(now, &mut keeper.files))?;
-        self.work_on_cold_files(now)
+        self.work_on_cold_files(now)?;
+        self.fetch(now)
     }
 
     fn work_on_cold_files(&mut self, now: Time) -> io::Result<()> {
@@ -279,17 +279,24 @@ impl<D: Disk + Clone> Keeper<D> {
         Ok(())
     }
 
-    fn fetch(&mut self, now: Time) {
+    /// Continues to fill the gaps. If there is no space for a file, it is fetched again later.
+    fn fetch(&mut self, now: Time) -> io::Result<()> {
         let mut gaps = self.files.gaps();
         if let Some(mover) = &self.mover
             && !gaps.is_empty()
         {
             gaps.retain(|(_, end)| mover.may_fetch(*end));
             if gaps.is_empty() {
-                self.fetcher.due = now + BACKOFF;
+                self.fetcher.not_before = now + BACKOFF;
+                return Ok(());
             }
         }
-        self.fetcher.request(now, &gaps);
+        match self.fetcher.fetch(now, &gaps, &mut self.files) {
+            Ok(has_stored) => self.is_busy |= has_stored,
+            Err(e) if is_full(&e) => self.fetcher.not_before = now + CHECK_INTERVAL,
+            Err(e) => return Err(e),
+        }
+        Ok(())
     }
 
     /// Runs `work` unless its `kind` is backing off. `work` returns whether more is left to do. If
@@ -399,7 +406,7 @@ impl<D: Disk + Clone> Keeper<D> {
         (!self.files.has_cold_backlog(span)).then_some(span)
     }
 
-    /// Handles the messages of peers. If there is no space for a file, it is fetched again later.
+    /// Handles the messages of peers. A request for a file that cannot be opened now is dropped.
     fn handle_messages(&mut self, now: Time) -> io::Result<()> {
         for (from, bytes) in std::mem::take(&mut self.messages) {
             let message = codec::decode(&bytes.0);
@@ -412,8 +419,8 @@ impl<D: Disk + Clone> Keeper<D> {
                     self.fetcher.outbox.push((from, KeeperMessage::Synced(synced)));
                 }
                 Ok(KeeperMessage::Synced(position)) => self.durable.record_report(from, position),
-                Ok(message) => match self.fetcher.handle_message(now, from, message, &mut self.files) {
-                    Err(e) if is_full(&e) => self.fetcher.due = now + CHECK_INTERVAL,
+                Ok(message) => match self.fetcher.handle_message(now, from, message, &self.files) {
+                    Err(e) if is_full(&e) => {}
                     done => done?,
                 },
                 Err(error) => {

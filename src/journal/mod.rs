@@ -99,8 +99,8 @@ use view::{JournalView, ReadFailure};
 const MAX_QUEUED_TASKS: usize = 256;
 
 /// The number of requests for journal bytes that may wait for the reader. They come from the child
-/// shard of a split, which sends one at a time.
-const MAX_QUEUED_EXCERPTS: usize = 2;
+/// shard of a split, which sends a window of them (Q7).
+const MAX_QUEUED_EXCERPTS: usize = crate::base::config::limits::MAX_EXCERPTS;
 
 /// The event loop's handle to a journal.
 pub struct Journal<D: Disk> {

@@ -15,6 +15,7 @@ pub mod grow;
 pub(crate) mod health;
 pub mod import;
 pub mod init;
+mod read_ahead;
 pub(crate) mod reconcile;
 pub mod recover;
 pub mod split;

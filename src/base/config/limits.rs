@@ -58,6 +58,8 @@ pub(crate) const GROUP_MAX: usize = 8190;
 pub(crate) const PEER_BUFFER_BYTES: usize = PEER_FRAME_BYTES;
 /// Bytes that may wait to be written to one client before the server stops reading from it.
 pub(crate) const CLIENT_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+/// Number of requests that the child of a split has under way. Their answers fit into that buffer.
+pub(crate) const MAX_EXCERPTS: usize = CLIENT_BUFFER_BYTES / VALUE_BYTES;
 /// Bytes of transactions on which a coordinator may await the vote of one shard. Further
 /// transactions wait in the coordinator (Q1). The limit leaves space for other requests in the
 /// connection's buffer.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::*;
 use crate::bank::named::split_plan::{self, NextStep};
 use crate::bank::{Bank, SlotEffects, begin_restored};
+use crate::base::config::limits::MAX_EXCERPTS;
 use crate::base::config::{BucketMap, Timeouts};
 use crate::coordinator::message::ServerRefusal;
 use crate::coordinator::{self, Coordinator, LinkEvent, Op, Outcome, ReadOutcome};
@@ -472,4 +473,26 @@ fn an_empty_child_neither_votes_nor_closes_sessions() {
             "G12: {response:?}"
         );
     }
+}
+
+/// Damage in the first event would fail any request that read it again.
+#[test]
+fn a_window_of_excerpts_is_queued_and_reads_no_earlier_events_again() {
+    let mut parent = Server::new(2, limits());
+    parent.fill(20);
+    let request = |position| ShardRequest::Journal { request: 0, event: 0, position };
+    let Some(ShardResponse::Journal { boundary, .. }) = parent.ask(request(0)) else { panic!("no excerpt") };
+    flip(
+        &parent.disk,
+        &crate::journal::files::file_name(0),
+        crate::journal::files::HEADER_BYTES as usize + 9,
+    );
+    parent.runs_reader = false;
+    for position in (boundary..).step_by(command::MAX_COPY_BYTES).take(MAX_EXCERPTS) {
+        assert_eq!(parent.ask(request(position)), None);
+    }
+    parent.runs_reader = true;
+    parent.turn(Input::Timer { random: 1 });
+    let is_excerpt = |response: &&ShardResponse| matches!(response, ShardResponse::Journal { .. });
+    assert_eq!(parent.outbox.responses.iter().filter(is_excerpt).count(), MAX_EXCERPTS, "Q7");
 }

@@ -1,5 +1,7 @@
 //! Damage and gaps in the files, and their repair from peers (J1).
 
+use std::time::Duration;
+
 use super::*;
 use crate::base::config::Timeouts;
 use crate::journal::RecentEventsQuery;
@@ -43,25 +45,55 @@ fn bytes(pieces: &[EventChunk]) -> Vec<u8> {
 }
 
 /// Lets a server fetch its missing events from `peers`, for a limited time.
-fn repair(files: &mut Files<MemDisk>, peers: &mut [Files<MemDisk>]) {
-    let limits = Limits { piece_bytes: 200, ..limits() };
+fn repair(files: &mut Files<MemDisk>, peers: &[Files<MemDisk>]) {
+    fetch_in_chunks(files, peers, 50);
+}
+
+/// Like [`repair`]. Returns the numbers of round trips and of requests.
+fn fetch_in_chunks(files: &mut Files<MemDisk>, peers: &[Files<MemDisk>], piece_bytes: u32) -> (u64, u64) {
+    let limits = Limits { piece_bytes, ..limits() };
     let fetcher =
         |peers: usize| Fetcher::new((1..=peers as u16).map(NodeId).collect(), &Timeouts::default(), &limits);
     let mut asking = fetcher(peers.len());
     let mut serving = fetcher(1);
+    let mut now = Time(0);
+    let mut round_trips = 0;
+    let mut requests = 0;
     for _ in 0..200 {
-        let now = asking.due;
-        asking.request(now, &files.gaps());
-        let Some((peer, want)) = asking.outbox.pop() else { continue };
-        serving.handle_message(now, ME, want, &mut peers[peer.index()]).expect("a disk");
-        asking.handle_message(now, peer, serving.outbox.remove(0).1, files).expect("a disk");
+        while asking.fetch(now, &files.gaps(), files).expect("a disk") {}
+        if asking.outbox.is_empty() {
+            now = now.max(asking.due());
+            continue;
+        }
+        now = now + Duration::from_millis(150);
+        round_trips += 1;
+        for (peer, want) in std::mem::take(&mut asking.outbox) {
+            requests += 1;
+            serving.handle_message(now, ME, want, &peers[peer.index()]).expect("a disk");
+            asking.handle_message(now, peer, serving.outbox.remove(0).1, files).expect("a disk");
+        }
     }
+    (round_trips, requests)
+}
+
+/// A file has about as many chunks as a real one.
+#[test]
+fn a_far_disk_gets_a_window_of_chunks_in_each_round_trip_across_files() {
+    let pieces = pieces("a");
+    let (_, peer) = written(&pieces);
+    let chunks: u64 = peer.spans().map(|span| span.bytes().div_ceil(12)).sum();
+    let mut files = reopened(&MemDisk::new(), &pieces);
+    let (round_trips, requests) = fetch_in_chunks(&mut files, &[peer], 12);
+    assert!(check_all(&mut files) == bytes(&pieces));
+    assert_eq!(requests, chunks, "Q7: each chunk is requested once");
+    // The window opens within five round trips.
+    assert!(round_trips <= 5 + chunks / 30, "Q7: {round_trips} round trips for {chunks} chunks");
 }
 
 #[cfg_attr(feature = "full", test)]
 fn every_flipped_bit_is_found_and_repaired() {
     let pieces = pieces("a");
-    let (disk, mut peer) = written(&pieces);
+    let (disk, peer) = written(&pieces);
     let spans: Vec<FileSpan> = peer.spans().collect();
     for span in [spans[0], spans[2], spans[spans.len() - 1]] {
         for offset in 0..(HEADER_BYTES + span.bytes()) as usize {
@@ -75,7 +107,7 @@ fn every_flipped_bit_is_found_and_repaired() {
                 (is_in_events, is_in_events),
                 "{offset}"
             );
-            repair(&mut files, std::slice::from_mut(&mut peer));
+            repair(&mut files, std::slice::from_ref(&peer));
             assert!(check_all(&mut reopened(&disk, &pieces)) == bytes(&pieces), "{offset} in {span:?}");
         }
     }
@@ -92,7 +124,7 @@ fn writing_goes_on_behind_gaps_which_peers_fill() {
         let mut files = reopened(&disk, &pieces);
         let lacking: Vec<_> = files.gaps().iter().map(|(start, end)| (*start, end.position)).collect();
         assert_eq!(lacking, [(pieces[gap.start].start.position, pieces[gap.end - 1].end.position)]);
-        repair(&mut files, &mut [written([]).1, without(&peer_gap).1]);
+        repair(&mut files, &[written([]).1, without(&peer_gap).1]);
         assert!(files.gaps().is_empty() && check_all(&mut files) == bytes(&pieces), "{gap:?}");
     }
 }
@@ -100,13 +132,13 @@ fn writing_goes_on_behind_gaps_which_peers_fill() {
 #[test]
 fn two_damaged_copies_make_a_whole_one() {
     let pieces = pieces("a");
-    let mut peers = [150, 400].map(|offset| {
+    let peers = [150, 400].map(|offset| {
         let (disk, files) = written(&pieces);
         flip(&disk, &files.sealed()[1].file_name(), offset);
         files
     });
     let mut files = reopened(&MemDisk::new(), &pieces);
-    repair(&mut files, &mut peers);
+    repair(&mut files, &peers);
     assert!(check_all(&mut files) == bytes(&pieces));
 }
 
@@ -115,7 +147,7 @@ fn a_foreign_copy_with_other_boundaries_does_not_block_the_true_one() {
     let foreign = pieces("abc");
     let pieces = pieces("a");
     let mut files = reopened(&MemDisk::new(), &pieces);
-    repair(&mut files, &mut [written(&foreign).1, written(&pieces).1]);
+    repair(&mut files, &[written(&foreign).1, written(&pieces).1]);
     assert!(check_all(&mut files) == bytes(&pieces));
 }
 
@@ -142,10 +174,10 @@ fn events_with_right_checksums_and_another_hash_are_neither_fetched_nor_kept() {
     let mut files = reopened(&disk.copy(), &pieces);
     assert!(matches!(files.notices[..], [Notice::Damaged(_)]), "{:?}", files.notices);
     let lacking = files.gaps();
-    let mut peers = [liar, written(&pieces).1];
-    repair(&mut files, &mut peers[..1]);
+    let peers = [liar, written(&pieces).1];
+    repair(&mut files, &peers[..1]);
     assert!(!lacking.is_empty() && files.gaps() == lacking);
-    repair(&mut files, &mut peers);
+    repair(&mut files, &peers);
     assert!(files.gaps().is_empty() && check_all(&mut files) == bytes(&pieces));
 
     // The events of one file are changed, and its header stays.
@@ -204,7 +236,7 @@ fn a_short_copy_mends_a_damaged_one() {
             flip(&short, &first.file_name(), offset(n));
         }
         let mut files = reopened(&MemDisk::new(), &pieces);
-        repair(&mut files, &mut [long, reopened(&short, &pieces)]);
+        repair(&mut files, &[long, reopened(&short, &pieces)]);
         assert!(files.gaps().is_empty() && check_all(&mut files) == bytes(&pieces), "{damaged:?}");
     }
 }

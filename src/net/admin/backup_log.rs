@@ -17,8 +17,9 @@ use crate::wal::{DirectoryIdentity, Disk, ExpectedIdentity, RecoveredLog, Wal};
 /// The maximum number of batches of [`CATCH_UP_BYTES`] that one request hashes.
 const MAX_HASHED_BATCHES: usize = 64;
 
-/// Sends a request to the server that has the log.
-pub(crate) type LogRequester = Rc<dyn Fn(LogRequest) -> io::Result<LogAnswer>>;
+/// Asks the server that has the log, and returns its answer to the first request. The others are
+/// likely to follow, and may be sent ahead.
+pub(crate) type LogRequester = Rc<dyn Fn(&[LogRequest]) -> io::Result<LogAnswer>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum LogRequest {

@@ -175,6 +175,18 @@ impl AdminConnection {
         self.ask(command)
     }
 
+    /// Sends a command without waiting for its report.
+    pub(crate) fn send(&mut self, command: &AdminCommand) -> Result<(), AskError> {
+        self.send_frame(kind::ADMIN, command)
+    }
+
+    /// Waits up to `timeout` for the next report.
+    pub(crate) fn receive_within(&mut self, timeout: Duration) -> Result<AdminReport, AskError> {
+        self.timeout = timeout;
+        self.begun = Instant::now();
+        self.receive_answer(kind::REPORT)
+    }
+
     /// Sends `message` in a frame of `kind`, and waits for the answer in a frame of `answer_kind`.
     pub(crate) fn exchange<T: DeserializeOwned>(
         &mut self,
@@ -182,12 +194,16 @@ impl AdminConnection {
         message: &impl Serialize,
         answer_kind: u8,
     ) -> Result<T, AskError> {
-        let mut frames = std::mem::take(&mut self.greeting);
-        encode(kind, &mut frames, |out| codec::encode(message, out));
-        self.stream.write_all(&frames).map_err(|e| self.broken(e))?;
+        self.send_frame(kind, message)?;
         let report = self.receive_answer(answer_kind)?;
         self.begun = Instant::now();
         Ok(report)
+    }
+
+    fn send_frame(&mut self, kind: u8, message: &impl Serialize) -> Result<(), AskError> {
+        let mut frames = std::mem::take(&mut self.greeting);
+        encode(kind, &mut frames, |out| codec::encode(message, out));
+        self.stream.write_all(&frames).map_err(|e| self.broken(e))
     }
 
     fn receive_answer<T: DeserializeOwned>(&mut self, expected: u8) -> Result<T, AskError> {

@@ -22,7 +22,7 @@ use crate::net::security::users;
 use crate::shard::Shard;
 use crate::wal::{Disk, SharedDisk};
 
-/// The maximum number of queued requests. An auditor sends one at a time.
+/// The maximum number of queued requests. An audit or a backup has a few under way.
 const MAX_QUEUED_REQUESTS: usize = 64;
 
 enum AuditThreadRequest {

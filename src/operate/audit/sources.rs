@@ -27,6 +27,7 @@ use crate::operate::backup::{StoredBackup, find_manifest, journal_dir, journal_d
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::data_dirs::{read_shard_and_memory, servers};
 use crate::operate::health::poll::{look, poll_while_settling};
+use crate::operate::read_ahead::{ReadAhead, reads_of};
 use crate::shard::EventChunk;
 use crate::wal::{Disk, FileDisk, read_identity};
 
@@ -111,16 +112,17 @@ impl AuditSource {
     /// Queries a running server. A server below the level of named accounts has no journal, and may
     /// run a release that does not support audits.
     fn of_server(context: &Context, server: NodeId, status: &Status) -> io::Result<AuditSource> {
-        let mut connection =
-            AdminConnection::open(context, server, ANSWER_TIMEOUT).map_err(io::Error::other)?;
+        let mut connection = AdminConnection::open(context, server, ANSWER_TIMEOUT)
+            .map(ReadAhead::new)
+            .map_err(io::Error::other)?;
         let hides_votes = !status.supports(WireFeature::LocksInAudit);
         let mut request = if hides_votes { AuditRequest::Begin } else { AuditRequest::BeginWithVotes };
         let mut pages = Vec::new();
         while Feature::NamedAccounts.is_in(status.level) && !matches!(pages.last(), Some(AuditAnswer::End)) {
-            pages.push(ask(&mut connection, request)?);
+            pages.push(ask(&mut connection, &[AdminCommand::Audit(request)])?);
             request = AuditRequest::Continue;
         }
-        let read = move |extent| match ask(&mut connection, AuditRequest::Read(extent))? {
+        let read = move |extent| match ask(&mut connection, &reads_of(extent))? {
             AuditAnswer::Bytes(bytes) => Ok(bytes.0.to_vec()),
             _ => Err(io::Error::other("the server sent an unexpected answer")),
         };
@@ -134,8 +136,9 @@ impl AuditSource {
     }
 }
 
-fn ask(connection: &mut AdminConnection, request: AuditRequest) -> io::Result<AuditAnswer> {
-    match connection.ask(&AdminCommand::Audit(request)).map_err(io::Error::other)? {
+/// See [`ReadAhead::ask`].
+fn ask(connection: &mut ReadAhead, commands: &[AdminCommand]) -> io::Result<AuditAnswer> {
+    match connection.ask(commands, ANSWER_TIMEOUT).map_err(io::Error::other)? {
         AdminReport::Audit(answer) => Ok(answer),
         AdminReport::Failed(why) => Err(reported_error(why)),
         _ => Err(io::Error::other("the server sent an unexpected answer")),

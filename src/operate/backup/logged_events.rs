@@ -43,7 +43,7 @@ impl LoggedEvents {
         let mut copy = JournalCopy::new("the log".into(), move |Extent { file, skip, length }| {
             let (_, chunk) = &chunks[chunks.partition_point(|(stored, _)| stored.position < file)];
             let events = chunk.read().map_err(|e| io::Error::other(e.message))?;
-            Ok(events.0[skip as usize..][..length as usize].to_vec())
+            Ok(events.0[skip as usize..][..length.min(Extent::MAX_BYTES) as usize].to_vec())
         });
         copy.inventory.files = self.chunks.iter().map(|(file, _)| *file).collect();
         copy.tail.clone_from(&self.tail);

@@ -29,6 +29,7 @@ use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
+use crate::operate::read_ahead::{ReadAhead, reads_of};
 use crate::shard::EventChunk;
 use crate::wal::bulk::write_cached;
 use crate::wal::{FrozenDisk, FrozenFile};
@@ -53,7 +54,7 @@ pub(super) struct RemoteServer {
     /// The size of the log that the server froze last.
     frozen_bytes: Cell<u64>,
     context: Rc<Context>,
-    connection: RefCell<Option<AdminConnection>>,
+    connection: RefCell<Option<ReadAhead>>,
     /// The error after which the server is no longer contacted.
     given_up: RefCell<Option<AskError>>,
     /// The bytes of logs and snapshots that the server has sent.
@@ -82,22 +83,23 @@ impl RemoteServer {
         }
     }
 
-    /// Sends a command and returns the answer. If a connection that has worked before breaks, this
-    /// reconnects once.
-    fn command(&self, command: &AdminCommand) -> io::Result<AdminReport> {
+    /// Returns the answer to the first of the `commands`, as [`ReadAhead::ask`] does. If a
+    /// connection that has worked before breaks, this reconnects once.
+    fn command(&self, commands: &[AdminCommand]) -> io::Result<AdminReport> {
         if let Some(why) = self.given_up.borrow().clone() {
             return Err(io::Error::other(why));
         }
         let begun = Instant::now();
         let kept = self.connection.take();
         let is_new = kept.is_none();
-        let connection =
-            kept.map_or_else(|| AdminConnection::open(&self.context, self.id, ANSWER_TIMEOUT), Ok);
-        let opens = matches!(command, AdminCommand::Backup(BackupRequest::Log(LogRequest::Summary)));
+        let connection = kept.map_or_else(
+            || AdminConnection::open(&self.context, self.id, ANSWER_TIMEOUT).map(ReadAhead::new),
+            Ok,
+        );
+        let opens = matches!(commands[0], AdminCommand::Backup(BackupRequest::Log(LogRequest::Summary)));
         let opened_bytes = if opens { self.frozen_bytes.get() } else { 0 };
         let timeout = ANSWER_TIMEOUT + Duration::from_secs(opened_bytes / OPENED_BYTES_PER_SECOND);
-        match connection.and_then(|mut connection| Ok((connection.ask_within(command, timeout)?, connection)))
-        {
+        match connection.and_then(|mut connection| Ok((connection.ask(commands, timeout)?, connection))) {
             Ok((report, connection)) => {
                 self.connection.replace(Some(connection));
                 if let AdminReport::Failed(why) = report { Err(reported_error(why)) } else { Ok(report) }
@@ -107,12 +109,12 @@ impl RemoteServer {
                 Err(io::Error::other(e))
             }
             Err(e) if is_new => Err(io::Error::other(e)),
-            Err(_) => self.command(command),
+            Err(_) => self.command(commands),
         }
     }
 
     pub(super) fn ask(&self, request: BackupRequest) -> io::Result<BackupAnswer> {
-        match self.command(&AdminCommand::Backup(request))? {
+        match self.command(&[AdminCommand::Backup(request)])? {
             AdminReport::Backup(answer) => Ok(answer),
             _ => Err(unexpected_answer()),
         }
@@ -122,8 +124,10 @@ impl RemoteServer {
     /// server's release cannot open a frozen log.
     pub(super) fn log(self: &Rc<RemoteServer>, progress: ProgressBar) -> Option<LogRequester> {
         let server = self.opens_logs.then(|| self.clone())?;
-        Some(Rc::new(move |request| {
-            let BackupAnswer::Log(answer) = server.ask(BackupRequest::Log(request))? else {
+        Some(Rc::new(move |requests| {
+            let commands: Vec<_> =
+                requests.iter().map(|request| AdminCommand::Backup(BackupRequest::Log(*request))).collect();
+            let AdminReport::Backup(BackupAnswer::Log(answer)) = server.command(&commands)? else {
                 return Err(unexpected_answer());
             };
             let bytes = codec::encoded_len(&answer) as u64;
@@ -149,7 +153,7 @@ impl RemoteServer {
         let mut tail = Vec::new();
         let mut request = if self.opens_logs { AuditRequest::BeginWithVotes } else { AuditRequest::Begin };
         loop {
-            match self.command(&AdminCommand::Audit(request))? {
+            match self.command(&[AdminCommand::Audit(request)])? {
                 AdminReport::Audit(AuditAnswer::End) => return Ok(tail),
                 AdminReport::Audit(AuditAnswer::Tail(pieces)) => {
                     for (start, end, bytes) in pieces {
@@ -168,7 +172,7 @@ impl RemoteServer {
     /// network.
     pub(super) fn journal(self: &Rc<RemoteServer>) -> JournalCopy {
         let server = self.clone();
-        let read = move |extent| match server.command(&AdminCommand::Audit(AuditRequest::Read(extent)))? {
+        let read = move |extent| match server.command(&reads_of(extent))? {
             AdminReport::Audit(AuditAnswer::Bytes(bytes)) => {
                 server.journal_bytes.update(|sum| sum + bytes.len() as u64);
                 Ok(bytes.0.to_vec())

@@ -11,8 +11,7 @@ use crate::shard::disk_reads::DiskRead;
 use crate::shard::{Event, Input, Output, ReadPiece, Shard};
 use crate::wal::{Pieces, StableLog};
 
-/// Does the read that has waited longest, and passes its result to the core. Returns whether there
-/// was one.
+/// Does the next waiting read, and passes its result to the core. Returns whether there was one.
 pub(super) fn read_next(now: Time, shard: &mut Shard, wal: &mut impl StableLog, out: &mut Output) -> bool {
     let input = match shard.disk_reads.pop() {
         None => return false,

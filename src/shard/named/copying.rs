@@ -5,13 +5,17 @@
 //! late answer is as good as a new one. The leader keeps using one server until that server times
 //! out, disconnects, or has no more bytes and does not lead. The state of this module is not stored
 //! on disk: a new leader continues from the bank's state.
+//!
+//! While the child is behind, a window of *excerpts* (the parent's answers) is under way (Q7).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::bank::command::{self, MAX_COPY_BYTES};
 use crate::bank::named::CopyStatus;
+use crate::base::bulk::BulkRequests;
 use crate::base::config::Limits;
-use crate::base::patience::Patience;
+use crate::base::config::limits::MAX_EXCERPTS;
 use crate::base::types::{NodeId, Time, Value};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
@@ -27,6 +31,11 @@ const REQUEST_NUMBER: u64 = 0;
 /// applied.
 const WINDOW_BYTES: u64 = 4 * MAX_COPY_BYTES as u64;
 
+/// The requests that a parent of release 0.6.0 or earlier queues. It drops further ones.
+const EXCERPTS_OF_OLD_PARENT: usize = 2;
+/// For this number of election timeouts after a loss, the parent is assumed to be that old.
+const CAUTIOUS_ELECTIONS: u32 = 32;
+
 /// A block may hold this number of bytes even if the limit for batches is smaller.
 const MIN_COPY_BYTES: usize = 64;
 /// The number of requests per heartbeat interval that a child sends once it has caught up.
@@ -37,16 +46,31 @@ pub(crate) fn chunk_bytes(limits: &Limits) -> usize {
     limits.batch_bytes.clamp(MIN_COPY_BYTES, MAX_COPY_BYTES)
 }
 
-#[derive(Clone, Default, Debug)]
+fn poll_interval(settings: &CoreSettings) -> Duration {
+    settings.timeouts.heartbeat() / POLLS_PER_HEARTBEAT
+}
+
+/// Bytes of the parent's journal.
+#[derive(Clone, Debug)]
+struct Excerpt {
+    bytes: Value,
+    /// The end of the last complete event.
+    boundary: u64,
+}
+
+#[derive(Clone, Debug)]
 pub(crate) struct Copier {
     connected: BTreeSet<NodeId>,
     /// The number of times that the copier has switched to the next server.
     server_switches: usize,
-    /// The server whose response the copier is waiting for.
-    awaited_server: Option<NodeId>,
-    /// The bytes of the last response, with their position in the journal, until the end of the
-    /// turn.
-    received: Option<(u64, Value)>,
+    /// The server that gets the requests.
+    source: Option<NodeId>,
+    /// The excerpts, by their positions in the journal.
+    excerpts: BulkRequests<u64, Excerpt>,
+    /// Whether the last excerpt was full, so that more are likely to follow.
+    is_behind: bool,
+    /// Until this time, no more requests are under way than an old parent queues.
+    cautious_until: Time,
     /// The journal position up to which bytes have been queued for proposal.
     proposed: u64,
     /// The end of the last complete event that has been received.
@@ -54,17 +78,33 @@ pub(crate) struct Copier {
     /// The journal position up to which the proposals have taken effect, and the time at which it
     /// was reached.
     progress: (u64, Time),
-    /// The time of the next request, or the timeout of the outstanding one. `None` while there is
-    /// nothing to copy.
-    due: Option<Time>,
-    patience: Patience,
+    /// The earliest time of the next request. `None` while there is nothing to copy.
+    not_before: Option<Time>,
     /// The time at which the parent last sent its journal, even if there were no new bytes.
     last_answer: Option<Time>,
 }
 
+impl Default for Copier {
+    fn default() -> Copier {
+        Copier {
+            connected: BTreeSet::new(),
+            server_switches: 0,
+            source: None,
+            excerpts: BulkRequests::new(MAX_COPY_BYTES as u64),
+            is_behind: false,
+            cautious_until: Time::default(),
+            proposed: 0,
+            boundary: 0,
+            progress: (0, Time::default()),
+            not_before: None,
+            last_answer: None,
+        }
+    }
+}
+
 impl Copier {
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        self.due
+        self.not_before.max(self.excerpts.deadline())
     }
 
     pub(crate) fn last_answer(&self) -> Option<Time> {
@@ -78,33 +118,30 @@ impl Copier {
         input: LinkEvent,
         settings: &CoreSettings,
     ) -> Option<LinkEvent> {
-        let soon = now + settings.timeouts.heartbeat() / POLLS_PER_HEARTBEAT;
         match input {
             LinkEvent::Connected(server) => _ = self.connected.insert(server),
             LinkEvent::Disconnected(server) => {
                 self.connected.remove(&server);
-                self.give_up_on(server, soon);
+                self.give_up_on(now, server, settings);
             }
             LinkEvent::Unsent { request: REQUEST_NUMBER, .. } => return None,
             LinkEvent::Response {
-                from,
                 response: ShardResponse::Journal { position, bytes, boundary, .. },
+                ..
             } => {
-                self.boundary = boundary;
                 self.last_answer = Some(now);
-                self.patience.record_answer(now);
-                if self.awaited_server.take_if(|awaited_server| *awaited_server == from).is_some() {
-                    self.due = Some(if bytes.len() < MAX_COPY_BYTES / 2 { soon } else { now });
+                let has_overtaken = self.excerpts.under_way().skip(1).any(|later| *later == position);
+                if has_overtaken {
+                    self.cautious_until = now + settings.timeouts.election() * CAUTIOUS_ELECTIONS;
                 }
-                self.received = Some((position, bytes));
+                self.excerpts.record_answer(now, position, Excerpt { bytes, boundary });
                 return None;
             }
             LinkEvent::Response {
                 from,
                 response: ShardResponse::Refused { request: REQUEST_NUMBER, .. },
             } => {
-                self.patience.record_answer(now);
-                self.give_up_on(from, soon);
+                self.give_up_on(now, from, settings);
                 return None;
             }
             _ => {}
@@ -112,10 +149,9 @@ impl Copier {
         Some(input)
     }
 
-    /// If the outstanding request went to `server`, moves its timeout to `due`.
-    fn give_up_on(&mut self, server: NodeId, due: Time) {
-        if self.awaited_server == Some(server) {
-            self.due = Some(due);
+    fn give_up_on(&mut self, now: Time, server: NodeId, settings: &CoreSettings) {
+        if self.source.take_if(|source| *source == server).is_some() {
+            self.excerpts.record_failure(now, poll_interval(settings));
         }
     }
 
@@ -130,10 +166,10 @@ impl Copier {
         queue: &mut ProposalQueue,
         out: &mut Output,
     ) {
-        let received = self.received.take();
         let Some(copy) = copy.filter(|copy| copy.fault.is_none()) else {
-            self.awaited_server = None;
-            self.due = None;
+            self.source = None;
+            self.excerpts.restart();
+            self.not_before = None;
             self.proposed = 0;
             return;
         };
@@ -145,37 +181,63 @@ impl Copier {
         } else if now.since(since) >= settings.timeouts.election() {
             self.progress = (copy.next, now);
             self.proposed = copy.next;
+            // They may only be slow, so a whole window of copies would delay them further (Q7).
+            self.excerpts.restart();
         }
-        if let Some((_, bytes)) = received.filter(|(position, _)| *position == self.proposed) {
+        self.propose(now, settings, queue);
+        if self.not_before.is_some_and(|earliest| now < earliest) {
+            return;
+        }
+        if self.excerpts.is_overdue(now) {
+            let is_silent = self.source.take().is_some();
+            if is_silent && self.is_behind {
+                self.cautious_until = now + settings.timeouts.election() * CAUTIOUS_ELECTIONS;
+            }
+            self.excerpts.restart();
+            self.server_switches += 1;
+        }
+        if self.proposed - copy.next <= WINDOW_BYTES && index_keeps_up {
+            self.request(now, copy, settings, out);
+        }
+        if self.excerpts.deadline().is_none() {
+            self.not_before = Some(now + poll_interval(settings));
+        }
+    }
+
+    fn propose(&mut self, now: Time, settings: &CoreSettings, queue: &mut ProposalQueue) {
+        while let Some(Excerpt { bytes, boundary }) = self.excerpts.take_answer(&self.proposed) {
             for chunk in bytes.0.chunks(chunk_bytes(&settings.limits)) {
                 let mut block = Vec::new();
                 command::put_copy(&mut block, self.proposed, chunk);
                 queue.push_upkeep(block);
                 self.proposed += chunk.len() as u64;
             }
+            self.boundary = boundary;
+            self.is_behind = bytes.len() == MAX_COPY_BYTES;
+            self.not_before =
+                Some(if bytes.len() < MAX_COPY_BYTES / 2 { now + poll_interval(settings) } else { now });
         }
-        if self.due.is_some_and(|due| now < due) {
-            return;
+        // W1: space for an excerpt is secured only in the turn in which it arrives.
+        self.excerpts.drop_answers();
+    }
+
+    fn request(&mut self, now: Time, copy: CopyStatus, settings: &CoreSettings, out: &mut Output) {
+        if self.excerpts.deadline().is_none() {
+            let (connected, others): (Vec<NodeId>, Vec<NodeId>) = settings
+                .roster
+                .servers_of(copy.parent.shard)
+                .partition(|server| self.connected.contains(server));
+            out.connect.extend(others);
+            let next = self.server_switches.checked_rem(connected.len()).map(|index| connected[index]);
+            self.source = self.source.filter(|source| connected.contains(source)).or(next);
         }
-        self.due = Some(now + settings.timeouts.heartbeat() / POLLS_PER_HEARTBEAT);
-        if self.awaited_server.take().is_some() {
-            self.server_switches += 1;
-        }
-        if self.proposed - copy.next > WINDOW_BYTES || !index_keeps_up {
-            return;
-        }
-        let (connected, others): (Vec<NodeId>, Vec<NodeId>) =
-            settings.roster.servers_of(copy.parent.shard).partition(|server| self.connected.contains(server));
-        out.connect.extend(others);
-        if let Some(index) = self.server_switches.checked_rem(connected.len()) {
-            let event =
-                if self.boundary <= self.proposed { self.boundary.max(copy.copied) } else { copy.copied };
-            out.remote.push((
-                connected[index],
-                ShardRequest::Journal { request: REQUEST_NUMBER, event, position: self.proposed },
-            ));
-            self.awaited_server = Some(connected[index]);
-            self.due = Some(now + self.patience.ask(now, settings.timeouts.election()));
+        let Some(source) = self.source else { return };
+        let most = if now < self.cautious_until { EXCERPTS_OF_OLD_PARENT } else { MAX_EXCERPTS };
+        let count = if self.is_behind { most } else { 1 };
+        let wanted: Vec<u64> = (self.proposed..).step_by(MAX_COPY_BYTES).take(count).collect();
+        let event = if self.boundary <= self.proposed { self.boundary.max(copy.copied) } else { copy.copied };
+        for position in self.excerpts.request(now, &wanted, settings.timeouts.election()) {
+            out.remote.push((source, ShardRequest::Journal { request: REQUEST_NUMBER, event, position }));
         }
     }
 }
@@ -220,6 +282,52 @@ mod tests {
         copier.receive(Time(0), input, &settings);
         copier.end_turn(Time(0), Some(copy), true, &settings, &mut queue, &mut Output::default());
         assert_eq!((queue.len(), queue.blocks().map(record_bytes).sum::<u64>()), (13, demand), "W1");
+    }
+
+    /// Copies 200 excerpts from a far parent that queues `capacity` requests. Returns the numbers
+    /// of round trips and of answers.
+    fn copy_from_afar(capacity: usize) -> (usize, usize) {
+        let (settings, mut copy) = child();
+        let full = Value(vec![1; MAX_COPY_BYTES].into());
+        let mut copier = Copier::default();
+        let mut now = Time(0);
+        let mut round_trips = 0;
+        let mut answers = 0;
+        let mut out = Output::default();
+        let mut inputs = vec![LinkEvent::Connected(NodeId(1))];
+        loop {
+            for input in inputs.drain(..).map(Some).chain([None]) {
+                input.and_then(|input| copier.receive(now, input, &settings));
+                let mut queue = ProposalQueue::default();
+                copier.end_turn(now, Some(copy), true, &settings, &mut queue, &mut out);
+                assert!(queue.len() <= 1, "W1: a turn proposes only what has arrived in it");
+                copy.next = copier.proposed;
+            }
+            if copy.next >= 200 * MAX_COPY_BYTES as u64 {
+                return (round_trips, answers);
+            }
+            for (from, request) in out.remote.drain(..).take(capacity) {
+                let ShardRequest::Journal { request, position, .. } = request else { panic!("{request:?}") };
+                let response =
+                    ShardResponse::Journal { request, position, bytes: full.clone(), boundary: position };
+                inputs.push(LinkEvent::Response { from, response });
+            }
+            now = now + Duration::from_millis(150);
+            round_trips += 1;
+            answers += inputs.len();
+        }
+    }
+
+    #[test]
+    fn a_far_child_gets_a_window_of_excerpts_in_each_round_trip() {
+        let (round_trips, answers) = copy_from_afar(MAX_EXCERPTS);
+        assert!(round_trips <= 16 && answers < 200 + MAX_EXCERPTS, "Q7: {round_trips}, {answers}");
+    }
+
+    #[test]
+    fn a_parent_that_queues_two_requests_loses_few() {
+        let (round_trips, answers) = copy_from_afar(2);
+        assert!(round_trips <= 120 && answers <= 210, "Q7: {round_trips}, {answers}");
     }
 
     #[test]

@@ -10,6 +10,8 @@
 //! are compared.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use smallvec::SmallVec;
 
@@ -126,6 +128,8 @@ pub(crate) struct ExcerptRequest {
     pub position: u64,
     pub end: u64,
     pub tail: Vec<EventChunk>,
+    /// The start of the event at which the previous excerpt has ended. Only the readers use it.
+    pub bookmark: Arc<AtomicU64>,
 }
 
 /// The newest events of the journal, which are not known to be in a file yet.
@@ -202,6 +206,8 @@ pub(crate) struct JournalState {
     listed: VecDeque<(Slot, ListedEvents)>,
     progress: JournalProgress,
     work: JournalWork,
+    /// See [`ExcerptRequest::bookmark`].
+    pub bookmark: Arc<AtomicU64>,
     /// The position up to which the keeper was asked to sync.
     sync_asked: u64,
     /// The last report of each peer whose journal is complete.

@@ -201,7 +201,9 @@ impl Shard {
             self.digest_comparison.report_early(now, self.bank.applied(), self.bank.digest());
         }
         let tail = self.services.journal.0.unwritten_events().cloned().collect();
-        self.services.journal.0.read_excerpt(ExcerptRequest { client, request, event, position, end, tail });
+        let bookmark = self.services.journal.0.bookmark.clone();
+        let excerpt = ExcerptRequest { client, request, event, position, end, tail, bookmark };
+        self.services.journal.0.read_excerpt(excerpt);
         Ok(())
     }
 }

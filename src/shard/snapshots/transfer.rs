@@ -5,7 +5,7 @@
 //! S1 (leads, or was asked)            S3 (lags)
 //!  ├─ Snapshot(slot, digest, size) ────►│  replaces the entries that S3 lacks
 //!  │◄──────────────── GetPiece(0) ──────┤
-//!  ├─ Piece(0) ────────────────────────►│  one at a time, to leave room for other traffic
+//!  ├─ Piece(0) ────────────────────────►│  as many at a time as the link carries (Q7)
 //!  │        …                           │  digest recomputed, written, synced
 //!  │◄─ position: the snapshot's slot ───┤  entries follow
 //! ```
@@ -19,7 +19,7 @@
 use std::time::Duration;
 
 use crate::bank::{Bank, ImageError, IncomingImage, StateImage};
-use crate::base::patience::Patience;
+use crate::base::bulk::{BulkRequests, MAX_PARTS};
 use crate::base::types::{NodeId, Slot, SnapshotInfo, Time, Value};
 use crate::paxos::{Message, Replica};
 use crate::shard::settings::CoreSettings;
@@ -45,16 +45,26 @@ struct Receiving {
     incoming: IncomingImage,
     /// The server from which the last piece was requested.
     from: NodeId,
-    /// The time at which this server last requested a piece.
-    last_request: Time,
-    patience: Patience,
+    /// The pieces, by their numbers.
+    pieces: BulkRequests<u64, Value>,
+}
+
+impl Receiving {
+    fn request_pieces(&mut self, now: Time, settings: &CoreSettings, out: &mut Output) {
+        let Some(next) = self.incoming.wanted() else { return };
+        let info = self.incoming.info();
+        let wanted: Vec<u64> = (next..info.pieces()).take(MAX_PARTS).collect();
+        for n in self.pieces.request(now, &wanted, settings.timeouts.election()) {
+            out.paxos.now.push((self.from, Message::GetPiece { slot: info.slot, n }));
+        }
+    }
 }
 
 /// Piece number `n` of the snapshot of `slot`, as another server has sent it.
-struct ReceivedPiece<'a> {
+struct ReceivedPiece {
     slot: Slot,
     n: u64,
-    bytes: &'a Value,
+    bytes: Value,
 }
 
 /// A request to the driver to read piece number `n` of the snapshot of `slot`, for the server `to`.
@@ -134,7 +144,7 @@ impl SnapshotTransfer {
             Message::Snapshot(info) => self.on_offer(now, from, info, replica, settings, out),
             Message::GetPiece { slot, n } => out.pieces.push(ReadPiece { to: from, slot, n }),
             Message::Piece { slot, n, bytes } => {
-                self.on_piece(now, from, ReceivedPiece { slot, n, bytes: &bytes }, replica, settings, out)
+                self.on_piece(now, from, ReceivedPiece { slot, n, bytes }, replica, settings, out)
             }
             other => return Some(other),
         }
@@ -173,40 +183,34 @@ impl SnapshotTransfer {
             // The last request or its answer may be lost, or no server may have the snapshot any
             // more.
             let elections = if transfer.incoming.info() == info { 0 } else { GIVE_UP_AFTER_ELECTIONS };
-            let timeout = transfer.patience.timeout() + settings.timeouts.election() * elections;
-            if now.since(transfer.last_request) < timeout {
+            let grace = settings.timeouts.election() * elections;
+            if transfer.pieces.deadline().is_some_and(|deadline| now < deadline + grace) {
                 return;
             }
         }
         if self.receiving.as_ref().is_none_or(|transfer| transfer.incoming.info() != info) {
             match IncomingImage::new(info, &settings.topology, settings.shard) {
                 Ok(incoming) => {
-                    let patience = Patience::default();
-                    self.receiving = Some(Receiving { incoming, from, last_request: now, patience });
+                    let pieces = BulkRequests::new(info.piece_bytes.into());
+                    self.receiving = Some(Receiving { incoming, from, pieces });
                 }
                 Err(why) => return out.events.push(Event::SnapshotRefused { from, slot: info.slot, why }),
             }
             out.events.push(Event::SnapshotBegun { from, slot: info.slot });
         }
-        self.request_piece(now, from, settings, out);
-    }
-
-    fn request_piece(&mut self, now: Time, from: NodeId, settings: &CoreSettings, out: &mut Output) {
         let Some(transfer) = &mut self.receiving else { return };
-        let Some(n) = transfer.incoming.wanted() else { return };
-        transfer.last_request = now;
-        transfer.patience.ask(now, settings.timeouts.election());
         if std::mem::replace(&mut transfer.from, from) != from {
-            out.events.push(Event::SnapshotSourceChanged { from, slot: transfer.incoming.info().slot });
+            out.events.push(Event::SnapshotSourceChanged { from, slot: info.slot });
         }
-        out.paxos.now.push((from, Message::GetPiece { slot: transfer.incoming.info().slot, n }));
+        transfer.pieces.restart();
+        transfer.request_pieces(now, settings, out);
     }
 
     fn on_piece(
         &mut self,
         now: Time,
         from: NodeId,
-        piece: ReceivedPiece<'_>,
+        piece: ReceivedPiece,
         replica: &mut Replica,
         settings: &CoreSettings,
         out: &mut Output,
@@ -216,15 +220,18 @@ impl SnapshotTransfer {
         let decided = replica.decided();
         self.receiving.take_if(|transfer| transfer.incoming.info().slot <= decided);
         let Some(transfer) = &mut self.receiving else { return };
-        let wanted = transfer.incoming.wanted();
-        if transfer.incoming.info().slot != slot || wanted != Some(n) || !transfer.incoming.push(&bytes.0) {
+        let info = transfer.incoming.info();
+        if info.slot != slot || info.piece(n).1 != bytes.len() {
             return;
         }
-        transfer.patience.record_answer(now);
-        // Postpone any campaign while this transfer makes progress.
-        replica.restart_campaign_timeout(now);
-        if transfer.incoming.wanted().is_some() {
-            return self.request_piece(now, from, settings, out);
+        transfer.pieces.record_answer(now, n, bytes);
+        while let Some(next) = transfer.incoming.wanted() {
+            let Some(bytes) = transfer.pieces.take_answer(&next) else {
+                return transfer.request_pieces(now, settings, out);
+            };
+            transfer.incoming.push(&bytes.0);
+            // Postpone any campaign while this transfer makes progress.
+            replica.restart_campaign_timeout(now);
         }
         let Some(Receiving { incoming, .. }) = self.receiving.take() else { return };
         let received = incoming.finish().and_then(|bank| {

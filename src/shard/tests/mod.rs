@@ -12,6 +12,7 @@ mod rollback_detection;
 mod rules;
 mod sessions;
 mod slow;
+mod snapshots;
 mod space;
 mod wall_clock;
 

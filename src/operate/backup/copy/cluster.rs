@@ -22,7 +22,6 @@ use crate::base::config::Topology;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::backup_log::LogHash;
 use crate::operate::backup::spool::Spool;
 use crate::paxos::choose;
 use crate::paxos::message::Promise;
@@ -372,8 +371,8 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
                         .map_or(known, |chunk| known.min(Slot(chunk.start.0 - 1))),
                     count => Slot(next.0 + count - 1),
                 };
-                let expected = earlier.iter().fold(LogHash::default(), LogHash::after);
-                if !earlier.is_empty() && disk.hash(next, last, LogHash::default()) == Some(expected) {
+                let later = || values.later_chunks(last.next()).take_while(|chunk| chunk.end <= known.next());
+                if !earlier.is_empty() && disk.has_values(next, &earlier, later()) {
                     next = last.next();
                     continue;
                 }

@@ -8,7 +8,7 @@ use super::disks::{
     state_after, votes,
 };
 use super::*;
-use crate::net::admin::backup_log::{LogAnswer, OpenLog};
+use crate::net::admin::backup_log::{LogAnswer, LogRequest, OpenLog};
 use crate::wal::MemDisk;
 
 /// Reads the disks as those of servers. Also returns how many values and pieces they have sent.
@@ -20,8 +20,8 @@ fn fetch(disks: &[MemDisk], previous: Option<&BackupStates>) -> Result<(BackupSt
         let (identity, _) = read_identity(disk).expect("an identity");
         let log = RefCell::new(OpenLog::open(disk.copy(), identity).expect("a log"));
         let sent = sent.clone();
-        let ask = move |question| {
-            log.borrow_mut().answer(question).inspect(|answer| match answer {
+        let ask = move |requests: &[LogRequest]| {
+            log.borrow_mut().answer(requests[0]).inspect(|answer| match answer {
                 LogAnswer::Values(Ok(values)) => sent.update(|sum| sum + values.len()),
                 LogAnswer::Piece(_) => sent.update(|sum| sum + 1),
                 _ => {}
@@ -68,6 +68,34 @@ fn each_decided_slot_is_fetched_once() {
     // Damage causes a second pass.
     damage(&disks[0], 4, VALUE);
     assert_eq!(traffic(&disks, None), 1 + 4);
+}
+
+#[test]
+fn pieces_values_and_hashes_are_requested_ahead() {
+    let topology = Topology { accounts: 70_000, ..ONE_CLUSTER };
+    let mut start = Bank::new(topology, ShardId(1));
+    start.apply(Slot(1), &Value::noop(), &mut Default::default());
+    let log = votes(&vec![Value::noop(); 3000], 3000);
+    let disks = [1, 2].map(|server| disk_from(topology, server, Some(&start), &log[2..]));
+    let foreseen = Rc::new(Cell::new(0));
+    let mut options = ReadOptions::default();
+    for disk in &disks {
+        let (identity, _) = read_identity(disk).expect("an identity");
+        let log = RefCell::new(OpenLog::open(disk.copy(), identity).expect("a log"));
+        let foreseen = foreseen.clone();
+        let next = Cell::new(None);
+        let ask = move |requests: &[LogRequest]| {
+            if let Some(announced) = next.replace(requests.get(1).copied()) {
+                assert_eq!(announced, requests[0]);
+                foreseen.update(|count| count + 1);
+            }
+            log.borrow_mut().answer(requests[0])
+        };
+        options.servers.insert(identity.server, Rc::new(ask));
+    }
+    super::super::read(&sources(&disks), options).expect("a copy");
+    // There are three of each kind. The first range of values shows how long the others can be.
+    assert_eq!(foreseen.get(), 2 + 1 + 2, "Q7");
 }
 
 #[test]
