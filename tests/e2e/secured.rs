@@ -416,3 +416,12 @@ fn a_transfer_whose_answer_is_damaged_is_made_once() {
     }
     assert!(was_unknown, "no answer was damaged");
 }
+
+#[test]
+fn a_pipeline_continues_after_each_of_its_logins() {
+    let all = start(&[("shop", "read", "", Some("made-up"))]);
+    let requests = "AUTH shop wrong\nMULTI\nAUTH shop made-up\nDISCARD\nAUTH shop made-up\nTRANSFER 1 2 1\n";
+    let replies = Encrypted::of(&all, "operator").ask(requests);
+    let codes: Vec<_> = replies.iter().filter_map(|reply| reply.split(' ').next()).collect();
+    assert_eq!(codes, ["-WRONGPASS", "+OK", "-ERR", "+OK", "+OK", "-NOPERM"]);
+}

@@ -57,6 +57,13 @@ pub enum Command {
     Unwatch,
 }
 
+impl Command {
+    /// Whether the command carries a password.
+    pub(crate) fn is_login(&self) -> bool {
+        matches!(self, Command::Auth(_) | Command::Hello { credentials: Some(_), .. })
+    }
+}
+
 /// A user name and a password.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Credentials {

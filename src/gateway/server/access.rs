@@ -1,7 +1,7 @@
 //! Logs clients in, and checks their permissions.
 //!
-//! While a password is being checked, the later requests of its connection wait, because libraries
-//! send them together with the login.
+//! While a password is being checked, the later requests of its connection are not decoded (Q5).
+//! Libraries send them together with the login.
 
 use crate::base::calls::failure::{Code, Failure};
 use crate::base::types::Time;
@@ -16,7 +16,6 @@ use crate::gateway::server::{Gateway, RequestId};
 use crate::net::connections::login::{Denied, Login};
 use crate::net::refusals;
 use crate::net::security::users::PASSWORD_BYTES;
-use crate::shard::Shard;
 
 const _: () = assert!(PASSWORD_BYTES <= MAX_WORD_BYTES, "AUTH must be able to carry every password");
 
@@ -34,8 +33,9 @@ pub(super) struct LoggingIn {
 impl Gateway {
     /// Returns a failure if the request needs a login and the client has not logged in.
     pub(super) fn login_refusal(login: &Login, request: &Result<Command, Failure>) -> Option<Failure> {
-        use Command::{Auth, Hello, Quit, Reset};
-        let needs_none = matches!(request, Ok(Auth(_) | Hello { credentials: Some(_), .. } | Quit | Reset));
+        let needs_none = request
+            .as_ref()
+            .is_ok_and(|command| command.is_login() || matches!(command, Command::Quit | Command::Reset));
         (*login == Login::Missing && !needs_none).then(own_failures::no_login)
     }
 
@@ -70,9 +70,8 @@ impl Gateway {
         }
     }
 
-    /// Answers the logins whose password checks have finished, and handles the requests that waited
-    /// for them.
-    pub(super) fn finish_logins(&mut self, now: Time, conns: &mut dyn Sockets, shard: &Shard) {
+    /// Answers the logins whose password checks have finished, and resumes their connections.
+    pub(super) fn finish_logins(&mut self, now: Time, conns: &mut dyn Sockets) {
         for (token, verdict) in self.passwords.results() {
             let Some(client) = self.clients.get_mut(&token) else { continue };
             let Some(LoggingIn { number, user, hash, hello }) = client.logging_in.take() else { continue };
@@ -103,12 +102,6 @@ impl Gateway {
                 (None, _) => Err(own_failures::wrong_password()),
             };
             self.answer(token, number, reply);
-            while let Some(client) = self.clients.get_mut(&token)
-                && client.logging_in.is_none()
-                && let Some(request) = client.deferred.pop_front()
-            {
-                self.resp_request(now, conns, token, request, shard);
-            }
         }
     }
 

@@ -75,8 +75,6 @@ pub(super) struct ClientState {
     /// with other credentials.
     pub password_login: Option<Login>,
     pub logging_in: Option<LoggingIn>,
-    /// Requests that arrived after a login whose password is still being checked.
-    pub deferred: VecDeque<resp::RespRequest>,
     /// One entry for each unanswered request, oldest first. A reply uses the protocol version that
     /// was current when its request arrived.
     replies: VecDeque<ReplyEntry>,

@@ -324,9 +324,7 @@ impl Gateway {
         if client.is_closing {
             return;
         }
-        if client.logging_in.is_some() {
-            return client.deferred.push_back(request);
-        }
+        let is_login = matches!(&request, Ok(Ok(command)) if command.is_login());
         let login = client.current_login(self.security.as_deref(), login);
         self.requests += 1;
         let from = RequestId { token, number: client.next_number() };
@@ -350,6 +348,9 @@ impl Gateway {
         self.clients.entry(token).or_default().queue();
         if let Some(result) = result {
             self.answer(token, from.number, result);
+            if is_login {
+                conns.release_request(token);
+            }
         }
     }
 
@@ -578,7 +579,7 @@ impl Gateway {
         self.leads = shard.replica().is_leader();
         self.coordinator.set_timeouts(*shard.timeouts());
         self.coordinator.add_cuts(shard.bank().ledger().map().cuts());
-        self.finish_logins(now, conns, shard);
+        self.finish_logins(now, conns);
         self.send_queries(now, conns);
 
         loop {

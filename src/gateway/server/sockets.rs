@@ -34,7 +34,8 @@ pub(crate) trait Sockets {
     fn check_host(&self, token: usize, host: Option<&str>) -> Result<(), Problem>;
 
     /// Reports that the gateway has dropped the bytes of the connection's last HTTP request, which
-    /// frees their part of the input budget.
+    /// frees their part of the input budget. After a RESP login, no request arrives until this
+    /// call.
     fn release_request(&mut self, token: usize);
 
     /// Sets how many unanswered requests each Redis client may have.

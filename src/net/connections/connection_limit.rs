@@ -205,7 +205,8 @@ impl Conns {
         let timeout = self.retry_timeout();
         let is_idle = |conn: &Conn| match conn.role {
             ConnectionRole::Resp | ConnectionRole::Http => {
-                conn.unanswered == 0 && !conn.connection.wants_write()
+                let has_undecoded = !conn.awaits_bytes && !conn.connection.pending().is_empty();
+                conn.unanswered == 0 && !has_undecoded && !conn.connection.wants_write()
             }
             ConnectionRole::Client | ConnectionRole::Caller => now.since(conn.active) > timeout,
             _ => false,

@@ -220,9 +220,12 @@ impl Conns {
         }
     }
 
-    /// Records that the gateway has released the last HTTP request of a connection.
+    /// Records that the gateway has released the last HTTP request or RESP login of a connection.
     pub(crate) fn release_request(&mut self, token: usize) {
         if let Some(conn) = self.conns.get_mut(&token) {
+            if std::mem::take(&mut conn.awaits_login) {
+                self.ready.insert(token);
+            }
             conn.http.is_previous_kept = false;
             self.input.shrink(token, conn);
         }

@@ -56,11 +56,8 @@ const CLIENT_DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// not read.
 const PIPELINE: usize = 4096;
 
-/// The maximum number of unanswered requests of a client that has not logged in yet. They wait for
-/// its login.
+/// The maximum number of unanswered requests of a client that has not logged in yet.
 const PRE_LOGIN_PIPELINE: usize = 16;
-/// No further request of a client without a login is read once its unanswered ones have this size.
-const PRE_LOGIN_PIPELINE_BYTES: usize = 1024;
 
 /// The requests and bytes that the loop reads from all clients together in one turn. Clients that
 /// have to wait come first in the next turn. Without these limits, one turn that reads the requests
@@ -130,8 +127,9 @@ struct Conn {
     http: http::IncomingHttpRequest,
     /// The number of RESP or HTTP requests without a reply so far.
     unanswered: usize,
-    /// The size of the unanswered requests, while the client has not logged in.
-    early_bytes: usize,
+    /// Whether the last RESP request has a password that is not checked yet. Later requests stay in
+    /// the receive buffer, where the budget for input covers them (Q5).
+    awaits_login: bool,
     /// If set, the connection is not read until the socket has taken all of its replies.
     is_throttled: bool,
     /// If set, the connection is not read until it has fewer unanswered requests than this.
@@ -338,7 +336,7 @@ impl Conns {
             awaits_bytes: false,
             http: http::IncomingHttpRequest::default(),
             unanswered: 0,
-            early_bytes: 0,
+            awaits_login: false,
             is_throttled: false,
             resumes_below: None,
             remote,

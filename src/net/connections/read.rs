@@ -13,8 +13,7 @@ use crate::gateway::{api, resp};
 use crate::net::admin::users::NOTE_TAG;
 use crate::net::call::named;
 use crate::net::connections::{
-    Audience, Conn, ConnectionRole, PRE_LOGIN_PIPELINE, PRE_LOGIN_PIPELINE_BYTES, ReadQuota, Received,
-    ReceivedItem, http,
+    Audience, Conn, ConnectionRole, PRE_LOGIN_PIPELINE, ReadQuota, Received, ReceivedItem, http,
 };
 use crate::net::frame::FrameError;
 use crate::net::{BufferLimits, Frame, ReadStatus, refusals};
@@ -52,8 +51,8 @@ pub(super) enum DecodeStop {
     NeedsBytes,
     /// The quota is used up, or the role has changed. The next turn continues.
     NextTurn,
-    /// No further request is read for now: too many are unanswered, or an error has ended the
-    /// input.
+    /// No further request is read for now: too many are unanswered, a password is being checked, or
+    /// an error has ended the input.
     PipelineFull,
 }
 
@@ -198,17 +197,11 @@ fn take_requests(
     left: &mut usize,
     received: &mut Vec<ReceivedItem>,
 ) -> DecodeStop {
-    while conn.resumes_below.is_none() {
+    while conn.resumes_below.is_none() && !conn.awaits_login {
         let max_unanswered = if conn.is_admitted { pipeline } else { PRE_LOGIN_PIPELINE };
         if conn.unanswered >= max_unanswered {
             // Further requests are not read until half of the current ones are answered.
             conn.resumes_below = Some((conn.unanswered / 2).max(1));
-            break;
-        }
-        if conn.is_admitted || conn.unanswered == 0 {
-            conn.early_bytes = 0;
-        } else if conn.early_bytes >= PRE_LOGIN_PIPELINE_BYTES {
-            conn.resumes_below = Some(1);
             break;
         }
         if *left == 0 {
@@ -220,7 +213,7 @@ fn take_requests(
                 let command = (!args.is_empty()).then(|| resp::parse(&args));
                 conn.connection.consume(bytes);
                 let Some(command) = command else { continue };
-                conn.early_bytes += bytes;
+                conn.awaits_login = command.as_ref().is_ok_and(resp::Command::is_login);
                 Ok(command)
             }
             Err(e) => {

@@ -18,7 +18,6 @@
 //! |---|---|
 //! | new connections | 64 at each listener, and 32 handshakes |
 //! | input of clients | 4 MiB and 4096 requests, or two commands of operators |
-//! | requests that have waited for a login | 16 for each connection |
 //! | output | the [memory for replies](crate::net::memory), as far as sockets take it |
 //! | applying slots | the leader's window, or one read |
 //! | probing for old keys, in memory | the queue of requests |

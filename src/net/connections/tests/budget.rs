@@ -94,20 +94,28 @@ fn a_large_head_that_is_overdue_gets_its_response() {
 }
 
 #[test]
-fn a_client_without_a_login_parks_few_bytes() {
+fn nothing_is_decoded_while_a_password_is_checked() {
     let mut end = End::new(&[]);
-    let (token, mut other) = end.accept(START);
-    end.conns.conns.get_mut(&token).expect("a connection").is_admitted = false;
-    other
-        .write_all(format!("AUTH a b\r\n{}", format!("ECHO {:x<2000}\r\n", "").repeat(15)).as_bytes())
-        .expect("room");
     let mut received = Vec::new();
-    end.read_all(START, token, &mut received);
-    assert_eq!(received.len(), 2, "Q5");
+    let requests = b"AUTH a b\r\nPING\r\nHELLO 3 AUTH a c\r\nHELLO 2\r\nPING\r\n";
+    let (token, _other) = end.accept_with(START, requests, &mut received);
+    for expected in [1, 3, 5] {
+        assert_eq!(received.len(), expected, "Q5");
+        end.conns.release_request(token);
+        end.conns.receive(START, &mut received);
+    }
+}
+
+#[test]
+fn a_client_with_requests_behind_its_login_is_not_idle() {
+    let mut end = End::new(&[]);
+    end.conns.limit_connections(1);
+    let (token, _other) = end.accept_with(START, b"AUTH a b\r\nPING\r\n", &mut Vec::new());
     end.conns.admit(token).expect("a place");
-    end.conns.reply(token, 2, b"+OK\r\n+OK\r\n");
-    end.read_all(START, token, &mut received);
-    assert_eq!(received.len(), 16);
+    end.conns.release_request(token);
+    end.conns.reply(token, 1, b"");
+    let (newcomer, _other) = end.accept(START);
+    assert!(end.conns.admit(newcomer).is_err() && end.conns.role(token).is_some());
 }
 
 #[test]
