@@ -10,7 +10,7 @@ use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::{CONTINUE, Status};
 use crate::net::connections::login::LoginError;
 use crate::net::connections::read::DecodeStop;
-use crate::net::connections::{Conn, Received, ReceivedItem};
+use crate::net::connections::{Conn, ReadQuota, Received, ReceivedItem};
 
 /// The timeout for the rest of a request, once the server has read a part of it.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,7 +68,12 @@ pub(super) fn ask_for_login(conn: &mut Conn, token: usize, received: &mut Vec<Re
 }
 
 /// Decodes the next request, if the previous one has been answered.
-pub(super) fn take_request(conn: &mut Conn, token: usize, received: &mut Vec<ReceivedItem>) -> DecodeStop {
+pub(super) fn take_request(
+    conn: &mut Conn,
+    token: usize,
+    quota: &mut ReadQuota,
+    received: &mut Vec<ReceivedItem>,
+) -> DecodeStop {
     let pending = conn.connection.pending();
     if conn.unanswered == 0 {
         let mut rest = pending;
@@ -81,7 +86,10 @@ pub(super) fn take_request(conn: &mut Conn, token: usize, received: &mut Vec<Rec
                 let _ = conn.connection.queue_encoded(CONTINUE);
                 return DecodeStop::NeedsBytes;
             }
-            Ok(Decoded::Complete(message)) => pass_on(conn, token, Ok(message), received),
+            Ok(Decoded::Complete(message)) => {
+                quota.spend(1, message.bytes());
+                pass_on(conn, token, Ok(message), received);
+            }
             Err(problem) => pass_on(conn, token, Err(problem), received),
         }
     }

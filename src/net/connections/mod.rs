@@ -12,6 +12,7 @@ mod dials;
 mod draining;
 mod http;
 mod input_budget;
+mod intake;
 pub(crate) mod login;
 mod output_budget;
 pub(crate) mod reach;
@@ -37,6 +38,7 @@ use crate::base::vec_map::VecMap;
 use crate::net::client_loop::ClientConnections;
 use crate::net::connections::connection_limit::{ConnectionLimit, Place};
 use crate::net::connections::input_budget::{Allowance, InputBudget, ReadSummary};
+use crate::net::connections::intake::ReadQuota;
 use crate::net::connections::login::Login;
 use crate::net::connections::output_budget::{Blocked, ReleaseSchedule};
 use crate::net::memory::{Charge, OutputMemory};
@@ -59,23 +61,6 @@ const PIPELINE: usize = 4096;
 /// The maximum number of unanswered requests of a client that has not logged in yet.
 const PRE_LOGIN_PIPELINE: usize = 16;
 
-/// The requests and bytes that the loop reads from all clients together in one turn. Clients that
-/// have to wait come first in the next turn. Without these limits, one turn that reads the requests
-/// of thousands of clients would delay consensus for seconds.
-const TURN_REQUESTS: usize = 4096;
-const TURN_BYTES: usize = 4 * 1024 * 1024;
-/// The number of operators' commands that use up a turn's requests. One may read a segment of the
-/// log.
-const TURN_COMMANDS: usize = 2;
-/// The number of `COMMAND` requests that use them up. Their long replies are built at once.
-const TURN_CATALOGS: usize = 64;
-/// The maximum number of connections without a hello that are read in one turn. The TLS handshake
-/// of each takes a fraction of a millisecond.
-const TURN_STRANGERS: usize = 32;
-/// The minimum quota of each client that is read in a turn.
-const MIN_QUOTA_REQUESTS: usize = 64;
-const MIN_QUOTA_BYTES: usize = 16 * 1024;
-
 /// Connections without traffic for this long free their buffers.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 
@@ -88,20 +73,6 @@ pub enum Audience {
     Peers,
     Clients,
     Anybody,
-}
-
-/// The amount that one turn may read from one connection.
-#[derive(Clone, Copy)]
-struct ReadQuota {
-    requests: usize,
-    bytes: usize,
-    /// The maximum number of unanswered requests on the connection.
-    pipeline: usize,
-}
-
-impl ReadQuota {
-    const FULL: ReadQuota =
-        ReadQuota { requests: usize::MAX, bytes: Connection::READ_BUDGET, pipeline: PIPELINE };
 }
 
 /// A connection with its role, login and flow control.
@@ -476,49 +447,6 @@ impl Conns {
         !self.ready.is_empty()
     }
 
-    /// Reads and decodes what has arrived. Peers, dialled connections and a limited number of new
-    /// ones come first, each up to its own budget. Clients and operators then share the budget of
-    /// the turn.
-    pub(crate) fn receive(&mut self, now: Time, received: &mut Vec<ReceivedItem>) {
-        self.now = now;
-        let is_client = |conn: &Conn| conn.role.is_client() || conn.role == ConnectionRole::Admin;
-        let (clients, others): (Vec<usize>, Vec<usize>) = std::mem::take(&mut self.ready)
-            .into_iter()
-            .partition(|token| self.conns.get(token).is_some_and(is_client));
-        let mut strangers = 0;
-        for token in others {
-            let is_stranger = self.role(token) == Some(ConnectionRole::Stranger);
-            strangers += usize::from(is_stranger);
-            if is_stranger && strangers > TURN_STRANGERS {
-                self.ready.insert(token);
-            } else {
-                self.receive_from(token, ReadQuota::FULL, received);
-            }
-        }
-        let client_count = clients.len().max(1);
-        let quota = ReadQuota {
-            requests: (TURN_REQUESTS / client_count).max(MIN_QUOTA_REQUESTS),
-            bytes: (TURN_BYTES / client_count).clamp(MIN_QUOTA_BYTES, Connection::READ_BUDGET),
-            pipeline: self.pipeline,
-        };
-        let mut requests = TURN_REQUESTS;
-        let mut bytes = TURN_BYTES as u64;
-        let (last, first) = clients.split_at(clients.partition_point(|token| *token < self.first_client));
-        let mut waiting = first.iter().chain(last).copied();
-        while requests > 0 && bytes > 0 {
-            let Some(token) = waiting.next() else { break };
-            let items_before = received.len();
-            let bytes_before = self.bytes.0;
-            self.receive_from(token, quota, received);
-            let new_requests = received[items_before..].iter().map(|item| item.received.requests()).sum();
-            requests = requests.saturating_sub(new_requests);
-            bytes = bytes.saturating_sub(self.bytes.0 - bytes_before);
-            self.first_client = token + 1;
-        }
-        self.ready.extend(waiting);
-        self.grant_input(received);
-    }
-
     /// Whether a client has to read its replies before more of its requests are read, even if its
     /// send buffer has space.
     fn must_read_first(&self, token: usize) -> bool {
@@ -528,31 +456,37 @@ impl Conns {
         })
     }
 
-    fn receive_from(&mut self, token: usize, quota: ReadQuota, received: &mut Vec<ReceivedItem>) {
+    /// Reads one connection. Returns whether more can be read without waiting for an event.
+    fn receive_from(
+        &mut self,
+        token: usize,
+        quota: &mut ReadQuota,
+        received: &mut Vec<ReceivedItem>,
+    ) -> bool {
         let must_read_first = self.must_read_first(token);
-        let Some(conn) = self.conns.get_mut(&token) else { return };
+        let Some(conn) = self.conns.get_mut(&token) else { return false };
         if conn.ended {
             // `reply` marks the connection as ready when all requests are answered.
             if conn.unanswered == 0 {
                 self.drain(token, "it sends no more", received);
             }
-            return;
+            return false;
         }
         if let Some(paused) = &mut self.paused
             && conn.role.is_client()
             && !matches!(conn.login, Some(Login::Server(_)))
         {
             paused.insert(token);
-            return;
+            return false;
         }
         // Back-pressure: a client that does not read its replies is not read either, until its
         // buffer drains.
         conn.is_throttled = must_read_first;
         if conn.role.is_client() && conn.connection.is_full() || must_read_first {
-            return;
+            return false;
         }
         if matches!(conn.allowance, Allowance::Waiting { .. }) {
-            return;
+            return false;
         }
         let before = conn.connection.bytes_in();
         let earlier = received.len();
@@ -578,16 +512,17 @@ impl Conns {
             // Reading may have queued `100 Continue`.
             self.dirty.insert(token);
         }
+        let has_more = matches!(read, Ok(true));
         match read {
-            Ok(true) => _ = self.ready.insert(token),
             Ok(false) if conn.role == ConnectionRole::Http => {
                 http::check_deadline(conn, self.now, token, received)
             }
-            Ok(false) => {}
+            Ok(_) => {}
             Err(why) if conn.role.is_client() => self.drain(token, &why.to_string(), received),
             Err(why) => self.close(token, &why.to_string(), received),
         }
         self.account_input(token, summary, received);
+        has_more
     }
 
     /// Does periodic work: frees the buffers of idle connections (most are idle most of the time),

@@ -49,8 +49,8 @@ pub(super) enum ReadError {
 pub(super) enum DecodeStop {
     /// No complete message is left.
     NeedsBytes,
-    /// The quota is used up, or the role has changed. The next turn continues.
-    NextTurn,
+    /// The quota is used up, or the role has changed. A later slice or turn continues.
+    Interrupted,
     /// No further request is read for now: too many are unanswered, a password is being checked, or
     /// an error has ended the input.
     PipelineFull,
@@ -60,7 +60,7 @@ pub(super) enum DecodeStop {
 pub(super) fn read(
     conn: &mut Conn,
     token: usize,
-    quota: ReadQuota,
+    quota: &mut ReadQuota,
     received: &mut Vec<ReceivedItem>,
 ) -> Result<bool, ReadError> {
     conn.established = conn.established || conn.connection.finish_connect()?;
@@ -68,21 +68,23 @@ pub(super) fn read(
         return Ok(false);
     }
     announce(conn, token, received);
-    let mut left = quota.requests;
     // Data from an earlier turn comes first, so that the connection reads no more than it needs.
-    if !conn.connection.pending().is_empty() {
-        let stop = take(conn, token, quota.pipeline, &mut left, received)?;
+    if quota.status.is_none() && !conn.connection.pending().is_empty() {
+        let stop = take(conn, token, quota, received)?;
         conn.awaits_bytes = stop == DecodeStop::NeedsBytes;
         if stop != DecodeStop::NeedsBytes {
-            return Ok(stop == DecodeStop::NextTurn);
+            return Ok(stop == DecodeStop::Interrupted);
         }
     }
-    let status = conn.connection.fill_up_to(quota.bytes);
+    let status = quota.status.take().unwrap_or_else(|| conn.connection.fill_up_to(quota.bytes));
     announce(conn, token, received);
-    let stop = take(conn, token, quota.pipeline, &mut left, received)?;
+    let stop = take(conn, token, quota, received)?;
     conn.awaits_bytes = stop == DecodeStop::NeedsBytes;
+    if stop != DecodeStop::NeedsBytes {
+        quota.status = Some(status);
+        return Ok(stop == DecodeStop::Interrupted);
+    }
     match status {
-        _ if stop != DecodeStop::NeedsBytes => Ok(stop == DecodeStop::NextTurn),
         Ok(ReadStatus::Drained) => Ok(false),
         Ok(ReadStatus::More) => Ok(true),
         Ok(ReadStatus::Eof) if conn.unanswered > 0 => {
@@ -136,12 +138,11 @@ fn log_closing(conn: &Conn, why: impl Display) {
     refusals::CONNECTIONS.log(format_args!("closing the connection with {}: {why}", conn.name()));
 }
 
-/// Decodes at most `left` complete messages, and subtracts their number from `left`.
+/// Decodes complete messages until `quota` is used up.
 fn take(
     conn: &mut Conn,
     token: usize,
-    pipeline: usize,
-    left: &mut usize,
+    quota: &mut ReadQuota,
     received: &mut Vec<ReceivedItem>,
 ) -> Result<DecodeStop, ReadError> {
     if conn.role == ConnectionRole::Stranger
@@ -158,29 +159,34 @@ fn take(
         conn.allow_pauses();
         conn.connection.set_limits(BufferLimits { frame_bytes, send_bytes: limits::CLIENT_BUFFER_BYTES });
         // The next turn reads this connection together with the other clients.
-        return Ok(DecodeStop::NextTurn);
+        return Ok(DecodeStop::Interrupted);
     }
     match conn.role {
-        ConnectionRole::Resp => return Ok(take_requests(conn, token, pipeline, left, received)),
-        ConnectionRole::Http => return Ok(http::take_request(conn, token, received)),
+        ConnectionRole::Resp => return Ok(take_requests(conn, token, quota, received)),
+        ConnectionRole::Http => return Ok(http::take_request(conn, token, quota, received)),
         _ => {}
     }
-    while *left > 0 {
+    while !quota.is_used_up() {
+        let pending = conn.connection.pending().len();
         let Some(message) = next_message(conn).inspect_err(|e| log_closing(conn, e))? else {
             return Ok(DecodeStop::NeedsBytes);
         };
         if let Received::Hello(hello) = &message {
             conn.timeouts = Some(hello.timeouts);
         }
-        *left = left.saturating_sub(message.requests());
+        quota.spend(message.requests(), pending - conn.connection.pending().len());
+        if conn.role == ConnectionRole::Admin {
+            // A single command may outlast the turn, for example by reading a segment of the log.
+            quota.end_slice();
+        }
         received.push(ReceivedItem { token, role: conn.role, received: message });
         // Only the hello is read from a `Stranger`. Accepting the hello sets new limits before the
         // rest, including the end of the stream, is read.
         if conn.role == ConnectionRole::Stranger {
-            return Ok(DecodeStop::NextTurn);
+            return Ok(DecodeStop::Interrupted);
         }
     }
-    Ok(DecodeStop::NextTurn)
+    Ok(DecodeStop::Interrupted)
 }
 
 /// Whether `first`, the first bytes of a connection, are RESP or HTTP. A frame begins with its
@@ -193,25 +199,25 @@ fn is_text(first: &[u8]) -> bool {
 fn take_requests(
     conn: &mut Conn,
     token: usize,
-    pipeline: usize,
-    left: &mut usize,
+    quota: &mut ReadQuota,
     received: &mut Vec<ReceivedItem>,
 ) -> DecodeStop {
     while conn.resumes_below.is_none() && !conn.awaits_login {
-        let max_unanswered = if conn.is_admitted { pipeline } else { PRE_LOGIN_PIPELINE };
+        let max_unanswered = if conn.is_admitted { quota.pipeline } else { PRE_LOGIN_PIPELINE };
         if conn.unanswered >= max_unanswered {
             // Further requests are not read until half of the current ones are answered.
             conn.resumes_below = Some((conn.unanswered / 2).max(1));
             break;
         }
-        if *left == 0 {
-            return DecodeStop::NextTurn;
+        if quota.is_used_up() {
+            return DecodeStop::Interrupted;
         }
         let request = match resp::decode(conn.connection.pending()) {
             Ok(None) => return DecodeStop::NeedsBytes,
             Ok(Some((args, bytes))) => {
                 let command = (!args.is_empty()).then(|| resp::parse(&args));
                 conn.connection.consume(bytes);
+                quota.spend(usize::from(command.is_some()), bytes);
                 let Some(command) = command else { continue };
                 conn.awaits_login = command.as_ref().is_ok_and(resp::Command::is_login);
                 Ok(command)
@@ -224,9 +230,7 @@ fn take_requests(
             }
         };
         conn.unanswered += 1;
-        let request = Received::Resp(request);
-        *left = left.saturating_sub(request.requests());
-        received.push(ReceivedItem { token, role: conn.role, received: request });
+        received.push(ReceivedItem { token, role: conn.role, received: Received::Resp(request) });
         if conn.ended {
             return DecodeStop::PipelineFull;
         }

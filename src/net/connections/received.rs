@@ -9,7 +9,6 @@ use crate::net::admin::failures::Failures;
 use crate::net::admin::users::{UsersNote, UsersRequest};
 use crate::net::call::Call;
 use crate::net::call::named::NamedCall;
-use crate::net::connections::{TURN_CATALOGS, TURN_COMMANDS, TURN_REQUESTS};
 use crate::shard::PeerMessage;
 use crate::shard::witness::Testimony;
 
@@ -78,12 +77,10 @@ pub(crate) enum Received {
 }
 
 impl Received {
-    /// The number of requests that this message takes from the budget of a turn.
+    /// The number of requests in this message.
     pub(super) fn requests(&self) -> usize {
         match self {
             Received::NamedCalls(calls) => calls.len().max(1),
-            Received::Admin(_) => TURN_REQUESTS / TURN_COMMANDS,
-            Received::Resp(Ok(Ok(resp::Command::Command(_)))) => TURN_REQUESTS / TURN_CATALOGS,
             _ => 1,
         }
     }

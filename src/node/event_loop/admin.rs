@@ -283,9 +283,7 @@ impl<D: SharedDisk> Node<D> {
                 false => self.conns.end_redial_backoff(now, *peer),
             }
         }
-        for item in closed {
-            self.handle_item(state, now, item, inputs);
-        }
+        self.handle_items(state, now, &mut closed, inputs);
         inputs.push(Input::Absent(absent));
         AdminReport::Done
     }

@@ -17,7 +17,7 @@
 //! | job | bound |
 //! |---|---|
 //! | new connections | 64 at each listener, and 32 handshakes |
-//! | input of clients | 4 MiB and 4096 requests, or two commands of operators |
+//! | input of clients | 20 ms of decoding and handling, 4 MiB and 4096 requests |
 //! | output | the [memory for replies](crate::net::memory), as far as sockets take it |
 //! | applying slots | the leader's window, or one read |
 //! | probing for old keys, in memory | the queue of requests |
@@ -356,15 +356,7 @@ impl<D: SharedDisk> Node<D> {
                 }
             }
             self.listeners.accept(self.me, now, &mut self.conns, &mut received);
-            self.conns.receive(now, &mut received);
-            // L4: read the clock again, because after a pause of the process a request may be newer
-            // than the start of the turn.
-            let now = self.clock.now();
-            inputs.push(Input::WallTime(wall_time()));
-            self.conns.maintain(now, &mut received);
-            for item in received.drain(..) {
-                self.handle_item(state, now, item, &mut inputs);
-            }
+            let (begun, now) = self.take_input(state, now, &mut received, &mut inputs);
             self.resume_commands(state, now, &mut inputs);
             if !self.handle_control_messages(state, now, &mut inputs) {
                 return Ok(());
@@ -397,7 +389,7 @@ impl<D: SharedDisk> Node<D> {
             self.conns.flush(&mut received);
             if !self.is_disconnected {
                 self.maintain_log(state, now)?;
-                self.record_speed(state, now, sync)?;
+                self.record_speed(state, begun, sync)?;
             }
             if self.advance_shutdown(state, now, &mut received) {
                 log::info!("{} stops", self.me);
@@ -406,6 +398,33 @@ impl<D: SharedDisk> Node<D> {
             timeout = self.timeout(state);
             state.is_in_turn = false;
         }
+    }
+
+    /// Reads and handles the input of a turn. Returns the times after its first and last reads.
+    fn take_input(
+        &mut self,
+        state: &mut NodeState<D>,
+        polled: Time,
+        received: &mut Vec<ReceivedItem>,
+        inputs: &mut Vec<Input>,
+    ) -> (Time, Time) {
+        let mut intake = self.conns.begin_intake(polled, received);
+        let begun = self.clock.now();
+        let mut now = begun;
+        let mut wall = wall_time();
+        self.handle_items(state, now, received, inputs);
+        while self.conns.read_slice(&mut intake, self.clock.now(), received) {
+            // L4: read the clock again, because after a pause of the process a request may be newer
+            // than the start of the slice.
+            now = self.clock.now();
+            wall = wall_time();
+            self.handle_items(state, now, received, inputs);
+        }
+        inputs.insert(0, Input::WallTime(wall));
+        self.conns.end_intake(intake, received);
+        self.conns.maintain(now, received);
+        self.handle_items(state, now, received, inputs);
+        (begun, now)
     }
 
     /// Returns the timeout for the next `poll`.
@@ -541,6 +560,18 @@ impl<D: SharedDisk> Node<D> {
     }
 
     // ---- connections ----
+
+    fn handle_items(
+        &mut self,
+        state: &mut NodeState<D>,
+        now: Time,
+        items: &mut Vec<ReceivedItem>,
+        inputs: &mut Vec<Input>,
+    ) {
+        for item in items.drain(..) {
+            self.handle_item(state, now, item, inputs);
+        }
+    }
 
     /// Handles one message, or the end of a connection.
     fn handle_item(
@@ -732,9 +763,7 @@ impl<D: SharedDisk> Node<D> {
         if let Some(process) = testimony.asks {
             self.conns.record_process(now, testimony.from, process, &mut closed);
         }
-        for item in closed {
-            self.handle_item(state, now, item, inputs);
-        }
+        self.handle_items(state, now, &mut closed, inputs);
         inputs.push(Input::Testimony(testimony));
     }
 

@@ -83,9 +83,7 @@ impl<D: SharedDisk> Node<D> {
         if config.addresses != self.conns.context.addresses {
             let mut closed = Vec::new();
             self.conns.update_addresses(&config.addresses, &mut closed);
-            for item in closed {
-                self.handle_item(state, now, item, inputs);
-            }
+            self.handle_items(state, now, &mut closed, inputs);
             self.gateway_links.move_to(now, &config.addresses, &mut self.gateway);
             let mut probing = self.probes.take().map(|probes| probes.conns);
             if let Some(conns) = &mut probing {

@@ -5,6 +5,7 @@
 
 mod budget;
 mod places;
+mod turns;
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream as StdStream};
@@ -14,6 +15,7 @@ use std::time::Instant;
 use mio::{Events, Poll};
 
 use super::input_budget::SMALL_BYTES;
+use super::intake::{MIN_QUOTA_REQUESTS, SLICE_MESSAGES, TURN_REQUESTS, TURN_TIME};
 use super::*;
 use crate::base::codec::Opener;
 use crate::base::config::{Timeouts, Topology};

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::base::config::limits::SPARE_CONNECTIONS;
-use crate::net::admin::command::AdminCommand;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -111,21 +110,4 @@ fn a_client_that_reads_nothing_loses_its_place_also_while_it_is_closing() {
         assert!(end.client(START + 10 * SECOND, ConnectionRole::Http).2);
         assert!(!end.is_open(paused) && end.conns.has_drained());
     }
-}
-
-#[test]
-fn a_turn_takes_few_commands_of_operators() {
-    let mut end = End::new(&[]);
-    let (token, mut other, _) = end.client(START, ConnectionRole::Admin);
-    let mut frames = Vec::new();
-    for _ in 0..100 {
-        crate::net::encode(kind::ADMIN, &mut frames, |out| codec::encode(&AdminCommand::Wal, out));
-    }
-    other.write_all(&frames).expect("room");
-    let mut received = Vec::new();
-    while received.is_empty() {
-        end.conns.mark_ready(token);
-        end.conns.receive(START, &mut received);
-    }
-    assert!(received.len() == TURN_COMMANDS && end.conns.has_more(), "Q6");
 }
