@@ -25,10 +25,19 @@ use crate::runner::trace::TraceEventKind;
 use crate::shard::{Input, Shard};
 use crate::wal::SharedDisk;
 
+/// The maximum number of commands of one connection that wait for a later turn (Q5).
+pub(super) const MAX_WAITING_COMMANDS: usize = 64;
+
 /// The destination of the report that answers a command.
 pub(super) enum ReportDestination {
     Channel(Sender<AdminReport>),
     Connection(usize),
+}
+
+impl ReportDestination {
+    fn is_connection(&self, token: usize) -> bool {
+        matches!(self, ReportDestination::Connection(own) if *own == token)
+    }
 }
 
 /// Commands that are answered in a later turn.
@@ -49,6 +58,21 @@ impl PendingCommands {
     /// Whether the next turn has work to do without waiting for an event.
     pub(super) fn has_work(&self) -> bool {
         !self.listings.is_empty()
+    }
+
+    /// The number of waiting commands of a connection.
+    pub(super) fn count(&self, token: usize) -> usize {
+        let slots = self.awaited_slots.iter().map(|(_, reply)| reply);
+        let listings = self.listings.iter().map(|(_, reply)| reply);
+        slots.chain(listings).chain(&self.handovers).filter(|reply| reply.is_connection(token)).count()
+    }
+
+    /// Drops the commands of a connection that has closed.
+    pub(super) fn forget(&mut self, token: usize) {
+        self.versions.remove(&token);
+        self.awaited_slots.retain(|(_, reply)| !reply.is_connection(token));
+        self.handovers.retain(|reply| !reply.is_connection(token));
+        self.listings.retain(|(_, reply)| !reply.is_connection(token));
     }
 
     /// Whether the log should record who sent `command`. Remembers the step of a split, so that
@@ -168,6 +192,13 @@ impl<D: SharedDisk> Node<D> {
         reply: ReportDestination,
         inputs: &mut Vec<Input>,
     ) {
+        if let ReportDestination::Connection(token) = reply
+            && self.pending.count(token) >= MAX_WAITING_COMMANDS
+        {
+            let why =
+                format!("{}: too many commands of this connection are unanswered; wait for them", self.me);
+            return self.report(reply, AdminReport::Failed(why));
+        }
         let report = match command {
             AdminCommand::Fail => {
                 if !self.is_disconnected {

@@ -776,7 +776,7 @@ impl<D: SharedDisk> Node<D> {
             }
             ConnectionRole::Peer(from) => self.handshake.peer_closed(from, token),
             ConnectionRole::Admin => {
-                self.pending.versions.remove(&token);
+                self.pending.forget(token);
                 self.audits.forget(token);
             }
             ConnectionRole::Client => {

@@ -77,3 +77,17 @@ fn an_older_coordinator_is_served_only_until_the_bank_grows() {
     assert!(!is_served(LEVEL_OF_0_4 - 1), "G6: it cannot find the accounts that have moved");
     assert!(is_served(LEVEL_OF_0_4) && is_served(LEVEL_OF_0_4 + 1));
 }
+
+#[test]
+fn waiting_commands_are_limited_and_end_with_their_connection() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut node, _poll) = node_in(dir.path());
+    let state = node.state.clone();
+    for _ in 0..1000 {
+        let reply = admin::ReportDestination::Connection(FIRST_CONN);
+        node.command(&mut state.lock(), Time(0), AdminCommand::AwaitApplied(Slot(9)), reply, &mut Vec::new());
+    }
+    assert_eq!(node.pending.count(FIRST_CONN), admin::MAX_WAITING_COMMANDS, "Q5");
+    node.handle_closed(FIRST_CONN, ConnectionRole::Admin, &mut Vec::new());
+    assert_eq!(node.pending.count(FIRST_CONN), 0, "Q5");
+}
