@@ -44,7 +44,7 @@ use crate::net::connections::output_budget::{Blocked, ReleaseSchedule};
 use crate::net::memory::{Charge, OutputMemory};
 use crate::net::redial::delivery_timeout;
 use crate::net::security::Security;
-use crate::net::{BufferLimits, Connection, Resolver};
+use crate::net::{BufferLimits, Connection, Resolver, refusals};
 
 pub use super::context::{Context, Endpoints};
 pub use received::ConnectionRole;
@@ -90,6 +90,8 @@ struct Conn {
     is_admitted: bool,
     place: Place,
     blocked: Blocked,
+    /// Whether the log says that the client does not read its replies.
+    is_stall_logged: bool,
     /// The timeouts in the hello of the other end.
     timeouts: Option<Timeouts>,
     allowance: Allowance,
@@ -302,6 +304,7 @@ impl Conns {
             is_admitted: is_required != Some(true),
             place: if role == ConnectionRole::Stranger { Place::Newcomer } else { Place::Taken },
             blocked: Blocked::default(),
+            is_stall_logged: false,
             timeouts: None,
             allowance: Allowance::Unlimited,
             awaits_bytes: false,
@@ -526,7 +529,7 @@ impl Conns {
     }
 
     /// Does periodic work: frees the buffers of idle connections (most are idle most of the time),
-    /// looks for slow senders and outdated logins, and logs the effects of the connection limit.
+    /// looks for slow clients and outdated logins, and logs the effects of the connection limit.
     pub(crate) fn maintain(&mut self, now: Time, received: &mut Vec<ReceivedItem>) {
         self.expire_draining(now);
         if now < self.idle_check_at {
@@ -537,6 +540,9 @@ impl Conns {
             if now.since(conn.active) >= IDLE_AFTER {
                 self.input.shrink(*token, conn);
                 conn.connection.release();
+            }
+            if let Some(warning) = conn.stall_warning(now) {
+                refusals::CONNECTIONS.log(warning);
             }
             if conn.http.is_overdue(now) || conn.is_input_overdue(now) {
                 self.ready.insert(*token);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mimalloc::sys::mi_option_arena_purge_min_size;
 
 use crate::base::types::Time;
-use crate::net::connections::{Conns, ReceivedItem};
+use crate::net::connections::{Conn, ConnectionRole, Conns, ReceivedItem};
 use crate::net::memory::EXCESSIVE_BYTES;
 use crate::net::{Connection, refusals};
 
@@ -33,6 +33,24 @@ impl Blocked {
 
     pub(super) fn is_longer_than(self, now: Time, time: Duration) -> bool {
         self.0.is_some_and(|since| now.since(since) >= time)
+    }
+}
+
+impl Conn {
+    /// Returns a warning, once, if a pipeline has stalled on its unread replies. A library that
+    /// sends all requests before it reads a reply shows its user only a timeout.
+    pub(super) fn stall_warning(&mut self, now: Time) -> Option<String> {
+        let is_unread = self.connection.is_full() || self.is_throttled || self.resumes_below.is_some();
+        let has_stalled = is_unread && self.blocked.is_longer_than(now, STALLED_AFTER);
+        if self.role != ConnectionRole::Resp || !has_stalled || self.is_stall_logged {
+            return None;
+        }
+        self.is_stall_logged = true;
+        Some(format!(
+            "{} does not read its replies, so the server has stopped reading its requests, and its pipeline may be \
+             partly executed; send shorter pipelines, or read replies while sending",
+            self.name()
+        ))
     }
 }
 

@@ -214,3 +214,19 @@ fn a_client_that_does_not_wait_for_100_continue_gets_it_at_once() {
     end.conns.flush(&mut received);
     assert_eq!(end.conns.conns[&token].connection.bytes_out(), "HTTP/1.1 100 Continue\r\n\r\n".len() as u64);
 }
+
+#[test]
+fn a_pipeline_that_stalls_on_its_replies_is_logged_once() {
+    let mut end = End::new(&[]);
+    let mut received = Vec::new();
+    let [(stalled, _one), (idle, _two)] =
+        [(); 2].map(|()| end.accept_with(START, b"PING\r\n", &mut received));
+    end.conns.reply(stalled, 1, &vec![0; 64 << 20]);
+    end.conns.flush(&mut received);
+    let later = START + Duration::from_secs(1);
+    for (now, expected) in [(START, [false, false]), (later, [true, false])] {
+        end.conns.maintain(now, &mut received);
+        assert_eq!([stalled, idle].map(|token| end.conns.conns[&token].is_stall_logged), expected, "Q4");
+    }
+    assert_eq!(end.conns.conns.get_mut(&stalled).expect("it stays open").stall_warning(later), None);
+}
