@@ -46,6 +46,7 @@ struct File {
     tls: Option<String>,
     /// The directory of certificates and keys.
     certificates: Option<PathBuf>,
+    preferred_leaders: Option<toml::Value>,
     #[serde(default)]
     timeouts: Timeouts,
     #[serde(default)]
@@ -215,6 +216,9 @@ fn addresses(
     servers: &BTreeMap<String, toml::Value>,
     topology: &Topology,
 ) -> Result<BTreeMap<NodeId, Endpoints>, Fault> {
+    if servers.contains_key("preferred_leaders") {
+        return Err(Fault::new("has preferred_leaders; move that line above the first table"));
+    }
     let listed = servers.len().div_ceil(topology.servers_per_cluster.into());
     let roster = topology.roster().with_clusters(listed.min(Topology::MAX_CLUSTERS.into()) as u16);
     let mut addresses = BTreeMap::new();
@@ -241,6 +245,16 @@ fn addresses(
         Some(missing) => Err(Fault::new(format!("has no address for {missing}"))),
         None => Ok(addresses),
     }
+}
+
+/// Marks the servers that `names` lists as preferred leaders.
+fn prefer_leaders(context: &mut Context, names: &toml::Value) -> Result<(), Fault> {
+    let no_list = || Fault::new("must be a list of servers, such as [\"S1\", \"S4\"]");
+    for name in names.as_array().ok_or_else(no_list)? {
+        let server = server_in(context.roster(), name.as_str().ok_or_else(no_list)?)?;
+        context.addresses.entry(server).and_modify(|at| at.peer.is_preferred_leader = true);
+    }
+    Ok(())
 }
 
 fn account_map(moved: &BTreeMap<String, Vec<u64>>, topology: &Topology) -> Result<AccountMap, Fault> {
@@ -311,6 +325,9 @@ fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
     let mut context = Context { cluster_id, topology, timeouts, addresses };
     let map = account_map(&file.moved, &topology).map_err(|e| Fault::within("[moved]", e))?;
     context.set_moved_accounts(map.moved());
+    if let Some(names) = &file.preferred_leaders {
+        prefer_leaders(&mut context, names).map_err(|e| Fault::within("preferred_leaders:", e))?;
+    }
     let config = ClusterConfig {
         context,
         settings: Settings {
@@ -385,6 +402,22 @@ mod tests {
         ] {
             let (at, what) = error_with("[servers]", &format!("{section}\n[servers]"));
             assert!(what.contains(part) && at == line, "{at:?}: {what}");
+        }
+    }
+
+    #[test]
+    fn preferred_leaders_are_servers_in_any_letter_case() {
+        let (config, _) =
+            parse(&format!("preferred_leaders = [\"s1\", \"N3\"]\n{GOOD}")).expect("a sound file");
+        assert_eq!([1, 2, 3].map(|n| config.context.is_preferred_leader(NodeId(n))), [true, false, true]);
+        for (value, before, part) in [
+            (r#"["S4"]"#, "[servers]", "preferred_leaders: \"S4\" is no server; accepted: S1 to S3"),
+            (r#""S1""#, "[servers]", "must be a list of servers"),
+            ("[1]", "[servers]", "must be a list of servers"),
+            (r#"["S1"]"#, "S2", "above the first table"),
+        ] {
+            let (_, what) = error_with(before, &format!("preferred_leaders = {value}\n{before}"));
+            assert!(what.contains(part), "{what}");
         }
     }
 

@@ -19,14 +19,15 @@ use crate::net::security::Security;
 
 /// A `host:port` address, where the host is a name, an IPv4 address, or an IPv6 address in
 /// brackets. It also carries settings for which the released `Context`
-/// has no field: TLS, the other names under which clients reach it, and its bank's moved accounts.
-/// Comparisons and hashes ignore them.
+/// has no field: TLS, the other names under which clients reach it, its bank's moved accounts,
+/// and whether its server is a preferred leader. Comparisons and hashes ignore them.
 #[derive(Clone)]
 pub struct Address {
     text: String,
     security: Option<Arc<Security>>,
     aliases: Vec<String>,
     pub(super) moved_accounts: MovedAccounts,
+    pub(crate) is_preferred_leader: bool,
 }
 
 impl PartialEq for Address {
@@ -93,7 +94,13 @@ impl fmt::Debug for Address {
 
 impl Address {
     fn plain(text: String) -> Address {
-        Address { text, security: None, aliases: Vec::new(), moved_accounts: MovedAccounts::default() }
+        Address {
+            text,
+            security: None,
+            aliases: Vec::new(),
+            moved_accounts: MovedAccounts::default(),
+            is_preferred_leader: false,
+        }
     }
 
     /// The TLS settings for this address, or `None` for plain connections.

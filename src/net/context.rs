@@ -97,6 +97,11 @@ impl Context {
         }
     }
 
+    /// Whether `preferred_leaders` names `server`.
+    pub(crate) fn is_preferred_leader(&self, server: NodeId) -> bool {
+        self.addresses.get(&server).is_some_and(|at| at.peer.is_preferred_leader)
+    }
+
     /// The URL of a server's console; `None` if the server has no HTTP pages.
     pub fn console(&self, server: NodeId) -> Option<String> {
         let scheme = if self.security().is_some() { "https" } else { "http" };

@@ -18,13 +18,23 @@ pub(crate) struct ConfigWatcher {
     _alive: Sender<()>,
 }
 
+impl ConfigState {
+    /// Whether the file names `me`, the server that watches it, as a preferred leader. Comparisons
+    /// of states ignore this.
+    pub(super) fn is_preferred_leader(&self, me: NodeId) -> bool {
+        self.addresses[&me].peer.is_preferred_leader
+    }
+}
+
 impl ReloadedConfig {
     /// Compares the current file with `started`, the configuration with which the server `me` runs.
     /// Returns the addresses to use and the findings to report.
     fn compare_with(&self, me: NodeId, started: &ClusterConfig) -> ConfigState {
         let current = self.current();
         let mut addresses = updated_addresses(&started.context, &current.context);
-        addresses.insert(me, started.context.addresses[&me].clone());
+        let mut own = started.context.addresses[&me].clone();
+        own.peer.is_preferred_leader = current.context.is_preferred_leader(me);
+        addresses.insert(me, own);
         let (refusal, failed_reloads) = self.contents.refusal();
         let mut findings: Vec<Finding> = refusal.into_iter().map(Finding::file_refused).collect();
         let awaiting_restart = needs_restart(me, started, &current);
@@ -62,7 +72,7 @@ impl ReloadedConfig {
                     security.refresh();
                 }
                 let news = self.compare_with(me, &started);
-                if news != *reported {
+                if news != *reported || news.is_preferred_leader(me) != reported.is_preferred_leader(me) {
                     log_changes(me, &reported, &news);
                     reported = Arc::new(news);
                     on_change(reported.clone());
@@ -113,6 +123,11 @@ fn aliases(config: &ClusterConfig, server: NodeId) -> &[String] {
 fn log_changes(me: NodeId, before: &ConfigState, news: &ConfigState) {
     for (server, at) in news.addresses.iter().filter(|(server, at)| before.addresses[server] != **at) {
         log::info!("{me} looks for {server} at {} (peers) and {} (clients) from now on", at.peer, at.client);
+    }
+    match (before.is_preferred_leader(me), news.is_preferred_leader(me)) {
+        (false, true) => log::info!("{me} is a preferred leader from now on"),
+        (true, false) => log::info!("{me} is no longer a preferred leader"),
+        _ => {}
     }
     let is_new =
         |finding: &&Finding| finding.is(FindingKind::RestartNeeded) && !before.findings.contains(finding);

@@ -49,6 +49,11 @@ pub fn lead(path: &Path, name: &str) -> Result<String, CommandError> {
     let leader = leader_in(&statuses)
         .ok_or_else(|| CommandError::failure(format!("{name} has no leader; `bank status` shows why")))?;
     if leader == server {
+        // The leader would otherwise hand over to a preferred server.
+        let has_preferred = context.roster().peers_of(server).any(|peer| context.is_preferred_leader(peer));
+        if has_preferred && own.supports(WireFeature::HandOver) {
+            send(context, leader, &AdminCommand::HandOver(server))?;
+        }
         return Ok(format!("{server} leads {name} already"));
     }
     readiness(own, own.uptime).map_err(|why| {

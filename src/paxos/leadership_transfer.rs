@@ -6,7 +6,7 @@
 //! purpose is to protect a healthy leader. Safety does not depend on this mechanism: a lost or
 //! repeated message only delays a campaign or causes another one.
 
-use crate::base::types::{NodeId, Time};
+use crate::base::types::{NodeId, Slot, Time};
 use crate::paxos::message::{ForgottenVotes, Message};
 use crate::paxos::output::{Event, Output};
 use crate::paxos::replica::{Replica, Role};
@@ -59,6 +59,12 @@ impl Replica {
                 && progress.space.is_none()
         });
         able.max_by_key(|(_, progress)| progress.acked).map(|(server, _)| *server)
+    }
+
+    /// Whether this server leads, and `peer` has acknowledged all slots up to `slot`.
+    pub(crate) fn has_replicated_to(&self, peer: NodeId, slot: Slot) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.progress.get(&peer).is_some_and(|progress| progress.acked >= Some(slot))
     }
 
     /// Campaigns at once, because the leader steps down and has chosen this server as its

@@ -9,7 +9,9 @@ use crate::base::types::{NodeId, Time};
 use crate::net::BufferLimits;
 use crate::net::connections::reach::Reachability;
 use crate::net::connections::read::{SERVER_TAG, UNREACHABLE_TAG};
-use crate::net::connections::{Audience, Conn, ConnectionRole, Conns, Endpoints, GREETING, ReceivedItem};
+use crate::net::connections::{
+    Audience, Conn, ConnectionRole, Conns, Endpoints, GREETING, LeaderNote, ReceivedItem,
+};
 use crate::net::redial::Redial;
 
 /// A peer is dialled again if it stays silent for `SILENT_ELECTIONS` election timeouts while at
@@ -151,6 +153,12 @@ impl Conns {
     pub(crate) fn report_unreachable(&mut self, peer: NodeId, servers: &[NodeId]) {
         if let Some(token) = self.dialled(peer) {
             self.send(token, kind::CAPABILITIES, &(self.capabilities, UNREACHABLE_TAG, servers));
+        }
+    }
+
+    pub(crate) fn send_leader_note(&mut self, peer: NodeId, note: LeaderNote) {
+        if let Some(token) = self.dialled(peer) {
+            self.send(token, kind::CAPABILITIES, &(self.capabilities, note as u8));
         }
     }
 

@@ -48,7 +48,7 @@ use crate::net::{BufferLimits, Connection, Resolver, refusals};
 
 pub use super::context::{Context, Endpoints};
 pub use received::ConnectionRole;
-pub(crate) use received::{Received, ReceivedItem};
+pub(crate) use received::{LeaderNote, Received, ReceivedItem};
 
 /// The delivery timeout for clients. It is longer because a client that reads nothing for a while,
 /// and so acknowledges nothing, may be healthy.

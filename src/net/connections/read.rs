@@ -13,7 +13,7 @@ use crate::gateway::{api, resp};
 use crate::net::admin::users::NOTE_TAG;
 use crate::net::call::named;
 use crate::net::connections::{
-    Audience, Conn, ConnectionRole, PRE_LOGIN_PIPELINE, ReadQuota, Received, ReceivedItem, http,
+    Audience, Conn, ConnectionRole, LeaderNote, PRE_LOGIN_PIPELINE, ReadQuota, Received, ReceivedItem, http,
 };
 use crate::net::frame::FrameError;
 use crate::net::{BufferLimits, Frame, ReadStatus, refusals};
@@ -21,7 +21,8 @@ use crate::shard::witness::Testimony;
 
 /// Precedes the name of a server after the capabilities in a frame; compare [`NOTE_TAG`].
 pub(super) const SERVER_TAG: u8 = 3;
-/// Like [`SERVER_TAG`], for the servers whose client addresses the sender cannot reach.
+/// Like [`SERVER_TAG`], for the servers whose client addresses the sender cannot reach. The next
+/// tags are those of [`LeaderNote`].
 pub(super) const UNREACHABLE_TAG: u8 = 4;
 
 /// Why nothing more can be read from a connection.
@@ -264,6 +265,7 @@ fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
                 _ if let [UNREACHABLE_TAG, names @ ..] = rest => {
                     Received::Unreachable(codec::decode_prefix(names)?.0)
                 }
+                _ if let Some(note) = LeaderNote::decode(rest) => Received::LeaderNote(note),
                 _ => Received::Capabilities(capabilities),
             }
         }

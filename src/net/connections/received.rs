@@ -45,6 +45,24 @@ impl ConnectionRole {
     }
 }
 
+/// A message between peers about preferred leaders. It travels as this byte.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LeaderNote {
+    /// The sender is a preferred leader, and is ready to take over.
+    Offer = 5,
+    /// That is no longer so.
+    Withdrawal = 6,
+    /// An operator has chosen the recipient as the next leader.
+    Chosen = 7,
+}
+
+impl LeaderNote {
+    pub(super) fn decode(bytes: &[u8]) -> Option<LeaderNote> {
+        let all = [LeaderNote::Offer, LeaderNote::Withdrawal, LeaderNote::Chosen];
+        all.into_iter().find(|note| bytes.first() == Some(&(*note as u8)))
+    }
+}
+
 /// One decoded message, or a change of the connection.
 #[derive(Debug)]
 pub(crate) enum Received {
@@ -55,6 +73,7 @@ pub(crate) enum Received {
     Server(NodeId),
     /// A peer cannot reach the client addresses of these servers (Q9).
     Unreachable(Vec<NodeId>),
+    LeaderNote(LeaderNote),
     /// A witness's report (W4), with the sender's wall time unless its release sends none.
     Testimony(Box<Testimony>, Option<u64>),
     /// A program reports the transactions that its own coordinator could not commit.

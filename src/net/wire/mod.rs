@@ -46,7 +46,7 @@
 //!
 //! # Optional messages
 //!
-//! Three messages travel as extra fields of a resent capabilities frame, which version 11 skips:
+//! These messages travel as extra fields of a resent capabilities frame, which version 11 skips:
 //!
 //! 1. A witness's *testimony* (W4), followed by the sender's wall time as a u64. The time serves
 //!    only to warn of wrong clocks. From version 17, the sender's stall (P6) follows, as seconds
@@ -56,6 +56,7 @@
 //! 3. After the byte 2, a `UsersNote`. From level 5, a secured server sends the digest of its users
 //!    to its witnesses every second, and all records to one whose digest differs. The note needs
 //!    TLS, and a certificate that names the sender.
+//! 4. From version 17, a peer's `LeaderNote`, which is one of the bytes 5 to 7.
 
 mod admin;
 mod peers;

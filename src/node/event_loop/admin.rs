@@ -254,6 +254,7 @@ impl<D: SharedDisk> Node<D> {
             }
             AdminCommand::AwaitApplied(slot) => return self.pending.awaited_slots.push((slot, reply)),
             AdminCommand::HandOver(to) => {
+                self.announce_choice(&state.shard, now, to);
                 inputs.push(Input::HandOver(to));
                 return self.pending.handovers.push(reply);
             }

@@ -87,6 +87,8 @@ impl<D: SharedDisk> Node<D> {
             self.redial(now);
             self.inspect(state, now);
             self.hand_over_if_unreachable(state, now);
+            self.offer_to_lead(&state.shard, now);
+            self.hand_over_to_preferred(&mut state.shard, now);
         }
     }
 

@@ -44,6 +44,7 @@ mod levels;
 mod listing;
 mod outputs;
 pub(crate) mod placement;
+mod preferred_leaders;
 mod reachability;
 mod settings;
 mod state;
@@ -100,6 +101,7 @@ use findings::Probes;
 use graceful_shutdown::ShutdownState;
 use journal::JournalThreads;
 use outputs::NodePorts;
+use preferred_leaders::LeaderPreference;
 use reachability::UnreachableReports;
 use settings::OtherTimeouts;
 pub use state::NodeState;
@@ -192,6 +194,7 @@ struct Node<D: SharedDisk> {
     publisher: StatusPublisher,
     probes: Option<Probes>,
     unreachable: UnreachableReports,
+    preference: LeaderPreference,
     clocks: Clocks,
     other_timeouts: OtherTimeouts,
     latest_config: Option<Arc<ConfigState>>,
@@ -292,6 +295,10 @@ impl<D: SharedDisk> Node<D> {
             clocks: Clocks::default(),
             other_timeouts: OtherTimeouts::default(),
             latest_config: None,
+            preference: LeaderPreference::new(
+                conns.context.is_preferred_leader(me),
+                settings.timeouts.election(),
+            ),
             conns,
             state: state.clone(),
             journal,
@@ -604,6 +611,10 @@ impl<D: SharedDisk> Node<D> {
             Received::Unreachable(servers) => {
                 let ConnectionRole::Peer(from) = role else { return };
                 self.unreachable.record(now, from, &servers);
+            }
+            Received::LeaderNote(note) => {
+                let ConnectionRole::Peer(from) = role else { return };
+                return self.preference.record(now, from, note);
             }
             Received::UsersNote(note) => return self.handle_users_note(state, now, token, note),
             Received::Users(request) => return self.answer_about_users(state, now, token, request),

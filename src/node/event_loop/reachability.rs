@@ -10,7 +10,7 @@ use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
 
 /// A server repeats its report at every inspection, so an older one no longer holds.
-const REPORT_LIFETIME: Duration = Duration::from_secs(3);
+pub(super) const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// The time between two attempts to hand over, in election timeouts. A leader refuses requests
 /// during an attempt.
 const ATTEMPT_ELECTIONS: u32 = 10;
@@ -33,6 +33,11 @@ impl UnreachableReports {
     fn is_reported(&self, now: Time, by: NodeId, server: NodeId) -> bool {
         let report = self.reports.get(&by).filter(|(at, _)| now.since(*at) < REPORT_LIFETIME);
         report.is_some_and(|(_, unreachable)| unreachable.contains(&server))
+    }
+
+    /// Whether no server reports that it cannot reach `server`.
+    pub(super) fn is_reached_by_all(&self, now: Time, server: NodeId) -> bool {
+        !self.reports.keys().any(|by| self.is_reported(now, *by, server))
     }
 
     /// Returns the server to which `leader` should now hand over. There is one if none of its

@@ -71,8 +71,8 @@ impl<D: SharedDisk> Node<D> {
         self.other_timeouts.has_changed |= before.is_none_or(|(_, before)| before != timeouts);
     }
 
-    /// Switches to the addresses in the reloaded configuration file, and keeps its findings for the
-    /// next inspection.
+    /// Switches to the addresses and preferred leaders in the reloaded configuration file, and
+    /// keeps its findings for the next inspection.
     pub(super) fn apply_config(
         &mut self,
         state: &mut NodeState<D>,
@@ -95,6 +95,7 @@ impl<D: SharedDisk> Node<D> {
                 None
             });
         }
+        self.preference.is_preferred = config.is_preferred_leader(self.me);
         self.latest_config = Some(config);
     }
 }

@@ -185,6 +185,24 @@ impl Shard {
             && (is_preferred(peer) || self.replica.successor(now, is_preferred).is_none())
     }
 
+    /// Whether this server knows of nothing that would make it step down if it led. The lag of its
+    /// index is left to [`Shard::is_fit_successor`].
+    pub(crate) fn could_keep_leadership(&self, now: Time) -> bool {
+        !self.leaving
+            && self.replica.has_space()
+            && !self.journal_progress().lacks_cold_files
+            && !self.slow_leader.is_backing_off(now)
+    }
+
+    /// Whether this leader is not stepping down, and `peer` is able to lead and not much slower.
+    pub(crate) fn could_yield_to(&self, now: Time, peer: NodeId) -> bool {
+        // A third of the election timeout is the longest stall that does not stretch it (P6).
+        let tolerated = (self.settings.configured_timeouts.election() / 3).max(self.stalls.0.own() * 2);
+        self.step_down_reason(now).is_none()
+            && self.replica.successor(now, |other| other == peer).is_some()
+            && self.stalls.0.is_quicker(now, peer, tolerated)
+    }
+
     /// Handles a change of leadership, if there was one: answers all requests that waited for this
     /// server as the old leader, and sets up its state if it is the new leader.
     pub(super) fn handle_leadership_change(&mut self, now: Time, out: &mut Output) {

@@ -119,6 +119,11 @@ impl SlowLeaderDetector {
         self.not_before = now + timeout * FAILURE_BACKOFF_ELECTIONS;
     }
 
+    /// Whether this server was too slow to lead a short while ago.
+    pub(crate) fn is_backing_off(&self, now: Time) -> bool {
+        now < self.not_before
+    }
+
     /// Whether this leader is about to transfer its leadership.
     pub(crate) fn is_stepping_down(&self, now: Time) -> bool {
         self.steps_down_until.is_some_and(|until| now < until)

@@ -150,3 +150,27 @@ fn followers_wait_for_a_slow_leader_only_if_they_need_it() {
     turn(&mut shard, now, stall_of(NodeId(3), 1));
     assert_eq!(*shard.timeouts(), Timeouts::default());
 }
+
+#[test]
+fn a_leader_yields_to_no_peer_with_a_slow_or_full_disk() {
+    for (stall_ms, space, yields) in [(10, None, true), (400, None, false), (10, Some(0), false)] {
+        let (mut shard, now) = leader_of_three();
+        turn(&mut shard, now, heartbeat_reply(space));
+        turn(&mut shard, now, stall_of(S2, stall_ms));
+        assert_eq!(shard.could_yield_to(now, S2), yields, "{stall_ms} ms, {space:?}");
+        assert!(!shard.could_yield_to(now, NodeId(3)), "it has never answered");
+    }
+}
+
+#[test]
+fn a_server_that_would_step_down_again_does_not_want_to_lead() {
+    let (mut shard, now) = slow_leader();
+    turn(&mut shard, now, accepted());
+    let later = now + Duration::from_secs(60);
+    assert_eq!([now, later].map(|now| shard.could_keep_leadership(now)), [false, true]);
+    let mut without_cold_files = shard.clone();
+    without_cold_files
+        .take_journal_work(JournalProgress { lacks_cold_files: true, ..JournalProgress::default() });
+    turn(&mut shard, later, Input::Leave);
+    assert!(!shard.could_keep_leadership(later) && !without_cold_files.could_keep_leadership(later));
+}

@@ -53,6 +53,16 @@ fn a_leader_whose_client_address_no_follower_reaches_hands_over() {
     bank.answers(2, "TRANSFER 1 2 1", "+OK");
 }
 
+#[cfg_attr(feature = "full", test)]
+fn the_leadership_follows_the_preferred_leaders_in_the_file() {
+    let bank = Watched::start(1, "preferred_leaders = [\"s2\"]");
+    eventually("S2 leads", || (bank.all.leader(1..=3) == 2).then_some(()));
+    let text = fs::read_to_string(&bank.all.path).expect("the configuration");
+    fs::write(&bank.all.path, text.replace("\"s2\"", "\"S3\",")).expect("the configuration");
+    eventually("S3 leads", || (bank.all.leader(1..=3) == 3).then_some(()));
+    bank.is_well();
+}
+
 /// Lets an hour and a quarter pass.
 fn later(recording: Recording) -> Recording {
     (0..4).fold(recording.only("level"), |recording, _| recording.goes_on())
