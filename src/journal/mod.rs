@@ -124,8 +124,10 @@ impl<D: Disk> Drop for Journal<D> {
     }
 }
 
-/// Opens the journal of a server whose state was just loaded from `disk`. The first reader serves
-/// payments, and the second one reports.
+/// The reader that serves payments, and the one that serves reports.
+type JournalReaders<D> = [JournalReader<D>; 2];
+
+/// Opens the journal of a server whose state was just loaded from `disk`.
 ///
 /// # Errors
 ///
@@ -133,7 +135,7 @@ impl<D: Disk> Drop for Journal<D> {
 pub fn open<D: Disk + Clone>(
     disk: &D,
     shard: &Shard,
-) -> io::Result<(Journal<D>, Keeper<D>, [JournalReader<D>; 2])> {
+) -> io::Result<(Journal<D>, Keeper<D>, JournalReaders<D>)> {
     let (jobs, queued_jobs) = unbounded();
     let (update_sender, updates) = unbounded();
     let (urgent, urgent_inbox) = reader_queues();

@@ -74,8 +74,8 @@ impl Election {
     /// Makes the running timers `factor` times as long.
     fn scale(&mut self, factor: f64) {
         let scaled = |end: Time| self.waits_since + end.since(self.waits_since).mul_f64(factor);
-        self.deadline = scaled(self.deadline);
         self.yields_until = self.yields_until.map(scaled);
+        self.deadline = scaled(self.deadline);
     }
 
     /// Waits about as long as the search for a leader has lasted, so that the pauses of one search

@@ -238,7 +238,7 @@ mod tests {
             let facts_at = |second| match second {
                 0 => Facts { note: Some(LeaderNote::Chosen), leading: None, ..healthy() },
                 _ if second < elected => Facts { leading: None, ..healthy() },
-                ..100 => healthy(),
+                1..100 => healthy(),
                 _ => Facts { leading: Some(Ballot::new(2, NodeId(1))), ..healthy() },
             };
             assert_eq!(attempts(false, 135, facts_at), [expected], "Q9");

@@ -185,7 +185,7 @@ impl Proposal<'_> {
             names.push(if label.contains(',') { format!("#{}", index + 1) } else { label });
         }
         let value =
-            if names.is_empty() { String::new() } else { format!("={}", shell_word(&names.join(","))) };
+            if names.is_empty() { String::new() } else { format!("={}", shell_word(names.join(","))) };
         self.add(format!("--derive-keys{value}")).key_columns = Some(names);
     }
 

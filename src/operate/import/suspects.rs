@@ -96,7 +96,7 @@ impl Suspects {
         let payment = self.first_payment.as_ref().filter(|_| reads_only_signs(header, layout))?;
         let mut remedies = Vec::new();
         if let Some(index) = header.index_of(Column::Amount) {
-            let name = shell_word(&header.label(index));
+            let name = shell_word(header.label(index));
             remedies.push(match layout.name_of(Column::Amount) {
                 Some(_) => {
                     format!("if they are reversed, use --column amount= --column debit={name} instead")

@@ -257,7 +257,7 @@ fn a_leader_forgets_timed_out_drains_whose_transactions_have_ended() {
         turn(&mut shard, now, read(2, account));
         now = now + Duration::from_millis(100);
         turn(&mut shard, now, Input::Timer { random: 1 });
-        assert_eq!(shard.reads.drain().timed_out_accounts(), [AccountId(account).into()]);
+        assert_eq!(shard.reads.drain().timed_out_accounts(), [AccountId(account)]);
         turn(&mut shard, now, submit(3, commit(account)));
         assert!(shard.reads.drain().watches_nothing());
         now = now + Duration::from_millis(100);
