@@ -66,8 +66,7 @@ use std::sync::Arc;
 
 use crossbeam::channel::{Receiver, Sender, unbounded};
 
-use crate::base::types::ClientId;
-use crate::base::types::Time;
+use crate::base::types::{ClientId, Time};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardResponse;
 use crate::ledger::Unread;
@@ -216,6 +215,7 @@ impl<D: Disk> Journal<D> {
         self.awaited.retain(|(client, _), _| !orders.gone.contains(client));
         Ok(())
     }
+
     /// Passes a query to its reader, unless it is a copy of one that waits there (Q10). Returns
     /// `false` if the queue is full.
     fn enqueue(&mut self, task: JournalReadTask) -> bool {

@@ -5,7 +5,11 @@ use crate::bank::command::{self, SplitStep};
 use crate::bank::{Bank, SlotEffects};
 use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{Timeouts, Topology, limits};
+use crate::base::types::Ballot;
 use crate::base::types::{Origin, ShardId, Slot, Value};
+use crate::net::admin::findings::FindingKind;
+use crate::paxos::Message;
+use crate::paxos::message::Heartbeat;
 use crate::paxos::{DurableState, Replica};
 use crate::runner::cluster::{IfUnformatted, LoopResources, open_log, prepare};
 use crate::shard::Shard;
@@ -90,4 +94,29 @@ fn waiting_commands_are_limited_and_end_with_their_connection() {
     assert_eq!(node.pending.count(FIRST_CONN), admin::MAX_WAITING_COMMANDS, "Q5");
     node.handle_closed(FIRST_CONN, ConnectionRole::Admin, &mut Vec::new());
     assert_eq!(node.pending.count(FIRST_CONN), 0, "Q5");
+}
+
+#[test]
+fn a_follower_that_is_far_behind_says_so_and_is_not_ready() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut node, _poll) = node_in(dir.path());
+    let shared = node.state.clone();
+    let mut state = shared.lock();
+    let leader = NodeId(2);
+    let topology = Topology { servers_per_cluster: 3, ..TOPOLOGY };
+    let timeouts = Timeouts::default();
+    let replica =
+        Replica::new(ME, vec![ME, leader, NodeId(3)], timeouts, Time(0), 1, DurableState::default());
+    state.shard = Shard::new(ME, topology, timeouts, Time(0), replica, Bank::new(topology, ShardId(1)));
+    for (second, decided, is_behind) in [(0, 10, false), (2, 20, false), (4, 25_000, true)] {
+        let now = Time(second * 1_000_000);
+        let ballot = Ballot::new(1, leader);
+        let heartbeat = Heartbeat { ballot, round: 1, decided: Slot(decided), phase1_end: Slot::ZERO };
+        let message = Message::Heartbeat(heartbeat).into();
+        state.shard.step(now, Input::Peer { from: leader, message }, &mut Default::default());
+        node.inspect(&state, now);
+        let findings = node.publisher.status().findings.clone();
+        let is_reported = findings.iter().any(|one| one.is(FindingKind::Behind) && one.is_unready);
+        assert_eq!(is_reported, is_behind, "Q11: {findings:?}");
+    }
 }
