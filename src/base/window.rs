@@ -17,6 +17,8 @@ pub(crate) struct Window {
     bytes: u64,
     /// The shortest time from sending to delivery, which is that of a message that did not queue.
     quickest: Option<Duration>,
+    /// The bytes that were delivered since the window has shrunk to one message.
+    since_closed: u64,
 }
 
 impl Window {
@@ -28,9 +30,11 @@ impl Window {
     /// Records that `bytes` were delivered, `took` after they were sent or requested. `under_way`
     /// includes them.
     pub(crate) fn record_delivery(&mut self, bytes: u64, took: Duration, under_way: u64) {
+        self.since_closed = if self.bytes == 0 { self.since_closed + bytes } else { 0 };
+        // A delay that outlasts every queue belongs to the link itself.
+        let has_drained = self.bytes == 0 && (under_way == bytes || self.since_closed >= 4 * under_way);
         let quickest = match self.quickest {
-            // A lone message has not queued, so the link itself has changed.
-            Some(quickest) if self.bytes > 0 || under_way > bytes => quickest.min(took),
+            Some(quickest) if !has_drained => quickest.min(took),
             _ => took,
         };
         self.quickest = Some(quickest);
@@ -70,6 +74,17 @@ mod tests {
             window.record_delivery(MESSAGE_BYTES, now - sent, bytes);
         }
         ((passage * 1000).div_duration_f64(now), longest)
+    }
+
+    #[test]
+    fn the_window_opens_again_after_a_route_has_become_longer() {
+        let mut window = Window::default();
+        for round_trip_ms in [20, 150] {
+            for _ in 0..1000 {
+                window.record_delivery(100, Duration::from_millis(round_trip_ms), 6400);
+            }
+            assert!(window.has_room(6400), "Q7: {round_trip_ms} ms");
+        }
     }
 
     #[test]

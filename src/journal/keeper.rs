@@ -262,9 +262,10 @@ impl<D: Disk + Clone> Keeper<D> {
             keeper.check(now)
         })?;
         self.handle_messages(now)?;
+        // The mover must see the notice of a fetched file before it is reported (J9).
+        self.fetch(now)?;
         self.attempt(now, WorkKind::Index, |keeper| keeper.index.work(now, &mut keeper.files))?;
-        self.work_on_cold_files(now)?;
-        self.fetch(now)
+        self.work_on_cold_files(now)
     }
 
     fn work_on_cold_files(&mut self, now: Time) -> io::Result<()> {

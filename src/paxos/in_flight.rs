@@ -10,6 +10,9 @@ use crate::base::window::Window;
 /// frame, which has room for one window of slots beside the undecided ones.
 const MAX_BYTES: u64 = WINDOW_SLOTS * VALUE_BYTES as u64 * 3 / 4;
 
+/// The bytes that a follower gets before its link has shown what it carries.
+const SMALL_BYTES: u64 = 4 * VALUE_BYTES as u64;
+
 #[derive(Clone, Copy, Debug)]
 struct SentEntries {
     last: Slot,
@@ -27,6 +30,10 @@ pub(crate) struct InFlight {
 impl InFlight {
     pub(super) fn has_room(&self) -> bool {
         self.bytes < MAX_BYTES && self.window.has_room(self.bytes)
+    }
+
+    pub(super) fn is_small(&self) -> bool {
+        self.bytes < SMALL_BYTES
     }
 
     /// Records a message with `entries`, which end with the slot `last`.

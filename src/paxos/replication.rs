@@ -102,14 +102,16 @@ impl Replica {
     }
 
     /// The first and last slot that a follower can receive next, if its window and its disk have
-    /// space. It may always have as many slots under way as the leader has open, and more if its
-    /// link carries their bytes (Q7).
+    /// space. It may always have as many small slots under way as the leader has open. Anything
+    /// more needs room on its link (Q7).
     fn next_entries(&self, to: NodeId) -> Option<(Slot, Slot)> {
         let Role::Leader(leader) = &self.role else { return None };
         let progress = &leader.progress[&to];
         let mut end = Slot(progress.acked?.0 + self.limits.window_slots);
         if progress.in_flight.0.has_room() {
             end = end.max(Slot(progress.sent.0 + READ_SLOTS as u64));
+        } else if !progress.in_flight.0.is_small() {
+            return None;
         }
         let end = end.min(self.log.last());
         if progress.reading || progress.needs_snapshot || progress.sent >= end {

@@ -13,8 +13,7 @@ use crate::coordinator::driver::Driver;
 use crate::coordinator::front::Front;
 use crate::coordinator::io::{CoordinatorEvent, OpAnswer, Output};
 use crate::coordinator::kinds::AnyTxn;
-use crate::coordinator::links::link::ShardLink;
-use crate::coordinator::links::link::TaskKind;
+use crate::coordinator::links::link::{ShardLink, TaskKind};
 use crate::coordinator::links::{ShardLinks, cuts};
 use crate::coordinator::payload::TxnGroup;
 use crate::coordinator::reads::{self, RefusalCause};
@@ -143,7 +142,7 @@ impl Front {
         self.pipelines.0.give_up(given_up, out);
         let is_given_up =
             |kind: &TaskKind| matches!(kind, TaskKind::Read { tag, .. } if given_up.contains(tag));
-        let unwanted = |link: &ShardLink| {
+        let unwanted = |_: &reads::PendingReads, link: &ShardLink| {
             link.unsent_queries().filter(|(kind, _)| is_given_up(kind)).map(|(_, id)| id).collect()
         };
         self.reads.refuse_queries(now, unwanted, &mut driver.links, out);

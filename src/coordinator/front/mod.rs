@@ -71,12 +71,7 @@ impl Front {
             self.admission.reroute_batches(now, &driver.links);
         }
         driver.check_links(now, self, out);
-        self.reads.refuse_queries(
-            now,
-            |link| link.hopeless_queries(&driver.timeouts),
-            &mut driver.links,
-            out,
-        );
+        self.reads.refuse_hopeless(now, &driver.timeouts, &mut driver.links, out);
         driver.links.watch_outages(|| self.pipelines.0.has_waiting());
         self.begin_operations(now, earlier_answers, driver, out);
         driver.links.watch_outages(|| self.pipelines.0.has_waiting());

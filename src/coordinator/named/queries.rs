@@ -78,6 +78,10 @@ pub(crate) type QueryResult = Result<Reading, Unread>;
 pub(crate) struct Queries(BTreeMap<u64, PendingQuery>);
 
 impl Queries {
+    pub(crate) fn is_stream(&self, tag: u64) -> bool {
+        self.0.get(&tag).is_some_and(|pending| matches!(*pending.query, Query::Stream { .. }))
+    }
+
     pub(crate) fn request(&self, tag: u64, request: u64, shard: ShardId) -> ShardRequest {
         let PendingQuery { round, map, .. } = &self.0[&tag];
         ShardRequest::Books { request, ask: round.clone(), range_code: map.range_code(shard) }

@@ -108,6 +108,10 @@ impl NamedReads {
         }
     }
 
+    pub(crate) fn is_stream(&self, tag: u64) -> bool {
+        self.queries.is_stream(tag)
+    }
+
     /// Whether the query `tag` has its page, and only lacks some texts.
     pub(crate) fn is_nearly_done(&self, tag: u64) -> bool {
         self.held_texts.awaits(tag)

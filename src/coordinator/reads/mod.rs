@@ -19,8 +19,7 @@ use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
 use crate::coordinator::io::Output;
 use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::ShardLinks;
-use crate::coordinator::links::link::TaskId;
-use crate::coordinator::links::link::{ShardLink, TaskKind};
+use crate::coordinator::links::link::{ShardLink, TaskId, TaskKind};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::named::accounts::AccountChange;
 use crate::coordinator::named::reads::{NamedRead, NamedReads, key_use};
@@ -110,9 +109,9 @@ impl ReadKind {
     pub(crate) const MAX_LISTS: usize = 3;
     pub(crate) const MAX_SUMS: usize = 6;
 
-    /// The maximum number of lookups in flight to one leader. Payments wait for them, and their
-    /// answers are short, so they need no weight (Q10).
-    pub(crate) const MAX_LOOKUPS: usize = 64;
+    /// The maximum number of lookups in flight to one leader. Payments wait for them, so they
+    /// take no weight (Q10). An answer is short unless it holds a large batch.
+    pub(crate) const MAX_LOOKUPS: usize = 16;
 
     /// The load that the read puts on the leader. It is 0 for a read that the shard's core answers
     /// from memory.
@@ -377,17 +376,36 @@ impl PendingReads {
         true
     }
 
+    /// Refuses the queries that would be answered too late. Streams stay, because their consumers
+    /// would ask again at once.
+    pub(super) fn refuse_hopeless(
+        &mut self,
+        now: Time,
+        timeouts: &Timeouts,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) {
+        let select = |reads: &PendingReads, link: &ShardLink| {
+            let mut hopeless = link.hopeless_queries(timeouts);
+            hopeless.retain(
+                |id| !matches!(link.tasks[id], TaskKind::Read { tag, .. } if reads.named.is_stream(tag)),
+            );
+            hopeless
+        };
+        self.refuse_queries(now, select, links, out);
+    }
+
     /// Refuses as *busy* the queries whose unsent tasks `select` returns (Q10). A task in flight
     /// keeps its place, because its shard works on it.
     pub(super) fn refuse_queries(
         &mut self,
         now: Time,
-        select: impl Fn(&ShardLink) -> Vec<TaskId>,
+        select: impl Fn(&PendingReads, &ShardLink) -> Vec<TaskId>,
         links: &mut ShardLinks,
         out: &mut Output,
     ) {
         for shard in links.shards() {
-            for id in select(&links[shard.index()]) {
+            for id in select(self, &links[shard.index()]) {
                 let link = &mut links[shard.index()];
                 if let Some(&TaskKind::Read { tag, question: read_kind }) = link.tasks.get(&id)
                     && !self.named.is_nearly_done(tag)

@@ -403,22 +403,21 @@ fn outcomes_follow_a_new_leader_ahead_of_other_requests() {
 /// A read may take long, so it is not given up early. Its leader may be gone, so the coordinator
 /// asks once who leads.
 #[test]
-fn a_read_that_takes_long_makes_sure_of_its_leader_once() {
-    let unreachable = Timeouts::default().unreachable();
+fn a_read_that_takes_long_is_resent_only_to_a_new_leader() {
+    let election = Timeouts::default().election();
     let mut world = of_three();
     let sent = world.turn([ask(1, Op::Read(AccountId(1), Detail::Balance))]);
     read_number(&sent.send, S1);
-    assert_eq!(world.later(unreachable - millis(1), []).events, []);
-    let confirmed = CoordinatorEvent::LeaderFound { shard: D1, leader: S1, ballot: Ballot::new(1, S1) };
-    let out = world.later(millis(1), []);
-    assert_eq!((out.events, out.send), (vec![confirmed], vec![]), "S1 leads, and has the read");
-    let out = world.later(unreachable, []);
-    assert_eq!((out.events, out.send), (vec![], vec![]));
+    for _ in 0..10 {
+        let out = world.later(election, []);
+        assert_eq!((out.events, out.send), (vec![], vec![]), "S1 leads, and has the read");
+    }
 
     let mut world = of_three();
     world.turn([ask(1, Op::Read(AccountId(1), Detail::Balance))]);
     world.leading = vec![S2];
-    let out = world.later(unreachable, []);
+    assert_eq!(world.later(election - millis(1), []).send, []);
+    let out = world.later(millis(1), []);
     read_number(&out.send, S2);
 }
 

@@ -238,6 +238,21 @@ fn unsent_queries_end_when_nobody_awaits_them() {
 }
 
 #[test]
+fn a_slow_reader_gets_statements_refused_but_no_stream() {
+    let mut world = client();
+    let sent = burst(&mut world);
+    let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 0 })]);
+    tell(&mut world, &out, [5; 2].map(time));
+    let mut answered = Vec::new();
+    for &request in &sent[..4] {
+        let response = ShardResponse::Books { request, told: Box::new(Err(Unread::Future)) };
+        let out = world.later(Duration::from_secs(4), [LinkEvent::Response { from: S1, response }.into()]);
+        answered.extend(out.answers.iter().map(|answer| answer.tag));
+    }
+    assert!(answered.contains(&119) && !answered.contains(&7), "Q10: {answered:?}");
+}
+
+#[test]
 fn the_lookup_of_a_capture_waits_for_no_statement() {
     let mut world = client();
     burst(&mut world);

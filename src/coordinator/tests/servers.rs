@@ -83,7 +83,7 @@ fn servers_are_asked_again_when_they_have_answered_or_seem_to_have_missed_it() {
     assert_eq!(link.next_deadline(false, &Timeouts::default()), Some(after(139) + timeouts.heartbeat() * 2));
     assert_eq!(link.next_deadline(true, &Timeouts::default()), None, "nobody waits for it");
     assert!(leads(&mut link, 10, S1, 1));
-    assert_eq!(link.servers.take_due_probes(after(999), &timeouts), [], "a leader is known");
+    assert_eq!(link.servers.next_probe(None), None, "a leader is known");
     assert_eq!(link.next_deadline(false, &Timeouts::default()), None);
 }
 

@@ -26,6 +26,7 @@ use crate::gateway::server::Sockets;
 use crate::gateway::server::client::ClientState;
 use crate::gateway::server::own_failures;
 use crate::gateway::server::{Gateway, OutcomeRecipient, ReplyShape, RequestId};
+use crate::ledger::cost::QueryCost;
 use crate::ledger::follow_up::FollowUp;
 use crate::ledger::read::Read;
 use crate::ledger::{Query, Reading, Request, Unread};
@@ -40,19 +41,22 @@ const QUEUED_ACCOUNT_BYTES: usize = 256;
 
 /// The numbers of queries in progress, over all connections and programs.
 ///
-/// There are three quotas. Queries that block for a new journal entry have their own, so that
+/// There are four quotas. Queries that block for a new journal entry have their own, so that
 /// consumers of the journal cannot starve statements. Queries about specific accounts also have
-/// their own, because they may wait for a lock (Q3). All other queries share the third.
+/// their own, because they may wait for a lock (Q3), and so have the lookups that payments need
+/// (Q10). All other queries share the fourth.
 pub(super) struct QueryQuotas {
     max_nonblocking: usize,
     nonblocking: usize,
     blocking: usize,
     of_accounts: usize,
+    lookups: usize,
 }
 
 impl QueryQuotas {
     const MAX_BLOCKING: usize = 1024;
     const MAX_OF_ACCOUNTS: usize = 4096;
+    const MAX_LOOKUPS: usize = 4096;
 
     pub(super) fn within(budget: Budget) -> QueryQuotas {
         QueryQuotas {
@@ -60,12 +64,14 @@ impl QueryQuotas {
             nonblocking: 0,
             blocking: 0,
             of_accounts: 0,
+            lookups: 0,
         }
     }
 
     /// Returns the counter for the kind of `op`, or `None` if it is not a query.
     pub(super) fn counter_for(&mut self, op: &Op) -> Option<&mut usize> {
         match op {
+            Op::Query(query) if query.cost() == QueryCost::Lookup => Some(&mut self.lookups),
             Op::Query(query) if query.accounts().is_some() => Some(&mut self.of_accounts),
             Op::Query(_) => Some(if is_blocking(op) { &mut self.blocking } else { &mut self.nonblocking }),
             _ => None,
@@ -74,6 +80,7 @@ impl QueryQuotas {
 
     pub(super) fn have_room_for(&self, op: &Op) -> bool {
         match op {
+            Op::Query(query) if query.cost() == QueryCost::Lookup => self.lookups < QueryQuotas::MAX_LOOKUPS,
             Op::Query(query) if query.accounts().is_some() => self.of_accounts < QueryQuotas::MAX_OF_ACCOUNTS,
             Op::Query(_) if is_blocking(op) => self.blocking < QueryQuotas::MAX_BLOCKING,
             Op::Query(_) => self.nonblocking < self.max_nonblocking,
@@ -442,6 +449,7 @@ mod tests {
             (&blocked, QueryQuotas::MAX_BLOCKING),
             (&prompt, Budget::default().nonblocking_queries),
             (&op("STATEMENT a/EUR"), QueryQuotas::MAX_OF_ACCOUNTS),
+            (&op("LOOKUP a/EUR KEY card"), QueryQuotas::MAX_LOOKUPS),
         ] {
             for _ in 0..most {
                 assert!(questions.have_room_for(op));

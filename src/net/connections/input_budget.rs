@@ -284,7 +284,7 @@ impl Conns {
             let conn = self.conns.get(token)?;
             // A client has not stalled while the server has yet to read its bytes or check its
             // password.
-            let awaits_server = self.ready.contains(token) || conn.http.is_previous_kept;
+            let awaits_server = self.ready.contains(token) || conn.http.is_previous_kept || conn.awaits_login;
             match conn.allowance {
                 Allowance::Granted { since, .. } if !awaits_server => Some((since, *token)),
                 _ => None,

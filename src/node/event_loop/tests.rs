@@ -103,12 +103,13 @@ fn a_follower_that_is_far_behind_says_so_and_is_not_ready() {
     let shared = node.state.clone();
     let mut state = shared.lock();
     let leader = NodeId(2);
+    node.peers = vec![leader, NodeId(3)];
     let topology = Topology { servers_per_cluster: 3, ..TOPOLOGY };
     let timeouts = Timeouts::default();
     let replica =
         Replica::new(ME, vec![ME, leader, NodeId(3)], timeouts, Time(0), 1, DurableState::default());
     state.shard = Shard::new(ME, topology, timeouts, Time(0), replica, Bank::new(topology, ShardId(1)));
-    for (second, decided, is_behind) in [(0, 10, false), (2, 20, false), (4, 25_000, true)] {
+    for (second, decided, is_behind) in [(0, 10, false), (1, 20, false), (2, 20, true), (3, 25_000, true)] {
         let now = Time(second * 1_000_000);
         let ballot = Ballot::new(1, leader);
         let heartbeat = Heartbeat { ballot, round: 1, decided: Slot(decided), phase1_end: Slot::ZERO };

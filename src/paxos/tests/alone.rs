@@ -294,11 +294,11 @@ fn a_leader_keeps_one_window_in_flight() {
         }
     });
     assert!(!s1.can_propose());
-    // S3 is two windows behind. It receives one window, and more once it has accepted some.
+    // Q7: S3 is more than a window behind, but all these slots fit into one message.
     let sent = step(&mut s1, now, |r, out| r.message(now, S3, accepted(ballot, 3), out));
-    assert_eq!(slots(&sent, S3), (4..4 + window).collect::<Vec<_>>());
+    assert_eq!(slots(&sent, S3), (4..6 + window).collect::<Vec<_>>());
     let sent = step(&mut s1, now, |r, out| r.message(now, S3, accepted(ballot, 4), out));
-    assert_eq!(slots(&sent, S3), [4 + window]);
+    assert!(slots(&sent, S3).is_empty());
     // S1 steps down, and no longer proposes anything.
     step(&mut s1, now, |r, out| r.restart_as_follower(now, out));
     assert!(!s1.can_propose() && s1.confirmed_round() == 0 && !s1.phase1_decided());

@@ -380,6 +380,15 @@ fn entries_from_disk_follow_each_other() {
     assert_eq!(asked(&mut |r, out| r.message(now, S3, reply(2), out)).0, Some(Slot(3)));
 }
 
+#[test]
+fn a_follower_that_confirms_nothing_gets_few_large_slots() {
+    let (mut s1, now) = leader();
+    let value = Value::from_slice(&vec![1; 250_000]);
+    let sent = step(&mut s1, now, |r, out| (0..30).for_each(|_| _ = r.propose(value.clone(), out)));
+    let slots = sent.iter().map(|(_, m)| if let Message::Accept(m) = m { m.values.len() } else { 0 });
+    assert_eq!(slots.sum::<usize>(), 6, "Q7");
+}
+
 /// P2: a snapshot removes no vote above its slot, and no promise.
 #[test]
 fn a_snapshot_leaves_the_votes_above_it() {

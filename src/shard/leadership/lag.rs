@@ -23,7 +23,7 @@ impl Lag {
         let is_late = |start| now.since(start) > settings.timeouts.election() * LAP_IN_ELECTIONS;
         let is_near = reached.0 + settings.limits.window_slots >= decided.0;
         match self.lap {
-            Some((start, goal)) if reached < goal && !is_near => self.is_behind |= is_late(start),
+            Some((start, goal)) if reached < goal => self.is_behind |= is_late(start),
             ended => {
                 self.is_behind = !is_near && ended.is_none_or(|(start, _)| is_late(start));
                 self.lap = Some((now, decided));

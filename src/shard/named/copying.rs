@@ -182,7 +182,9 @@ impl Copier {
             self.progress = (copy.next, now);
             self.proposed = copy.next;
             // They may only be slow, so a whole window of copies would delay them further (Q7).
-            self.excerpts.restart();
+            if !self.excerpts.is_overdue(now) {
+                self.excerpts.restart();
+            }
         }
         self.propose(now, settings, queue);
         if self.not_before.is_some_and(|earliest| now < earliest) {

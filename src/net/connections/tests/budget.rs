@@ -69,6 +69,18 @@ fn unfinished_requests_share_one_budget_and_yield_to_a_newcomer() {
 }
 
 #[test]
+fn a_client_whose_password_is_checked_has_not_stalled() {
+    let mut end = End::new(&[]);
+    let request = large_request();
+    let mut received = Vec::new();
+    let crowd: Vec<_> =
+        (0..257).map(|_| end.accept_with(START, &request[..request.len() - 1], &mut received)).collect();
+    end.conns.conns.get_mut(&crowd[0].0).expect("a connection").awaits_login = true;
+    end.read_all(START + Duration::from_secs(1), crowd[256].0, &mut received);
+    assert_eq!(errors_in(&received), [(crowd[1].0, ProtocolError::NoRoom)], "Q5");
+}
+
+#[test]
 fn a_body_takes_only_its_announced_size_from_the_budget() {
     let mut end = End::new(&[]);
     let head = head_of(30_000, "");
