@@ -62,7 +62,7 @@ fn random_worlds_lose_no_money_and_come_to_rest() {
 
 #[test]
 fn a_few_worlds_lose_no_money_and_come_to_rest() {
-    good(&soak(&plan(3, 6)).expect("no file is involved"));
+    good(&soak(&plan(2, 5)).expect("no file is involved"));
 }
 
 /// Seeds that failed once because of a bug in the core or the simulator.

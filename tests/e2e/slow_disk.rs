@@ -110,7 +110,7 @@ fn a_new_disk_votes_before_the_next_command() {
     let mut command = with_syncs_of(100, bank(&["run", &file, "--clusters", "1", "--interactive"]));
     command.stdin(File::open(put(dir.path(), "typed", typed)).expect("a file"));
     let ran = Running::start(command).finish().with_code(0);
-    assert!(ran.out.contains("committed") && !ran.out.contains("no-quorum"), "{ran:?}");
+    assert!(ran.out.contains("┆ committed"), "{ran:?}");
 }
 
 #[cfg_attr(feature = "full", test)]

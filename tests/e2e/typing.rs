@@ -125,6 +125,17 @@ impl Drop for Screen {
     }
 }
 
+#[cfg_attr(feature = "full", test)]
+fn the_tour_fits_the_terminal() {
+    let dir = temp();
+    let (code, text) = Screen::start(bank(&["demo", "--no-interactive"]), dir.path()).end();
+    let text = strip_str(&text).to_string();
+    assert!(code == Some(0) && text.contains("commits a second"), "{text}");
+    // A path is never broken, and a line that reports a wait appears only on a slow machine.
+    let fits = |line: &str| line.chars().count() <= 80 || line.contains(" /") || line.contains("waiting for");
+    assert!(text.split(['\r', '\n']).all(fits), "{text}");
+}
+
 #[test]
 fn lines_that_are_typed_ahead_or_pasted_all_run() {
     let dir = temp();

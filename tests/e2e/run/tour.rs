@@ -44,8 +44,7 @@ fn the_tour_shows_everything_and_leaves_a_private_page() {
         let out = Running::start(command).finish().with_code(0).out;
         assert_in_order(&out, &SIGHTS);
         assert_eq!(out.matches("commits a second").count(), 1, "{out}");
-        let fits = |line: &str| line.chars().count() <= 80 || line.contains(" /");
-        assert!(!out.contains('\x1b') && out.lines().all(fits), "{arguments:?}:\n{out}");
+        assert!(!out.contains('\x1b'), "{arguments:?}:\n{out}");
         let place = page(&out).parent().expect("a directory");
         assert!(page(&out).is_file() && place.parent() == Some(dir.path()), "{out}");
         assert_eq!(place.metadata().expect("it stays").permissions().mode() & 0o077, 0);
