@@ -189,6 +189,8 @@ fn the_demo_leads_to_a_failure_and_its_reason() {
     assert!(greeting.contains("account 100 has only 2 units left"), "{greeting}");
     let said = screen.ask("next");
     assert!(said.starts_with("set 1: 3 committed, 1 aborted (insufficient-balance 1)"), "{said}");
+    // A line about a change of leader moves the comment to the next screen.
+    let said = if said.contains("Next, set 2") { said } else { screen.ask("") };
     assert!(said.contains("Two-phase commit."), "the next comment:\n{said}");
     assert!(screen.ask("transfer 1 2 5000").contains("account 1 has 10, 5000 are needed"));
     assert!(screen.ask("fail S1").starts_with("S1 has failed; it is disconnected"));

@@ -31,7 +31,7 @@ impl Cause {
         match kind {
             FAILED => Cause::Disconnected,
             LEARNER | REPAIRING => Cause::CatchingUp,
-            _ if FindingKind::is_repair(kind) => Cause::CatchingUp,
+            _ if FindingKind::is_repair(kind) || kind == FindingKind::Behind.name() => Cause::CatchingUp,
             _ => Cause::Other,
         }
     }
@@ -60,6 +60,7 @@ mod tests {
             (503, "failed: why", Err(Cause::Disconnected)),
             (503, "learner: why", Err(Cause::CatchingUp)),
             (503, "repairing: why", Err(Cause::CatchingUp)),
+            (503, "behind: why", Err(Cause::CatchingUp)),
             (503, "index-behind: why", Err(Cause::CatchingUp)),
             (503, "unconfirmed: it leads", Err(Cause::Other)),
         ] {
