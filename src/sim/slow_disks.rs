@@ -6,6 +6,7 @@
 //! of its requests may fail for lack of time.
 //!
 //! Most runs stay slow to their end. In the others, the disks recover, and so must the timeouts.
+//! Then only a leader's disk becomes slow, and a quicker server must take over.
 
 use crate::base::config::Timeouts;
 use crate::base::types::{Ballot, Reason, ShardId, Time};
@@ -51,6 +52,7 @@ pub(super) fn run(seed: u64, trace: &TraceSink) -> SeedSummary {
     }
     if run.world.rng.one_in(4) {
         run.check_timeouts_shrink();
+        run.check_slow_leader_leaves(client);
     }
     let is_search_complete = run.world.check_transcripts();
     run.summary(seed, quiescence_us, is_search_complete)
@@ -129,6 +131,23 @@ impl Simulation {
         let Some(leader) = leader.filter(|_| voters.len() > roster.majority()) else { return false };
         self.world.fail(*leader);
         true
+    }
+
+    fn check_slow_leader_leaves(&mut self, client: u32) {
+        let roster = self.world.options.roster();
+        let leader = self.highest_ballots()[0].and_then(|ballot| ballot.leader());
+        let Some(leader) = leader.filter(|_| roster.cluster_size() > 1) else { return };
+        // Its syncs take about half an election timeout, so no follower suspects it.
+        self.world.options.sync_us = (400, 500);
+        self.world.slow_disk(leader, 350);
+        for _ in 0..8 * REQUESTS {
+            if !self.world.servers[&leader].leads() {
+                return;
+            }
+            let Some(transfer) = self.new_transfer(client) else { return };
+            self.check_request(client, Op::Transfer(transfer));
+        }
+        panic!("P6: {leader} keeps leading, although only its disk is slow");
     }
 
     fn check_timeouts_shrink(&mut self) {

@@ -13,7 +13,6 @@ use crate::coordinator::links::servers::ShardServers;
 use crate::coordinator::numbered::clock::ShardClock;
 use crate::coordinator::reads::backlog::QueryBacklog;
 use crate::coordinator::reads::{ReadKind, ShardRead};
-use crate::ledger::cost::QueryCost;
 use crate::two_phase::{GroupId, Request};
 
 pub(crate) type TaskId = u64;
@@ -45,9 +44,9 @@ impl TaskKind {
         if let TaskKind::Read { question, .. } = self { question.weight() } else { 0 }
     }
 
-    /// The work for the shard's journal reader, if this is a query that needs it.
-    pub(crate) fn cost(self) -> Option<QueryCost> {
-        if let TaskKind::Read { question: ReadKind::Books { cost }, .. } = self { cost } else { None }
+    /// See [`ReadKind::backlog`].
+    fn backlog(self) -> Option<usize> {
+        if let TaskKind::Read { question, .. } = self { question.backlog() } else { None }
     }
 
     pub(crate) fn group(self) -> Option<GroupId> {
@@ -141,7 +140,7 @@ pub(crate) struct ShardLink {
     /// The total [weight](ReadKind::weight) of all tasks.
     weight: usize,
     /// The queries among the tasks, by their cost.
-    backlogs: Incidental<[QueryBacklog; QueryCost::ALL.len()]>,
+    backlogs: Incidental<[QueryBacklog; ReadKind::BACKLOGS]>,
     /// The requests in flight, by number. Those in `sent` time out in order. Reads may wait for a
     /// lock (T6), so they have a longer timeout.
     pub sent: BTreeMap<u64, SentRequest>,
@@ -198,8 +197,8 @@ impl ShardLink {
         self.tasks.insert(id, kind);
         self.ready.insert((kind, id));
         self.weight += kind.weight();
-        if let Some(cost) = kind.cost() {
-            self.backlogs.0[cost as usize].add();
+        if let Some(index) = kind.backlog() {
+            self.backlogs.0[index].add();
         }
     }
 
@@ -207,8 +206,8 @@ impl ShardLink {
     pub(crate) fn remove(&mut self, id: TaskId) -> Option<TaskKind> {
         let kind = self.tasks.remove(&id)?;
         self.weight -= kind.weight();
-        if let Some(cost) = kind.cost() {
-            self.backlogs.0[cost as usize].remove();
+        if let Some(index) = kind.backlog() {
+            self.backlogs.0[index].remove();
         }
         self.ready.remove(&(kind, id));
         Some(kind)
@@ -302,34 +301,32 @@ impl ShardLink {
         self.weight < ReadKind::MAX_WEIGHT / 2
     }
 
-    /// Like [`ShardLink::has_spare_weight`], for a query with this cost.
-    pub(crate) fn has_spare_room(&self, cost: QueryCost) -> bool {
-        match cost {
-            QueryCost::Lookup => self.backlogs.0[cost as usize].len() < ReadKind::MAX_LOOKUPS / 2,
+    /// Like [`ShardLink::has_spare_weight`], also for a lookup, which has no weight.
+    pub(crate) fn has_spare_room(&self, read: ReadKind) -> bool {
+        match read.backlog() {
+            Some(index) if read.weight() == 0 => self.backlogs.0[index].len() < ReadKind::MAX_LOOKUPS / 2,
             _ => self.has_spare_weight(),
         }
     }
 
     /// Removes the task of a read that was answered.
     pub(crate) fn complete_read(&mut self, now: Time, sent: &SentRequest, timeouts: &Timeouts) {
-        if let Some(cost) = self.tasks.get(&sent.tasks[0]).and_then(|kind| kind.cost()) {
-            self.backlogs.0[cost as usize].record_answer(now, sent.sent_at, timeouts);
+        if let Some(index) = self.tasks.get(&sent.tasks[0]).and_then(|kind| kind.backlog()) {
+            self.backlogs.0[index].record_answer(now, sent.sent_at, timeouts);
         }
         self.remove(sent.tasks[0]);
     }
 
     /// Returns the reads of a shard's disk that wait to be sent, the newest first.
     pub(crate) fn unsent_queries(&self) -> impl Iterator<Item = (TaskKind, TaskId)> {
-        self.ready.iter().rev().copied().filter(|(kind, _)| kind.cost().is_some() || kind.weight() > 0)
+        self.ready.iter().rev().copied().filter(|(kind, _)| kind.backlog().is_some() || kind.weight() > 0)
     }
 
     /// Returns the unsent queries that the shard would answer too late (Q10).
     pub(crate) fn hopeless_queries(&self, timeouts: &Timeouts) -> Vec<TaskId> {
         let mut hopeless = Vec::new();
-        for (cost, backlog) in
-            QueryCost::ALL.into_iter().zip(&self.backlogs.0).filter(|(_, all)| all.len() > 0)
-        {
-            let unsent = self.unsent_queries().filter(|(kind, _)| kind.cost() == Some(cost));
+        for (index, backlog) in self.backlogs.0.iter().enumerate().filter(|(_, all)| all.len() > 0) {
+            let unsent = self.unsent_queries().filter(|(kind, _)| kind.backlog() == Some(index));
             hopeless.extend(unsent.take(backlog.excess(timeouts)).map(|(_, id)| id));
         }
         hopeless

@@ -119,7 +119,7 @@ impl Queries {
             parts: Vec::new(),
         };
         if is_statement_or_lookup(&pending.query)
-            && links[shards[0].index()].has_spare_room(pending.query.cost())
+            && links[shards[0].index()].has_spare_room(ReadKind::Books { cost: Some(pending.query.cost()) })
         {
             pending.round = pending.read_round(None, &shards, links);
         } else if let Query::Stream { selection, wait_ms: wait_ms @ 1.. } = *pending.query {

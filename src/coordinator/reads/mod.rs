@@ -113,6 +113,14 @@ impl ReadKind {
     /// take no weight (Q10). An answer is short unless it holds a large batch.
     pub(crate) const MAX_LOOKUPS: usize = 16;
 
+    /// The number of [backlogs](backlog) for one shard, one for each cost of a query.
+    pub(crate) const BACKLOGS: usize = QueryCost::ALL.len();
+
+    /// The index of the read's backlog, if it needs the shard's journal reader.
+    pub(crate) fn backlog(self) -> Option<usize> {
+        if let ReadKind::Books { cost: Some(cost) } = self { Some(cost as usize) } else { None }
+    }
+
     /// The load that the read puts on the leader. It is 0 for a read that the shard's core answers
     /// from memory.
     pub(crate) fn weight(self) -> usize {

@@ -384,7 +384,11 @@ fn entries_from_disk_follow_each_other() {
 fn a_follower_that_confirms_nothing_gets_few_large_slots() {
     let (mut s1, now) = leader();
     let value = Value::from_slice(&vec![1; 250_000]);
-    let sent = step(&mut s1, now, |r, out| (0..30).for_each(|_| _ = r.propose(value.clone(), out)));
+    let sent = step(&mut s1, now, |r, out| {
+        for _ in 0..30 {
+            r.propose(value.clone(), out);
+        }
+    });
     let slots = sent.iter().map(|(_, m)| if let Message::Accept(m) = m { m.values.len() } else { 0 });
     assert_eq!(slots.sum::<usize>(), 6, "Q7");
 }

@@ -39,7 +39,7 @@ const LAYERS: &[&[&str]] = &[
     &["client::retry"],
     &["client"],
     // The feature `server` adds the rest.
-    &["bank::tables"],
+    &["bank::tables", "base::bulk"],
     &["bank::command"],
     &["bank::participant"],
     &["bank::numbered", "bank::named"],
@@ -76,6 +76,7 @@ const PURE: &[&str] = &[
     "base::hash",
     "base::patience",
     "base::window",
+    "base::bulk",
     "ledger",
     "base::calls",
     "base::prefetch",
