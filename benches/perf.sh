@@ -49,7 +49,7 @@ build() {
     [ -z "${BANK:-}" ] || return 0
     local cargo
     read -ra cargo <<<"${CARGO:-cargo}"
-    [ -e "$bank" ] || echo 'make perf: first the optimised bank is built, which takes about seven minutes on two cores' >&2
+    [ -e "$bank" ] || echo 'make perf: first the optimised bank is built, which takes about ten minutes on two cores' >&2
     "${cargo[@]}" build --manifest-path "$here/../Cargo.toml" --release --bin bank
 }
 

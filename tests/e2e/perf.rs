@@ -291,10 +291,10 @@ fn interop_the_first_build_is_announced() {
         script.env_remove("BANK").env("CARGO", "false").env("CARGO_TARGET_DIR", dir.path());
         Running::start(script).finish().with_code(1).err
     };
-    assert!(build().contains("seven minutes"));
+    assert!(build().contains("ten minutes"));
     fs::create_dir(dir.path().join("release")).expect("a folder");
     put(dir.path(), "release/bank", "");
-    assert!(!build().contains("seven minutes"));
+    assert!(!build().contains("ten minutes"));
 }
 
 /// A folder with scripts that stand in for perf and cargo, and note their calls.
