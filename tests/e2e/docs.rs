@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use shardpaxosbank::ledger::Stamp;
 
 use crate::local::{Local, Stops};
-use crate::requests::three_running_shards;
+use crate::requests::three_patient_shards;
 use crate::support::ports::base_port;
 use crate::support::processes::Processes;
 use crate::support::programs::tool;
@@ -188,12 +188,12 @@ fn check_replies(all: &Processes, page: &str, pass: Pass) -> Vec<Stamp> {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_the_client_guide_shows_the_real_replies() {
-    check_replies(&three_running_shards(), "docs/guides/clients.md", Pass::First);
+    check_replies(&three_patient_shards(), "docs/guides/clients.md", Pass::First);
 }
 
 #[cfg_attr(feature = "full", test)]
 fn interop_the_recipes_work_and_a_rerun_changes_nothing() {
-    let all = three_running_shards();
+    let all = three_patient_shards();
     let page = "docs/guides/recipes.md";
     let journal = || run_script(&all, "redis-cli -p 7101 XRANGE journal - +");
 

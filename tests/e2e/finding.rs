@@ -8,7 +8,7 @@ use shardpaxosbank::client::{Bank, Error};
 use shardpaxosbank::ledger::{Account, AccountCursor, Amount, HoldCursor, Limit, Request, Selection, Stamp};
 
 use crate::reading::{ask, assert_refused, reply, stamps};
-use crate::requests::three_running_shards;
+use crate::requests::three_patient_shards;
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, eventually, put, run};
 use crate::typed_requests::script;
@@ -55,7 +55,7 @@ fn passes(reply: &Value) -> bool {
 
 #[test]
 fn redis_clients_find_an_order_and_reverse_it_in_a_pipeline() {
-    let all = three_running_shards();
+    let all = three_patient_shards();
     let ([buyer, seller, fees], [held, paid]) = order(&all);
     let mut guest = Guest::of(&all, 2);
     let mut said = |request: &str| ask(&mut guest, request);
@@ -115,7 +115,7 @@ fn redis_clients_find_an_order_and_reverse_it_in_a_pipeline() {
 
 #[test]
 fn the_command_line_and_the_prompt_find_and_reverse() {
-    let all = three_running_shards();
+    let all = three_patient_shards();
     let ([buyer, seller, _], [held, paid]) = order(&all);
     let client =
         |line: &str| run(&[&["client", &all.path], &line.split(' ').collect::<Vec<_>>()[..]].concat());
@@ -145,11 +145,11 @@ fn the_command_line_and_the_prompt_find_and_reverse() {
 
 #[cfg_attr(feature = "full", test)]
 fn references_and_reversals_survive_an_export_and_an_import() {
-    let first = three_running_shards();
+    let first = three_patient_shards();
     let (_, [_, paid]) = order(&first);
     connect(&first).reverse(paid).expect("it is covered");
     for is_json in [true, false] {
-        let second = three_running_shards();
+        let second = three_patient_shards();
         let export =
             [&["export", "--config", &first.path][..], is_json.then_some("--json").as_slice()].concat();
         let file = put(second.dir.path(), "export", &run(&export).with_code(0).out);
@@ -229,7 +229,7 @@ fn a_reversal_at_nine_servers_at_once_happens_once() {
 
 #[cfg_attr(feature = "full", test)]
 fn large_lists_take_several_messages_and_one_currency_is_found_among_thousands() {
-    let all = three_running_shards();
+    let all = three_patient_shards();
     let bank = connect(&all);
     let name = |n| format!("{}/C{n}", "n".repeat(122)).parse::<Account>().expect("a name");
     execute(&bank, (0..4001).map(|n| Request::open(&name(n), Limit::NONE)));

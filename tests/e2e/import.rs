@@ -6,7 +6,7 @@ use std::time::Duration;
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Direction, Entry, EntryKind, Limit, Request, Selection};
 
-use crate::requests::three_running_shards;
+use crate::requests::three_patient_shards;
 use crate::support::processes::Processes;
 use crate::support::{LIMIT, Ran, data, eventually, put, run, temp};
 
@@ -64,7 +64,7 @@ pub(crate) fn sorted_accounts(all: &Processes) -> Vec<String> {
 
 #[test]
 fn missing_accounts_refused_rows_and_reused_keys_are_named() {
-    let all = three_running_shards();
+    let all = three_patient_shards();
     import_text(&all, "account,limit\nann/E,1\n", &["--accounts"]).with_code(0);
     let file = "key,from,to,amount,date,memo\n1,world/E,ann/E,9,2019-05-01,May\n2,ann/E,ben/E,11,,\n\
                 3,ann/E,ben/E,10,2019-05-02,\n4,ben/E,cy/E,4,,\n5,ben/E,cy/E,7,,\n";
@@ -98,7 +98,7 @@ fn missing_accounts_refused_rows_and_reused_keys_are_named() {
 
 #[test]
 fn overlapping_statements_book_each_row_once() {
-    let all = three_running_shards();
+    let all = three_patient_shards();
     let columns = ["debit=Paid Out", "credit=Paid In", "date=Booking Date", "memo=Description"];
     let mut flags = columns.map(|column| ["--column", column]).concat();
     flags.extend("--counter-account world --statement-of alice --derive-keys --currency eur --decimals 2 --open-missing none".split(' '));
@@ -114,7 +114,7 @@ fn overlapping_statements_book_each_row_once() {
 
 #[test]
 fn totals_leave_out_refused_and_unsent_rows() {
-    let all = three_running_shards();
+    let all = three_patient_shards();
     let file = "key,amount\na,10\nb,-50\nc,-3\n";
     let mut flags = vec!["--counter-account=world", "--statement-of=me/E", "--open-missing=0"];
     let ran = import_text(&all, file, &flags).with_code(1);
@@ -128,7 +128,7 @@ fn totals_leave_out_refused_and_unsent_rows() {
 
 #[test]
 fn a_journal_moves_to_a_bank_of_another_shape_however_often_it_is_imported() {
-    let first = three_running_shards();
+    let first = three_patient_shards();
     let second = Processes::start_clusters(1, |text| text);
     let [source, target] =
         [&first, &second].map(|all| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT));

@@ -11,7 +11,7 @@ use shardpaxosbank::ledger::{
 };
 use shardpaxosbank::types::NodeId;
 
-use crate::requests::three_running_shards;
+use crate::requests::three_patient_shards;
 use crate::support::ports::free_ports;
 use crate::support::processes::{Processes, config_text};
 use crate::support::{LIMIT, eventually, put, run, temp};
@@ -467,7 +467,7 @@ fn named(name: &str) -> Account {
 
 #[test]
 fn independent_requests_have_results_of_their_own() {
-    let all = three_running_shards();
+    let all = three_patient_shards();
     let bank = connect(&all);
     let shop = named("shop/EUR");
     let customers: Vec<Account> = (0..300).map(|n| named(&format!("customer:{n}/EUR"))).collect();
@@ -493,7 +493,7 @@ fn independent_requests_have_results_of_their_own() {
 
 #[test]
 fn a_refusal_names_its_cause_and_the_account() {
-    let all = three_running_shards();
+    let all = three_patient_shards();
     let bank = connect(&all);
     let [alice, shop, full, frozen, closed, nobody] =
         ["alice/EUR", "shop/EUR", "full/EUR", "frozen/EUR", "closed/EUR", "nobody/EUR"].map(named);
@@ -533,7 +533,7 @@ fn a_refusal_names_its_cause_and_the_account() {
 
 #[test]
 fn a_numbered_account_owns_the_key_of_a_transaction_or_rules_it_out() {
-    let all = three_running_shards();
+    let all = three_patient_shards();
     let bank = connect(&all);
     let reused = Err(Error::Aborted { id: None, reason: Reason::IdReused });
     let refund = [transfer(11, 21, 30), transfer(1, 11, 2)];

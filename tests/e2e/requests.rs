@@ -20,7 +20,17 @@ pub fn three_shards(edit: impl Fn(String) -> String) -> Processes {
 }
 
 pub fn three_running_shards() -> Processes {
-    let mut all = three_shards(|text| text);
+    start(three_shards(|text| text))
+}
+
+/// For tests that expect refusals. On a busy machine, an attempt can outlast the default timeouts,
+/// and the refusal of its retry then proves nothing (T8).
+pub fn three_patient_shards() -> Processes {
+    let timeouts = "[timeouts]\nread_timeout_ms = 60000\nunreachable_timeout_ms = 60000\n";
+    start(three_shards(|text| text + timeouts))
+}
+
+fn start(mut all: Processes) -> Processes {
     all.launch_all(&[1, 2, 3]);
     all.begins();
     all

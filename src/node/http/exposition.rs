@@ -194,7 +194,7 @@ impl ServerCollector {
         page.counter("syncs", "Syncs of the disk, of any file", metrics.syncs)?;
         page.histogram(
             "sync_duration_seconds",
-            "How long it took to make the log records of one turn durable",
+            "How long one sync took when the log records of a turn were made durable",
             &metrics.sync_durations,
         )?;
         page.counter("wal_appended_bytes", "Bytes appended to the write-ahead log", metrics.wal_bytes)?;

@@ -55,9 +55,10 @@ fn interop_a_slow_disk_is_reported() {
     let mut bank = Watched::start(1, "");
     tamper(&mut bank, 3, FIRST_SEGMENT, "fdatasync:delay_enter=200ms");
     let before = Recording::default().scrape(&bank);
-    let syncs = || bank.metric(3, "sync_duration_seconds_count");
-    let earlier = syncs();
-    eventually("a sync", || (pay(&bank, 1), (syncs() > earlier).then_some(())).1);
+    // A promise also syncs other files, which are quick. So the first sync may not show the delay.
+    let seconds = || bank.metric(3, "sync_duration_seconds_sum");
+    let earlier = seconds();
+    eventually("several syncs", || (pay(&bank, 1), (seconds() > earlier + 1.0).then_some(())).1);
     before.scrape(&bank).goes_on().fires("BankDiskSlow", S3);
 }
 
