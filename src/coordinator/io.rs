@@ -8,7 +8,7 @@ use crate::base::calls::outcome::Outcome;
 use crate::base::config::Scope;
 use crate::base::types::{Ballot, NodeId, Session, ShardId, Time, TxnId};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
-use crate::two_phase::Report;
+use crate::two_phase::CommitEvent;
 
 /// Identifies a pipeline: a sequence of operations that take effect in their order. The caller
 /// chooses the number.
@@ -166,63 +166,12 @@ pub enum CoordinatorEvent {
         shard: ShardId,
         tasks: usize,
     },
-    /// The coordinator has stopped executing the `count` transactions from `id` on, and sends
-    /// fences for them (T8).
-    Fencing {
-        id: TxnId,
-        count: u32,
-    },
-    /// The recoverer has found the outcome of a transaction, and is about to send it to the
-    /// participants (T4).
-    Recovered {
-        id: TxnId,
-        commit: bool,
-    },
-    RecoveryDropped {
-        id: TxnId,
-    },
-    /// This leader has begun to expire a session (T7).
-    Retiring {
-        session: Session,
-    },
-    /// The expiry has to wait, because `shard` still has a transaction of the session in doubt.
-    RetirementWaits {
-        session: Session,
-        shard: ShardId,
-    },
-    RetirementDropped {
-        session: Session,
-    },
-    /// No shard knows the session any more.
-    SessionExpired {
-        session: Session,
-    },
+    Commit(CommitEvent),
     /// A server's answer violates the protocol.
     Protocol {
         from: NodeId,
         what: String,
     },
-}
-
-impl CoordinatorEvent {
-    /// Returns the event for a report of the commit machine, if it has one.
-    pub(super) fn of(report: &Report) -> Option<CoordinatorEvent> {
-        Some(match *report {
-            Report::Fencing(range) => {
-                CoordinatorEvent::Fencing { id: range.id(range.first), count: range.count }
-            }
-            Report::Recovered { id, commit } => CoordinatorEvent::Recovered { id, commit },
-            Report::RecoveryDropped(id) => CoordinatorEvent::RecoveryDropped { id },
-            Report::Expiring(session) => CoordinatorEvent::Retiring { session },
-            Report::ExpiryWaits(session, shard) => CoordinatorEvent::RetirementWaits { session, shard },
-            Report::ExpiryDropped(session) => CoordinatorEvent::RetirementDropped { session },
-            Report::Expired(session) => CoordinatorEvent::SessionExpired { session },
-            Report::Decided(..)
-            | Report::Waiting(_)
-            | Report::SessionEnded { .. }
-            | Report::SessionStuck(_) => return None,
-        })
-    }
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]

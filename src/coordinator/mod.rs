@@ -54,6 +54,7 @@ pub use crate::base::calls::op::Op;
 pub use crate::base::calls::outcome::{ControlOutcome, Found, Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::base::config::{AccountMap, BucketMap, Cut, Limits, Roster, Timeouts, Topology};
 use crate::base::types::{NodeId, Reason, Session, Time, Transfer};
+pub use crate::two_phase::CommitEvent;
 use driver::Driver;
 use front::Front;
 pub(crate) use io::OpAnswer;

@@ -29,22 +29,6 @@ impl<P> Group<P> {
         (0..self.len()).map(|i| self.decision(i)).collect()
     }
 
-    /// Returns for each transaction whether it commits if the [last voter](Group::last_voter) votes
-    /// YES. Returns `None` unless every other participant's answer is a vote (O7).
-    pub(crate) fn early_commits(&self) -> Option<Vec<bool>> {
-        let last = self.last_voter?;
-        let mut commits = vec![true; self.len()];
-        for (_, votes) in self.participants.iter().zip(&self.votes).filter(|(shard, _)| **shard != last) {
-            for (commit, vote) in commits.iter_mut().zip(votes.as_ref()?) {
-                if *vote != TxnStatus::Yes && !vote.is_no() {
-                    return None;
-                }
-                *commit &= *vote == TxnStatus::Yes;
-            }
-        }
-        Some(commits)
-    }
-
     fn decision(&self, i: usize) -> Decision {
         let votes = || self.votes.iter().flatten().map(|votes| votes[i]);
         if votes().any(|vote| vote.is_no() || self.is_of_other_shape(vote)) {

@@ -15,7 +15,7 @@
 use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
 
-use super::{CommitMachine, Report, Request};
+use super::{CommitMachine, CommitEvent, Request};
 use crate::bank::command::SessionSpan;
 use crate::bank::{BlockResult, TxnStatus};
 use crate::base::types::{Session, ShardId};
@@ -55,7 +55,7 @@ impl<P> CommitMachine<P> {
     pub(crate) fn expire(&mut self, session: Session, expiry: Expiry) {
         let Entry::Vacant(vacant) = self.expiries.entry(session) else { return };
         let expiry = vacant.insert(expiry);
-        self.reports.push_back(Report::Expiring(session));
+        self.note(CommitEvent::Expiring { session });
         for shard in expiry.shards() {
             self.requests.send(shard, Request::Close(session));
         }
@@ -68,7 +68,7 @@ impl<P> CommitMachine<P> {
         let status = result.unpack().and_then(|statuses| statuses.first().copied());
         if !matches!(status, Some(TxnStatus::Done | TxnStatus::Expired)) {
             if status == Some(TxnStatus::Yes) {
-                self.reports.push_back(Report::ExpiryWaits(session, shard));
+                self.note(CommitEvent::ExpiryWaits { session, shard });
             }
             return self.drop_expiry(session);
         }
@@ -89,13 +89,13 @@ impl<P> CommitMachine<P> {
             self.requests.send(issuer, Request::Expire(session));
         } else if expiry.forgotten == expiry.shard_count {
             self.expiries.remove(&session);
-            self.reports.push_back(Report::Expired(session));
+            self.note(CommitEvent::Expired { session });
         }
     }
 
     pub(super) fn drop_expiry(&mut self, session: Session) {
         if let Some(expiry) = self.expiries.remove(&session) {
-            self.reports.push_back(Report::ExpiryDropped(session));
+            self.note(CommitEvent::ExpiryDropped { session });
             for shard in expiry.shards() {
                 self.requests.cancel_expiry(shard, session);
             }

@@ -4,7 +4,7 @@
 //! a NO. Otherwise it is in doubt, and its client may act on that. From then on it is never sent
 //! again, only *fenced*: a fence returns a shard's vote, and writes NO if there is none.
 
-use super::{CommitMachine, Decision, GroupId, OpenRequest, Report, Request};
+use super::{CommitEvent, CommitMachine, Decision, GroupId, OpenRequest, Report, Request};
 use crate::bank::TxnStatus;
 use crate::base::types::ShardId;
 
@@ -30,13 +30,13 @@ impl<P> CommitMachine<P> {
         let mut has_new_fence = false;
         for (shard, open) in &silent {
             // A copy in flight is awaited. It becomes a fence if it fails.
-            if open.request == Request::Prepare(id) && !open.in_flight {
+            if open.request.is_prepare() && !open.in_flight {
                 self.requests.turn_into_fence(*shard, id);
                 has_new_fence = true;
             }
         }
         if has_new_fence {
-            self.reports.push_back(Report::Fencing(self[id].range));
+            self.note(CommitEvent::Fencing { id: self[id].first_id(), count: self[id].range.count });
         }
         if !silent.into_iter().any(|(shard, open)| may_reply(shard, open)) {
             self.reports.push_back(Report::Decided(id, self[id].decisions()));

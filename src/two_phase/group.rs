@@ -31,12 +31,13 @@ pub(crate) struct Group<P> {
     /// because the payload makes it conditional on earlier votes.
     /// Empty if the votes depend on no earlier ones.
     pub reads_from: SmallVec<[u64; 2]>,
-
     /// The participant that is asked last, and applies the outcome as it votes, if there is one
     /// (O7).
     pub last_voter: Option<ShardId>,
+
     pub(super) votes: Vec<Option<Vec<TxnStatus>>>,
     pub(super) notes: Vec<Vec<Option<VoteNote>>>,
+    pub(super) early_commits: Vec<bool>,
     pub(super) commits: Option<Vec<bool>>,
     /// For each participant, whether it has applied the outcome or needs none from this machine.
     pub(super) confirmed: Vec<bool>,
@@ -57,6 +58,7 @@ impl<P> Group<P> {
             reads_from: SmallVec::new(),
             votes: vec![None; participants.len()],
             notes: Vec::new(),
+            early_commits: Vec::new(),
             commits: None,
             confirmed: vec![false; participants.len()],
             first_sent: None,

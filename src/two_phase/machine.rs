@@ -7,7 +7,6 @@ use super::marks::Marks;
 use super::requests::Requests;
 use super::{Contradiction, Decision, Delivery, Expiry, Group, GroupId, Request};
 use crate::bank::BlockResult;
-use crate::bank::command::TxnRange;
 use crate::base::types::{Session, ShardId, Time, TxnId};
 
 /// An instruction for the transport.
@@ -17,8 +16,8 @@ pub(crate) enum Action {
     Send(ShardId, Request),
     /// Like `Send`, after a pause, because the shard could not handle the request yet.
     SendLater(ShardId, Request),
-    /// Send the group's fence instead of its request for votes. A reply to either one counts.
-    Fence(ShardId, GroupId),
+    /// Send another request instead of a group's request for votes. A reply to either one counts.
+    Replace { shard: ShardId, old: Request, new: Request },
     /// Stop sending the request, and drop the replies to all copies so far. They may be too old to
     /// count for a later request (T7).
     Cancel(ShardId, Request),
@@ -32,8 +31,6 @@ pub(crate) enum Report {
     Decided(GroupId, Vec<Decision>),
     /// The group still lacks votes. The caller may [give it up](CommitMachine::give_up).
     Waiting(GroupId),
-    /// Fences are sent for these transactions from now on (T8).
-    Fencing(TxnRange),
     /// A shard has closed or forgotten the session, so its unused ids are worthless (T7).
     SessionEnded {
         session: Session,
@@ -41,18 +38,23 @@ pub(crate) enum Report {
     },
     /// The session has a group that never finishes, so its mark cannot advance (T7).
     SessionStuck(Session),
+    Event(CommitEvent),
+}
+
+/// A step of the machine that only logs and checks need to know.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum CommitEvent {
+    /// From now on, fences are sent for the `count` transactions that begin with `id` (T8).
+    Fencing { id: TxnId, count: u32 },
     /// A recovery has found the outcome, and sends it (T4).
-    Recovered {
-        id: TxnId,
-        commit: bool,
-    },
-    RecoveryDropped(TxnId),
-    Expiring(Session),
-    /// The shard still has a transaction of the session in doubt.
-    ExpiryWaits(Session, ShardId),
-    ExpiryDropped(Session),
+    Recovered { id: TxnId, commit: bool },
+    RecoveryDropped { id: TxnId },
+    Expiring { session: Session },
+    /// The shard still has a transaction of the session in doubt (T7).
+    ExpiryWaits { session: Session, shard: ShardId },
+    ExpiryDropped { session: Session },
     /// No shard knows the session any more.
-    Expired(Session),
+    Expired { session: Session },
 }
 
 /// Runs two-phase commit for groups that carry a payload of the type `P`. After each input, the
@@ -89,7 +91,7 @@ impl<P> CommitMachine<P> {
         result: &BlockResult,
     ) -> Result<(), Contradiction> {
         match request {
-            Request::Prepare(id) | Request::Fence(id) => self.on_votes(shard, id, result),
+            Request::Prepare(id) | Request::PrepareAndDecide(id) | Request::Fence(id) => self.on_votes(shard, id, result),
             Request::Outcome(id) => self.on_confirmation(shard, id, result)?,
             Request::Close(session) | Request::Expire(session) => self.advance_expiry(shard, session, result),
         }
@@ -100,7 +102,7 @@ impl<P> CommitMachine<P> {
     /// transport drops it, because it says nothing about the copy that is in flight.
     pub(crate) fn is_final_reply(&self, request: Request, result: &BlockResult) -> bool {
         match request {
-            Request::Prepare(id) | Request::Fence(id) => self[id].votes_in(result).is_some(),
+            Request::Prepare(id) | Request::PrepareAndDecide(id) | Request::Fence(id) => self[id].votes_in(result).is_some(),
             Request::Outcome(_) | Request::Close(_) | Request::Expire(_) => true,
         }
     }
@@ -110,7 +112,7 @@ impl<P> CommitMachine<P> {
     pub(crate) fn on_failed(&mut self, shard: ShardId, request: Request, delivery: Delivery) {
         let Some(id) = request.group() else { return };
         self.requests.failed(shard, id, delivery);
-        if self[id].is_fenced && request == Request::Prepare(id) {
+        if self[id].is_fenced && request.is_prepare() {
             // T8: a transaction that was given up is never sent again.
             self.requests.turn_into_fence(shard, id);
         } else if !self[id].is_recovery() && !self[id].all_voted() {
@@ -122,7 +124,7 @@ impl<P> CommitMachine<P> {
     pub(crate) fn on_unreachable(&mut self, shard: ShardId, request: Request) {
         match request {
             Request::Close(session) | Request::Expire(session) => self.drop_expiry(session),
-            Request::Prepare(id) | Request::Fence(id) | Request::Outcome(id) => match self.get(id) {
+            Request::Prepare(id) | Request::PrepareAndDecide(id) | Request::Fence(id) | Request::Outcome(id) => match self.get(id) {
                 Some(group) if group.is_recovery() => self.recover_without(shard, id),
                 Some(group) if !group.all_voted() => self.reports.push_back(Report::Waiting(id)),
                 _ => {}
@@ -143,6 +145,10 @@ impl<P> CommitMachine<P> {
             }
         }
         self.reports.pop_front()
+    }
+
+    pub(super) fn note(&mut self, event: CommitEvent) {
+        self.reports.push_back(Report::Event(event));
     }
 
     pub(super) fn add(&mut self, group: Group<P>) -> GroupId {

@@ -23,6 +23,10 @@
 //! it, and releases the locks (`commit.rs`). A transaction inside one shard needs no second phase,
 //! because its one vote already executes it.
 //!
+//! **Both at once.** A caller may name a participant that votes last. That shard gets the result of
+//! all other votes with its request, and applies the outcome as it votes (O7, `early_outcome.rs`).
+//! Pipelines with reads commit in this way, because the shard then keeps no lock.
+//!
 //! A shard replies with a [status](crate::bank::TxnStatus) for each transaction:
 //!
 //! | status | meaning |
@@ -69,6 +73,7 @@
 
 mod commit;
 mod decision;
+mod early_outcome;
 mod expiry;
 mod fencing;
 mod group;
@@ -84,6 +89,7 @@ pub(crate) use commit::Contradiction;
 pub(crate) use decision::Decision;
 pub(crate) use expiry::Expiry;
 pub(crate) use group::{Group, GroupId};
+pub use machine::CommitEvent;
 pub(crate) use machine::{Action, CommitMachine, Report};
 pub(crate) use recovery::InDoubtTxn;
 pub(crate) use requests::{Delivery, OpenRequest, Request};

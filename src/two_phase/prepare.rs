@@ -43,6 +43,7 @@ impl<P> CommitMachine<P> {
         } else if group.all_voted() {
             self.decide(id);
         } else {
+            self.decide_early(id);
             self.reports.push_back(Report::Waiting(id));
         }
     }
@@ -60,7 +61,7 @@ impl<P> CommitMachine<P> {
     /// whether the shard may have had an earlier copy.
     fn interpret(&mut self, shard: ShardId, id: GroupId, open: OpenRequest, votes: &mut [TxnStatus]) {
         let is_only_copy =
-            open.request == Request::Prepare(id) && open.copies == 1 && !self[id].has_client_id();
+            open.request.is_prepare() && open.copies == 1 && !self[id].has_client_id();
         let expired = votes.contains(&TxnStatus::Expired);
         if expired || votes.contains(&TxnStatus::Closed) {
             self.reports.push_back(Report::SessionEnded { session: self[id].range.session, expired });

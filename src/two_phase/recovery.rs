@@ -14,7 +14,7 @@
 //! answer other than an in-doubt YES shows the outcome, so the recoverer goes on to the home
 //! shard. The limit on recoveries applies to each shard separately.
 
-use super::{CommitMachine, Group, GroupId, Report, Request};
+use super::{CommitMachine, Group, GroupId, CommitEvent, Request};
 use crate::bank::command::TxnRange;
 use crate::bank::{Fingerprint, TxnStatus};
 use crate::base::types::{ShardId, TxnId};
@@ -90,7 +90,7 @@ impl<P> CommitMachine<P> {
                 self.requests.send(home, Request::Fence(id));
             }
             Some(TxnStatus::Yes) => {
-                self.reports.push_back(Report::Recovered { id: group.first_id(), commit });
+                self.note(CommitEvent::Recovered { id: group.first_id(), commit });
                 self.send_outcome(id, vec![commit]);
             }
             // The transaction is not in doubt any more, because another coordinator was faster.
@@ -110,7 +110,7 @@ impl<P> CommitMachine<P> {
     pub(super) fn drop_recovery(&mut self, id: GroupId) {
         self.cancel_requests(id);
         let group = self.remove(id);
-        self.reports.push_back(Report::RecoveryDropped(group.first_id()));
+        self.note(CommitEvent::RecoveryDropped { id: group.first_id() });
     }
 
     pub(crate) fn drop_recoveries(&mut self) {

@@ -4,14 +4,14 @@
 //! have had an effect, because without a vote, only a count of 0 proves that a transaction has not
 //! taken effect (T8).
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{Action, GroupId};
 use crate::base::types::{Session, ShardId};
 
-/// A command for a shard's log. The transport must send them in the order of these variants.
-/// Outcomes come first, because the others may meet their locks (T3).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+/// A command for a shard's log. The transport must send them in ascending order.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Request {
     /// Commits or aborts the transactions of a group, and releases their locks.
     Outcome(GroupId),
@@ -23,12 +23,41 @@ pub(crate) enum Request {
     Expire(Session),
     /// Asks for votes. A shard that is the only participant also executes the transactions.
     Prepare(GroupId),
+    /// Asks the last voter for its votes, and lets it apply the outcome at once (O7).
+    PrepareAndDecide(GroupId),
+}
+
+/// Outcomes come first, because the other requests may meet their locks (T3). Requests for votes
+/// keep the order of their groups, whatever their kind (O2).
+impl Ord for Request {
+    fn cmp(&self, other: &Request) -> Ordering {
+        let place = |request: &Request| match *request {
+            Request::Outcome(id) => (0, id, false),
+            Request::Fence(id) => (1, id, false),
+            Request::Close(session) => (2, session.0, false),
+            Request::Expire(session) => (3, session.0, false),
+            Request::Prepare(id) => (4, id, false),
+            Request::PrepareAndDecide(id) => (4, id, true),
+        };
+        place(self).cmp(&place(other))
+    }
+}
+
+impl PartialOrd for Request {
+    fn partial_cmp(&self, other: &Request) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl Request {
+    pub(crate) fn is_prepare(self) -> bool {
+        matches!(self, Request::Prepare(_) | Request::PrepareAndDecide(_))
+    }
+
     pub(crate) fn group(self) -> Option<GroupId> {
         match self {
-            Request::Outcome(id) | Request::Fence(id) | Request::Prepare(id) => Some(id),
+            Request::Outcome(id) | Request::Fence(id) => Some(id),
+            Request::Prepare(id) | Request::PrepareAndDecide(id) => Some(id),
             Request::Close(_) | Request::Expire(_) => None,
         }
     }
@@ -66,7 +95,7 @@ impl Requests {
     /// Whether `shard` may have voted on a group before `id`, and has not reported that vote yet.
     pub(crate) fn owes_votes_before(&self, shard: ShardId, id: GroupId) -> bool {
         let mut earlier = self.open.get(shard.index()).into_iter().flat_map(|open| open.range(..id));
-        earlier.any(|(_, open)| matches!(open.request, Request::Prepare(_)) && open.copies > 0)
+        earlier.any(|(_, open)| open.request.is_prepare() && open.copies > 0)
     }
 
     /// The number of groups that wait for `shard`.
@@ -106,8 +135,15 @@ impl Requests {
     }
 
     pub(super) fn turn_into_fence(&mut self, shard: ShardId, id: GroupId) {
-        *self.entry(shard, id) = OpenRequest { request: Request::Fence(id), copies: 0, in_flight: false };
-        self.actions.push_back(Action::Fence(shard, id));
+        self.replace(shard, id, Request::Fence(id));
+    }
+
+    /// Replaces the group's open request, of which no copy is in flight.
+    pub(super) fn replace(&mut self, shard: ShardId, id: GroupId, new: Request) {
+        let open = self.entry(shard, id);
+        let old = open.request;
+        *open = OpenRequest { request: new, copies: 0, in_flight: false };
+        self.actions.push_back(Action::Replace { shard, old, new });
     }
 
     pub(super) fn cancel(&mut self, shard: ShardId, id: GroupId) {

@@ -25,8 +25,8 @@
 //!
 //! Every log begins with a decided slot that brings the newest rules and shared locks.
 //!
-//! [`shared_locks`], [`once`], [`same_session`] and [`stamps`] are models of their own, for rules
-//! that need two transactions. They use the same servers.
+//! [`shared_locks`], [`once`], [`same_session`], [`pipeline`] and [`stamps`] are models of their
+//! own, for rules that need two transactions. They use the same servers.
 //!
 //! # Not covered
 //!
@@ -59,6 +59,7 @@ mod disk;
 mod node;
 mod once;
 mod pair;
+mod pipeline;
 mod rules;
 mod same_session;
 mod shared_locks;

@@ -80,8 +80,8 @@ impl Model for Race {
     fn next_state(&self, last: &Pair, step: Step) -> Option<Pair> {
         let mut pair = last.clone();
         match step {
-            Step::Deliver(packet) => pair.deliver(packet),
-            Step::Wait(client) => pair.wait(client),
+            Step::Deliver(packet) => _ = pair.deliver(packet),
+            Step::Wait(client) => _ = pair.wait(client),
         }
         Some(pair)
     }

@@ -17,6 +17,9 @@ pub fn transfer(amount: i64) -> Transfer {
     Transfer { from: AccountId(1), to: AccountId(2), amount }
 }
 
+/// The tags and outcomes that a client has got in one turn.
+type Answers = Vec<(u64, Outcome)>;
+
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Pair {
     pub nodes: [Shared<Node>; 2],
@@ -66,14 +69,14 @@ impl Pair {
     }
 
     /// Moves a client's clock to its next deadline.
-    pub fn wait(&mut self, index: usize) {
+    pub fn wait(&mut self, index: usize) -> Answers {
         let mut client = Client::clone(&self.clients[index]);
         client.wait();
         self.clients[index] = Shared::new(client);
-        self.client_turn(index, Vec::new());
+        self.client_turn(index, Vec::new())
     }
 
-    pub fn deliver(&mut self, packet: usize) {
+    pub fn deliver(&mut self, packet: usize) -> Answers {
         match Packet::clone(&self.net.remove(packet)) {
             Packet::Request { from, to, request } => {
                 let mut node = Node::clone(&self.nodes[to.index()]);
@@ -84,15 +87,16 @@ impl Pair {
                         send(&mut self.net, Packet::Response { from: to, to: client, response });
                     }
                 }
+                Vec::new()
             }
             Packet::Response { from, to, response } => {
-                self.client_turn(to.0 as usize, vec![LinkEvent::Response { from, response }.into()]);
+                self.client_turn(to.0 as usize, vec![LinkEvent::Response { from, response }.into()])
             }
             Packet::Peer { .. } => unreachable!("each cluster has one server"),
         }
     }
 
-    fn client_turn(&mut self, index: usize, inputs: Vec<coordinator::Input>) {
+    pub fn client_turn(&mut self, index: usize, inputs: Vec<coordinator::Input>) -> Answers {
         let mut client = Client::clone(&self.clients[index]);
         let out = client.turn(inputs);
         self.clients[index] = Shared::new(client);
@@ -100,12 +104,13 @@ impl Pair {
             matches!(event, coordinator::CoordinatorEvent::Repeating { .. })
         };
         self.repeats[index] += u8::from(out.events.iter().any(is_repeat));
-        if let Some(answer) = out.answers.into_iter().next() {
-            self.told[index] = Some(answer.outcome);
+        if let Some(answer) = out.answers.first() {
+            self.told[index] = Some(answer.outcome.clone());
         }
         for (to, request) in out.send {
             send(&mut self.net, Packet::Request { from: ClientId(index as u64), to, request });
         }
+        out.answers.into_iter().map(|answer| (answer.tag, answer.outcome)).collect()
     }
 
     pub fn balances(&self) -> [u64; 2] {

@@ -15,6 +15,14 @@ impl Driver {
     pub(super) fn put_blocks(&self, link: &ShardLink, kind: TaskKind, out: &mut Vec<u8>) -> BlockCount {
         match kind {
             TaskKind::Commit(Request::Prepare(id)) => return self.put_prepare(link, &self.machine[id], out),
+            TaskKind::Commit(Request::PrepareAndDecide(id)) => {
+                let group = &self.machine[id];
+                let count = self.put_prepare(link, group, out);
+                let start = out.len();
+                put_outcome(group, group.early_commits(), out);
+                command::make_early(&mut out[start..]);
+                return BlockCount { early_outcomes: 1, ..count };
+            }
             TaskKind::Commit(Request::Fence(id)) => put_fence(&self.machine[id], out),
             TaskKind::Commit(Request::Outcome(id)) => {
                 let group = &self.machine[id];
@@ -57,13 +65,7 @@ impl Driver {
             account_map: &self.account_map,
         };
         let own = group.payload.contents.put(&address, out);
-        let early = group.early_commits().filter(|_| group.last_voter == Some(link.shard));
-        if let Some(commits) = &early {
-            let start = out.len();
-            put_outcome(group, commits, out);
-            command::make_early(&mut out[start..]);
-        }
-        BlockCount { guards, own, early_outcomes: early.is_some().into() }
+        BlockCount { guards, own, early_outcomes: 0 }
     }
 }
 

@@ -133,10 +133,8 @@ impl Driver {
         while let Some(report) = self.machine.poll_report() {
             match report {
                 Report::Waiting(id) => self.give_up_if_blocked(now, id, clients, out),
-                report => {
-                    out.events.extend(CoordinatorEvent::of(&report));
-                    clients.on_report(now, report, self, out);
-                }
+                Report::Event(event) => out.events.push(CoordinatorEvent::Commit(event)),
+                report => clients.on_report(now, report, self, out),
             }
         }
     }
@@ -157,9 +155,7 @@ impl Driver {
                     self.links[shard.index()].backoff_until = now + BUSY_BACKOFF;
                     self.links.add_task(shard, TaskKind::Commit(request));
                 }
-                Action::Fence(shard, id) => {
-                    self.links[shard.index()].replace(Request::Prepare(id), Request::Fence(id))
-                }
+                Action::Replace { shard, old, new } => self.links[shard.index()].replace(old, new),
                 Action::Cancel(shard, request) => self.links[shard.index()].cancel(request),
             }
         }

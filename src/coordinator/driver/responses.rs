@@ -129,7 +129,7 @@ impl Driver {
             let what = format!("it contradicts the outcome of {range:?}");
             out.events.push(CoordinatorEvent::Protocol { from, what });
         }
-        if let Request::Prepare(id) | Request::Fence(id) = request
+        if let Request::Prepare(id) | Request::PrepareAndDecide(id) | Request::Fence(id) = request
             && let Some(group) = self.machine.get(id)
             && let Some(notes) = group.notes().get(group.position_of(shard))
         {
@@ -243,7 +243,7 @@ impl Driver {
         let link = &mut self.links[index];
         let shard = link.shard;
         let new_work = |kind: &TaskKind| match kind {
-            TaskKind::Commit(Request::Prepare(id)) => Some(*id),
+            TaskKind::Commit(Request::Prepare(id) | Request::PrepareAndDecide(id)) => Some(*id),
             _ => None,
         };
         let has_new_work = sent.tasks.iter().any(|id| link.tasks.get(id).and_then(new_work).is_some());

@@ -69,7 +69,7 @@ impl Driver {
             // Opening a client's session, and a group that uses the reserved space of a full log,
             // therefore each get a request of their own.
             let alone = match kind {
-                TaskKind::Commit(Request::Prepare(group)) => {
+                TaskKind::Commit(Request::Prepare(group) | Request::PrepareAndDecide(group)) => {
                     self.machine[group].payload.contents.uses_reserve()
                 }
                 kind => matches!(kind, TaskKind::OpenFor { .. }),
@@ -143,7 +143,7 @@ impl Driver {
     fn may_send(&self, kind: TaskKind, shard: ShardId, deferred: &BTreeSet<GroupId>) -> bool {
         let has_leader = |shard: &ShardId| self.links[shard.index()].leader().is_some();
         match kind {
-            TaskKind::Commit(Request::Prepare(id)) => {
+            TaskKind::Commit(Request::Prepare(id) | Request::PrepareAndDecide(id)) => {
                 let group = &self.machine[id];
                 // T8: no part of a transaction is sent until every participant is known to have a
                 // majority.

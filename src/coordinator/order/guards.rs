@@ -266,7 +266,7 @@ fn check_votes<'a>(id: u64, machine: &'a mut Machine, links: &mut ShardLinks) ->
         }
     }
     if guards.awaited.is_empty() {
-        guards.awaits_outcomes &= machine[id].votes().iter().flatten().count() + 1 < own.len();
+        guards.awaits_outcomes &= machine[id].awaits_other_votes();
     }
     Some(machine.get_mut(id)?.payload.guards.insert(guards))
 }

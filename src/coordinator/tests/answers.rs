@@ -320,7 +320,7 @@ fn a_shard_that_contradicts_an_outcome_is_reported_and_confirms_nothing() {
     let reported = &out.events[0];
     let dropped = &out.events[1];
     assert!(matches!(reported, CoordinatorEvent::Protocol { from: S2, .. }));
-    assert_eq!(*dropped, CoordinatorEvent::RecoveryDropped { id: txn(1) }, "S1 asks again");
+    assert_eq!(*dropped, CoordinatorEvent::Commit(CommitEvent::RecoveryDropped { id: txn(1) }), "S1 asks again");
 }
 
 // ---- several servers to a shard ----

@@ -380,7 +380,7 @@ fn recoveries_are_begun_up_to_a_limit_and_others_when_those_are_over() {
     let mut votes = vec![one(TxnStatus::Yes); RECOVERIES];
     votes[0] = one(TxnStatus::YesCommitted);
     let out = world.turn([done(&out.send, S1, votes)]);
-    assert!(out.events.contains(&CoordinatorEvent::RecoveryDropped { id: txn(1) }));
+    assert!(out.events.contains(&CoordinatorEvent::Commit(CommitEvent::RecoveryDropped { id: txn(1) })));
     let out = world.turn([recover(many - 1), recover(many)]);
     assert_eq!(kinds(&out.send, S2).iter().filter(|kind| **kind == "fence").count(), 1, "one place was free");
 }
@@ -399,7 +399,7 @@ fn abandoned_recoveries_leave_nothing_behind() {
     }
     let out = world.turn([RecoveryInput::Abandon]);
     let dropped: Vec<CoordinatorEvent> =
-        (1..=20).map(|seq| CoordinatorEvent::RecoveryDropped { id: txn(seq) }).collect();
+        (1..=20).map(|seq| CoordinatorEvent::Commit(CommitEvent::RecoveryDropped { id: txn(seq) })).collect();
     assert_eq!(out.events, dropped);
     assert_eq!(out.send, []);
     assert!(world.coordinator.driver.machine.groups().len() == 0);
@@ -423,7 +423,7 @@ fn a_recovery_asks_its_own_shard_once() {
     let out = world.turn([recover(2)]);
     assert_eq!(kinds(&out.send, S2), ["fence"]);
     let out = world.lose_s2();
-    assert!(out.events.contains(&CoordinatorEvent::RecoveryDropped { id: txn(2) }));
+    assert!(out.events.contains(&CoordinatorEvent::Commit(CommitEvent::RecoveryDropped { id: txn(2) })));
     world.turn([busy(&home.send, S1)]);
     let again = world.later(Duration::from_millis(5), []);
     assert_eq!(kinds(&again.send, S1), ["fence"]);
@@ -439,7 +439,7 @@ fn a_fenced_transfer_that_was_refused_is_not_sent_again_as_a_transfer() {
     assert_eq!(kinds(&sent.send, S1).last(), Some(&"prepare"));
     assert_eq!(kinds(&sent.send, S2).last(), Some(&"prepare"));
     let out = world.lose_s2();
-    assert!(out.events.iter().any(|e| matches!(e, CoordinatorEvent::Fencing { .. })), "{:?}", out.events);
+    assert!(out.events.iter().any(|e| matches!(e, CoordinatorEvent::Commit(CommitEvent::Fencing { .. }))), "{:?}", out.events);
     world.leading.push(S2);
     let out = world.turn([LinkEvent::Connected(S2).into()]);
     assert_eq!(kinds(&out.send, S2).last(), Some(&"fence"));
@@ -457,7 +457,7 @@ fn a_fenced_transfer_that_was_beyond_the_window_is_not_sent_again_as_a_transfer(
     let sent = world.turn([submit(1, 1, 3), Input::Submit { tag: 9, op: Op::AwaitIdle }]);
     assert_eq!(kinds(&sent.send, S1), ["mark", "prepare"]);
     let out = world.lose_s2();
-    assert!(out.events.iter().any(|event| matches!(event, CoordinatorEvent::Fencing { .. })));
+    assert!(out.events.iter().any(|event| matches!(event, CoordinatorEvent::Commit(CommitEvent::Fencing { .. }))));
     world.turn([done(&sent.send, S1, vec![one(TxnStatus::Done), one(TxnStatus::Busy)])]);
     let again = world.later(Duration::from_millis(5), []);
     assert_eq!(kinds(&again.send, S1), ["fence"]);

@@ -28,7 +28,7 @@ fn receivers(out: &Output) -> Vec<NodeId> {
 /// S1 answers its fence with YES, and S1 and S2 confirm the outcome, which S3 does not get.
 fn finish(world: &mut World<Recoverer>, fenced: &Output, seq: u64, commit: bool) {
     let out = world.turn([done(&fenced.send, S1, vec![one(TxnStatus::Yes)])]);
-    assert_eq!(out.events, [CoordinatorEvent::Recovered { id: txn(seq), commit }]);
+    assert_eq!(out.events, [CoordinatorEvent::Commit(CommitEvent::Recovered { id: txn(seq), commit })]);
     let out = world.later(Duration::from_millis(1), []);
     assert_eq!((receivers(&out), kinds(&out.send, S1)), (vec![S1, S2], vec!["outcome"]));
     world.turn([S1, S2].map(|server| done(&out.send, server, vec![one(TxnStatus::Done)])));
@@ -55,7 +55,7 @@ fn an_in_doubt_yes_is_not_enough() {
     assert_eq!(world.turn([done(&asked.send, S2, vec![one(TxnStatus::Yes)])]), Output::default());
     let out = world.turn([done(&asked.send, S3, vec![one(NO)])]);
     let out = world.turn([done(&out.send, S1, vec![one(TxnStatus::Yes)])]);
-    assert_eq!(out.events, [CoordinatorEvent::Recovered { id: txn(1), commit: false }]);
+    assert_eq!(out.events, [CoordinatorEvent::Commit(CommitEvent::Recovered { id: txn(1), commit: false })]);
 }
 
 /// The coordinator got the vote of S3 before S3 stopped answering, and its outcome reaches only S2.
@@ -106,7 +106,7 @@ fn a_recovery_that_lacks_a_vote_and_cannot_ask_for_it_ends() {
     let mut world = waiting_for_s3();
     let out = world.turn([in_doubt(1, &[1, 2, 3])]);
     let out = world.turn([done(&out.send, S2, vec![one(TxnStatus::Yes)])]);
-    assert_eq!((out.send, out.events), (vec![], vec![CoordinatorEvent::RecoveryDropped { id: txn(1) }]));
+    assert_eq!((out.send, out.events), (vec![], vec![CoordinatorEvent::Commit(CommitEvent::RecoveryDropped { id: txn(1) })]));
     assert_eq!(world.coordinator.driver.machine.groups().len(), RECOVERIES);
 }
 

@@ -14,7 +14,7 @@ fn retire(number: u64, live: &[u64]) -> RecoveryInput {
 }
 
 fn dropped(out: &Output) -> bool {
-    out.events.iter().any(|event| matches!(event, CoordinatorEvent::RetirementDropped { .. }))
+    out.events.iter().any(|event| matches!(event, CoordinatorEvent::Commit(CommitEvent::ExpiryDropped { .. })))
 }
 
 /// No shard may forget a session before every shard has closed it and has nothing of it in doubt.
@@ -30,7 +30,7 @@ fn a_session_expires_when_every_shard_has_closed_it_and_has_nothing_in_doubt() {
     let next = world.turn([done(&out.send, S2, vec![one(TxnStatus::Yes)])]);
     assert!(
         next.events
-            .contains(&CoordinatorEvent::RetirementWaits { session: session(1, 7), shard: ShardId(2) })
+            .contains(&CoordinatorEvent::Commit(CommitEvent::ExpiryWaits { session: session(1, 7), shard: ShardId(2) }))
     );
     assert!(dropped(&next) && next.send.is_empty(), "something is in doubt there");
 
@@ -46,7 +46,7 @@ fn a_session_expires_when_every_shard_has_closed_it_and_has_nothing_in_doubt() {
     let out = world.turn([done(&out.send, S2, vec![one(TxnStatus::Done)])]);
     assert_eq!(kinds(&out.send, S1), ["expire"]);
     let out = world.turn([done(&out.send, S1, vec![one(TxnStatus::Done)])]);
-    assert_eq!(out.events, [CoordinatorEvent::SessionExpired { session: session(1, 7) }]);
+    assert_eq!(out.events, [CoordinatorEvent::Commit(CommitEvent::Expired { session: session(1, 7) })]);
     assert_eq!(world.coordinator.driver.machine.expiries().len(), 0);
 }
 

@@ -177,13 +177,13 @@ impl World {
             }
             shard::Event::Recovery(event) => {
                 let (txn, situation) = match event {
-                    coordinator::CoordinatorEvent::Recovered { id, commit: true } => {
+                    coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::Recovered { id, commit: true }) => {
                         (id, Seen::RecovererCommitted)
                     }
-                    coordinator::CoordinatorEvent::Recovered { id, commit: false } => {
+                    coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::Recovered { id, commit: false }) => {
                         (id, Seen::RecovererAborted)
                     }
-                    coordinator::CoordinatorEvent::RecoveryDropped { id } => {
+                    coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::RecoveryDropped { id }) => {
                         (id, Seen::RecovererFoundFinished)
                     }
                     _ => return,

@@ -1,5 +1,6 @@
 //! Explores every schedule of one transaction, with a bounded number of disturbances: refused and
 //! lost requests, a coordinator that gives up or dies, recoveries, and the expiry of the session.
+//! Some configurations have a last voter, which may get an early outcome.
 //!
 //! The coordinator and each shard's recoverer are real machines. A shard is only a register, and
 //! may vote either way. `tests/model` checks the machine together with real shards.
@@ -16,6 +17,7 @@ const COORDINATOR: usize = 0;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 enum Command {
     Prepare,
+    PrepareAndDecide { commit: bool },
     Fence,
     Outcome { commit: bool },
     Close,
@@ -41,6 +43,14 @@ impl Shard {
             }
             (Command::Expire, ..) => *self.forgotten.insert(Expired),
             (_, Some(status), _) => status,
+            (Command::PrepareAndDecide { commit }, _, register) => {
+                let vote = self.apply(Command::Prepare);
+                // O7: only a YES that was just cast gets the outcome.
+                if register.is_none() && vote == Yes {
+                    self.apply(Command::Outcome { commit });
+                }
+                vote
+            }
             (Command::Prepare | Command::Fence, _, Some(vote)) => vote,
             (Command::Prepare | Command::Fence, ..) if self.is_closed => Closed,
             (Command::Prepare, ..) if self.consents => *self.register.insert(Yes),
@@ -98,7 +108,7 @@ struct State {
 }
 
 impl State {
-    fn new(consents: &[bool], disturbances_left: u8) -> State {
+    fn new(consents: &[bool], last_voter: Option<ShardId>, disturbances_left: u8) -> State {
         let mut state = State {
             machines: vec![Machine::default(); consents.len() + 1],
             shards: consents.iter().map(|&consents| Shard { consents, ..Shard::default() }).collect(),
@@ -108,7 +118,7 @@ impl State {
             told: None,
             disturbances_left,
         };
-        let group = group(1, &state.participants());
+        let group = Group { last_voter, ..group(1, &state.participants()) };
         state.machines[COORDINATOR].begin(group);
         state.take_output(COORDINATOR);
         state
@@ -178,9 +188,9 @@ impl State {
     fn next_without_choice(&self) -> Option<Task> {
         let mut tasks = self.tasks.iter().map(|(task, progress)| (*task, *progress));
         let next = tasks.find(|((.., request), progress)| match progress {
-            Progress::Queued => !matches!(request, Request::Prepare(_)),
+            Progress::Queued => !request.is_prepare(),
             Progress::Sent(_) => false,
-            Progress::Replied(_) => !matches!(request, Request::Prepare(_) | Request::Fence(_)),
+            Progress::Replied(_) => !request.is_prepare() && !matches!(request, Request::Fence(_)),
         });
         next.map(|(task, _)| task)
     }
@@ -192,6 +202,9 @@ impl State {
                 machine.on_sent(Time(0), shard, request);
                 let command = match request {
                     Request::Prepare(_) => Command::Prepare,
+                    Request::PrepareAndDecide(id) => {
+                        Command::PrepareAndDecide { commit: machine[id].early_commits() == [true] }
+                    }
                     Request::Fence(_) => Command::Fence,
                     Request::Outcome(id) => {
                         Command::Outcome { commit: machine[id].commits() == Some(&[true]) }
@@ -199,7 +212,7 @@ impl State {
                     Request::Close(_) => Command::Close,
                     Request::Expire(_) => Command::Expire,
                 };
-                assert!(command != Command::Prepare || self.told.is_none(), "T8: sent after its report");
+                assert!(!request.is_prepare() || self.told.is_none(), "T8: sent after its report");
                 Progress::Sent(command)
             }
             Progress::Sent(command) => Progress::Replied(self.shards[shard.index()].apply(command)),
@@ -255,9 +268,9 @@ impl State {
                 Action::Send(shard, request) | Action::SendLater(shard, request) => {
                     self.tasks.insert((sender, shard, request), Progress::Queued);
                 }
-                Action::Fence(shard, id) => {
-                    self.cancel((sender, shard, Request::Prepare(id)));
-                    self.tasks.insert((sender, shard, Request::Fence(id)), Progress::Queued);
+                Action::Replace { shard, old, new } => {
+                    self.cancel((sender, shard, old));
+                    self.tasks.insert((sender, shard, new), Progress::Queued);
                 }
                 Action::Cancel(shard, request) => self.cancel((sender, shard, request)),
             }
@@ -305,12 +318,16 @@ impl State {
 }
 
 /// Checks all reachable states. The coordinator must report each of `decisions` in some of them.
-fn explore(consents: &[bool], disturbances: u8, decisions: &[Decision]) {
+///
+/// A last voter may also be asked before its turn, so these states include all ordinary commits.
+fn explore(consents: &[bool], last_voter: Option<ShardId>, disturbances: u8, decisions: &[Decision]) {
     let mut missing = decisions.to_vec();
+    let mut has_early_outcome = false;
     let mut seen = BTreeSet::new();
-    let mut open = vec![State::new(consents, disturbances)];
+    let mut open = vec![State::new(consents, last_voter, disturbances)];
     while let Some(state) = open.pop() {
         missing.retain(|decision| state.told != Some(*decision));
+        has_early_outcome |= state.tasks.keys().any(|task| task.2 == Request::PrepareAndDecide(1));
         for step in state.steps() {
             let mut next = state.clone();
             next.take(step);
@@ -326,6 +343,7 @@ fn explore(consents: &[bool], disturbances: u8, decisions: &[Decision]) {
     }
     println!("{} distinct states", seen.len());
     assert_eq!(missing, []);
+    assert_eq!(has_early_outcome, last_voter.is_some());
 }
 
 const WITHOUT_FORGETTING: [Decision; 4] =
@@ -333,18 +351,37 @@ const WITHOUT_FORGETTING: [Decision; 4] =
 
 #[test]
 fn two_shards_and_one_disturbance() {
-    explore(&[true, true], 1, &WITHOUT_FORGETTING);
-    explore(&[true, false], 1, &[Decision::Abort]);
+    explore(&[true, true], None, 1, &WITHOUT_FORGETTING);
+    explore(&[true, false], None, 1, &[Decision::Abort]);
 }
 
 #[cfg_attr(feature = "full", test)]
 fn two_shards_and_three_disturbances() {
-    explore(&[true, true], 3, &[Decision::Forgotten]);
-    explore(&[true, false], 2, &[Decision::Abort]);
+    explore(&[true, true], None, 3, &[Decision::Forgotten]);
+    explore(&[true, false], None, 2, &[Decision::Abort]);
 }
 
 #[cfg_attr(feature = "full", test)]
 fn three_shards_and_one_disturbance() {
-    explore(&[true, true, true], 1, &WITHOUT_FORGETTING);
-    explore(&[true, true, false], 1, &[Decision::Abort]);
+    explore(&[true, true, true], None, 1, &WITHOUT_FORGETTING);
+    explore(&[true, true, false], None, 1, &[Decision::Abort]);
+}
+
+#[test]
+fn an_early_outcome_and_one_disturbance() {
+    explore(&[true, true], Some(D1), 1, &WITHOUT_FORGETTING);
+    explore(&[true, false], Some(D1), 1, &[Decision::Abort]);
+    explore(&[false, true], Some(D1), 1, &[Decision::Abort]);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn an_early_outcome_and_three_disturbances() {
+    explore(&[true, true], Some(D1), 3, &[Decision::Forgotten]);
+    explore(&[true, false], Some(D1), 2, &[Decision::Abort]);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn an_early_outcome_among_three_shards() {
+    explore(&[true, true, true], Some(D1), 1, &WITHOUT_FORGETTING);
+    explore(&[true, true, false], Some(D1), 1, &[Decision::Abort]);
 }
