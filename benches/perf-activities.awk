@@ -11,33 +11,33 @@ BEGIN {
 
     # The innermost of these decides.
     rule("own", "log and sync", "src/wal")
-    rule("own", "network", "src/net send() sendmsg() recv() recvmsg() connect() accept4()")
+    rule("own", "network", "src/net src/transport send() sendmsg() recv() recvmsg() connect() accept4()")
     rule("own", "Paxos", "src/paxos src/shard")
     rule("own", "two-phase commit and locks", "src/two_phase src/coordinator src/bank/participant src/runner/coordinator_thread")
     rule("own", "two-phase commit and locks", "src/shard/recovery src/shard/reads/lock_barrier src/shard/reads/drain")
-    rule("own", "two-phase commit and locks", "src/bank/numbered/lock src/bank/numbered/locked")
+    rule("own", "two-phase commit and locks", "src/bank/numbered/lock")
     rule("own", "two-phase commit and locks", "src/bank/named/claims src/bank/named/locked_keys src/bank/named/prepared src/bank/named/votes")
     rule("own", "accounts", "src/bank src/shard/applying src/shard/digests src/shard/history src/shard/named src/shard/numbered")
     # This loop executes the transfers within a shard, which need neither a second phase nor a lock.
-    rule("own", "accounts", "src/bank/participant/batch")
+    rule("own", "accounts", "src/bank/participant/vote/Participant/vote_on_batch src/bank/participant/vote/record_successes")
     rule("own", "journal", "src/journal src/bank/named/events src/bank/named/index_records src/shard/named/journal src/node/event_loop/journal")
     rule("own", "waking and waiting", "epoll_wait() epoll_pwait() poll() ppoll() futex() sched_yield() nanosleep() clock_nanosleep()")
     rule("own", "waking and waiting", "mio/poll mio/waker mio/sys/unix/waker crossbeam_channel parking_lot parking_lot_core")
     rule("own", "waking and waiting", "std/sync/mpmc std/sys/sync std/sys/pal/unix/futex")
     rule("own", "event loop", "src/node")
-    rule("own", "gateway", "src/gateway")
+    rule("own", "gateway", "src/gateway src/protocols")
     rule("own", "HTTP pages", "src/node/http")
     rule("own", "clients", "src/client src/bench")
-    rule("own", "parsing set files", "src/runner/set_file")
+    rule("own", "parsing set files", "src/set_file")
     rule("own", "running sets", "src/runner")
-    rule("own", "output", "src/runner/json src/runner/trace src/cli/output src/base/print")
+    rule("own", "output", "src/runner/json src/trace src/cli/output src/terminal/print")
     rule("own", "commands", "src/cli src/operate src/sim")
     rule("own", "start and stop", "src/runner/cluster")
 
     # These work for several activities, so they decide only if no caller does. The journal, for example, uses the log's files.
     rule("shared", "log and sync", "src/wal/disk src/wal/direct src/wal/bulk fdatasync() fsync() sync_file_range() pwrite()")
     rule("shared", "accounts", "src/ledger src/bank/command src/bank/tables")
-    rule("shared", "shared code", "src/base")
+    rule("shared", "shared code", "src/base src/calls src/support src/terminal")
 
     # Without any caller, the first word of a function of the kernel is the last clue.
     rule("shared", "log and sync", "ext4_ jbd2_ xfs_ btrfs_ iomap_ filemap_ blk_ bio_")

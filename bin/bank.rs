@@ -1,6 +1,11 @@
 //! The `bank` executable. It only parses arguments. The library has the commands, where tests can
 //! reach them.
 
+#![cfg_attr(
+    not(test),
+    warn(clippy::unwrap_used, clippy::print_stdout, clippy::print_stderr, clippy::dbg_macro)
+)]
+
 mod access;
 mod arguments;
 mod audit;

@@ -29,8 +29,8 @@ pub mod numbered;
 pub(crate) mod participant;
 pub(crate) mod tables;
 
-pub use crate::base::calls::op::client_id_window;
 pub(crate) use crate::base::prefetch::prefetch;
+pub use crate::calls::op::client_id_window;
 pub use apply::{AccountRef, Bank, Lock, LockTable, Money, SlotEffects, TxnLock};
 pub(crate) use apply::{
     NewBankError, NewerRules, Resharded, StoppedShards, UserRecords, begin_recovered, begin_resharded,

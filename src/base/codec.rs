@@ -112,15 +112,16 @@ pub mod kind {
     pub(crate) const REPORT: u8 = 7;
     /// The [`Capabilities`](super::Capabilities) of the opener, directly after its hello. A server
     /// sends this frame again to carry a testimony or a note on users, and a client program to
-    /// carry its [failures](crate::net::admin::failures). Release 0.2.0 skips all three additions.
+    /// carry its [failures](crate::transport::admin::failures). Release 0.2.0 skips all three
+    /// additions.
     pub const CAPABILITIES: u8 = 8;
     /// An operation for the gateway of a server, as a [`crate::net::call::Call`].
     pub(crate) const CALL: u8 = 9;
     /// A [`crate::net::call::CallAnswer`].
     pub(crate) const CALL_ANSWER: u8 = 10;
-    /// A [`crate::net::admin::users::UsersRequest`].
+    /// A [`crate::transport::admin::users::UsersRequest`].
     pub(crate) const USERS: u8 = 11;
-    /// A [`crate::net::admin::users::UsersAnswer`].
+    /// A [`crate::transport::admin::users::UsersAnswer`].
     pub(crate) const USERS_ANSWER: u8 = 12;
     /// [Calls](crate::net::call::named) for transactions of named accounts.
     pub(crate) const NAMED_CALLS: u8 = 13;

@@ -4,15 +4,14 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
-use crate::base::exit::{CommandError, ResultExt};
-use crate::base::os;
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, TIMEOUT};
 use crate::coordinator::WriteOutcome;
-use crate::gateway::resp::reply_reader::{Token, read_token};
 use crate::ledger::grammar::word::number;
 use crate::ledger::{Account, Amount, Cause, Request};
-use crate::net::connections::Endpoints;
+use crate::protocols::resp::reply_reader::{Token, read_token};
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::transport::connections::Endpoints;
 
 /// The most requests that a connection sends before it reads their replies. A server reads no
 /// further requests while this many are unanswered.
@@ -88,9 +87,8 @@ pub(super) enum BenchClient {
 
 /// Connects to the client address of a server.
 pub(super) fn connect(server: &Endpoints) -> Result<BufReader<TcpStream>, CommandError> {
-    let stream = TcpStream::connect((server.client.host(), server.client.port()));
+    let stream = server.client.connect(TIMEOUT);
     let prepare = |stream: TcpStream| {
-        os::send_without_delay(&stream);
         stream.set_read_timeout(Some(2 * TIMEOUT))?;
         stream.set_write_timeout(Some(2 * TIMEOUT)).map(|()| stream)
     };

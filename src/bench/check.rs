@@ -4,14 +4,14 @@
 
 use std::time::{Duration, Instant};
 
-use crate::base::exit::CommandError;
-use crate::base::print::layout::joined;
 use crate::base::types::{AccountId, NodeId, ShardId, Slot};
 use crate::bench::drive::Finished;
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::status::Status;
 use crate::runner::cluster::{Fleet, unexpected};
 use crate::runner::report::ServerState;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::joined;
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::status::Status;
 
 /// The number of balances that one command requests.
 const AT_ONCE: usize = 50_000;

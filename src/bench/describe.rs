@@ -1,9 +1,9 @@
 //! The sentences of a result that say what the benchmark ran, and what it checked.
 
 use crate::base::config::Topology;
-use crate::base::print::layout::{count, shape};
 use crate::bench::figures::grouped;
 use crate::bench::{BenchArgs, Deployment, Interface, Load, Mix};
+use crate::terminal::print::layout::{count, shape};
 
 /// Describes the bank and the load.
 pub(crate) fn run(args: &BenchArgs, topology: &Topology) -> String {

@@ -14,8 +14,6 @@ use std::time::Duration;
 use mio::{Events, Poll, Token, Waker};
 
 use crate::base::clock::{Clock, until};
-use crate::base::exit::{CommandError, ResultExt};
-use crate::base::metrics::Latencies;
 use crate::base::os::Timer;
 use crate::base::types::{Reason, Slot, Time};
 use crate::base::vec_map::VecMap;
@@ -24,8 +22,10 @@ use crate::bench::floor::wait;
 use crate::coordinator::{
     self, ControlOutcome, Coordinator, Op, OpAnswer, Outcome, Output, ReadOutcome, ShardReach, WriteOutcome,
 };
-use crate::net::connections::coordinator_io::CoordinatorIo;
-use crate::net::connections::{Conns, Context, ReceivedItem};
+use crate::support::metrics::Latencies;
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::transport::connections::coordinator_io::CoordinatorIo;
+use crate::transport::connections::{Conns, Context, ReceivedItem};
 
 const WAKER: Token = Token(0);
 const TIMER: Token = Token(1);
@@ -253,9 +253,9 @@ pub(crate) fn drive(
         let registry =
             poll.registry().try_clone().or_failure(format_args!("client {}: no event loop", n + 1))?;
         let conns = Conns::new(context.clone(), registry, waker.clone(), (n + 1) * STRIDE);
-        let coordinator = Coordinator::new(context.topology, context.timeouts, clock.now())
-            .with_roster(context.roster(), clock.now())
-            .with_account_map(context.account_map());
+        let coordinator =
+            Coordinator::new(context.topology, context.account_map(), context.timeouts, clock.now())
+                .with_roster(context.roster(), clock.now());
         clients.push(LoadClient::new(CoordinatorIo { conns, coordinator }));
     }
     let mut driver = LoadDriver {

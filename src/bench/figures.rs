@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::base::metrics::{Latencies, per_second};
-use crate::base::print::layout::{Grid, joined, plain};
 use crate::base::vec_map::VecMap;
 use crate::bench::drive::{INTERVAL, Measured};
 use crate::bench::floor::Floor;
+use crate::support::metrics::{Latencies, per_second};
+use crate::terminal::print::layout::{Grid, joined, plain};
 
 /// The resources used by a server, or by all clients together, during the whole run including the
 /// warm-up.

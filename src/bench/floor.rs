@@ -25,10 +25,10 @@ use mio::{Events, Interest, Poll, Token};
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 
-use crate::base::metrics::{Latencies, per_second};
 use crate::base::os;
 use crate::runner::cores;
 use crate::sim::workload::SplitMix64;
+use crate::support::metrics::{Latencies, per_second};
 use crate::wal::{Disk, DiskFile, FileDisk, RealFile};
 
 /// The bytes of a transfer: two accounts and an amount.

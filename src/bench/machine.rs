@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use serde::Serialize;
 
-use crate::base::print::layout::count;
 use crate::operate::configuration::shell_word;
+use crate::terminal::print::layout::count;
 
 use crate::base::os;
 

@@ -35,21 +35,22 @@ pub use draw::{Mix, SMALL_BANK_READS};
 pub use drive::{EndCondition, Load, MAX_BATCH};
 
 use crate::base::config::{Locks, Settings, Topology};
-use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
+use crate::base::os;
 use crate::base::os::flush;
-use crate::base::print::layout::fold;
-use crate::base::print::progress;
 use crate::base::types::NodeId;
 use crate::base::vec_map::VecMap;
-use crate::base::{os, print, signals};
 use crate::bench::draw::OpGenerator;
 use crate::bench::figures::{CLIENTS, Figures, ResourceUse};
 use crate::bench::named::Twins;
 use crate::cli::{build, local};
 use crate::client::config_file::{self, ClusterConfig};
-use crate::operate::health::poll;
+use crate::node::health::poll;
 use crate::operate::init::{InitArgs, init, port_stride};
 use crate::runner::cluster::{DataDir, Fleet, Processes, ThreadFleet};
+use crate::terminal::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
+use crate::terminal::print::layout::fold;
+use crate::terminal::print::progress;
+use crate::terminal::{print, signals};
 
 /// The error for `--predict`.
 const NO_FORECAST: &str = "--predict: the forecast for many clusters is gone, because it overestimated them; bank bench \

@@ -12,7 +12,6 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::base::config::{Settings, Topology};
-use crate::base::exit::{CommandError, ResultExt};
 use crate::base::os;
 use crate::bench::callers::{BenchClient, Interface, KeyedTransfer, connect};
 use crate::bench::draw::{OpGenerator, OpKind, Submitted};
@@ -22,7 +21,8 @@ use crate::bench::usage;
 use crate::client::{Bank, ClusterConfig};
 use crate::coordinator::WriteOutcome;
 use crate::ledger::{Account, Amount, Limit, Query, Request};
-use crate::net::connections::Context;
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::transport::connections::Context;
 
 /// The most batches that all clients together may have in flight.
 pub(crate) const MAX_THREADS: usize = 1024;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::runner::trace::page::escaped;
+use crate::trace::page::escaped;
 
 /// The size in pixels, which the page scales to its own width.
 const WIDTH: f64 = 760.0;

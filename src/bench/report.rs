@@ -10,16 +10,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::{Value, json};
 
 use crate::base::config::Topology;
-use crate::base::exit::{CommandError, ResultExt};
-use crate::base::metrics::Latencies;
-use crate::base::print;
 use crate::bench::drive::INTERVAL;
 use crate::bench::figures::Figures;
 use crate::bench::machine::Machine;
 use crate::bench::plot::{Axis, AxisUnit, Plot, Scale, Series, short, svg};
 use crate::bench::{BankUnderTest, BenchArgs, Deployment, Load, draw, measure};
 use crate::cli::build;
-use crate::runner::trace::page::escaped;
+use crate::support::metrics::Latencies;
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::terminal::print;
+use crate::trace::page::escaped;
 
 /// The rates of the open-loop runs, as shares of the operations per second that the first run
 /// achieved.

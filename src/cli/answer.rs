@@ -3,15 +3,15 @@
 use std::fmt::Display;
 
 use crate::bank::command::Intent;
-use crate::base::calls::failure::{Advice, Failure};
-use crate::base::calls::results::{self, ReadResult, Success, WriteResult};
-use crate::base::exit::{CommandError, Exit};
-use crate::base::print::layout::{Tone, key_text};
 use crate::base::types::Reason;
+use crate::calls::failure::{Advice, Failure};
+use crate::calls::results::{self, ReadResult, Success, WriteResult};
 use crate::cli::output::tables;
 use crate::coordinator::Op;
 use crate::ledger::{Cause, Reading, Unread};
-use crate::runner::set_file::Letters;
+use crate::set_file::Letters;
+use crate::terminal::exit::{CommandError, Exit};
+use crate::terminal::print::layout::{Tone, key_text};
 
 pub(super) fn unknown(what: impl Display) -> CommandError {
     CommandError::new(Exit::Unknown, format!("unknown: {what}"))

@@ -3,13 +3,13 @@
 
 use std::path::Path;
 
-use crate::base::config::Topology;
-use crate::base::exit::CommandError;
-use crate::base::print;
-use crate::base::print::layout;
+use crate::base::config::{MovedAccounts, Topology};
+use crate::base::types::Slot;
 use crate::cli::run::RunArgs;
 use crate::operate::data_dirs;
-use crate::runner::set_file::shape;
+use crate::set_file::shape;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::{self, layout};
 use crate::wal::{DirectoryIdentity, FileDisk, read_identity};
 
 /// The flags that describe a bank. `None` leaves a number to the data directory or the set file.
@@ -121,6 +121,15 @@ impl BankChoice {
 pub(super) fn stored_identities(data: &Path) -> impl Iterator<Item = DirectoryIdentity> {
     let dirs = data_dirs::servers(data).into_iter().flatten();
     dirs.filter_map(|dir| Some(read_identity(&FileDisk::open_read_only(&dir)).ok()?.0))
+}
+
+/// The moved accounts of the bank in a data directory. Every server has them, unless its disk is
+/// new (B6).
+pub(super) fn stored_moves(data: &Path) -> MovedAccounts {
+    let dirs = data_dirs::servers(data).into_iter().flatten();
+    let mut shards = dirs.filter_map(|dir| data_dirs::read_shard(&dir).ok());
+    let begun = shards.find(|shard| shard.bank().applied() > Slot::ZERO);
+    begun.map(|shard| shard.bank().account_map().moved().clone()).unwrap_or_default()
 }
 
 /// The topology of the bank in a data directory, if it holds one.

@@ -9,15 +9,15 @@ use crossbeam::channel::Receiver;
 use rand::seq::SliceRandom;
 
 use crate::base::config::{Settings, Topology};
-use crate::base::exit::CommandError;
 use crate::base::os::flush;
-use crate::base::print::waiting;
 use crate::base::types::{AccountId, Transfer};
 use crate::cli::output::performance::Overview;
 use crate::runner::cluster::{DataDir, ThreadFleet};
 use crate::runner::reset::Period;
-use crate::runner::set_file::{Set, SetCommand, SetFile, SetRow};
 use crate::runner::{Factory, RunOptions, Runner};
+use crate::set_file::{Set, SetCommand, SetFile, SetRow};
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::waiting;
 
 /// The maximum number of concurrent transfers.
 pub(super) const IN_FLIGHT: usize = 64;

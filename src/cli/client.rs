@@ -5,12 +5,9 @@ use std::time::Duration;
 
 use crossbeam::channel::RecvTimeoutError;
 
-use crate::base::calls::failure::Failure;
-use crate::base::calls::results::{self, ReadResult, Success};
-use crate::base::exit::{CommandError, Exit, ResultExt, deliver};
-use crate::base::print;
-use crate::base::print::layout::Tone;
 use crate::base::types::{AccountId, NodeId, Reason, Transfer};
+use crate::calls::failure::Failure;
+use crate::calls::results::{self, ReadResult, Success};
 use crate::cli::answer::{self, aborted, unknown};
 use crate::cli::prompt::describe_shortfall;
 use crate::cli::request::{BegunRequest, TypedRequest};
@@ -18,10 +15,13 @@ use crate::client::config_file::ClusterConfig;
 use crate::client::relay::{Relay, RelayReply, shuffled_servers};
 use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::coordinator::{Detail, Op};
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::connection;
+use crate::node::health::poll::is_down;
 use crate::operate::configuration::{self, advise_start};
-use crate::operate::health::poll::is_down;
+use crate::terminal::exit::{CommandError, Exit, ResultExt, deliver};
+use crate::terminal::print;
+use crate::terminal::print::layout::Tone;
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::connection;
 
 /// Longer than the sum of the bank's own timeouts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,14 +8,14 @@ use crossbeam::channel::{RecvTimeoutError, Sender, bounded, unbounded};
 use rand::seq::SliceRandom;
 
 use crate::base::config::Topology;
-use crate::base::exit::{CommandError, ResultExt};
-use crate::base::print;
 use crate::base::types::{AccountId, Transfer};
 use crate::client::relay::Relay;
 use crate::coordinator::Op;
-use crate::net::connections::Context;
 use crate::runner::Runner;
-use crate::runner::set_file::SetFile;
+use crate::set_file::SetFile;
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::terminal::print;
+use crate::transport::connections::Context;
 
 /// The load uses this many accounts at the end of each shard, except for those of the set file.
 const ACCOUNTS_PER_SHARD: usize = 100;

@@ -3,13 +3,13 @@
 //! A hint matches the current state of the bank: a suggested transfer commits, and a suggested
 //! failure leaves every cluster a majority, in whichever order the hints of one list are typed.
 
-use crate::base::print;
-use crate::base::print::layout::{Tone, cluster, count, stack};
 use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::cli::build;
 use crate::runner::Runner;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
-use crate::runner::set_file::accounts_of;
+use crate::set_file::accounts_of;
+use crate::terminal::print;
+use crate::terminal::print::layout::{Tone, cluster, count, stack};
 
 /// The maximum number of accounts per shard that a hint searches for one that can pay.
 const SEARCHED_ACCOUNTS: usize = 10;

@@ -10,18 +10,18 @@ use serde_json::json;
 
 use crate::bank::Committed;
 use crate::base::config::AccountMap;
-use crate::base::exit::{Exit, after_output};
-use crate::base::print;
-use crate::base::print::layout::{count, joined, key_text};
 use crate::base::types::{AccountId, Loss, Slot, Time, Transfer, TxnId};
 use crate::cli::output::blocks::blocks;
 use crate::journal;
 use crate::operate::backup::copy::{contradictions, slots};
 use crate::operate::backup::sources;
 use crate::operate::data_dirs::servers;
-use crate::runner::set_file::Letters;
+use crate::set_file::Letters;
 use crate::shard::drive::{self, ServerConfig};
 use crate::shard::history::committed_log::{self, CommitLister, Listing};
+use crate::terminal::exit::{Exit, after_output};
+use crate::terminal::print;
+use crate::terminal::print::layout::{count, joined, key_text};
 use crate::wal::{
     DecidedReader, DirectoryIdentity, DirectorySurvey, ExpectedIdentity, FileDisk, Overlay, StorageError,
     SurveyedRecord, Wal, survey,

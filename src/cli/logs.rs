@@ -9,8 +9,8 @@ use env_logger::{Target, WriteStyle};
 use log::LevelFilter;
 use serde_json::Value;
 
-use crate::base::exit::CommandError;
-use crate::base::print;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print;
 
 /// The environment variable that chooses the format of a server's log.
 const FORMAT_VARIABLE: &str = "BANK_LOG_FORMAT";

@@ -14,25 +14,26 @@ use parking_lot::Mutex;
 
 use crate::base::clock::Clock;
 use crate::base::config::{Settings, limits};
-use crate::base::exit::{CommandError, Exit, ResultExt};
 use crate::base::os::socket_of;
 use crate::base::types::{NodeId, Origin};
-use crate::base::{print, signals};
 use crate::cli::own_address::{self, Bound};
 use crate::client::config_file::{self, ClusterConfig};
 use crate::client::config_reload::ReloadedConfig;
 use crate::journal::cold::ColdOptions;
-use crate::net::admin::config_changes::{ConfigState, SharedConfigState};
-use crate::net::admin::status::Status;
-use crate::net::connections::{Audience, Context, Endpoints};
+use crate::net::Address;
 use crate::net::security::certificate::CertificateSubject;
 use crate::net::security::keep_private;
-use crate::net::{Address, listen};
 use crate::node::event_loop::placement::check_placement;
 use crate::node::event_loop::{self, Control, Directories, poll_and_waker};
 use crate::node::http::{self, ServerPages};
 use crate::runner::capacity::affordable_connections;
 use crate::runner::cluster::{IfUnformatted, LoopResources, open_log, prepare};
+use crate::terminal::exit::{CommandError, Exit, ResultExt};
+use crate::terminal::{print, signals};
+use crate::transport::admin::config_changes::{ConfigState, SharedConfigState};
+use crate::transport::admin::status::Status;
+use crate::transport::connections::{Audience, Context, Endpoints};
+use crate::transport::listen;
 use crate::wal::FileDisk;
 
 /// How long a server waits for an address or a directory that another process uses. A process that

@@ -5,8 +5,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::bank::Money;
-use crate::base::exit::CommandError;
-use crate::base::print::layout::{Tone, fold, stack};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot, Transfer, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::cli::output::locks::{self, ServerLocks};
@@ -17,13 +15,15 @@ use crate::cli::output::tables::{self, RowLimit};
 use crate::cli::output::total::{Holding, ShardMoney, Total};
 use crate::cli::output::wal;
 use crate::cli::reshard::earlier_logs;
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::status::Status;
 use crate::runner::cluster::unexpected;
 use crate::runner::report::{Performance, ServerRole, ServerRow, ServerState};
 use crate::runner::reset::Period;
-use crate::runner::set_file::SetFile;
 use crate::runner::{RunServers, Runner};
+use crate::set_file::SetFile;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::{Tone, fold, stack};
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::status::Status;
 
 /// How long `total` keeps trying to get two consecutive counts between which no shard changes.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(2);

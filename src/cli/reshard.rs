@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use crate::base::exit::CommandError;
-use crate::base::print::layout::{count, fold, stack};
 use crate::operate::backup::write_resharded;
 use crate::runner::Runner;
 use crate::runner::report::SetReport;
 use crate::runner::reshard::{ReshardPlan, file};
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::{count, fold, stack};
 
 /// Formats the proposal for the transfers of `set`, with the command that carries it out.
 pub(super) fn propose(runner: &mut Runner, set: &SetReport) -> String {

@@ -7,11 +7,9 @@ use std::path::{Path, PathBuf};
 
 use crossbeam::channel::Receiver;
 
-use crate::base::config::{Keep, Locks, Settings, Topology};
-use crate::base::exit::{CommandError, Exit, ResultExt, after_output};
-use crate::base::print::layout;
-use crate::base::{os, print, signals};
-use crate::cli::bank_choice::{BankChoice, BankFlags, stored_identities};
+use crate::base::config::{Keep, Locks, MovedAccounts, Settings, Topology};
+use crate::base::os;
+use crate::cli::bank_choice::{BankChoice, BankFlags, stored_identities, stored_moves};
 use crate::cli::output::tables;
 use crate::cli::prompt::{EarlyExit, SKIPPED_TRANSFERS, comment, interact};
 use crate::cli::run_warnings::{
@@ -25,10 +23,13 @@ use crate::runner::capacity::shared_timeouts;
 use crate::runner::cluster::{DataDir, Fleet, Processes, ThreadFleet, remove_server_dirs, undo_interrupted};
 use crate::runner::json::SetJson;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
-use crate::runner::set_file::{
+use crate::runner::{Factory, RunOptions, Runner, tracing};
+use crate::set_file::{
     self, Commas, LeftOutSet, MistakeAtLine, ParseError, ReportNote, RowMistake, SetFile, parse_sets,
 };
-use crate::runner::{Factory, RunOptions, Runner, tracing};
+use crate::terminal::exit::{CommandError, Exit, ResultExt, after_output};
+use crate::terminal::print::{self, layout};
+use crate::terminal::signals;
 
 /// The default limit on the number of concurrent transactions.
 pub const IN_FLIGHT: u32 = 8192;
@@ -163,7 +164,16 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
     let topology = choice.topology;
     let options =
         RunOptions { reset_each_set: choice.resets_each_set, has_background_load: args.load, ..args.options };
-    let file = if is_tour { tour::parse(&topology) } else { parse_sets(&bytes, &topology, args.commas) };
+    let moved = match (&config, &args.data_dir) {
+        (Some(config), _) => config.context.account_map().moved().clone(),
+        (None, Some(dir)) if !args.fresh => stored_moves(dir),
+        _ => MovedAccounts::default(),
+    };
+    let file = if is_tour {
+        tour::parse(&topology, &moved)
+    } else {
+        parse_sets(&bytes, &topology, moved, args.commas)
+    };
     let mut file =
         file.map_err(|fault| CommandError::usage(describe_fault(&name, fault, &topology, config.as_ref())))?;
     for warning in &file.warnings {

@@ -1,10 +1,10 @@
 //! The warnings that `bank run` prints on standard error if a set file probably needs other flags.
 
 use crate::base::config::{Locks, Topology};
-use crate::base::print;
-use crate::base::print::layout;
-use crate::runner::set_file::{Conflict, ReportNote, SetFile};
 use crate::runner::{RunOptions, Runner};
+use crate::set_file::{Conflict, ReportNote, SetFile};
+use crate::terminal::print;
+use crate::terminal::print::layout;
 
 /// Warns about clusters that some rows need, but that no set lists as live. Such a file was
 /// probably written for another topology.

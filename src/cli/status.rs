@@ -6,18 +6,18 @@ use std::time::Duration;
 use crossbeam::channel::Receiver;
 use serde_json::{Value, json};
 
-use crate::base::exit::{CommandError, Exit, after_output, deliver};
-use crate::base::print::layout::{Grid, GridCell, Tone, fold, joined};
 use crate::base::types::{NodeId, Slot};
 use crate::base::vec_map::VecMap;
-use crate::base::{print, signals};
-use crate::net::admin::connection::AskError;
-use crate::net::admin::status::{ServerRole, Status};
-use crate::net::connections::Context;
+use crate::node::health::poll::{StatusResult, look, poll_while_settling};
+use crate::node::health::text::BankHealth;
 use crate::node::http;
 use crate::operate::configuration::{self, advise_start};
-use crate::operate::health::BankHealth;
-use crate::operate::health::poll::{StatusResult, look, poll_while_settling};
+use crate::terminal::exit::{CommandError, Exit, after_output, deliver};
+use crate::terminal::print::layout::{Grid, GridCell, Tone, fold, joined};
+use crate::terminal::{print, signals};
+use crate::transport::admin::connection::AskError;
+use crate::transport::admin::status::{ServerRole, Status};
+use crate::transport::connections::Context;
 
 /// The interval between two overviews of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);

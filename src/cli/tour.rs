@@ -5,16 +5,16 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::base::config::Topology;
-use crate::base::exit::CommandError;
-use crate::base::print;
-use crate::base::print::layout::{Tone, fold, stack};
+use crate::base::config::{MovedAccounts, Topology};
 use crate::cli::output::tables;
 use crate::cli::queries::{logs, performance, total};
 use crate::cli::{burst, hints, reshard};
 use crate::runner::Runner;
 use crate::runner::report::SetReport;
-use crate::runner::set_file::{self, Commas, MistakeAtLine, ReportNote, SetFile};
+use crate::set_file::{self, Commas, MistakeAtLine, ReportNote, SetFile};
+use crate::terminal::exit::CommandError;
+use crate::terminal::print;
+use crate::terminal::print::layout::{Tone, fold, stack};
 
 /// The set file of `bank demo`.
 pub(super) const FILE: &str = include_str!("../../data/demo.csv");
@@ -33,8 +33,9 @@ pub(super) enum FigureSource {
 /// Parses the tour. Flags may choose a bank in which the tour's accounts share one shard, where
 /// `CF` (a coordinator failure) is an error. Users cannot edit the tour, so it then runs without
 /// `CF`.
-pub(super) fn parse(topology: &Topology) -> Result<SetFile, MistakeAtLine> {
-    let parse = |text: &str| set_file::parse_sets(text.as_bytes(), topology, Commas::default());
+pub(super) fn parse(topology: &Topology, moved: &MovedAccounts) -> Result<SetFile, MistakeAtLine> {
+    let parse =
+        |text: &str| set_file::parse_sets(text.as_bytes(), topology, moved.clone(), Commas::default());
     let file = parse(FILE).or_else(|_| parse(&FILE.replace("\"CF ", "\"")))?;
     if *topology != Topology::default() {
         print::note(

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::calls::Op;
-use crate::base::calls::results::ReadResult;
 use crate::base::types::MAX_KEY_BYTES;
+use crate::calls::Op;
+use crate::calls::results::ReadResult;
 use crate::client::{Bank, Error};
 use crate::ledger::read::Read;
 use crate::ledger::{

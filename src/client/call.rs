@@ -9,10 +9,10 @@ use std::time::{Duration, Instant, SystemTime};
 use crossbeam::channel::unbounded;
 use smallvec::SmallVec;
 
-use crate::base::calls::failure::Failure;
-use crate::base::calls::results::{self, ReadResult};
-use crate::base::calls::{Op, Outcome, Unserved, WriteOutcome};
 use crate::base::types::{Reason, Transfer, TxnId};
+use crate::calls::failure::Failure;
+use crate::calls::results::{self, ReadResult};
+use crate::calls::{Op, Outcome, Unserved, WriteOutcome};
 use crate::client::relay::{MAX_IN_FLIGHT, RelayReply};
 use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::client::schedule::Scheduler;

@@ -2,11 +2,10 @@
 
 use std::fmt;
 
-use crate::base::calls::Op;
-use crate::base::calls::failure::Failure;
 use crate::base::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
-use crate::ledger::Mention;
-use crate::ledger::{Account, Cause, Invalid, Unread};
+use crate::calls::Op;
+use crate::calls::failure::Failure;
+use crate::ledger::{Account, Cause, Invalid, Mention, Unread};
 
 /// The reason why a call failed, or why its outcome is unknown. [`Error::is_definite`] says whether
 /// the call has certainly changed nothing.

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::base::calls::{Intent, Op, Ttl, results};
 use crate::base::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
+use crate::calls::{Intent, Op, Ttl, results};
 use crate::client::call::{Expiry, check_size};
 use crate::client::{Bank, Error};
 use crate::ledger::grammar::check_numbered;

@@ -25,11 +25,11 @@ use parking_lot::Mutex;
 use super::ClusterConfig;
 use super::config_reload::ReloadedConfig;
 use super::relay::{Relay, ReplySender, shuffled_servers};
-use crate::base::calls::Op;
-use crate::base::calls::request::owner_home;
 use crate::base::config::BucketMap;
 use crate::base::config::rules::Locks;
 use crate::base::types::ShardId;
+use crate::calls::Op;
+use crate::calls::request::owner_home;
 use crate::net::context::Context;
 
 /// Lanes are used once at least this many payments are in progress.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::calls::failure::Failure;
-use crate::base::calls::results::{self, ReadResult, WriteResult};
-use crate::base::calls::{Op, Outcome, RequestPacker};
 use crate::base::types::Reason;
+use crate::calls::failure::Failure;
+use crate::calls::results::{self, ReadResult, WriteResult};
+use crate::calls::{Op, Outcome, RequestPacker};
 use crate::client::{Bank, Error, Executed};
 use crate::ledger::{Account, AccountInfo, Request, Stamp};
 

@@ -121,23 +121,23 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::base::calls::results::ReadResult;
-use crate::base::calls::{Detail, Op};
 use crate::base::clock::Clock;
 use crate::base::types::MAX_HISTORY;
+use crate::calls::results::ReadResult;
+use crate::calls::{Detail, Op};
 use crate::client::call::ClientIdOp;
 use crate::client::config_reload::ReloadedConfig;
 use crate::client::lanes::Lanes;
 use crate::client::relay::{Relay, RelayReply};
 use crate::client::transport::{RelayTransport, Transport};
 
-pub use crate::base::calls::outcome::Found;
-pub use crate::base::calls::statement::{End as StatementEnd, Movement, Statement};
 pub use crate::base::types::{AccountId, Reason, Transfer, TxnId};
+pub use crate::calls::outcome::Found;
+pub use crate::calls::statement::{End as StatementEnd, Movement, Statement};
 pub use crate::client::config_file::ClusterConfig;
 #[doc(hidden)]
 #[cfg(feature = "server")]
-pub use crate::net::admin::connection as admin;
+pub use crate::transport::admin::connection as admin;
 pub use error::Error;
 pub use ordered::Executed;
 pub use session::Session;

@@ -8,8 +8,8 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use crate::base::calls::failure::Failure;
-use crate::base::calls::{EncodedRequest, Op, Outcome, WriteOutcome};
+use crate::calls::failure::Failure;
+use crate::calls::{EncodedRequest, Op, Outcome, WriteOutcome};
 use crate::client::call::RETRY_BACKOFF;
 use crate::client::ledger::{executed, with_random_key_if_missing};
 use crate::client::relay::{MAX_IN_FLIGHT, RelayReply};

@@ -11,10 +11,10 @@
 //! They may stop early, and then report an unknown outcome if
 //! [`AttemptHistory::has_unknown_attempt`] is true.
 
-use crate::base::calls::Op;
-use crate::base::calls::failure::Failure;
-use crate::base::calls::results::advice;
 use crate::base::types::Reason;
+use crate::calls::Op;
+use crate::calls::failure::Failure;
+use crate::calls::results::advice;
 use crate::ledger::Cause;
 
 const REFUSED_AFTER_LOSS: &str = "the answer to an attempt was lost, and the next one was refused";
@@ -160,10 +160,10 @@ fn is_permanent(op: &Op, failure: &Failure) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::calls::results;
-    use crate::base::calls::{Detail, Outcome, Unserved, WriteOutcome};
-    use crate::base::calls::{Intent, Ttl};
     use crate::base::types::{AccountId, Transfer};
+    use crate::calls::results;
+    use crate::calls::{Detail, Outcome, Unserved, WriteOutcome};
+    use crate::calls::{Intent, Ttl};
     use crate::ledger::{Account, Amount, Decline, Mention, Request};
 
     const CALLERS: [CallerKind; 3] = [CallerKind::Independent, CallerKind::Ordered, CallerKind::Command];

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::base::calls::results::ReadResult;
-use crate::base::calls::{Found, Op, Outcome, ReadOutcome, client_id_window};
 use crate::base::config::Limits;
 use crate::base::types::{self, AccountId, Time, Transfer, TxnId};
+use crate::calls::results::ReadResult;
+use crate::calls::{Found, Op, Outcome, ReadOutcome, client_id_window};
 use crate::client::call::ClientIdOp;
 use crate::client::{Bank, Error, Receipt};
 

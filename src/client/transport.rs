@@ -5,10 +5,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam::channel::Receiver;
 
-use crate::base::calls::Op;
 use crate::base::clock::Clock;
 use crate::base::config::Timeouts;
 use crate::base::types::Time;
+use crate::calls::Op;
 use crate::client::relay::{Relay, RelayReply, ReplySender};
 
 pub(crate) trait Transport: Send + Sync {

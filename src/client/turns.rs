@@ -8,10 +8,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::base::calls::{Op, results};
+use crate::calls::{Op, results};
 use crate::client::Bank;
-use crate::ledger::Page;
-use crate::ledger::{Account, Entry, Query, Reading, Request, Stamp};
+use crate::ledger::{Account, Entry, Page, Query, Reading, Request, Stamp};
 
 /// Whether a request has taken effect, as far as the client knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::base::calls::op::Op;
-use crate::base::calls::outcome::Outcome;
 use crate::base::config::Scope;
 use crate::base::types::{Ballot, NodeId, Session, ShardId, Time, TxnId};
+use crate::calls::op::Op;
+use crate::calls::outcome::Outcome;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::two_phase::CommitEvent;
 

@@ -3,26 +3,23 @@
 //! their traits.
 
 use crate::bank::VoteNote;
-use crate::bank::command::Fingerprint;
-use crate::base::calls::op::Op;
-use crate::base::calls::outcome::WriteOutcome;
+use crate::bank::command::{self, Fingerprint, ReadTarget};
 use crate::base::config::rules::Feature;
 use crate::base::config::{AccountMap, BucketMap, Limits, Timeouts};
 use crate::base::types::{ShardId, Time, Transfer};
-use crate::coordinator::admission::queue::NotAdmitted;
-use crate::coordinator::admission::readiness::{LogReserve, Needs, TxnReadiness};
+use crate::calls::op::Op;
+use crate::calls::outcome::WriteOutcome;
+use crate::coordinator::admission::readiness::{LogReserve, Needs, NotAdmitted, TxnReadiness};
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
-use crate::coordinator::named;
 use crate::coordinator::named::block::NamedTxns;
 use crate::coordinator::named::transaction::NamedTxn;
 use crate::coordinator::numbered::blocks::{NumberedTxns, PlainTransfers};
 use crate::coordinator::numbered::transaction::NumberedTxn;
-use crate::coordinator::order::LoggedReads;
 use crate::coordinator::transaction::{
-    BlockAddress, Participants, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
+    AbortCause, BlockAddress, Participants, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
 };
-use crate::coordinator::verdict::AbortCause;
+use crate::coordinator::{Detail, Outcome, ReadOutcome, named};
 use crate::ledger::Account;
 
 /// A valid transaction of either kind of account.
@@ -327,5 +324,61 @@ pub(super) fn shards_of(op: &Op, account_map: &AccountMap, map: &BucketMap) -> V
     match op {
         Op::Ledger { request, .. } => named::transaction::participants(map, request).to_vec(),
         op => op.numbered_accounts().filter_map(|account| account_map.home_of(account)).collect(),
+    }
+}
+
+impl Op {
+    /// The account, if this is a read that a pipeline may send through the log (O6).
+    pub(in crate::coordinator) fn read_target(&self) -> Option<ReadTarget<'_>> {
+        match self {
+            Op::Read(account, Detail::Balance) => Some(ReadTarget::Numbered(*account)),
+            Op::NamedBalance(account) if !account.is_world() => Some(ReadTarget::Named(account.as_str())),
+            _ => None,
+        }
+    }
+
+    /// The shard of a read with a [target](Op::read_target).
+    pub(in crate::coordinator) fn read_home(
+        &self,
+        numbered: &AccountMap,
+        named: &BucketMap,
+    ) -> Option<ShardId> {
+        match self {
+            Op::Read(account, _) => numbered.home_of(*account),
+            Op::NamedBalance(account) => account.home_in(named),
+            _ => None,
+        }
+    }
+
+    /// The outcome of such a read.
+    pub(in crate::coordinator) fn with_balance(&self, balance: i64) -> Outcome {
+        Outcome::Read(match self {
+            Op::NamedBalance(_) => ReadOutcome::NamedBalance(balance),
+            _ => ReadOutcome::Balance(balance.cast_unsigned()),
+        })
+    }
+}
+
+/// The reads of a group. Each has a [target](Op::read_target).
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct LoggedReads(pub Vec<Op>);
+
+impl TxnBlock for LoggedReads {
+    fn put(&self, address: &BlockAddress<'_>, out: &mut Vec<u8>) -> usize {
+        command::put_reads(out, address.range, self.0.iter().filter_map(Op::read_target));
+        1
+    }
+
+    fn bytes(&self) -> usize {
+        command::HEADER
+            + self.0.iter().filter_map(Op::read_target).map(|target| target.bytes()).sum::<usize>()
+    }
+
+    fn identity(&self, _: usize) -> RetryIdentity {
+        RetryIdentity::Anonymous
+    }
+
+    fn has_notes(&self) -> bool {
+        true
     }
 }

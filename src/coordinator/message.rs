@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::bank::command::ShardTime;
 use crate::bank::{BlockResult, Fingerprint};
-pub use crate::base::calls::op::Detail;
-use crate::base::calls::statement::Statement;
 use crate::base::config::Cut;
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, TxnId, Value};
+pub use crate::calls::op::Detail;
+use crate::calls::statement::Statement;
 use crate::ledger::{Account, AccountInfo, Query, Reading, Stamp, Unread};
 
 /// A message from a client to a server. The client numbers its requests in the field `request`, and

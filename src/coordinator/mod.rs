@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The *driver* runs the commit machine over the `links` to the shards. It finds the leaders, and
-//! sends each *task* until it is answered. A server's [`Recoverer`] is a driver with little else.
+//! sends each *task* until it is answered. The links use none of the parts below. A server's
+//! [`Recoverer`] is a driver with little else.
 //!
 //! The *front* turns operations into groups, and decisions into answers. It connects these parts,
 //! each of which owns its state:
@@ -44,16 +45,15 @@ pub(crate) mod sessions;
 #[cfg(test)]
 mod tests;
 mod transaction;
-mod verdict;
 
 use smol_str::SmolStr;
 
 use crate::bank::command::{EncodedRequest, TxnRange};
-pub(crate) use crate::base::calls::ShardReach;
-pub use crate::base::calls::op::Op;
-pub use crate::base::calls::outcome::{ControlOutcome, Found, Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::base::config::{AccountMap, BucketMap, Cut, Limits, Roster, Timeouts, Topology};
 use crate::base::types::{NodeId, Reason, Session, Time, Transfer};
+pub(crate) use crate::calls::ShardReach;
+pub use crate::calls::op::Op;
+pub use crate::calls::outcome::{ControlOutcome, Found, Outcome, ReadOutcome, Unserved, WriteOutcome};
 pub use crate::two_phase::CommitEvent;
 use driver::Driver;
 use front::Front;
@@ -73,15 +73,16 @@ pub struct Coordinator {
 
 impl Coordinator {
     /// Creates a coordinator that searches for the leaders of the shards even while it has no work.
-    /// It opens its own session through the log of one of the shards.
-    pub fn new(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
-        Coordinator { front: Front::default(), driver: Driver::new(topology, timeouts, now) }
+    /// It opens its own session through the log of one of the shards. `map` has the shards of the
+    /// numbered accounts, which a reshard may have changed (B6).
+    pub fn new(topology: Topology, map: AccountMap, timeouts: Timeouts, now: Time) -> Coordinator {
+        Coordinator { front: Front::default(), driver: Driver::new(topology, map, timeouts, now) }
     }
 
     /// Creates the coordinator that a server hosts for its own clients. While it has no clients, it
     /// sends nothing to other servers.
-    pub(crate) fn hosted(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
-        Coordinator { front: Front::default(), driver: Driver::lazy(topology, timeouts, now) }
+    pub(crate) fn hosted(topology: Topology, map: AccountMap, timeouts: Timeouts, now: Time) -> Coordinator {
+        Coordinator { front: Front::default(), driver: Driver::lazy(topology, map, timeouts, now) }
     }
 
     /// Declares that no numbered accounts are added while this coordinator runs. It can then reject
@@ -94,13 +95,6 @@ impl Coordinator {
     /// step.
     pub fn with_roster(self, roster: Roster, now: Time) -> Coordinator {
         Coordinator { driver: self.driver.with_roster(roster, now), ..self }
-    }
-
-    /// Sets the shards of the numbered accounts, which a reshard may have changed (B6). Call this
-    /// before the first step.
-    pub(crate) fn with_account_map(mut self, map: AccountMap) -> Coordinator {
-        self.driver.account_map = map;
-        self
     }
 
     /// Replaces the default limits.
@@ -220,7 +214,7 @@ impl Coordinator {
     /// belongs to.
     pub(crate) fn reader_of(&self, server: NodeId, request: u64) -> Option<u64> {
         let link = &self.driver.links[self.driver.links.index_of(server)];
-        Some(link.read_of(link.sent_reads.get(&request)?)?.tag)
+        Some(link.read_of(link.sent_read(request)?)?.tag)
     }
 
     /// The number of retries after a backoff that this coordinator has made.

@@ -4,9 +4,9 @@
 use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Roster, Timeouts, Topology};
 use crate::base::types::{Session, ShardId, Time};
-use crate::coordinator::admission::level_gate;
 use crate::coordinator::driver::{Clients, Driver, WantedLeaders};
 use crate::coordinator::io::{LinkEvent, Output};
+use crate::coordinator::links::level::ask_for_level;
 use crate::coordinator::links::link::TaskKind;
 use crate::two_phase::{Expiry, InDoubtTxn, Request};
 
@@ -50,7 +50,8 @@ impl Clients for NoClients {
 impl Recoverer {
     pub(crate) fn new(topology: Topology, timeouts: Timeouts, now: Time) -> Recoverer {
         Recoverer {
-            driver: Driver::lazy(topology, timeouts, now),
+            // A recovery takes its participants from the lock, and routes no account.
+            driver: Driver::lazy(topology, topology.unmoved(), timeouts, now),
             clients: NoClients { awaits_levels: false },
         }
     }
@@ -117,7 +118,7 @@ impl Recoverer {
         let Driver { links, timeouts, .. } = driver;
         if links.is_added(session.shard()) {
             for shard in links.shards() {
-                level_gate::ask_for_level(now, shard, Feature::AddedIssuers, links, timeouts, out);
+                ask_for_level(now, shard, Feature::AddedIssuers, links, timeouts, out);
             }
         }
     }

@@ -11,12 +11,11 @@ use smallvec::SmallVec;
 
 use crate::bank::command::{Fingerprint, TxnRange};
 use crate::bank::{KeyAnswer, TxnStatus, VoteNote};
-use crate::base::calls::outcome::WriteOutcome;
 use crate::base::config::AccountMap;
 use crate::base::types::{Reason, ShardId, TxnId};
+use crate::calls::outcome::WriteOutcome;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::ShardLink;
-use crate::coordinator::verdict::AbortCause;
 
 /// A transaction that has no id yet, or that waits for another attempt.
 pub(crate) trait Transaction {
@@ -219,4 +218,15 @@ impl Deref for Participants {
             Participants::More(shards) => shards,
         }
     }
+}
+
+/// The cause of an abort.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum AbortCause {
+    Reason(Reason),
+    /// The state of the transaction's idempotency key, or an account that has moved to another
+    /// shard.
+    Keyed(KeyAnswer),
+    /// The cause is in the notes that came with the votes.
+    Declined,
 }

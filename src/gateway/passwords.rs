@@ -17,10 +17,10 @@ use mio::Waker;
 use sha2::{Digest, Sha256};
 
 use crate::base::config::limits::CONNECTIONS;
-use crate::base::worker::Worker;
-use crate::gateway::resp::command::Credentials;
 use crate::net::refusals::LOGINS;
 use crate::net::security::users::verify_password;
+use crate::protocols::resp::command::Credentials;
+use crate::support::worker::Worker;
 
 /// The number of wrong passwords for one user that a network may send before the backoff begins.
 const FREE_FAILURES_PER_USER: u32 = 3;

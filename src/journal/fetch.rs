@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use super::files::{FileSpan, Files};
 use crate::bank::named::{Anchor, JournalEvent};
-use crate::base::bulk::{BulkRequests, MAX_PARTS};
 use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{NodeId, Time, Value};
 use crate::shard::Notice;
+use crate::support::bulk::{BulkRequests, MAX_PARTS};
 use crate::wal::Disk;
 
 /// The backoff after a round in which all servers have failed, in election timeouts.

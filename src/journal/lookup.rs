@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::run::{FilterProbe, PageCache};
 use super::view::{EventSource, JournalView, ReadFailure};
 use crate::bank::command::{KeyFinding, LedgerEntry};
-use crate::bank::named::{IndexRecord, JournalEvent, Topic, index_hash, mark_index_hash};
+use crate::bank::named::{IndexRecord, JournalEvent, Topic, index_hash, usage_index_hash};
 use crate::wal::Disk;
 
 /// An encoded [`LedgerEntry`]. Each attempt of a request has the same bytes.
@@ -25,24 +25,24 @@ pub(super) struct LookupResult {
 /// The hashes that are searched for one request.
 pub(super) struct Probes {
     key: FilterProbe,
-    /// For a `CANCEL`: the mark of the requests that have its key as their request key (L10).
-    mark: Option<FilterProbe>,
+    /// For a `CANCEL`: the usage of the requests that have its key as their request key (L10).
+    usage: Option<FilterProbe>,
     request_key: Option<FilterProbe>,
 }
 
 impl Probes {
     pub(super) fn of(entry: &LedgerEntry<'_>, key: FilterProbe) -> Probes {
-        let mark = || FilterProbe::new(mark_index_hash(entry.account, entry.key));
+        let usage = || FilterProbe::new(usage_index_hash(entry.account, entry.key));
         let request_key = || FilterProbe::new(index_hash(entry.account, entry.request_key));
         Probes {
             key,
-            mark: entry.cancels_key().then(mark),
+            usage: entry.cancels_key().then(usage),
             request_key: (!entry.request_key.is_empty()).then(request_key),
         }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &FilterProbe> {
-        [&self.key].into_iter().chain(&self.mark).chain(&self.request_key)
+        [&self.key].into_iter().chain(&self.usage).chain(&self.request_key)
     }
 }
 
@@ -60,9 +60,9 @@ pub(super) fn look_up<D: Disk>(
     let source = &mut EventSource::new(disk, view, &[]);
     let mut first = find(view, source, request, &probes.key, KeyFinding::of)?;
     if first.is_none()
-        && let Some(mark) = &probes.mark
+        && let Some(usage) = &probes.usage
     {
-        first = find(view, source, request, mark, KeyFinding::of_mark)?;
+        first = find(view, source, request, usage, KeyFinding::of_usage)?;
     }
     let own = match &probes.request_key {
         Some(probe) => find(view, source, request, probe, KeyFinding::of_request_key)?,

@@ -22,7 +22,7 @@ use super::ownership::Ownership;
 use super::view::{EventSource, JournalView, ReadFailure};
 use super::{MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS, excerpt, scans};
 use crate::bank::command::{KeyFinding, LedgerEntry};
-use crate::bank::named::{IndexRecord, Topic, index_hash, mark_index_hash, reference_hash};
+use crate::bank::named::{IndexRecord, Topic, index_hash, reference_hash, usage_index_hash};
 use crate::base::types::ShardId;
 use crate::coordinator::message::{QueryRoundAnswer, ServerRefusal, ShardResponse};
 use crate::ledger::cost::QueryCost;
@@ -533,7 +533,7 @@ fn look_up<D: Disk>(
     let name = account.as_bytes();
     let key = key.as_bytes();
     let mut stamps = BTreeSet::new();
-    for hash in [index_hash(name, key), mark_index_hash(name, key)] {
+    for hash in [index_hash(name, key), usage_index_hash(name, key)] {
         let enough = stamps.len() + MAX_SHARING_REQUESTS;
         let mut end = journal.head;
         while stamps.len() < enough

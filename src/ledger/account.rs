@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::base::config::{BucketMap, Placement};
+use crate::base::glob;
 use crate::base::hash::crc32c;
 use crate::base::types::{ShardId, named_enum};
 use crate::ledger::invalid::excerpt;
@@ -63,9 +64,9 @@ impl Account {
         self.0.as_bytes()
     }
 
-    /// Whether the name [matches](matches_pattern) a pattern.
+    /// Whether the name matches a pattern, in which `*` stands for any text.
     pub(crate) fn matches(&self, pattern: &str) -> bool {
-        matches_pattern(self.as_str(), pattern)
+        glob::matches(self.as_bytes(), pattern.as_bytes(), None)
     }
 
     /// Parses a name that may not be UTF-8.
@@ -99,17 +100,6 @@ impl Account {
             _ => Err(Invalid::Currency(text.into())),
         }
     }
-}
-
-/// Whether the whole name matches a pattern, in which `*` stands for any text. The search never
-/// backtracks, so no pattern and no name takes long.
-pub(crate) fn matches_pattern(name: &str, pattern: &str) -> bool {
-    let Some((start, pattern)) = pattern.split_once('*') else { return pattern == name };
-    let (middle, end) = pattern.rsplit_once('*').unwrap_or(("", pattern));
-    let between = name.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
-    let match_middle =
-        |rest| middle.split('*').try_fold(rest, |rest: &str, part| Some(rest.split_once(part)?.1));
-    between.and_then(match_middle).is_some()
 }
 
 /// Whether this is a valid name in ASCII. Nearly all names are, and this test is much faster than

@@ -178,7 +178,7 @@ impl Entry {
             _ if self.annex.labels.is_empty() => self.memo.len(),
             _ => self.memo.len() + Annex::label_bytes(self.reference().len()),
         };
-        FIELDS + account + self.key.len() + self.user.len() + texts + transfers + self.annex.mark_bytes()
+        FIELDS + account + self.key.len() + self.user.len() + texts + transfers + self.annex.flag_bytes()
     }
 
     /// Copies the memo and the reference of `other`, each only if this entry has none.

@@ -117,7 +117,7 @@ pub(crate) struct Annex {
 
 impl Annex {
     /// The bytes that `is_replayed`, `direction` and the request key take in a frame.
-    pub(super) fn mark_bytes(&self) -> usize {
+    pub(super) fn flag_bytes(&self) -> usize {
         let has_direction = matches!(self.direction, Some(Direction::In | Direction::Out));
         let flags = usize::from(self.is_replayed) + usize::from(has_direction);
         size_of::<u16>() * (flags + self.labels.request_key().len())

@@ -43,7 +43,7 @@ mod search;
 mod stamp;
 
 pub use account::{Account, AccountInfo, Direction, State};
-pub(crate) use account::{bucket_of, currency_of, is_world, matches_pattern};
+pub(crate) use account::{bucket_of, currency_of, is_world};
 pub use amount::{Amount, Limit};
 #[doc(hidden)]
 pub use cursor::Bookmark;

@@ -317,7 +317,7 @@ impl Request {
     }
 
     /// Marks the request as one that has already taken effect in another bank (L9). It then ignores
-    /// limits and freezes, and a `POST` needs no open reservation. A retry need not have this mark.
+    /// limits and freezes, and a `POST` needs no open reservation. A retry need not have this flag.
     pub(crate) fn replayed(self) -> Request {
         Request { is_replayed: true, ..self }
     }

@@ -6,15 +6,17 @@
 use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use mio::Waker;
 use parking_lot::Mutex;
 
 use crate::base::config::MovedAccounts;
+use crate::base::os;
 use crate::net::security::Security;
 
 /// A `host:port` address, where the host is a name, an IPv4 address, or an IPv6 address in
@@ -156,6 +158,14 @@ impl Address {
             }
         }
         last
+    }
+
+    /// Opens a blocking connection to the first of the host's addresses that accepts one within
+    /// `timeout`.
+    pub(crate) fn connect(&self, timeout: Duration) -> io::Result<TcpStream> {
+        let stream = self.try_each(|found| TcpStream::connect_timeout(&found, timeout))?;
+        os::send_without_delay(&stream);
+        Ok(stream)
     }
 
     /// Returns the port. If it is 0, the system chooses one for the listener, and this address does

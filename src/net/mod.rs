@@ -8,12 +8,9 @@
 //! * [`memory`] adds up what the buffers of all connections hold.
 //! * [`address`] has the addresses of servers, and resolves host names outside of the event loop.
 //! * [`redial`] decides when and how a server is dialled again.
-//! * [`listen`] accepts connections, and copes with running out of file descriptors.
-//! * [`blocking_connection`] connects command-line tools to a server.
 //!
-//! Above them, [`connections`] keeps all connections of an event loop and decodes their messages.
-//! [`wire`] defines these messages, [`admin`] has the operators' commands, and [`context`] has the
-//! configuration that both ends compare.
+//! [`call`] has the messages of the library, and [`context`] has the configuration that both ends
+//! compare. The connections and messages of servers are in `transport`.
 //!
 //! Two rules hold everywhere. No input makes a server allocate more than a limit that was set
 //! before the input arrived. And no peer can affect other connections with garbage, silence, a
@@ -24,40 +21,25 @@
 //! and the socket, so the other parts see only plaintext.
 //!
 //! Deliberately absent from the parts in the list: messages and their encoding (`codec`), and
-//! authorization of the peer (the first frame, checked in `connections`). No part
+//! authorization of the peer (the first frame, checked in `transport`). No part
 //! guarantees delivery: a queued frame may be lost with its connection. Paxos and the exactly-once
 //! ids tolerate that.
 
 pub(crate) mod address;
-#[cfg(feature = "server")]
-pub(crate) mod admin;
-#[cfg(feature = "server")]
-pub(crate) mod blocking_connection;
 pub mod call;
-mod channel;
 pub(crate) mod client_loop;
 pub(crate) mod connection;
-#[cfg(feature = "server")]
-pub mod connections;
 pub(crate) mod context;
 pub(crate) mod frame;
-#[cfg(feature = "server")]
-pub(crate) mod listen;
 pub(crate) mod memory;
 pub(crate) mod redial;
 pub(crate) mod refusals;
 pub(crate) mod security;
-#[cfg(feature = "server")]
-pub(crate) mod wire;
 
 pub use address::Address;
 pub(crate) use address::Resolver;
-#[cfg(feature = "server")]
-pub(crate) use blocking_connection::BlockingConnection;
 pub(crate) use connection::{BufferLimits, Connection, ReadStatus};
 pub(crate) use frame::{Frame, FrameReader, encode};
-#[cfg(feature = "server")]
-pub(crate) use listen::{AcceptOutcome, SpareFd, accept, listen};
 
 /// Decides when a buffer frees memory: at once if it is far too large, otherwise after a period in
 /// which it stayed nearly empty. Freeing after every large frame would make a busy connection

@@ -1,16 +1,19 @@
-//! Decides when and how a server is dialled again: the backoff, its next address, and encryption.
+//! Dials a server for an event loop: resolves its name, picks its next address, encrypts the
+//! connection, and backs off after a failure.
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::base::codec::Opener;
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Time};
-use crate::net::{Address, BufferLimits, Connection};
+use crate::net::context::Context;
+use crate::net::{Address, BufferLimits, Connection, Resolver};
 
 /// The backoff before a failed connection is retried. It doubles with each failure up to
 /// `MAX_REDIAL_BACKOFF`, and starts over once a connection has lasted.
-pub(super) const REDIAL_BACKOFF: Duration = Duration::from_millis(10);
+pub(crate) const REDIAL_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_REDIAL_BACKOFF: Duration = Duration::from_millis(80);
 
 /// The time for which the data of a connection may stay unacknowledged before it is closed.
@@ -30,12 +33,31 @@ pub(crate) struct Redial {
     pub attempts: usize,
     /// Whether the next connection is unencrypted, unless TLS is required.
     pub is_plain: bool,
+    /// The purpose of the connection, while the server's name is being resolved.
+    pub resolving: Option<Opener>,
 }
 
 impl Redial {
-    /// Starts to connect to `server`, and begins the backoff. `found` is what `address` resolves
-    /// to.
-    pub(crate) fn connect(
+    /// Starts to connect to `server`, and begins the backoff. Returns `None` during the backoff,
+    /// for a server without an address, and while its name is being resolved. In that last case,
+    /// the resolver wakes the event loop, which calls this again.
+    pub(crate) fn dial(
+        &mut self,
+        now: Time,
+        server: NodeId,
+        opener: Opener,
+        context: &Context,
+        resolver: &mut Resolver,
+        limits: BufferLimits,
+    ) -> Option<io::Result<(Connection, SocketAddr)>> {
+        let address = context.address(server, &opener).filter(|_| self.retry_at <= now)?;
+        let found = resolver.resolve(address);
+        self.resolving = found.is_none().then_some(opener);
+        let connected = self.connect(now, server, address, found?, limits);
+        Some(connected.inspect_err(|e| log::debug!("cannot dial {server} at {address}: {e}")))
+    }
+
+    fn connect(
         &mut self,
         now: Time,
         server: NodeId,
@@ -56,7 +78,7 @@ impl Redial {
 
     /// Returns the address to try. The addresses are tried in rotation, beginning with the first,
     /// because resolvers sort them by preference.
-    pub(super) fn next_of(&mut self, found: &[SocketAddr]) -> SocketAddr {
+    pub(crate) fn next_of(&mut self, found: &[SocketAddr]) -> SocketAddr {
         let address = found[self.attempts % found.len()];
         self.attempts = self.attempts.wrapping_add(1);
         address

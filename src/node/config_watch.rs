@@ -8,9 +8,9 @@ use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
 use crate::base::types::NodeId;
 use crate::client::config_file::ClusterConfig;
 use crate::client::config_reload::{ReloadedConfig, updated_addresses};
-use crate::net::admin::config_changes::ConfigState;
-use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::security::reloaded::RELOAD_INTERVAL;
+use crate::transport::admin::config_changes::ConfigState;
+use crate::transport::admin::findings::{Finding, FindingKind};
 
 /// A handle to the thread that watches a server's configuration file. The thread ends when the
 /// handle is dropped. It is not joined, because a file system may hang.

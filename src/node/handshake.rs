@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::base::codec::{Hello, Mismatch, Opener};
 use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::connection::ALLOW_ADMIN;
-use crate::net::connections::login::{Login, LoginError};
-use crate::net::connections::{Audience, ConnectionRole, Context};
+use crate::transport::admin::connection::ALLOW_ADMIN;
+use crate::transport::connections::login::{Login, LoginError};
+use crate::transport::connections::{Audience, ConnectionRole, Context};
 
 /// A process with the name of a known peer is refused until that peer has been silent for this
 /// long. With the same disk, it is admitted as soon as the peer's connection has closed.

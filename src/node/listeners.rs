@@ -9,8 +9,8 @@ use mio::{Interest, Registry, Token};
 use rustix::net::{Shutdown, shutdown};
 
 use crate::base::types::{NodeId, Time};
-use crate::net::connections::{Audience, Conns, ReceivedItem};
-use crate::net::{AcceptOutcome, SpareFd, accept};
+use crate::transport::connections::{Audience, Conns, ReceivedItem};
+use crate::transport::listen::{AcceptOutcome, SpareFd, accept};
 
 /// The time to wait before accepting again after the process has run out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -153,7 +153,7 @@ mod tests {
     use std::os::fd::AsFd;
 
     use super::*;
-    use crate::net::listen;
+    use crate::transport::listen;
 
     #[cfg_attr(linux_calls, test)]
     fn a_copy_of_a_closed_listener_does_not_occupy_its_address() {

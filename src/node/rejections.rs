@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::findings::{Finding, FindingKind};
+use crate::transport::admin::findings::{Finding, FindingKind};
 
 /// A rejection that continues is logged again after this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);

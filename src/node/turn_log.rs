@@ -9,20 +9,20 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::bank::{LockTable, command};
-use crate::base::calls::failure::ErrorCounts;
 use crate::base::clock::uptime;
-use crate::base::metrics::{Counts, Latencies, Served, ServerMetrics};
 use crate::base::os;
 use crate::base::types::{NodeId, Slot, Time, TxnId};
-use crate::net::admin::activity::{Sample, Samples, Tally};
-use crate::net::admin::failures::Failures;
-use crate::net::admin::findings::{Finding, FindingKind};
-use crate::net::admin::growth::GrowthStatus;
-use crate::net::admin::status::{
-    ClockDifferences, JournalStatus, ServerRole, Status, VolumeStatus, Won, awaited_servers_message,
-};
+use crate::calls::failure::ErrorCounts;
 use crate::paxos::{self, Standing};
 use crate::shard::{self, Notice, Shard, drive};
+use crate::support::metrics::{Counts, Latencies, Served, ServerMetrics};
+use crate::transport::admin::activity::{Sample, Samples, Tally};
+use crate::transport::admin::failures::Failures;
+use crate::transport::admin::findings::{Finding, FindingKind};
+use crate::transport::admin::growth::GrowthStatus;
+use crate::transport::admin::status::{
+    ClockDifferences, JournalStatus, ServerRole, Status, VolumeStatus, Won, awaited_servers_message,
+};
 use crate::wal::{Disk, Wal};
 
 /// The maximum number of distinct disk faults that a server reports.

@@ -5,7 +5,7 @@
 //! bank does not list the cluster, although new certificates and directories may remain.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
@@ -14,18 +14,18 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use crate::base::config::Topology;
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
-use crate::base::os::flush;
-use crate::base::print::layout::{cluster, count};
+use crate::base::os::{dirs, flush};
 use crate::base::types::{NodeId, ShardId};
 use crate::client::config_file;
-use crate::net::connections::Context;
 use crate::node::health::list;
 use crate::operate::access::certify_added;
 use crate::operate::addresses::PortPlan;
 use crate::operate::configuration::{self, argument, quoted};
 use crate::operate::init::{format_founders, is_local};
 use crate::runner::cluster::server_dir;
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
+use crate::terminal::print::layout::{cluster, count};
+use crate::transport::connections::Context;
 
 /// Arguments of `bank add`.
 pub struct AddArgs {
@@ -154,7 +154,7 @@ fn with_server_lines(text: &str, lines: &str) -> Option<String> {
 /// Replaces a file atomically, because running servers read it.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
-    let dir = path.parent().expect("a file is in a directory");
+    let dir = dirs::parent(&path);
     let mut draft = tempfile::NamedTempFile::new_in(dir)?;
     draft.write_all(text.as_bytes())?;
     let old = fs::metadata(&path)?;
@@ -163,7 +163,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     draft.as_file().set_permissions(old.permissions())?;
     flush::all(draft.as_file())?;
     draft.persist(&path)?;
-    flush::all(&File::open(dir)?)
+    flush::path(dir)
 }
 
 /// Returns the cluster that should be split to fill `child`. The clusters split round-robin, so

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::base::types::NodeId;
-use crate::net::connections::Endpoints;
 use crate::operate::init::is_local;
+use crate::transport::connections::Endpoints;
 
 /// Assigns each server the lowest ports that this plan has not assigned or marked as taken on its
 /// host. It does not ask the operating system whether a port is in use.

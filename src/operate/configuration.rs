@@ -3,13 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::base::exit::CommandError;
-use crate::base::print::layout::joined;
 use crate::client::config_file::{self, ClusterConfig};
-use crate::net::admin::growth::outdated_file;
-use crate::net::connections::Context;
-use crate::operate::health::poll;
+use crate::node::health::poll;
 use crate::runner::cluster::refuse_interrupted;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::joined;
+use crate::transport::admin::growth::outdated_file;
+use crate::transport::connections::Context;
 
 /// The environment variable that names the configuration.
 pub const VARIABLE: &str = "BANK_CONFIG";

@@ -1,18 +1,18 @@
 //! Writes CSV cells that are safe to open in a spreadsheet, and reads them back unchanged.
 //!
-//! [`cell`] puts a *mark*, an apostrophe, before a text that a spreadsheet would execute or turn
+//! [`cell`] puts an *escape*, an apostrophe, before a text that a spreadsheet would execute or turn
 //! into another number, and [`RowReader`] removes it. A spreadsheet that expects a separator other
 //! than the comma ignores the quotes of a cell, so a formula after a semicolon, tab or line break
-//! gets a mark, too.
+//! gets an escape, too.
 //!
 //! The `csv` crate is not used, because it does not report whether a cell was quoted, and only a
 //! quoted cell keeps its surrounding white space.
 
 use std::io::{self, BufRead};
 
-use crate::runner::set_file::cell::is_formula_error;
+use crate::set_file::cell::is_formula_error;
 
-const MARK: char = '\'';
+const ESCAPE: char = '\'';
 /// The characters that start a formula. East Asian spreadsheets also accept the full-width forms.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 /// The characters after which a spreadsheet may begin a new cell, even within quotes.
@@ -32,19 +32,19 @@ const MAX_CELLS: usize = 1024;
 pub(crate) fn cell(text: &str) -> String {
     let is_inexact =
         is_digits(text) && (text.len() > EXACT_DIGITS || text.len() > 1 && text.starts_with('0'));
-    let needs_mark = is_inexact || is_spreadsheet_value(text) || text.starts_with(is_blank);
-    let mut marked = String::with_capacity(text.len());
+    let needs_escape = is_inexact || is_spreadsheet_value(text) || text.starts_with(is_blank);
+    let mut escaped = String::with_capacity(text.len());
     for (index, part) in text.split_inclusive(BREAKS).enumerate() {
-        if is_formula_or_marked(part) || index == 0 && needs_mark {
-            marked.push(MARK);
+        if is_formula_or_escaped(part) || index == 0 && needs_escape {
+            escaped.push(ESCAPE);
         }
-        marked += part;
+        escaped += part;
     }
     let is_special = |byte: u8| SEPARATORS.contains(&byte) || b"\"\r\n".contains(&byte);
     if text.bytes().any(is_special) || text.ends_with(is_blank) {
-        return format!("\"{}\"", marked.replace('"', "\"\""));
+        return format!("\"{}\"", escaped.replace('"', "\"\""));
     }
-    marked
+    escaped
 }
 
 /// Whether `text` looks like a value that a spreadsheet has reformatted or computed: `1.2E+15`,
@@ -82,36 +82,37 @@ pub(crate) fn is_blank(c: char) -> bool {
     c.is_whitespace() || c == '\u{feff}'
 }
 
-fn is_formula_or_marked(part: &str) -> bool {
+fn is_formula_or_escaped(part: &str) -> bool {
     let start = part.trim_start_matches(|c: char| is_blank(c) || c.is_control() || c == '"');
-    start.starts_with(FORMULA_STARTS) || start.starts_with(MARK)
+    start.starts_with(FORMULA_STARTS) || start.starts_with(ESCAPE)
 }
 
 /// A cell that was read.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Cell {
-    /// The text without quotes and marks.
+    /// The text without quotes and escapes.
     pub text: String,
-    /// Whether the cell began with a mark, in which case no spreadsheet has treated it as a number.
-    pub is_marked: bool,
+    /// Whether the cell began with an escape, in which case no spreadsheet has treated it as a
+    /// number.
+    pub is_escaped: bool,
 }
 
 impl Cell {
-    /// Creates a cell from its text in the file, and removes the marks. An apostrophe before a
-    /// letter is not a mark, so `'s-Hertogenbosch` needs no escaping in a hand-written file.
+    /// Creates a cell from its text in the file, and removes the escapes. An apostrophe before a
+    /// letter is not an escape, so `'s-Hertogenbosch` needs no escaping in a hand-written file.
     fn from_written(written: &str) -> Cell {
-        let is_marked =
-            written.strip_prefix(MARK).is_some_and(|rest| rest.starts_with(|c: char| !c.is_alphabetic()));
+        let is_escaped =
+            written.strip_prefix(ESCAPE).is_some_and(|rest| rest.starts_with(|c: char| !c.is_alphabetic()));
         let mut parts = written.split_inclusive(BREAKS);
         let first = parts.next().unwrap_or_default();
-        let mut text = if is_marked { &first[MARK.len_utf8()..] } else { first }.to_string();
+        let mut text = if is_escaped { &first[ESCAPE.len_utf8()..] } else { first }.to_string();
         for part in parts {
-            match part.strip_prefix(MARK) {
-                Some(rest) if is_formula_or_marked(rest) => text += rest,
+            match part.strip_prefix(ESCAPE) {
+                Some(rest) if is_formula_or_escaped(rest) => text += rest,
                 _ => text += part,
             }
         }
-        Cell { text, is_marked }
+        Cell { text, is_escaped }
     }
 }
 
@@ -128,7 +129,7 @@ impl CsvRow {
     /// Splits `line` into this row's cells, reusing their memory. This is the fast path: it returns
     /// `None` if a quote is not at the very start or end of a cell, or if there are too many cells.
     fn split_simple(&mut self, mut line: &str, separator: u8) -> Option<()> {
-        let may_have_marks = line.contains(MARK);
+        let may_have_escapes = line.contains(ESCAPE);
         let mut count = 0;
         loop {
             let (text, rest) = match line.strip_prefix('"') {
@@ -143,11 +144,11 @@ impl CsvRow {
                 self.cells.push(Cell::default());
             }
             let cell = &mut self.cells[count];
-            if may_have_marks && text.contains(MARK) {
+            if may_have_escapes && text.contains(ESCAPE) {
                 *cell = Cell::from_written(text);
             } else {
                 text.clone_into(&mut cell.text);
-                cell.is_marked = false;
+                cell.is_escaped = false;
             }
             count += 1;
             match rest.bytes().next() {
@@ -389,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn only_texts_in_danger_get_marks_and_quotes() {
+    fn only_texts_in_danger_get_escapes_and_quotes() {
         for text in ["", "alice/EUR", "rent for May", "1081327", "0", "12e45678", "it's", "17.1"] {
             assert_eq!(cell(text), text);
         }

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::types::Time;
 use crate::runner::cluster::{is_server_dir, refuse_interrupted};
 use crate::shard::Shard;
 use crate::shard::drive::{self, ServerConfig};
 use crate::shard::witness::Memory;
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::wal::{
     DirectoryIdentity, ExpectedIdentity, FileDisk, Overlay, StorageError, Wal, holds_log, read_identity,
 };

@@ -7,14 +7,13 @@ use crossbeam::channel::unbounded;
 
 use crate::base::config::Topology;
 use crate::base::config::rules::Feature;
-use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, ShardId};
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::connection::{self, AskError};
-use crate::net::connections::Context;
-use crate::node::health::servers_are;
+use crate::node::health::{poll, servers_are};
 use crate::operate::configuration::{self, advise_start};
-use crate::operate::health::poll;
+use crate::terminal::exit::CommandError;
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::connection::{self, AskError};
+use crate::transport::connections::Context;
 
 /// The time that a cluster may take to raise its level, or go without progress while it should add
 /// accounts. It allows for the election of a leader.

@@ -5,8 +5,6 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use crate::base::config::{Locks, Topology};
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
-use crate::base::parallel::in_parallel;
 use crate::base::types::{NodeId, Origin};
 use crate::base::vec_map::VecMap;
 use crate::client::config_file;
@@ -14,6 +12,8 @@ use crate::net::security::Tls;
 use crate::operate::access::create_certificates;
 use crate::operate::configuration;
 use crate::runner::cluster::{format_log, server_dir};
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
+use crate::terminal::parallel::in_parallel;
 use crate::wal::{DirectoryIdentity, FileDisk};
 
 /// Arguments of `bank init`.

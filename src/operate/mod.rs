@@ -12,7 +12,6 @@ pub(crate) mod csv;
 pub(crate) mod data_dirs;
 pub mod export;
 pub mod grow;
-pub(crate) mod health;
 pub mod import;
 pub mod init;
 mod read_ahead;

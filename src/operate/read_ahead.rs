@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use crate::base::bulk::BulkRequests;
 use crate::base::clock::Clock;
 use crate::base::config::limits::{CATCH_UP_BYTES, CLIENT_BUFFER_BYTES};
 use crate::base::types::Time;
 use crate::journal::{AuditRequest, Extent};
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::connection::{AdminConnection, AskError};
+use crate::support::bulk::BulkRequests;
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::connection::{AdminConnection, AskError};
 
 /// The most requests for pieces, values or hashes of a log that are under way.
 pub(super) const MAX_LOG_REQUESTS: usize = CLIENT_BUFFER_BYTES / CATCH_UP_BYTES;

@@ -6,21 +6,21 @@ use std::time::{Duration, Instant};
 
 use crate::base::codec::WireFeature;
 use crate::base::config::rules::HIGHEST_LEVEL;
-use crate::base::exit::CommandError;
-use crate::base::print;
-use crate::base::print::layout::{cluster, fold};
 use crate::base::types::NodeId;
 use crate::base::vec_map::VecMap;
 use crate::client::config_file::server_in;
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::connection::{self, AskError};
-use crate::net::admin::growth::outdated_file;
-use crate::net::admin::status::Status;
-use crate::net::connections::Context;
 use crate::node::health::ClusterHealth;
+use crate::node::health::poll::{self, StatusResult};
 use crate::node::http::readiness;
 use crate::operate::configuration;
-use crate::operate::health::poll::{self, StatusResult};
+use crate::terminal::exit::CommandError;
+use crate::terminal::print;
+use crate::terminal::print::layout::{cluster, fold};
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::connection::{self, AskError};
+use crate::transport::admin::growth::outdated_file;
+use crate::transport::admin::status::Status;
+use crate::transport::connections::Context;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A command waits for its effect for this time, and [`WAIT_ELECTIONS`] election timeouts.

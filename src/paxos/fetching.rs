@@ -3,11 +3,11 @@
 //! An answer may take longer than many heartbeats. A learner therefore has one request outstanding,
 //! and repeats it only after a timeout that adapts to its link (Q7).
 
-use crate::base::patience::Patience;
 use crate::base::types::{NodeId, Slot, Time};
 use crate::paxos::message::{Fetch, Message};
 use crate::paxos::output::Output;
 use crate::paxos::replica::Replica;
+use crate::support::patience::Patience;
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct LearnerFetch {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::base::config::limits::{VALUE_BYTES, VOTE_BYTES, WINDOW_SLOTS};
 use crate::base::types::{Ballot, Slot, Time, Value};
-use crate::base::window::Window;
+use crate::support::window::Window;
 
 /// A server that restarts may report all these entries as votes. Its promise must still fit into a
 /// frame, which has room for one window of slots beside the undecided ones.

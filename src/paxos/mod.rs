@@ -20,13 +20,13 @@
 //! highest ballot, or a no-op if there is no vote. A value that a majority has accepted is among
 //! those votes, because the two majorities share a server. **So a new leader continues every value
 //! that may have been decided (P2),** even if the old leader died before it told anybody.
-//! `election.rs` has all of this.
+//! `election.rs` has the candidate's side of this, and `acceptor.rs` the other.
 //!
 //! # Deciding a slot
 //!
 //! From then on, each slot costs one round trip, which is phase 2. The leader sends `Accept` with
 //! the next value, and many slots may be in flight. An acceptor takes the slots of a ballot in
-//! order, writes each to its disk, and answers `Accepted` with the last one (`replica.rs`). When a
+//! order, writes each to its disk, and answers `Accepted` with the last one (`acceptor.rs`). When a
 //! majority has accepted a slot, it is *decided*: `Replica::decide_accepted` in `commit.rs` is the
 //! moment of commit. Followers learn of it with the leader's next message.
 //!
@@ -60,6 +60,7 @@
 //! the pre-vote, §6.2 for check-quorum and §6.4 for confirming a read with a round of heartbeats.
 
 mod absence;
+mod acceptor;
 mod commit;
 pub(crate) mod disk_space;
 mod election;

@@ -8,8 +8,8 @@ use rustix::process::{Resource, getrlimit, getuid};
 
 use crate::base::config::limits::{MIN_CONNECTIONS, SEGMENT_BYTES, SPARE_CONNECTIONS, WITNESS_REACH};
 use crate::base::config::{Timeouts, Topology};
-use crate::base::exit::CommandError;
 use crate::base::os;
+use crate::terminal::exit::CommandError;
 
 /// The file descriptors that each server reserves for its disk, peers, HTTP pages and newcomers.
 /// The index of a terabyte of journal has up to 42 open files.

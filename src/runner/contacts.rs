@@ -2,10 +2,10 @@
 
 use super::Runner;
 use crate::base::codec::WireFeature;
-use crate::base::exit::CommandError;
 use crate::base::types::NodeId;
-use crate::net::admin::command::AdminCommand;
 use crate::runner::report::{ServerState, Takeover};
+use crate::terminal::exit::CommandError;
+use crate::transport::admin::command::AdminCommand;
 
 /// The number of attempts to hand over the leadership. A leader abandons a handover after two
 /// election timeouts, and a busy machine may need that long.

@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 
 use super::waiting::Wait;
 use super::{CoordinatorCommand, Runner, SetRun, start_coordinator};
-use crate::base::exit::{CommandError, Exit};
-use crate::base::print;
 use crate::base::types::{AccountId, ShardId, TxnId};
 use crate::coordinator::ShardReach;
-use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::runner::coordinator_thread::PlannedCrash;
 use crate::runner::report::{CoordinatorFailure, RowOutcome, RowRefusal, Scope};
-use crate::runner::set_file::{CrashPoint, accounts_of};
+use crate::set_file::{CrashPoint, accounts_of};
+use crate::terminal::exit::{CommandError, Exit};
+use crate::terminal::print;
+use crate::transport::admin::command::{AdminCommand, AdminReport};
 
 const RECOVERY: &str = "the shards to finish the transactions of a dead coordinator";
 

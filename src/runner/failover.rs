@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::RunServers;
-use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, ShardId};
 use crate::runner::report::Failover;
+use crate::terminal::exit::CommandError;
 
 /// Times the elections that a change of servers may cause.
 pub(super) struct Stopwatch {

@@ -9,12 +9,12 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Map, Value, json};
 
 use crate::base::config::Move;
-use crate::base::metrics::Latencies;
 use crate::base::types::{NodeId, Transfer};
 use crate::base::vec_map::VecMap;
 use crate::runner::report::{Performance, Resolved, RowOutcome, RowReport, Scope, ServerBalances, SetReport};
 use crate::runner::reshard::ReshardPlan;
-use crate::runner::set_file::{Action, RowKey, SetCommand};
+use crate::set_file::{Action, RowKey, SetCommand};
+use crate::support::metrics::Latencies;
 
 /// Serializes a report row by row. A single tree of values for a long set would take far more
 /// memory than the bank.

@@ -17,10 +17,7 @@ pub mod report;
 pub(crate) mod requests;
 pub mod reset;
 pub mod reshard;
-mod rows;
 mod servers;
-pub mod set_file;
-pub(crate) mod trace;
 pub(crate) mod tracing;
 mod waiting;
 
@@ -31,35 +28,37 @@ use std::time::Duration;
 
 use crossbeam::channel::{Receiver, never};
 
-use crate::base::calls::failure::Failure;
-use crate::base::calls::statement::Statement;
+use crate::bank::command::{Intent, Ttl};
 use crate::base::config::Topology;
-use crate::base::exit::{CommandError, ResultExt};
-use crate::base::print::progress::row_bar;
 use crate::base::types::{AccountId, NodeId, ShardId, Time, Transfer, TxnId};
+use crate::calls::failure::Failure;
+use crate::calls::statement::Statement;
 use crate::coordinator::{
-    ControlOutcome, Op, Outcome, ReadOutcome, Retries, ShardReach, Unserved, WriteOutcome,
+    ControlOutcome, Detail, Op, Outcome, ReadOutcome, Retries, ShardReach, Unserved, WriteOutcome,
 };
-use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::runner::cluster::{ChangeResult, Fleet};
-use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorThread, CoordinatorUpdate};
+use crate::runner::coordinator_thread::{
+    BatchMeasurements, CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp,
+};
 use crate::runner::report::{
-    CoordinatorFailure, Notation, Performance, Resolved, RowOutcome, RowReport, Scope, ServerChange,
-    ServerState, SetReport,
+    CoordinatorFailure, Notation, Performance, Resolved, RowOutcome, RowRefusal, RowReport, Scope,
+    ServerChange, ServerState, SetReport,
 };
 use crate::runner::reshard::Reshards;
-use crate::runner::set_file::{Letters, RowKey, Set, SetCommand, SetFile, SetRow, accounts_of, cluster_of};
-use crate::runner::trace::Recorder;
-use crate::runner::trace::story::RowSubject;
 use crate::runner::tracing::Tracing;
-
+use crate::set_file::{Action, Letters, RowKey, Set, SetCommand, SetFile, SetRow, accounts_of, cluster_of};
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::terminal::print::progress::row_bar;
+use crate::trace::Recorder;
+use crate::trace::story::RowSubject;
+use crate::transport::admin::command::{AdminCommand, AdminReport};
 use coordinator_failure::Orphan;
 use failover::Stopwatch;
 use requests::UnknownRequests;
 use reset::EarlierBanks;
-use rows::{add_measurements, for_coordinator, outcome_of};
-pub(crate) use servers::RunServers;
 use waiting::{DiskSpeed, Wait};
+
+pub(crate) use servers::RunServers;
 
 /// The maximum number of transfers that the prompt lists for an account.
 const MAX_HISTORY: u32 = 20;
@@ -632,4 +631,57 @@ fn start_coordinator(fleet: &dyn Fleet, number: u32) -> Result<CoordinatorThread
         None => CoordinatorThread::start(context),
     };
     client.or_failure("the coordinator cannot start")
+}
+
+/// Converts a transfer or a read into a row for the coordinator thread.
+fn for_coordinator(row: &RowReport, tag: u64) -> TaggedOp {
+    TaggedOp { tag, op: op_of(row) }
+}
+
+/// Returns the operation that a row requests.
+fn op_of(row: &RowReport) -> Op {
+    if let (Some(RowKey { key, action }), Some(transfers)) = (&row.keyed, row.transfers()) {
+        let intent = match action {
+            Action::Pay => Intent::Pay,
+            Action::Hold { seconds } => Intent::Hold(Ttl(seconds * 1000)),
+            Action::Post => Intent::Post,
+            Action::Void => return Op::Void { account: transfers[0].from, key: key.as_bytes().into() },
+        };
+        return Op::Keyed {
+            owner: None,
+            key: key.as_bytes().into(),
+            transfers: transfers[..].into(),
+            intent,
+        };
+    }
+    match (&row.transaction, row.command) {
+        (Some(transfers), _) => Op::Transaction { id: None, transfers: transfers[..].into() },
+        (None, SetCommand::Balance(account)) => Op::Read(account, Detail::Balance),
+        (None, SetCommand::Transfer(transfer)) => Op::Transfer(transfer),
+        (None, SetCommand::Fail(_) | SetCommand::Recover(_)) => {
+            unreachable!("the runner changes servers itself")
+        }
+    }
+}
+
+fn outcome_of(outcome: &Outcome) -> RowOutcome {
+    match *outcome {
+        Outcome::Write(WriteOutcome::Committed) => RowOutcome::Committed,
+        _ if let Some(reason) = outcome.reason() => RowOutcome::Aborted(reason),
+        Outcome::Read(ReadOutcome::Balance(balance)) => RowOutcome::Balance(balance),
+        Outcome::Write(WriteOutcome::NotReserved) => RowOutcome::Refused(RowRefusal::NotReserved),
+        Outcome::Write(WriteOutcome::KeysFull) => RowOutcome::Refused(RowRefusal::KeysFull),
+        Outcome::Write(WriteOutcome::Unsupported) => RowOutcome::Refused(RowRefusal::OlderRules),
+        _ => RowOutcome::Unknown,
+    }
+}
+
+/// Adds the measurements of some rows to those of their set.
+fn add_measurements(performance: &mut Performance, measurements: &BatchMeasurements) {
+    performance.span += measurements.span;
+    performance.paused += measurements.paused;
+    performance.held_up += measurements.held_up;
+    performance.latency.merge(&measurements.latency);
+    performance.deferred.merge(&measurements.deferred);
+    performance.peak_in_flight = performance.peak_in_flight.max(measurements.peak_in_flight);
 }

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use crate::base::config::Scope;
-use crate::base::metrics::{Latencies, ServerMetrics, per_second};
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::Retries;
 use crate::ledger::NamedTransfer;
-pub use crate::net::admin::status::ServerRole;
-use crate::runner::set_file::{CrashPoint, Letters, RowKey, SetCommand};
+use crate::set_file::{CrashPoint, Letters, RowKey, SetCommand};
 use crate::shard::history::committed_log::PhaseEntry;
+use crate::support::metrics::{Latencies, ServerMetrics, per_second};
+pub use crate::transport::admin::status::ServerRole;
 use crate::wal::Ballots;
 
 /// The balances of accounts on each server of their clusters. A balance is `None` if its server has

@@ -3,9 +3,9 @@
 use super::Runner;
 use crate::base::vec_map::VecMap;
 
-use crate::base::exit::CommandError;
 use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorUpdate, TaggedOp};
+use crate::terminal::exit::CommandError;
 
 /// The operations whose first answer was that their outcome is unknown.
 #[derive(Default)]

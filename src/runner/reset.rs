@@ -1,12 +1,12 @@
 //! Begins a set on a new bank, and keeps the figures of the earlier banks apart from its own.
 
 use super::{RunServers, Runner, start_coordinator};
-use crate::base::exit::CommandError;
-use crate::base::metrics::ServerMetrics;
 use crate::base::types::NodeId;
 use crate::base::vec_map::VecMap;
 use crate::runner::report::{ElectionReport, Performance, ServerRow};
-use crate::runner::set_file::Set;
+use crate::set_file::Set;
+use crate::support::metrics::ServerMetrics;
+use crate::terminal::exit::CommandError;
 
 /// The part of a run that a report covers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

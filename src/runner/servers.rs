@@ -9,24 +9,24 @@ use crate::bank::named::JournalEvent;
 use crate::base::codec::WireFeature;
 use crate::base::config::rules::Feature;
 use crate::base::config::{AccountMap, BucketMap, Roster, Topology};
-use crate::base::exit::CommandError;
-use crate::base::print::layout::{Tone, fold};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot};
 use crate::base::vec_map::VecMap;
 use crate::ledger::bucket_of;
-use crate::net::admin::activity::Sample;
-use crate::net::admin::command::{AdminCommand, AdminReport, CommittedLogReport, LogDetail};
-use crate::net::admin::held_locks::HeldLocks;
-use crate::net::admin::status::Status;
-use crate::net::connections::Context;
-use crate::operate::health::poll::poll_while_settling;
-use crate::operate::health::{BankHealth, reconnect};
+use crate::node::health::poll::poll_while_settling;
+use crate::node::health::text::{BankHealth, reconnect};
 use crate::runner::cluster::{BankWriter, Fleet, unexpected};
 use crate::runner::report::{
     CommittedLog, ElectionReport, JournalPayment, LogLine, Performance, Scope, ServerBalances, ServerChange,
     ServerRole, ServerRow, ServerState, ServerWork,
 };
 use crate::shard::history::committed_log::{Listing, SlotState};
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::{Tone, fold};
+use crate::transport::admin::activity::Sample;
+use crate::transport::admin::command::{AdminCommand, AdminReport, CommittedLogReport, LogDetail};
+use crate::transport::admin::held_locks::HeldLocks;
+use crate::transport::admin::status::Status;
+use crate::transport::connections::Context;
 use crate::wal::StoredRecord;
 
 /// The servers of a run, and the elections that they have reported.

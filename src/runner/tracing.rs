@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::base::config::MovedAccounts;
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::types::NodeId;
 use crate::runner::cluster::Fleet;
 use crate::runner::json;
 use crate::runner::report::SetReport;
-use crate::runner::set_file::{Set, SetFile};
-use crate::runner::trace::page::{self, PageInfo};
-use crate::runner::trace::story::RowSubject;
-use crate::runner::trace::{MAX_EVENTS, Recorder};
+use crate::set_file::{Set, SetFile};
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
+use crate::trace::page::{self, PageInfo};
+use crate::trace::story::RowSubject;
+use crate::trace::{MAX_EVENTS, Recorder};
 
 /// The trace page of a run, with all sets so far.
 pub(crate) struct Tracing {

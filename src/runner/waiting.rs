@@ -15,16 +15,16 @@ use crossbeam::select;
 
 use super::{CoordinatorCommand, CoordinatorUpdate, Runner};
 use crate::base::config::Timeouts;
-use crate::base::exit::{CommandError, Exit};
-use crate::base::metrics::Durations;
-use crate::base::print::layout::{duration, joined};
-use crate::base::print::waiting;
 use crate::base::types::{NodeId, ShardId};
-use crate::net::admin::command::AdminCommand;
-use crate::net::admin::findings::FindingKind;
-use crate::net::admin::status::Status;
 use crate::runner::cluster::slow_disk_remedy;
 use crate::runner::report::ServerRole;
+use crate::support::metrics::Durations;
+use crate::terminal::exit::{CommandError, Exit};
+use crate::terminal::print::layout::{duration, joined};
+use crate::terminal::print::waiting;
+use crate::transport::admin::command::AdminCommand;
+use crate::transport::admin::findings::FindingKind;
+use crate::transport::admin::status::Status;
 
 /// How long the runner waits for any update from the coordinator, or for the release of a lock.
 const LIMIT: Duration = Duration::from_secs(120);

@@ -6,10 +6,10 @@
 
 use std::collections::VecDeque;
 
-use crate::base::bulk::MAX_PARTS;
 use crate::base::types::NodeId;
 use crate::paxos::ReadLog;
 use crate::shard::ReadPiece;
+use crate::support::bulk::MAX_PARTS;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum DiskRead {

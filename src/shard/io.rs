@@ -1,16 +1,19 @@
-//! The inputs and outputs of a server's core.
+//! The settings, inputs and outputs of a server's core.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bank::command::SplitStep;
 use crate::bank::{ImageError, NewerRules, StateImage};
-use crate::base::config::{Rules, Timeouts};
+use crate::base::config::{Limits, Roster, Rules, Timeouts, Topology};
 use crate::base::types::records::Records;
-use crate::base::types::{AccountId, Ballot, ClientId, NodeId, Reason, Slot, SnapshotInfo, TxnId, Value};
+use crate::base::types::{
+    AccountId, Ballot, ClientId, NodeId, Reason, ShardId, Slot, SnapshotInfo, TxnId, Value,
+};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::{self, LinkEvent};
 use crate::paxos::{self, ReadPurpose};
+use crate::shard::leadership::peer_timeouts::SharedTimeouts;
 use crate::shard::witness::Testimony;
 use crate::shard::{Digests, Divergence, Notice, ReadPiece, UnlistedCluster};
 
@@ -252,4 +255,20 @@ impl From<NamedMessage> for PeerMessage {
     fn from(message: NamedMessage) -> PeerMessage {
         PeerMessage::Named(message)
     }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct CoreSettings {
+    pub me: NodeId,
+    pub shard: ShardId,
+    pub topology: Topology,
+    /// All clusters of the configuration, the added ones included.
+    pub roster: Roster,
+    pub limits: Limits,
+    pub configured_timeouts: Timeouts,
+    /// The timeouts with which this server waits: the configured ones, stretched while servers are
+    /// slow (P6).
+    pub timeouts: Timeouts,
+    /// The configured timeouts, adjusted so that they also suit the connected servers.
+    pub shared_timeouts: SharedTimeouts,
 }

@@ -7,9 +7,9 @@
 //! cannot fail: stale or invalid input produces at most an event, and a broken invariant panics.
 //!
 //! [`Shard`] is composed of parts that keep their state private and receive their dependencies as
-//! arguments. `Shard` only connects the parts: this file does so for a turn as a whole, and
-//! `serving`, `proposing`, `applying`, `leadership` and `recovery` do the rest. The read-only
-//! methods are in `status`, and `named` has the work that named accounts add.
+//! arguments. `Shard` only connects the parts: this file does so for a turn and for each request,
+//! and `proposing`, `applying`, `leadership` and `recovery` do the rest. `named` has the work that
+//! named accounts add.
 //!
 //! A *witness* is a server that remembers the progress of other servers, so that it can detect a
 //! disk that was restored from an old copy (W4).
@@ -29,21 +29,21 @@ pub(crate) mod numbered;
 mod proposing;
 mod reads;
 mod recovery;
-mod serving;
-mod settings;
 pub(crate) mod snapshots;
-mod status;
 #[cfg(test)]
 mod tests;
 pub mod witness;
 
 use crate::bank::{Bank, SlotEffects};
 use crate::base::config::{Limits, Roster, Stagger, Timeouts, Topology, limits};
-use crate::base::types::{Ballot, Incidental, NodeId, Slot, SnapshotInfo, Time, Value};
+use crate::base::types::{Ballot, Incidental, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value};
+use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::coordinator::{self, LinkEvent, Recoverer, RecoveryInput};
-use crate::paxos::{Message, Replica};
+use crate::paxos::disk_space::record_bytes;
+use crate::paxos::{Message, Replica, Standing};
 use crate::shard::digests::DigestComparison;
 use crate::shard::disk_reads::DiskReads;
+use crate::shard::io::CoreSettings;
 use crate::shard::jitter::Jitter;
 use crate::shard::leadership::LeadershipHandover;
 use crate::shard::leadership::lag::Lag;
@@ -55,16 +55,18 @@ use crate::shard::leadership::stalls::Stalls;
 use crate::shard::named::turn::propose_split;
 use crate::shard::numbered::growth::propose_growth;
 use crate::shard::numbered::key_clock::KeyClock;
+use crate::shard::numbered::key_limit::keys_in_use;
+use crate::shard::proposing::admission::refuse_for_space;
 use crate::shard::proposing::requests::{ProposalQueue, ResponseTarget};
-use crate::shard::proposing::space::refuse_for_space;
 use crate::shard::proposing::users::propose_users;
 use crate::shard::reads::WaitingReads;
+use crate::shard::reads::drain::{DrainConditions, ReadAccounts};
 use crate::shard::recovery::session_expiry::SessionExpiry;
 use crate::shard::recovery::timers::RecoveryTimers;
-use crate::shard::settings::CoreSettings;
 use crate::shard::snapshots::transfer::SnapshotTransfer;
 use crate::shard::witness::rollback_detection::RollbackDetector;
-use crate::shard::witness::{Witness, WitnessStart};
+use crate::shard::witness::{RollbackCondition, Witness, WitnessStart};
+use named::NamedServices;
 
 pub(crate) use crate::shard::history::commit_list::{CommitBatch, CommitList};
 pub(crate) use crate::shard::named::books::JournalReadTask;
@@ -77,7 +79,6 @@ pub(crate) use crate::shard::snapshots::transfer::ReadPiece;
 pub(crate) use crate::shard::witness::rollback_detection::DetectedRollback;
 pub use digests::{Digests, Divergence};
 pub use io::{Event, Input, NamedMessage, Output, PeerMessage};
-use named::NamedServices;
 pub(crate) use named::journal::ListedEvents;
 pub(crate) use named::turn::STEP_DOWN_FOR_INDEX;
 
@@ -520,5 +521,246 @@ impl Shard {
     /// Whether this server has witnesses, and they accept its disk (W4).
     fn may_report_digest(&self) -> bool {
         self.witness().is_some() && !self.rollback.is_suspended()
+    }
+}
+
+impl Shard {
+    /// Handles a request. Returns the response if it is known at once, and `None` if the request
+    /// was accepted and is answered later.
+    fn request(
+        &mut self,
+        now: Time,
+        from: ResponseTarget,
+        request: ShardRequest,
+        out: &mut Output,
+    ) -> Option<ShardResponse> {
+        let number = request.number();
+        let refuse = |why| Some(ShardResponse::Refused { request: number, why });
+        // P4: a server reveals nothing about its state while other servers report different
+        // digests. A probe only asks which server leads.
+        if self.digest_comparison.is_silent() && !matches!(request, ShardRequest::Probe { .. }) {
+            return refuse(ServerRefusal::Busy);
+        }
+        if let ShardRequest::LocalRead { account, .. } = request {
+            let balance = self.bank.balance(account).ok_or(Reason::UnknownAccount);
+            return Some(ShardResponse::Balance { request: number, balance, reserved: None });
+        }
+        if let Some(served) = self.serve_without_leader(now, from, &request) {
+            return served.err().and_then(refuse);
+        }
+        let campaign = !matches!(request, ShardRequest::Probe { campaign: false, .. });
+        if let Some(why) = self.refusal(now, campaign, out) {
+            return refuse(why);
+        }
+        let query = match request {
+            // G12: this shard may have replaced one whose disks were lost. If it voted NO or closed
+            // a session, it could contradict the original disks.
+            ShardRequest::Submit { .. } if self.bank.may_be_empty_replacement() => {
+                return refuse(ServerRefusal::Busy);
+            }
+            ShardRequest::Submit { blocks, .. } => {
+                let why = self.enqueue(now, from, number, blocks).err()?;
+                if let (ServerRefusal::Malformed(what), ResponseTarget::Client(client)) = (&why, from) {
+                    out.events.push(Event::Malformed { client, what: what.clone() });
+                }
+                return refuse(why);
+            }
+            read => match self.query_for(now, read) {
+                Ok(query) => query,
+                Err(why) => return refuse(why),
+            },
+        };
+        let decided = self.replica.decided();
+        self.reads
+            .accept(now, from, number, query, decided, self.bank.account_map(), &self.settings)
+            .err()
+            .and_then(refuse)
+    }
+
+    /// Returns the reason to refuse a request that needs a leader: this server does not lead, is
+    /// about to step down, or may have a disk from the past (W4). If `campaign` is set and no
+    /// leader is known, the server may start a campaign first.
+    fn refusal(&mut self, now: Time, campaign: bool, out: &mut Output) -> Option<ServerRefusal> {
+        if let Some(why) = self.rollback.refusal(now, &self.replica) {
+            return Some(why);
+        }
+        let mut standing = self.replica.standing(now);
+        if self.step_down_reason(now).is_some() {
+            let leader = if let Standing::Following(leader) = standing { Some(leader) } else { None };
+            return Some(ServerRefusal::NotLeader(leader));
+        }
+        if campaign && matches!(standing, Standing::Searching) {
+            self.replica.campaign_if_leaderless(now, &mut out.paxos);
+            standing = self.replica.standing(now);
+        }
+        match standing {
+            Standing::Leading => None,
+            Standing::Following(leader) => Some(ServerRefusal::NotLeader(Some(leader))),
+            Standing::Searching => Some(ServerRefusal::NotLeader(None)),
+            Standing::NoQuorum => Some(ServerRefusal::NoQuorum),
+        }
+    }
+
+    fn reply(&mut self, now: Time, to: ResponseTarget, response: ShardResponse, out: &mut Output) {
+        match to {
+            ResponseTarget::Client(client) => out.replies.push((client, response)),
+            ResponseTarget::Recoverer => {
+                let input = LinkEvent::Response { from: self.settings.me, response }.into();
+                self.recovery_step(now, input, out);
+            }
+            ResponseTarget::Clock => self.key_clock.on_tick_response(now, &response),
+            ResponseTarget::Upkeep | ResponseTarget::Nobody => {}
+        }
+    }
+
+    /// Continues, ends or begins the drain of `accounts` (T6).
+    fn drain(&mut self, now: Time, accounts: &ReadAccounts, out: &mut Output) {
+        let conditions = DrainConditions {
+            is_phase1_decided: self.replica.phase1_decided(),
+            is_stepping_down: self.step_down_reason(now).is_some(),
+            longest_in_doubt: self.recovery_timers.longest_recent(),
+            shared_timeouts: self.settings.shared_timeouts,
+        };
+        let withheld =
+            self.reads.advance_drain(now, accounts, &self.bank, &conditions, &mut self.jitter, out);
+        self.send_withheld_votes(now, withheld, out);
+    }
+
+    /// Sends the votes that a drain has withheld.
+    fn send_withheld_votes(
+        &mut self,
+        now: Time,
+        withheld: Vec<(ResponseTarget, ShardResponse)>,
+        out: &mut Output,
+    ) {
+        for (requester, response) in withheld {
+            // P4: other servers may have reported different digests since the results were
+            // computed.
+            let response = match self.digest_comparison.is_silent() {
+                true => ShardResponse::Unsure { request: response.number() },
+                false => response,
+            };
+            self.reply(now, requester, response, out);
+        }
+    }
+}
+
+impl Shard {
+    pub fn id(&self) -> NodeId {
+        self.settings.me
+    }
+
+    pub fn shard(&self) -> ShardId {
+        self.settings.shard
+    }
+
+    pub fn topology(&self) -> &Topology {
+        &self.settings.topology
+    }
+
+    pub(crate) fn timeouts(&self) -> &Timeouts {
+        &self.settings.timeouts
+    }
+
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.settings.limits
+    }
+
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    pub fn bank(&self) -> &Bank {
+        &self.bank
+    }
+
+    /// The last agreed slot at which a majority had the same digest as this server, and that digest
+    /// (P4). An *agreed slot* is one at which the servers compare digests.
+    pub fn confirmed_digest(&self) -> Option<(Slot, u64)> {
+        self.digest_comparison.confirmed()
+    }
+
+    /// The parts of the list of committed transactions that are not written to the log yet.
+    pub(crate) fn unwritten_commits(&self) -> impl Iterator<Item = CommitBatch> + '_ {
+        self.commit_list.unwritten(self.bank.applied())
+    }
+
+    /// Whether this server withholds its state from clients, because other servers report different
+    /// digests (P4).
+    pub(crate) fn is_silent(&self) -> bool {
+        self.digest_comparison.is_silent()
+    }
+
+    /// The number of idempotency keys that count towards [`Shard::key_limit`], including the keys
+    /// of reservations.
+    pub(crate) fn keys_in_use(&self) -> usize {
+        keys_in_use(&self.bank)
+    }
+
+    /// The maximum number of idempotency keys that the shard may remember while this server leads.
+    pub(crate) fn key_limit(&self) -> usize {
+        self.settings.limits.keys
+    }
+
+    /// Whether this server leads, and its state includes everything that its shard has decided.
+    pub(crate) fn leads_up_to_date(&self) -> bool {
+        self.is_established_leader()
+            && !self.rollback.leads_with_stale_log(&self.replica)
+            && !self.is_silent()
+    }
+
+    /// Returns the maximum number of bytes that this server can write in a turn, not counting the
+    /// turn's inputs. The reserve covers promises, records of the decided slot and the server's own
+    /// recoveries, which are small.
+    pub(crate) fn space_demand(&self) -> u64 {
+        let queued: u64 = self.requests.blocks().map(record_bytes).sum();
+        let sessions = self.recoverer.expiry_bytes() + self.session_expiry.space_demand();
+        let own = sessions + self.commit_list.space_demand() + self.replica.space_demand();
+        self.settings.limits.reserve_bytes + queued + own
+    }
+
+    /// The newest durable snapshot on this server's disk.
+    pub(crate) fn snapshot_saved(&self) -> Option<SnapshotInfo> {
+        self.snapshots.saved()
+    }
+
+    /// The server from which this server is receiving a snapshot, if any.
+    pub(crate) fn receives_from(&self) -> Option<NodeId> {
+        self.snapshots.receives_from()
+    }
+
+    /// Whether a snapshot from another server has arrived completely and is not durable yet.
+    pub(crate) fn is_installing(&self) -> bool {
+        self.snapshots.is_installing()
+    }
+
+    pub(crate) fn witness(&self) -> Option<&Witness> {
+        self.rollback.witness()
+    }
+
+    /// The state of this server's disk and shard, according to the witnesses (W4).
+    pub(crate) fn rollback_condition(&self) -> RollbackCondition {
+        self.rollback.condition(&self.replica)
+    }
+
+    /// The rollback that this server has detected, if any (W4).
+    pub(crate) fn detected_rollback(&self, now: Time) -> Option<DetectedRollback> {
+        self.rollback.detected(now, &self.replica, &self.settings)
+    }
+
+    /// The number of requests that wait for a slot, and the size of their blocks in bytes. Only a
+    /// leader has waiting requests.
+    pub fn queue(&self) -> (usize, usize) {
+        (self.requests.len(), self.requests.bytes())
+    }
+
+    /// Whether the next turn has work to do without any input. The driver must not wait then.
+    pub fn has_backlog(&self) -> bool {
+        self.may_propose() || !self.disk_reads.is_empty()
+    }
+
+    /// Whether waiting requests could be proposed at once.
+    fn may_propose(&self) -> bool {
+        self.replica.can_propose() && self.next_request().is_some()
     }
 }

@@ -9,11 +9,11 @@ use std::sync::Once;
 
 use serde::{Deserialize, Serialize};
 
-use crate::runner::trace::Recorder;
 use crate::sim::chaos::{self, SeedSummary};
 use crate::sim::plan::Plan;
 use crate::sim::world::trace::TraceSink;
 use crate::sim::{edge, reshard, slow_disks};
+use crate::trace::Recorder;
 
 /// The number of log lines in a report: the last ones overall, and the last ones of each server.
 const LAST_LINES: usize = 60;

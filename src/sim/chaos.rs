@@ -8,7 +8,6 @@ use crate::base::config::Limits;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId, Value};
 use crate::coordinator::{Detail, Op, Outcome, WriteOutcome};
-use crate::runner::trace::Recorder;
 use crate::sim::checks::recovery::Disasters;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::faults::power::StopCause;
@@ -24,6 +23,7 @@ use crate::sim::serializability::ledger::Transcript;
 use crate::sim::world::network::{Endpoint, Weather};
 use crate::sim::world::trace::TraceSink;
 use crate::sim::world::{Options, World};
+use crate::trace::Recorder;
 
 /// The virtual time within which the world must become quiescent after it has healed.
 pub(crate) const QUIESCENCE_LIMIT_US: u64 = 60_000_000;

@@ -10,7 +10,7 @@ use crate::bank::{Bank, begin_resharded};
 use crate::base::config::{Locks, Move};
 use crate::base::types::{AccountId, NodeId, Origin, ShardId, Value};
 use crate::journal::Files;
-use crate::operate::backup::restore::{marks, store_state};
+use crate::operate::backup::restore::{milestones, store_state};
 use crate::shard::EventChunk;
 use crate::shard::witness::Memory;
 use crate::sim::chaos::{SeedSummary, Simulation};
@@ -89,7 +89,7 @@ impl Simulation {
         self.keeping_key_ages(|world| world.checker.follow_reshard(&moves, &banks, &resharded));
         let roster = self.world.options.roster();
         for id in roster.servers() {
-            self.world.restore_disk(id, &banks[roster.shard_of(id).index()], marks(&banks));
+            self.world.restore_disk(id, &banks[roster.shard_of(id).index()], milestones(&banks));
         }
         for id in roster.servers() {
             self.world.start(id);
@@ -131,7 +131,7 @@ impl World {
     }
 
     /// Gives a server a new disk with the state `bank` and its journal.
-    fn restore_disk(&mut self, id: NodeId, bank: &Bank, marks: Memory) {
+    fn restore_disk(&mut self, id: NodeId, bank: &Bank, milestones: Memory) {
         let Options { topology, segment_bytes, limits, .. } = self.options;
         let end = bank.ledger().head();
         let server = SimServer {
@@ -144,7 +144,7 @@ impl World {
         let identity =
             DirectoryIdentity { cluster_id: 1, topology, server: id, incarnation, origin: Origin::Founder };
         let wal = Wal::format(server.disk.clone(), identity, segment_bytes).expect("an empty disk");
-        let memory = marks.with_founding(bank.digest());
+        let memory = milestones.with_founding(bank.digest());
         assert!(store_state(wal, bank.image(limits.piece_bytes), &memory).expect("a sound disk"));
         let bytes = Value::from_slice(self.checker.journal(topology.roster().shard_of(id)));
         let mut files =

@@ -15,7 +15,7 @@
 use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
 
-use super::{CommitMachine, CommitEvent, Request};
+use super::{CommitEvent, CommitMachine, Report, Request};
 use crate::bank::command::SessionSpan;
 use crate::bank::{BlockResult, TxnStatus};
 use crate::base::types::{Session, ShardId};
@@ -55,7 +55,7 @@ impl<P> CommitMachine<P> {
     pub(crate) fn expire(&mut self, session: Session, expiry: Expiry) {
         let Entry::Vacant(vacant) = self.expiries.entry(session) else { return };
         let expiry = vacant.insert(expiry);
-        self.note(CommitEvent::Expiring { session });
+        self.reports.push_back(Report::Event(CommitEvent::Expiring { session }));
         for shard in expiry.shards() {
             self.requests.send(shard, Request::Close(session));
         }

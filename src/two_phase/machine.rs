@@ -45,16 +45,33 @@ pub(crate) enum Report {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum CommitEvent {
     /// From now on, fences are sent for the `count` transactions that begin with `id` (T8).
-    Fencing { id: TxnId, count: u32 },
+    Fencing {
+        id: TxnId,
+        count: u32,
+    },
     /// A recovery has found the outcome, and sends it (T4).
-    Recovered { id: TxnId, commit: bool },
-    RecoveryDropped { id: TxnId },
-    Expiring { session: Session },
+    Recovered {
+        id: TxnId,
+        commit: bool,
+    },
+    RecoveryDropped {
+        id: TxnId,
+    },
+    Expiring {
+        session: Session,
+    },
     /// The shard still has a transaction of the session in doubt (T7).
-    ExpiryWaits { session: Session, shard: ShardId },
-    ExpiryDropped { session: Session },
+    ExpiryWaits {
+        session: Session,
+        shard: ShardId,
+    },
+    ExpiryDropped {
+        session: Session,
+    },
     /// No shard knows the session any more.
-    Expired { session: Session },
+    Expired {
+        session: Session,
+    },
 }
 
 /// Runs two-phase commit for groups that carry a payload of the type `P`. After each input, the
@@ -91,7 +108,9 @@ impl<P> CommitMachine<P> {
         result: &BlockResult,
     ) -> Result<(), Contradiction> {
         match request {
-            Request::Prepare(id) | Request::PrepareAndDecide(id) | Request::Fence(id) => self.on_votes(shard, id, result),
+            Request::Prepare(id) | Request::PrepareAndDecide(id) | Request::Fence(id) => {
+                self.on_votes(shard, id, result)
+            }
             Request::Outcome(id) => self.on_confirmation(shard, id, result)?,
             Request::Close(session) | Request::Expire(session) => self.advance_expiry(shard, session, result),
         }
@@ -102,7 +121,9 @@ impl<P> CommitMachine<P> {
     /// transport drops it, because it says nothing about the copy that is in flight.
     pub(crate) fn is_final_reply(&self, request: Request, result: &BlockResult) -> bool {
         match request {
-            Request::Prepare(id) | Request::PrepareAndDecide(id) | Request::Fence(id) => self[id].votes_in(result).is_some(),
+            Request::Prepare(id) | Request::PrepareAndDecide(id) | Request::Fence(id) => {
+                self[id].votes_in(result).is_some()
+            }
             Request::Outcome(_) | Request::Close(_) | Request::Expire(_) => true,
         }
     }
@@ -124,7 +145,10 @@ impl<P> CommitMachine<P> {
     pub(crate) fn on_unreachable(&mut self, shard: ShardId, request: Request) {
         match request {
             Request::Close(session) | Request::Expire(session) => self.drop_expiry(session),
-            Request::Prepare(id) | Request::PrepareAndDecide(id) | Request::Fence(id) | Request::Outcome(id) => match self.get(id) {
+            Request::Prepare(id)
+            | Request::PrepareAndDecide(id)
+            | Request::Fence(id)
+            | Request::Outcome(id) => match self.get(id) {
                 Some(group) if group.is_recovery() => self.recover_without(shard, id),
                 Some(group) if !group.all_voted() => self.reports.push_back(Report::Waiting(id)),
                 _ => {}

@@ -60,8 +60,7 @@ impl<P> CommitMachine<P> {
     /// used the same ids, as a restored bank or a faulty client may cause. Their meaning depends on
     /// whether the shard may have had an earlier copy.
     fn interpret(&mut self, shard: ShardId, id: GroupId, open: OpenRequest, votes: &mut [TxnStatus]) {
-        let is_only_copy =
-            open.request.is_prepare() && open.copies == 1 && !self[id].has_client_id();
+        let is_only_copy = open.request.is_prepare() && open.copies == 1 && !self[id].has_client_id();
         let expired = votes.contains(&TxnStatus::Expired);
         if expired || votes.contains(&TxnStatus::Closed) {
             self.reports.push_back(Report::SessionEnded { session: self[id].range.session, expired });

@@ -14,7 +14,7 @@
 //! answer other than an in-doubt YES shows the outcome, so the recoverer goes on to the home
 //! shard. The limit on recoveries applies to each shard separately.
 
-use super::{CommitMachine, Group, GroupId, CommitEvent, Request};
+use super::{CommitEvent, CommitMachine, Group, GroupId, Request};
 use crate::bank::command::TxnRange;
 use crate::bank::{Fingerprint, TxnStatus};
 use crate::base::types::{ShardId, TxnId};

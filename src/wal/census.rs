@@ -18,8 +18,8 @@ use super::snapshot::{self, RecoveryStart};
 use super::sync_point::{self, SYNC_POINT};
 use super::writer::{Wal, io_error, is_full};
 use super::{StorageError, held_level};
-use crate::base::data_files::FileKind;
 use crate::base::types::{Slot, Time};
+use crate::support::data_files::FileKind;
 
 /// A round begins after this time, and [`INTERVAL_PER_FILE`] later for each file of the last one.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);

@@ -17,8 +17,7 @@ use parking_lot::Mutex;
 
 use super::bulk;
 use super::direct::{self, DirectWriter};
-use crate::base::os;
-use crate::base::os::flush;
+use crate::base::os::{self, dirs, flush};
 
 /// A server's data directory. Created, renamed and removed files survive a power failure only after
 /// [`Disk::sync_dir`].
@@ -203,9 +202,8 @@ impl FileDisk {
         if !dir.is_dir() {
             fs::create_dir_all(&dir).map_err(|e| with_path(&dir, e))?;
             // The new directory is an entry of its parent, which needs a sync, too.
-            if let Some(parent) = dir.parent().filter(|p| !p.as_os_str().is_empty()) {
-                File::open(parent).and_then(|f| flush::all(&f)).map_err(|e| with_path(parent, e))?;
-            }
+            let parent = dirs::parent(&dir);
+            flush::path(parent).map_err(|e| with_path(parent, e))?;
         }
         let lock = Some(Arc::new(Mutex::new(DataDirectoryLock::take(&dir)?)));
         let open = Some(Arc::new(File::open(&dir).map_err(|e| with_path(&dir, e))?));

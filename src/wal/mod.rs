@@ -51,7 +51,6 @@ mod held_level;
 mod memdisk;
 mod metadata_copies;
 mod newest;
-mod next_group;
 mod overlay;
 mod point_in_time_view;
 mod preallocation;
@@ -62,7 +61,7 @@ mod snapshot;
 mod stable_log;
 mod survey;
 mod sync_point;
-mod witness_marks;
+mod witness_files;
 mod writer;
 
 pub use ballots::Ballots;
@@ -90,7 +89,7 @@ pub(crate) use snapshot::newest_snapshot;
 pub use stable_log::StableLog;
 pub(crate) use survey::{DirectorySurvey, snapshot_pieces};
 pub use survey::{FileFault, SurveyedRecord, survey};
-pub use witness_marks::WITNESS;
+pub use witness_files::WITNESS;
 pub use writer::{CommitStats, Wal, holds_log, is_formatted};
 pub(crate) use writer::{fatal_error, is_full};
 

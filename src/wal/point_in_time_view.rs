@@ -13,7 +13,7 @@ use super::disk::{Disk, DiskFile};
 use super::format::{IDENTITY, segment_number};
 use super::metadata_copies::find_identity;
 use super::sync_point::{SYNC_POINT, read_sync_point};
-use super::witness_marks::WITNESS;
+use super::witness_files::WITNESS;
 use super::writer::io_error;
 use super::{StorageError, snapshot};
 

@@ -122,7 +122,7 @@ fn interop_each_sample_belongs_to_one_activity() {
         (7, "S2 follower", &kernel("asm_exc_page_fault", &["bank::named::emit", "bank::participant::vote"])),
         (6, "S2 journal", &kernel("__x64_sys_fdatasync", &[sync, "journal::files::sync"])),
         (5, "coordinator", &kernel("__x64_sys_epoll_wait", &["net::Poller::receive"])),
-        (15, "bank", &own(&["runner::set_file::parse", "runner::run"])),
+        (15, "bank", &own(&["set_file::parse", "runner::run"])),
         (
             11,
             "bank",

@@ -37,7 +37,7 @@ impl Pair {
     pub fn new() -> Pair {
         let nodes = [1, 2].map(|id| Shared::new(Node::leader(NodeId(id), TOPOLOGY)));
         let clock = Time::default();
-        let coordinator = Coordinator::new(TOPOLOGY, Timeouts::default(), clock);
+        let coordinator = Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), clock);
         let client = Shared::new(Client { coordinator, clock });
         let mut pair = Pair {
             nodes,

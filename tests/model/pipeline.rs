@@ -142,10 +142,14 @@ impl Model for Pipeline {
                 state.is_sending(|block| matches!(block, Command::Reads(_)))
             }),
             Property::sometimes("the gate gets an early commit", |_, state: &State| {
-                state.is_sending(|block| matches!(block, Command::Outcome { is_early: true, commits: [1, ..], .. }))
+                state.is_sending(|block| {
+                    matches!(block, Command::Outcome { is_early: true, commits: [1, ..], .. })
+                })
             }),
             Property::sometimes("the gate gets an early abort", |_, state: &State| {
-                state.is_sending(|block| matches!(block, Command::Outcome { is_early: true, commits: [0, ..], .. }))
+                state.is_sending(|block| {
+                    matches!(block, Command::Outcome { is_early: true, commits: [0, ..], .. })
+                })
             }),
         ]
     }

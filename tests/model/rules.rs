@@ -387,9 +387,15 @@ pub fn note_paxos(world: &World, event: &paxos::Event) {
 pub fn note_shard(world: &World, event: &shard::Event) {
     let shard::Event::Recovery(event) = event else { return };
     match event {
-        coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::Recovered { commit: true, .. }) => world.saw(Seen::RecoveryCommits),
-        coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::Recovered { commit: false, .. }) => world.saw(Seen::RecoveryAborts),
-        coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::RecoveryDropped { .. }) => world.saw(Seen::RecoveryDropped),
+        coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::Recovered {
+            commit: true, ..
+        }) => world.saw(Seen::RecoveryCommits),
+        coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::Recovered {
+            commit: false, ..
+        }) => world.saw(Seen::RecoveryAborts),
+        coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::RecoveryDropped { .. }) => {
+            world.saw(Seen::RecoveryDropped)
+        }
         _ => {}
     }
 }

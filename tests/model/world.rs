@@ -95,7 +95,7 @@ impl World {
             self.settle(&mut state);
         }
         let clock = Time::default();
-        let coordinator = Coordinator::new(topology, Timeouts::default(), clock);
+        let coordinator = Coordinator::new(topology, topology.unmoved(), Timeouts::default(), clock);
         state.client = Some(Shared::new(Client { coordinator, clock }));
         let op = match self.transfers(amount)[..] {
             [transfer] => Op::Transfer(transfer),

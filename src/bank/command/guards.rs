@@ -14,8 +14,8 @@ use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::{CommandHeader, GUARDS, HEADER, TxnRange, encode};
-use crate::base::calls::entry::set_length;
 use crate::base::types::{ShardId, TxnId};
+use crate::calls::entry::set_length;
 
 const NEEDS_SUCCESS: u16 = 1;
 const ACCEPTS_ABORTED: u16 = 2;

@@ -6,8 +6,8 @@
 //! ```
 
 use super::{NO_PARTICIPANTS, READS, TxnRange, encode};
-use crate::base::calls::entry::set_length;
 use crate::base::types::AccountId;
+use crate::calls::entry::set_length;
 
 /// The account of a logged read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

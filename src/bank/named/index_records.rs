@@ -4,7 +4,7 @@
 //! decode the event for them.
 
 use super::events::{EventHeader, JournalEvent, reference_hash};
-use super::request_keys::mark_index_hash;
+use super::request_keys::usage_index_hash;
 use crate::bank::command::LedgerEntry;
 
 /// An event is *late* if it was applied more than this many nanoseconds after its stamp, by the
@@ -16,7 +16,7 @@ const TIME_INDEX_INTERVAL_BYTES: u64 = 8 * 1024;
 /// The kinds of values under which the index lists an event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Topic {
-    /// The event has an idempotency key, or the mark of a request key, with this hash.
+    /// The event has an idempotency key, or the usage of a request key, with this hash.
     Key(u64),
     /// The event has a line of the account with this index in the shard.
     Account(u32),
@@ -117,7 +117,7 @@ pub(super) fn list_event(
     if let Some(entry) = entry.filter(|entry| !entry.request_key.is_empty())
         && (event.details.key.is_some() || entry.key.is_empty())
     {
-        list(Topic::Key(mark_index_hash(entry.account, entry.request_key)));
+        list(Topic::Key(usage_index_hash(entry.account, entry.request_key)));
     }
     let reference = entry.and_then(|entry| reference_hash(entry.reference));
     if let Some(reference) = reference.or(event.details.held_reference) {

@@ -180,7 +180,7 @@ impl KeyFinding {
     }
 
     /// Like [`KeyFinding::of`], for a `CANCEL` and an event that may have its key as a request key.
-    pub(crate) fn of_mark(cancel: &LedgerEntry<'_>, event: &JournalEvent<'_>) -> Option<KeyFinding> {
+    pub(crate) fn of_usage(cancel: &LedgerEntry<'_>, event: &JournalEvent<'_>) -> Option<KeyFinding> {
         event.entry.filter(|used| (used.account, used.request_key) == (cancel.account, cancel.key))?;
         Some(KeyFinding { code: KeyPurpose::Other as u8, stamp: event.stamp.into() })
     }

@@ -62,7 +62,7 @@ pub(super) use plan::NamedLeg;
 pub(super) use prepared::StoredLock;
 pub use prepared::{LedgerLock, PreparedBlock};
 pub use replay::CopyFault;
-pub(crate) use request_keys::mark_index_hash;
+pub(crate) use request_keys::usage_index_hash;
 pub(super) use reservations::NamedReservation;
 pub(crate) use reservations::OpenHolds;
 pub(super) use split::SplitState;

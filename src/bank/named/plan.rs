@@ -250,7 +250,7 @@ impl Planning<'_> {
             return Err(PlanRefusal::Pending);
         }
         if entry.cancels_key() {
-            ledger.check_unmarked(key)?;
+            ledger.check_unused(key)?;
         }
         let earlier = |hash, found: Option<EarlierUse>| match ledger.keys.get(hash) {
             Some(recent) => {

@@ -4,8 +4,8 @@
 //!
 //! The first key makes sure that the request takes effect once. The request key adds two records:
 //!
-//! * Its *mark* says that some request has taken effect under it, so that it cannot be cancelled.
-//!   The mark takes nothing, so several requests may have one request key.
+//! * Its *usage* says that some request has taken effect under it, so that it cannot be cancelled.
+//!   That does not reserve the key, so several requests may have one request key.
 //! * For a payment, the *claimant* says under which request key the first key was used, so that a
 //!   second payment does not pass for a retry.
 
@@ -15,15 +15,15 @@ use super::plan::PlanRefusal;
 use crate::bank::command::{KeyFinding, LedgerEntry};
 use crate::ledger::{Cause, Kind, Stamp};
 
-/// Returns the hash of the mark of the key with the hash `key`. It differs in the half that the
-/// journal's index uses, so a search for a key never has to pass its marks.
-pub(super) fn mark_hash(key: u128) -> u128 {
+/// Returns the hash of the usage of the key with the hash `key`. It differs in the half that the
+/// journal's index uses, so a search for a key never has to pass its usages.
+pub(super) fn usage_hash(key: u128) -> u128 {
     key ^ 1 << u64::BITS
 }
 
 /// Returns the hash under which the journal's index lists the events with this request key.
-pub(crate) fn mark_index_hash(account: &[u8], request_key: &[u8]) -> u64 {
-    short_hash(mark_hash(hash_key(account, request_key)))
+pub(crate) fn usage_index_hash(account: &[u8], request_key: &[u8]) -> u64 {
+    short_hash(usage_hash(hash_key(account, request_key)))
 }
 
 /// Returns the hash of the claimant of a payment whose first key has the hash `key`.
@@ -83,8 +83,8 @@ impl Ledger {
 
     /// Checks that no recent request has, or may yet have, taken effect under the key that a
     /// `CANCEL` names. An older one is in the leader's finding.
-    pub(super) fn check_unmarked(&self, key: u128) -> Result<(), PlanRefusal> {
-        if self.keys.get(mark_hash(key)).is_some() {
+    pub(super) fn check_unused(&self, key: u128) -> Result<(), PlanRefusal> {
+        if self.keys.get(usage_hash(key)).is_some() {
             Err(Cause::KeyReused.into())
         } else if self.claims.request_keys.contains_key(&key) {
             Err(PlanRefusal::Pending)
@@ -108,7 +108,7 @@ impl Ledger {
     pub(super) fn record_request_key(&mut self, entry: &LedgerEntry<'_>, stamp: Stamp) {
         let Some(own) = entry.request_key_hash() else { return };
         let event = self.head.position;
-        self.keys.push(KeyUseRecord::new(mark_hash(own), 0, KeyPurpose::Other, stamp, event));
+        self.keys.push(KeyUseRecord::new(usage_hash(own), 0, KeyPurpose::Other, stamp, event));
         if entry.kind.pays() {
             let hash = claimant_hash(entry.kind, hash_key(entry.account, entry.key));
             self.keys.push(KeyUseRecord::new(hash, own, KeyPurpose::Other, stamp, event));

@@ -12,7 +12,6 @@ pub mod commit_list;
 mod key_rules;
 pub mod keys;
 pub(super) mod lock;
-mod locked;
 pub(super) mod moving;
 pub(super) mod plan;
 pub(super) mod prefetch;
@@ -26,8 +25,7 @@ use crate::base::config::{Rules, Topology};
 use crate::base::types::{AccountId, ShardId};
 use balances::NumberedBalances;
 use keys::NumberedKeys;
-use lock::{NumberedLeg, NumberedLock};
-use locked::{LockSums, LockedAccounts};
+use lock::{LockSums, LockedAccounts, NumberedLeg, NumberedLock};
 use reservations::ReservationTable;
 
 /// The numbered accounts of one shard.

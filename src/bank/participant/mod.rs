@@ -16,16 +16,12 @@
 //! expires. No mark passes an in-doubt YES, and no session expires with one (T7).
 
 mod accounts;
-mod batch;
 pub(crate) mod client_ids;
 pub(crate) mod expired_sessions;
-mod general_locks;
-mod guards;
 pub(crate) mod locks;
 mod logged_reads;
 mod noted_results;
 pub(crate) mod notes;
-pub(crate) mod plain_locks;
 pub(crate) mod session;
 pub(crate) mod session_table;
 pub(crate) mod sessions;
@@ -38,15 +34,13 @@ use crate::bank::command::TxnRange;
 use crate::base::config::Rules;
 use crate::base::config::limits::LOCK_BYTES;
 use crate::base::types::{Reason, ShardId, TxnId};
-pub(crate) use accounts::Lock;
 pub(crate) use accounts::{
-    Block, Decision, LocksOfKind, NoVote, ParticipantVote, Settle, WrapsLock, YesVote,
+    Block, Decision, Lock, LocksOfKind, NoVote, ParticipantVote, Settle, WrapsLock, YesVote,
 };
-pub(crate) use locks::{LockRef, LockTable};
+pub(crate) use locks::{LockRef, LockTable, PlainLocks};
 use noted_results::NotedResults;
 pub use notes::VoteNote;
 use notes::{NoteRange, Notes};
-pub(crate) use plain_locks::PlainLocks;
 pub use sessions::ShardSessions;
 pub use status::{BlockResult, KeyAnswer, TxnStatus};
 

@@ -15,9 +15,9 @@ use crate::bank::command::Fingerprint;
 use crate::bank::participant::client_ids::FingerprintMap;
 use crate::bank::participant::{KeyAnswer, TxnStatus};
 use crate::bank::tables::digest::{FINGERPRINT, REGISTER, contribution, stem};
-use crate::base::calls::client_id_window;
 use crate::base::config::limits::SESSION_WINDOW;
 use crate::base::types::{Reason, Session, TxnId, Value};
+use crate::calls::client_id_window;
 
 /// A recorded outcome or vote. `Empty` means that no decided block has set the register yet.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -1,12 +1,19 @@
 //! Applies the three requests that a participant's log can hold: a request for a vote, a fence, and
 //! an outcome. Each of them first reads the transaction's register, which stores the vote and is
 //! written once. So a request may arrive twice or late.
+//!
+//! Nearly all blocks of plain transfers have only unused sequence numbers. Their fast path looks
+//! for no stored vote, and writes the registers and statuses of consecutive successes in one step.
+//!
+//! A transaction of a pipeline may have guards (O2). It is *put off* with a NO vote unless each of
+//! its predecessors has a *firm* vote in this shard, which is one that its coordinator will not
+//! retry.
 
 use super::accounts::{Block, Decision, Lock, NoVote, ParticipantVote, Settle, WrapsLock, YesVote};
 use super::notes::NoteRange;
 use super::session::Register;
 use super::session_table::ActiveSession;
-use super::{LockRef, Participant, SlotTally, TxnStatus, VoteNote, guards};
+use super::{LockRef, Participant, SlotTally, TxnStatus, VoteNote};
 use crate::bank::command::{Command, Fingerprint, GuardBlock, TxnRange};
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, TxnId};
@@ -60,7 +67,7 @@ impl<L: Lock> Participant<L> {
         for (index, seq) in range.seqs().enumerate() {
             block.prefetch_ahead_of(index);
             let txn = TxnRef { index, id: range.id(seq), fingerprint: block.fingerprint(index) };
-            guards::put_off_if_guard_fails(guards, session, txn);
+            put_off_if_guard_fails(guards, session, txn);
             let (status, note) = match existing_answer(session, txn, true) {
                 Some(status) => self.stored_vote(block, txn, status),
                 None => self.first_vote(block, txn, &mut free_bytes, session, tally),
@@ -311,4 +318,119 @@ pub(super) fn vote_no(
         tally.aborted.push(Some(reason));
     }
     record(session, txn, no.vote)
+}
+
+impl<L: Lock> Participant<L> {
+    /// Like [`Participant::vote`]. A transfer that succeeds gets the register value `success`,
+    /// which is either a commit or a YES.
+    // If inlined into a larger function, the loop keeps its variables on the stack, and is slower.
+    #[inline(never)]
+    pub(super) fn vote_on_batch<B: Block>(
+        &mut self,
+        block: &mut B,
+        success: Register,
+        mut guards: Option<GuardBlock<'_>>,
+        session: &mut ActiveSession,
+        tally: &mut SlotTally,
+    ) where
+        L: WrapsLock<B::Lock>,
+    {
+        let range = block.range();
+        for (index, seq) in range.seqs().enumerate() {
+            block.prefetch_ahead_of(index);
+            let id = range.id(seq);
+            let unrecorded = index - tally.statuses.len();
+            if !guards_hold(&mut guards, session, id, unrecorded, success) {
+                record_successes(block, index, success, session, tally);
+                session.record(id, None, PUT_OFF);
+                tally.statuses.push(self.for_client(TxnStatus::Aborted(Reason::LockContention)));
+                continue;
+            }
+            match block.plan(index, &self.locks) {
+                Ok(plan) if block.needs_lock(&plan) => {
+                    let lock = block.lock(index, plan).lock.expect("a plain transfer has a lock of its own");
+                    self.locks.insert(id, lock.into());
+                }
+                Ok(plan) => _ = block.execute(index, plan),
+                Err(no) => {
+                    record_successes(block, index, success, session, tally);
+                    let (status, _) = vote_no(session, TxnRef { index, id, fingerprint: None }, no, tally);
+                    tally.statuses.push(self.for_client(status));
+                }
+            }
+        }
+        record_successes(block, range.count as usize, success, session, tally);
+    }
+}
+
+/// Writes the registers and statuses of the transfers before the index `end` that have none yet.
+/// All of them have succeeded.
+#[inline(always)]
+fn record_successes(
+    block: &mut impl Block,
+    end: usize,
+    success: Register,
+    session: &mut ActiveSession,
+    tally: &mut SlotTally,
+) {
+    let start = tally.statuses.len();
+    let range = block.range();
+    let successes = TxnRange { first: range.first + start as u64, count: (end - start) as u32, ..range };
+    session.record_all(successes.seqs(), success);
+    tally.statuses.resize(end, success.status().expect("a success is recorded"));
+    if success == Register::Committed {
+        block.committed(start..end);
+    } else if start < end {
+        successes.add_to(&mut tally.prepared);
+    }
+}
+
+/// The vote on a transaction that is put off. It is not counted as an abort.
+pub(super) const PUT_OFF: Register = Register::No(Reason::LockContention);
+
+/// Writes NO into the register if a guard of the transaction fails, unless the transaction has a
+/// response already. The caller then finds that register, and responds as it does to a retry.
+#[inline]
+pub(super) fn put_off_if_guard_fails(
+    block: &mut Option<GuardBlock<'_>>,
+    session: &mut ActiveSession,
+    txn: TxnRef,
+) {
+    if !guards_hold(block, session, txn.id, 0, Register::Empty)
+        && existing_answer(session, txn, true).is_none()
+    {
+        session.record(txn.id, txn.fingerprint, PUT_OFF);
+    }
+}
+
+/// Returns whether all guards of `id`, which must be the block's next transaction, hold. The
+/// `unrecorded` transactions directly before `id` have the vote `success`, which their registers do
+/// not show yet.
+#[inline(always)]
+pub(super) fn guards_hold(
+    block: &mut Option<GuardBlock<'_>>,
+    session: &ActiveSession,
+    id: TxnId,
+    unrecorded: usize,
+    success: Register,
+) -> bool {
+    let Some(block) = block else { return true };
+    let GuardBlock { needs_success, needs_outcome, accepts_aborted, .. } = *block;
+    let is_enough = |vote: TxnStatus| match vote {
+        TxnStatus::Yes => !needs_outcome,
+        // O7: an outcome does not change the vote. The NO behind it is checked where it was cast,
+        // or at a gate.
+        TxnStatus::YesAborted => accepts_aborted,
+        vote => vote.is_firm(needs_success),
+    };
+    let state = session.state();
+    block.take(id).iter().all(|guard| {
+        let seq = id.seq.saturating_sub(guard.distance().into());
+        let register = match usize::from(guard.distance()) {
+            distance if (1..=unrecorded).contains(&distance) => success,
+            _ if seq < state.mark() => Register::Empty,
+            _ => state.get(seq),
+        };
+        register.status().is_some_and(is_enough)
+    })
 }

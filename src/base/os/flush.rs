@@ -10,6 +10,7 @@
 
 use std::fs::File;
 use std::io;
+use std::path::Path;
 use std::sync::LazyLock;
 
 fn is_skipped() -> bool {
@@ -27,6 +28,11 @@ pub(crate) fn data(file: &File) -> io::Result<()> {
 /// Makes a file or a directory durable, with its metadata.
 pub(crate) fn all(file: &File) -> io::Result<()> {
     if is_skipped() { Ok(()) } else { file.sync_all() }
+}
+
+/// Like [`all`], for the file or directory at `path`.
+pub(crate) fn path(path: &Path) -> io::Result<()> {
+    all(&File::open(path)?)
 }
 
 /// Writes out what any program has left in the page cache. A build leaves hundreds of megabytes

@@ -4,6 +4,7 @@
 //! `linux_calls`, unless the system is another one or the feature `portable` is on. No call that
 //! only Linux has is needed for correctness, so a refusal must never fail the bank.
 
+pub(crate) mod dirs;
 pub(crate) mod flush;
 #[cfg(linux_calls)]
 mod linux;

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use crate::base::types::NodeId;
 use crate::cli::local::readiness::{self, ServerReadiness};
-use crate::net::connections::Context;
 use crate::node::http::readyz::Cause;
+use crate::transport::connections::Context;
 
 /// How long a server may take to find its cluster's leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use crate::base::print::layout::{NONE, cluster, plain};
-use crate::net::connections::Context;
 use crate::operate::configuration::{argument, quoted};
+use crate::terminal::print::layout::{NONE, cluster, plain};
+use crate::transport::connections::Context;
 
 /// The maximum number of servers listed, so that the directions fit on a screen.
 const MAX_SHOWN: usize = 9;

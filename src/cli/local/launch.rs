@@ -9,14 +9,14 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use crate::base::exit::{CommandError, ResultExt};
 use crate::base::os::{TEMPORARY_SOCKETS, socket_of};
 use crate::base::types::NodeId;
 use crate::cli::logs;
 use crate::cli::node::NOTIFY_SOCKET;
-use crate::net::connections::Context;
 use crate::net::security::keep_private;
 use crate::runner::cluster::server_dir;
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::transport::connections::Context;
 
 pub(super) fn pid_file(data: &Path, server: NodeId) -> PathBuf {
     data.join(format!("{server}.pid"))

@@ -10,10 +10,7 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::RecvTimeoutError;
 
 use crate::base::config::Roster;
-use crate::base::exit::{CommandError, ResultExt};
 use crate::base::os::{self, Process};
-use crate::base::print;
-use crate::base::print::layout::joined;
 use crate::base::types::{NodeId, ShardId};
 use crate::base::vec_map::VecMap;
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
@@ -23,6 +20,9 @@ use crate::coordinator::{ControlOutcome, Op, Outcome, ShardReach};
 use crate::operate::configuration;
 use crate::runner::cluster::server_dir;
 use crate::runner::coordinator_thread::{self, CoordinatorThread, CoordinatorUpdate};
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::terminal::print;
+use crate::terminal::print::layout::joined;
 
 /// How long to wait until every cluster has a leader, or until all servers have stopped.
 /// A start with its election takes about 20 syncs, and each may take two seconds (P6).

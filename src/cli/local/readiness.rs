@@ -2,17 +2,16 @@
 //! `/readyz`.
 
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::base::types::NodeId;
 use crate::net::Address;
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::connection::{self, AskError};
-use crate::net::admin::status::ServerRole;
-use crate::net::connections::Context;
 use crate::node::http::readiness;
 use crate::node::http::readyz::{self, Cause};
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::connection::{self, AskError};
+use crate::transport::admin::status::ServerRole;
+use crate::transport::connections::Context;
 
 /// The timeout and the size limit for reading `/readyz`.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,7 +63,7 @@ fn ready(role: ServerRole) -> ServerReadiness {
 
 /// Fetches `/readyz`, which needs neither encryption nor a login, and returns the HTTP response.
 fn read_readyz(address: &Address) -> io::Result<String> {
-    let mut stream = address.try_each(|found| TcpStream::connect_timeout(&found, PAGE_TIMEOUT))?;
+    let mut stream = address.connect(PAGE_TIMEOUT)?;
     stream.set_read_timeout(Some(PAGE_TIMEOUT))?;
     stream.write_all(format!("GET /readyz HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes())?;
     let mut page = String::new();

@@ -14,23 +14,23 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::Receiver;
 
-use crate::base::exit::{CommandError, Exit, ResultExt};
 use crate::base::vec_map::VecMap;
+use crate::terminal::exit::{CommandError, Exit, ResultExt};
 
-use crate::base::print::layout::joined;
 use crate::base::types::{NodeId, ShardId};
-use crate::base::{print, signals};
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
 use crate::cli::local::processes::{data_dir, pids, running};
 use crate::cli::local::readiness::{self, ServerReadiness};
 use crate::cli::node;
 use crate::client::config_file::ClusterConfig;
 use crate::net::Address;
-use crate::net::connections::Context;
+use crate::node::health::poll;
 use crate::node::http::readyz::Cause;
 use crate::operate::configuration;
-use crate::operate::health::poll;
 use crate::runner::cluster::server_dir;
+use crate::terminal::print::layout::joined;
+use crate::terminal::{print, signals};
+use crate::transport::connections::Context;
 use crate::wal::{ExpectedIdentity, FileDisk, expect_identity};
 
 /// How long to wait until a cluster has enough ready servers to spare one. An election is over by

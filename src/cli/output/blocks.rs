@@ -1,10 +1,10 @@
 //! Describes the blocks in a slot of the log, for `bank wal dump`, `wal` and `slot`.
 
 use crate::bank::command::{self, Command, Intent, LedgerEntry, ReadTarget};
-use crate::base::print::escape_hidden;
-use crate::base::print::layout::{count, joined};
 use crate::ledger::Stamp;
-use crate::runner::set_file::Letters;
+use crate::set_file::Letters;
+use crate::terminal::print::escape_hidden;
+use crate::terminal::print::layout::{count, joined};
 
 /// A slot may hold thousands of transfers, so its summary ends after this many characters.
 const MAX_SUMMARY_CHARS: usize = 200;

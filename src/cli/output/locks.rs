@@ -2,15 +2,15 @@
 
 use super::log_rows::named_transfer_text;
 use super::tables::{AbridgedLine, RowLimit, abridge};
-use crate::base::exit::CommandError;
-use crate::base::print::escape_hidden;
-use crate::base::print::layout::{Grid, cluster, count, fold, joined, stack};
 use crate::base::types::{NodeId, ShardId, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::ledger::Account;
-use crate::net::admin::held_locks::{HeldLock, HeldLocks};
 use crate::runner::report::ServerState;
-use crate::runner::set_file::Letters;
+use crate::set_file::Letters;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::escape_hidden;
+use crate::terminal::print::layout::{Grid, cluster, count, fold, joined, stack};
+use crate::transport::admin::held_locks::{HeldLock, HeldLocks};
 
 const NO_LOCKS: &str = "No account is locked. A transfer across shards holds its locks from the YES votes until its \
     outcome, usually for a few milliseconds. `help CF` shows how to stop one in between.";
@@ -48,10 +48,10 @@ pub(crate) fn table(servers: &[ServerLocks], letters: Letters) -> String {
                 continue;
             }
         };
-        let mark = if *state == ServerState::Failed { "*" } else { "" };
+        let symbol = if *state == ServerState::Failed { "*" } else { "" };
         for (id, lock) in &locks.listed {
             for row in rows_of(*id, *shard, lock, letters) {
-                holders.entry(row).or_default().push(format!("{server}{mark}"));
+                holders.entry(row).or_default().push(format!("{server}{symbol}"));
             }
         }
         if locks.unlisted > 0 {

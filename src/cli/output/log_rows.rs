@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::print::escape_hidden;
 use crate::base::types::{Ballot, Slot, TxnId};
 use crate::ledger::NamedTransfer;
 use crate::runner::report::{CommittedLog, Scope};
-use crate::runner::set_file::Letters;
+use crate::set_file::Letters;
 use crate::shard::history::committed_log::{Phase, PhaseEntry};
+use crate::terminal::print::escape_hidden;
 
 /// The location of a transaction on a server: a slot of the log, or a position in the journal,
 /// which does not record slots.

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 
 use super::log_rows::{ABORT, LogLocation, LogRow, named_transfer_text, rows_of};
 use super::tables::{AbridgedLine, RowLimit, abridge};
-use crate::base::exit::CommandError;
-use crate::base::print::layout::{
-    Grid, SEPARATOR, Tone, cluster_title, count, fold, joined, key_text, side_by_side, stack,
-};
 use crate::base::types::{NodeId, ShardId, Slot, TxnId};
 use crate::node::health::list;
 use crate::runner::report::{CommittedLog, Scope, ServerState};
-use crate::runner::set_file::Letters;
+use crate::set_file::Letters;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::{
+    Grid, SEPARATOR, Tone, cluster_title, count, fold, joined, key_text, side_by_side, stack,
+};
 
 /// Marks a transfer across shards.
 const ACROSS: &str = "↔";
@@ -34,7 +34,7 @@ pub struct ClusterLog {
     lines: Vec<LogRow>,
     /// One line per server that says how much of `lines` the server has.
     coverage: Vec<String>,
-    /// Footnotes that explain the marks in `coverage`, and why servers are missing rows.
+    /// Footnotes that explain the symbols in `coverage`, and why servers are missing rows.
     notes: Vec<String>,
 }
 
@@ -92,9 +92,9 @@ impl ClusterLog {
             AbridgedLine::<LogRow>::Item(line) => {
                 let continues = before.replace(line).is_some_and(|before| line.continues(before));
                 let slot = if continues { "and".to_string() } else { slot_of(line) };
-                let mark = if line.scope == Scope::CrossShard { ACROSS } else { "" };
+                let symbol = if line.scope == Scope::CrossShard { ACROSS } else { "" };
                 let ballot = column(&if continues { String::new() } else { ballot_of(line) });
-                format!("{slot:>width$} {ballot}{} {mark} {}", line.transfer, line.phase)
+                format!("{slot:>width$} {ballot}{} {symbol} {}", line.transfer, line.phase)
                     .trim_end()
                     .to_string()
             }
@@ -125,8 +125,8 @@ fn ballot_of(row: &LogRow) -> String {
     row.ballot.map_or(String::new(), |ballot| ballot.to_string())
 }
 
-/// Returns the footnotes that explain the marks in the logs of `replicas`, and why some of them are
-/// missing lines.
+/// Returns the footnotes that explain the symbols in the logs of `replicas`, and why some of them
+/// are missing lines.
 fn notes(replicas: &[ReplicaLog]) -> Vec<String> {
     let mut gaps: BTreeMap<(Slot, Slot), Vec<NodeId>> = BTreeMap::new();
     let mut notes = Vec::new();

@@ -1,8 +1,8 @@
 //! What has become of transactions whose coordinator has died.
 
-use crate::base::print::layout::{cluster, duration, fold};
 use crate::base::types::ShardId;
 use crate::runner::report::CoordinatorFailure;
+use crate::terminal::print::layout::{cluster, duration, fold};
 
 /// Describes the death and its consequences below the rows of the set with the number `set`.
 pub(super) fn in_set(failure: &CoordinatorFailure, set: u64) -> String {

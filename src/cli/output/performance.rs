@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::tables;
-use crate::base::metrics::{Latencies, per_second};
-use crate::base::print::layout::{
-    Grid, GridCell, NONE, Tone, bytes, cluster, count, duration, fold, joined, micros, stack,
-};
 use crate::cli::build::IS_FAST_BUILD;
 use crate::runner::report::{Failover, Performance, RowOutcome, ScopeTally, ServerRow, ServerState};
 use crate::runner::reset::Period;
+use crate::support::metrics::{Latencies, per_second};
+use crate::terminal::print::layout::{
+    Grid, GridCell, NONE, Tone, bytes, cluster, count, duration, fold, joined, micros, stack,
+};
 
 /// The bar characters in the histogram: for transfers inside a shard, and for transfers across
 /// shards.

@@ -1,12 +1,12 @@
 //! One slot of the log on each server: its stage in Paxos, and its contents.
 
 use super::blocks::summary;
-use crate::base::exit::CommandError;
-use crate::base::print::layout::{Grid, NONE, cluster, fold, stack};
 use crate::base::types::{NodeId, ShardId, Slot};
 use crate::runner::report::ServerState;
-use crate::runner::set_file::Letters;
+use crate::set_file::Letters;
 use crate::shard::history::committed_log::SlotState;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::{Grid, NONE, cluster, fold, stack};
 
 const LEGEND: &str = "A server accepts a proposal, learns that a majority has decided it, and then applies it to \
     its balances. Each cluster has a log of its own. `open` begins a client's session, and `mark` says that its earlier \
@@ -25,7 +25,7 @@ pub(crate) fn table(slot: Slot, copies: &[SlotCopy], letters: Letters) -> String
     let mut table = Grid::new(["server", &format!("slot {slot}"), "ballot", "content"]).wrapping();
     let mut above = None;
     for copy in copies {
-        let mark = if copy.state == ServerState::Failed { "*" } else { "" };
+        let symbol = if copy.state == ServerState::Failed { "*" } else { "" };
         let (stage, ballot, content) = match &copy.slot {
             Err(_) if copy.state == ServerState::Crashed => ("crashed", NONE.into(), String::new()),
             Err(why) => ("unknown", NONE.into(), why.to_string()),
@@ -46,7 +46,7 @@ pub(crate) fn table(slot: Slot, copies: &[SlotCopy], letters: Letters) -> String
             }
         };
         table.add([
-            format!("{}{mark} in {}", copy.server, cluster(copy.shard)),
+            format!("{}{symbol} in {}", copy.server, cluster(copy.shard)),
             stage.into(),
             ballot,
             content,

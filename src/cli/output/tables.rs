@@ -5,16 +5,16 @@
 use std::time::Duration;
 
 use super::{orphans, performance};
-use crate::base::calls::statement::{End, Statement};
-use crate::base::print::layout::{
-    Grid, GridCell, NONE, SEPARATOR, Tone, cluster, cluster_title, count, duration, fold, joined, key_text,
-    side_by_side, stack,
-};
+use crate::calls::statement::{End, Statement};
 use crate::runner::report::{
     CoordinatorFailure, ElectionReport, Failover, Notation, Performance, Resolved, RowOutcome, RowReport,
     Scope, ServerBalances, ServerRole, ServerRow, ServerState, SetReport, Takeover,
 };
-use crate::runner::set_file::{Letters, SetCommand};
+use crate::set_file::{Letters, SetCommand};
+use crate::terminal::print::layout::{
+    Grid, GridCell, NONE, SEPARATOR, Tone, cluster, cluster_title, count, duration, fold, joined, key_text,
+    side_by_side, stack,
+};
 
 /// Selects whether a long list is shown abridged or in full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -335,14 +335,14 @@ fn balance_cell(state: ServerState, balance: Option<u64>) -> GridCell {
     }
 }
 
-/// Explains the marks that [`balance_cell`] uses for the server states in `states`.
+/// Explains the symbols that [`balance_cell`] uses for the server states in `states`.
 fn legend(states: &[ServerState]) -> String {
-    let marks = [
+    let symbols = [
         (ServerState::Failed, "* failed: what the server last had".to_string()),
         (ServerState::Crashed, format!("{NONE} crashed")),
     ];
-    let used = marks.into_iter().filter(|(state, _)| states.contains(state));
-    used.map(|(_, mark)| mark).collect::<Vec<_>>().join("; ")
+    let used = symbols.into_iter().filter(|(state, _)| states.contains(state));
+    used.map(|(_, symbol)| symbol).collect::<Vec<_>>().join("; ")
 }
 
 fn scope(scope: Option<Scope>) -> GridCell {

@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 
 use crate::bank::Money;
 use crate::bank::apply::money::MAX_LISTED;
-use crate::base::exit::CommandError;
-use crate::base::print::layout::{Grid, NONE, Tone, cluster, count, fold, joined, stack};
 use crate::base::types::{NodeId, ShardId, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::node::health::list;
 use crate::runner::report::ServerState;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::{Grid, NONE, Tone, cluster, count, fold, joined, stack};
 
 const SERVERS_IN_A_LINE: usize = 3;
 

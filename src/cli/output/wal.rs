@@ -1,9 +1,9 @@
 //! The newest records in a server's write-ahead log.
 
 use super::blocks::summary;
-use crate::base::print::layout::{Grid, NONE, count, fold, stack};
 use crate::base::types::NodeId;
-use crate::runner::set_file::Letters;
+use crate::set_file::Letters;
+use crate::terminal::print::layout::{Grid, NONE, count, fold, stack};
 use crate::wal::StoredRecord;
 
 /// Explains the tables, which list the oldest record first.

@@ -1,13 +1,13 @@
 //! The commands of the prompt that fail, recover, crash and restart servers.
 
-use crate::base::exit::CommandError;
-use crate::base::print::layout::{fold, stack};
 use crate::base::types::{NodeId, ShardId};
 use crate::cli::output::tables;
-use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::node::health::list;
 use crate::runner::Runner;
 use crate::runner::report::{ServerChange, ServerState};
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::{fold, stack};
+use crate::transport::admin::command::{AdminCommand, AdminReport};
 
 /// Applies `change` to all `servers` together, and describes the result. An error on one server
 /// does not stop the change on the others.

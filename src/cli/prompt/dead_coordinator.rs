@@ -2,15 +2,15 @@
 //! which the user can inspect the locks, and fail the servers that hold them.
 
 use super::language::PromptCommand;
-use crate::base::exit::CommandError;
-use crate::base::print::layout::{cluster, fold, stack};
 use crate::base::types::AccountId;
 use crate::cli::hints::{self, Hint};
 use crate::cli::output::{orphans, tables};
 use crate::cli::queries;
 use crate::runner::Runner;
 use crate::runner::report::{CoordinatorFailure, ServerState};
-use crate::runner::set_file::accounts_of;
+use crate::set_file::accounts_of;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::{cluster, fold, stack};
 
 /// Whether a command first lets the shards finish the transfer. As in a set file, single transfers
 /// without a key run against its locks, and servers fail and return while it is in doubt. Commands

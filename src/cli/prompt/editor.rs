@@ -7,9 +7,9 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::env;
-use std::fs::{DirBuilder, File};
+use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use crossbeam::channel::{Receiver, Sender, unbounded};
@@ -27,9 +27,10 @@ use rustyline::{
 };
 
 use super::language::{Language, PromptCommand, takes_file};
-use crate::base::print;
-use crate::base::print::layout::Tone;
-use crate::runner::set_file::Letters;
+use crate::base::os::dirs;
+use crate::set_file::Letters;
+use crate::terminal::print;
+use crate::terminal::print::layout::Tone;
 
 /// The maximum number of commands in the history.
 const MAX_HISTORY: usize = 1000;
@@ -171,7 +172,7 @@ fn history_file() -> Option<PathBuf> {
     let absolute = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let state = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
     let dir = state.join("shardpaxosbank");
-    DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
+    dirs::create_private(&dir).ok()?;
     let path = dir.join("history");
     let file = File::options().append(true).create(true).mode(0o600).open(&path).ok()?;
     file.metadata().ok()?.is_file().then_some(path)

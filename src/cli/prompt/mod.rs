@@ -13,21 +13,21 @@ use std::path::Path;
 use crate::base::types::text::is_hidden;
 use crate::cli::queries::total;
 use crate::cli::{hints, reshard};
-use crate::runner::set_file::coordinator::check_crosses_shards;
+use crate::set_file::coordinator::check_crosses_shards;
 use pager::Pager;
 
 use crate::cli::output::tables;
 use crate::cli::prompt::editor::Prompt;
 use crate::cli::prompt::language::{Language, PromptCommand};
 
-use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be};
-use crate::base::print;
-use crate::base::print::layout::{count, fold, joined, shape, stack};
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 use crate::cli::tour::{self, FigureSource};
 use crate::runner::Runner;
 use crate::runner::report::{RowOutcome, ServerState, SetReport};
-use crate::runner::set_file::{CrashPoint, RowKey, Set, SetCommand, SetFile, SetRow};
+use crate::set_file::{CrashPoint, RowKey, Set, SetCommand, SetFile, SetRow};
+use crate::terminal::exit::{CommandError, Exit, ResultExt, cannot_be};
+use crate::terminal::print;
+use crate::terminal::print::layout::{count, fold, joined, shape, stack};
 
 /// The directory that `trace` uses if it has no argument.
 const DEFAULT_TRACE: &str = "bank-trace";

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::print::layout::stack;
+use crate::terminal::print::layout::stack;
 
 /// The number of rows of a small terminal, minus one for the prompt.
 const ROWS: usize = 23;

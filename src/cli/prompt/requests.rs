@@ -1,15 +1,15 @@
 //! Executes the prompt's commands that are requests of the [grammar](crate::ledger::grammar), which
 //! Redis clients also use.
 
-use crate::base::calls::results;
-use crate::base::exit::{CommandError, Exit};
-use crate::base::print;
-use crate::base::print::layout::{Tone, fold, key_text, stack};
 use crate::base::types::Reason;
+use crate::calls::results;
 use crate::cli::answer;
 use crate::cli::request::{BegunRequest, TypedRequest};
 use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::runner::Runner;
+use crate::terminal::exit::{CommandError, Exit};
+use crate::terminal::print;
+use crate::terminal::print::layout::{Tone, fold, key_text, stack};
 
 /// Executes a request, and describes the result.
 pub(super) fn execute(runner: &mut Runner, typed: &TypedRequest) -> Result<String, CommandError> {

@@ -17,16 +17,16 @@ use std::sync::Arc;
 pub use manual::{Keyword, MANUAL, ManualPage, NOTES, READING_NOTES, summary};
 pub(crate) use words::split;
 
-use crate::base::calls::failure::Failure;
-use crate::base::calls::results::{self, ReadResult, Success};
-use crate::base::exit::CommandError;
-use crate::base::print::layout::stack;
+use crate::calls::failure::Failure;
+use crate::calls::results::{self, ReadResult, Success};
 use crate::cli::answer;
 use crate::client::ledger::with_random_key_if_missing;
 use crate::coordinator::Op;
 use crate::ledger::grammar::{self, Command};
 use crate::ledger::read::Read;
 use crate::ledger::{Invalid, Reading, Request};
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::stack;
 
 /// A request that a user has typed. It is valid, except that its key may still have to be
 /// generated.

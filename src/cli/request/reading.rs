@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::base::exit::CommandError;
-use crate::base::print::layout::{Grid, key_text, stack};
 use crate::cli::answer;
 use crate::coordinator::Op;
 use crate::ledger::read::Read;
 use crate::ledger::{Account, Balances, Books, Entry, Listed, ListedAccount, Reading, Stamp, json};
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::{Grid, key_text, stack};
 
 /// Sends queries until the answer is complete, and formats it. `execute` runs one query.
 pub(super) fn run(

@@ -2,7 +2,7 @@
 
 use super::{MANUAL, ManualPage};
 use crate::ledger::Invalid;
-use crate::runner::set_file::keyed::QUOTES;
+use crate::set_file::keyed::QUOTES;
 
 /// The flags with a value that only requests for numbered accounts have. Their values must not be
 /// taken for accounts.

@@ -12,9 +12,9 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, unbounded};
 use parking_lot::Mutex;
 
 use super::{GatewayInfo, RelayLoop, RelayReply, ReplySender, Submission, shuffled_servers};
-use crate::base::calls::Op;
 use crate::base::config::{BucketMap, Timeouts};
 use crate::base::types::NodeId;
+use crate::calls::Op;
 use crate::client::config_reload::ReloadedConfig;
 use crate::client::relay::links::Links;
 use crate::net::client_loop::{ClientThread, Poller};

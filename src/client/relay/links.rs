@@ -111,8 +111,6 @@ pub(super) struct Links {
     resolver: Resolver,
     open: Vec<Link>,
     redials: VecMap<NodeId, Redial>,
-    /// The servers that are dialled once their names are resolved.
-    resolving: Vec<NodeId>,
     next_token: usize,
     /// The time at which the current turn began.
     now: Time,
@@ -127,17 +125,9 @@ impl Links {
             return Some(link.token);
         }
         let redial = self.redials.entry(server).or_default();
-        if redial.retry_at > now || self.resolving.contains(&server) {
-            return None;
-        }
-        let address = self.context.address(server, &Opener::Client)?;
-        let Some(found) = self.resolver.resolve(address) else {
-            self.resolving.push(server);
-            return None;
-        };
-        let failed = |e: &io::Error| log::debug!("cannot dial {server} at {address}: {e}");
         let (mut connection, remote) =
-            redial.connect(now, server, address, found, LIMITS).inspect_err(failed).ok()?;
+            redial.dial(now, server, Opener::Client, &self.context, &mut self.resolver, LIMITS)?.ok()?;
+        let failed = |e: &io::Error| log::debug!("cannot poll the connection to {server}: {e}");
         let token = self.next_token;
         self.next_token += 1;
         connection.register(&self.registry, Token(token)).inspect_err(failed).ok()?;
@@ -218,7 +208,6 @@ impl ClientConnections for Links {
             resolver: Resolver::new(waker),
             open: Vec::new(),
             redials: VecMap::new(),
-            resolving: Vec::new(),
             next_token: first_token,
             now: Time::default(),
         }
@@ -238,7 +227,8 @@ impl ClientConnections for Links {
 
     fn begin_turn(&mut self, now: Time, received: &mut Vec<ReceivedItem>) {
         self.now = now;
-        for server in std::mem::take(&mut self.resolving) {
+        let resolving = self.redials.iter().filter(|(_, redial)| redial.resolving.is_some());
+        for server in Vec::from_iter(resolving.map(|(server, _)| *server)) {
             self.dial(now, server);
         }
         let may_be_plain = self.context.security().is_some_and(|security| !security.is_required());

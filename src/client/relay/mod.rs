@@ -34,14 +34,14 @@ use crossbeam::channel::{Receiver, Sender, TryRecvError};
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
-use crate::base::calls::failure::Failure;
-use crate::base::calls::{LedgerEntry, Op, Outcome, Unserved, WriteOutcome};
 use crate::base::codec::{OLDEST_VERSION, VERSION, WireFeature, kind};
 use crate::base::config::rules::Feature;
 use crate::base::config::{Cut, Timeouts};
 use crate::base::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::base::types::{NodeId, Reason, Time};
 use crate::base::vec_map::VecMap;
+use crate::calls::failure::Failure;
+use crate::calls::{LedgerEntry, Op, Outcome, Unserved, WriteOutcome};
 use crate::client::config_reload::ReloadedConfig;
 use crate::client::relay::links::{Links, Received, ReceivedItem};
 use crate::ledger::Query;

@@ -6,10 +6,10 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::base::calls::{ControlOutcome, Detail, Intent, ReadOutcome};
 use crate::base::codec;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{AccountId, ShardId, Transfer};
+use crate::calls::{ControlOutcome, Detail, Intent, ReadOutcome};
 use crate::client::{Bank, ClusterConfig};
 use crate::ledger::{Account, Request, Stamp};
 use crate::net::{Address, FrameReader, encode};

@@ -13,60 +13,18 @@
 
 use std::slice;
 
-use crate::base::calls::ShardReach;
 use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time};
-use crate::coordinator::admission::queue::{NotAdmitted, Unsent, ValidOp};
-use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
+use crate::calls::ShardReach;
+use crate::coordinator::admission::queue::{Unsent, ValidOp};
+use crate::coordinator::admission::readiness::{Needs, NotAdmitted, TxnReadiness};
 use crate::coordinator::io::Output;
 use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::ShardLinks;
+use crate::coordinator::links::level::ask_for_level;
 use crate::coordinator::links::link::ShardLink;
-use crate::coordinator::message::ShardRequest;
 use crate::coordinator::transaction::Transaction;
-
-/// The level of one shard's rules, as far as its leaders have reported it.
-#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct KnownLevel {
-    highest: u32,
-    /// The request number of the latest probe that a leader answered with its level.
-    last_probe: u64,
-    /// When the oldest unanswered probe for the level was sent.
-    waiting_since: Option<Time>,
-    /// The earliest time at which the leader may be probed again.
-    next_probe_at: Time,
-    /// Whether, since its last report, the shard has had no majority or has left an operation's
-    /// probes unanswered until the timeout.
-    was_unreachable: bool,
-}
-
-impl KnownLevel {
-    /// Whether the shard is known to have a feature.
-    pub(crate) fn has(&self, feature: Feature) -> bool {
-        feature.is_in(self.highest)
-    }
-
-    pub(crate) fn raise(&mut self, level: u32) {
-        self.highest = self.highest.max(level);
-    }
-
-    /// Records that a leader has answered the probe with the request number `probe`.
-    pub(crate) fn reported(&mut self, probe: u64, level: u32) {
-        self.raise(level);
-        self.last_probe = self.last_probe.max(probe);
-        self.was_unreachable = false;
-        self.forget_pending_probe();
-    }
-
-    pub(crate) fn mark_unreachable(&mut self) {
-        self.was_unreachable = true;
-    }
-
-    pub(crate) fn forget_pending_probe(&mut self) {
-        self.waiting_since = None;
-    }
-}
 
 /// The level that the next step of an operation needs.
 #[derive(Clone, Copy)]
@@ -153,7 +111,7 @@ fn links_below<'a>(
     let all = if is_everywhere { links.founders() } else { &[] };
     let is_below = move |link: &&ShardLink| !link.level.has(feature);
     let others =
-        all.iter().filter(is_below).filter(|l| !l.level.was_unreachable && !shards.contains(&l.shard));
+        all.iter().filter(is_below).filter(|l| !l.level.was_unreachable() && !shards.contains(&l.shard));
     shards.iter().map(|shard| &links[shard.index()]).filter(is_below).chain(others)
 }
 
@@ -174,13 +132,13 @@ pub(crate) fn await_level(
     if is_overdue && is_everywhere {
         // Mark the silent shards as unreachable. The search for a leader may need longer to show
         // that a shard has no majority, and it would start over with each operation.
-        let silent = links.iter_mut().filter(|link| link.level.last_probe < unsent.first_probe);
+        let silent = links.iter_mut().filter(|link| link.level.last_probe() < unsent.first_probe);
         for link in silent {
             link.level.mark_unreachable();
         }
     }
     let below = || links_below_level(unsent, links);
-    let is_current = below().all(|link| link.level.last_probe >= unsent.first_probe);
+    let is_current = below().all(|link| link.level.last_probe() >= unsent.first_probe);
     if below().next().is_none() || is_current && is_optional {
         return Ok(());
     }
@@ -202,12 +160,8 @@ pub(crate) fn await_level(
     for shard in below().map(|link| link.shard).collect::<Vec<_>>() {
         // Each operation that needs this level requires a report from after its arrival, so probe
         // at once instead of waiting for the next interval.
-        let known = &mut links[shard.index()].level;
-        if (feature.level() == Feature::WholeEntries.level() || feature == Feature::RequestKeys)
-            && known.waiting_since.is_none()
-            && known.last_probe < unsent.first_probe
-        {
-            known.next_probe_at = now;
+        if feature.level() == Feature::WholeEntries.level() || feature == Feature::RequestKeys {
+            links[shard.index()].level.hurry(now, unsent.first_probe);
         }
         ask_for_level(now, shard, feature, links, timeouts, out);
     }
@@ -218,37 +172,14 @@ pub(crate) fn await_level(
 /// answer to the request number `probe` or a later one.
 pub(crate) fn lacks_level_since(probe: u64, unsent: &Unsent, links: &ShardLinks) -> bool {
     let Some(needed) = Requirement::of(unsent) else { return false };
-    let oldest_report = links_below(needed, links).map(|link| link.level.last_probe).min();
+    let oldest_report = links_below(needed, links).map(|link| link.level.last_probe()).min();
     !needed.is_optional && oldest_report.is_some_and(|oldest| oldest >= probe)
-}
-
-/// Probes the leader of `shard` for its level, if the shard is not known to have `feature` and a
-/// probe is due.
-pub(crate) fn ask_for_level(
-    now: Time,
-    shard: ShardId,
-    feature: Feature,
-    links: &mut ShardLinks,
-    timeouts: &Timeouts,
-    out: &mut Output,
-) {
-    let link = &mut links[shard.index()];
-    if link.level.has(feature) || now < link.level.next_probe_at {
-        return;
-    }
-    let Some(leader) = link.leader() else { return };
-    // The leader may hang, and another server may lead by now.
-    if *link.level.waiting_since.get_or_insert(now) + timeouts.unreachable() <= now {
-        return links.search(now, shard.index());
-    }
-    link.level.next_probe_at = now + timeouts.heartbeat();
-    out.send.push((leader, ShardRequest::Probe { request: links.take_request_number(), campaign: false }));
 }
 
 /// Returns the time of the next probe for the levels that an operation waits for.
 pub(crate) fn next_level_request(unsent: &Unsent, links: &ShardLinks) -> Option<Time> {
     links_below_level(unsent, links)
         .filter(|link| link.leader().is_some())
-        .map(|link| link.level.next_probe_at)
+        .map(|link| link.level.next_probe_at())
         .min()
 }

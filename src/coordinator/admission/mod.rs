@@ -12,7 +12,6 @@
 //!
 //! A retried transaction waits for its backoff (`retry.rs`), and then begins at step 3.
 
-pub(crate) mod batch;
 pub(crate) mod flow_control;
 pub(crate) mod level_gate;
 pub(crate) mod queue;

@@ -3,8 +3,8 @@
 
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Limits, Timeouts};
-use crate::base::types::Time;
-use crate::coordinator::admission::queue::NotAdmitted;
+use crate::base::types::{Reason, Time};
+use crate::calls::outcome::Outcome;
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::transaction::RetryReason;
@@ -100,4 +100,16 @@ pub(crate) trait TxnReadiness {
 
     /// Called when the transaction is sent before its predecessors are answered.
     fn on_sent_ahead(&mut self, _now: Time, _links: &ShardLinks, _limits: &Limits) {}
+}
+
+/// The reason why an operation is not admitted in this turn.
+pub(crate) enum NotAdmitted {
+    /// The operation stays queued, and the next turn checks it again.
+    NotYet,
+    /// The operation ends with this outcome.
+    Answer(Outcome),
+    /// The operation is a transaction that a shard cannot execute at present.
+    Refused(Reason),
+    /// The operation has timed out while waiting for a shard to reach a higher level.
+    OlderRules,
 }

@@ -5,7 +5,6 @@
 //! `responses.rs` hands each result to the owner of its task, or queues the task again. The
 //! parameter `index` always selects the link to a shard.
 
-mod blocks;
 mod responses;
 mod send;
 
@@ -16,10 +15,10 @@ use crate::base::config::{AccountMap, Limits, Roster, Timeouts, Topology};
 use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::coordinator::io::{CoordinatorEvent, Output};
 use crate::coordinator::links::link::{ShardLink, TaskKind};
+use crate::coordinator::links::reads::ShardRead;
 use crate::coordinator::links::{ShardLinks, cuts};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::payload::{Machine, TxnGroup};
-use crate::coordinator::reads::ShardRead;
 use crate::coordinator::transaction::TxnBlock;
 use crate::two_phase::{Action, GroupId, OpenRequest, Report, Request};
 
@@ -88,12 +87,12 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn new(topology: Topology, timeouts: Timeouts, now: Time) -> Driver {
+    pub(super) fn new(topology: Topology, account_map: AccountMap, timeouts: Timeouts, now: Time) -> Driver {
         Driver {
             machine: Machine::default(),
             links: ShardLinks::new(topology.roster(), topology.placement().founding_map(), now),
             topology,
-            account_map: topology.unmoved(),
+            account_map,
             timeouts,
             limits: Limits::default(),
             dormant: false,
@@ -102,8 +101,8 @@ impl Driver {
     }
 
     /// Creates a driver that searches for leaders only on demand.
-    pub(super) fn lazy(topology: Topology, timeouts: Timeouts, now: Time) -> Driver {
-        let eager = Driver::new(topology, timeouts, now);
+    pub(super) fn lazy(topology: Topology, account_map: AccountMap, timeouts: Timeouts, now: Time) -> Driver {
+        let eager = Driver::new(topology, account_map, timeouts, now);
         Driver { links: eager.links.into_lazy(), dormant: true, ..eager }
     }
 
@@ -223,7 +222,7 @@ impl Driver {
         link.servers.give_up();
         link.level.mark_unreachable();
         out.events.push(CoordinatorEvent::NoQuorum { shard });
-        for (id, kind) in link.tasks.clone() {
+        for (id, kind) in link.tasks().clone() {
             if let TaskKind::Commit(request) = kind {
                 self.machine.on_unreachable(shard, request);
                 self.advance(now, clients, out);
@@ -258,10 +257,10 @@ impl Driver {
     /// Whether nobody waits for anything that the shard of `link` could answer.
     fn is_idle(&self, link: &ShardLink, wanted: WantedLeaders) -> bool {
         if !link.is_owner {
-            return link.tasks.is_empty() && !self.seeks_children && wanted != WantedLeaders::All;
+            return link.tasks().is_empty() && !self.seeks_children && wanted != WantedLeaders::All;
         }
         self.links.is_lazy()
-            && link.tasks.is_empty()
+            && link.tasks().is_empty()
             && !self.links.is_watched(link.shard)
             && wanted == WantedLeaders::None
     }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use crate::bank::BlockResult;
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Time};
-use crate::coordinator::admission::level_gate;
 use crate::coordinator::driver::{BUSY_BACKOFF, Clients, Driver, TaskEnd};
 use crate::coordinator::io::{CoordinatorEvent, LinkEvent, Output};
 use crate::coordinator::links::cuts;
+use crate::coordinator::links::level::ask_for_level;
 use crate::coordinator::links::link::{SentRequest, TaskId, TaskKind};
+use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::message::{ServerRefusal, ShardResponse};
-use crate::coordinator::reads::ReadKind;
 use crate::two_phase::{Contradiction, Delivery, GroupId, Request};
 
 /// How long a coordinator sends no new work to a shard without disk space.
@@ -58,7 +58,7 @@ impl Driver {
         let number = response.number();
         let sent = self.links[index].take_sent(number);
         if sent.is_none()
-            && let Some(late) = self.links[index].late.remove(&number)
+            && let Some(late) = self.links[index].take_late(number)
         {
             return self.on_late(now, &late, response, clients, out);
         }
@@ -171,7 +171,7 @@ impl Driver {
         };
         for (id, result) in late.results_by_task(results) {
             // If the result does not complete the task, the answer to the later copy will.
-            let is_final = match self.links.of_server(late.to).tasks.get(&id) {
+            let is_final = match self.links.of_server(late.to).tasks().get(&id) {
                 Some(TaskKind::Commit(request)) => self.machine.is_final_reply(*request, &result),
                 Some(TaskKind::Open | TaskKind::OpenFor { .. }) => matches!(result, BlockResult::Opened(_)),
                 Some(TaskKind::Touch { .. }) => true,
@@ -246,7 +246,7 @@ impl Driver {
             TaskKind::Commit(Request::Prepare(id) | Request::PrepareAndDecide(id)) => Some(*id),
             _ => None,
         };
-        let has_new_work = sent.tasks.iter().any(|id| link.tasks.get(id).and_then(new_work).is_some());
+        let has_new_work = sent.tasks.iter().any(|id| link.tasks().get(id).and_then(new_work).is_some());
         link.full_until = now + STORAGE_FULL_BACKOFF;
         if !has_new_work {
             link.backoff_until = link.full_until;
@@ -257,14 +257,14 @@ impl Driver {
             kind => matches!(kind, TaskKind::OpenFor { .. }),
         });
         // The shard may have reached the level at which keys can be read.
-        level_gate::ask_for_level(now, shard, Feature::KeyReads, &mut self.links, &self.timeouts, out);
+        ask_for_level(now, shard, Feature::KeyReads, &mut self.links, &self.timeouts, out);
         cuts::probe_full_shard(now, shard, &mut self.links, out);
         self.requeue(now, sent, Delivery::Refused, clients, out);
         for kind in refused {
             clients.on_task_end(now, shard, kind, TaskEnd::Refused, self, out);
         }
         let waiting: Vec<GroupId> =
-            self.links[index].ready.iter().filter_map(|(kind, _)| new_work(kind)).collect();
+            self.links[index].ready().filter_map(|(kind, _)| new_work(&kind)).collect();
         for id in waiting {
             self.give_up_if_blocked(now, id, clients, out);
         }
@@ -284,7 +284,7 @@ impl Driver {
         out.events.push(CoordinatorEvent::Retrying { shard, tasks: sent.tasks.len() });
         if sent.marks > 0 {
             // The low-water mark may be lost, and the shard's window cannot advance without it.
-            link.sent_marks.clear();
+            link.retain_marks(|_| false);
         }
         for id in &sent.tasks {
             if let Some(TaskKind::Commit(request)) = self.links[shard.index()].requeue(*id) {
@@ -319,11 +319,7 @@ impl Driver {
         clients: &mut dyn Clients,
         out: &mut Output,
     ) {
-        let link = &self.links[index];
-        let all = link.sent.iter().chain(&link.sent_reads);
-        let at_old_leader: Vec<u64> =
-            all.filter(|(_, s)| s.to != leader).map(|(request, _)| *request).collect();
-        for request in at_old_leader {
+        for request in self.links[index].sent_past(leader) {
             self.resend(now, index, request, clients, out);
         }
     }
@@ -357,11 +353,12 @@ impl Driver {
     ) -> Option<()> {
         let deadline = self.read_deadline(now);
         let link = &mut self.links[index];
-        let sent = link.sent_reads.get(&request)?;
+        let sent = link.sent_read(request)?;
         let read =
             link.read_of(sent).filter(|read| matches!(read.read_kind, ReadKind::Books { cost: Some(_) }))?;
         out.send.push((sent.to, clients.read_request(now, read, request, link)));
-        link.sent_reads.get_mut(&request)?.deadline = deadline;
+        let repeated = SentRequest { deadline, ..sent.clone() };
+        link.record_sent_read(request, repeated);
         Some(())
     }
 

@@ -1,17 +1,20 @@
-//! Turns tasks into requests, and decides when they are sent.
+//! Turns tasks into requests: decides when they are sent, and encodes them as blocks for a shard's
+//! log.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::bank::{BlockResult, command};
+use crate::bank::{BlockResult, VoteNote, command};
 use crate::base::types::{NodeId, ShardId, Time, TxnId, Value};
 use crate::coordinator::admission::flow_control;
 use crate::coordinator::driver::{Clients, Driver};
 use crate::coordinator::io::Output;
-use crate::coordinator::links::link::{BlockCount, SentRequest, TaskId, TaskKind};
+use crate::coordinator::links::link::{BlockCount, SentRequest, ShardLink, TaskId, TaskKind};
+use crate::coordinator::links::reads::{Quota, ShardRead};
 use crate::coordinator::message::ShardRequest;
-use crate::coordinator::reads::{Quota, ShardRead};
-use crate::two_phase::{GroupId, Request};
+use crate::coordinator::payload::TxnGroup;
+use crate::coordinator::transaction::{BlockAddress, TxnBlock};
+use crate::two_phase::{Expiry, GroupId, Request};
 
 /// How long outcomes wait to be sent together with the next request to the same shard (T3).
 const OUTCOME_DELAY: Duration = Duration::from_millis(1);
@@ -57,7 +60,7 @@ impl Driver {
             .reserve(groups.map(|group| group.block_bytes()).sum::<usize>().min(self.limits.frame_bytes));
         self.put_marks(now, index, clients.next_id(), &mut frame);
         for (kind, id) in due {
-            self.links[index].ready.remove(&(kind, id));
+            self.links[index].dequeue(kind, id);
             if let TaskKind::Read { tag, question: read_kind } = kind {
                 // The read follows the outcomes on the same connection.
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
@@ -102,13 +105,10 @@ impl Driver {
         let mut sessions = self.machine.marks().sessions(shard);
         sessions.extend(next_id.map(|id| id.session).filter(|session| self.links.may_use(shard, *session)));
         let link = &mut self.links[index];
-        link.sent_marks.retain(|session, _| sessions.contains(session));
+        link.retain_marks(|session| sessions.contains(&session));
         for session in sessions {
             let mark = self.machine.marks().mark(shard, session, next_id.map_or(1, |id| id.seq));
-            let sent = link.sent_marks.entry(session).or_insert(1);
-            // Marks only free memory, so they must not take the last space of a full log.
-            if mark > *sent && link.full_until <= now {
-                *sent = mark;
+            if link.advance_mark(now, session, mark) {
                 command::put_mark(&mut frame.blocks, session, mark);
                 frame.marks += 1;
             }
@@ -121,9 +121,7 @@ impl Driver {
         let link = &self.links[index];
         let mut quota = Quota::default();
         let (outcomes, others): (Vec<_>, Vec<_>) = link
-            .ready
-            .iter()
-            .copied()
+            .ready()
             .filter(|(kind, _)| self.may_send(*kind, link.shard, deferred) && quota.admits(*kind, link))
             .partition(|(kind, _)| matches!(kind, TaskKind::Commit(Request::Outcome(_))));
         let link = &mut self.links[index];
@@ -173,7 +171,7 @@ impl Driver {
         out.send.push((to, ShardRequest::Submit { request, blocks: Value::from_slice(&blocks) }));
         let deadline = now + self.timeouts.unreachable();
         let sent = SentRequest { to, deadline, sent_at: now, tasks, marks, blocks: counts };
-        self.links[index].sent.insert(request, sent);
+        self.links[index].record_sent(request, sent);
     }
 
     fn send_read(
@@ -190,7 +188,7 @@ impl Driver {
         let link = &mut self.links[read.shard.index()];
         out.send.push((to, clients.read_request(now, read, request, link)));
         let sent = SentRequest { to, deadline, sent_at: now, tasks: vec![id], marks: 0, blocks: Vec::new() };
-        link.sent_reads.insert(request, sent);
+        link.record_sent_read(request, sent);
     }
 
     pub(super) fn read_deadline(&self, sent: Time) -> Time {
@@ -228,4 +226,89 @@ struct SubmitFrame {
     /// An upper bound for the size of the answers to the fences in this request. The answers are
     /// much longer than the fences, and the response also has to fit into a frame.
     fence_answer_bytes: usize,
+}
+
+/// An upper bound for the size of a block without a list.
+const SMALL_BLOCK_BYTES: usize = 64;
+
+impl Driver {
+    /// Appends the blocks of a task for the shard of `link`, and returns their number.
+    pub(super) fn put_blocks(&self, link: &ShardLink, kind: TaskKind, out: &mut Vec<u8>) -> BlockCount {
+        match kind {
+            TaskKind::Commit(Request::Prepare(id)) => return self.put_prepare(link, &self.machine[id], out),
+            TaskKind::Commit(Request::PrepareAndDecide(id)) => {
+                let group = &self.machine[id];
+                let count = self.put_prepare(link, group, out);
+                let start = out.len();
+                put_outcome(group, group.early_commits(), out);
+                command::make_early(&mut out[start..]);
+                return BlockCount { early_outcomes: 1, ..count };
+            }
+            TaskKind::Commit(Request::Fence(id)) => put_fence(&self.machine[id], out),
+            TaskKind::Commit(Request::Outcome(id)) => {
+                let group = &self.machine[id];
+                let commits =
+                    group.commits().expect("T2: an outcome is sent after the votes have determined it");
+                put_outcome(group, commits, out);
+            }
+            TaskKind::Commit(Request::Close(session)) => {
+                let added = self.machine.expiries()[&session].shard_count - self.links.map().founders();
+                command::put_close(out, session, added);
+            }
+            TaskKind::Commit(Request::Expire(session)) => match &self.machine.expiries()[&session] {
+                Expiry { expired_around: Some(span), .. } => command::put_expire_span(out, session, *span),
+                Expiry { live, .. } => command::put_expire(out, session, live),
+            },
+            TaskKind::Open => command::put_open(out),
+            TaskKind::OpenFor { .. } => command::with_client_id::put_open(out),
+            TaskKind::Touch { session } => command::put_touch(out, session),
+            TaskKind::Read { .. } => unreachable!("reads are not blocks"),
+        }
+        BlockCount { guards: 0, own: 1, early_outcomes: 0 }
+    }
+
+    /// An upper bound for the size of the blocks of a task.
+    pub(in crate::coordinator) fn task_bytes(&self, kind: TaskKind) -> usize {
+        match kind {
+            TaskKind::Commit(Request::Expire(session)) => {
+                SMALL_BLOCK_BYTES + size_of_val(&self.machine.expiries()[&session].live[..])
+            }
+            kind => kind.group().map_or(SMALL_BLOCK_BYTES, |id| self.machine[id].block_bytes()),
+        }
+    }
+
+    fn put_prepare(&self, link: &ShardLink, group: &TxnGroup, out: &mut Vec<u8>) -> BlockCount {
+        let guards = group.put_guards(link, out);
+        let address = BlockAddress {
+            range: group.range,
+            participants: &group.participants,
+            link,
+            account_map: &self.account_map,
+        };
+        let own = group.payload.contents.put(&address, out);
+        BlockCount { guards, own, early_outcomes: 0 }
+    }
+}
+
+fn put_fence(group: &TxnGroup, out: &mut Vec<u8>) {
+    match group.fingerprint {
+        None => command::put_fence(out, group.range),
+        Some(fingerprint) => command::with_client_id::put_fence(out, group.range, &[fingerprint]),
+    }
+}
+
+/// If the votes came with stamps, each commit carries the highest of them (L3).
+fn put_outcome(group: &TxnGroup, commits: &[bool], out: &mut Vec<u8>) {
+    if group.notes().iter().any(|notes| !notes.is_empty()) {
+        let time = |(i, commits): (usize, &bool)| {
+            commits.then(|| group.votes_on(i).commit_time().unwrap_or(VoteNote::EARLIEST))
+        };
+        let times: Vec<Option<VoteNote>> = commits.iter().enumerate().map(time).collect();
+        return VoteNote::put_outcome(out, group.range, &times);
+    }
+    let commits = command::bits(commits.iter().copied());
+    match group.fingerprint {
+        None => command::put_outcome(out, group.range, &commits),
+        Some(fingerprint) => command::with_client_id::put_outcome(out, group.range, &commits, &[fingerprint]),
+    }
 }

@@ -5,10 +5,10 @@ use smol_str::SmolStr;
 
 use crate::bank::command::EncodedRequest;
 use crate::bank::numbered::transaction::check_form;
-use crate::base::calls::op::Op;
-use crate::base::calls::outcome::{Found, ReadOutcome, Unserved, WriteOutcome};
 use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, Reason, ShardId, Time, Transfer};
+use crate::calls::op::Op;
+use crate::calls::outcome::{Found, ReadOutcome, Unserved, WriteOutcome};
 use crate::coordinator::admission::level_gate;
 use crate::coordinator::admission::queue::ValidOp;
 use crate::coordinator::admission::readiness::TxnReadiness;
@@ -17,11 +17,12 @@ use crate::coordinator::front::Front;
 use crate::coordinator::io::{Output, PipelineId};
 use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::link::ShardLink;
+use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::named::reads::NamedRead;
 use crate::coordinator::named::transaction::NamedTxn;
 use crate::coordinator::numbered::transaction::NumberedTxn;
 use crate::coordinator::order::DeferredOp;
-use crate::coordinator::reads::{ReadKind, ReadOp};
+use crate::coordinator::reads::ReadOp;
 use crate::coordinator::transaction::{Participants, Transaction};
 
 impl Front {

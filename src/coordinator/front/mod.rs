@@ -1,16 +1,15 @@
 //! The front of a coordinator, which leads each operation through the parts that clients need.
 //!
 //! 1. `intake.rs` validates it, finds its shards, and gives it its place in a pipeline.
-//! 2. `admit.rs` keeps it until these shards are ready.
-//! 3. `groups.rs` gives a transaction its id, and hands it to the commit machine.
-//! 4. `answer.rs` turns the decision into the answer, or into another attempt.
+//! 2. `admit.rs` keeps it until these shards are ready. It then gives a transaction its id, and
+//!    hands it to the commit machine.
+//! 3. `answer.rs` turns the decision into the answer, or into another attempt.
 //!
 //! This file fixes the order of the steps in a *turn*, one iteration of the caller's event loop,
 //! and passes the results of tasks to the parts that wait for them.
 
 mod admit;
 mod answer;
-mod groups;
 mod intake;
 
 use crate::bank::BlockResult;
@@ -19,11 +18,12 @@ use crate::coordinator::admission::queue::{AdmissionQueue, Wait};
 use crate::coordinator::driver::{Clients, Driver, TaskEnd, WantedLeaders};
 use crate::coordinator::io::{CoordinatorEvent, Output};
 use crate::coordinator::links::link::{ShardLink, TaskKind};
+use crate::coordinator::links::reads::{ReadKind, ShardRead};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::numbered::account_discovery::KnownAccounts;
 use crate::coordinator::order::{Pipelines, SendContext};
+use crate::coordinator::reads::PendingReads;
 use crate::coordinator::reads::waiters::Waiters;
-use crate::coordinator::reads::{PendingReads, ReadKind, ShardRead};
 use crate::coordinator::retry::Retrier;
 use crate::coordinator::sessions::clients::ClientSessions;
 use crate::coordinator::sessions::own::OwnSession;

@@ -18,14 +18,19 @@ use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::ShardLink;
 use crate::coordinator::message::ShardRequest;
-use crate::coordinator::payload::TxnGroup;
+use crate::two_phase::Group;
 
 /// The interval between two probes of a shard that refuses transactions.
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Probes the participants of `group` that have voted *moved*. If a probe is lost, the next attempt
 /// causes another probe.
-pub(crate) fn probe_after_moved_votes(now: Time, group: &TxnGroup, links: &mut ShardLinks, out: &mut Output) {
+pub(crate) fn probe_after_moved_votes<P>(
+    now: Time,
+    group: &Group<P>,
+    links: &mut ShardLinks,
+    out: &mut Output,
+) {
     for (shard, votes) in group.participants.iter().zip(group.votes()) {
         if votes.as_ref().is_some_and(|votes| votes.contains(&TxnStatus::Keyed(KeyAnswer::Moved))) {
             probe_leader(now, *shard, PROBE_INTERVAL, links, out);

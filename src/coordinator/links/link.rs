@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bank::{BlockResult, TxnStatus, VoteNote};
 use crate::base::config::Timeouts;
 use crate::base::types::{Incidental, NodeId, Session, ShardId, Time};
-use crate::coordinator::admission::level_gate::KnownLevel;
+use crate::coordinator::links::clock::ShardClock;
+use crate::coordinator::links::level::KnownLevel;
+use crate::coordinator::links::reads::{QueryBacklog, ReadKind, ShardRead};
 use crate::coordinator::links::servers::ShardServers;
-use crate::coordinator::numbered::clock::ShardClock;
-use crate::coordinator::reads::backlog::QueryBacklog;
-use crate::coordinator::reads::{ReadKind, ShardRead};
 use crate::two_phase::{GroupId, Request};
 
 pub(crate) type TaskId = u64;
@@ -125,29 +124,29 @@ pub(crate) struct ShardLink {
     pub clock: ShardClock,
     /// The latest stamp that the shard has voted with, or that its next votes have to exceed, in
     /// nanoseconds (O3). Only pipelines read it.
-    pub latest_stamp: Incidental<u64>,
+    latest_stamp: Incidental<u64>,
     /// The latest stamp that the shard has voted with, in nanoseconds.
     voted_stamp: Incidental<u64>,
     /// Whether the shard is known to own buckets.
     pub is_owner: bool,
     /// The earliest time at which the shard's leader may be probed for cuts again.
-    pub next_cut_probe: Time,
+    pub(super) next_cut_probe: Time,
     /// The number of connections to servers of this shard that have been lost.
     pub lost_connections: u64,
-    pub tasks: BTreeMap<TaskId, TaskKind>,
+    tasks: BTreeMap<TaskId, TaskKind>,
     /// Tasks that wait to be sent, ordered by kind and then by age.
-    pub ready: BTreeSet<(TaskKind, TaskId)>,
+    ready: BTreeSet<(TaskKind, TaskId)>,
     /// The total [weight](ReadKind::weight) of all tasks.
     weight: usize,
     /// The queries among the tasks, by their cost.
     backlogs: Incidental<[QueryBacklog; ReadKind::BACKLOGS]>,
     /// The requests in flight, by number. Those in `sent` time out in order. Reads may wait for a
     /// lock (T6), so they have a longer timeout.
-    pub sent: BTreeMap<u64, SentRequest>,
-    pub sent_reads: BTreeMap<u64, SentRequest>,
+    sent: BTreeMap<u64, SentRequest>,
+    sent_reads: BTreeMap<u64, SentRequest>,
     /// The requests that have timed out or were resent, by number. A late answer to one of them is
     /// still accepted.
-    pub late: BTreeMap<u64, SentRequest>,
+    late: BTreeMap<u64, SentRequest>,
     /// The end of a backoff, for example after the server was busy. Nothing is sent before this
     /// time.
     pub backoff_until: Time,
@@ -160,7 +159,7 @@ pub(crate) struct ShardLink {
     pub was_idle: bool,
     /// The last mark that was sent for each session. An old session with unfinished transactions
     /// still needs its window to move.
-    pub sent_marks: BTreeMap<Session, u64>,
+    sent_marks: BTreeMap<Session, u64>,
 }
 
 /// The maximum size of `ShardLink::late`.
@@ -200,6 +199,61 @@ impl ShardLink {
         if let Some(index) = kind.backlog() {
             self.backlogs.0[index].add();
         }
+    }
+
+    pub(crate) fn tasks(&self) -> &BTreeMap<TaskId, TaskKind> {
+        &self.tasks
+    }
+
+    /// The tasks that wait to be sent, in that order.
+    pub(crate) fn ready(&self) -> impl Iterator<Item = (TaskKind, TaskId)> {
+        self.ready.iter().copied()
+    }
+
+    /// Takes a task out of the queue, because it is about to be sent.
+    pub(crate) fn dequeue(&mut self, kind: TaskKind, id: TaskId) {
+        self.ready.remove(&(kind, id));
+    }
+
+    /// Records a request with blocks for the log, which has left.
+    pub(crate) fn record_sent(&mut self, request: u64, sent: SentRequest) {
+        self.sent.insert(request, sent);
+    }
+
+    /// Records a read that has left, or its new deadline.
+    pub(crate) fn record_sent_read(&mut self, request: u64, sent: SentRequest) {
+        self.sent_reads.insert(request, sent);
+    }
+
+    pub(crate) fn sent_read(&self, request: u64) -> Option<&SentRequest> {
+        self.sent_reads.get(&request)
+    }
+
+    /// Returns the numbers of the requests in flight to other servers than `leader`.
+    pub(crate) fn sent_past(&self, leader: NodeId) -> Vec<u64> {
+        let in_flight = self.sent.iter().chain(&self.sent_reads);
+        in_flight.filter(|(_, sent)| sent.to != leader).map(|(request, _)| *request).collect()
+    }
+
+    /// Removes and returns a request that was given up.
+    pub(crate) fn take_late(&mut self, request: u64) -> Option<SentRequest> {
+        self.late.remove(&request)
+    }
+
+    /// Returns whether `mark` should be sent, and records it if so. Marks only free memory, so they
+    /// must not take the last space of a full log.
+    pub(crate) fn advance_mark(&mut self, now: Time, session: Session, mark: u64) -> bool {
+        let sent = self.sent_marks.entry(session).or_insert(1);
+        let is_due = mark > *sent && self.full_until <= now;
+        if is_due {
+            *sent = mark;
+        }
+        is_due
+    }
+
+    /// Forgets which marks were sent, except for the sessions that `is_kept` selects.
+    pub(crate) fn retain_marks(&mut self, is_kept: impl Fn(Session) -> bool) {
+        self.sent_marks.retain(|session, _| is_kept(*session));
     }
 
     /// Removes a task that was answered or that nobody waits for.
@@ -258,6 +312,10 @@ impl ShardLink {
         let kind = TaskKind::Commit(request);
         let waiting = self.ready.range((kind, 0)..=(kind, TaskId::MAX)).next().map(|(_, id)| *id);
         waiting.or_else(|| self.tasks.iter().find(|(_, other)| **other == kind).map(|(id, _)| *id))
+    }
+
+    pub(crate) fn latest_stamp(&self) -> u64 {
+        self.latest_stamp.0
     }
 
     /// Requires the next votes of the shard to have stamps later than `nanos`.

@@ -2,18 +2,21 @@
 //! and its *tasks*: the work that the shard has yet to answer. All links share one counter for task
 //! ids and one for request numbers.
 
+pub(crate) mod clock;
 pub(crate) mod cuts;
+pub(crate) mod level;
 pub(crate) mod link;
+pub(crate) mod reads;
 pub(crate) mod servers;
 
 use std::ops::{Deref, DerefMut};
 
-use crate::base::calls::ShardReach;
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Cut, Roster};
 use crate::base::types::{NodeId, Reason, Session, ShardId, Time};
+use crate::calls::ShardReach;
 use crate::coordinator::links::link::{ShardLink, TaskId, TaskKind};
-use crate::coordinator::reads::ReadKind;
+use crate::coordinator::links::reads::ReadKind;
 
 /// One link for each shard, indexed by the shard's index. Added clusters have a link even before
 /// they own any buckets.
@@ -202,7 +205,7 @@ impl ShardLinks {
         let link = &self.all[shard.index()];
         // A search in progress continues, no matter how many operations need the leader.
         let has_ended = link.was_idle || link.servers.reach == ShardReach::NoQuorum;
-        if has_ended && link.tasks.is_empty() && link.leader().is_none() {
+        if has_ended && link.tasks().is_empty() && link.leader().is_none() {
             self.search(now, shard.index());
         }
     }
@@ -249,7 +252,7 @@ impl ShardLinks {
     /// no majority. A lazy coordinator searches for the leader again instead, if the shard has no
     /// other task and is not watched.
     pub(super) fn add_read(&mut self, now: Time, tag: u64, shard: ShardId, read_kind: ReadKind) -> bool {
-        if self.is_lazy() && self.all[shard.index()].tasks.is_empty() && !self.is_watched(shard) {
+        if self.is_lazy() && self.all[shard.index()].tasks().is_empty() && !self.is_watched(shard) {
             self.search_if_idle(now, shard);
         } else if self.lacks_quorum(shard) {
             return false;

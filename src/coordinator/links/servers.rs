@@ -8,10 +8,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::calls::ShardReach;
 use crate::base::config::Timeouts;
 use crate::base::types::{Ballot, NodeId, Slot, Time};
 use crate::base::vec_map::VecMap;
+use crate::calls::ShardReach;
 use crate::coordinator::message::ServerRefusal;
 
 /// A search ends as *no quorum* after this multiple of the timeout for unreachable servers, even if

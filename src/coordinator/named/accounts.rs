@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::calls::outcome::{Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::base::config::BucketMap;
 use crate::base::types::{Reason, ShardId, Time};
+use crate::calls::outcome::{Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::TaskKind;
+use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::message::ShardRequest;
-use crate::coordinator::reads::ReadKind;
 use crate::coordinator::transaction::Participants;
 use crate::ledger::{Account, AccountInfo, Stamp, bucket_of};
 

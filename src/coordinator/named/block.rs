@@ -1,15 +1,14 @@
 //! Encodes the transactions of a group on named accounts. They all share one block in the log.
 
 use crate::bank::{TxnStatus, VoteNote, command};
-use crate::base::calls::outcome::WriteOutcome;
 use crate::base::config::rules::Feature;
 use crate::base::types::ShardId;
+use crate::calls::outcome::WriteOutcome;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::named::transaction::NamedTxn;
 use crate::coordinator::transaction::{
-    BlockAddress, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
+    AbortCause, BlockAddress, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
 };
-use crate::coordinator::verdict::AbortCause;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NamedTxns {

@@ -16,8 +16,8 @@ use crate::base::vec_map::VecMap;
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::ShardLink;
+use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::message::{QueryRound, QueryRoundAnswer, ShardRequest};
-use crate::coordinator::reads::ReadKind;
 use crate::ledger::cost::QueryCost;
 use crate::ledger::{Account, Entry, EntryKind, Page, Query, Reading, Selection, Stamp, Subject, Unread};
 

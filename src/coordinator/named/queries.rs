@@ -21,9 +21,9 @@ use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::TaskKind;
+use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::message::{QueryRound, QueryRoundAnswer, ShardRequest};
 use crate::coordinator::named::lists;
-use crate::coordinator::reads::ReadKind;
 use crate::coordinator::transaction::Participants;
 use crate::ledger::{Balances, Books, ListCursor, Page, Query, Reading, Selection, Stamp, Subject, Unread};
 

@@ -9,18 +9,20 @@
 //! account (T6). It may be stale, but accounts never disappear, so only a negative answer needs a
 //! linearizable read to confirm it (P5).
 
-use crate::base::calls::outcome::{Outcome, WriteOutcome};
 use crate::base::config::{AccountMap, Limits, Timeouts};
 use crate::base::types::{AccountId, Reason, ShardId, Time};
 use crate::base::vec_map::VecMap;
+use crate::calls::outcome::{Outcome, WriteOutcome};
 use crate::coordinator::admission::level_gate;
-use crate::coordinator::admission::queue::{AdmissionQueue, NotAdmitted, Unsent, ValidOp, Wait};
+use crate::coordinator::admission::queue::{AdmissionQueue, Unsent, ValidOp, Wait};
+use crate::coordinator::admission::readiness::NotAdmitted;
 use crate::coordinator::io::Output;
 use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::ShardLinks;
+use crate::coordinator::links::clock::ClockAges;
 use crate::coordinator::links::link::TaskKind;
-use crate::coordinator::numbered::clock::ClockAges;
-use crate::coordinator::reads::{PendingReads, ReadKind};
+use crate::coordinator::links::reads::ReadKind;
+use crate::coordinator::reads::PendingReads;
 use crate::coordinator::transaction::Transaction;
 
 /// The check whether one account of an operation exists.

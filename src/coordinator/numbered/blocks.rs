@@ -2,14 +2,13 @@
 
 use crate::bank::KeyAnswer;
 use crate::bank::command::{self, Fingerprint, LOOKUP_ONLY};
-use crate::base::calls::outcome::WriteOutcome;
 use crate::base::config::rules::Feature;
 use crate::base::types::Transfer;
+use crate::calls::outcome::WriteOutcome;
 use crate::coordinator::numbered::transaction::NumberedTxn;
 use crate::coordinator::transaction::{
-    BlockAddress, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
+    AbortCause, BlockAddress, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
 };
-use crate::coordinator::verdict::AbortCause;
 
 /// Single transfers with neither a client-chosen id nor an idempotency key. They share one block in
 /// the log.

@@ -19,15 +19,15 @@ use std::time::Duration;
 use crate::bank::command::{AttemptKey, Deadline, Intent, LOOKUP_ONLY, ShardTime, hash_contents};
 use crate::bank::numbered::keys::hash_key;
 use crate::bank::numbered::transaction;
-use crate::base::calls::outcome::{Outcome, WriteOutcome};
 use crate::base::config::{AccountMap, Limits, Timeouts};
 use crate::base::types::{AccountId, KeyText, ShardId, Time, Transfer};
-use crate::coordinator::admission::queue::NotAdmitted;
+use crate::calls::outcome::{Outcome, WriteOutcome};
+use crate::coordinator::admission::readiness::NotAdmitted;
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
+use crate::coordinator::links::clock::{ClockAges, KnownClock};
 use crate::coordinator::links::link::ShardLink;
 use crate::coordinator::message::ShardRequest;
-use crate::coordinator::numbered::clock::{ClockAges, KnownClock};
 use crate::coordinator::numbered::transaction::{NumberedBody, NumberedTxn};
 
 /// The parts of a request that depend on the time of its key's shard. All attempts have the same

@@ -2,6 +2,5 @@
 
 pub(crate) mod account_discovery;
 pub(crate) mod blocks;
-pub(crate) mod clock;
 pub(crate) mod keyed;
 pub(crate) mod transaction;

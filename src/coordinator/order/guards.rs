@@ -126,7 +126,7 @@ impl Guards {
             needs_success: self.needs_success,
             needs_outcome: false,
             accepts_aborted: link.level.has(Feature::LoggedReads),
-            not_before: link.latest_stamp.0,
+            not_before: link.latest_stamp(),
             guards: &guards,
         }
         .put(out);
@@ -167,11 +167,11 @@ impl Guards {
                 if are_firm && machine.requests().owes_votes_before(*shard, awaited.group) {
                     return None;
                 }
-                latest = latest.max(link.latest_stamp.0);
+                latest = latest.max(link.latest_stamp());
             }
         }
         let gate = &mut links[self.gate.expect("O3: only a gate waits").index()];
-        gate.latest_stamp.0 = gate.latest_stamp.0.max(latest);
+        gate.raise_stamp(Some(latest));
         Some(are_firm)
     }
 }
@@ -191,7 +191,7 @@ impl TxnGroup {
     /// Appends the block of guards for a participant, if it needs one. Returns the number of
     /// blocks.
     pub(crate) fn put_guards(&self, link: &ShardLink, out: &mut Vec<u8>) -> usize {
-        let not_before = link.latest_stamp.0;
+        let not_before = link.latest_stamp();
         match &self.payload.guards {
             Some(guards) => guards.put(self.range, self.position_of(link.shard), link, out),
             // O3: the outcome of a predecessor would raise the time, but a request can get lost.

@@ -3,7 +3,7 @@
 //! pipeline.
 //!
 //! The *predecessors* of an operation are the earlier operations that it must not overtake
-//! (`predecessors.rs`). The simple way to keep the order is to wait for their answers
+//! (`pipeline.rs`). The simple way to keep the order is to wait for their answers
 //! (`pipeline.rs`). That costs a round trip for each operation, so a transaction is usually sent
 //! *ahead* of these answers (`send_ahead.rs`). It then has *guards* (`guards.rs`): a shard *puts it
 //! off*, by voting NO without executing it, unless its predecessors have votes that cause no retry
@@ -11,19 +11,18 @@
 //!
 //! A read of a balance is sent ahead in the same way (`logged_reads.rs`).
 
-mod guards;
+pub(super) mod guards;
 mod logged_reads;
 mod pipeline;
-mod predecessors;
 mod send_ahead;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::bank::TxnStatus;
-use crate::base::calls::op::Op;
-use crate::base::calls::outcome::{Unserved, WriteOutcome};
 use crate::base::hash::DenseMap;
 use crate::base::types::Reason;
+use crate::calls::op::Op;
+use crate::calls::outcome::{Unserved, WriteOutcome};
 use crate::coordinator::io::{CoordinatorEvent, OpAnswer, Output, PipelineId};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::payload::{Machine, TxnGroup};
@@ -32,8 +31,6 @@ use crate::two_phase::GroupId;
 use guards::Gates;
 use pipeline::{OpState, Pipeline};
 
-pub(super) use guards::Guards;
-pub(super) use logged_reads::LoggedReads;
 pub(super) use pipeline::DeferredOp;
 pub(super) use send_ahead::SendContext;
 

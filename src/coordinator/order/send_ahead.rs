@@ -18,12 +18,12 @@ use crate::base::types::{Session, ShardId, Time};
 use crate::coordinator::Op;
 use crate::coordinator::admission::level_gate;
 use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
+use crate::coordinator::driver::Driver;
 use crate::coordinator::io::{Output, PipelineMode};
 use crate::coordinator::kinds::{AnyTxn, BlockKind, GroupContents};
+use crate::coordinator::links::level::ask_for_level;
 use crate::coordinator::numbered::account_discovery::KnownAccounts;
 use crate::coordinator::order::DeferredOp;
-
-use crate::coordinator::driver::Driver;
 use crate::coordinator::payload::TxnGroup;
 use crate::coordinator::sessions::own::OwnSession;
 use crate::coordinator::transaction::{Participants, Transaction};
@@ -153,7 +153,7 @@ impl Planner<'_> {
         match op {
             DeferredOp::Txn(txn) if !txn.may_send_ahead(now, gate.is_some(), links, limits) => return None,
             DeferredOp::Op(_) if !has_logged_reads(participants[0]) => {
-                level_gate::ask_for_level(now, participants[0], Feature::LoggedReads, links, timeouts, out);
+                ask_for_level(now, participants[0], Feature::LoggedReads, links, timeouts, out);
                 return None;
             }
             _ => {}
@@ -278,7 +278,7 @@ impl Planner<'_> {
         let window = session.window_left(self.session, shards, driver);
         let Driver { links, timeouts, .. } = driver;
         for shard in shards {
-            level_gate::ask_for_level(now, *shard, Feature::Guards, links, timeouts, out);
+            ask_for_level(now, *shard, Feature::Guards, links, timeouts, out);
         }
         let is_ready = |shard: &ShardId| {
             links[shard.index()].level.has(Feature::Guards) && links[shard.index()].leader().is_some()

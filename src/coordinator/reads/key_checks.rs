@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::base::calls::outcome::WriteOutcome;
 use crate::base::types::{Reason, Time};
+use crate::calls::outcome::WriteOutcome;
 use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::message::ShardRequest;
 

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 
 use crate::bank::{Fingerprint, TxnStatus};
-use crate::base::calls::outcome::{Found, Unserved};
 use crate::base::types::{ShardId, Time, TxnId};
 use crate::base::vec_map::VecMap;
+use crate::calls::outcome::{Found, Unserved};
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::TaskKind;
-use crate::coordinator::reads::ReadKind;
+use crate::coordinator::links::reads::ReadKind;
 
 /// A lookup in progress, with the answers that have arrived.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

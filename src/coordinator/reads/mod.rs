@@ -3,23 +3,23 @@
 //! Each kind of read that needs several answers keeps its state in its own module. [`PendingReads`]
 //! builds the requests, routes the responses, and answers the clients.
 
-pub(crate) mod backlog;
-mod key_checks;
+pub(super) mod key_checks;
 mod lookup;
 pub(crate) mod waiters;
 
 use std::collections::BTreeMap;
 
-use crate::base::calls::outcome::{Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
+use crate::calls::outcome::{Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::coordinator::Detail;
 use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
 use crate::coordinator::io::Output;
 use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::{ShardLink, TaskId, TaskKind};
+use crate::coordinator::links::reads::{ReadKind, ShardRead};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::named::accounts::AccountChange;
 use crate::coordinator::named::reads::{NamedRead, NamedReads, key_use};
@@ -28,7 +28,6 @@ use crate::coordinator::reads::key_checks::{KeyChecks, Refused};
 use crate::coordinator::reads::lookup::{LookupAnswer, Lookups};
 use crate::coordinator::transaction::{Participants, Transaction};
 use crate::ledger::Unread;
-use crate::ledger::cost::QueryCost;
 
 pub(super) use key_checks::{KeyUse, RefusalCause};
 
@@ -68,115 +67,6 @@ impl ReadOp {
             ReadOp::Numbered { .. } => Outcome::Unserved(Unserved::Refused(Reason::NoQuorum)),
             ReadOp::Named { read, .. } => read.without_majority(shard),
         }
-    }
-}
-
-/// The kind of a read that is sent to one shard.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) enum ReadKind {
-    Balance(AccountId, Detail),
-    /// Whether `account` exists. A `local` read waits for nothing, but may be stale.
-    Exists {
-        account: AccountId,
-        local: bool,
-    },
-    Status(TxnId),
-    /// The latest transfers of an account, up to the given count.
-    History(AccountId, u32),
-    /// Waits for the locks on an account, as the first round of a `History` with the same
-    /// arguments.
-    Unlocked(AccountId, u32),
-    /// Whether the idempotency key of a numbered account is used: see `reads/key_checks.rs`.
-    Key,
-    /// The state of a named account: see `named/accounts.rs`.
-    Account,
-    /// One round of a query about the history of named accounts: see `named/queries.rs`.
-    Books {
-        /// The work for the shard's journal reader, if there is any. The answer may then fill a
-        /// frame.
-        cost: Option<QueryCost>,
-    },
-}
-
-impl ReadKind {
-    /// The maximum total [weight](Self::weight) of the reads that a coordinator has in flight to
-    /// one leader. The leader produces one answer after the other, and all of them have to fit into
-    /// the connection's buffer.
-    pub(crate) const MAX_WEIGHT: usize = 12;
-
-    /// The maximum numbers of lists and of sums among those reads. The remaining weight is kept for
-    /// statements, which would otherwise wait for every earlier sum (Q3).
-    pub(crate) const MAX_LISTS: usize = 3;
-    pub(crate) const MAX_SUMS: usize = 6;
-
-    /// The maximum number of lookups in flight to one leader. Payments wait for them, so they
-    /// take no weight (Q10). An answer is short unless it holds a large batch.
-    pub(crate) const MAX_LOOKUPS: usize = 16;
-
-    /// The number of [backlogs](backlog) for one shard, one for each cost of a query.
-    pub(crate) const BACKLOGS: usize = QueryCost::ALL.len();
-
-    /// The index of the read's backlog, if it needs the shard's journal reader.
-    pub(crate) fn backlog(self) -> Option<usize> {
-        if let ReadKind::Books { cost: Some(cost) } = self { Some(cost as usize) } else { None }
-    }
-
-    /// The load that the read puts on the leader. It is 0 for a read that the shard's core answers
-    /// from memory.
-    pub(crate) fn weight(self) -> usize {
-        match self {
-            ReadKind::History(..) => 3,
-            ReadKind::Books { cost } => (cost > Some(QueryCost::Lookup)).into(),
-            _ => 0,
-        }
-    }
-}
-
-/// One shard's part of a read.
-#[derive(Clone, Copy)]
-pub(crate) struct ShardRead {
-    pub shard: ShardId,
-    /// The caller's tag for the operation.
-    pub tag: u64,
-    pub read_kind: ReadKind,
-}
-
-/// Counts the reads for one leader against the limits in [`ReadKind`] (Q3). Each count is `None`
-/// until a read needs it, and then starts with the reads in flight.
-#[derive(Default)]
-pub(crate) struct Quota {
-    weight: Option<usize>,
-    lookups: Option<usize>,
-    lists: Option<usize>,
-    sums: Option<usize>,
-}
-
-impl Quota {
-    /// Counts a task, and returns whether it may be sent.
-    pub(crate) fn admits(&mut self, kind: TaskKind, link: &ShardLink) -> bool {
-        let TaskKind::Read { question: read_kind, .. } = kind else { return true };
-        let limited = match read_kind {
-            ReadKind::Books { cost: Some(QueryCost::Lookup) } => {
-                Some((&mut self.lookups, ReadKind::MAX_LOOKUPS))
-            }
-            ReadKind::Books { cost: Some(QueryCost::List) } => Some((&mut self.lists, ReadKind::MAX_LISTS)),
-            ReadKind::Books { cost: Some(QueryCost::Sum) } => Some((&mut self.sums, ReadKind::MAX_SUMS)),
-            _ => None,
-        };
-        if let Some((count, limit)) = limited {
-            let count =
-                count.get_or_insert_with(|| link.reads_in_flight().filter(|sent| *sent == read_kind).count());
-            *count += 1;
-            if *count > limit {
-                return false;
-            }
-        }
-        if read_kind.weight() == 0 {
-            return true;
-        }
-        let weight = self.weight.get_or_insert_with(|| link.reads_in_flight().map(ReadKind::weight).sum());
-        *weight += read_kind.weight();
-        *weight <= ReadKind::MAX_WEIGHT
     }
 }
 
@@ -396,7 +286,7 @@ impl PendingReads {
         let select = |reads: &PendingReads, link: &ShardLink| {
             let mut hopeless = link.hopeless_queries(timeouts);
             hopeless.retain(
-                |id| !matches!(link.tasks[id], TaskKind::Read { tag, .. } if reads.named.is_stream(tag)),
+                |id| !matches!(link.tasks()[id], TaskKind::Read { tag, .. } if reads.named.is_stream(tag)),
             );
             hopeless
         };
@@ -415,7 +305,7 @@ impl PendingReads {
         for shard in links.shards() {
             for id in select(self, &links[shard.index()]) {
                 let link = &mut links[shard.index()];
-                if let Some(&TaskKind::Read { tag, question: read_kind }) = link.tasks.get(&id)
+                if let Some(&TaskKind::Read { tag, question: read_kind }) = link.tasks().get(&id)
                     && !self.named.is_nearly_done(tag)
                 {
                     link.remove(id);

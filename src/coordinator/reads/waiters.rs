@@ -1,9 +1,9 @@
 //! Operations that wait until all shards are in some state: [`Op::Confirm`](super::Op::Confirm) and
 //! [`Op::AwaitIdle`](super::Op::AwaitIdle).
 
-use crate::base::calls::ShardReach;
-use crate::base::calls::outcome::ControlOutcome;
 use crate::base::types::Time;
+use crate::calls::ShardReach;
+use crate::calls::outcome::ControlOutcome;
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::ShardLink;
@@ -49,7 +49,7 @@ impl Waiters {
                 out.answer(tag, ControlOutcome::Confirmed(reaches.clone()));
             }
         }
-        let is_idle = |l: &ShardLink| l.tasks.is_empty() || l.servers.reach == ShardReach::NoQuorum;
+        let is_idle = |l: &ShardLink| l.tasks().is_empty() || l.servers.reach == ShardReach::NoQuorum;
         if !self.awaiting_idle.is_empty() && all_sent && links.iter().all(is_idle) {
             for tag in self.awaiting_idle.drain(..) {
                 out.answer(tag, ControlOutcome::Idle);

@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::{BlockResult, TxnStatus};
-use crate::base::calls::ShardReach;
-use crate::base::calls::outcome::{ControlOutcome, Unserved, WriteOutcome};
 use crate::base::config::Timeouts;
 use crate::base::types::{Reason, Session, ShardId, Time};
+use crate::calls::ShardReach;
+use crate::calls::outcome::{ControlOutcome, Unserved, WriteOutcome};
 use crate::coordinator::admission::queue::{AdmissionQueue, Unsent, Wait};
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
@@ -50,7 +50,7 @@ impl ClientSessions {
         let tried = self.opening.entry(tag).or_default();
         let untried = || links.founders().iter().filter(|link| !tried.contains(&link.shard));
         let usable = |link: &&ShardLink| {
-            let is_searched_again = links.is_lazy() && link.tasks.is_empty();
+            let is_searched_again = links.is_lazy() && link.tasks().is_empty();
             (link.servers.reach != ShardReach::NoQuorum || is_searched_again) && link.full_until <= now
         };
         let shard = untried()

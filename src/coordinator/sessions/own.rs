@@ -8,14 +8,14 @@
 use std::time::Duration;
 
 use crate::bank::command::TxnRange;
-use crate::base::calls::ShardReach;
 use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, Session, ShardId, Time, TxnId};
-use crate::coordinator::admission::level_gate;
+use crate::calls::ShardReach;
 use crate::coordinator::driver::Driver;
 use crate::coordinator::io::{CoordinatorEvent, Output};
 use crate::coordinator::links::ShardLinks;
+use crate::coordinator::links::level::ask_for_level;
 use crate::coordinator::links::link::{ShardLink, TaskKind};
 
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -191,7 +191,7 @@ impl OwnSession {
         };
         if !links.map().cuts().is_empty() && needs_added_issuer() {
             for shard in links.shards() {
-                level_gate::ask_for_level(now, shard, Feature::AddedIssuers, links, timeouts, out);
+                ask_for_level(now, shard, Feature::AddedIssuers, links, timeouts, out);
             }
         }
     }

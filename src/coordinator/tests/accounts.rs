@@ -72,7 +72,7 @@ fn a_transfer_with_a_client_id_is_refused_by_the_shards() {
 /// A search takes 600 ms at least, and each of these requests needs the leader.
 #[test]
 fn many_questions_do_not_delay_the_answer_that_there_is_no_majority() {
-    let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
+    let mut world = World::new(Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     world.leading.clear();
     let mut told = Vec::new();
     for tag in 0..40 {

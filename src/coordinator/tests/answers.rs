@@ -118,7 +118,7 @@ fn a_shard_without_a_majority_is_not_waited_for() {
 /// T8: no part of a transaction is sent until all of its shards are known to have a majority.
 #[test]
 fn a_transfer_across_shards_waits_for_both_leaders() {
-    let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
+    let mut world = World::new(Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     world.turn([LinkEvent::Disconnected(S2).into()]);
     let out = world.turn([submit(1, 1, 3), submit(2, 1, 2)]);
     assert_eq!(kinds(&out.send, S1), ["open"]);
@@ -320,7 +320,11 @@ fn a_shard_that_contradicts_an_outcome_is_reported_and_confirms_nothing() {
     let reported = &out.events[0];
     let dropped = &out.events[1];
     assert!(matches!(reported, CoordinatorEvent::Protocol { from: S2, .. }));
-    assert_eq!(*dropped, CoordinatorEvent::Commit(CommitEvent::RecoveryDropped { id: txn(1) }), "S1 asks again");
+    assert_eq!(
+        *dropped,
+        CoordinatorEvent::Commit(CommitEvent::RecoveryDropped { id: txn(1) }),
+        "S1 asks again"
+    );
 }
 
 // ---- several servers to a shard ----
@@ -328,7 +332,7 @@ fn a_shard_that_contradicts_an_outcome_is_reported_and_confirms_nothing() {
 /// A coordinator of one shard with three connected servers, led by S1.
 fn of_three() -> World {
     let topology = Topology { clusters: 1, servers_per_cluster: 3, ..TOPOLOGY };
-    let coordinator = Coordinator::new(topology, Timeouts::default(), START);
+    let coordinator = Coordinator::new(topology, topology.unmoved(), Timeouts::default(), START);
     let mut world = World { coordinator, now: START, leading: vec![S1] };
     world.turn([S1, S2, NodeId(3)].map(|server| LinkEvent::Connected(server).into()));
     world
@@ -381,7 +385,7 @@ fn reads_follow_a_new_leader() {
 fn outcomes_follow_a_new_leader_ahead_of_other_requests() {
     let topology = Topology { servers_per_cluster: 3, ..TOPOLOGY };
     let s4 = NodeId(4);
-    let coordinator = Coordinator::new(topology, Timeouts::default(), START);
+    let coordinator = Coordinator::new(topology, topology.unmoved(), Timeouts::default(), START);
     let mut world = World { coordinator, now: START, leading: vec![S1, s4] };
     world.turn([S1, S2, s4].map(|server| LinkEvent::Connected(server).into()));
     let out = world.turn([submit(1, 1, 3)]);

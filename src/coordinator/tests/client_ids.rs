@@ -6,7 +6,7 @@ use crate::bank::Fingerprint;
 const TRANSFER: Transfer = Transfer { from: AccountId(1), to: AccountId(3), amount: 1 };
 
 fn world() -> World {
-    World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START))
+    World::new(Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START))
 }
 
 fn id(seq: u64) -> TxnId {
@@ -330,7 +330,7 @@ fn a_session_that_is_refused_is_opened_elsewhere_and_holds_up_nobody() {
 /// A program may take long before it uses its session.
 #[test]
 fn a_claimed_session_counts_as_used_from_the_beginning() {
-    let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
+    let mut world = World::new(Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     let out = world.turn([Input::Submit { tag: 1, op: Op::Open }]);
     let out = world.turn([done(&out.send, S1, vec![BlockResult::Opened(id(1).session)])]);
     assert_eq!(outcomes(&out), [(1, Outcome::Control(ControlOutcome::Opened(id(1).session)))]);
@@ -347,7 +347,8 @@ fn a_claimed_session_counts_as_used_from_the_beginning() {
 #[test]
 fn whoever_guesses_the_number_of_a_session_is_answered() {
     for claim in [None, Some(Input::Claim(id(1).session))] {
-        let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
+        let mut world =
+            World::new(Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
         let guess = world.turn([with_client_id(1, 1)]);
         let open = world.turn([Input::Submit { tag: 2, op: Op::Open }]);
         let out = world.turn([done(&open.send, S1, vec![BlockResult::Opened(id(1).session)])]);

@@ -81,7 +81,7 @@ impl Banks {
 }
 
 fn world(level: u32) -> World {
-    let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
+    let mut world = World::new(Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     for link in world.coordinator.driver.links.iter_mut() {
         link.level.reported(0, level);
     }
@@ -314,7 +314,8 @@ fn a_slow_leader_carries_out_transfers_with_keys() {
 fn unknown_rules_are_not_old_ones() {
     let order = [transfer(1, 2, 4)];
     paid(&order);
-    let mut second = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
+    let mut second =
+        World::new(Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     second.leading = vec![S2];
     let mut inputs = vec![with_key(3, &order)];
     let mut answers = Vec::new();

@@ -28,12 +28,12 @@ use super::message::{ServerRefusal, ShardRequest, ShardResponse};
 use super::*;
 use crate::bank::command::{self, Command, TxnRange};
 use crate::bank::{Bank, BlockResult, TxnStatus};
-use crate::base::calls::statement::Statement;
 use crate::base::config::limits::RECOVERIES;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{
     AccountId, Ballot, ClientId, NodeId, Reason, Session, ShardId, Slot, Time, Transfer, TxnId, Value,
 };
+use crate::calls::statement::Statement;
 use crate::paxos::{DurableState, Replica};
 use crate::shard::{self, Shard};
 use crate::two_phase::InDoubtTxn;
@@ -103,7 +103,8 @@ impl World {
 
     /// A client with an open session and one finished transfer, which S1 still remembers.
     fn client() -> World {
-        let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
+        let mut world =
+            World::new(Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
         let out = world.turn([submit(0, 1, 2)]);
         let opened = BlockResult::Opened(Session::new(ShardId(1), 1));
         let out = world.turn([done(&out.send, S1, vec![opened])]);
@@ -312,7 +313,7 @@ fn shard_turn(
 fn a_read_of_an_account_that_stays_locked_is_sent_once_and_ends() {
     let timeouts = Timeouts::default();
     let mut shard = locked_shard();
-    let mut world = World::new(Coordinator::new(TOPOLOGY, timeouts, START));
+    let mut world = World::new(Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), timeouts, START));
     world.leading.retain(|s| *s != S2);
     let client = ClientId(2);
     let mut inputs = vec![
@@ -403,7 +404,9 @@ fn abandoned_recoveries_leave_nothing_behind() {
     assert_eq!(out.events, dropped);
     assert_eq!(out.send, []);
     assert!(world.coordinator.driver.machine.groups().len() == 0);
-    assert!(world.coordinator.driver.links.iter().all(|l| l.tasks.is_empty() && l.ready.is_empty()));
+    assert!(
+        world.coordinator.driver.links.iter().all(|l| l.tasks().is_empty() && l.ready().next().is_none())
+    );
     // The answers to earlier requests arrive, and nobody waits for them.
     let out = world.turn([done(&first.send, S2, vec![one(TxnStatus::Yes); 10])]);
     assert_eq!(out.send, []);
@@ -439,7 +442,11 @@ fn a_fenced_transfer_that_was_refused_is_not_sent_again_as_a_transfer() {
     assert_eq!(kinds(&sent.send, S1).last(), Some(&"prepare"));
     assert_eq!(kinds(&sent.send, S2).last(), Some(&"prepare"));
     let out = world.lose_s2();
-    assert!(out.events.iter().any(|e| matches!(e, CoordinatorEvent::Commit(CommitEvent::Fencing { .. }))), "{:?}", out.events);
+    assert!(
+        out.events.iter().any(|e| matches!(e, CoordinatorEvent::Commit(CommitEvent::Fencing { .. }))),
+        "{:?}",
+        out.events
+    );
     world.leading.push(S2);
     let out = world.turn([LinkEvent::Connected(S2).into()]);
     assert_eq!(kinds(&out.send, S2).last(), Some(&"fence"));
@@ -457,7 +464,9 @@ fn a_fenced_transfer_that_was_beyond_the_window_is_not_sent_again_as_a_transfer(
     let sent = world.turn([submit(1, 1, 3), Input::Submit { tag: 9, op: Op::AwaitIdle }]);
     assert_eq!(kinds(&sent.send, S1), ["mark", "prepare"]);
     let out = world.lose_s2();
-    assert!(out.events.iter().any(|event| matches!(event, CoordinatorEvent::Commit(CommitEvent::Fencing { .. }))));
+    assert!(
+        out.events.iter().any(|event| matches!(event, CoordinatorEvent::Commit(CommitEvent::Fencing { .. })))
+    );
     world.turn([done(&sent.send, S1, vec![one(TxnStatus::Done), one(TxnStatus::Busy)])]);
     let again = world.later(Duration::from_millis(5), []);
     assert_eq!(kinds(&again.send, S1), ["fence"]);

@@ -241,7 +241,7 @@ fn a_pipeline_of_numbered_accounts_needs_a_new_report_from_each_shard() {
 
 #[test]
 fn a_gateway_searches_only_once_for_a_dead_shard_of_a_pipeline() {
-    let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
+    let mut world = World::new(Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     world.leading = vec![S1];
     let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
     let ops = (1..=6).zip([pay(3, 4, 1), Op::Read(AccountId(3), Detail::Balance)].into_iter().cycle());
@@ -252,7 +252,7 @@ fn a_gateway_searches_only_once_for_a_dead_shard_of_a_pipeline() {
 
 #[test]
 fn reads_that_a_gateway_runs_itself_share_that_search() {
-    let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
+    let mut world = World::new(Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     world.leading = vec![S1];
     let op = Op::Read(AccountId(3), Detail::Balance);
     world.coordinator.reserve(PipelineId { number: 0, mode: PipelineMode::Overlapping }, &op);
@@ -381,7 +381,7 @@ fn with_new_coordinator(payment: &Op) -> Shards {
     }
     shards.under_way.clear();
     shards.silent = None;
-    shards.coordinator = Coordinator::new(THREE, Timeouts::default(), shards.now);
+    shards.coordinator = Coordinator::new(THREE, THREE.unmoved(), Timeouts::default(), shards.now);
     for server in THREE.roster().servers() {
         shards.step(LinkEvent::Connected(server).into());
     }
@@ -410,5 +410,5 @@ fn a_repetition_that_is_answered_without_one_shard_raises_its_time() {
         shards.round();
     }
     let stamp = stamp_of(&shards.answers[&tag]);
-    assert!(shards.coordinator.driver.links[ShardId(1).index()].latest_stamp.0 >= stamp.nanos(), "O3");
+    assert!(shards.coordinator.driver.links[ShardId(1).index()].latest_stamp() >= stamp.nanos(), "O3");
 }

@@ -44,7 +44,7 @@ fn one_answer_that_shows_the_outcome_is_enough() {
         let out = world.turn([in_doubt(1, &[1, 2, 3])]);
         let out = world.turn([done(&out.send, S2, vec![one(answer)])]);
         finish(&mut world, &out, 1, answer == TxnStatus::YesCommitted);
-        assert!(world.coordinator.driver.links.iter().all(|link| link.tasks.is_empty()), "{answer:?}");
+        assert!(world.coordinator.driver.links.iter().all(|link| link.tasks().is_empty()), "{answer:?}");
     }
 }
 
@@ -106,7 +106,10 @@ fn a_recovery_that_lacks_a_vote_and_cannot_ask_for_it_ends() {
     let mut world = waiting_for_s3();
     let out = world.turn([in_doubt(1, &[1, 2, 3])]);
     let out = world.turn([done(&out.send, S2, vec![one(TxnStatus::Yes)])]);
-    assert_eq!((out.send, out.events), (vec![], vec![CoordinatorEvent::Commit(CommitEvent::RecoveryDropped { id: txn(1) })]));
+    assert_eq!(
+        (out.send, out.events),
+        (vec![], vec![CoordinatorEvent::Commit(CommitEvent::RecoveryDropped { id: txn(1) })])
+    );
     assert_eq!(world.coordinator.driver.machine.groups().len(), RECOVERIES);
 }
 

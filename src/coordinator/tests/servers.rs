@@ -164,10 +164,10 @@ fn a_link_wakes_for_whatever_comes_first() {
     let sent =
         |deadline| SentRequest { to: S1, deadline, sent_at: START, tasks: vec![], marks: 0, blocks: vec![] };
     let due = |link: &ShardLink| link.next_deadline(false, &Timeouts::default());
-    link.sent_reads.insert(12, sent(after(900)));
+    link.record_sent_read(12, sent(after(900)));
     assert_eq!(due(&link), Some(after(300)), "Q12: whether the leader of a read still leads");
-    link.sent.insert(10, sent(after(70)));
-    link.sent.insert(11, sent(after(80)));
+    link.record_sent(10, sent(after(70)));
+    link.record_sent(11, sent(after(80)));
     assert_eq!(due(&link), Some(after(70)));
     link.outcomes_due = Some(after(50));
     assert_eq!(due(&link), Some(after(50)));
@@ -187,7 +187,7 @@ fn a_link_wakes_for_whatever_comes_first() {
 #[test]
 fn the_silence_of_servers_that_nobody_asked_means_nothing() {
     let timeouts = Timeouts::default();
-    let mut world = World::new(Coordinator::hosted(TOPOLOGY, timeouts, START));
+    let mut world = World::new(Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), timeouts, START));
     let open = world.turn([submit(1, 1, 3)]);
     let opened = BlockResult::Opened(Session::new(ShardId(1), 1));
     let sent = world.turn([done(&open.send, S1, vec![opened])]);

@@ -14,7 +14,9 @@ fn retire(number: u64, live: &[u64]) -> RecoveryInput {
 }
 
 fn dropped(out: &Output) -> bool {
-    out.events.iter().any(|event| matches!(event, CoordinatorEvent::Commit(CommitEvent::ExpiryDropped { .. })))
+    out.events
+        .iter()
+        .any(|event| matches!(event, CoordinatorEvent::Commit(CommitEvent::ExpiryDropped { .. })))
 }
 
 /// No shard may forget a session before every shard has closed it and has nothing of it in doubt.
@@ -28,10 +30,10 @@ fn a_session_expires_when_every_shard_has_closed_it_and_has_nothing_in_doubt() {
     let next = world.turn([done(&out.send, S1, vec![one(TxnStatus::Done)])]);
     assert_eq!(next.send, [], "S2 has not answered");
     let next = world.turn([done(&out.send, S2, vec![one(TxnStatus::Yes)])]);
-    assert!(
-        next.events
-            .contains(&CoordinatorEvent::Commit(CommitEvent::ExpiryWaits { session: session(1, 7), shard: ShardId(2) }))
-    );
+    assert!(next.events.contains(&CoordinatorEvent::Commit(CommitEvent::ExpiryWaits {
+        session: session(1, 7),
+        shard: ShardId(2)
+    })));
     assert!(dropped(&next) && next.send.is_empty(), "something is in doubt there");
 
     let out = world.turn([retire(7, &[2, 5])]);
@@ -72,12 +74,12 @@ fn nothing_is_closed_while_a_shard_cannot_be_reached() {
     assert_eq!(out.send, []);
     let out = world.later(Timeouts::default().unreachable() * 7, []);
     assert!(dropped(&out) && out.send.is_empty());
-    assert!(world.coordinator.driver.links.iter().all(|link| link.tasks.is_empty()));
+    assert!(world.coordinator.driver.links.iter().all(|link| link.tasks().is_empty()));
     // A server that loses the leadership drops its attempt.
     world.leading.push(S2);
     world.turn([retire(7, &[])]);
     let out = world.turn([RecoveryInput::Abandon]);
-    assert!(dropped(&out) && world.coordinator.driver.links.iter().all(|link| link.tasks.is_empty()));
+    assert!(dropped(&out) && world.coordinator.driver.links.iter().all(|link| link.tasks().is_empty()));
 }
 
 fn outcomes(out: &Output) -> Vec<Outcome> {
@@ -178,7 +180,7 @@ fn a_yes_from_before_the_expiry_says_nothing() {
 /// capacity.
 #[test]
 fn a_session_is_looked_for_elsewhere_if_there_is_no_room() {
-    let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
+    let mut world = World::new(Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     let full = || vec![BlockResult::pack(TxnStatus::Done, &[TxnStatus::Busy])];
     let out = world.turn([submit(1, 1, 2)]);
     let out = world.turn([done(&out.send, S1, full())]);
@@ -193,7 +195,7 @@ fn a_session_is_looked_for_elsewhere_if_there_is_no_room() {
 /// If no shard ever has capacity for a session, the waiting transfers abort after a while.
 #[test]
 fn nobody_waits_for_ever_for_a_session() {
-    let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
+    let mut world = World::new(Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     let full = || vec![BlockResult::pack(TxnStatus::Done, &[TxnStatus::Busy])];
     let mut out = world.turn([submit(1, 1, 2)]);
     let mut told = Vec::new();

@@ -38,7 +38,8 @@ impl Shards {
     pub(super) fn found(topology: Topology, clusters: u16, rules: Rules) -> Shards {
         let roster = topology.roster().with_clusters(clusters);
         let mut shards = Shards {
-            coordinator: Coordinator::new(topology, Timeouts::default(), START).with_roster(roster, START),
+            coordinator: Coordinator::new(topology, topology.unmoved(), Timeouts::default(), START)
+                .with_roster(roster, START),
             banks: roster.shards().map(|shard| Bank::new(topology, shard)).collect(),
             journals: vec![Vec::new(); clusters.into()],
             now: START,

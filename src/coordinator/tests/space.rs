@@ -78,7 +78,7 @@ fn an_outcome_does_not_wait_for_space_for_others() {
 /// A client without a session opens one in a shard with space.
 #[test]
 fn a_session_is_opened_elsewhere() {
-    let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
+    let mut world = World::new(Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     let out = world.turn([submit(1, 1, 2), submit(2, 3, 4)]);
     assert_eq!(kinds(&out.send, S1), ["open"]);
     let out = world.turn([refused(&out.send, S1, ServerRefusal::StorageFull)]);
@@ -87,7 +87,7 @@ fn a_session_is_opened_elsewhere() {
 
 #[test]
 fn a_client_hears_why_it_gets_no_session() {
-    let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
+    let mut world = World::new(Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     let out = world.turn([Input::Submit { tag: 1, op: Op::Open }]);
     let out = world.turn([refused(&out.send, S1, ServerRefusal::StorageFull)]);
     let out = world.turn([refused(&out.send, S2, ServerRefusal::StorageFull)]);
@@ -100,7 +100,7 @@ fn a_client_hears_why_it_gets_no_session() {
 /// client id does not have to wait for that.
 #[test]
 fn a_transfer_with_a_client_id_does_not_wait_for_space() {
-    let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
+    let mut world = World::new(Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     let with_client_id = Op::WithClientId {
         id: TxnId { session: Session::new(ShardId(1), 7), seq: 1 },
         transfer: Transfer { from: AccountId(1), to: AccountId(3), amount: 1 },
@@ -117,7 +117,7 @@ fn a_transfer_with_a_client_id_does_not_wait_for_space() {
 /// shard.
 #[test]
 fn a_restriction_does_not_spin_while_full_shards_have_no_leader() {
-    let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
+    let mut world = World::new(Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     for link in world.coordinator.driver.links.iter_mut() {
         link.level.reported(0, LEVEL_OF_0_4);
         link.full_until = START + Duration::from_millis(250);

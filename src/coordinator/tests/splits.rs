@@ -124,10 +124,11 @@ impl Shards {
     }
 
     /// Replaces the coordinator by one whose file lists `clusters` clusters.
-    fn restart(&mut self, new: fn(Topology, Timeouts, Time) -> Coordinator, clusters: u16) {
+    fn restart(&mut self, new: fn(Topology, AccountMap, Timeouts, Time) -> Coordinator, clusters: u16) {
         let topology = self.coordinator.driver.topology;
         let roster = topology.roster().with_clusters(clusters);
-        self.coordinator = new(topology, Timeouts::default(), self.now).with_roster(roster, self.now);
+        self.coordinator =
+            new(topology, topology.unmoved(), Timeouts::default(), self.now).with_roster(roster, self.now);
         self.under_way.clear();
         self.out = Output::default();
         for server in roster.servers() {

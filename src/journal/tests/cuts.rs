@@ -46,7 +46,8 @@ impl Growing {
         };
         let servers: Vec<Server> = roster.servers().map(found).collect();
         let now = servers.iter().map(|server| server.now).max().expect("servers");
-        let coordinator = Coordinator::hosted(TOPOLOGY, Timeouts::default(), now).with_roster(roster, now);
+        let coordinator = Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), now)
+            .with_roster(roster, now);
         let accounts = (0..20).map(own).chain([account_in(BOTH[1], 0)]).collect();
         let (out, stamps) = Default::default();
         let mut bank = Growing {

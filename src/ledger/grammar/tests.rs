@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::base::calls::failure::Failure;
+use crate::calls::failure::Failure;
 use crate::ledger::{AccountCursor, HoldCursor, Moment, Query, Selection, Stamp};
 
 fn parsed(line: &str) -> Option<Result<Command, Invalid>> {

@@ -1,6 +1,6 @@
 //! The frozen wire layouts of requests and entries of named accounts. Release 0.3.0 froze them
 //! without fields for labels (a reference, a link to another entry, and a request key) and for the
-//! mark of a replayed request. These values are packed into other fields, so that messages without
+//! flag of a replayed request. These values are packed into other fields, so that messages without
 //! them keep their bytes.
 //!
 //! ```text
@@ -135,12 +135,12 @@ impl From<FrozenAnnex> for Annex {
             annex.labels = decode_labels(&String::from_utf16_lossy(&indices.split_off(separator)[1..]));
         }
         let mut request_key = Vec::new();
-        while let Some(mark) = indices.pop_if(|last| *last >= REPLAYED) {
-            match mark {
+        while let Some(flag) = indices.pop_if(|last| *last >= REPLAYED) {
+            match flag {
                 REPLAYED => annex.is_replayed = true,
                 FREEZES_IN => annex.direction = Some(Direction::In),
                 FREEZES_OUT => annex.direction = Some(Direction::Out),
-                _ if let [KEY_BYTE, byte] = mark.to_be_bytes() => request_key.insert(0, byte),
+                _ if let [KEY_BYTE, byte] = flag.to_be_bytes() => request_key.insert(0, byte),
                 _ => {}
             }
         }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::base::calls::{Detail, Intent, Op};
 use crate::base::codec::encode_as;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers, TxnId, Value, decode_small};
+use crate::calls::{Detail, Intent, Op};
 use crate::ledger::{Account, Query, Request};
 use crate::net::call::{Call, CallId};
 

@@ -5,16 +5,16 @@
 //! accounts. Its answer lists their outcomes, and marks the retries among them.
 
 mod labels;
-pub(super) mod layout;
+pub(crate) mod layout;
 pub(crate) mod named;
 pub(crate) mod outcome;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::calls::failure::{Code, Failure};
-use crate::base::calls::{Op, Outcome, ReadOutcome};
 use crate::base::config::{Cut, Timeouts};
 use crate::base::types::Reason;
+use crate::calls::failure::{Code, Failure};
+use crate::calls::{Op, Outcome, ReadOutcome};
 use crate::ledger::Unread;
 use crate::net::call::named::NamedCall;
 use crate::net::call::outcome::FrozenOutcome;

@@ -13,9 +13,9 @@ use smallvec::SmallVec;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::base::calls::{EncodedRequest, LedgerEntry, RequestPacker, StampRecord};
 use crate::base::config::limits::VALUE_BYTES;
 use crate::base::types::Value;
+use crate::calls::{EncodedRequest, LedgerEntry, RequestPacker, StampRecord};
 use crate::ledger::Stamp;
 
 /// A frame takes no further call or stamp that would make it larger than this.
@@ -111,7 +111,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::base::calls::entry::{put_entry, put_with_user};
+    use crate::calls::entry::{put_entry, put_with_user};
     use crate::ledger::{Account, Amount, Date, Direction, Limit, Request};
 
     fn requests() -> Vec<Request> {

@@ -3,11 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::calls::statement::Statement;
-use crate::base::calls::{
-    ControlOutcome, Found, Op, Outcome, ReadOutcome, ShardReach, Unserved, WriteOutcome,
-};
 use crate::base::types::{Reason, Session};
+use crate::calls::statement::Statement;
+use crate::calls::{ControlOutcome, Found, Op, Outcome, ReadOutcome, ShardReach, Unserved, WriteOutcome};
 use crate::ledger::{AccountInfo, Decline, Reading, Stamp, Unread};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

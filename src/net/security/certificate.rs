@@ -17,7 +17,7 @@ use crate::base::types::NodeId;
 pub(crate) const AUTHORITY: &str = "ca.crt";
 
 /// The prefix of a user's generation in the organizational unit of the user's certificate.
-pub(super) const GENERATION: &str = "generation ";
+pub(crate) const GENERATION: &str = "generation ";
 
 /// The number of hexadecimal digits in a serial number. The authority issues numbers of 20 bytes.
 const SERIAL_DIGITS: usize = 40;

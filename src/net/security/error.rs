@@ -26,9 +26,8 @@ pub enum SecurityError {
     NoAuthorityKey(Box<SecurityError>),
     #[error("{0:?} is no host name or IP address; give one without a port")]
     Host(String),
-    #[cfg(feature = "server")]
     #[error("cannot issue a certificate: {0}")]
-    Issue(#[from] rcgen::Error),
+    Issue(String),
     #[error(transparent)]
     Malformed(#[from] x509_parser::nom::Err<X509Error>),
     #[error("it names nobody")]
@@ -41,11 +40,11 @@ pub enum SecurityError {
 
 /// Returns a function that wraps an I/O error on `path`. `done` is the failed action, such as
 /// "read" or "written".
-pub(super) fn io_error(path: &Path, done: &'static str) -> impl Fn(io::Error) -> SecurityError {
+pub(crate) fn io_error(path: &Path, done: &'static str) -> impl Fn(io::Error) -> SecurityError {
     move |source| SecurityError::Io { path: path.into(), done, source }
 }
 
 /// Returns the error for a file with invalid contents.
-pub(super) fn invalid(path: &Path, why: impl Display) -> SecurityError {
+pub(crate) fn invalid(path: &Path, why: impl Display) -> SecurityError {
     SecurityError::Invalid { path: path.into(), why: why.to_string() }
 }

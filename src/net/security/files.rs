@@ -7,11 +7,11 @@ use std::path::Path;
 
 use super::certificate::require;
 use super::error::{SecurityError, io_error};
-use crate::base::os::flush;
+use crate::base::os::{dirs, flush};
 
 /// The mode of a file that other users of the machine cannot read.
-pub(super) const SECRET: u32 = 0o600;
-pub(super) const PUBLIC: u32 = 0o644;
+pub(crate) const SECRET: u32 = 0o600;
+pub(crate) const PUBLIC: u32 = 0o644;
 /// The bits of a mode that apply to every user of the machine.
 pub(super) const OTHERS: u32 = 0o007;
 
@@ -51,7 +51,7 @@ pub(crate) fn keep_private(path: &Path) -> io::Result<()> {
 
 /// Replaces a file atomically, or creates it with `mode`. A replaced file keeps its owner and
 /// permissions, as far as [`inherit`] allows.
-pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), SecurityError> {
+pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<(), SecurityError> {
     let new = path.with_extension("new");
     let written = || {
         // The file of an interrupted attempt may be there.
@@ -64,8 +64,7 @@ pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), SecurityEr
         flush::all(&file)?;
         fs::rename(&new, path)?;
         // Otherwise, a power cut could bring a removed user back.
-        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        flush::all(&File::open(dir)?)
+        flush::path(dirs::parent(path))
     };
     let result = written();
     if result.is_err() {

@@ -9,8 +9,8 @@
 //! * `users.toml`: the rights of each user, hashes of passwords, and the [`history`] of changes.
 //!
 //! A running program reads its own certificate and key, `ca.crt` and `users.toml` again when they
-//! change. [`authority`] issues certificates, [`users`] has the roles, and [`session`] encrypts the
-//! bytes of one connection.
+//! change. `transport::authority` issues certificates, [`users`] has the roles, and [`session`]
+//! encrypts the bytes of one connection.
 //!
 //! Once the users are stored in the bank's shards, a server uses those instead of the users in its
 //! file.
@@ -19,18 +19,14 @@
 //! certificates together with the users. A removed user has no rights, whatever certificate it
 //! presents, and a new user of the same name has another [generation](users::User::generation).
 
-#[cfg(feature = "server")]
-pub mod authority;
 pub mod certificate;
 mod credentials;
-mod error;
-mod files;
+pub(crate) mod error;
+pub(crate) mod files;
 mod history;
 pub mod names;
 pub(crate) mod proxies;
 pub(crate) mod reloaded;
-#[cfg(feature = "server")]
-pub(crate) mod rights;
 pub(crate) mod session;
 pub mod users;
 mod verifier;

@@ -6,7 +6,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::users::UserError;
-use crate::ledger::{Account, Scope, matches_pattern};
+use crate::base::glob;
+use crate::ledger::{Account, Scope};
 
 /// Named accounts, as a list of patterns such as `customer:42:*, shop/EUR`.
 ///
@@ -22,7 +23,8 @@ impl NamePatterns {
     }
 
     pub(crate) fn contain(&self, name: &[u8]) -> bool {
-        str::from_utf8(name).is_ok_and(|name| self.0.iter().any(|pattern| matches_pattern(name, pattern)))
+        str::from_utf8(name).is_ok()
+            && self.0.iter().any(|pattern| glob::matches(name, pattern.as_bytes(), None))
     }
 
     pub(crate) fn scope(&self) -> Scope {

@@ -8,12 +8,14 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use mio::{Events, Poll, Token};
 use tempfile::TempDir;
 
-use super::authority::{Authority, usual_expiry};
 use super::certificate::Certificate;
 use super::session::TlsSession;
 use super::users::{User, UserRole, Users};
 use super::*;
-use crate::net::{BufferLimits, Connection, ReadStatus, accept, listen};
+use crate::net::{BufferLimits, Connection, ReadStatus};
+use crate::transport::authority::{Authority, usual_expiry};
+use crate::transport::listen;
+use crate::transport::listen::accept;
 
 const S1: NodeId = NodeId(1);
 const S2: NodeId = NodeId(2);
@@ -67,7 +69,7 @@ impl Pair {
         let (listener, address) = listen(([127, 0, 0, 1], 0).into()).expect("a port");
         let dialled = Connection::connect_encrypted(address, LIMITS, dialler, S1).expect("a connection");
         let accepted = loop {
-            if let crate::net::AcceptOutcome::Stream(stream, _) = accept(&listener) {
+            if let crate::transport::listen::AcceptOutcome::Stream(stream, _) = accept(&listener) {
                 break Connection::accepted(stream, LIMITS, Some(acceptor));
             }
         };

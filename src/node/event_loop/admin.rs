@@ -11,18 +11,18 @@ use crate::base::codec::{OLDEST_VERSION, kind};
 use crate::base::types::{NodeId, Slot, Time, Transfer, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::journal::AuditRequest;
-use crate::net::admin::activity::{Activity, LISTED_IN_DOUBT};
-use crate::net::admin::backup::{BackupAnswer, BackupRequest};
-use crate::net::admin::command::{AdminCommand, AdminReport, refusal_if_disputed};
-use crate::net::admin::growth::SplitReport;
-use crate::net::connections::login::Login;
 use crate::net::refusals;
-use crate::net::wire;
 use crate::node::event_loop::listing::ListingJob;
 use crate::node::event_loop::state::{NodeState, ReadProgress};
 use crate::node::event_loop::{Control, Node};
-use crate::runner::trace::TraceEventKind;
 use crate::shard::{Input, Shard};
+use crate::trace::TraceEventKind;
+use crate::transport::admin::activity::{Activity, LISTED_IN_DOUBT};
+use crate::transport::admin::backup::{BackupAnswer, BackupRequest};
+use crate::transport::admin::command::{AdminCommand, AdminReport, refusal_if_disputed};
+use crate::transport::admin::growth::SplitReport;
+use crate::transport::connections::login::Login;
+use crate::transport::wire;
 use crate::wal::SharedDisk;
 
 /// The maximum number of commands of one connection that wait for a later turn (Q5).

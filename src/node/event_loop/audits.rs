@@ -13,13 +13,13 @@ use super::backups;
 use super::listing::Listed;
 use crate::base::types::{NodeId, Value};
 use crate::base::vec_map::VecMap;
-use crate::base::worker::{ResultSender, Worker};
 use crate::journal::{AuditAnswer, AuditPages, AuditRequest, AuditedState};
-use crate::net::admin::backup::BackupRequest;
-use crate::net::admin::command::{AdminReport, wal_report};
-use crate::net::connections::Context;
 use crate::net::security::users;
 use crate::shard::Shard;
+use crate::support::worker::{ResultSender, Worker};
+use crate::transport::admin::backup::BackupRequest;
+use crate::transport::admin::command::{AdminReport, wal_report};
+use crate::transport::connections::Context;
 use crate::wal::{Disk, SharedDisk};
 
 /// The maximum number of queued requests. An audit or a backup has a few under way.

@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::base::types::Value;
 use crate::journal::Inventory;
-use crate::net::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupRequest, fingerprint};
-use crate::net::admin::backup_log::OpenLog;
+use crate::transport::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupRequest, fingerprint};
+use crate::transport::admin::backup_log::OpenLog;
 use crate::wal::{Disk, FrozenDisk, FrozenFile, Overlay, SharedDisk, freeze, read_frozen, read_identity};
 
 /// The prefix of the name of the file that records the time of the last backup.

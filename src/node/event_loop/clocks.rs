@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::base::config::Roster;
-use crate::base::metrics::median;
 use crate::base::types::{NodeId, ShardId, Time};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::findings::{Finding, FindingKind};
-use crate::net::admin::status::ClockDifferences;
 use crate::node::health::list;
 use crate::shard::Shard;
+use crate::support::metrics::median;
+use crate::transport::admin::findings::{Finding, FindingKind};
+use crate::transport::admin::status::ClockDifferences;
 
 /// Two clocks agree if they differ by at most this much. NTP keeps them within milliseconds.
 const TOLERANCE: Duration = Duration::from_secs(1);

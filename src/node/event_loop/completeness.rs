@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use crate::base::types::Time;
-use crate::net::admin::findings::{Finding, FindingKind};
 use crate::shard::{JournalProgress, Shard};
+use crate::transport::admin::findings::{Finding, FindingKind};
 
 /// A healthy index covers the keys that the state has forgotten within this time.
 const GRACE: Duration = Duration::from_secs(10);

@@ -1,5 +1,5 @@
 //! Inspects a server and its connections for problems, and reports them as findings; see
-//! [`crate::net::admin::findings`].
+//! [`crate::transport::admin::findings`].
 
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,10 +8,6 @@ use crate::base::codec::Opener;
 use crate::base::config::Cut;
 use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::findings::{Finding, FindingKind};
-use crate::net::admin::growth::GrowthStatus;
-use crate::net::connections::reach::DialFailure;
-use crate::net::connections::{Conns, Context, Received, ReceivedItem};
 use crate::net::security::SecurityStatus;
 use crate::node::event_loop::clocks::stamps_ahead;
 use crate::node::event_loop::completeness::JournalFacts;
@@ -20,6 +16,10 @@ use crate::node::event_loop::{Node, levels};
 use crate::node::health::list;
 use crate::paxos::Standing;
 use crate::shard::DetectedRollback;
+use crate::transport::admin::findings::{Finding, FindingKind};
+use crate::transport::admin::growth::GrowthStatus;
+use crate::transport::connections::reach::DialFailure;
+use crate::transport::connections::{Conns, Context, Received, ReceivedItem};
 use crate::wal::{MissingFiles, SharedDisk};
 
 /// The minimum interval between two periodic inspections. A request for the status, an installed

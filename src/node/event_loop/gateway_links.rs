@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::ShardRequest;
-use crate::gateway::server::Gateway;
-use crate::net::connections::coordinator_io::{CoordinatorLinks, Refusals, input_of};
-use crate::net::connections::{ConnectionRole, Conns, Endpoints, Received, ReceivedItem};
+use crate::gateway::Gateway;
+use crate::transport::connections::coordinator_io::{CoordinatorLinks, Refusals, input_of};
+use crate::transport::connections::{ConnectionRole, Conns, Endpoints, Received, ReceivedItem};
 
 /// The id by which a server's core knows its own gateway. No connection has this token.
 pub(super) const OWN_GATEWAY: ClientId = ClientId(0);

@@ -8,10 +8,10 @@
 use std::time::Duration;
 
 use crate::base::types::Time;
-use crate::net::connections::ReceivedItem;
 use crate::node::event_loop::Node;
 use crate::node::event_loop::state::NodeState;
 use crate::shard::Input;
+use crate::transport::connections::ReceivedItem;
 use crate::wal::{MissingFiles, SharedDisk};
 
 /// The time limit for the whole shutdown, including the wait for another leader.

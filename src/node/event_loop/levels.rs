@@ -5,10 +5,10 @@
 
 use crate::base::codec::{Capabilities, kind};
 use crate::base::config::rules::Feature;
-use crate::net::admin::command::AdminReport;
-use crate::net::admin::findings::{Finding, FindingKind};
 use crate::node::event_loop::Node;
 use crate::node::event_loop::state::NodeState;
+use crate::transport::admin::command::AdminReport;
+use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::wal::SharedDisk;
 
 impl<D: SharedDisk> Node<D> {

@@ -2,8 +2,8 @@
 
 use super::state::NodeState;
 use crate::journal::RecentEventsQuery;
-use crate::net::admin::command::{AdminReport, CommittedLogReport, LogDetail, refusal_if_disputed};
 use crate::shard::history::committed_log::{CommitLister, Listing, Phase};
+use crate::transport::admin::command::{AdminReport, CommittedLogReport, LogDetail, refusal_if_disputed};
 use crate::wal::SharedDisk;
 
 /// The maximum number of transactions in one report. This many fit into one frame and into a

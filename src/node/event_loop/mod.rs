@@ -71,15 +71,9 @@ use crate::base::config::rules::Feature;
 use crate::base::types::{ClientId, NodeId, Slot, Time};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
-use crate::gateway::server::Gateway;
+use crate::gateway::Gateway;
 use crate::journal::Journal;
 use crate::journal::cold::Volume;
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::config_changes::ConfigState;
-use crate::net::admin::status::Status;
-use crate::net::admin::users::{UsersAnswer, UsersNote, UsersRequest};
-use crate::net::connections::coordinator_io::Refusals;
-use crate::net::connections::{Audience, ConnectionRole, Conns, Context, Received, ReceivedItem};
 use crate::net::refusals;
 use crate::node::event_loop::gateway_links::{GatewayLinks, OWN_GATEWAY};
 use crate::node::handshake::{Handshake, Rejection};
@@ -87,9 +81,15 @@ use crate::node::listeners::Listeners;
 use crate::node::rejections::RecentRejections;
 use crate::node::turn_log::{LoopState, ReportedDamage, StatusPublisher};
 use crate::paxos::Message;
-use crate::runner::trace::{Recorder, ServerTap, TraceEventKind};
 use crate::shard::witness::Testimony;
 use crate::shard::{Input, UnlistedCluster, drive};
+use crate::trace::{Recorder, ServerTap, TraceEventKind};
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::config_changes::ConfigState;
+use crate::transport::admin::status::Status;
+use crate::transport::admin::users::{UsersAnswer, UsersNote, UsersRequest};
+use crate::transport::connections::coordinator_io::Refusals;
+use crate::transport::connections::{Audience, ConnectionRole, Conns, Context, Received, ReceivedItem};
 use crate::wal::SharedDisk;
 
 use admin::PendingCommands;
@@ -339,61 +339,28 @@ impl<D: SharedDisk> Node<D> {
         self.announce_level(&mut shared_state.lock());
         let mut timeout = Duration::ZERO;
         loop {
-            if let Err(e) = poll.poll(&mut events, Some(timeout))
-                && e.kind() != io::ErrorKind::Interrupted
-            {
-                return Err(e);
-            }
+            // 1. Wait for a socket or a timer, and take the lock.
+            wait(poll, &mut events, timeout)?;
             let state = &mut *shared_state.lock();
             state.is_in_turn = true;
-            let now = self.clock.now();
-            for event in &events {
-                match event.token() {
-                    WAKER => {}
-                    token @ (LISTENER | SECOND_LISTENER) => self.listeners.wake(token, now),
-                    Token(token) if token >= FIRST_PROBE => {
-                        if let Some(probes) = &mut self.probes {
-                            probes.conns.handle_event(event);
-                        }
-                    }
-                    Token(token) if token >= GATEWAY_FIRST_CONN => {
-                        self.gateway_links.conns.handle_event(event)
-                    }
-                    _ => self.conns.handle_event(event),
-                }
-            }
-            self.listeners.accept(self.me, now, &mut self.conns, &mut received);
-            let (begun, now) = self.take_input(state, now, &mut received, &mut inputs);
+            // 2. Read the messages of peers, clients and operators.
+            let polled = self.dispatch(&events, &mut received);
+            let (begun, now) = self.take_input(state, polled, &mut received, &mut inputs);
             self.resume_commands(state, now, &mut inputs);
             if !self.handle_control_messages(state, now, &mut inputs) {
                 return Ok(());
             }
+            // 3. Run the gateway and the core, which syncs the log.
             if self.is_disconnected {
                 inputs.clear();
             } else {
-                if let Some(users) = &mut self.users {
-                    inputs.extend(users.tick(now, &state.shard, &mut self.conns));
-                }
-                self.gateway_links.receive(now, &mut self.gateway);
-                let finished = self.gateway.turn(now, &mut self.conns, &mut self.gateway_links, &state.shard);
-                self.gateway_links.flush(now, &mut self.gateway);
-                for token in finished {
-                    self.conns.drain(token, "the client asked for that", &mut received);
-                }
-                self.conns.close_silent_peers(
-                    now,
-                    &self.peers,
-                    state.shard.timeouts().election(),
-                    &mut received,
-                );
+                self.serve_clients(state, now, &mut received, &mut inputs);
                 self.turn(state, now, &mut inputs)?;
             }
-            self.answer_pending_commands(state);
-            self.answer_statements(state, now);
-            self.inspect_when_due(state, now);
+            // 4. Publish the status, and send the remaining replies.
             let sync = self.publisher.turn().commits.last().copied();
-            self.publish(state, now);
-            self.conns.flush(&mut received);
+            self.send_output(state, now, &mut received);
+            // 5. Do the work that nobody waits for.
             if !self.is_disconnected {
                 self.maintain_log(state, now)?;
                 self.record_speed(state, begun, sync)?;
@@ -405,6 +372,55 @@ impl<D: SharedDisk> Node<D> {
             timeout = self.timeout(state);
             state.is_in_turn = false;
         }
+    }
+
+    /// Passes each event to the owner of its socket, and accepts new connections. Returns the time
+    /// at which that began.
+    fn dispatch(&mut self, events: &Events, received: &mut Vec<ReceivedItem>) -> Time {
+        let now = self.clock.now();
+        for event in events {
+            match event.token() {
+                WAKER => {}
+                token @ (LISTENER | SECOND_LISTENER) => self.listeners.wake(token, now),
+                Token(token) if token >= FIRST_PROBE => {
+                    if let Some(probes) = &mut self.probes {
+                        probes.conns.handle_event(event);
+                    }
+                }
+                Token(token) if token >= GATEWAY_FIRST_CONN => self.gateway_links.conns.handle_event(event),
+                _ => self.conns.handle_event(event),
+            }
+        }
+        self.listeners.accept(self.me, now, &mut self.conns, received);
+        now
+    }
+
+    /// Runs a turn of the gateway, and ends the connections that are finished or silent.
+    fn serve_clients(
+        &mut self,
+        state: &NodeState<D>,
+        now: Time,
+        received: &mut Vec<ReceivedItem>,
+        inputs: &mut Vec<Input>,
+    ) {
+        if let Some(users) = &mut self.users {
+            inputs.extend(users.tick(now, &state.shard, &mut self.conns));
+        }
+        self.gateway_links.receive(now, &mut self.gateway);
+        let finished = self.gateway.turn(now, &mut self.conns, &mut self.gateway_links, &state.shard);
+        self.gateway_links.flush(now, &mut self.gateway);
+        for token in finished {
+            self.conns.drain(token, "the client asked for that", received);
+        }
+        self.conns.close_silent_peers(now, &self.peers, state.shard.timeouts().election(), received);
+    }
+
+    fn send_output(&mut self, state: &mut NodeState<D>, now: Time, received: &mut Vec<ReceivedItem>) {
+        self.answer_pending_commands(state);
+        self.answer_statements(state, now);
+        self.inspect_when_due(state, now);
+        self.publish(state, now);
+        self.conns.flush(received);
     }
 
     /// Reads and handles the input of a turn. Returns the times after its first and last reads.
@@ -833,5 +849,13 @@ impl<D: SharedDisk> Node<D> {
             }
             Ok(_) => self.conns.close(token, "the server is disconnected", &mut Vec::new()),
         }
+    }
+}
+
+/// Waits for events. A signal ends the wait early, which is no error.
+fn wait(poll: &mut Poll, events: &mut Events, timeout: Duration) -> io::Result<()> {
+    match poll.poll(events, Some(timeout)) {
+        Err(e) if e.kind() == io::ErrorKind::Interrupted => Ok(()),
+        result => result,
     }
 }

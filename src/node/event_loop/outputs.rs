@@ -9,15 +9,15 @@ use crate::base::codec::{Opener, kind};
 use crate::base::config::Rules;
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::coordinator::{LinkEvent, message};
-use crate::gateway::server::Gateway;
-use crate::net::admin::status::{Won, lost_slots_message};
-use crate::net::connections::Conns;
+use crate::gateway::Gateway;
 use crate::node::event_loop::statements::StatementRequests;
 use crate::node::turn_log::{ReportedDamage, TurnLog};
 use crate::paxos;
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
 use crate::shard::{self, DetectedRollback, Notice, PeerMessage, Shard};
+use crate::transport::admin::status::{Won, lost_slots_message};
+use crate::transport::connections::Conns;
 use crate::wal::CommitStats;
 
 /// The [`Ports`] through which the core's output leaves during one turn.

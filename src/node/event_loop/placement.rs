@@ -1,8 +1,8 @@
 //! Keeps a server from routing by a table of moved accounts that is not that of its state (B6).
 
 use crate::base::types::{AccountId, Slot};
-use crate::net::connections::Context;
 use crate::shard::Shard;
+use crate::transport::connections::Context;
 
 #[derive(Debug, thiserror::Error)]
 #[error(

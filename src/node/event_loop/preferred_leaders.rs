@@ -16,9 +16,9 @@ use super::Node;
 use super::reachability::REPORT_LIFETIME;
 use crate::base::types::{Ballot, NodeId, Slot, Time};
 use crate::base::vec_map::VecMap;
-use crate::net::connections::LeaderNote;
 use crate::node::http::readiness;
 use crate::shard::Shard;
+use crate::transport::connections::LeaderNote;
 use crate::wal::SharedDisk;
 
 /// The first probation, in election timeouts.

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::config_changes::ConfigState;
-use crate::net::admin::findings::{Finding, FindingKind};
 use crate::node::event_loop::findings::Probes;
 use crate::node::event_loop::state::NodeState;
 use crate::node::event_loop::{FIRST_PROBE, Node};
 use crate::node::health::list;
 use crate::shard::Input;
+use crate::transport::admin::config_changes::ConfigState;
+use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::wal::SharedDisk;
 
 /// The maximum number of servers that a finding lists by name.

@@ -14,10 +14,10 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::listing::ListingJob;
 use crate::bank::Money;
-use crate::net::admin::command::{AdminCommand, AdminReport, refusal_if_disputed, wal_report};
-use crate::net::admin::held_locks::HeldLocks;
 use crate::shard::Shard;
 use crate::shard::history::committed_log::SlotState;
+use crate::transport::admin::command::{AdminCommand, AdminReport, refusal_if_disputed, wal_report};
+use crate::transport::admin::held_locks::HeldLocks;
 use crate::wal::{SharedDisk, Wal};
 
 /// The replicated state of one server, and the log that makes it durable.
@@ -125,10 +125,10 @@ mod tests {
     use super::*;
     use crate::base::config::Topology;
     use crate::base::types::{AccountId, NodeId, Origin, Time};
-    use crate::net::admin::command::LogDetail;
-    use crate::net::admin::command::tests::disputed;
     use crate::runner::cluster::{IfUnformatted, open_log};
     use crate::shard::drive::{self, ServerConfig};
+    use crate::transport::admin::command::LogDetail;
+    use crate::transport::admin::command::tests::disputed;
 
     #[test]
     fn another_thread_reads_only_a_sound_state_between_two_turns() {

@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::Receiver;
 use mio::Waker;
 
-use crate::base::calls::statement::{End, Statement};
 use crate::base::types::{AccountId, ClientId, MAX_HISTORY, NodeId, Slot};
-use crate::base::worker::{ResultSender, Worker};
+use crate::calls::statement::{End, Statement};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::shard::history::statement::{StatementQuery, StatementReader};
 use crate::shard::{CommitBatch, Shard};
+use crate::support::worker::{ResultSender, Worker};
 use crate::wal::{LogReader, SharedDisk, Wal};
 
 /// The time limit for reading a statement. After it, the statement contains the transfers found so

@@ -5,14 +5,12 @@ use crate::bank::command::{self, SplitStep};
 use crate::bank::{Bank, SlotEffects};
 use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{Timeouts, Topology, limits};
-use crate::base::types::Ballot;
-use crate::base::types::{Origin, ShardId, Slot, Value};
-use crate::net::admin::findings::FindingKind;
-use crate::paxos::Message;
+use crate::base::types::{Ballot, Origin, ShardId, Slot, Value};
 use crate::paxos::message::Heartbeat;
-use crate::paxos::{DurableState, Replica};
+use crate::paxos::{DurableState, Message, Replica};
 use crate::runner::cluster::{IfUnformatted, LoopResources, open_log, prepare};
 use crate::shard::Shard;
+use crate::transport::admin::findings::FindingKind;
 use crate::wal::FileDisk;
 
 const ME: NodeId = NodeId(1);

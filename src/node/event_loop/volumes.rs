@@ -10,8 +10,8 @@ use super::clocks::roughly;
 use crate::base::os;
 use crate::base::types::{NodeId, Time};
 use crate::journal::cold::{ColdOptions, Volume, VolumeProblem};
-use crate::net::admin::findings::{Finding, FindingKind};
-use crate::net::admin::status::{ColdStatus, VolumeStatus};
+use crate::transport::admin::findings::{Finding, FindingKind};
+use crate::transport::admin::status::{ColdStatus, VolumeStatus};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// A forecast needs samples from at least a quarter of an hour, and uses those of the last hour.

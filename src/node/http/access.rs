@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::gateway::api::guards::check_host;
-use crate::gateway::api::head::RequestHead;
-use crate::gateway::resp::command::Credentials;
 use crate::net::Connection;
-use crate::net::connections::login::{Login, LoginError};
 use crate::net::security::Security;
 use crate::node::http::pages::{PageResponse, ServerPages};
+use crate::protocols::api::guards::check_host;
+use crate::protocols::api::head::RequestHead;
+use crate::protocols::resp::command::Credentials;
+use crate::transport::connections::login::{Login, LoginError};
 
 /// The paths of the health checks. They need neither encryption nor a login, because load balancers
 /// have no password.

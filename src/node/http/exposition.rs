@@ -25,13 +25,14 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::base::config::Roster;
 use crate::base::config::rules::HIGHEST_LEVEL;
-use crate::base::metrics::Durations;
-use crate::base::{os, usage};
-use crate::net::admin::findings::{Finding, FindingKind};
-use crate::net::admin::growth::share;
-use crate::net::admin::status::{LedgerStatus, ServerRole, Status};
+use crate::base::os;
 use crate::net::security::SecurityStatus;
 use crate::node::http::pages::{VERSION, readiness, role_name};
+use crate::support::metrics::Durations;
+use crate::support::usage;
+use crate::transport::admin::findings::{Finding, FindingKind};
+use crate::transport::admin::growth::share;
+use crate::transport::admin::status::{LedgerStatus, ServerRole, Status};
 
 /// The inputs of the metrics that are not part of the status.
 #[derive(Clone, Debug)]

@@ -24,9 +24,11 @@ use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Registry, Token, Waker};
 
 use crate::base::vec_map::VecMap;
-use crate::gateway::api::head::{HeadLimits, RequestHead};
 use crate::gateway::passwords::{MAX_BACKOFF, PasswordResult, Passwords, UNCHECKED_MESSAGE};
-use crate::net::{AcceptOutcome, BufferLimits, Connection, ReadStatus, accept, listen};
+use crate::net::{BufferLimits, Connection, ReadStatus};
+use crate::protocols::api::head::{HeadLimits, RequestHead};
+use crate::transport::listen;
+use crate::transport::listen::{AcceptOutcome, accept};
 
 mod access;
 mod console;

@@ -13,17 +13,17 @@ use crate::base::clock::{Clock, uptime, wall_time};
 use crate::base::config::Roster;
 use crate::base::os;
 use crate::base::types::{NodeId, ShardId};
-use crate::net::admin::config_changes::SharedConfigState;
-use crate::net::admin::findings::Finding;
-use crate::net::admin::growth::share;
-use crate::net::admin::status::{LedgerStatus, ServerRole, Status, awaited_servers_message};
-use crate::net::connections::Context;
-use crate::net::connections::login::Login;
 use crate::net::security::Security;
 use crate::node::http::access::HEALTH_CHECK_PATHS;
 use crate::node::http::console::{self, Console};
 use crate::node::http::exposition;
 use crate::node::http::readyz::{FAILED, LEADS, LEARNER, REPAIRING};
+use crate::transport::admin::config_changes::SharedConfigState;
+use crate::transport::admin::findings::Finding;
+use crate::transport::admin::growth::share;
+use crate::transport::admin::status::{LedgerStatus, ServerRole, Status, awaited_servers_message};
+use crate::transport::connections::Context;
+use crate::transport::connections::login::Login;
 
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 

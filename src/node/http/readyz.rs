@@ -3,8 +3,8 @@
 //! The page is one line: `ok: ROLE …` or `KIND: …`. The role and the kind are codes that all
 //! releases share. The rest of the line is for people, and may change.
 
-use crate::net::admin::findings::FindingKind;
-use crate::net::admin::status::ServerRole;
+use crate::transport::admin::findings::FindingKind;
+use crate::transport::admin::status::ServerRole;
 
 /// The word after `ok:` on the page of a leader.
 pub(super) const LEADS: &str = "leads";

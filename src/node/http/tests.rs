@@ -1,7 +1,6 @@
 //! Reads the pages with independent parsers, and exposes their thread to badly behaved clients.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -14,17 +13,19 @@ use super::pages::{describe, liveness, readiness};
 use super::*;
 use crate::base::clock::Clock;
 use crate::base::config::{Timeouts, Topology};
-use crate::base::metrics::Durations;
 use crate::base::types::{AccountId, Ballot, NodeId, Origin, Reason, ShardId, Slot, Transfer};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::net::Address;
-use crate::net::admin::command::AdminCommand;
-use crate::net::admin::status::{ClockDifferences, JournalStatus, LedgerStatus, ServerRole, Status, Won};
-use crate::net::connections::{Audience, Context};
 use crate::node::event_loop::{self, Control, poll_and_waker};
 use crate::runner::cluster::{IfUnformatted, LoopResources, open_log, prepare};
 use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp};
+use crate::support::metrics::Durations;
+use crate::transport::admin::command::AdminCommand;
+use crate::transport::admin::status::{
+    ClockDifferences, JournalStatus, LedgerStatus, ServerRole, Status, Won,
+};
+use crate::transport::connections::{Audience, Context};
 
 /// A limit for anything that must happen eventually.
 const LIMIT: Duration = Duration::from_secs(60);

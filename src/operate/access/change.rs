@@ -5,16 +5,16 @@ use std::path::Path;
 
 use super::SecuredBank;
 use super::servers::QueriedServers;
-use crate::base::exit::CommandError;
-use crate::base::print;
-use crate::base::print::layout::count;
 use crate::base::types::NodeId;
-use crate::net::connections::Context;
-use crate::net::connections::login::Login;
 use crate::net::security::SecretsLock;
 use crate::net::security::certificate::{self, CertificateSubject};
 use crate::net::security::users::{FILE, Users};
 use crate::operate::data_dirs;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print;
+use crate::terminal::print::layout::count;
+use crate::transport::connections::Context;
+use crate::transport::connections::login::Login;
 use crate::wal::{FileDisk, read_identity};
 
 /// The total size of all user and revocation records up to which a command may add users. The

@@ -16,14 +16,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use crate::base::exit::{CommandError, ResultExt};
-use crate::base::print;
-use crate::base::print::layout::{Grid, GridCell, Tone, count};
 use crate::base::types::NodeId;
 use crate::client::config_file::{self, ClusterConfig};
-use crate::net::connections::Context;
-use crate::net::connections::login::Login;
-use crate::net::security::authority::{self, Authority};
 use crate::net::security::certificate::{self, AUTHORITY, Certificate, CertificateSubject};
 use crate::net::security::names::NamePatterns;
 use crate::net::security::users::{
@@ -31,6 +25,12 @@ use crate::net::security::users::{
 };
 use crate::net::security::{self, OPERATOR, SecretsLock};
 use crate::operate::configuration::advise_start;
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::terminal::print;
+use crate::terminal::print::layout::{Grid, GridCell, Tone, count};
+use crate::transport::authority::{self, Authority};
+use crate::transport::connections::Context;
+use crate::transport::connections::login::Login;
 
 pub use change::ChangeScope;
 use change::{REVOCATIONS_BYTES, USERS_BYTES, UsersChange};
@@ -304,7 +304,7 @@ pub fn revoke_certificate(path: &Path, which: &str, scope: ChangeScope) -> Resul
     }
     let holder = subject.or(listed.flatten()).map(|subject| subject.to_string());
     if holder.is_none() {
-        crate::base::print::note(
+        crate::terminal::print::note(
             "No certificate here has this serial number, so check that it is complete and correct",
         );
     }

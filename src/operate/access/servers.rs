@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use crate::base::types::NodeId;
 use crate::base::types::records::Records;
 use crate::base::vec_map::VecMap;
-use crate::net::admin::connection::AskError;
-use crate::net::admin::users::{UsersAnswer, UsersConnection, UsersRequest};
-use crate::net::connections::Context;
 use crate::net::security::users::FILE;
 use crate::node::health::{list, servers_are};
+use crate::transport::admin::connection::AskError;
+use crate::transport::admin::users::{UsersAnswer, UsersConnection, UsersRequest};
+use crate::transport::connections::Context;
 
 /// The time that a server may take to answer, and that its cluster may take to store a change. A
 /// server that has just started makes users wait for a few seconds.

@@ -51,8 +51,8 @@ impl Memories {
             differences.add(AuditDifference::new(shard, problem).on_server(&log.name));
         }
         let last_slot = logs.iter().map(|log| log.last_slot).max().unwrap_or_default();
-        let marks = self.witnesses.iter().map(|witness| witness.shard(shard).decided);
-        let remembered = marks.max().unwrap_or_default();
+        let milestones = self.witnesses.iter().map(|witness| witness.shard(shard).decided);
+        let remembered = milestones.max().unwrap_or_default();
         if logs.len() >= majority && last_slot < remembered {
             let problem = format!(
                 "other servers remember that it decided slot {remembered}, but its directories end at slot \

@@ -38,9 +38,9 @@ use std::collections::BinaryHeap;
 use std::path::PathBuf;
 
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
-use crate::base::exit::{CommandError, Exit, deliver};
-use crate::base::print::progress;
 use crate::base::types::ShardId;
+use crate::terminal::exit::{CommandError, Exit, deliver};
+use crate::terminal::print::progress;
 use cuts::Cuts;
 use matching::{Matching, Unmatched};
 use proof::AuditProof;

@@ -5,8 +5,8 @@ use std::fmt;
 use std::path::Path;
 
 use crate::bank::named::Anchor;
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::types::{ShardId, digits};
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 
 const FORM: &str = "a hash has the form D1:BYTES:HASH, with 64 hexadecimal digits, as `bank audit` prints it";
 

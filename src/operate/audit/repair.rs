@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use super::report::Differences;
 use crate::base::codec::WireFeature;
-use crate::base::exit::CommandError;
-use crate::base::print;
 use crate::base::types::NodeId;
 use crate::journal::AuditRequest;
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::connection::{AdminConnection, AskError};
-use crate::net::connections::Context;
 use crate::operate::configuration;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print;
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::connection::{AdminConnection, AskError};
+use crate::transport::connections::Context;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 

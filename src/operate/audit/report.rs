@@ -6,11 +6,11 @@ use std::fmt::{self, Display};
 use serde_json::{Value, json};
 
 use super::proof::AuditProof;
-use crate::base::print::layout::{count, joined};
 use crate::base::types::ShardId;
 use crate::base::vec_map::VecMap;
 use crate::journal::{JournalCopy, StoredFile};
 use crate::ledger::Stamp;
+use crate::terminal::print::layout::{count, joined};
 
 /// The maximum number of differences that a report lists. Further ones are only counted.
 const MAX_LISTED: usize = 100;

@@ -14,21 +14,21 @@ use crate::bank::named::{Anchor, SplitStatus};
 use crate::base::codec::WireFeature;
 use crate::base::config::rules::Feature;
 use crate::base::config::{Cut, Topology};
-use crate::base::exit::{CommandError, ResultExt};
 use crate::base::types::{NodeId, ShardId};
 use crate::journal::cold::reported_error;
 use crate::journal::{AuditAnswer, AuditRequest, AuditedState, JournalCopy};
 use crate::ledger::Account;
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::connection::{AdminConnection, AskError};
-use crate::net::admin::status::Status;
-use crate::net::connections::Context;
+use crate::node::health::poll::{look, poll_while_settling};
 use crate::operate::backup::{StoredBackup, find_manifest, journal_dir, journal_disk, read_backup};
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::data_dirs::{read_shard_and_memory, servers};
-use crate::operate::health::poll::{look, poll_while_settling};
 use crate::operate::read_ahead::{ReadAhead, reads_of};
 use crate::shard::EventChunk;
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::connection::{AdminConnection, AskError};
+use crate::transport::admin::status::Status;
+use crate::transport::connections::Context;
 use crate::wal::{Disk, FileDisk, read_identity};
 
 /// The time that a server may take for one answer.

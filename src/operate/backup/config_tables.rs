@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::base::config::AccountMap;
-use crate::base::print::layout::{cluster, joined};
 use crate::base::types::{AccountId, ShardId};
+use crate::terminal::print::layout::{cluster, joined};
 
 const ACCOUNTS_PER_LINE: usize = 10;
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::{Bank, TxnStatus};
 use crate::base::config::Topology;
-use crate::base::print::layout::{count, joined};
 use crate::ledger::NamedTransfer;
+use crate::terminal::print::layout::{count, joined};
 
 /// If there are more currencies than this, a report gives only their number.
 const MAX_LISTED: usize = 20;

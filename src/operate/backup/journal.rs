@@ -20,13 +20,12 @@ use super::manifest::BackupHistory;
 use super::place::LayeredDir;
 use crate::bank::named::{Anchor, JournalEvent};
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
-use crate::base::print::progress;
 use crate::base::types::{ShardId, Value};
-use crate::journal::cold;
-use crate::journal::{FileSpan, Files, JournalCopy, JournalPart, PartReader, trace, trace_back};
+use crate::journal::{FileSpan, Files, JournalCopy, JournalPart, PartReader, cold, trace, trace_back};
 use crate::operate::data_dirs::read_shard;
 use crate::shard::{EventChunk, Shard};
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
+use crate::terminal::print::progress;
 use crate::wal::{Disk, FileDisk};
 
 /// The directory of a shard's journal in a backup.

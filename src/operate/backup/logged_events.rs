@@ -4,10 +4,10 @@
 use std::io;
 
 use super::spool::{CHUNK_BYTES, Spool, Spooled};
-use crate::base::exit::CommandError;
 use crate::base::types::Value;
 use crate::journal::{Extent, JournalCopy, StoredFile};
 use crate::shard::EventChunk;
+use crate::terminal::exit::CommandError;
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LoggedEvents {

@@ -13,11 +13,11 @@ use super::{read_file, unusable};
 use crate::bank::Bank;
 use crate::bank::named::Anchor;
 use crate::base::config::Topology;
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::hash::crc32c;
 use crate::base::types::text::hex;
 use crate::base::types::{ShardId, Slot};
-use crate::net::admin::backup_log::LogHash;
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
+use crate::transport::admin::backup_log::LogHash;
 use crate::wal::Disk;
 
 pub(super) const MANIFEST: &str = "backup.json";
@@ -222,6 +222,6 @@ impl Manifest {
     pub(super) fn describe(&self) -> String {
         let Some(ManifestDetails { made_at, up_to, .. }) = &self.details else { return String::new() };
         let up_to = up_to.as_ref().map(|stamp| format!(", with every transaction up to the stamp {stamp}"));
-        crate::base::print::escape_hidden(&format!("made at {made_at}{}\n", up_to.unwrap_or_default()))
+        crate::terminal::print::escape_hidden(&format!("made at {made_at}{}\n", up_to.unwrap_or_default()))
     }
 }

@@ -54,16 +54,16 @@ use self::target::fill;
 use crate::bank::named::Anchor;
 use crate::bank::{Bank, ImageError, IncomingImage};
 use crate::base::config::{Topology, limits};
-use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::base::hash::crc32c;
 use crate::base::os::flush;
-use crate::base::print;
 use crate::base::types::text::hex;
 use crate::client::config_file;
 use crate::ledger::Stamp;
 use crate::net::security::users::{self, Users};
 use crate::operate::configuration;
 use crate::operate::data_dirs::servers;
+use crate::terminal::exit::{CommandError, Exit, ResultExt, cannot_be};
+use crate::terminal::print;
 use crate::wal::bulk::write_bulk;
 
 use crate::base::types::records::Records;

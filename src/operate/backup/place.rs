@@ -10,14 +10,14 @@
 //! are then moved to their final paths; if that is interrupted, the following backup finishes it.
 //! An empty file in `next` marks a file that is to be removed.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use super::manifest::MANIFEST;
-use super::target::{LOST_AND_FOUND, PARTIAL, names, seal, sync};
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
+use super::target::{LOST_AND_FOUND, PARTIAL, seal};
+use crate::base::os::{dirs, flush};
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::wal::{Disk, FileDisk, RealFile};
 
 const NEXT: &str = "next";
@@ -37,7 +37,8 @@ impl BackupDir {
     pub(super) fn open(dir: &Path) -> Result<BackupDir, CommandError> {
         let is_ours =
             |name: &PathBuf| [LOST_AND_FOUND, PARTIAL, FileDisk::LOCK].map(Path::new).contains(&&**name);
-        let is_used = || names(dir).map(|names| !names.iter().all(is_ours)).or_usage(cannot_be("read", dir));
+        let is_used =
+            || dirs::names(dir).map(|names| !names.iter().all(is_ours)).or_usage(cannot_be("read", dir));
         if dir.exists()
             && is_used()?
             && let Err(e) = LayeredDir::of(dir, "").open(MANIFEST)
@@ -55,8 +56,7 @@ impl BackupDir {
             let what = "holds something else; name a new or empty directory, or that of an earlier backup";
             return Err(CommandError::usage(what).about(dir.display()));
         }
-        let private = |dir: &Path| DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        private(dir).or_usage(cannot_be("made", dir))?;
+        dirs::create_private(dir).or_usage(cannot_be("made", dir))?;
         let lock = FileDisk::open(dir).map_err(|e| match e.kind() {
             io::ErrorKind::ResourceBusy => {
                 CommandError::usage("another backup is being written there; wait until it has finished")
@@ -68,8 +68,9 @@ impl BackupDir {
         let prepare = || {
             seal(&dir.join(FileDisk::LOCK))?;
             backup_dir.move_next()?;
-            private(&backup_dir.partial)?;
-            let paths = names(&backup_dir.partial)?.into_iter().map(|name| backup_dir.partial.join(name));
+            dirs::create_private(&backup_dir.partial)?;
+            let paths =
+                dirs::names(&backup_dir.partial)?.into_iter().map(|name| backup_dir.partial.join(name));
             paths.filter(|path| !path.is_dir()).try_for_each(fs::remove_file)
         };
         prepare().or_usage(cannot_be("written", dir))?;
@@ -81,9 +82,9 @@ impl BackupDir {
         let replace = || {
             seal(&self.partial)?;
             fs::rename(&self.partial, self.dir.join(NEXT))?;
-            sync(&self.dir)?;
+            flush::path(&self.dir)?;
             // Sync the parent too, because the backup directory itself may be new.
-            let _ = sync(&self.dir.join(".."));
+            let _ = flush::path(&self.dir.join(".."));
             self.move_next()
         };
         replace().or_failure(cannot_be("written", &self.dir))
@@ -105,7 +106,7 @@ impl BackupDir {
 /// Moves the contents of `from` into `to`, and removes `from`. An empty file in `from` deletes the
 /// file of that name in `to`.
 fn merge(from: &Path, to: &Path) -> io::Result<()> {
-    for name in names(from)? {
+    for name in dirs::names(from)? {
         let from = from.join(&name);
         let to = to.join(&name);
         if from.is_dir() && to.is_dir() {
@@ -117,7 +118,7 @@ fn merge(from: &Path, to: &Path) -> io::Result<()> {
             fs::rename(from, to)?;
         }
     }
-    sync(to)?;
+    flush::path(to)?;
     fs::remove_dir(from)
 }
 

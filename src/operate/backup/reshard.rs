@@ -4,15 +4,16 @@ use std::path::Path;
 
 use super::copy::{self, BackupStates, ReadOptions};
 use super::restore::{NewBank, key_warnings, seconds_now};
-use super::target::{fill, names};
+use super::target::fill;
 use super::{assemble_journal, configures_bank, settings_beside, sources, with_shards};
 use crate::bank::begin_resharded;
 use crate::base::config::Move;
-use crate::base::exit::{CommandError, ResultExt};
-use crate::base::print;
+use crate::base::os::dirs;
 use crate::client::config_file;
 use crate::operate::configuration;
 use crate::operate::data_dirs::servers;
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::terminal::print;
 
 /// Reads the stopped bank in `data`, and writes it with `moves` into the new directory `to`. That
 /// gets a configuration only if `data` has one.
@@ -47,7 +48,7 @@ fn check_configurations(data: &Path, cluster_id: u128) -> Result<(), CommandErro
     if usual.exists() {
         return config_file::load(&usual).map(drop).map_err(CommandError::failure);
     }
-    let paths = names(data).or_failure(data.display())?.into_iter().map(|name| data.join(name));
+    let paths = dirs::names(data).or_failure(data.display())?.into_iter().map(|name| data.join(name));
     for path in paths.filter(|path| path.extension().is_some_and(|ending| ending == "toml")) {
         if configures_bank(&path, cluster_id) {
             let what = format!("would not be updated; rename it to {}", configuration::DEFAULT);

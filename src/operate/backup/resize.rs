@@ -6,8 +6,8 @@ use toml::Spanned;
 use super::config_tables::without_table;
 use crate::base::config::Topology;
 use crate::base::types::NodeId;
-use crate::net::connections::Context;
 use crate::operate::addresses::PortPlan;
+use crate::transport::connections::Context;
 
 #[derive(Deserialize)]
 struct ClusterSize {

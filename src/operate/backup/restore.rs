@@ -12,8 +12,6 @@ use super::target::fill;
 use super::{StoredBackup, currencies, describe, find_manifest, finish, read_backup, unusable, with_shards};
 use crate::bank::{self, Bank, NewBankError, StateImage};
 use crate::base::config::{Move, MovedAccounts, Topology, limits};
-use crate::base::exit::{CommandError, Exit, ResultExt};
-use crate::base::print::layout::{count, joined};
 use crate::base::types::{Origin, ShardId, Slot, Time};
 use crate::ledger::Stamp;
 use crate::operate::init::format_founders;
@@ -22,6 +20,8 @@ use crate::runner::reshard::file::MovesFile;
 use crate::shard::drive::{self, ServerConfig, VerifiedImage};
 use crate::shard::numbered::key_limit::keys_in_use;
 use crate::shard::witness::Memory;
+use crate::terminal::exit::{CommandError, Exit, ResultExt};
+use crate::terminal::print::layout::{count, joined};
 use crate::wal::{DirectoryIdentity, Disk, ExpectedIdentity, FileDisk, Wal};
 
 /// Arguments of `bank restore`.
@@ -181,14 +181,14 @@ impl NewBank<'_> {
     /// Writes the data directories of the servers that have a state, and reads them back.
     pub(super) fn write_directories(self, to: &Path) -> Result<(), CommandError> {
         let NewBank { cluster_id, topology, banks, journals, events, .. } = self;
-        let marks = marks(banks);
+        let milestones = milestones(banks);
         for ((shard, bank), (journal, events)) in with_shards(banks).zip(journals.into_iter().zip(events)) {
             // G10: a child without its cut may have copied events that its parent has lost, so
             // its journal is dropped.
             let mut journal = if bank.ledger().has_buckets() { journal } else { VerifiedJournal::empty() };
             // W4: the founding digest distinguishes these directories from those of the old
             // bank.
-            let memory = marks.clone().with_founding(bank.digest());
+            let memory = milestones.clone().with_founding(bank.digest());
             let servers = || topology.roster().servers_of(shard);
             for server in servers() {
                 // W3: if the server was readmitted with a new disk, only that disk's
@@ -209,10 +209,10 @@ impl NewBank<'_> {
     }
 }
 
-/// Returns the witness marks of the shards, which every new directory gets (W4). After a recovery,
-/// a cluster may no longer be part of the bank. It gets no mark, because it can be founded again
-/// (G2).
-pub(crate) fn marks(banks: &[Bank]) -> Memory {
+/// Returns the witness milestones of the shards, which every new directory gets (W4). After a
+/// recovery, a cluster may no longer be part of the bank. It gets no milestone, because it can be
+/// founded again (G2).
+pub(crate) fn milestones(banks: &[Bank]) -> Memory {
     let counted = banks.iter().map(|bank| bank.ledger().joined_clusters()).max().unwrap_or(0);
     with_shards(banks).take(counted.into()).fold(Memory::default(), |memory, (shard, bank)| {
         memory.with_restored(shard, bank.applied(), bank.digest())
@@ -262,7 +262,8 @@ fn write_server(
     Ok(())
 }
 
-/// Gives a new log its first snapshot and its witness marks. Returns `false` if the disk is full.
+/// Gives a new log its first snapshot and its witness milestones. Returns `false` if the disk is
+/// full.
 pub(crate) fn store_state<D: Disk>(mut wal: Wal<D>, image: StateImage, memory: &Memory) -> io::Result<bool> {
     let topology = wal.identity().topology;
     let info = image.info();
@@ -291,13 +292,17 @@ mod tests {
     use crate::base::types::Value;
 
     #[test]
-    fn only_the_clusters_that_count_get_marks() {
+    fn only_the_clusters_that_count_get_milestones() {
         let topology = Topology { clusters: 2, ..Topology::default() };
         let mut banks = [1, 2, 3].map(|shard| Bank::new(topology, ShardId(shard)));
         for bank in &mut banks {
             bank.apply(Slot(1), &Value::noop(), &mut SlotEffects::default());
         }
-        let marks = marks(&banks);
-        assert_eq!([1, 2, 3].map(|shard| marks.shard(ShardId(shard)).decided), [1, 1, 0].map(Slot), "G2");
+        let milestones = milestones(&banks);
+        assert_eq!(
+            [1, 2, 3].map(|shard| milestones.shard(ShardId(shard)).decided),
+            [1, 1, 0].map(Slot),
+            "G2"
+        );
     }
 }

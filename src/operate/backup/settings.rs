@@ -9,13 +9,13 @@ use toml::Spanned;
 use super::config_tables::with_moved;
 use super::resize::resize;
 use crate::base::config::{AccountMap, Locks, Topology};
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::client::config_file;
 use crate::net::security::certificate::AUTHORITY;
 use crate::net::security::{OPERATOR, users};
 use crate::operate::access::{certify_all_servers, create_certificates};
 use crate::operate::configuration::{self, argument};
 use crate::operate::init::{self, InitArgs};
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 
 /// The name of the certificate directory next to the new configuration.
 const CERTIFICATES: &str = "certificates";

@@ -10,8 +10,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::base::codec;
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::hash::crc32c;
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::wal::bulk::write_cached;
 
 /// The size of the chunks into which small items are batched before they are spooled.

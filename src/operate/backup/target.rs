@@ -1,14 +1,14 @@
 //! The output directory of `bank backup` or `bank restore`. Its contents appear only when they are
 //! complete, and only their owner can read them.
 
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use super::manifest::MANIFEST;
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
-use crate::base::os::flush;
+use crate::base::os::{dirs, flush};
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 
 /// The suffix of a directory that is still being filled.
 pub(super) const PARTIAL: &str = ".partial";
@@ -27,14 +27,14 @@ pub(super) fn fill<T>(
 ) -> Result<T, CommandError> {
     let exists = to.is_dir();
     let partial = check(to)?;
-    let parent = partial.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let parent = dirs::parent(&partial);
     let made = fs::create_dir_all(parent).and_then(|()| DirBuilder::new().mode(0o700).create(&partial));
     made.or_failure(cannot_be("made", &partial))?;
     let done = fill(&partial).and_then(|done| {
         seal(&partial).or_failure(cannot_be("synced", &partial))?;
         let moved = if exists { move_up(&partial, to) } else { fs::rename(&partial, to) };
         moved.or_failure(cannot_be("renamed", to))?;
-        sync(parent).or_failure(cannot_be("synced", parent))?;
+        flush::path(parent).or_failure(cannot_be("synced", parent))?;
         Ok(done)
     });
     if done.is_err() {
@@ -61,37 +61,29 @@ pub(crate) fn check(to: &Path) -> Result<PathBuf, CommandError> {
         let message = format!("left by an attempt that was interrupted; {what}");
         return Err(CommandError::failure(message).about(partial.display()));
     }
-    let is_used = || names(to).map(|names| names.iter().any(|name| name != Path::new(LOST_AND_FOUND)));
+    let is_used = || dirs::names(to).map(|names| names.iter().any(|name| name != Path::new(LOST_AND_FOUND)));
     if to.is_file() || exists && is_used().or_failure(cannot_be("read", to))? {
         return Err(CommandError::failure("already there; name a new or empty directory").about(to.display()));
     }
     Ok(partial)
 }
 
-pub(super) fn names(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().into())).collect()
-}
-
-pub(super) fn sync(path: &Path) -> io::Result<()> {
-    flush::all(&File::open(path)?)
-}
-
 /// Makes a file, or a directory and everything in it, private and durable.
 pub(super) fn seal(path: &Path) -> io::Result<()> {
     let is_dir = path.is_dir();
     if is_dir {
-        for name in &names(path)? {
+        for name in &dirs::names(path)? {
             seal(&path.join(name))?;
         }
     }
     fs::set_permissions(path, Permissions::from_mode(if is_dir { 0o700 } else { 0o600 }))?;
-    sync(path)
+    flush::path(path)
 }
 
 /// Moves the contents of `partial` to its parent `to`. The manifest is moved last, because its
 /// presence marks a backup as usable.
 fn move_up(partial: &Path, to: &Path) -> io::Result<()> {
-    let mut names = names(partial)?;
+    let mut names = dirs::names(partial)?;
     names.sort_by_key(|name| name == Path::new(MANIFEST));
     for name in &names {
         fs::rename(partial.join(name), to.join(name))?;

@@ -14,11 +14,11 @@ use std::str::FromStr;
 
 use crossbeam::channel::bounded;
 
-use crate::base::exit::{CommandError, Exit, ResultExt};
 use crate::client::Bank;
 use crate::ledger::{Date, Entry, Invalid, Moment, Stamp};
+use crate::node::health::poll::is_down;
 use crate::operate::configuration::{self, advise_start};
-use crate::operate::health::poll::is_down;
+use crate::terminal::exit::{CommandError, Exit, ResultExt};
 pub use format::ExportFormat;
 use read::ExportReader;
 

@@ -10,11 +10,11 @@ use crossbeam::channel::{Receiver, select_biased};
 use indicatif::{HumanCount, ProgressBar};
 
 use super::read::{ExportEvent, ExportPiece, ExportStop};
-use crate::base::exit::{CommandError, Exit, ResultExt};
-use crate::base::print;
-use crate::base::print::progress::bar;
-use crate::base::signals::interrupt_or_exit;
 use crate::ledger::Stamp;
+use crate::terminal::exit::{CommandError, Exit, ResultExt};
+use crate::terminal::print;
+use crate::terminal::print::progress::bar;
+use crate::terminal::signals::interrupt_or_exit;
 
 /// The delay before the progress bar appears. It is also the interval at which a closed pipe is
 /// checked for while there is nothing to write.

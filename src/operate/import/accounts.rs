@@ -3,11 +3,11 @@
 use super::mistake::{ImportMistake, MAX_LISTED, Mistakes};
 use super::send::{FULL_CHUNK, explain};
 use super::{CHECK_TIMEOUT, ImportArgs};
-use crate::base::exit::CommandError;
-use crate::base::print::layout::{count, joined};
-use crate::base::print::progress::counter;
 use crate::client::{Bank, Error};
 use crate::ledger::{Account, Cause, Limit, Query, Request};
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::{count, joined};
+use crate::terminal::print::progress::counter;
 
 /// An account that the import needs, as (first line that needs it, account).
 type Needed<'a> = (usize, &'a Account);

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use crate::ledger::Amount;
 use crate::operate::csv::{EXACT_DIGITS, are_thousands, is_digits};
-use crate::runner::set_file::text::plain;
+use crate::set_file::text::plain;
 
 /// The thousands separators that are never a decimal mark.
 const SPACERS: [char; 3] = [' ', '\'', '_'];

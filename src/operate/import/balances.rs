@@ -14,10 +14,10 @@ use super::ignored::is_unsettled;
 use super::layout::{Column, SkippedRows};
 use super::mistake::{Culprit, ImportMistake, Occurrences};
 use super::reading::RowParser;
-use crate::base::print::layout::count;
 use crate::ledger::{Account, Date};
 use crate::operate::configuration::shell_word;
 use crate::operate::csv::CsvRow;
+use crate::terminal::print::layout::count;
 
 pub(super) const SKIP_CHECK: &str = "--column balance= skips this check";
 

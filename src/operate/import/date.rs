@@ -7,7 +7,7 @@
 use crate::base::types::digits;
 use crate::ledger::Date;
 use crate::operate::csv::is_digits;
-use crate::runner::set_file::text::plain;
+use crate::set_file::text::plain;
 
 /// The earliest year that a two-digit year can mean. The latest is 99 years after it.
 const FIRST_SHORT_YEAR: u32 = 1970;

@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 
 use super::plan::{FileKind, ImportPlan};
-use crate::base::exit::{Exit, after_output};
-use crate::base::print;
 use crate::ledger::{Kind, Request};
 use crate::operate::csv;
+use crate::terminal::exit::{Exit, after_output};
+use crate::terminal::print;
 
 pub(super) const TRANSFERS_HEADER: &str = "key,from,to,amount,account,date,memo";
 

@@ -10,8 +10,8 @@ use super::survey::sign_of_direction;
 use super::table::CsvHeader;
 use crate::operate::configuration::shell_word;
 use crate::operate::csv::CsvRow;
-use crate::runner::set_file::cell::excerpt;
-use crate::runner::set_file::text::plain;
+use crate::set_file::cell::excerpt;
+use crate::set_file::text::plain;
 
 /// The states of a payment that has moved no money, or not yet.
 const UNSETTLED: [&str; 20] = [

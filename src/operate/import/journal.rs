@@ -27,7 +27,6 @@ use super::mistake::{ImportMistake, Mistakes, Occurrences, repeats};
 use super::plan::{FileKind, ImportPlan, ImportStep, key_of};
 use super::replays::Post;
 use super::source::InputFile;
-use crate::base::print::progress::counter;
 use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
 use crate::ledger::{
@@ -35,7 +34,8 @@ use crate::ledger::{
     Stamp, State,
 };
 use crate::operate::csv::is_blank;
-use crate::runner::set_file::cell::excerpt;
+use crate::set_file::cell::excerpt;
+use crate::terminal::print::progress::counter;
 
 const USE_EXPORT: &str = "use the unchanged output of `bank export --json`, with one entry on each line";
 /// The maximum length of a line. The largest transaction needs less than half of it.

@@ -4,8 +4,8 @@ use std::fmt::{self, Display};
 use std::io;
 
 use super::layout::Column;
-use crate::base::print::layout::count;
 use crate::operate::csv::RowError;
+use crate::terminal::print::layout::count;
 
 /// The maximum number of lines that a message lists. Further lines are only counted.
 pub(super) const MAX_LISTED: usize = 10;

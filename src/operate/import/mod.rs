@@ -49,14 +49,14 @@ use std::time::Duration;
 
 use crossbeam::channel::{Receiver, never};
 
-use crate::base::exit::{CommandError, Exit, ResultExt};
-use crate::base::print;
-use crate::base::print::layout::Tone;
-use crate::base::signals::interrupt_or_exit;
 use crate::client::Bank;
 use crate::ledger::Limit;
+use crate::node::health::poll::is_down;
 use crate::operate::configuration::{self, advise_start};
-use crate::operate::health::poll::is_down;
+use crate::terminal::exit::{CommandError, Exit, ResultExt};
+use crate::terminal::print;
+use crate::terminal::print::layout::Tone;
+use crate::terminal::signals::interrupt_or_exit;
 pub use date::DateOrder;
 pub use layout::{CsvLayout, Decimals, Renamed, SkippedRows, parse_currency};
 use mistake::Mistakes;

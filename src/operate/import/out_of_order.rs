@@ -5,10 +5,10 @@ use std::collections::HashMap;
 
 use super::mistake::{ImportMistake, Mistakes};
 use super::plan::ImportStep;
-use crate::base::print::layout::count;
 use crate::client::turns::changed_accounts;
 use crate::client::{Error, Executed};
 use crate::ledger::{Account, Stamp};
+use crate::terminal::print::layout::count;
 
 /// The rows of one account that this import has booked, and that no warning mentions yet.
 struct NewRows {

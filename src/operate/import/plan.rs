@@ -12,10 +12,10 @@ use smol_str::{SmolStr, format_smolstr};
 use super::replays::Post;
 use super::source::BUFFER_BYTES;
 use crate::base::codec;
-use crate::base::print::layout::count;
 use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
 use crate::ledger::{Account, Kind, Request, Stamp};
+use crate::terminal::print::layout::count;
 
 /// The kind of items that a file lists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

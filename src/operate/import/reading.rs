@@ -11,10 +11,10 @@ use super::mistake::{Culprit, ImportMistake};
 use super::source::{InputFile, SAVE_AS_UTF8};
 use super::survey::{CsvSurvey, inexact_digits, sign_of_direction};
 use super::table::CsvHeader;
-use crate::base::print::layout::joined;
 use crate::ledger::{Account, Amount, Date, Invalid, Limit, NamedTransfer};
 use crate::operate::csv::{CsvRow, is_digits, is_spreadsheet_value};
-use crate::runner::set_file::cell::excerpt;
+use crate::set_file::cell::excerpt;
+use crate::terminal::print::layout::joined;
 
 /// A parser for the rows of a file whose columns and spellings have been determined.
 pub(super) struct RowParser<'s> {
@@ -106,7 +106,7 @@ impl<'s> RowParser<'s> {
     pub(super) fn key<'a>(&self, row: &'a CsvRow, column: Column) -> Result<&'a str, ImportMistake> {
         let key = self.required(row, column)?;
         let may_be_rounded = !inexact_digits(key).is_empty() && !self.survey.has_exact_long_key;
-        if (may_be_rounded || is_spreadsheet_value(key)) && !self.header.cell(row, column).is_marked {
+        if (may_be_rounded || is_spreadsheet_value(key)) && !self.header.cell(row, column).is_escaped {
             let what = "looks as if a spreadsheet has changed it; load the original with this column as text, \
                         or put an apostrophe before a key that is meant like this";
             return Err(self.cell_mistake(row, column, what));

@@ -7,10 +7,10 @@
 use super::mistake::{ImportMistake, Mistakes};
 use super::plan::{ImportPlan, ImportStep, stamp_in};
 use super::{ImportArgs, UNREADABLE};
-use crate::base::exit::{CommandError, ResultExt};
-use crate::base::print::layout::count;
 use crate::client::{Bank, Error, Executed};
 use crate::ledger::{Date, Entry, EntryKind, Selection, Stamp};
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::terminal::print::layout::count;
 
 /// The number of entries that one read requests.
 const PAGE: usize = 1000;

@@ -1,8 +1,8 @@
 //! Sends the requests of a journal marked as replays, if the bank accepts that. Limits, freezes and
 //! ended reservations do not stop a replay (L9).
 //!
-//! Without the mark they are still the same requests, so a later import can finish the work.
-//! Release 0.4.0 had no mark. It forced some payments instead, and gave a `POST` whose reservation
+//! Without the flag they are still the same requests, so a later import can finish the work.
+//! Release 0.4.0 had no flag. It forced some payments instead, and gave a `POST` whose reservation
 //! had ended a key derived from its stamp. This module recognises both cases, so that nothing is
 //! paid twice.
 
@@ -11,10 +11,10 @@ use std::collections::HashSet;
 use super::ImportArgs;
 use super::mistake::Occurrences;
 use super::plan::{FileKind, ImportPlan, key_of};
-use crate::base::print::progress::counter;
 use crate::client::{Bank, Error, Executed};
 use crate::ledger::reversal::is_partial_key;
 use crate::ledger::{Account, Cause, Entry, EntryKind, Kind, Request, Stamp, State};
+use crate::terminal::print::progress::counter;
 
 type RequestResults = Vec<Result<Executed, Error>>;
 
@@ -32,7 +32,7 @@ pub(super) struct Post {
 pub(super) struct Replays<'a> {
     bank: &'a Bank,
     is_journal: bool,
-    /// The reason why requests are sent without the replay mark, if they are. Those for which
+    /// The reason why requests are sent without the replay flag, if they are. Those for which
     /// [`needs_mark`] holds keep it.
     obstacle: Option<String>,
     /// The payments that the bank already has in another form.
@@ -105,7 +105,7 @@ impl<'a> Replays<'a> {
         }
         if self.obstacle.is_some() {
             for request in &mut requests {
-                request.is_replayed = needs_mark(request);
+                request.is_replayed = needs_flag(request);
             }
         }
         let mut all = RequestResults::new();
@@ -182,7 +182,7 @@ fn find_obstacle(bank: &Bank, account: &Account) -> Result<Option<String>, Error
 
 /// Whether a request recreates a part of a partially recovered transaction, which only a replay can
 /// do.
-fn needs_mark(request: &Request) -> bool {
+fn needs_flag(request: &Request) -> bool {
     request.blocks_key()
         || request.is_replayed && request.key.as_ref().is_some_and(|key| is_partial_key(key.as_bytes()))
 }

@@ -14,11 +14,11 @@ use super::plan::{FileKind, ImportPlan, ImportStep};
 use super::reading::RowParser;
 use super::source::InputFile;
 use super::suspects::Suspects;
-use crate::base::print::layout::joined;
-use crate::base::print::progress::counter;
 use crate::base::types::{Transfer, digits};
 use crate::ledger::{Amount, Invalid, Kind, NamedTransfer, Request, State};
 use crate::operate::csv::CsvRow;
+use crate::terminal::print::layout::joined;
+use crate::terminal::print::progress::counter;
 
 /// Checks a whole file and returns its plan. Each request must be valid, and no key may be used for
 /// two different requests.

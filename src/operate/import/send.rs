@@ -6,12 +6,12 @@ use std::time::{Duration, SystemTime};
 use crossbeam::channel::Receiver;
 
 use super::plan::{FileKind, ImportPlan, ImportStep};
-use crate::base::exit::{CommandError, Exit};
-use crate::base::print;
-use crate::base::print::progress::bar;
 use crate::client::window::BatchWindow;
 use crate::client::{Error, Executed};
 use crate::ledger::Cause;
+use crate::terminal::exit::{CommandError, Exit};
+use crate::terminal::print;
+use crate::terminal::print::progress::bar;
 
 /// The number of transfers in a chunk at full speed.
 pub(super) const FULL_CHUNK: usize = 32_000;

@@ -8,7 +8,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
 
 use super::mistake::ImportMistake;
-use crate::runner::set_file::text::{Utf16, other_format_error, utf16_of, windows_1252};
+use crate::set_file::text::{Utf16, other_format_error, utf16_of, windows_1252};
 
 /// The number of leading bytes from which the format of a file is detected.
 const START_BYTES: u64 = 16;

@@ -7,9 +7,9 @@ use super::layout::{Column, CsvLayout};
 use super::mistake::ImportMistake;
 use super::source::InputFile;
 use super::table::CsvHeader;
-use crate::base::print::progress::counter;
 use crate::operate::configuration::shell_word;
 use crate::operate::csv::{CsvRow, EXACT_DIGITS, is_digits};
+use crate::terminal::print::progress::counter;
 
 /// The words with which bank statements give an amount its direction.
 const DEBITS: [&str; 9] = ["debit", "dbit", "dr", "d", "withdrawal", "out", "soll", "s", "af"];

@@ -9,10 +9,10 @@ use super::reading::RowParser;
 use super::survey::reads_only_signs;
 use super::table::CsvHeader;
 use super::totals::Turnover;
-use crate::base::print::layout::joined;
 use crate::operate::configuration::shell_word;
 use crate::operate::csv::CsvRow;
-use crate::runner::set_file::cell::excerpt;
+use crate::set_file::cell::excerpt;
+use crate::terminal::print::layout::joined;
 
 /// The labels of a row of sums.
 const TOTALS: [&str; 10] = [
@@ -44,7 +44,7 @@ impl Suspects {
     pub(super) fn check_quotes(&mut self, header: &CsvHeader, row: &CsvRow) -> Result<(), ImportMistake> {
         let separator = char::from(header.separator);
         let mut texts =
-            row.cells.iter().filter(|cell| !cell.is_marked).map(|cell| cell.text.trim_matches(' '));
+            row.cells.iter().filter(|cell| !cell.is_escaped).map(|cell| cell.text.trim_matches(' '));
         let long = texts.find(|text| {
             text.contains(LINE_ENDS) && text.split(separator).count() >= header.width().min(row.cells.len())
         });

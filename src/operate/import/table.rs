@@ -8,10 +8,10 @@ use super::date::is_date;
 use super::layout::{Column, CsvLayout};
 use super::mistake::ImportMistake;
 use super::source::InputFile;
-use crate::base::print::layout::joined;
 use crate::ledger::Account;
 use crate::operate::csv::{Cell, CsvRow, RowError, RowReader, SEPARATORS};
-use crate::runner::set_file::text::plain;
+use crate::set_file::text::plain;
+use crate::terminal::print::layout::joined;
 
 /// The number of rows at the top of the file that are searched for the header.
 const HEADER_ROWS: usize = 100;
@@ -314,7 +314,7 @@ impl CsvHeader {
     /// Returns the cell of `row` in `column`. It is empty if the file or the row has no such
     /// column.
     pub(super) fn cell<'a>(&self, row: &'a CsvRow, column: Column) -> &'a Cell {
-        static EMPTY: Cell = Cell { text: String::new(), is_marked: false };
+        static EMPTY: Cell = Cell { text: String::new(), is_escaped: false };
         self.index_of(column).and_then(|index| row.cells.get(index)).unwrap_or(&EMPTY)
     }
 

@@ -11,9 +11,9 @@ use super::layout::CsvLayout;
 use super::mistake::MAX_LISTED;
 use super::plan::{ImportPlan, ImportStep};
 use super::reading::account_in;
-use crate::base::print::layout::count;
 use crate::client::{Error, Executed};
 use crate::ledger::{Account, NamedTransfer, Request};
+use crate::terminal::print::layout::count;
 
 /// The money that arrives and the money that leaves, in minor units.
 #[derive(Clone, Copy, Default)]

@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime};
 
 use crate::bank::Bank;
 use crate::bank::named::JournalEvent;
-use crate::base::print::layout::count;
 use crate::base::types::Slot;
 use crate::ledger::Stamp;
 use crate::node::event_loop::last_backup;
@@ -13,6 +12,7 @@ use crate::operate::backup::GivenBackup;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::copy::slots;
 use crate::operate::reconcile::Extension;
+use crate::terminal::print::layout::count;
 use crate::wal::FileDisk;
 
 /// The tolerance for comparing the times of backups. Servers record them by their own clocks, in

@@ -4,12 +4,12 @@
 //! The last votes of a single disk are dropped first, because they may be for values that were
 //! never decided.
 
-use crate::base::exit::CommandError;
 use crate::base::types::ShardId;
 use crate::ledger::Stamp;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::journal::VerifiedJournal;
 use crate::operate::reconcile::{Extension, Irreconcilable};
+use crate::terminal::exit::CommandError;
 
 /// Drops undecided votes or truncates a log, so that another attempt may succeed. `journals` and
 /// `extensions` are those of the attempt that failed with `why`.

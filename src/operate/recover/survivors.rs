@@ -3,12 +3,12 @@
 
 use super::FindJournal;
 use crate::bank::named::Anchor;
-use crate::base::exit::CommandError;
 use crate::base::types::ShardId;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::journal::VerifiedJournal;
 use crate::operate::reconcile::{Extension, Irreconcilable, Journals, Survivor};
 use crate::shard::EventChunk;
+use crate::terminal::exit::CommandError;
 use crate::wal::DirectoryIdentity;
 
 /// All shards in order, including those that have not joined the bank.

@@ -4,18 +4,17 @@ use std::time::{Duration, Instant};
 
 use super::{POLL_INTERVAL, SplitArgs};
 use crate::base::config::rules::Feature;
-use crate::base::exit::CommandError;
-use crate::base::print;
-use crate::base::print::layout::{bytes, cluster};
 use crate::base::types::{NodeId, ShardId};
-use crate::net::admin::connection::AskError;
-use crate::net::admin::findings::FindingKind;
-use crate::net::admin::growth::outdated_file;
-use crate::net::admin::status::{LedgerStatus, Status};
-use crate::net::connections::Context;
-use crate::node::health::{ClusterHealth, StatusByServer, list, servers_are};
+use crate::node::health::{ClusterHealth, StatusByServer, list, poll, servers_are};
 use crate::operate::configuration::{advise_start, argument};
-use crate::operate::health::poll;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print;
+use crate::terminal::print::layout::{bytes, cluster};
+use crate::transport::admin::connection::AskError;
+use crate::transport::admin::findings::FindingKind;
+use crate::transport::admin::growth::outdated_file;
+use crate::transport::admin::status::{LedgerStatus, Status};
+use crate::transport::connections::Context;
 use crate::wal::DiskSpace;
 
 /// The time that servers which have just started may take to elect leaders and to raise their
@@ -188,7 +187,7 @@ mod tests {
 
     use super::*;
     use crate::client::config_file;
-    use crate::net::admin::status::ServerRole;
+    use crate::transport::admin::status::ServerRole;
 
     fn context() -> Context {
         let text = include_str!("../../../data/cluster.toml").replace("clusters = 3", "clusters = 2");

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use super::POLL_INTERVAL;
 use crate::bank::command::SplitStep;
 use crate::bank::named::SplitStatus;
-use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, ShardId};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::connection::{AdminConnections, AskError};
-use crate::net::admin::growth::SplitReport;
-use crate::net::connections::Context;
+use crate::terminal::exit::CommandError;
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::connection::{AdminConnections, AskError};
+use crate::transport::admin::growth::SplitReport;
+use crate::transport::connections::Context;
 use crate::wal::DiskSpace;
 
 /// A cluster in which no server has answered as the leader.

@@ -7,10 +7,10 @@ use indicatif::ProgressBar;
 
 use crate::bank::command::SplitStep;
 use crate::bank::named::split_plan::NextStep;
-use crate::base::print;
-use crate::base::print::layout::{bytes, cluster};
-use crate::base::print::progress::bar;
 use crate::base::types::ShardId;
+use crate::terminal::print;
+use crate::terminal::print::layout::{bytes, cluster};
+use crate::terminal::print::progress::bar;
 
 /// The time between two progress lines about the copy, if no progress bar can be shown.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use super::{IfUnformatted, open_log, server_dir, unusable};
 use crate::base::config::Topology;
-use crate::base::exit::{CommandError, ResultExt};
-use crate::base::parallel::in_parallel;
 use crate::base::types::{NodeId, Origin};
 use crate::base::vec_map::VecMap;
 use crate::runner::capacity::check_space;
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::terminal::parallel::in_parallel;
 use crate::wal::{
     DirectoryIdentity, ExpectedIdentity, FileDisk, RecoveredLog, StorageError, Wal, expect_identity,
     holds_log,

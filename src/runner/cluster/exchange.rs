@@ -9,9 +9,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::directories::OLD;
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
-use crate::base::os::flush;
-use crate::base::print;
+use crate::base::os::{dirs, flush};
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
+use crate::terminal::print;
 
 const NEW: &str = "resharding-";
 
@@ -62,7 +62,7 @@ impl Exchange {
     /// Returns the renames of the exchange. `cluster.toml` leaves first and comes last, so that no
     /// process can start on a part of either bank.
     fn prepare(&self) -> io::Result<Vec<(PathBuf, PathBuf)>> {
-        let names = names(&self.new)?;
+        let names = dirs::names(&self.new)?;
         if let Some(link) = names.iter().find(|name| self.data.join(name).is_symlink()) {
             let remedy = "use `reshard --save FILE` and `bank restore --moves FILE`";
             return Err(io::Error::other(format!("{} is a symbolic link; {remedy}", link.display())));
@@ -75,7 +75,7 @@ impl Exchange {
     }
 
     fn is_complete(&self) -> bool {
-        names(&self.new).is_ok_and(|left| left.is_empty())
+        dirs::names(&self.new).is_ok_and(|left| left.is_empty())
     }
 
     fn is_halfway(&self) -> bool {
@@ -85,7 +85,7 @@ impl Exchange {
     /// Puts the old bank back unless the exchange is complete, and removes the rest of the new one.
     fn clean_up(&self) -> io::Result<()> {
         if self.is_halfway() {
-            for name in names(&self.old)? {
+            for name in dirs::names(&self.old)? {
                 if self.data.join(&name).exists() {
                     rename(&self.data.join(&name), &self.new.join(&name))?;
                 }
@@ -104,7 +104,7 @@ impl Exchange {
 /// Undoes an exchange that was interrupted, and removes what it has written.
 pub(crate) fn undo_interrupted(data: &Path) -> Result<(), CommandError> {
     let Ok(_lock) = lock(data) else { return Ok(()) };
-    for name in names(data).unwrap_or_default() {
+    for name in dirs::names(data).unwrap_or_default() {
         let Some(rest) = name.to_str().and_then(|name| name.strip_prefix(NEW)) else { continue };
         let undone = match (rest.parse(), rest.strip_suffix(".partial")) {
             (Ok(number), _) => Exchange::numbered(data, number).clean_up(),
@@ -118,7 +118,7 @@ pub(crate) fn undo_interrupted(data: &Path) -> Result<(), CommandError> {
 
 /// Keeps the commands that change no directory from taking half of an exchange for lost disks.
 pub(crate) fn refuse_interrupted(data: &Path) -> Result<(), CommandError> {
-    let names = names(data).unwrap_or_default();
+    let names = dirs::names(data).unwrap_or_default();
     let mut numbers = names.iter().filter_map(|name| name.to_str()?.strip_prefix(NEW)?.parse().ok());
     if !numbers.any(|number| Exchange::numbered(data, number).is_halfway()) {
         return Ok(());
@@ -136,19 +136,10 @@ fn lock(data: &Path) -> io::Result<File> {
     Ok(dir)
 }
 
-fn names(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let entries = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().into()));
-    let mut names: Vec<PathBuf> = entries.collect::<io::Result<_>>()?;
-    names.sort();
-    Ok(names)
-}
-
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
-    for parent in [to, from].into_iter().filter_map(Path::parent) {
-        flush::all(&File::open(parent)?)?;
-    }
-    Ok(())
+    flush::path(dirs::parent(to))?;
+    flush::path(dirs::parent(from))
 }
 
 #[cfg(test)]

@@ -23,16 +23,11 @@ use tempfile::TempDir;
 use crate::base::clock::Clock;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Limits, Settings, Timeouts, Topology, limits};
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
-use crate::base::print::waiting;
 use crate::base::types::{NodeId, Origin};
 use crate::base::vec_map::VecMap;
 use crate::journal;
 use crate::journal::Inventory;
-use crate::net::admin::command::{AdminCommand, AdminReport, wal_report};
-use crate::net::admin::status::Status;
-use crate::net::connections::{Audience, Context, Endpoints};
-use crate::net::{Address, listen};
+use crate::net::Address;
 use crate::node::event_loop::{self, Control, NodeState, Setup, StateReadError, StateReader, poll_and_waker};
 use crate::node::http::{self, Http, ServerPages};
 use crate::runner::capacity::{
@@ -40,8 +35,14 @@ use crate::runner::capacity::{
 };
 use crate::runner::cores;
 use crate::runner::report::{ServerChange, ServerState};
-use crate::runner::trace::{Actor, Recorder, TraceEventKind};
 use crate::shard::drive::{self, ServerConfig};
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
+use crate::terminal::print::waiting;
+use crate::trace::{Actor, Recorder, TraceEventKind};
+use crate::transport::admin::command::{AdminCommand, AdminReport, wal_report};
+use crate::transport::admin::status::Status;
+use crate::transport::connections::{Audience, Context, Endpoints};
+use crate::transport::listen;
 use crate::wal::{
     DirectoryIdentity, ExpectedIdentity, FileDisk, RecoveredLog, Retention, SharedDisk, StorageError, Wal,
     is_formatted,

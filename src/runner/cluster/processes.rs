@@ -2,16 +2,16 @@
 
 use crate::base::config::Timeouts;
 use crate::base::config::limits::CLIENT_FRAME_BYTES;
-use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, Slot};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::connection::{AdminConnections, AskError};
-use crate::net::admin::growth::outdated_file;
-use crate::net::admin::status::Status;
-use crate::net::connections::Context;
 use crate::runner::cluster::{ChangeResult, Fleet};
 use crate::runner::report::{ServerChange, ServerState};
+use crate::terminal::exit::CommandError;
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::connection::{AdminConnections, AskError};
+use crate::transport::admin::growth::outdated_file;
+use crate::transport::admin::status::Status;
+use crate::transport::connections::Context;
 
 /// The number of accounts in a command for balances, so that it and its report fit into frames.
 const BALANCES_PER_FRAME: usize = CLIENT_FRAME_BYTES / 10;

@@ -12,15 +12,15 @@ use crossbeam::channel::{Receiver, Sender, TryRecvError, unbounded};
 pub use self::crash::PlannedCrash;
 use self::reporter::Reporter;
 use crate::base::clock::until;
-use crate::base::metrics::Latencies;
 use crate::base::types::{NodeId, ShardId, Time, TxnId};
 use crate::coordinator::{
     Coordinator, Input, Op, OpAnswer, Outcome, Output, PipelineId, PipelineMode, Retries, WriteOutcome,
 };
 use crate::net::client_loop::{ClientThread, Poller};
-use crate::net::connections::coordinator_io::CoordinatorIo;
-use crate::net::connections::{ConnectionRole, Conns, Context, Received};
-use crate::runner::trace::{Actor, Recorder, TraceEventKind, TracePacket, coordinator_sends};
+use crate::support::metrics::Latencies;
+use crate::trace::{Actor, Recorder, TraceEventKind, TracePacket, coordinator_sends};
+use crate::transport::connections::coordinator_io::CoordinatorIo;
+use crate::transport::connections::{ConnectionRole, Conns, Context, Received};
 
 /// The first tag for [`CoordinatorCommand::Op`], far above the tags of rows.
 const FIRST_OP_TAG: u64 = 1 << 63;
@@ -131,9 +131,8 @@ impl CoordinatorThread {
         let thread = ClientThread::spawn("coordinator", context, move |poller, conns: Conns, commands| {
             let now = poller.now();
             let coordinator = adapt(
-                Coordinator::new(topology, timeouts, now)
-                    .with_roster(conns.context.roster(), now)
-                    .with_account_map(conns.context.account_map()),
+                Coordinator::new(topology, conns.context.account_map(), timeouts, now)
+                    .with_roster(conns.context.roster(), now),
             );
             CoordinatorLoop::new(CoordinatorIo { conns, coordinator }, commands, reports, tap).run(poller);
         })?;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::base::codec::kind;
 use crate::base::types::{NodeId, Time};
-use crate::net::admin::failures::Failures;
-use crate::net::connections::Conns;
 use crate::shard::witness::Testimony;
+use crate::transport::admin::failures::Failures;
+use crate::transport::connections::Conns;
 
 /// The minimum interval between two reports, unless [`Reporter::hurry`] is called.
 const REPORT_EVERY: Duration = Duration::from_millis(100);

@@ -57,7 +57,7 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
     let (mut poller, conns) = Poller::new(context).expect("a poll");
     let (commands, received) = unbounded();
     let (reports, news) = unbounded();
-    let coordinator = Coordinator::new(TOPOLOGY, Timeouts::default(), poller.now());
+    let coordinator = Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), poller.now());
     let mut event_loop = CoordinatorLoop::new(CoordinatorIo { conns, coordinator }, received, reports, None);
 
     let accounts = [AccountId(1), AccountId(2)];

@@ -6,9 +6,9 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::config::{Move, MoveError};
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::types::{AccountId, ShardId};
-use crate::runner::set_file::text;
+use crate::set_file::text;
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 
 const FORM: &str = "a move is a numbered account, its cluster and its new cluster, such as 2007,c3,c1";
 
@@ -89,7 +89,7 @@ fn parse_cluster(word: &str) -> Option<ShardId> {
 mod tests {
     use super::*;
     use crate::base::config::Topology;
-    use crate::base::print::layout::joined;
+    use crate::terminal::print::layout::joined;
 
     fn checked(bytes: &[u8]) -> Result<String, String> {
         let file = MovesFile::parse(Path::new("m.csv"), bytes).map_err(|e| e.message)?;

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 
 use super::{Runner, start_coordinator};
 use crate::base::config::Move;
-use crate::base::exit::CommandError;
 use crate::runner::report::{ServerChange, ServerState, SetReport};
+use crate::terminal::exit::CommandError;
 pub use plan::ReshardPlan;
 
 /// The error message for servers that the runner has not started.

@@ -11,11 +11,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::config::{AccountMap, Move};
-use crate::base::print::layout::{WIDTH, cluster, count, fold, stack};
 use crate::base::types::{AccountId, ShardId};
 use crate::base::vec_map::VecMap;
 use crate::runner::report::{RowOutcome, RowReport, SetReport};
-use crate::runner::set_file::{Action, RowKey, SetCommand};
+use crate::set_file::{Action, RowKey, SetCommand};
+use crate::terminal::print::layout::{WIDTH, cluster, count, fold, stack};
 
 /// The maximum number of passes through all accounts. The third pass nearly always changes nothing.
 const MAX_PASSES: usize = 32;

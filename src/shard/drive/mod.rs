@@ -23,7 +23,7 @@ use crate::base::types::{ClientId, NodeId, Origin, Record, Time};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::paxos::disk_space::record_bytes;
 use crate::paxos::{self, Message};
-use crate::shard::witness::{DiskMark, Memory, Testimony, WitnessStart};
+use crate::shard::witness::{DiskMilestone, Memory, Testimony, WitnessStart};
 use crate::shard::{self, Divergence, Input, Output, PeerMessage, Shard};
 use crate::wal::{CensusStep, CommitStats, Disk, StableLog, Wal};
 
@@ -237,7 +237,8 @@ fn reserve_space(
 pub(crate) fn make_witness<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Shard {
     let (incarnation, origin) = wal.incarnation_at_open();
     let (reincarnation, bytes) = wal.witness_memory();
-    let disk = DiskMark { incarnation, is_founder: origin == Origin::Founder, synced: wal.synced_bytes() };
+    let disk =
+        DiskMilestone { incarnation, is_founder: origin == Origin::Founder, synced: wal.synced_bytes() };
     shard.with_witness(WitnessStart {
         memory: Memory::decode(reincarnation, bytes),
         disk,

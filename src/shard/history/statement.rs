@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bank::Committed;
 use crate::bank::command::{self, Command};
 use crate::bank::numbered::commit_list;
-use crate::base::calls::statement::{End, Movement, Statement};
 use crate::base::types::{AccountId, Slot, TxnId, Value};
 use crate::base::vec_map::VecMap;
+use crate::calls::statement::{End, Movement, Statement};
 use crate::shard::CommitBatch;
 use crate::wal::{AuditEntry, Disk, LogReader, StorageError};
 

@@ -5,7 +5,7 @@
 //! its goal, and ends when the server has reached that.
 
 use crate::base::types::{Slot, Time};
-use crate::shard::settings::CoreSettings;
+use crate::shard::io::CoreSettings;
 
 /// The longest lap of a server that keeps up. A learner's lap takes up to three round trips.
 const LAP_IN_ELECTIONS: u32 = 4;

@@ -2,14 +2,13 @@
 //! does not vote yet (W3).
 
 use crate::bank::command;
-use crate::base::types::Incidental;
-use crate::base::types::{Incarnation, NodeId, Slot, Time};
+use crate::base::types::{Incarnation, Incidental, NodeId, Slot, Time};
 use crate::base::vec_map::VecMap;
 use crate::paxos::Replica;
 use crate::paxos::message::Learner;
+use crate::shard::io::CoreSettings;
 use crate::shard::leadership::lag::Lag;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::settings::CoreSettings;
 
 /// The readmissions that a leader has proposed.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]

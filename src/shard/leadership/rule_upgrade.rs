@@ -13,8 +13,8 @@ use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::{Recoverer, RecoveryInput};
 use crate::paxos::Replica;
+use crate::shard::io::CoreSettings;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::settings::CoreSettings;
 use crate::shard::{Event, Output};
 
 /// The levels that the servers of the cluster support, and the times of this server's proposals to

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, ShardId, Time};
-use crate::shard::settings::CoreSettings;
+use crate::shard::io::CoreSettings;
 
 /// The syncs of a long turn: two for a promise, and two for a new file.
 const SYNCS_PER_TURN: u32 = 4;

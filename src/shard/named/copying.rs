@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use crate::bank::command::{self, MAX_COPY_BYTES};
 use crate::bank::named::CopyStatus;
-use crate::base::bulk::BulkRequests;
 use crate::base::config::Limits;
 use crate::base::config::limits::MAX_EXCERPTS;
 use crate::base::types::{NodeId, Time, Value};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::shard::Output;
+use crate::shard::io::CoreSettings;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::settings::CoreSettings;
+use crate::support::bulk::BulkRequests;
 
 /// The request number of all of the copier's requests. The recoverer shares the connections, and
 /// its request numbers begin at 1.

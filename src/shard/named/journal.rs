@@ -22,10 +22,10 @@ use crate::base::config::{INDEXING_TIME, Limits, Stagger, Timeouts};
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
 use crate::paxos::Replica;
+use crate::shard::io::CoreSettings;
 use crate::shard::leadership::LeaderStatus;
 use crate::shard::named::books::JournalReadTask;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::settings::CoreSettings;
 use crate::shard::{NamedMessage, SnapshotSchedule};
 
 /// The number of election timeouts for which a report about a peer's index stays valid.

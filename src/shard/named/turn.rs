@@ -13,8 +13,8 @@ use crate::base::types::{ClientId, NodeId, Slot, Time};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::shard::leadership::LeaderStatus;
+use crate::shard::proposing::admission::space_for_own_blocks;
 use crate::shard::proposing::requests::{KeySearch, ProposalQueue, ResponseTarget};
-use crate::shard::proposing::space::space_for_own_blocks;
 use crate::shard::{NamedMessage, Output, Shard};
 
 /// The reason for stepping down when a leader cannot look up old idempotency keys or statements.

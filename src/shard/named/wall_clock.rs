@@ -23,9 +23,9 @@ use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
 use crate::ledger::Stamp;
 use crate::shard::NamedMessage;
+use crate::shard::io::CoreSettings;
 use crate::shard::leadership::LeaderStatus;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::settings::CoreSettings;
 
 /// The number of the receiver's election timeouts for which a reading stays valid. Servers send a
 /// reading once per shortest election timeout.

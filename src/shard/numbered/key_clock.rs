@@ -27,10 +27,10 @@ use crate::bank::{Bank, command};
 use crate::base::config::Limits;
 use crate::base::types::{Time, Value};
 use crate::coordinator::message::ShardResponse;
+use crate::shard::io::CoreSettings;
 use crate::shard::leadership::LeaderStatus;
 use crate::shard::numbered::key_limit::keys_in_use;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::settings::CoreSettings;
 
 /// The longest time between two ticks is the time limit of an attempt divided by this number.
 const TICKS_PER_ATTEMPT: u64 = 10;

@@ -2,7 +2,6 @@
 
 pub(crate) mod admission;
 pub(crate) mod requests;
-pub(crate) mod space;
 pub(crate) mod users;
 
 use crate::base::types::{Time, Value};

@@ -21,6 +21,7 @@ use crate::coordinator::Detail;
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::ledger::{Account, AccountInfo, Stamp, Unread};
 use crate::paxos::Replica;
+use crate::shard::io::CoreSettings;
 use crate::shard::jitter::Jitter;
 use crate::shard::named::books::{HistoryQuery, HistoryQueryStep, TimeRaises};
 use crate::shard::named::final_reads::{FinalRead, FinalReads};
@@ -30,7 +31,6 @@ use crate::shard::numbered::key_limit::keys_in_use;
 use crate::shard::proposing::admission::malformed;
 use crate::shard::proposing::requests::{ProposalQueue, ResponseTarget};
 use crate::shard::reads::drain::{Drain, DrainConditions, ReadAccounts};
-use crate::shard::settings::CoreSettings;
 use crate::shard::{Event, Input, Output, Shard};
 
 /// A query that a leader answers from its state.

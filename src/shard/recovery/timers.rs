@@ -7,9 +7,9 @@ use crate::bank::command::TxnRange;
 use crate::bank::{Bank, SlotEffects};
 use crate::base::types::Time;
 use crate::coordinator::RecoveryInput;
+use crate::shard::io::CoreSettings;
 use crate::shard::jitter::Jitter;
 use crate::shard::recovery::in_doubt::InDoubtTracker;
-use crate::shard::settings::CoreSettings;
 use crate::shard::{Event, Output};
 use crate::two_phase::InDoubtTxn;
 

@@ -19,11 +19,11 @@
 use std::time::Duration;
 
 use crate::bank::{Bank, ImageError, IncomingImage, StateImage};
-use crate::base::bulk::{BulkRequests, MAX_PARTS};
 use crate::base::types::{NodeId, Slot, SnapshotInfo, Time, Value};
 use crate::paxos::{Message, Replica};
-use crate::shard::settings::CoreSettings;
+use crate::shard::io::CoreSettings;
 use crate::shard::{Event, Output};
+use crate::support::bulk::{BulkRequests, MAX_PARTS};
 
 /// The snapshots that a server has saved, is receiving, or is installing.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]

@@ -351,7 +351,9 @@ fn a_deposed_leader_abandons_its_recoveries() {
     let out = turn(&mut shard, now, from_s2(Message::Heartbeat(heartbeat)));
     assert!(!shard.replica().is_leader());
     assert!(
-        out.events.contains(&Event::Recovery(coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::RecoveryDropped { id }))),
+        out.events.contains(&Event::Recovery(coordinator::CoordinatorEvent::Commit(
+            coordinator::CommitEvent::RecoveryDropped { id }
+        ))),
         "{:?}",
         out.events
     );

@@ -4,13 +4,13 @@ use super::*;
 use crate::paxos::{Membership, RejoinCodec};
 use crate::shard::Digests;
 use crate::shard::witness::{
-    DiskMark, Memory, RollbackCondition, ShardMark, Testimony, WitnessStart, witnesses,
+    DiskMilestone, Memory, RollbackCondition, ShardMilestone, Testimony, WitnessStart, witnesses,
 };
 
 use crate::base::types::Origin;
 
 const PROCESS: u64 = 7;
-const OWN: DiskMark = DiskMark { incarnation: DISK, is_founder: true, synced: 0 };
+const OWN: DiskMilestone = DiskMilestone { incarnation: DISK, is_founder: true, synced: 0 };
 
 pub(super) fn testimony(from: NodeId, decided: u64) -> Testimony {
     Testimony {
@@ -22,12 +22,12 @@ pub(super) fn testimony(from: NodeId, decided: u64) -> Testimony {
         asks: None,
         answers: Some(PROCESS),
         your_disks: Vec::new(),
-        your_shard: ShardMark { founding: None, decided: Slot(decided) },
+        your_shard: ShardMilestone { founding: None, decided: Slot(decided) },
     }
 }
 
 /// A testimony in which S4 remembers `decided` as the last decided slot of the first shard.
-fn mark(decided: u64) -> Input {
+fn milestone(decided: u64) -> Input {
     Input::Testimony(Box::new(testimony(NodeId(4), decided)))
 }
 
@@ -51,10 +51,10 @@ fn open() -> Input {
 }
 
 #[test]
-fn a_leader_behind_the_mark_serves_nobody_and_reports_a_rollback_once_confirmed() {
+fn a_leader_behind_the_milestone_serves_nobody_and_reports_a_rollback_once_confirmed() {
     let (mut shard, now) = watched(leader_of_three());
     confirm(&mut shard, now, 1, 0);
-    turn(&mut shard, now, mark(3));
+    turn(&mut shard, now, milestone(3));
     let refused = ShardResponse::Refused { request: 1, why: ServerRefusal::NoQuorum };
     assert_eq!(turn(&mut shard, now, open()).replies, [(ClientId(1), refused)]);
     turn(&mut shard, now, Input::Grow { total: 100 });
@@ -68,18 +68,18 @@ fn a_leader_behind_the_mark_serves_nobody_and_reports_a_rollback_once_confirmed(
 }
 
 #[test]
-fn a_request_that_arrives_just_before_the_mark_is_refused() {
+fn a_request_that_arrives_just_before_the_milestone_is_refused() {
     let (mut shard, now) = watched(leader_of_three());
-    let inputs = vec![open(), mark(3)];
+    let inputs = vec![open(), milestone(3)];
     assert_eq!(turn_of_many(&mut shard, now, inputs).replies.len(), 1);
     assert_eq!(shard.replica().position(), Slot::ZERO);
 }
 
 #[test]
-fn slots_that_an_election_has_found_count_towards_the_mark() {
+fn slots_that_an_election_has_found_count_towards_the_milestone() {
     let vote = (Ballot::new(1, NodeId(0)), Value::noop());
     let (mut shard, now) = watched(leader_with(vec![vote; 3]));
-    turn(&mut shard, now, mark(3));
+    turn(&mut shard, now, milestone(3));
     assert_eq!(turn(&mut shard, now, open()).replies, []);
     confirm(&mut shard, now, 1, 4);
     assert_eq!((shard.detected_rollback(now), shard.replica().decided()), (None, Slot(4)));

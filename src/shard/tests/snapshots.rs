@@ -1,8 +1,8 @@
 //! The round trips and the disk reads that the transfer of a snapshot takes (Q7).
 
 use super::*;
-use crate::base::bulk::MAX_PARTS;
 use crate::shard::disk_reads::DiskRead;
+use crate::support::bulk::MAX_PARTS;
 
 /// Sends a snapshot to a far server. With `keeps_only_latest`, the sender queues one request, like
 /// release 0.6.0. Returns the numbers of pieces and of round trips.

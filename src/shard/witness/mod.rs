@@ -4,7 +4,7 @@
 //! A disk cannot show that it is an older copy of itself. Each server is therefore a *witness* for
 //! the servers of its own cluster and of nearby clusters, and sends each of them a [`Testimony`] at
 //! a regular interval. A testimony has the sender's progress, and the progress that the sender
-//! remembers of the receiver (its *marks*). The receiver alone draws the conclusions, and
+//! remembers of the receiver (its *milestones*). The receiver alone draws the conclusions, and
 //! `rollback_detection` acts on them.
 //!
 //! ```text
@@ -26,7 +26,7 @@
 //!
 //! Deliberately absent: any repair of a shard that has lost decided slots.
 
-mod marks;
+mod milestones;
 pub(crate) mod rollback_detection;
 #[cfg(test)]
 mod tests;
@@ -38,8 +38,8 @@ use crate::base::config::{BucketMap, Roster, Timeouts, Topology};
 use crate::base::types::{Incarnation, NodeId, ShardId, Slot, Time};
 use crate::base::vec_map::VecMap;
 
-pub(crate) use marks::{DiskMark, Founding, RollbackCondition, ShardMark};
-pub use marks::{Memory, Testimony};
+pub(crate) use milestones::{DiskMilestone, Founding, RollbackCondition, ShardMilestone};
+pub use milestones::{Memory, Testimony};
 
 /// The number of heartbeat intervals between two testimonies, and between two writes of the
 /// witness's memory.
@@ -74,8 +74,8 @@ pub(crate) fn witnesses(
 /// The inputs of [`Witness::new`].
 pub(crate) struct WitnessStart {
     pub memory: Memory,
-    /// The mark of this server's disk as the log's recovery found it.
-    pub disk: DiskMark,
+    /// The milestone of this server's disk as the log's recovery found it.
+    pub disk: DiskMilestone,
     /// A random number that identifies this process.
     pub process: u64,
     /// See [`witnesses`].
@@ -91,8 +91,8 @@ struct OtherWitness {
     condition: Option<(RollbackCondition, Time)>,
     /// The process number in the other witness's request, until this server has answered it.
     pending_request: Option<u64>,
-    /// The mark of this server's shard that the other witness last reported.
-    our_shard_mark: ShardMark,
+    /// The milestone of this server's shard that the other witness last reported.
+    our_shard_milestone: ShardMilestone,
 }
 
 /// One server's part in W4. See the module documentation.
@@ -108,8 +108,8 @@ pub(crate) struct Witness {
     interval: Duration,
     process: u64,
     others: VecMap<NodeId, OtherWitness>,
-    /// The mark of this server's disk at the start, with its current incarnation.
-    disk: DiskMark,
+    /// The milestone of this server's disk at the start, with its current incarnation.
+    disk: DiskMilestone,
     /// The current end of the synced log, in bytes.
     synced: u64,
     memory: Memory,
@@ -189,8 +189,8 @@ impl Witness {
         shard.0 <= self.joined_clusters || shard == self.home()
     }
 
-    /// The mark of this server's disk at the start, with its current incarnation.
-    pub(crate) fn disk(&self) -> DiskMark {
+    /// The milestone of this server's disk at the start, with its current incarnation.
+    pub(crate) fn disk(&self) -> DiskMilestone {
         self.disk
     }
 
@@ -200,7 +200,7 @@ impl Witness {
     }
 
     /// The known progress of this server's own shard.
-    pub(crate) fn mark(&self) -> ShardMark {
+    pub(crate) fn milestone(&self) -> ShardMilestone {
         self.memory.shard(self.home())
     }
 
@@ -211,7 +211,10 @@ impl Witness {
     /// The last decided slot of this server's shard that any witness remembers, regardless of the
     /// [`Founding`].
     pub(crate) fn last_remembered_slot(&self) -> Slot {
-        self.others.values().map(|other| other.our_shard_mark.decided).fold(self.mark().decided, Slot::max)
+        self.others
+            .values()
+            .map(|other| other.our_shard_milestone.decided)
+            .fold(self.milestone().decided, Slot::max)
     }
 
     /// Whether this server's log belongs to a different history than its shard: most of its
@@ -227,7 +230,7 @@ impl Witness {
         }
         // A cluster that has not joined may be left over from before a restore.
         let joined = self.others.iter().filter(|(server, _)| self.has_joined(**server));
-        self.is_foreign = self.memory.is_contradicted(joined.map(|(_, other)| other.our_shard_mark));
+        self.is_foreign = self.memory.is_contradicted(joined.map(|(_, other)| other.our_shard_milestone));
         // G10: founding shards that were restored without this added cluster own its accounts
         // again.
         let is_added = self.home().0 > self.topology.clusters;
@@ -285,7 +288,7 @@ impl Witness {
         if is_first_answer {
             other.answered = true;
         }
-        other.our_shard_mark = testimony.your_shard;
+        other.our_shard_milestone = testimony.your_shard;
         let sender = self.topology.roster().shard_of(testimony.from);
         if let Some(led) =
             testimony.led.filter(|led| sender.0 <= self.topology.clusters && led.founding.is_some())
@@ -311,15 +314,15 @@ impl Witness {
         let is_behind = is_first_answer && self.disk.is_behind(&testimony.your_disks);
         if is_behind {
             let incarnation = Incarnation(u128::from(self.process) << 64 | u128::from(self.disk.synced));
-            self.disk = DiskMark { incarnation, is_founder: false, ..self.disk };
+            self.disk = DiskMilestone { incarnation, is_founder: false, ..self.disk };
             self.memory.reincarnation = Some(incarnation);
             self.may_store = true;
         }
         is_behind
     }
 
-    fn raise(&mut self, shard: ShardId, mark: ShardMark) {
-        self.memory.shards.entry(shard).or_default().raise(mark);
+    fn raise(&mut self, shard: ShardId, milestone: ShardMilestone) {
+        self.memory.shards.entry(shard).or_default().raise(milestone);
     }
 
     /// Whether [`Witness::testify`] has anything to do.
@@ -353,8 +356,8 @@ impl Witness {
         map: &BucketMap,
         out: &mut Vec<(NodeId, Testimony)>,
     ) {
-        let founding = self.memory.founding.or(self.mark().founding);
-        let led = led.map(|decided| ShardMark { founding, decided });
+        let founding = self.memory.founding.or(self.milestone().founding);
+        let led = led.map(|decided| ShardMilestone { founding, decided });
         let is_due = self.due <= now;
         if is_due {
             self.rounds = self.rounds_left().saturating_sub(1);
@@ -374,7 +377,7 @@ impl Witness {
         }
         let home = self.home();
         let has_buckets = !map.buckets(home).is_empty();
-        let disk = DiskMark { synced: self.synced, ..self.disk };
+        let disk = DiskMilestone { synced: self.synced, ..self.disk };
         for (server, other) in
             self.others.iter_mut().filter(|(_, other)| tells_all || other.pending_request.is_some())
         {

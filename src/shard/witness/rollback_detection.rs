@@ -1,16 +1,17 @@
 //! The reaction of a server whose [witnesses](super) show that its disk or its shard was restored
-//! from an old copy (W4). A *mark* is the progress that witnesses remember of a disk or a shard.
+//! from an old copy (W4). A *milestone* is the progress that witnesses remember of a disk or a
+//! shard.
 //!
-//! * A *disk* that is behind its mark has forgotten promises and votes, like a lost disk. It takes
-//!   a new incarnation, and is a learner (which does not vote) until the other servers readmit it
-//!   (W3). It keeps its log.
+//! * A *disk* that is behind its milestone has forgotten promises and votes, like a lost disk. It
+//!   takes a new incarnation, and is a learner (which does not vote) until the other servers
+//!   readmit it (W3). It keeps its log.
 //! * A *log* with a different founding (first state) has nothing in common with the shard. Its
 //!   server is *suspended*, and takes no part in its cluster, for as long as its witnesses report
 //!   that.
-//! * A *leader* whose log ends before its shard's mark proposes nothing and serves no request, so
-//!   the shard recovers if a server with the missing slots returns. Such a leader may merely have
-//!   been deposed. It therefore reports a rollback of its shard only once a majority has confirmed
-//!   its leadership (P5).
+//! * A *leader* whose log ends before its shard's milestone proposes nothing and serves no request,
+//!   so the shard recovers if a server with the missing slots returns. Such a leader may merely
+//!   have been deposed. It therefore reports a rollback of its shard only once a majority has
+//!   confirmed its leadership (P5).
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -19,7 +20,7 @@ use crate::base::config::BucketMap;
 use crate::base::types::{Ballot, NodeId, ShardId, Slot, Time};
 use crate::coordinator::message::ServerRefusal;
 use crate::paxos::{Replica, Standing};
-use crate::shard::settings::CoreSettings;
+use crate::shard::io::CoreSettings;
 use crate::shard::witness::{RollbackCondition, Testimony, Witness};
 use crate::shard::{Event, Output, PeerMessage};
 
@@ -36,7 +37,7 @@ pub(crate) struct RollbackDetector {
     /// start would have to wait for a timeout.
     deferred: Option<VecDeque<(NodeId, PeerMessage)>>,
     /// The ballot and the heartbeat round that this leader began when it found its log to be behind
-    /// the shard's mark.
+    /// the shard's milestone.
     suspicion: Option<(Ballot, u64)>,
 }
 
@@ -141,7 +142,7 @@ impl RollbackDetector {
 
     /// Whether witnesses remember a decided slot, so that the shard must not be created again.
     pub(crate) fn was_founded(&self) -> bool {
-        self.witness().is_some_and(|witness| witness.mark().decided > Slot::ZERO)
+        self.witness().is_some_and(|witness| witness.milestone().decided > Slot::ZERO)
     }
 
     /// Ends the suspension if the witness allows that, and then returns the deferred messages.
@@ -150,8 +151,8 @@ impl RollbackDetector {
         self.deferred.take_if(|_| !witness.requires_suspension())
     }
 
-    /// Starts the heartbeat round that shows whether a leader whose log is behind the mark still
-    /// leads (P5). One round per ballot is enough.
+    /// Starts the heartbeat round that shows whether a leader whose log is behind the milestone
+    /// still leads (P5). One round per ballot is enough.
     pub(crate) fn verify_leadership(&mut self, replica: &mut Replica, out: &mut Output) {
         let ballot = replica.promised();
         if self.suspicion.is_none_or(|(earlier, _)| earlier != ballot) {
@@ -162,7 +163,7 @@ impl RollbackDetector {
     /// Whether this server leads although its log ends before a slot that witnesses remember as
     /// decided.
     pub(crate) fn leads_with_stale_log(&self, replica: &Replica) -> bool {
-        replica.is_leader() && self.witness().is_some_and(|w| replica.position() < w.mark().decided)
+        replica.is_leader() && self.witness().is_some_and(|w| replica.position() < w.milestone().decided)
     }
 
     /// Returns the refusal for all requests, if rule W4 keeps this server from accepting any.
@@ -178,7 +179,7 @@ impl RollbackDetector {
     }
 
     /// Whether this server follows a leader that has reported its log to be behind the shard's
-    /// mark.
+    /// milestone.
     fn follows_stale_leader(&self, now: Time, replica: &Replica) -> bool {
         let Some(witness) = self.witness() else { return false };
         let mut behind = witness.peers_in(now, RollbackCondition::LeadsBehind);
@@ -189,7 +190,7 @@ impl RollbackDetector {
     pub(crate) fn condition(&self, replica: &Replica) -> RollbackCondition {
         let Some(witness) = &self.witness else { return RollbackCondition::Sound };
         let is_proved = |(ballot, round)| ballot == replica.promised() && is_confirmed(replica, round);
-        if witness.is_foreign() || (witness.mark().decided > Slot::ZERO && !replica.is_voter()) {
+        if witness.is_foreign() || (witness.milestone().decided > Slot::ZERO && !replica.is_voter()) {
             RollbackCondition::Unfit
         } else if self.suspicion.is_some_and(is_proved) {
             RollbackCondition::LeadsBehind

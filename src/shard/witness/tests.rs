@@ -6,15 +6,15 @@ const S1: NodeId = NodeId(1);
 const S2: NodeId = NodeId(2);
 const PAIR: Topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
 
-fn disk(incarnation: u128, synced: u64) -> DiskMark {
-    DiskMark { incarnation: Incarnation(incarnation), is_founder: true, synced }
+fn disk(incarnation: u128, synced: u64) -> DiskMilestone {
+    DiskMilestone { incarnation: Incarnation(incarnation), is_founder: true, synced }
 }
 
 fn founded(digest: u64) -> Memory {
     Memory::default().with_founding(digest)
 }
 
-fn start(me: NodeId, process: u64, disk: DiskMark, memory: Memory) -> Witness {
+fn start(me: NodeId, process: u64, disk: DiskMilestone, memory: Memory) -> Witness {
     Witness::new(
         me,
         PAIR,
@@ -59,8 +59,8 @@ fn witness_of_500() -> Witness {
 }
 
 #[test]
-fn only_a_disk_behind_its_mark_is_stale() {
-    let replacement = DiskMark { is_founder: false, ..disk(9, 0) };
+fn only_a_disk_behind_its_milestone_is_stale() {
+    let replacement = DiskMilestone { is_founder: false, ..disk(9, 0) };
     let cases = [(disk(1, 499), true), (disk(1, 500), false), (disk(9, 900), true), (replacement, false)];
     for (disk, is_behind) in cases {
         let mut restarted = start(S1, 11, disk, Memory::default());
@@ -79,8 +79,8 @@ fn a_witness_that_was_away_exposes_a_disk_that_has_grown_since() {
     assert!(meet(&mut old, &mut witness_of_500()));
 }
 
-/// The witness must ignore the mark in a request, or it would answer with the progress of the very
-/// process that asks.
+/// The witness must ignore the milestone in a request, or it would answer with the progress of the
+/// very process that asks.
 #[test]
 fn a_disk_that_has_grown_since_its_start_is_sound() {
     let mut sound = start(S1, 11, disk(1, 500), Memory::default());
@@ -116,12 +116,12 @@ fn a_new_incarnation_is_used_once_it_is_stored() {
 }
 
 #[test]
-fn a_log_of_another_founding_stays_out_and_spoils_no_mark() {
+fn a_log_of_another_founding_stays_out_and_spoils_no_milestone() {
     let mut witness = start(S2, 20, disk(2, 0), Memory::default());
     let mut first = start(S1, 10, disk(1, 0), founded(77));
     meet(&mut first, &mut witness);
     witness.on_testimony(Time(0), &say(&mut first, Some(5)));
-    let mark = ShardMark { founding: Some(Founding(77)), decided: Slot(5) };
+    let milestone = ShardMilestone { founding: Some(Founding(77)), decided: Slot(5) };
 
     for (founding, is_foreign) in [(Some(78), true), (Some(77), false), (None, false)] {
         let memory = founding.map(founded).unwrap_or_default();
@@ -133,7 +133,7 @@ fn a_log_of_another_founding_stays_out_and_spoils_no_mark() {
             "{founding:?}"
         );
         witness.on_testimony(Time(0), &say(&mut later, Some(if is_foreign { 99 } else { 5 })));
-        assert_eq!(witness.memory.shard(ShardId(1)), mark);
+        assert_eq!(witness.memory.shard(ShardId(1)), milestone);
     }
 }
 
@@ -145,7 +145,7 @@ fn a_restored_witness_knows_the_shards_that_have_decided_something() {
         let mut empty = start(S1, 10, disk(1, 0), Memory::default());
         meet(&mut empty, &mut start(S2, 20, disk(2, 0), memory));
         let founding = (decided > 0).then_some(Founding(77));
-        assert_eq!(empty.mark(), ShardMark { founding, decided: Slot(decided) }, "W4");
+        assert_eq!(empty.milestone(), ShardMilestone { founding, decided: Slot(decided) }, "W4");
     }
 }
 
@@ -156,7 +156,7 @@ fn one_stale_witness_stops_no_correct_server() {
     let start = WitnessStart { memory: founded(78), disk: disk(1, 0), process: 10, reach: 2 };
     let mut sound = Witness::new(S1, topology, topology.roster(), &Timeouts::default(), start);
     let says = |from, founding: Option<u64>, decided| {
-        let your_shard = ShardMark { founding: founding.map(Founding), decided: Slot(decided) };
+        let your_shard = ShardMilestone { founding: founding.map(Founding), decided: Slot(decided) };
         Testimony { from, answers: Some(10), your_shard, ..say(&mut witness_of_500(), None) }
     };
     let agrees = |from| Testimony { your_disks: Vec::new(), ..says(from, Some(78), 5) };
@@ -166,7 +166,7 @@ fn one_stale_witness_stops_no_correct_server() {
     sound.on_testimony(Time(0), &agrees(NodeId(4)));
     assert!(!sound.requires_suspension());
     sound.on_testimony(Time(0), &says(S2, None, 900));
-    assert_eq!(sound.mark(), agrees(S2).your_shard);
+    assert_eq!(sound.milestone(), agrees(S2).your_shard);
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn an_added_cluster_is_remembered_only_once_it_has_buckets() {
     let (mut parent, mut child, [before, after]) = parent_and_child();
     parent.on_testimony(Time(0), &say_with(&mut child, Some(9), &before));
     assert_eq!(parent.memory.disks_of(S2), [], "G12");
-    assert_eq!(parent.memory.shard(ShardId(2)), ShardMark::default(), "G12");
+    assert_eq!(parent.memory.shard(ShardId(2)), ShardMilestone::default(), "G12");
     parent.on_testimony(Time(0), &say_with(&mut child, Some(9), &after));
     assert_eq!(parent.memory.disks_of(S2), [disk(2, 500)]);
     assert_eq!(parent.memory.shard(ShardId(2)).decided, Slot(9));
@@ -270,6 +270,6 @@ fn a_cut_shows_that_its_child_was_founded() {
     let (mut parent, mut child, [before, after]) = parent_and_child();
     for (map, decided) in [(before, 0), (after, 1)] {
         child.on_testimony(Time(0), &say_with(&mut parent, None, &map));
-        assert_eq!(child.mark().decided, Slot(decided), "G12");
+        assert_eq!(child.milestone().decided, Slot(decided), "G12");
     }
 }

@@ -1,8 +1,8 @@
 //! The answers of RESP, HTTP and the library, in the one form that the checks understand.
 
 use super::steps::CustomerStep;
-use crate::base::calls::failure::{Code, Failure};
 use crate::base::types::Reason;
+use crate::calls::failure::{Code, Failure};
 use crate::coordinator::{Outcome, WriteOutcome};
 use crate::ledger::{Account, Cause, Decline, Mention, Request, Stamp};
 

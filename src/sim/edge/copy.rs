@@ -8,7 +8,6 @@ use std::time::Duration;
 use super::STEP_US;
 use super::gateways::Gateways;
 use super::program::Program;
-use crate::base::exit::CommandError;
 use crate::base::types::Time;
 use crate::base::vec_map::VecMap;
 use crate::client::{Bank, Error, TIMEOUT};
@@ -18,6 +17,7 @@ use crate::operate::import::import_text;
 use crate::sim::chaos::Simulation;
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
+use crate::terminal::exit::CommandError;
 
 /// The possible times by which the copy's clocks are ahead of the original's: one before the
 /// original's long reservations end, and one after.

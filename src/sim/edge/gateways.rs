@@ -7,15 +7,15 @@ use crate::base::config::Settings;
 use crate::base::types::{NodeId, Time};
 use crate::coordinator::message::ShardRequest;
 use crate::coordinator::{Coordinator, LinkEvent};
-use crate::gateway::api::decoder::{Decoded, Decoder};
-use crate::gateway::resp;
-use crate::gateway::server::{Budget, Gateway};
-use crate::net::connections::coordinator_io::CoordinatorLinks;
+use crate::gateway::{Budget, Gateway};
+use crate::protocols::api::decoder::{Decoded, Decoder};
+use crate::protocols::resp;
 use crate::shard::Shard;
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::network::Endpoint;
 use crate::sim::world::{SPIN_LIMIT, World};
+use crate::transport::connections::coordinator_io::CoordinatorLinks;
 
 const GATEWAYS: usize = 2;
 /// The event loop of a server takes a turn at least this often.
@@ -117,9 +117,14 @@ impl Gateways {
         world.mailboxes.insert(id, Vec::new());
         world.note(|| format!("K{id} is the gateway of {server}"));
         let options = &world.options;
-        let coordinator = Coordinator::hosted(options.topology, options.timeouts, world.now)
-            .with_roster(options.roster(), world.now)
-            .with_limits(options.limits);
+        let coordinator = Coordinator::hosted(
+            options.topology,
+            world.checker.account_map.clone(),
+            options.timeouts,
+            world.now,
+        )
+        .with_roster(options.roster(), world.now)
+        .with_limits(options.limits);
         let settings = Settings { timeouts: options.timeouts, ..Settings::default() };
         let gateway = Gateway::new(coordinator, settings).with_budget(self.budget);
         self.hosts.push(Host { id, server, gateway, next_turn: world.now, spinning: 0 });

@@ -3,13 +3,11 @@
 
 use super::answers::CustomerAnswer;
 use super::steps::{CustomerStep, ReadStep};
-use crate::base::calls::failure::Failure;
 use crate::base::types::Reason;
+use crate::calls::failure::Failure;
 use crate::client::{Bank, Error, Executed};
 use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
-use crate::ledger::Cause;
-use crate::ledger::Kind;
-use crate::ledger::{AccountCursor, Filter, HoldCursor, Request, Selection};
+use crate::ledger::{AccountCursor, Cause, Filter, HoldCursor, Kind, Request, Selection};
 
 /// The size of a page, which exceeds the number of accounts and reservations of any customer.
 const PAGE: usize = 100;

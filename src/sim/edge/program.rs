@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use super::GatewayClient;
 use super::wires::{ToClient, ToGateway, Wires};
 use crate::base::config::Timeouts;
-use crate::base::print;
 use crate::base::types::{Reason, Time};
 use crate::base::vec_map::VecMap;
 use crate::client::Bank;
@@ -28,6 +27,7 @@ use crate::net::call::{Call, CallAnswer, CallId, CallResult};
 use crate::sim::faults::wall_clocks::EPOCH_US;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
+use crate::terminal::print;
 
 /// The backoff after a gateway was busy, or no gateway could be reached.
 const BACKOFF_US: u64 = 50_000;

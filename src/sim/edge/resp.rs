@@ -5,9 +5,9 @@ use super::steps::{CustomerStep, ReadStep};
 use super::wires::{ToClient, ToGateway, Wires};
 use crate::base::types::Transfer;
 use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
-use crate::gateway::resp::Reply;
-use crate::gateway::resp::reply_reader::read_reply;
 use crate::ledger::{Direction, Kind, NamedTransfer, Request};
+use crate::protocols::resp::Reply;
+use crate::protocols::resp::reply_reader::read_reply;
 
 pub(super) struct RespPipeline {
     connection: usize,

@@ -5,15 +5,15 @@ use std::collections::VecDeque;
 
 use crate::base::types::Time;
 use crate::base::vec_map::VecMap;
-use crate::gateway::api::problem::Problem;
-use crate::gateway::server::Sockets;
+use crate::gateway::Sockets;
 use crate::net::call::named::Stamped;
 use crate::net::call::outcome::FrozenOutcome;
 use crate::net::call::{Call, CallAnswer, CallId, CallResult};
-use crate::net::connections::login::{Login, LoginError, Visitor};
 use crate::net::memory::Charge;
+use crate::protocols::api::problem::Problem;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::workload::SplitMix64;
+use crate::transport::connections::login::{Login, LoginError, Visitor};
 
 const MAX_DELAY_US: u64 = 2_000;
 /// The longest time for which a stalled server leaves a request in its socket.

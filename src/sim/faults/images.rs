@@ -7,7 +7,7 @@
 //! instead.
 
 use crate::base::types::{NodeId, Slot};
-use crate::shard::witness::{DiskMark, RollbackCondition, Witness};
+use crate::shard::witness::{DiskMilestone, RollbackCondition, Witness};
 use crate::sim::checks::promises::SentPromises;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::power::StopCause;
@@ -18,7 +18,7 @@ use crate::wal::MemDisk;
 /// A copy of a server's disk.
 pub struct DiskImage {
     disk: MemDisk,
-    mark: DiskMark,
+    milestone: DiskMilestone,
     sent_promises: SentPromises,
     was_damaged: bool,
 }
@@ -30,7 +30,7 @@ pub struct UndetectedRollback {
     /// The number of times that the witness's disk had been replaced.
     disk_replacements: u64,
     /// The state of the disk that the witness remembers, which is later than the image.
-    seen: DiskMark,
+    seen: DiskMilestone,
 }
 
 impl World {
@@ -48,21 +48,21 @@ impl World {
             return;
         }
         let Some(running) = &server.running else { return };
-        let mark = DiskMark { synced: running.wal.synced_bytes(), ..witness.disk() };
+        let milestone = DiskMilestone { synced: running.wal.synced_bytes(), ..witness.disk() };
         let disk = server.disk.inner.copy();
         let sent_promises = server.sent_promises.clone();
         self.server(id).image =
-            Some(DiskImage { disk, mark, sent_promises, was_damaged: server.was_damaged });
+            Some(DiskImage { disk, milestone, sent_promises, was_damaged: server.was_damaged });
         self.note(|| format!("an image of the disk of {id} is taken"));
     }
 
-    /// Restarts a server from its image, if some witness has stored a later mark of that disk.
+    /// Restarts a server from its image, if some witness has stored a later milestone of that disk.
     pub(crate) fn roll_back(&mut self, id: NodeId) {
-        let Some(DiskImage { mark, .. }) = &self.servers[&id].image else { return };
+        let Some(DiskImage { milestone, .. }) = &self.servers[&id].image else { return };
         let evidence = |witness: NodeId| {
             let mut disks = self.witness(witness)?.stored().disks_of(id).iter().copied();
-            let seen =
-                disks.find(|seen| seen.incarnation == mark.incarnation && seen.synced > mark.synced)?;
+            let seen = disks
+                .find(|seen| seen.incarnation == milestone.incarnation && seen.synced > milestone.synced)?;
             Some(UndetectedRollback {
                 witness,
                 disk_replacements: self.servers[&witness].disk_replacements,

@@ -4,12 +4,12 @@
 //! A crash before that would lose decided slots for good, so this is the last phase of a run.
 
 use crate::base::config::rules::LEVEL_OF_0_5;
-use crate::base::data_files::FileKind;
 use crate::base::types::{NodeId, Slot, Time};
 use crate::sim::chaos::{QUIESCENCE_LIMIT_US, Simulation};
 use crate::sim::coverage::Seen;
 use crate::sim::faults::damage::FileDamage;
 use crate::sim::world::server::{DiskFault, SimServer};
+use crate::support::data_files::FileKind;
 use crate::wal::{Disk, ExpectedIdentity, Wal};
 
 const STEP_US: u64 = 100_000;

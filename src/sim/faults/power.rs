@@ -7,7 +7,6 @@ use std::time::Duration;
 use crate::base::config::limits::WITNESS_REACH;
 use crate::base::types::{ClientId, NodeId, Origin, ShardId, Slot, Time};
 use crate::journal;
-use crate::runner::trace::TraceEventKind;
 use crate::shard::Input;
 use crate::shard::drive::{self, ServerConfig};
 use crate::sim::checks::acceptances::first_disk;
@@ -20,6 +19,7 @@ use crate::sim::world::network::{Endpoint, Packet};
 use crate::sim::world::schedule::WorldEvent;
 use crate::sim::world::server::{DiskFault, Harm, RemovedDisk, RunningServer, SimServer};
 use crate::sim::world::{Options, World};
+use crate::trace::TraceEventKind;
 use crate::wal::{DirectoryIdentity, ExpectedIdentity, Kept, StorageError, Unsynced, Wal, survey};
 
 /// The way in which a server stops, which determines the fate of its unsynced writes.

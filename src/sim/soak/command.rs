@@ -7,11 +7,11 @@ use std::path::Path;
 use parking_lot::Mutex;
 
 use super::{SoakPlan, SoakTotals, soak};
-use crate::base::exit::{CommandError, Exit, ResultExt, after_output};
-use crate::base::print;
-use crate::runner::trace::page::{self, PageInfo};
-use crate::runner::trace::{self, MAX_EVENTS, Recorder, TraceRecording};
 use crate::sim::{self, SeedViolation, TraceSink, attempt_recorded};
+use crate::terminal::exit::{CommandError, Exit, ResultExt, after_output};
+use crate::terminal::print;
+use crate::trace::page::{self, PageInfo};
+use crate::trace::{self, MAX_EVENTS, Recorder, TraceRecording};
 
 /// Parses `A..B`, two numbers with A below B.
 pub fn parse_range(text: &str) -> Result<(u64, u64), CommandError> {

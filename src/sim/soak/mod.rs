@@ -10,10 +10,10 @@ use std::{fs, io, thread};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
-use crate::base::print::layout::joined;
-use crate::base::print::progress;
 use crate::sim::{self, Coverage, SeedViolation, TraceSink};
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
+use crate::terminal::print::layout::joined;
+use crate::terminal::print::progress;
 
 mod command;
 mod queue;

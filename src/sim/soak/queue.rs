@@ -7,9 +7,9 @@
 use std::time::Instant;
 
 use super::{SoakPlan, SoakTotals, save};
-use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::vec_map::VecMap;
 use crate::sim::{SeedSummary, SeedViolation};
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 
 /// The number of seeds between two checks of the time limit, and between two writes of the progress
 /// file.

@@ -14,12 +14,11 @@ use crate::coordinator::{
     ReadOutcome, Unserved, WriteOutcome,
 };
 use crate::ledger::Cause;
-use crate::runner::trace;
 use crate::sim::coverage::Seen;
 use crate::sim::world::clock::SimClock;
 use crate::sim::world::network::{Endpoint, Packet};
-use crate::sim::world::text;
-use crate::sim::world::{Options, SPIN_LIMIT, World};
+use crate::sim::world::{Options, SPIN_LIMIT, World, text};
+use crate::trace;
 
 /// The size of a request without its blocks, roughly.
 const REQUEST_BYTES: usize = 30;
@@ -177,10 +176,14 @@ impl World {
         let shown = if odd_clocks { self.rng.below(1 << 40) } else { 0 };
         let clock = SimClock::new(Time(shown));
         let client = SimClient {
-            coordinator: Coordinator::new(topology, timeouts, clock.local(self.now))
-                .with_roster(self.options.roster(), clock.local(self.now))
-                .with_account_map(self.checker.account_map.clone())
-                .with_limits(limits),
+            coordinator: Coordinator::new(
+                topology,
+                self.checker.account_map.clone(),
+                timeouts,
+                clock.local(self.now),
+            )
+            .with_roster(self.options.roster(), clock.local(self.now))
+            .with_limits(limits),
             inbox: Vec::new(),
             paused: false,
             submissions: VecMap::new(),

@@ -12,9 +12,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::bank::command::{self, Command};
-use crate::base::data_files::FileKind;
 use crate::base::types::{Ballot, Record, Slot, SnapshotInfo, Value};
 use crate::sim::world::read_meter::ReadMeter;
+use crate::support::data_files::FileKind;
 use crate::wal::{CommitStats, Disk, DiskFile, MemDisk, MemFile, Pieces, StableLog, Wal};
 
 /// The fault that strikes a server when it overwrites one of its votes.

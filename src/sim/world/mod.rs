@@ -28,7 +28,6 @@ use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardRequest;
 use crate::coordinator::{self, LinkEvent};
 use crate::paxos::Message;
-use crate::runner::trace::{Recorder, ServerTap};
 use crate::shard::{Input, PeerMessage};
 use crate::sim::checks::acceptances::first_disk;
 use crate::sim::checks::checker::Checker;
@@ -42,6 +41,7 @@ use crate::sim::world::releases::Releases;
 use crate::sim::world::schedule::{Schedule, WorldEvent};
 use crate::sim::world::server::{RunningServer, SimServer};
 use crate::sim::world::trace::{TraceHash, TraceSink, keep_recent};
+use crate::trace::{Recorder, ServerTap};
 use crate::wal::{DirectoryIdentity, Retention, Wal};
 
 /// The time that a connection attempt waits for an answer.

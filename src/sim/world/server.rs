@@ -2,7 +2,6 @@
 
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
-use crate::runner::trace::{ServerTap, TraceEventKind};
 use crate::shard::{Input, Shard};
 use crate::sim::checks::promises::SentPromises;
 use crate::sim::faults::damage::FileDamage;
@@ -12,6 +11,7 @@ use crate::sim::world::clock::SimClock;
 use crate::sim::world::disk::{OverwriteFault, SimDisk};
 use crate::sim::world::journal::SimJournal;
 use crate::sim::world::network::Endpoint;
+use crate::trace::{ServerTap, TraceEventKind};
 use crate::wal::Wal;
 
 /// Faults that are armed in advance, and stop a server in a later turn or during its start.

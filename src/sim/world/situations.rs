@@ -177,15 +177,17 @@ impl World {
             }
             shard::Event::Recovery(event) => {
                 let (txn, situation) = match event {
-                    coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::Recovered { id, commit: true }) => {
-                        (id, Seen::RecovererCommitted)
-                    }
-                    coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::Recovered { id, commit: false }) => {
-                        (id, Seen::RecovererAborted)
-                    }
-                    coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::RecoveryDropped { id }) => {
-                        (id, Seen::RecovererFoundFinished)
-                    }
+                    coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::Recovered {
+                        id,
+                        commit: true,
+                    }) => (id, Seen::RecovererCommitted),
+                    coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::Recovered {
+                        id,
+                        commit: false,
+                    }) => (id, Seen::RecovererAborted),
+                    coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::RecoveryDropped {
+                        id,
+                    }) => (id, Seen::RecovererFoundFinished),
                     _ => return,
                 };
                 self.coverage.see(situation);

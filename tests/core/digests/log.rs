@@ -17,20 +17,20 @@ const PIECE_BYTES: u32 = 4096;
 /// The digest after a slot, and checksums of everything else that leaves a server or reaches its
 /// disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Marks {
+pub struct Hashes {
     digest: u64,
     results: u32,
     history: u32,
     image: Option<u32>,
 }
 
-impl Marks {
-    /// The marks of the slot that a bank has just applied.
-    pub fn of(bank: &Bank, effects: &SlotEffects) -> Marks {
+impl Hashes {
+    /// The hashes of the slot that a bank has just applied.
+    pub fn of(bank: &Bank, effects: &SlotEffects) -> Hashes {
         let mut results = Vec::new();
         codec::encode(&effects.results, &mut results);
         let has_image = bank.applied().0.is_multiple_of(IMAGE_SLOTS);
-        Marks {
+        Hashes {
             digest: bank.digest(),
             results: crc32c::crc32c(&results),
             history: crc32c::crc32c(&effects.history),
@@ -59,7 +59,7 @@ pub struct Log {
     session_window: u64,
     sessions: usize,
     more_sessions: usize,
-    slots: Vec<(Value, Marks)>,
+    slots: Vec<(Value, Hashes)>,
 }
 
 fn folder() -> PathBuf {
@@ -81,7 +81,7 @@ impl Log {
             let mut effects = SlotEffects::default();
             for value in values {
                 bank.apply(bank.applied().next(), &value, &mut effects);
-                log.slots.push((value, Marks::of(&bank, &effects)));
+                log.slots.push((value, Hashes::of(&bank, &effects)));
             }
             log
         };
@@ -111,8 +111,8 @@ impl Log {
         self.slots.iter().map(|(value, _)| value.0.len()).sum()
     }
 
-    pub fn slots(&self) -> impl Iterator<Item = (Slot, &Value, &Marks)> {
-        self.slots.iter().zip(1..).map(|((value, marks), slot)| (Slot(slot), value, marks))
+    pub fn slots(&self) -> impl Iterator<Item = (Slot, &Value, &Hashes)> {
+        self.slots.iter().zip(1..).map(|((value, hashes), slot)| (Slot(slot), value, hashes))
     }
 
     /// The bank before the first slot.

@@ -30,7 +30,7 @@ use shardpaxosbank::ledger::Cause;
 use shardpaxosbank::types::Reason;
 
 use self::damage::apply_damaged;
-use self::log::{Log, Marks};
+use self::log::{Hashes, Log};
 use self::situations::{KINDS, Situation, kind, situations};
 
 /// The stored logs, including those that `RECORD_SEEDS` adds.
@@ -70,9 +70,9 @@ fn replay<'a>(logs: impl Iterator<Item = &'a Log>) {
     for log in logs {
         let mut bank = log.empty_bank();
         let mut effects = SlotEffects::default();
-        for (slot, value, marks) in log.slots() {
+        for (slot, value, hashes) in log.slots() {
             bank.apply(slot, value, &mut effects);
-            assert_eq!(Marks::of(&bank, &effects), *marks, "P4: slot {slot} of {log}");
+            assert_eq!(Hashes::of(&bank, &effects), *hashes, "P4: slot {slot} of {log}");
         }
     }
 }
@@ -83,10 +83,10 @@ fn a_bank_from_an_image_continues_in_the_same_way() {
     for log in LOGS.iter() {
         let mut bank = log.empty_bank();
         let mut effects = SlotEffects::default();
-        for (slot, value, marks) in log.slots() {
+        for (slot, value, hashes) in log.slots() {
             bank.apply(slot, value, &mut effects);
-            assert_eq!(Marks::of(&bank, &effects), *marks, "P4: slot {slot} of {log}");
-            if marks.has_image() {
+            assert_eq!(Hashes::of(&bank, &effects), *hashes, "P4: slot {slot} of {log}");
+            if hashes.has_image() {
                 bank = log.through_image(&bank);
             }
         }

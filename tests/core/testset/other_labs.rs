@@ -143,7 +143,8 @@ fn only_clear_evidence_changes_the_bank() {
 #[test]
 fn a_set_for_other_servers_is_left_out_whole_if_most_sets_fit() {
     let sets_of = |text: &str| {
-        let file = parse_sets(text.as_bytes(), &Topology::default(), Default::default()).map_err(|f| f.0)?;
+        let file = parse_sets(text.as_bytes(), &Topology::default(), Default::default(), Default::default())
+            .map_err(|f| f.0)?;
         let kept = file.sets.iter().map(|set| (set.number, set.rows.len())).collect();
         Ok((kept, file.left_out.iter().map(|set| (set.number, set.fault.0)).collect()))
     };

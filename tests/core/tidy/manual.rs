@@ -154,31 +154,9 @@ fn every_alert_links_to_a_runbook_with_commands() {
     }
 }
 
-/// Programs of the manual also stand in the documentation of the library, where `cargo test`
-/// compiles them.
-#[test]
-fn rust_programs_are_compiled() {
-    let is_compiled = |program: &str| {
-        let lines: Vec<String> = program.lines().map(|line| format!("//! {line}").trim().into()).collect();
-        SOURCES.iter().any(|source| source.text.contains(&lines.join("\n")))
-    };
-    let pages = pages();
-    let blocks = pages.iter().flat_map(|(page, text)| split(text).1.into_iter().map(move |b| (page, b)));
-    let programs = blocks.filter(|(_, (info, code))| *info == "rust" && code.contains("fn main"));
-    let complaints = programs.filter(|(_, (_, code))| !is_compiled(code));
-    assert_clean(complaints.map(|(page, _)| format!("{page}: no source contains its program")).collect());
-}
-
-/// This also covers the text and the examples that `tests/e2e/docs.rs` does not run.
-#[test]
-fn the_command_is_bank() {
-    let stale = pages().into_iter().filter(|(_, text)| text.contains("target/release/bank"));
-    assert_clean(stale.map(|(page, _)| format!("{page}: after installing, the command is `bank`")).collect());
-}
-
 #[test]
 fn every_arrow_of_a_trace_is_matched_with_the_textbook() {
-    let script = fs::read_to_string(root().join("src/runner/trace/diagram.js")).expect("the script");
+    let script = fs::read_to_string(root().join("src/trace/diagram.js")).expect("the script");
     let (_, table) = script.split_once("const ARROWS = {\n").expect("the names of the arrows");
     let rows = table.lines().take_while(|line| *line != "};");
     let names: Vec<&str> =

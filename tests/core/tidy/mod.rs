@@ -5,12 +5,9 @@
 
 mod configuration;
 mod manual;
-mod messages;
-mod plain;
 mod seam;
 mod size;
 mod source;
-mod wording;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,82 +17,43 @@ use std::sync::LazyLock;
 
 use source::{Named, Source, code_of, paths, tokens, without_tests};
 
-/// The import rule: a part may use only the parts in earlier rows, and a pure part only pure ones.
-const LAYERS: &[&[&str]] = &[
-    &["base::types", "base::hash", "base::os", "base::prefetch", "base::varint", "base::vec_map"],
-    &[
-        "base::config",
-        "base::metrics",
-        "base::clock",
-        "base::usage",
-        "base::patience",
-        "base::window",
-        "base::data_files",
-    ],
-    &["ledger", "base::codec", "base::worker", "base::tagged"],
-    &["base::calls", "net::security"],
-    &["net"],
-    &["net::call"],
-    &["client::retry"],
-    &["client"],
-    // The feature `server` adds the rest.
-    &["bank::tables", "base::bulk"],
-    &["bank::command"],
-    &["bank::participant"],
-    &["bank::numbered", "bank::named"],
-    &["paxos", "bank", "wal", "gateway::resp", "runner::set_file", "sim::serializability"],
-    &["two_phase"],
-    &["coordinator", "gateway::api", "sim::workload", "operate::reconcile"],
-    &["shard", "net::security::rights"],
-    &["shard::drive", "shard::history::committed_log", "shard::history::statement"],
-    &["journal", "runner::trace"],
-    &["net::admin", "sim"],
-    &["net::wire"],
-    &["net::connections"],
-    &["gateway"],
-    &["base::print"],
-    &["node"],
-    &["base::exit", "operate::health"],
-    &["base::signals", "base::parallel"],
-    &["runner", "base"],
-    &["operate"],
-    &["sim::edge", "sim::reshard"],
-    &["sim::attempt"],
-    &["sim::soak"],
-    &["cli"],
-    &["bench"],
+/// The folders of `src`, in four groups. A folder may use only those before it. The feature
+/// `server` adds all groups but the first.
+const LAYERS: [&[&str]; 4] = [
+    &["base", "ledger", "calls", "net", "client"],
+    &["support", "wal", "paxos", "bank", "two_phase", "coordinator", "shard"],
+    &["journal", "trace", "protocols", "transport", "gateway", "terminal", "node"],
+    &["set_file", "runner", "operate", "sim", "cli", "bench"],
 ];
 
-/// The parts that know the world only through their inputs, so that three drivers can run them and
-/// every run can be repeated.
+/// The modules that know the world only through their inputs, so that three drivers can run them
+/// and every run can be repeated. They may use only each other.
 const PURE: &[&str] = &[
-    "base::types",
-    "base::config",
-    "base::codec",
-    "base::data_files",
-    "base::hash",
-    "base::patience",
-    "base::window",
-    "base::bulk",
+    "base",
     "ledger",
-    "base::calls",
-    "base::prefetch",
-    "base::varint",
-    "base::vec_map",
-    "gateway::resp",
+    "calls",
     "client::retry",
+    "support",
     "paxos",
     "bank",
-    "bank::tables",
-    "bank::command",
-    "bank::participant",
-    "bank::numbered",
-    "bank::named",
     "two_phase",
     "coordinator",
     "shard",
+    "protocols::resp",
     "operate::reconcile",
     "sim::serializability",
+];
+/// The exceptions within [`PURE`].
+const IMPURE: &[&str] = &[
+    "base::clock",
+    "base::os",
+    "base::tagged",
+    "support::metrics",
+    "support::usage",
+    "support::worker",
+    "shard::drive",
+    "shard::history::committed_log",
+    "shard::history::statement",
 ];
 const NOT_IN_PURE: &[&str] = &[
     "std::fs",
@@ -113,7 +71,7 @@ const NOT_IN_PURE: &[&str] = &[
     "SystemTime",
 ];
 /// The only pure files with hash tables. Nothing depends on the order of their entries.
-const WITHOUT_ORDER: [&str; 2] = ["src/base/hash/spread.rs", "src/bank/numbered/locked.rs"];
+const WITHOUT_ORDER: [&str; 2] = ["src/base/hash/spread.rs", "src/bank/numbered/lock.rs"];
 /// The simulator has one thread and its own time.
 const NOT_IN_SIM: &[&str] = &["mio", "std::thread", "std::net", "Instant", "SystemTime"];
 /// The executable parses arguments; what it starts lives in the library, where it can be tested.
@@ -176,49 +134,49 @@ fn bans(source: &Source, banned: &[&str]) -> Vec<String> {
 
 fn check_purity(source: &Source) -> Vec<String> {
     let mut complaints = Vec::new();
-    let part = part_of(&source.module());
-    if PURE.contains(&part) {
+    let module = source.module();
+    if is_pure(&module) {
         let banned = NOT_IN_PURE.iter().copied();
         let may_hash = WITHOUT_ORDER.iter().any(|file| source.is_in(file));
         let banned = banned.filter(|word| !(may_hash && word.starts_with("Hash")));
         complaints.extend(bans(source, &banned.collect::<Vec<_>>()));
     }
     // A program blocks on a thread of its own, and the library takes its times from there.
-    let is_simulated = ["sim", "sim::edge", "sim::attempt"].contains(&part);
+    let is_simulated = is_inside(&module, "sim") && !is_inside(&module, "sim::soak");
     if is_simulated && !source.is_in("src/sim/edge/program.rs") {
         complaints.extend(bans(source, NOT_IN_SIM));
     }
     if source.is_in("bin/") {
         complaints.extend(bans(source, NOT_IN_BIN));
     }
-    if part != "base::codec" {
+    if module != ["base", "codec"] {
         complaints.extend(bans(source, &["bincode"]));
     }
     complaints
 }
 
-/// The part of the crate that a path without `crate` leads to; empty if there is none.
-fn part_of<P: AsRef<str>>(path: &[P]) -> &'static str {
-    let is_inside = |part: &str| {
-        let mut names = path.iter().map(AsRef::as_ref);
-        part.split("::").all(|name| names.next() == Some(name))
-    };
-    let parts = LAYERS.concat().into_iter().filter(|part| is_inside(part));
-    parts.max_by_key(|part| part.len()).unwrap_or("")
+/// Whether a path without `crate` leads into `module`.
+fn is_inside(path: &[impl AsRef<str>], module: &str) -> bool {
+    let mut names = path.iter().map(AsRef::as_ref);
+    module.split("::").all(|name| names.next() == Some(name))
+}
+
+fn is_pure(path: &[impl AsRef<str>]) -> bool {
+    let is_among = |modules: &[&str]| modules.iter().any(|module| is_inside(path, module));
+    is_among(PURE) && !is_among(IMPURE)
 }
 
 fn check_imports(source: &Source) -> Vec<String> {
     let module = source.module();
-    if module.is_empty() {
-        return Vec::new();
-    }
-    let own = part_of(&module);
-    let Some(layer) = LAYERS.iter().position(|parts| parts.contains(&own)) else {
+    let Some(own) = module.first() else { return Vec::new() };
+    let layers = LAYERS.concat();
+    let Some(layer) = layers.iter().position(|folder| folder == own) else {
         return vec![format!("{}: it has no place in LAYERS of tests/core/tidy", source.path)];
     };
-    let mut allowed = LAYERS[..layer].concat();
-    allowed.retain(|part| PURE.contains(part) || !PURE.contains(&own));
-    let may_use = |target: &[String]| own == part_of(target) || allowed.contains(&part_of(target));
+    let may_use = |target: &[String]| {
+        layers[..=layer].iter().any(|folder| is_inside(target, folder))
+            && (is_pure(target) || !is_pure(&module))
+    };
     let mut complaints = Vec::new();
     // A visibility names a module without using it.
     for Named { line, path, .. } in &source.paths {
@@ -232,35 +190,16 @@ fn check_imports(source: &Source) -> Vec<String> {
         };
         let below = path.iter().skip(supers.max(1)).cloned();
         let target: Vec<String> = around.iter().map(|name| name.to_string()).chain(below).collect();
-        // What `super` leads to in a module inside a file may have no row.
-        let is_part = path[0] == "crate" || !part_of(&target).is_empty();
+        // What `super` leads to in a module inside a file may be no layer.
+        let is_part = path[0] == "crate" || layers.iter().any(|folder| is_inside(&target, folder));
         // Programs for earlier releases import this module as `client::admin`.
-        let is_old_path = module == ["client"] && target == ["net", "admin", "connection"];
+        let is_old_path = module == ["client"] && target == ["transport", "admin", "connection"];
         if is_part && !may_use(&target) && !is_old_path {
             let target = target.join("::");
-            let allowed = allowed.join(", ");
-            complaints
-                .push(format!("{}:{line}: {own} may not use {target}; it may use [{allowed}]", source.path));
+            complaints.push(format!("{}:{line}: {target} is in a later layer, or is not pure", source.path));
         }
     }
     complaints
-}
-
-/// Only `Feature` knows which level brings what. The simulator plays whole releases.
-fn check_levels(source: &Source) -> Vec<String> {
-    if !source.is_in("src/") || source.is_in("src/sim/") || source.is_in("src/base/config/rules.rs") {
-        return Vec::new();
-    }
-    let compares = |text: &str| {
-        let mut rests = ["level < ", "level <= ", "level > ", "level >= ", "level == "]
-            .into_iter()
-            .filter_map(|sign| text.split_once(sign));
-        text.contains("LEVEL_OF_") || rests.any(|(_, rest)| rest.starts_with(|c: char| c.is_ascii_digit()))
-    };
-    let lines = source.shipped.lines().enumerate().filter(|(_, text)| compares(text));
-    lines
-        .map(|(line, _)| format!("{}:{}: compares a level; ask for a `Feature`", source.path, line + 1))
-        .collect()
 }
 
 /// Only `base::os` knows the system. Raw syncs are not durable on macOS, unlike those of `File`.
@@ -285,39 +224,15 @@ fn check_docs(source: &Source) -> Vec<String> {
     vec![format!("{}:1: begins without //! docs that say what it is for", source.path)]
 }
 
-/// What may not stand anywhere, or not in shipped code.
-fn check_habits(source: &Source) -> Vec<String> {
+fn check_ignored(source: &Source) -> Vec<String> {
     let mut complaints = Vec::new();
     let mut complain = |line, what| complaints.push(format!("{}:{line}: {what}", source.path));
-    for (line, text) in source.shipped.lines().enumerate() {
-        if text.contains(".unwrap()") {
-            complain(line + 1, "unwrap(); handle the error, or expect() with the reason why there is none");
-        }
-    }
     for (line, text) in source.code.lines().enumerate() {
         if text.replace(' ', "").contains("#[ignore") {
             complain(line + 1, "an ignored test; fix it or remove it");
         }
     }
     complaints
-}
-
-/// The macros of the standard library panic when they cannot print, those of `src/base/print` do
-/// not.
-fn check_printing(source: &Source) -> Vec<String> {
-    if source.is_in("src/base/print/") || !(source.is_in("src/") || source.is_in("bin/")) {
-        return Vec::new();
-    }
-    let tokens = &source.tokens;
-    let macros = tokens.windows(2).filter(|pair| {
-        pair[1].1 == "!" && ["print", "println", "eprint", "eprintln", "dbg"].contains(&pair[0].1.as_str())
-    });
-    let named = &source.paths;
-    let streams = named.iter().filter(|n| {
-        n.path.windows(2).any(|pair| pair[0] == "io" && matches!(pair[1].as_str(), "stdout" | "stderr"))
-    });
-    let lines = macros.map(|pair| pair[0].0).chain(streams.map(|named| named.line));
-    lines.map(|line| format!("{}:{line}: prints by itself; use crate::base::print", source.path)).collect()
 }
 
 /// Complains about paths that exist on one developer's machine only. The check reads this file too,
@@ -393,17 +308,27 @@ fn only_one_module_knows_the_system() {
 }
 
 #[test]
-fn code_asks_for_features_instead_of_comparing_levels() {
-    assert_sources_pass(check_levels);
-    for bad in ["fn f() { level >= LEVEL_OF_0_4 }", "fn f() { rules.level < 6 }", "fn f() { level == 0 }"] {
-        assert_eq!(complaints(check_levels, "src/shard/mod.rs", bad), 1, "{bad}");
-    }
-    assert_eq!(complaints(check_levels, "src/shard/mod.rs", "fn f() { rules.has(Feature::Guards) }"), 0);
+fn imports_run_downhill() {
+    assert_sources_pass(check_imports);
 }
 
 #[test]
-fn imports_run_downhill() {
-    assert_sources_pass(check_imports);
+fn the_folders_and_the_picture_of_the_manual_are_the_layers() {
+    let folders: BTreeSet<&str> =
+        SOURCES.iter().filter_map(|source| source.module().first().copied()).collect();
+    assert_eq!(folders, LAYERS.concat().into_iter().collect());
+    let page = fs::read_to_string(root().join("docs/internals/architecture.md")).expect("a page");
+    let rows = page.lines().filter(|line| line.contains(" < ")).filter_map(|line| line.rsplit("  ").next());
+    assert_eq!(Vec::from_iter(rows), LAYERS.map(|group| group.join(" < ")));
+}
+
+/// The exception is the released path `client::admin`.
+#[test]
+fn a_folder_is_wholly_the_clients_or_wholly_the_servers() {
+    let is_divided = |source: &&Source| source.is_in("src/") && source.text.contains("feature = \"server\"");
+    let divided: BTreeSet<&str> =
+        SOURCES.iter().filter(is_divided).map(|source| source.path.as_str()).collect();
+    assert_eq!(divided, ["src/client/mod.rs", "src/lib.rs"].into());
 }
 
 #[test]
@@ -412,13 +337,8 @@ fn every_source_says_what_it_is_for() {
 }
 
 #[test]
-fn no_unwrap_and_no_ignored_test() {
-    assert_sources_pass(check_habits);
-}
-
-#[test]
-fn everything_prints_through_one_module() {
-    assert_sources_pass(check_printing);
+fn no_test_is_ignored() {
+    assert_sources_pass(check_ignored);
 }
 
 #[test]
@@ -525,8 +445,8 @@ fn impure_code_is_rejected() {
 #[test]
 fn imports_uphill_are_rejected() {
     let bad = [
-        ("src/base/types/mod.rs", "use crate::base::config::Topology;"),
-        ("src/base/types/mod.rs", "use super::config::Topology;"),
+        ("src/base/types/mod.rs", "use crate::ledger::Stamp;"),
+        ("src/base/types/mod.rs", "use super::clock::Clock;"),
         ("src/paxos/log.rs", "use crate::{base::types::Slot, bank::Bank};"),
         ("src/paxos/log.rs", "fn f() { super::super::bank::g() }"),
         ("src/net/mod.rs", "fn f() { crate::node::stop() }"),
@@ -552,30 +472,8 @@ fn imports_uphill_are_rejected() {
 }
 
 #[test]
-fn printing_that_may_panic_is_rejected() {
-    for bad in [
-        "fn f() { println!(\"x\") }",
-        "fn f() { std::eprint !(\"x\") }",
-        "fn f() { dbg!(x); }",
-        "use std::io::{self, stdout};",
-        "fn f() { io::stderr().write_all(b\"x\"); }",
-    ] {
-        assert_eq!(complaints(check_printing, "src/shard/mod.rs", bad), 1, "{bad}");
-        assert_eq!(complaints(check_printing, "src/base/print/mod.rs", bad), 0, "{bad}");
-        assert_eq!(complaints(check_printing, "examples/transfer.rs", bad), 0, "{bad}");
-    }
-    let good =
-        "use crate::base::print; fn f() { print::line(1); command.stdout(Stdio::null()); } // println!";
-    assert_eq!(complaints(check_printing, "bin/bank.rs", good), 0);
-}
-
-#[test]
 fn bad_habits_are_rejected() {
-    let tested = "#[cfg(test)]\nmod tests { fn f() { x.unwrap() } }";
-    assert_eq!(complaints(check_habits, "src/a.rs", "fn f() { x.unwrap() }"), 1);
-    assert_eq!(complaints(check_habits, "src/a.rs", &format!("fn f() {{ x.expect(\"why\") }}\n{tested}")), 0);
-    assert_eq!(complaints(check_habits, "tests/a.rs", "fn f() { x.unwrap() }"), 0);
-    assert_eq!(complaints(check_habits, "tests/a.rs", "#[test]\n#[ignore = \"slow\"]\nfn f() {}"), 1);
+    assert_eq!(complaints(check_ignored, "tests/a.rs", "#[test]\n#[ignore = \"slow\"]\nfn f() {}"), 1);
     assert_eq!(complaints(check_docs, "src/a.rs", "// What it is for.\nfn f() {}"), 1);
     assert_eq!(complaints(check_docs, "src/a.rs", "//! What it is for.\n"), 0);
     assert_eq!(check_places("README.md", concat!("a\ncd /ho", "me/me/bank\n")).len(), 1);

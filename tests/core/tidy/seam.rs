@@ -1,5 +1,5 @@
-//! The seam between the core and the accounts. The layers keep the participant apart from both
-//! kinds of accounts. These checks do the same for the coordinator and the rest of the core.
+//! The seam between the core and the accounts. These checks keep the participant, the coordinator
+//! and the rest of the core apart from both kinds of accounts.
 
 use super::source::Source;
 use super::{SOURCES, assert_sources_pass, complaints};
@@ -9,7 +9,7 @@ const CORE: [&str; 6] =
 
 /// The only files of the core, outside its folders `named`, that may import from those or from
 /// `ledger`. Each joins both kinds of accounts in one type.
-const JUNCTIONS: [&str; 14] = [
+const JUNCTIONS: [&str; 15] = [
     "src/bank/apply/effects.rs",
     "src/bank/apply/kinds.rs",
     "src/bank/apply/parts.rs",
@@ -22,23 +22,20 @@ const JUNCTIONS: [&str; 14] = [
     "src/shard/reads/mod.rs",
     "src/coordinator/front/intake.rs",
     "src/coordinator/kinds.rs",
+    "src/coordinator/links/reads.rs",
     "src/coordinator/message.rs",
     "src/coordinator/reads/mod.rs",
 ];
 
-/// The coordinator's way to and from the commit machine. It knows numbered accounts no better than
-/// named ones.
-const PROTOCOL: [&str; 10] = [
-    "src/coordinator/driver/blocks.rs",
-    "src/coordinator/driver/mod.rs",
-    "src/coordinator/driver/responses.rs",
-    "src/coordinator/driver/send.rs",
+/// The participant, and the coordinator's way to and from the commit machine. They know numbered
+/// accounts no better than named ones.
+const PROTOCOL: [&str; 6] = [
+    "src/bank/participant/",
+    "src/coordinator/driver/",
     "src/coordinator/front/answer.rs",
-    "src/coordinator/front/groups.rs",
     "src/coordinator/payload.rs",
     "src/coordinator/retry.rs",
     "src/coordinator/transaction.rs",
-    "src/coordinator/verdict.rs",
 ];
 
 /// Everything that the commit machine imports: ids, and the replies of participants.
@@ -87,7 +84,7 @@ fn check_seam(source: &Source) -> Vec<String> {
         complaints.push(format!("{path}:{line}: uses the ledger; go through a trait of the seam"));
     }
     let numbered = [".as_numbered(", "Txn::Numbered", "Contents::Numbered", "Contents::Plain"];
-    if PROTOCOL.contains(&path)
+    if PROTOCOL.iter().any(|place| source.is_in(place))
         && let Some(line) = reaches(source, "numbered", &numbered).first()
     {
         complaints
@@ -115,7 +112,7 @@ fn the_core_knows_accounts_only_through_the_seam() {
 #[test]
 fn the_lists_of_the_seam_name_only_what_there_is() {
     let source = |path: &str| {
-        SOURCES.iter().find(|source| source.path == path).unwrap_or_else(|| panic!("{path} is gone"))
+        SOURCES.iter().find(|source| source.is_in(path)).unwrap_or_else(|| panic!("{path} is gone"))
     };
     for path in JUNCTIONS {
         assert!(!ledger_lines(source(path)).is_empty(), "{path} needs no exception any more");
@@ -128,16 +125,16 @@ fn the_lists_of_the_seam_name_only_what_there_is() {
 #[test]
 fn the_check_of_the_seam_complains() {
     for (path, text, expected) in [
-        ("src/coordinator/verdict.rs", "use crate::coordinator::named::block::NamedTxns;", 1),
-        ("src/coordinator/verdict.rs", "use crate::coordinator::numbered::keyed;", 1),
-        ("src/coordinator/verdict.rs", "fn f() { txn.as_named() }", 1),
+        ("src/coordinator/payload.rs", "use crate::coordinator::named::block::NamedTxns;", 1),
+        ("src/coordinator/payload.rs", "use crate::coordinator::numbered::keyed;", 1),
+        ("src/coordinator/payload.rs", "fn f() { txn.as_named() }", 1),
         ("src/two_phase/commit.rs", "use crate::bank::{KeyAnswer, TxnStatus};", 1),
         ("src/shard/applying.rs", "// The journal waits.\nfn f() {}", 0),
         ("src/shard/applying.rs", "fn f() { self.bank.ledger() }", 1),
         ("src/paxos/message.rs", "use crate::ledger::Stamp;", 1),
         ("src/shard/named/books.rs", "use crate::ledger::Stamp;", 0),
         ("src/coordinator/kinds.rs", "use crate::ledger::Stamp;", 0),
-        ("src/coordinator/verdict.rs", "use crate::coordinator::transaction::Block;", 0),
+        ("src/coordinator/payload.rs", "use crate::coordinator::transaction::Block;", 0),
     ] {
         assert_eq!(complaints(check_seam, path, text), expected, "{path}: {text}");
     }

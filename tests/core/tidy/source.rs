@@ -11,8 +11,7 @@ pub struct Source {
     pub code: String,
     /// The code without what is compiled for tests only; empty if that is the whole file.
     pub shipped: String,
-    /// The tokens and the paths of `shipped`, which several checks need.
-    pub tokens: Vec<(usize, String)>,
+    /// The paths in `shipped`, which several checks need.
     pub paths: Vec<Named>,
 }
 
@@ -23,7 +22,7 @@ impl Source {
         let shipped = if is_test { String::new() } else { without_tests(&code) };
         // A visibility names a module, but does not use it.
         let tokens = tokens(&shipped.replace("pub(in crate::", "pub(in "));
-        Source { path: path.into(), text: text.into(), code, shipped, paths: paths(&tokens), tokens }
+        Source { path: path.into(), text: text.into(), code, shipped, paths: paths(&tokens) }
     }
 
     /// `crate::paxos::log` as `["paxos", "log"]`; empty for lib.rs and outside `src/`.
@@ -68,33 +67,6 @@ pub fn code_of(text: &str) -> String {
         i = end;
     }
     code
-}
-
-/// A string or character literal, and the place of its start among the characters of its file.
-pub struct Literal {
-    pub start: usize,
-    pub text: String,
-}
-
-/// All literals of a text, without those in comments.
-pub fn literals(Source { text, code, .. }: &Source) -> Vec<Literal> {
-    let chars: Vec<char> = text.chars().collect();
-    let code: Vec<char> = code.chars().collect();
-    let mut found = Vec::new();
-    let mut i = 0;
-    while i < chars.len() {
-        i = if chars[i] == code[i] {
-            i + 1
-        } else if let Some(end) = end_of_literal(&chars, i) {
-            found.push(Literal { start: i, text: chars[i..end].iter().collect() });
-            end
-        } else if chars[i + 1] == '*' {
-            end_of_block_comment(&chars, i)
-        } else {
-            (i..chars.len()).find(|&j| chars[j] == '\n').unwrap_or(chars.len())
-        };
-    }
-    found
 }
 
 fn end_of_block_comment(chars: &[char], start: usize) -> usize {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
-use shardpaxosbank::internal::security::authority::Authority;
+use shardpaxosbank::internal::authority::Authority;
 use shardpaxosbank::internal::security::certificate::{Certificate, CertificateSubject};
 use shardpaxosbank::types::NodeId;
 

@@ -138,7 +138,7 @@ impl Http {
 }
 
 pub static DESCRIPTION: LazyLock<Value> = LazyLock::new(|| {
-    serde_json::from_str(include_str!("../../../src/gateway/api/openapi.json")).expect("JSON")
+    serde_json::from_str(include_str!("../../../src/protocols/api/openapi.json")).expect("JSON")
 });
 
 /// The description of the route that a request takes.

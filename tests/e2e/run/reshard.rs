@@ -43,6 +43,20 @@ fn the_same_set_crosses_fewer_shards_and_a_kept_bank_remembers_the_moves() {
     assert!(earlier.contains("2007"), "{earlier}");
 }
 
+#[test]
+fn a_file_is_checked_against_the_moved_accounts_of_a_kept_bank() {
+    let dir = temp();
+    let kept = dir.path().join("bank").display().to_string();
+    at_prompt(&["--data-dir", &kept], "next\nreshard --apply\n");
+    let run_row = |row: &str| run(&["run", &put(dir.path(), "row.csv", row), "--json", "--data-dir", &kept]);
+    let refusal = run_row("1,\"CF (1001, 1, 1)\"").with_code(2).err;
+    assert!(refusal.contains("all accounts after CF are in shard D1"), "{refusal}");
+    let sets = run_row("1,\"CF (1001, 1002, 1)\"").with_code(0).sets();
+    assert_eq!(sets[0]["results"][0]["scope"], "cross-shard");
+    let warnings = run_row("1,\"(1001, 1, 1)\",\"[S1, S2, S3]\"").with_code(0).err;
+    assert!(!warnings.contains("never live"), "{warnings}");
+}
+
 #[cfg_attr(feature = "full", test)]
 fn a_reset_restores_the_balances_and_keeps_the_moves() {
     let sets = run(&["run", &file(), "--json", "--apply-reshard", "--reset-each-set"]).with_code(0).sets();

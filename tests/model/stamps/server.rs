@@ -178,9 +178,9 @@ fn run(node: &mut Node, turn: &Turn) -> (Vec<Packet>, Option<bool>) {
         match sent {
             Sent::Client(to, response) => packets.push(Packet::Response { from: server, to, response }),
             Sent::Remote(to, request) => packets.push(Packet::Request { from: client, to, request }),
-            Sent::Shard(Event::Recovery(coordinator::CoordinatorEvent::Commit(coordinator::CommitEvent::Recovered { commit, .. }))) => {
-                recovered = Some(commit)
-            }
+            Sent::Shard(Event::Recovery(coordinator::CoordinatorEvent::Commit(
+                coordinator::CommitEvent::Recovered { commit, .. },
+            ))) => recovered = Some(commit),
             _ => {}
         }
     }

@@ -15,8 +15,8 @@ use crate::bank::command::encode::{NO_PARTICIPANTS, NO_RANGE, put};
 use crate::bank::command::{
     CommandHeader, FORGET, HEADER, LEDGER, RAISE, SPLIT, STAMPED_OUTCOME, TxnRange, WALL_TIME, bits, encode,
 };
-use crate::base::calls::entry::{LedgerEntry, StampRecord, set_length};
 use crate::base::types::ShardId;
+use crate::calls::entry::{LedgerEntry, StampRecord, set_length};
 use crate::ledger::Stamp;
 
 /// The result of a leader's search of the journal's index for the idempotency key of one request.

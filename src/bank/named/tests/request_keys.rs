@@ -23,7 +23,7 @@ impl TestShard {
         let find = |judge: fn(&LedgerEntry<'_>, &JournalEvent<'_>) -> Option<KeyFinding>| {
             events.iter().rev().find_map(|event| judge(&entry, event))
         };
-        let first = find(KeyFinding::of).or(find(KeyFinding::of_mark).filter(|_| entry.cancels_key()));
+        let first = find(KeyFinding::of).or(find(KeyFinding::of_usage).filter(|_| entry.cancels_key()));
         let own = find(KeyFinding::of_request_key).filter(|_| !entry.request_key.is_empty());
         let finding = own.into_iter().fold(first.unwrap_or_else(KeyFinding::nothing), KeyFinding::join);
         let searched = self.journal.len() as u64;

@@ -11,7 +11,7 @@ use super::vocabulary::{APPLY, SAVE, Spec, Takes};
 use super::{PromptCommand, PromptError};
 use crate::base::config::{Roster, Topology};
 use crate::base::types::{AccountId, NodeId, Transfer};
-use crate::runner::set_file::{SetCommand, cell};
+use crate::set_file::{SetCommand, cell};
 
 /// The maximum number of accounts in one command.
 pub(super) const MAX_ACCOUNTS: u64 = 10_000;

@@ -2,9 +2,9 @@
 
 use super::Language;
 use super::vocabulary::{COLUMNS, HelpGroup, NAMED, PAST, REQUESTS, Spec, Takes};
-use crate::base::print::layout::{Tone, fold, side_by_side, stack};
 use crate::cli::hints;
 use crate::cli::request::{self, MANUAL, ManualPage};
+use crate::terminal::print::layout::{Tone, fold, side_by_side, stack};
 
 const NOTES: &str = "\
 A, B: accounts. S: a server (S3), a cluster (C1) or all. (1, 2, 5): a transfer.

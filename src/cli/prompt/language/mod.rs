@@ -17,13 +17,13 @@ use arguments::{MAX_ACCOUNTS, is_separator, quoted, read_account, unexpected, wo
 use vocabulary::{ALL, Availability, DATASTORE, LEDGER, NAMED, PAST, REJOIN, Spec, Takes, WHOLE_RUN, find};
 
 use crate::base::config::{Roster, Topology};
-use crate::base::print::layout::cluster;
 use crate::base::types::{AccountId, NodeId, Slot, Transfer};
 use crate::cli::output::tables::RowLimit;
 use crate::cli::request::{self, ManualPage, TypedRequest};
 use crate::ledger::Invalid;
 use crate::runner::report::ServerChange;
-use crate::runner::set_file::{CrashPoint, Letters, RowKey, RowMistake, coordinator, keyed, transaction};
+use crate::set_file::{CrashPoint, Letters, RowKey, RowMistake, coordinator, keyed, transaction};
+use crate::terminal::print::layout::cluster;
 
 /// A parsed command. Each list has at least one item, and lists of accounts and of servers have no
 /// duplicates.

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use super::{PromptCommand, ServerChange};
 use crate::base::types::AccountId;
 use crate::cli::request::{MANUAL, ManualPage};
-use crate::runner::set_file::CrashPoint;
+use crate::set_file::CrashPoint;
 
 /// The option of `restart`.
 pub(crate) const REJOIN: &str = "--rejoin";

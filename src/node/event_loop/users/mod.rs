@@ -20,17 +20,17 @@ use crate::base::config::rules::Feature;
 use crate::base::types::records::Records;
 use crate::base::types::{NodeId, ShardId, Slot, Time};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::command::AdminCommand;
-use crate::net::admin::findings::{Finding, FindingKind};
-use crate::net::admin::users::{NOTE_TAG, UsersAnswer, UsersNote, UsersRequest};
-use crate::net::connections::Conns;
-use crate::net::connections::login::Login;
 use crate::net::refusals;
 use crate::net::security::Security;
 use crate::net::security::users::{self, Users};
 use crate::paxos::Standing;
 use crate::shard::witness::witnesses;
 use crate::shard::{Input, Shard};
+use crate::transport::admin::command::AdminCommand;
+use crate::transport::admin::findings::{Finding, FindingKind};
+use crate::transport::admin::users::{NOTE_TAG, UsersAnswer, UsersNote, UsersRequest};
+use crate::transport::connections::Conns;
+use crate::transport::connections::login::Login;
 
 use gate::{Gate, UserAdmission};
 

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use super::SearchTarget;
 use super::books::ConsoleAnswer;
-use crate::base::calls::failure::{Code, Failure};
-use crate::base::calls::results::{self, ReadResult};
 use crate::base::types::{AccountId, NodeId};
+use crate::calls::failure::{Code, Failure};
+use crate::calls::results::{self, ReadResult};
 use crate::client::relay::Relay;
 use crate::coordinator::Op;
-use crate::net::admin::activity::{Activity, Sample};
-use crate::net::admin::command::{AdminCommand, AdminReport};
-use crate::net::admin::connection::{AdminConnection, AskError};
-use crate::net::admin::status::Status;
-use crate::net::connections::Context;
+use crate::transport::admin::activity::{Activity, Sample};
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::connection::{AdminConnection, AskError};
+use crate::transport::admin::status::Status;
+use crate::transport::connections::Context;
 
 /// The timeout for connecting, and for each answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

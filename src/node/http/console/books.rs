@@ -8,8 +8,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::ask::ConsoleResult;
-use crate::base::calls::failure::{Code, Failure};
-use crate::base::calls::results::mismatched_answer;
+use crate::calls::failure::{Code, Failure};
+use crate::calls::results::mismatched_answer;
 use crate::coordinator::Op;
 use crate::ledger::read::Read;
 use crate::ledger::{

@@ -21,10 +21,10 @@ use super::time_series::{Seconds, TimeSeries};
 use super::{ConsoleSearch, Rights, SearchTarget, overview};
 use crate::base::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::config_changes::ConfigState;
-use crate::net::admin::connection::AskError;
-use crate::net::admin::status::{Status, Won};
-use crate::net::connections::Context;
+use crate::transport::admin::config_changes::ConfigState;
+use crate::transport::admin::connection::AskError;
+use crate::transport::admin::status::{Status, Won};
+use crate::transport::connections::Context;
 
 /// The interval between two polls of a server.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

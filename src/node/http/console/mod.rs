@@ -23,10 +23,10 @@ use parking_lot::Mutex;
 
 use crate::base::types::NodeId;
 use crate::ledger::Scope;
-use crate::net::admin::config_changes::SharedConfigState;
-use crate::net::connections::Context;
-use crate::net::connections::login::Login;
 use crate::node::http::pages::PageResponse;
+use crate::transport::admin::config_changes::SharedConfigState;
+use crate::transport::connections::Context;
+use crate::transport::connections::login::Login;
 use books::LedgerLookup;
 use gatherer::Gatherer;
 use search::{ConsoleSearch, SearchTarget};

@@ -16,21 +16,20 @@
 
 use serde_json::{Value, json};
 
-use super::ask::ConsoleResult;
-use super::ask::describe_failure;
+use super::ask::{ConsoleResult, describe_failure};
 use super::gatherer::{InDoubtTransaction, KnownServer};
 use super::time_series::{self, CounterChange, Seconds, quantile};
 use crate::base::types::{AccountId, NodeId, ShardId, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::ledger::Account;
-use crate::net::admin::activity::{Sample, WINDOW};
-use crate::net::admin::connection::AskError;
-use crate::net::admin::failures::Failures;
-use crate::net::admin::findings::Severity;
-use crate::net::admin::status::{ServerRole, Status};
-use crate::net::connections::Context;
 use crate::node::health::{self, ClusterHealth};
 use crate::node::http::pages::{VERSION, describe_clocks, describe_named, describe_split, readiness};
+use crate::transport::admin::activity::{Sample, WINDOW};
+use crate::transport::admin::connection::AskError;
+use crate::transport::admin::failures::Failures;
+use crate::transport::admin::findings::Severity;
+use crate::transport::admin::status::{ServerRole, Status};
+use crate::transport::connections::Context;
 
 /// The maximum number of transfers in doubt that the page lists, oldest first.
 const MAX_LISTED: usize = 20;

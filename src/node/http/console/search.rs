@@ -7,7 +7,7 @@ use crate::base::types::{AccountId, MAX_KEY_BYTES, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::{Detail, Op};
 use crate::ledger::{Account, AccountCursor, HoldCursor, Moment, Request, Stamp};
-use crate::net::connections::login::{Denied, Login};
+use crate::transport::connections::login::{Denied, Login};
 
 /// The searches in the query string of a URL.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

@@ -13,13 +13,13 @@ use super::gatherer::{Gatherer, MAX_SERVERS, PollFn};
 use super::time_series::{CounterChange, TimeSeries, quantile, steps};
 use super::*;
 use crate::base::config::{Timeouts, Topology};
-use crate::base::metrics::Durations;
 use crate::base::types::{AccountId, Reason, Slot, Transfer};
 use crate::coordinator::{Op, Outcome, WriteOutcome};
-use crate::net::admin::activity::{Activity, Sample, Tally};
-use crate::net::admin::connection::AskError;
-use crate::net::admin::status::{ServerRole, Status};
 use crate::net::security::users::{User, UserRole};
+use crate::support::metrics::Durations;
+use crate::transport::admin::activity::{Activity, Sample, Tally};
+use crate::transport::admin::connection::AskError;
+use crate::transport::admin::status::{ServerRole, Status};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// The accounts of a bank that began with 100,000 and has got 1500 more.

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use crate::base::metrics::Durations;
-use crate::net::admin::activity::{Sample, WINDOW};
-use crate::net::admin::failures::Failures;
+use crate::support::metrics::Durations;
+use crate::transport::admin::activity::{Sample, WINDOW};
+use crate::transport::admin::failures::Failures;
 
 /// The maximum number of steps in a chart.
 const STEPS: f64 = 60.0;

@@ -6,11 +6,11 @@ use std::path::Path;
 use crate::bank::named::Anchor;
 use crate::bank::{Bank, IncomingImage, ShardSessions};
 use crate::base::config::{Topology, limits};
-use crate::base::exit::{CommandError, ResultExt};
 use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::backup_log::LogHash;
 use crate::operate::backup::spool::{Spool, Spooled};
+use crate::terminal::exit::{CommandError, ResultExt};
+use crate::transport::admin::backup_log::LogHash;
 
 /// Identifies the snapshot and the log values from which a state was built. Any disk with the same
 /// snapshot and values leads to the same state (J6).

@@ -19,7 +19,6 @@ use super::{AssembledLog, DiskSource, ReadOptions};
 use crate::bank::named::Anchor;
 use crate::bank::{Bank, SlotEffects, command};
 use crate::base::config::Topology;
-use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
 use crate::base::vec_map::VecMap;
 use crate::operate::backup::spool::Spool;
@@ -27,6 +26,7 @@ use crate::paxos::choose;
 use crate::paxos::message::Promise;
 use crate::shard::drive;
 use crate::shard::witness::Memory;
+use crate::terminal::exit::CommandError;
 use crate::wal::{DirectoryIdentity, Disk, StorageError};
 
 /// The maximum number of ranges of lost slots that a message lists.

@@ -43,13 +43,13 @@ use crate::bank::command::Command;
 use crate::bank::named::Anchor;
 use crate::bank::{Bank, TxnStatus};
 use crate::base::config::Topology;
-use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, Session, ShardId, Slot, TxnId};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::backup_log::LogRequester;
 use crate::operate::backup::currencies;
 use crate::operate::backup::logged_events::LoggedEvents;
 use crate::shard::witness::Memory;
+use crate::terminal::exit::CommandError;
+use crate::transport::admin::backup_log::LogRequester;
 use crate::wal::{DirectoryIdentity, Disk, newest_snapshot, read_identity};
 
 /// The maximum number of passes over the logs. Passes are repeated if the servers advance too fast.
@@ -118,10 +118,10 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
     let mut reader = BankLogReader { topology, shards, options, fetched: VecMap::new() };
     // The ends of the logs and the faults in the previous pass.
     let mut before: Option<(Vec<Slot>, Vec<String>)> = None;
-    // `earlier_marks` keeps the witness marks of the first successful pass: a witness may be ahead
-    // of a log that is read in the same pass, but not of a log that is read later.
+    // `earlier_milestones` keeps the witness milestones of the first successful pass: a witness may
+    // be ahead of a log that is read in the same pass, but not of a log that is read later.
     let mut attempt = 0;
-    let mut earlier_marks = None;
+    let mut earlier_milestones = None;
     loop {
         attempt += 1;
         if attempt > 2 {
@@ -135,10 +135,12 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
             Err(_) => continue,
         };
         let ends: Vec<Slot> = logs.iter().map(AssembledLog::last).collect();
-        let marks: &Vec<Slot> =
-            earlier_marks.get_or_insert_with(|| logs.iter().map(|log| log.remembered).collect());
+        let milestones: &Vec<Slot> =
+            earlier_milestones.get_or_insert_with(|| logs.iter().map(|log| log.remembered).collect());
         let mut left_out = left_out(&logs, &banks, before.as_ref().map_or(&ends, |(ends, _)| ends));
-        left_out.extend(logs.iter().zip(marks).filter_map(|(log, mark)| log.describe_staleness(*mark)));
+        left_out.extend(
+            logs.iter().zip(milestones).filter_map(|(log, milestone)| log.describe_staleness(*milestone)),
+        );
         if let Some(step) = unfinished
             && !left_out.is_empty()
         {

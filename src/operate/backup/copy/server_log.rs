@@ -10,10 +10,12 @@ use crate::bank::command;
 use crate::base::config::limits::{CATCH_UP_BYTES, READ_SLOTS};
 use crate::base::types::{NodeId, Rejoined, Slot, SnapshotInfo, Value};
 use crate::base::vec_map::VecMap;
-use crate::net::admin::backup_log::{LogAnswer, LogHash, LogRequest, LogRequester, LogSummary, OpenLog};
 use crate::operate::backup::remote::unexpected_answer;
 use crate::operate::read_ahead::MAX_LOG_REQUESTS;
 use crate::paxos::message::Promise;
+use crate::transport::admin::backup_log::{
+    LogAnswer, LogHash, LogRequest, LogRequester, LogSummary, OpenLog,
+};
 use crate::wal::{DirectoryIdentity, Disk};
 
 pub(super) struct OpenedServerLog<'a, D: Disk> {

@@ -11,11 +11,11 @@ use crate::bank::command::{self, Command, SplitStep};
 use crate::bank::named::Anchor;
 use crate::bank::numbered::transaction::validate;
 use crate::bank::{Bank, SlotEffects};
-use crate::base::exit::CommandError;
 use crate::base::types::{ShardId, Slot, TxnId, Value};
 use crate::operate::backup::logged_events::LoggedEvents;
 use crate::operate::backup::spool::{CHUNK_BYTES, Spool, Spooled};
 use crate::shard::EventChunk;
+use crate::terminal::exit::CommandError;
 
 pub(super) type ReplayedState = (Bank, ReplayTrace);
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::base::exit::CommandError;
 use crate::base::types::{Slot, Value};
 use crate::operate::backup::spool::{Spool, Spooled};
+use crate::terminal::exit::CommandError;
 
 /// The values of a few consecutive slots.
 #[derive(Clone, Debug)]

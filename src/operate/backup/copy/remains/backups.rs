@@ -5,12 +5,12 @@
 
 use super::Remains;
 use crate::bank::Bank;
-use crate::base::exit::CommandError;
 use crate::base::types::Slot;
 use crate::operate::backup::GivenBackup;
 use crate::operate::backup::copy::AssembledLog;
 use crate::operate::backup::copy::cluster::{ClusterDisks, JournalEnd};
 use crate::operate::backup::journal::VerifiedJournal;
+use crate::terminal::exit::CommandError;
 use crate::wal::Disk;
 
 const REMEDY: &str = "leave out the source whose transactions you give up";

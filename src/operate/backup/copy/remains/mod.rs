@@ -14,12 +14,12 @@ use crate::bank::numbered::commit_list;
 use crate::bank::numbered::commit_list::WithFingerprint;
 use crate::bank::{Bank, SlotEffects};
 use crate::base::config::Topology;
-use crate::base::exit::CommandError;
-use crate::base::print::layout::joined;
 use crate::base::types::{NodeId, ShardId, Slot, Value};
 use crate::operate::backup::GivenBackup;
 use crate::operate::reconcile::Survivor;
 use crate::shard::EventChunk;
+use crate::terminal::exit::CommandError;
+use crate::terminal::print::layout::joined;
 use crate::wal::{AuditEntry, DecidedReader, DirectoryIdentity, Disk};
 
 /// The longest log of one shard that can be assembled from its surviving disks and backups.

@@ -8,7 +8,7 @@ use super::disks::{
     state_after, votes,
 };
 use super::*;
-use crate::net::admin::backup_log::{LogAnswer, LogRequest, OpenLog};
+use crate::transport::admin::backup_log::{LogAnswer, LogRequest, OpenLog};
 use crate::wal::MemDisk;
 
 /// Reads the disks as those of servers. Also returns how many values and pieces they have sent.

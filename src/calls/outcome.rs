@@ -1,0 +1,210 @@
+//! The results of the [operations](super::Op) that clients submit to a coordinator.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::types::{Ballot, NodeId, Reason, Session, Slot};
+use crate::calls::statement::Statement;
+
+use crate::ledger::{AccountInfo, Decline, Reading, Stamp, Unread};
+
+/// The result of an operation. A transaction always gets `Write`, and no other operation does.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Outcome {
+    Write(WriteOutcome),
+    Read(ReadOutcome),
+    Control(ControlOutcome),
+    /// A read or a control operation has no result.
+    Unserved(Unserved),
+    /// The outcomes of a prefix of a sequence. The transactions after that prefix were skipped.
+    Sequence(Vec<WriteOutcome>),
+}
+
+/// The end of a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum WriteOutcome {
+    /// A transaction of numbered accounts has taken effect.
+    Committed,
+    /// A transaction of named accounts has taken effect with this stamp. The library also gets
+    /// this for a retry, unless its call is ordered.
+    Stamped(Stamp),
+    /// An earlier request with the same key has taken effect with this stamp, as the vote of the
+    /// key's shard says.
+    Repeated(Stamp),
+    Aborted(Reason),
+    /// A transaction of named accounts did nothing, because of the state of an account or of its
+    /// key.
+    Declined(Decline),
+    /// Nothing is reserved under the key: it was never reserved, has been released, or the
+    /// reservation has expired. A request that needs no reservation gets this outcome if its key
+    /// was cancelled.
+    NotReserved,
+    /// The shard that would store the idempotency key has reached its limit of keys. This request
+    /// did nothing.
+    KeysFull,
+    /// The sequence number of the id is outside the session's range. Nothing was done.
+    SessionFull,
+    /// The session was closed before this transfer was executed. The transfer will never take
+    /// effect.
+    Closed,
+    /// See [`Unserved::Unsupported`].
+    Unsupported,
+    /// See [`Unserved::Skipped`].
+    Skipped,
+    /// The outcome is not known at present. A coordinator sends a second answer if it learns the
+    /// outcome later.
+    Unknown,
+    /// No shard knows the session of a transfer with a client-chosen id. Either the session was
+    /// never opened, or the transfer's outcome is lost permanently.
+    Forgotten,
+}
+
+/// The answer to a read.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum ReadOutcome {
+    Balance(u64),
+    FullBalance { balance: u64, reserved: u64 },
+    History(Statement),
+    Found(Found),
+    Account(Box<AccountInfo>),
+    NamedBalance(i64),
+    Query(Box<Result<Reading, Unread>>),
+}
+
+/// The answer to an operation that concerns no account.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum ControlOutcome {
+    Opened(Session),
+    /// The state of each shard. No entry is `Searching`.
+    Confirmed(Vec<ShardReach>),
+    Idle,
+}
+
+/// The cause for which an operation was not served.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Unserved {
+    Refused(Reason),
+    /// A shard does not support the operation yet, because one of its servers runs an older
+    /// release. Nothing was sent.
+    Unsupported,
+    /// The operation did nothing, because its pipeline has stopped (O4), or because a lane of the
+    /// client library has returned it unsent.
+    Skipped,
+    /// No answer has arrived. For a lookup, this does not say how the transfer ended, and in
+    /// particular not that it aborted (T8).
+    NoAnswer,
+}
+
+/// Whether a shard can be reached at present.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum ShardReach {
+    /// Not known yet. The coordinator is probing the servers.
+    Searching,
+    /// A majority confirmed this leader when it was last asked.
+    Leader { server: NodeId, ballot: Ballot, decided: Slot },
+    /// The search has failed: every server was silent or reported that it cannot reach a majority,
+    /// a majority is reported as down, or no leader appeared in time.
+    NoQuorum,
+}
+
+impl Outcome {
+    #[inline]
+    pub fn is_committed(&self) -> bool {
+        matches!(self, Outcome::Write(WriteOutcome::Committed))
+    }
+
+    #[inline]
+    pub fn is_unknown(&self) -> bool {
+        matches!(self, Outcome::Write(WriteOutcome::Unknown))
+    }
+
+    /// The reason for which a transaction was aborted, or another operation refused.
+    #[inline]
+    pub fn reason(&self) -> Option<Reason> {
+        match *self {
+            Outcome::Write(WriteOutcome::Aborted(reason)) | Outcome::Unserved(Unserved::Refused(reason)) => {
+                Some(reason)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the outcome of a transaction. An answer of another kind proves nothing about it.
+    #[inline]
+    pub fn of_write(&self) -> WriteOutcome {
+        if let Outcome::Write(outcome) = self { *outcome } else { WriteOutcome::Unknown }
+    }
+}
+
+impl WriteOutcome {
+    /// The stamp with which this request, or an earlier one with its key, has taken effect.
+    #[inline]
+    pub fn stamp(self) -> Option<Stamp> {
+        if let WriteOutcome::Stamped(stamp) | WriteOutcome::Repeated(stamp) = self {
+            Some(stamp)
+        } else {
+            None
+        }
+    }
+}
+
+impl From<WriteOutcome> for Outcome {
+    #[inline]
+    fn from(outcome: WriteOutcome) -> Outcome {
+        Outcome::Write(outcome)
+    }
+}
+
+impl From<ReadOutcome> for Outcome {
+    #[inline]
+    fn from(outcome: ReadOutcome) -> Outcome {
+        Outcome::Read(outcome)
+    }
+}
+
+impl From<ControlOutcome> for Outcome {
+    #[inline]
+    fn from(outcome: ControlOutcome) -> Outcome {
+        Outcome::Control(outcome)
+    }
+}
+
+impl From<Unserved> for Outcome {
+    #[inline]
+    fn from(outcome: Unserved) -> Outcome {
+        Outcome::Unserved(outcome)
+    }
+}
+
+/// The result of looking up a transaction by its id.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Found {
+    Committed,
+    /// Aborted permanently, unless the client gives the id to another transfer. The reason is
+    /// `None` if no shard remembers it, or if the session was closed before the transfer was
+    /// executed.
+    Aborted(Option<Reason>),
+    /// The transfer is in progress, or waits for its recovery (T4).
+    InDoubt,
+    /// The transaction has ended, and the bank has forgotten its outcome. (If a coordinator chose
+    /// the id, a shard that does not take part in the transaction may cause this answer too early.)
+    Finished,
+    /// No shard knows the transfer, which may still arrive. A bank that was restored from a backup
+    /// also gives this answer for the original bank's ids that were unused when the backup was
+    /// made. Their transfers may have been executed afterwards.
+    NeverSeen,
+}
+
+impl fmt::Display for Found {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Found::Committed => f.write_str("committed"),
+            Found::Aborted(Some(reason)) => write!(f, "aborted: {}", reason.name()),
+            Found::Aborted(None) => f.write_str("aborted"),
+            Found::InDoubt => f.write_str("in doubt"),
+            Found::Finished => f.write_str("finished"),
+            Found::NeverSeen => f.write_str("never seen"),
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Answers every admitted request within a time limit, even if the coordinator is stuck, and
+//! reports a gateway that makes no progress (Q2).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::base::types::{Reason, Time};
+use crate::coordinator::{Input, Op, Outcome, Unserved, WriteOutcome};
+use crate::gateway::{Gateway, OutcomeRecipient, RequestId, Sockets};
+use crate::transport::admin::findings::{Finding, FindingKind};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Tracks whether the gateway still completes requests.
+#[derive(Default)]
+pub(super) struct GatewayProgress {
+    /// The time at which the coordinator last answered a request that had not timed out.
+    pub last: Time,
+    next_check: Time,
+    is_stalled: bool,
+}
+
+/// Returns the outcome that is reported for an operation that has timed out.
+fn timeout_outcome(op: &Op) -> Outcome {
+    match op {
+        Op::Lookup(_) => Outcome::Unserved(Unserved::NoAnswer),
+        _ if op.is_transaction() => Outcome::Write(WriteOutcome::Unknown),
+        _ => Outcome::Unserved(Unserved::Refused(Reason::NoQuorum)),
+    }
+}
+
+impl Gateway {
+    /// Answers the requests that have timed out, and updates whether the gateway is stalled. They
+    /// stay pending, and count against the limits, until the coordinator has finished them.
+    pub(super) fn answer_overdue(&mut self, now: Time, conns: &mut dyn Sockets) {
+        if now < self.progress.next_check {
+            return;
+        }
+        self.progress.next_check = now + CHECK_INTERVAL;
+        let limit = self.settings.timeouts.answer();
+        let mut overdue = Vec::new();
+        let mut tags = BTreeSet::new();
+        let mut oldest = now;
+        for (tag, pending) in self.pending.iter_mut() {
+            // Ignore a request that waits for earlier ones in its pipeline: a client that does not
+            // read its statement delays its own requests.
+            if pending.since < oldest && !self.coordinator.has_unanswered_predecessors(tag) {
+                oldest = pending.since;
+            }
+            // Q10: a client that has just closed its side of the connection may still read.
+            let is_unwanted = || match pending.from {
+                OutcomeRecipient::Reader(RequestId { token, .. })
+                | OutcomeRecipient::Program { token, .. } => {
+                    conns.has_hung_up(token)
+                        && now.since(pending.since) >= self.settings.timeouts.unreachable()
+                }
+                from => matches!(from, OutcomeRecipient::Nobody),
+            };
+            if matches!(pending.op, Op::Query(_) | Op::History(..)) && is_unwanted() {
+                tags.insert(tag);
+            }
+            // A long pipeline may need a round trip for each request (O1), so the time limit
+            // restarts with each reply.
+            let is_stuck = || match pending.from {
+                OutcomeRecipient::Resp(request) => self
+                    .clients
+                    .get(&request.token)
+                    .is_none_or(|client| now.since(client.last_reply) >= limit),
+                from => !matches!(from, OutcomeRecipient::Nobody),
+            };
+            if now.since(pending.since) >= limit && is_stuck() {
+                tags.insert(tag);
+                overdue.push((
+                    std::mem::replace(&mut pending.from, OutcomeRecipient::Nobody),
+                    pending.op.clone(),
+                    pending.form,
+                ));
+            }
+        }
+        self.progress.is_stalled = now.since(oldest.max(self.progress.last)) >= limit / 2;
+        if tags.is_empty() {
+            return;
+        }
+        if !overdue.is_empty() {
+            log::warn!("gateway: gives up {} requests that have had no answer for {limit:?}", overdue.len());
+        }
+        self.coordinator.step(now, Input::GiveUp(tags), &mut self.out);
+        for (from, op, form) in overdue {
+            self.deliver(now, conns, from, &op, form, timeout_outcome(&op));
+        }
+    }
+
+    /// Returns a finding if the gateway is stalled.
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        self.progress.is_stalled.then(|| {
+            let text = "its gateway has requests, and has long completed none; check the leaders and the connections to \
+                        them, and restart this server if the others work";
+            Finding::new(FindingKind::GatewayStalled, text).unready()
+        })
+    }
+}

@@ -1,0 +1,98 @@
+//! Queries the servers of a bank for their status, or only checks whether they are up.
+
+use std::time::{Duration, Instant};
+
+use crate::base::config::rules::Feature;
+use crate::base::types::{NodeId, ShardId};
+use crate::base::vec_map::VecMap;
+use crate::node::health::text::BankHealth;
+use crate::transport::admin::command::{AdminCommand, AdminReport};
+use crate::transport::admin::connection::{self, AskError};
+use crate::transport::admin::growth::joined_clusters;
+use crate::transport::admin::status::Status;
+use crate::transport::connections::Context;
+
+/// The status of a server, or the reason why there is none.
+pub(crate) type StatusResult = Result<Status, AskError>;
+
+/// The time that a bank may take to become ready, for example after it was started.
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The time between two polls of a bank that is not ready yet.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Calls `look` and returns its result. While the bank [is settling](BankHealth::is_settling), for
+/// example without a leader, it calls `look` again, for up to [`READY_TIMEOUT`]. The result may
+/// therefore still be unhealthy.
+pub(crate) fn poll_while_settling<T>(mut look: impl FnMut() -> (T, BankHealth)) -> (T, BankHealth) {
+    let begun = Instant::now();
+    loop {
+        let (seen, health) = look();
+        if !health.is_settling() || begun.elapsed() > READY_TIMEOUT {
+            return (seen, health);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Queries all servers. Returns their statuses, and the health that follows from them.
+pub(crate) fn look(context: &Context) -> (VecMap<NodeId, StatusResult>, BankHealth) {
+    let statuses = ask_all(context);
+    let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref().ok()?)));
+    let health = BankHealth::new(context.topology, context.roster(), &answers.collect());
+    (statuses, health)
+}
+
+/// Returns the context without the added clusters that have not joined according to any server
+/// (G2).
+pub(crate) fn counted(context: &Context) -> Context {
+    let mut counted = context.clone();
+    let founders = context.topology.roster();
+    if context.roster() != founders {
+        let roster = founders.with_clusters(joined_clusters(ask_all(context).values().flatten()));
+        counted.addresses.retain(|server, _| roster.has_server(*server));
+    }
+    counted
+}
+
+/// Adds the number of accounts to a status. Servers report it only on a separate request; without
+/// an answer, the number in the configuration is used.
+fn with_accounts(context: &Context, status: Status) -> Status {
+    let request = AdminCommand::Accounts { at_least: 0 };
+    let accounts = if Feature::Growth.is_in(status.level)
+        && let Ok(AdminReport::Accounts(accounts)) = connection::ask(context, status.server, &request)
+    {
+        accounts
+    } else {
+        context.topology.accounts
+    };
+    Status { accounts, ..status }
+}
+
+/// Queries the status of all servers concurrently, because it takes a while to detect that a server
+/// is down.
+pub(crate) fn ask_all(context: &Context) -> VecMap<NodeId, StatusResult> {
+    std::thread::scope(|scope| {
+        let ask = |server| match connection::ask(context, server, &AdminCommand::Status) {
+            Ok(AdminReport::Status(status)) => Ok(with_accounts(context, *status)),
+            Ok(_) => Err(AskError::Refused(format!("{server} sent an unexpected answer"))),
+            Err(e) => Err(e),
+        };
+        let asked: Vec<_> =
+            context.roster().servers().map(|server| (server, scope.spawn(move || ask(server)))).collect();
+        let gone = |_| Err(AskError::Unreachable("the request panicked".into()));
+        asked.into_iter().map(|(server, asked)| (server, asked.join().unwrap_or_else(gone))).collect()
+    })
+}
+
+/// Whether no server of the first cluster accepts a connection, as before the bank is started.
+pub(crate) fn is_down(context: &Context) -> bool {
+    !context.roster().servers_of(ShardId(1)).any(|server| listens(context, server))
+}
+
+/// Whether anything accepts connections at the client address of a server. This needs no login.
+pub(crate) fn listens(context: &Context, server: NodeId) -> bool {
+    context.addresses[&server].client.connect(CONNECT_TIMEOUT).is_ok()
+}

@@ -1,0 +1,132 @@
+//! Encodes a [`Failure`] as a *problem*: an HTTP error response in the format of RFC 9457.
+
+use std::fmt::Display;
+
+use serde_json::{Value, json};
+
+use crate::calls::failure::{Code, Failure};
+use crate::ledger::Invalid;
+use crate::protocols::api::response::Status;
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{failure}")]
+pub(crate) struct Problem {
+    status: Status,
+    failure: Box<Failure>,
+    /// The methods that the path allows, if the request used a different one.
+    allowed: Option<String>,
+}
+
+impl Problem {
+    /// Creates a problem with the general code `ERR`.
+    pub(crate) fn new(status: Status, detail: impl Display) -> Problem {
+        Problem::coded(Code::Err, detail).with_status(status)
+    }
+
+    pub(crate) fn coded(code: Code, detail: impl Display) -> Problem {
+        Failure::new(code, detail).into()
+    }
+
+    pub(super) fn malformed(detail: impl Display) -> Problem {
+        Problem::new(Status::BadRequest, detail)
+    }
+
+    pub(super) fn wrong_method(allowed: String) -> Problem {
+        let detail = format!("this path takes only these methods: {allowed}");
+        Problem { allowed: Some(allowed), ..Problem::new(Status::MethodNotAllowed, detail) }
+    }
+
+    pub(crate) fn forbidden(detail: impl Display) -> Problem {
+        Problem::coded(Code::NoPerm, detail)
+    }
+
+    pub(crate) fn no_login() -> Problem {
+        Problem::coded(
+            Code::NoAuth,
+            "log in with basic authentication, as in curl -u user, or with a certificate",
+        )
+    }
+
+    pub(super) fn with_status(self, status: Status) -> Problem {
+        Problem { status, ..self }
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        self.status
+    }
+
+    pub(crate) fn code(&self) -> Code {
+        self.failure.code()
+    }
+
+    /// Returns the name and value of the header that says how the client can proceed, if the status
+    /// has one.
+    pub(super) fn header(&self) -> Option<(&str, &str)> {
+        match self.status {
+            Status::Unauthorized => Some(("WWW-Authenticate", r#"Basic realm="bank", charset="UTF-8""#)),
+            Status::Unavailable => Some(("Retry-After", "1")),
+            _ => Some(("Allow", self.allowed.as_deref()?)),
+        }
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        json!({
+            "status": self.status as u16,
+            "title": self.status.name(),
+            "code": self.code().name(),
+            "detail": self.failure.to_string(),
+            "outcome": if self.failure.is_definite() { "not-done" } else { "unknown" },
+        })
+    }
+}
+
+impl From<Invalid> for Problem {
+    fn from(mistake: Invalid) -> Problem {
+        const NO_KEY: &str = "this request needs a key, so that it is safe to retry; add the header Idempotency-Key \
+                              with a text such as an order number";
+        match mistake {
+            Invalid::NoKey => Problem::coded(Code::IdRequired, NO_KEY),
+            _ => Failure::from(mistake).into(),
+        }
+    }
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Problem {
+        Problem { status: status_of(&failure), failure: failure.into(), allowed: None }
+    }
+}
+
+fn status_of(failure: &Failure) -> Status {
+    // A3: every other status promises that nothing was done.
+    if !failure.is_definite() {
+        return Status::OutcomeUnknown;
+    }
+    match failure.code() {
+        // The code of this failure is `ERR`, as for a malformed request, but the same request
+        // succeeds after the upgrade.
+        _ if *failure == Failure::Unsupported => Status::Unavailable,
+        Code::Err | Code::Invalid | Code::IdRequired | Code::ExecAbort | Code::NoProto => Status::BadRequest,
+        Code::NoAuth | Code::WrongPass => Status::Unauthorized,
+        Code::NoPerm => Status::Forbidden,
+        Code::NoEntry => Status::NotFound,
+        Code::IdReused
+        | Code::Cancelled
+        | Code::Copied
+        | Code::Exists
+        | Code::Expired
+        | Code::SessionFull => Status::Conflict,
+        Code::UnknownAccount
+        | Code::AboveHold
+        | Code::Insufficient
+        | Code::Frozen
+        | Code::Closed
+        | Code::NotEmpty
+        | Code::NoHold
+        | Code::Overflow => Status::Declined,
+        Code::Busy | Code::Locked | Code::NoQuorum | Code::StorageFull | Code::Unavailable => {
+            Status::Unavailable
+        }
+        Code::Unknown => Status::OutcomeUnknown,
+    }
+}

@@ -1,0 +1,227 @@
+//! The table of routes. The handler of each route turns a message into a [`RequestPlan`].
+
+mod reads;
+mod writes;
+
+use std::sync::Arc;
+
+use crate::ledger::grammar::word::show;
+use crate::ledger::read::Read;
+use crate::ledger::{Account, Invalid, Query, Request, Stamp};
+use crate::protocols::api::decoder::HttpMessage;
+use crate::protocols::api::exchange::ExchangeState;
+use crate::protocols::api::fields::{FieldSource, RequestFields, parse_query, percent_decode};
+use crate::protocols::api::head::RequestHead;
+use crate::protocols::api::problem::Problem;
+use crate::protocols::api::response::Status;
+use crate::protocols::api::{PREFIX, guards, json, keys};
+
+/// The fields that every write accepts in addition to those of its route.
+pub(super) const COMMON_WRITE_FIELDS: &[&str] = &["memo", "date", "ref"];
+
+pub(super) static ROUTES: [Route; 24] = [
+    post("/transactions", &["transfers", "account", "force"], writes::transact).creating(),
+    get("/transactions", &["ref", "from", "limit", "cursor"], reads::find),
+    get("/transactions/{stamp}", &[], reads::entry),
+    post("/transactions/{stamp}/reverse", &["force"], writes::reverse).creating(),
+    post("/holds", &["from", "to", "amount", "ttl"], writes::hold).creating(),
+    get("/holds", &["account", "limit", "cursor"], reads::holds),
+    get("/accounts", &["prefix", "currency", "at", "limit", "cursor"], reads::accounts),
+    put("/accounts/{name}/{currency}", &["limit"], writes::open).creating(),
+    get("/accounts/{name}/{currency}", &[], |input| input.account().map(RequestPlan::Account)),
+    post("/accounts/{name}/{currency}/limit", &["limit"], writes::limit),
+    post("/accounts/{name}/{currency}/freeze", &["direction"], writes::freeze),
+    post("/accounts/{name}/{currency}/unfreeze", &[], writes::unfreeze),
+    post("/accounts/{name}/{currency}/close", &[], writes::close),
+    get("/accounts/{name}/{currency}/holds/{key}", &[], reads::hold),
+    post(
+        "/accounts/{name}/{currency}/holds/{key}/post",
+        &["from", "to", "amount", "transfers", "force"],
+        writes::post,
+    ),
+    post("/accounts/{name}/{currency}/holds/{key}/void", &[], writes::void),
+    get("/accounts/{name}/{currency}/keys/{key}", &[], reads::lookup),
+    post("/accounts/{name}/{currency}/keys/{key}/cancel", &[], writes::cancel),
+    get(
+        "/accounts/{name}/{currency}/statement",
+        &["from", "to", "order", "limit", "cursor"],
+        reads::statement,
+    ),
+    get("/balances", &["account", "at"], reads::balances),
+    get("/books", &["at", "currency"], reads::books),
+    get("/sum", &["prefix", "at"], reads::sum),
+    get("/journal", &["after", "to", "order", "wait", "limit", "cursor"], reads::journal),
+    get("/openapi.json", &[], |_| Ok(RequestPlan::Describe)),
+];
+
+/// A validated request, as the operation that the bank has to execute.
+pub(super) enum RequestPlan {
+    /// Return the OpenAPI description.
+    Describe,
+    Write(Arc<Request>),
+    Account(Account),
+    Read(Box<Read>, ExchangeState),
+    /// The key in the path has quotes, which may be part of it. `lookup` finds its uses as written.
+    Quoted {
+        lookup: Query,
+        plans: Box<QuotedPlans>,
+    },
+}
+
+/// The plans for both readings of a key in quotes.
+pub(super) struct QuotedPlans {
+    pub literal: RequestPlan,
+    pub unquoted: RequestPlan,
+}
+
+impl RequestPlan {
+    fn query(query: Query, view: ExchangeState) -> RequestPlan {
+        RequestPlan::Read(Read::unlimited(query, None).into(), view)
+    }
+}
+
+type Planned = Result<RequestPlan, Problem>;
+type Handler = fn(&RouteInput<'_>) -> Planned;
+
+pub(super) struct Route {
+    pub method: &'static str,
+    /// A segment in braces matches any non-empty text.
+    pub path: &'static str,
+    /// The allowed names: of the query parameters of a read, or of the body fields of a write.
+    pub names: &'static [&'static str],
+    /// Whether the status of a successful response is 201 (Created).
+    pub creates: bool,
+    handler: Handler,
+}
+
+const fn get(path: &'static str, names: &'static [&'static str], handler: Handler) -> Route {
+    Route { method: "GET", path, names, creates: false, handler }
+}
+
+const fn post(path: &'static str, names: &'static [&'static str], handler: Handler) -> Route {
+    Route { method: "POST", ..get(path, names, handler) }
+}
+
+const fn put(path: &'static str, names: &'static [&'static str], handler: Handler) -> Route {
+    Route { method: "PUT", ..get(path, names, handler) }
+}
+
+impl Route {
+    const fn creating(self) -> Route {
+        Route { creates: true, ..self }
+    }
+
+    /// Whether the path contains an account.
+    pub(super) fn names_account(&self) -> bool {
+        self.path.starts_with("/accounts/")
+    }
+
+    fn matches(&self, path: &str) -> bool {
+        let mut given = path.split('/');
+        for pattern in self.path.split('/') {
+            let Some(segment) = given.next() else { return false };
+            let fills_placeholder = pattern.starts_with('{') && !segment.is_empty();
+            if segment != pattern && !fills_placeholder {
+                return false;
+            }
+        }
+        given.next().is_none()
+    }
+}
+
+/// Finds the route of a message, and validates the message as far as that is possible without the
+/// state of the bank. Logins and permissions are not checked here.
+pub(super) fn plan(
+    HttpMessage { head, body, .. }: &HttpMessage,
+) -> Result<(&'static Route, RequestPlan), Problem> {
+    let (path, query) = head.target.split_once('?').unwrap_or((&head.target, ""));
+    let path = path.strip_prefix(PREFIX).unwrap_or_default().trim_end_matches('/');
+    let route = find_route(head, path)?;
+    let parameters = parse_query(query)?;
+    let members;
+    let fields = if route.method == "GET" {
+        if !json::parse_object(body).is_ok_and(|members| members.is_empty()) {
+            return Err(Problem::malformed("a GET takes no body; put its parameters into the URL"));
+        }
+        RequestFields::new(FieldSource::Query, &parameters, &[route.names])?
+    } else {
+        guards::check_media_type(head)?;
+        RequestFields::new(FieldSource::Query, &parameters, &[])?;
+        members = json::parse_object(body)?;
+        RequestFields::new(FieldSource::Body, &members, &[route.names, COMMON_WRITE_FIELDS])?
+    };
+    Ok((route, handle(RouteInput { head, route, path, fields, key: String::new() })?))
+}
+
+/// Runs the route's handler, once for each reading of the key in the path.
+fn handle(mut input: RouteInput<'_>) -> Planned {
+    let handler = input.route.handler;
+    if !input.route.path.contains("{key}") {
+        return handler(&input);
+    }
+    let written = input.segment("{key}")?;
+    let (key, literal_key) = keys::in_path(&written);
+    input.key = key;
+    let unquoted = handler(&input)?;
+    let Some(key) = literal_key else { return Ok(unquoted) };
+    input.key = key.into();
+    let plans = QuotedPlans { literal: handler(&input)?, unquoted }.into();
+    Ok(RequestPlan::Quoted { lookup: Query::Lookup { account: input.owner()?, key: input.key }, plans })
+}
+
+fn find_route(head: &RequestHead, path: &str) -> Result<&'static Route, Problem> {
+    let method = if head.method == "HEAD" { "GET" } else { &head.method };
+    let of_path = || ROUTES.iter().filter(|route| route.matches(path));
+    if let Some(route) = of_path().find(|route| route.method == method) {
+        return Ok(route);
+    }
+    let allowed: Vec<&str> =
+        of_path().map(|route| if route.method == "GET" { "GET, HEAD" } else { route.method }).collect();
+    if !allowed.is_empty() {
+        return Err(Problem::wrong_method(allowed.join(", ")));
+    }
+    let detail = format!(
+        "no route matches '{}'; {PREFIX}/openapi.json lists the routes, and a / inside a name or key is written %2F",
+        show(head.target.as_bytes())
+    );
+    Err(Problem::new(Status::NotFound, detail))
+}
+
+/// The input of a route's handler.
+struct RouteInput<'a> {
+    head: &'a RequestHead,
+    route: &'a Route,
+    path: &'a str,
+    fields: RequestFields<'a>,
+    /// The key in the path, if the route has one.
+    key: String,
+}
+
+impl RouteInput<'_> {
+    fn segment(&self, placeholder: &str) -> Result<String, Problem> {
+        let found =
+            self.route.path.split('/').zip(self.path.split('/')).find(|(pattern, _)| *pattern == placeholder);
+        percent_decode(found.expect("a handler reads only the placeholders of its route").1)
+    }
+
+    fn account(&self) -> Result<Account, Problem> {
+        let currency = self.segment("{currency}")?;
+        let account: Account = format!("{}/{currency}", self.segment("{name}")?).parse()?;
+        if account.currency() == currency {
+            Ok(account)
+        } else {
+            Err(Invalid::Currency(account.to_string()).into())
+        }
+    }
+
+    /// Returns the account in the path. Refuses `world`, which has neither a statement nor
+    /// idempotency keys.
+    fn owner(&self) -> Result<Account, Problem> {
+        let account = self.account()?;
+        if account.is_world() { Err(Invalid::World(account).into()) } else { Ok(account) }
+    }
+
+    fn stamp(&self) -> Result<Stamp, Problem> {
+        Ok(self.segment("{stamp}")?.parse()?)
+    }
+}

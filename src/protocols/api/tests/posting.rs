@@ -1,0 +1,91 @@
+//! The steps of a post whose idempotency key its shard cannot decide (A5).
+
+use std::sync::Arc;
+
+use super::begin;
+use crate::calls::failure::Failure;
+use crate::ledger::{Entry, EntryKind, Page, Reading, Request, Stamp};
+use crate::protocols::api::exchange::{Exchange, ExchangeStep};
+
+fn stamp() -> Stamp {
+    super::STAMP.parse().expect("a stamp")
+}
+
+fn post(key: &str) -> (Exchange, Arc<Request>) {
+    let request = r#"POST /accounts/a/EUR/holds/h/post {"from":"a/EUR","to":"b/EUR","amount":5,"ref":"r"}"#;
+    match begin(request, &format!("Content-Type: application/json\r\nIdempotency-Key: {key}\r\n")) {
+        (exchange, ExchangeStep::Write(request)) => (exchange, request),
+        (_, step) => panic!("{step:?}"),
+    }
+}
+
+fn status(response: &[u8]) -> &str {
+    str::from_utf8(&response[9..12]).expect("digits")
+}
+
+fn without_key() -> Failure {
+    Failure::PostedWithoutKey("a/EUR".parse().expect("a name"))
+}
+
+/// Returns the exchange of a post that was sent again after `failure`.
+fn resent(key: &str, failure: Failure) -> Exchange {
+    let (mut exchange, _) = post(key);
+    let step = exchange.handle_failure(failure);
+    let is_older = |request: &Request| request.labels.request_key().is_empty();
+    assert!(matches!(&step, ExchangeStep::Write(request) if is_older(request)), "{step:?}");
+    exchange
+}
+
+/// Returns the response to a post that its shard treats as a retry of the first one, once it is in
+/// its older form.
+fn second_post(first_key: &str, second_key: &str, failure: Failure) -> Vec<u8> {
+    let mut line = Entry::new(stamp(), EntryKind::Post);
+    line.annex.labels = post(first_key).1.labels.clone();
+    let mut exchange = resent(second_key, failure);
+    let ExchangeStep::ReadAsServer(mut read) = exchange.handle_stamp(stamp(), true) else {
+        panic!("no read")
+    };
+    let page = Page { entries: vec![line], settled: stamp(), is_truncated: false };
+    match exchange.handle_reading(&mut read, Reading::Page(page)) {
+        Some(ExchangeStep::Respond(response)) => response,
+        Some(ExchangeStep::Refuse(problem)) => exchange.encode_refusal(problem),
+        step => panic!("{step:?}"),
+    }
+}
+
+#[test]
+fn a_retry_that_the_shard_has_decided_needs_no_read() {
+    let step = post("one").0.handle_stamp(stamp(), true);
+    assert!(matches!(&step, ExchangeStep::Respond(response) if status(response) == "200"), "{step:?}");
+}
+
+#[test]
+fn a_post_in_its_older_form_is_compared_with_the_first_one() {
+    for (first, second, with_older_rules, with_present_rules) in [
+        ("one", "one", "200", "200"),
+        ("one", "\"one\"", "200", "200"),
+        ("one", "two", "409", "409"),
+        ("", "two", "200", "409"),
+    ] {
+        let responses = [Failure::Unsupported, without_key()].map(|why| second_post(first, second, why));
+        let statuses = responses.each_ref().map(|response| status(response));
+        assert_eq!(statuses, [with_older_rules, with_present_rules], "A5: {first}, {second}");
+    }
+}
+
+#[test]
+fn the_outcome_is_unknown_if_the_first_post_cannot_be_read() {
+    let mut exchange = resent("one", without_key());
+    assert!(matches!(exchange.handle_stamp(stamp(), true), ExchangeStep::ReadAsServer(_)));
+    assert_eq!(status(&exchange.encode_refusal(Failure::ReadUnanswered.into())), "504", "A3");
+}
+
+#[test]
+fn the_oldest_rules_get_the_post_once_more_without_any_key() {
+    let mut exchange = resent("one", Failure::Unsupported);
+    let ExchangeStep::Write(request) = exchange.handle_failure(Failure::Unsupported) else {
+        panic!("no write")
+    };
+    assert_eq!(request, post("").1);
+    assert!(matches!(exchange.handle_failure(Failure::Unsupported), ExchangeStep::Refuse(_)));
+}

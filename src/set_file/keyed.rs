@@ -1,0 +1,190 @@
+//! Transactions with an idempotency key, and reservations: `(100, 501, 8) KEY rent`, `HOLD (100,
+//! 501, 8) KEY table-4 TTL 60`, `POST (100, 501, 5) KEY table-4` and `VOID (100) KEY table-4`.
+
+use std::fmt;
+
+use super::cell::{self, excerpt};
+use super::numbers::without_point;
+use super::text::{is_visible, plain};
+use super::{Letters, RowMistake, SetCommand, invalid, transaction};
+use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
+
+/// The action that a row performs under its key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Action {
+    /// Make the transfers.
+    Pay,
+    /// Reserve the money of a transfer for `seconds`.
+    Hold { seconds: u64 },
+    /// Make a transfer with reserved money.
+    Post,
+    /// Release reserved money. The released [`SetCommand`] can take no further variant, so the
+    /// row's transfer is a placeholder that only names the account.
+    Void,
+}
+
+/// The idempotency key of a row, and the action that the row performs under it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RowKey {
+    pub key: String,
+    pub action: Action,
+}
+
+/// The pairs of opening and closing quotes that people and word processors use.
+pub(crate) const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('„', '“'), ('‘', '’')];
+
+const ACCEPTED: &str = "\"(100, 501, 8) KEY rent\", \"HOLD (100, 501, 8) KEY table-4 TTL 60\", \
+                        \"POST (100, 501, 5) KEY table-4\", \"VOID (100) KEY table-4\"";
+
+/// Whether `c` can separate the parts of a row.
+fn is_separator(c: char) -> bool {
+    matches!(c, ',' | ';' | '，' | '；')
+}
+
+/// Returns the number of opening parentheses in `text` minus the number of closing ones.
+pub(super) fn open_parentheses(text: &str) -> isize {
+    let one = |c| match c {
+        '(' | '（' => 1,
+        ')' | '）' => -1,
+        _ => 0,
+    };
+    text.chars().map(one).sum()
+}
+
+/// Splits off a leading `HOLD`, `POST` or `VOID`, and returns that word and the rest.
+pub(super) fn split_verb(text: &str) -> Option<(&str, &str)> {
+    let end = text.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(text.len());
+    let (verb, rest) = text.split_at(end);
+    let is_known = ["hold", "post", "void"].iter().any(|known| verb.eq_ignore_ascii_case(known));
+    is_known.then_some((verb, rest.trim_start()))
+}
+
+/// Returns the text before the word `KEY` and the text after it.
+fn split_key(text: &str) -> Option<(&str, &str)> {
+    let is_word = |at: &usize| {
+        let is_end = |c: char| c.is_whitespace() || is_separator(c) || matches!(c, ')' | '）');
+        let before = text[..*at].ends_with(is_end);
+        before && text[*at + 3..].starts_with(char::is_whitespace)
+    };
+    let at = text.to_ascii_lowercase().match_indices("key").map(|(at, _)| at).find(is_word)?;
+    Some((&text[..at], text[at + 3..].trim()))
+}
+
+/// Splits off the key at the beginning of `text`, and returns the key and the rest. A quoted key
+/// may contain any text.
+fn split_off_key(text: &str) -> Result<(&str, &str), &'static str> {
+    let Some((open, close)) = QUOTES.iter().find(|(open, _)| text.starts_with(*open)) else {
+        let (key, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+        let key = key.trim_end_matches(is_separator);
+        return match open_parentheses(key) {
+            0 => Ok((key, rest)),
+            _ => Err("a key with a single parenthesis, which needs quotes,"),
+        };
+    };
+    let inside = &text[open.len_utf8()..];
+    let end = inside.rfind(*close).ok_or("a quote before the key and none after it")?;
+    Ok((&inside[..end], &inside[end + close.len_utf8()..]))
+}
+
+/// Parses a cell that has a key, or that begins with `HOLD`, `POST` or `VOID`. Returns `None` for
+/// any other cell.
+///
+/// The key is the user's own text, so it stays as it is. Around it, typographic characters are
+/// replaced.
+pub(crate) fn parse(text: &str) -> Option<Result<(Vec<Transfer>, RowKey), RowMistake>> {
+    let text = text.trim();
+    let inside = QUOTES.iter().find_map(|(open, close)| text.strip_prefix(*open)?.strip_suffix(*close));
+    // An apostrophe marks a cell as text in spreadsheets.
+    let text = inside.unwrap_or(text.trim_start_matches('\''));
+    let (front, after_key) =
+        split_key(text).map_or((text, None), |(front, after_key)| (front, Some(after_key)));
+    let front = plain(front);
+    // Some people separate the key with a comma, or write it inside the parentheses.
+    let is_inside = after_key.is_some() && open_parentheses(&front) > 0;
+    let front = front.trim_end_matches(|c: char| c.is_whitespace() || is_separator(c));
+    let front = format!("{front}{}", if is_inside { ")" } else { "" });
+    let (verb, transfers) =
+        split_verb(front.trim()).map_or((None, front.trim()), |(verb, rest)| (Some(verb), rest));
+    let malformed = |why: &str| invalid(format!("{why} in {}", excerpt(text)), ACCEPTED);
+    let Some(after_key) = after_key else { return verb.map(|_| Err(malformed("no KEY"))) };
+    let key = if is_inside { after_key.trim_end().strip_suffix([')', '）']) } else { Some(after_key) };
+    let key = key.ok_or_else(|| malformed("a parenthesis that is not closed"));
+    Some(key.and_then(|key| with_key(verb, transfers, key, malformed)))
+}
+
+fn with_key(
+    verb: Option<&str>,
+    transfers: &str,
+    after_key: &str,
+    malformed: impl Fn(&str) -> RowMistake,
+) -> Result<(Vec<Transfer>, RowKey), RowMistake> {
+    let (key, rest) = split_off_key(after_key).map_err(&malformed)?;
+    let key: String = key.chars().filter(is_visible).collect();
+    if key.is_empty() || key.contains(char::is_control) {
+        return Err(malformed("a key without text, or with a control character"));
+    }
+    let rest = plain(rest);
+    let rest = rest.trim_matches(|c: char| c.is_whitespace() || is_separator(c));
+    let seconds = match rest.split_whitespace().collect::<Vec<_>>()[..] {
+        [] => None,
+        [ttl, seconds] if ttl.eq_ignore_ascii_case("ttl") => Some(seconds),
+        _ => return Err(malformed("more than a TTL after the key, which needs quotes if it has spaces,")),
+    };
+    if key.len() > MAX_KEY_BYTES {
+        return Err(invalid(format!("a key of {} bytes", key.len()), format!("at most {MAX_KEY_BYTES}")));
+    }
+    let action = match (verb.map(str::to_ascii_lowercase).as_deref(), seconds) {
+        (None, None) => Action::Pay,
+        (Some("post"), None) => Action::Post,
+        (Some("void"), None) => Action::Void,
+        (Some("hold"), Some(ttl)) => match without_point(ttl, "TTL")?.parse() {
+            Ok(seconds @ 1..=MAX_RESERVATION_SECONDS) => Action::Hold { seconds },
+            _ => {
+                let accepted = format!("1 to {MAX_RESERVATION_SECONDS} seconds");
+                return Err(invalid(format!("a TTL of {}", excerpt(ttl)), accepted));
+            }
+        },
+        (Some("hold"), None) => return Err(malformed("no TTL after the key")),
+        _ => return Err(malformed("a TTL without HOLD")),
+    };
+    let keyed = RowKey { key, action };
+    if let Some(several) = transaction::parse(transfers) {
+        let refused = || malformed("several transfers, although only one can be reserved,");
+        return if action == Action::Pay { Ok((several?, keyed)) } else { Err(refused()) };
+    }
+    let inside = transfers.trim_start_matches('(').trim_end_matches(')');
+    let is_break = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
+    let parts: Vec<&str> = inside.split(is_break).filter(|part| !part.is_empty()).collect();
+    match (cell::command(&parts)?, action) {
+        (Some(SetCommand::Balance(from)), Action::Void) => {
+            Ok((vec![Transfer { from, to: from, amount: 0 }], keyed))
+        }
+        (Some(SetCommand::Transfer(transfer)), _) if action != Action::Void => Ok((vec![transfer], keyed)),
+        (_, Action::Void) => Err(malformed("more or less than an account before the key")),
+        _ => Err(malformed("more or less than a transfer before the key")),
+    }
+}
+
+impl RowKey {
+    /// Formats the row as it is written in a set file.
+    pub fn written(&self, transfers: &[Transfer], letters: Letters) -> String {
+        let all = letters.written(transfers);
+        match self.action {
+            Action::Pay => format!("{all} {self}"),
+            Action::Hold { seconds } => format!("HOLD {all} {self} TTL {seconds}"),
+            Action::Post => format!("POST {all} {self}"),
+            Action::Void => format!("VOID ({}) {self}", letters.account(transfers[0].from)),
+        }
+    }
+}
+
+impl fmt::Display for RowKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let needs_quotes = self.key.contains(char::is_whitespace)
+            || self.key.ends_with(is_separator)
+            || open_parentheses(&self.key) != 0
+            || QUOTES.iter().any(|(open, _)| self.key.starts_with(*open));
+        let quote = if needs_quotes { "\"" } else { "" };
+        write!(f, "KEY {quote}{}{quote}", self.key)
+    }
+}

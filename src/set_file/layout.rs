@@ -1,0 +1,284 @@
+//! Finds the rows with transactions among titles, headers, comments and blank rows, and detects the
+//! field separator.
+//!
+//! Any row before the first set may be a title, except a row that could be data: dropping that
+//! would silently make every later balance wrong.
+
+use std::borrow::Cow;
+
+use super::cell::{
+    ANY_BANK, excerpt, is_formula_error, looks_like_data, looks_like_number, set_number, transaction,
+};
+use super::cell_rows::{self, begins_row};
+use super::columns::Columns;
+use super::rows::{RawRow, RawRows, is_comment};
+use super::triples::{self, ColumnOrder};
+use super::{Commas, MistakeAtLine, WarningKind, Warnings, invalid, spaced};
+
+const SEPARATORS: [char; 3] = [',', ';', '\t'];
+/// The characters that may precede the text of a comment.
+pub(super) const COMMENT_SIGNS: [char; 3] = ['#', '/', ' '];
+/// The number of rows that are searched for the separator. A file that shows none by then has
+/// another problem anyway.
+const ROWS_TO_LOOK_AT: usize = 100;
+
+/// Reads the rows of the sets in file order.
+pub(super) struct DataRows<'a> {
+    rows: RawRows<'a>,
+    /// All rows from the start of the file.
+    all_rows: RawRows<'a>,
+    /// The header, if there is one. Rows above it are titles.
+    header: Option<RawRow<'a>>,
+    /// The structure of the rows, known once the first data row has been read.
+    structure: Option<RowStructure>,
+}
+
+struct RowStructure {
+    /// Whether the rows begin with their transactions, without a set number. The file is then one
+    /// set.
+    is_bare: bool,
+    /// The order of sender, receiver and amount in rows that consist of three bare numbers.
+    order: ColumnOrder,
+    columns: Columns,
+}
+
+impl RowStructure {
+    fn new(
+        all_rows: RawRows<'_>,
+        mut header: Option<RawRow<'_>>,
+        first: &RawRow<'_>,
+        warnings: &mut Warnings,
+    ) -> Result<RowStructure, MistakeAtLine> {
+        if all_rows.is_spaced() {
+            warnings.add(WarningKind::Spaces, first.line, || {
+                "spaces separate the columns: each line is one row, and without a number belongs to the set above".into()
+            });
+            let columns = Columns::from_words(header.map_or("", |header| header.text));
+            return Ok(RowStructure { is_bare: false, order: ColumnOrder::USUAL, columns });
+        }
+        let is_triple = triples::find(&first.fields).is_some();
+        let is_bare = is_triple || begins_row(&first.fields[0]);
+        let order = match &mut header {
+            // Triples may also follow a failure or a read in the first row.
+            Some(header) if is_triple || is_bare && triples::are_named_by(header) => {
+                ColumnOrder::from_header(header)?
+            }
+            _ => ColumnOrder::USUAL,
+        };
+        if is_triple {
+            let above = all_rows.map_while(Result::ok).take_while(|row| row.line < first.line);
+            for row in above {
+                order.check(&row)?;
+            }
+        }
+        if is_bare {
+            warnings.add(WarningKind::NoNumbers, first.line, || {
+                let columns =
+                    if is_triple { format!("; three numbers are read as {order}") } else { String::new() };
+                format!("the rows have no set numbers: they are set 1, and without a list all servers are live{columns}")
+            });
+        }
+        let names = header.iter().flat_map(|header| &header.fields).map(|name| &**name);
+        Ok(RowStructure {
+            is_bare,
+            order,
+            columns: Columns::new(is_bare.then_some("").into_iter().chain(names)),
+        })
+    }
+}
+
+/// A row of a set.
+pub(super) struct DataRow<'a> {
+    pub line: usize,
+    fields: Vec<Cow<'a, str>>,
+    /// The line and the set number of a set's first row, if that row is commented out between the
+    /// previous row and this one.
+    pub commented_out: Option<(usize, u64)>,
+    /// The last block of comments since the previous row. Blank rows separate blocks.
+    pub comment: String,
+}
+
+impl DataRow<'_> {
+    /// Returns the text in `column` (from 0), or an empty string if the row is shorter.
+    pub(crate) fn field(&self, column: usize) -> &str {
+        self.fields.get(column).map_or("", |field| field)
+    }
+
+    /// Returns the non-empty fields from `column` on.
+    pub(crate) fn fields_from(&self, column: usize) -> impl Iterator<Item = &str> {
+        self.fields.iter().skip(column).map(|field| &**field).filter(|field| !field.is_empty())
+    }
+}
+
+impl<'a> DataRows<'a> {
+    pub(crate) fn new(text: &'a str) -> DataRows<'a> {
+        let separator = find_separator(text);
+        let rows = RawRows::new(text, separator);
+        DataRows { all_rows: rows.clone(), rows, header: None, structure: None }
+    }
+
+    /// Whether only spaces separate the columns.
+    pub(super) fn is_spaced(&self) -> bool {
+        self.rows.is_spaced()
+    }
+
+    pub(crate) fn next_row(&mut self, warnings: &mut Warnings) -> Result<Option<DataRow<'a>>, MistakeAtLine> {
+        let mut commented_out = None;
+        let mut comment = Comment::default();
+        while let Some(row) = self.rows.next() {
+            let row = row?;
+            let first = row.fields.first().map_or("", |field| field);
+            if row.fields.iter().all(|field| field.is_empty()) || is_separator_hint(&row) {
+                comment.is_closed = true;
+                continue;
+            }
+            let others_filled = row.fields.iter().skip(1).any(|field| !field.is_empty());
+            if (row.is_comment || is_comment(first)) && !(is_formula_error(first) && others_filled) {
+                check_quotes_closed(&row)?;
+                commented_out = self.start_of_set(&row).map(|number| (row.line, number)).or(commented_out);
+                if !self.is_disabled(&row) {
+                    comment.add(&row);
+                }
+                continue;
+            }
+            let has_data = || {
+                row.fields.iter().any(|field| looks_like_data(field))
+                    || triples::find(&row.fields).is_some() && !self.has_set_numbers()
+            };
+            if self.structure.is_some() || looks_like_number(first) || begins_row(first) || has_data() {
+                let line = row.line;
+                let fields = self.arrange(row, warnings)?;
+                return Ok(Some(DataRow { line, fields, commented_out, comment: comment.text }));
+            }
+            check_quotes_closed(&row)?;
+            if let Some(title) = self.header.replace(row) {
+                warnings.add(WarningKind::Title, title.line, || {
+                    let text = title.fields.iter().find(|field| !field.is_empty()).map_or("", |field| field);
+                    format!("{} is above the header and is skipped", excerpt(text))
+                });
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the fields of a row in the standard order. The first data row determines the
+    /// structure for all rows.
+    fn arrange(
+        &mut self,
+        mut row: RawRow<'a>,
+        warnings: &mut Warnings,
+    ) -> Result<Vec<Cow<'a, str>>, MistakeAtLine> {
+        let form = match &mut self.structure {
+            Some(form) => form,
+            none => {
+                none.insert(RowStructure::new(self.all_rows.clone(), self.header.take(), &row, warnings)?)
+            }
+        };
+        if form.is_bare {
+            form.order.join(&mut row.fields).map_err(|mistake| (row.line, mistake))?;
+            row.fields.insert(0, Cow::Borrowed("1"));
+        }
+        Ok(form.columns.arrange(row.fields, row.line, warnings))
+    }
+
+    /// Whether a row with a set number follows. If so, three numbers above it are a title.
+    fn has_set_numbers(&self) -> bool {
+        let mut rows = self.rows.clone().map_while(Result::ok).take(ROWS_TO_LOOK_AT);
+        rows.any(|row| matches!(&row.fields[..], [number, cell, ..] if looks_like_number(number) && begins_row(cell)))
+    }
+
+    /// Whether a comment is really a row that the author has commented out.
+    fn is_disabled(&self, comment: &RawRow<'_>) -> bool {
+        let [number, command, ..] = &comment.fields[..] else { return false };
+        let number = number.trim_start_matches(COMMENT_SIGNS);
+        are_transactions(command) && (number.is_empty() || looks_like_number(number))
+    }
+
+    /// Returns the set number in `comment`, if the comment is a disabled row that has one.
+    fn start_of_set(&self, comment: &RawRow<'_>) -> Option<u64> {
+        let number = comment.fields.first()?;
+        let command = comment.fields.get(1)?;
+        let (number, _) = set_number(number.trim_start_matches(COMMENT_SIGNS)).ok()?;
+        are_transactions(command).then_some(number)
+    }
+}
+
+/// A block of adjacent comment lines, which is shown with the set below it.
+#[derive(Default)]
+struct Comment {
+    text: String,
+    /// Whether a blank row has followed, so that the next comment line starts a new block.
+    is_closed: bool,
+}
+
+impl Comment {
+    /// Adds a line. The fence of a Markdown code block is skipped.
+    fn add(&mut self, row: &RawRow<'_>) {
+        let line = match row.fields.first() {
+            Some(first) if !row.is_comment => first,
+            // A spreadsheet appends a separator for each column.
+            _ => row.text.trim().trim_end_matches(SEPARATORS),
+        };
+        if !is_comment(line) {
+            return;
+        }
+        if std::mem::take(&mut self.is_closed) {
+            self.text.clear();
+        }
+        if !self.text.is_empty() {
+            self.text.push('\n');
+        }
+        self.text += line.trim_start_matches(['#', '/']).trim();
+    }
+}
+
+fn are_transactions(cell: &str) -> bool {
+    let are_valid =
+        |commas| cell_rows::split(cell, commas).into_iter().all(|text| transaction(text, &ANY_BANK).is_ok());
+    are_valid(Commas::Join) || are_valid(Commas::Split)
+}
+
+/// Refuses a header or comment with a quoted field that spans lines and contains digits. Its quote
+/// was probably left open, and has swallowed the rows after it.
+fn check_quotes_closed(row: &RawRow<'_>) -> Result<(), MistakeAtLine> {
+    let holds_rows =
+        |field: &&Cow<'_, str>| field.contains('\n') && field.contains(|c: char| c.is_ascii_digit());
+    let Some(field) = row.fields.iter().find(holds_rows) else { return Ok(()) };
+    let what = format!("a quote in a header or comment is not closed on its line: {}", excerpt(field));
+    Err((row.line, invalid(what, "a header or comment of one line")))
+}
+
+/// Whether the row is a first line such as `sep=;`, which tells Excel the separator.
+fn is_separator_hint(row: &RawRow<'_>) -> bool {
+    row.line == 1 && row.fields[0].get(..4).is_some_and(|start| start.eq_ignore_ascii_case("sep="))
+}
+
+/// Detects the field separator. In order of preference, it is the separator that puts a transaction
+/// into the second column; spaces, if they separate a set number from a transaction; the separator
+/// that puts a set number into the first column; the one that puts a list after a transaction; or a
+/// comma. If several separators fit one rule, the one that does so on the earliest line wins.
+fn find_separator(text: &str) -> char {
+    let first = |separators: &[char], fits: &dyn Fn(&RawRow<'_>) -> bool| {
+        let found = separators.iter().filter_map(|separator| {
+            let rows = RawRows::new(text, *separator).map_while(Result::ok).filter(|row| !row.is_comment);
+            let row = rows.take(ROWS_TO_LOOK_AT).find(|row| row.fields.len() > 1 && fits(row))?;
+            Some((row.line, *separator))
+        });
+        found.min()
+    };
+    let has_transaction = |row: &RawRow<'_>| {
+        !row.fields[0].contains('(') && !begins_row(&row.fields[0]) && are_transactions(&row.fields[1])
+    };
+    let has_number = |row: &RawRow<'_>| looks_like_number(&row.fields[0]);
+    let has_list = |row: &RawRow<'_>| are_transactions(&row.fields[0]) && row.fields[1].starts_with('[');
+    // A malformed transaction is accepted too, so that the error names it, unless its line has
+    // tabs.
+    let is_spaced = |row: &RawRow<'_>| {
+        has_number(row) && begins_row(&row.fields[1]) && (has_transaction(row) || !row.text.contains('\t'))
+    };
+    first(&SEPARATORS, &has_transaction)
+        .or_else(|| first(&[spaced::SEPARATOR], &is_spaced))
+        .or_else(|| first(&SEPARATORS, &has_number))
+        .or_else(|| first(&SEPARATORS, &has_list))
+        .map_or(',', |(_, separator)| separator)
+}

@@ -1,0 +1,267 @@
+//! Set files, which list the transactions that `bank run` executes, and a model that computes their
+//! expected outcomes.
+//!
+//! A file consists of *sets*. Each lists the servers that are up when it starts, and the rows to
+//! run. The submodules use no sockets or clocks:
+//!
+//! * [`parse`] turns bytes into a [`SetFile`], or into a one-line error with a position. It accepts
+//!   the variants that spreadsheets, editors and other implementations produce. Its helper modules
+//!   each handle one aspect: `text` (encodings), `rows` (fields), `spaced` (tables with spaces
+//!   between their columns), `layout` (headers and comments), `columns` (the names in a header),
+//!   `cell_rows` (cells with several rows), `triples` (transfers without parentheses), `cell`
+//!   (transactions and servers), `numbers` (numbers with a point), `live` (lists of live servers on
+//!   later rows), `leaders` (rows that fail a leader), `coordinator` (rows whose coordinator dies),
+//!   `transaction` (rows with several transfers), `keyed` (keys and reservations), `letters`
+//!   (accounts written as letters), and `notes` (requests for reports).
+//! * [`shape`] guesses the topology of the bank for which a file was written.
+//! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
+//!   servers with it, and `conflicts` uses it to find rows that would conflict on a lock.
+//!
+//! Deliberately absent: validation of transactions. A transfer with a negative amount or between
+//! unknown accounts is a valid row; the servers abort it.
+
+pub(crate) mod cell;
+mod cell_rows;
+mod columns;
+mod conflicts;
+pub(crate) mod coordinator;
+pub(crate) mod keyed;
+mod keys;
+mod layout;
+mod leaders;
+mod letters;
+mod live;
+mod locks;
+mod mistake;
+pub mod model;
+mod notes;
+mod numbers;
+pub mod parse;
+mod rows;
+pub mod shape;
+mod spaced;
+pub(crate) mod text;
+pub(crate) mod transaction;
+mod triples;
+mod warnings;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::base::config::{AccountMap, MovedAccounts, Topology};
+use crate::base::types::{AccountId, NodeId, ShardId, Transfer};
+use mistake::{invalid, malformed};
+use warnings::{WarningKind, Warnings};
+
+pub use cell_rows::Commas;
+pub use conflicts::Conflict;
+pub use coordinator::CrashPoint;
+pub use keyed::{Action, RowKey};
+pub(crate) use leaders::cluster_of;
+pub use letters::Letters;
+pub use mistake::{MistakeAtLine, RowMistake};
+pub use notes::ReportNote;
+pub use parse::{ParseError, parse, parse_sets, parse_with};
+pub use text::read;
+pub use transaction::transfer;
+pub(crate) use warnings::Warning;
+
+// Programs for earlier releases import these names.
+#[doc(hidden)]
+pub use self::{SetCommand as Command, SetRow as Row};
+
+/// A parsed file: at least one set, in file order. The default value has no sets.
+///
+/// A [`SetCommand`] cannot express every row. The maps hold the extras of such rows, keyed by
+/// [`SetRow::line`]. The row's command is then the nearest equivalent, for code that ignores the
+/// maps.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct SetFile {
+    pub sets: Vec<Set>,
+    /// The rows that fail a leader, each with its cluster. The command of such a row names the
+    /// expected leader.
+    pub leader_failures: BTreeMap<usize, ShardId>,
+    /// The rows whose coordinator dies. The command of such a row is its transfer.
+    pub coordinator_failures: BTreeMap<usize, CrashPoint>,
+    /// All transfers of the rows that have several. The command of such a row is its first
+    /// transfer.
+    pub transactions: BTreeMap<usize, Arc<[Transfer]>>,
+    /// The rows with an idempotency key, which include all reservations. The command of such a row
+    /// is a transfer.
+    pub keyed: BTreeMap<usize, RowKey>,
+    /// Warnings for the author of the file about input that the parser repaired, skipped or had to
+    /// interpret.
+    pub warnings: Vec<Warning>,
+    /// The comments above the sets, by the line of each set's first row.
+    pub comments: BTreeMap<usize, String>,
+    /// The reports that the file asks for after each set, by the line of the set's first row.
+    pub notes: BTreeMap<usize, BTreeSet<ReportNote>>,
+    pub letters: Letters,
+    /// The sets that are not in `sets`, because they name servers that the bank lacks.
+    pub left_out: Vec<LeftOutSet>,
+    /// The moved accounts of the bank for which the file was parsed.
+    pub moved: MovedAccounts,
+}
+
+/// A set that was written for a bank with other servers.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LeftOutSet {
+    pub number: u64,
+    /// The first unknown server of the set.
+    pub fault: MistakeAtLine,
+}
+
+/// The reason why a run cannot go to a set.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum NoSuchSet {
+    #[error("the file has no set {number}; it begins with set {first}, and ends with set {last}")]
+    Missing { number: u64, first: u64, last: u64 },
+    #[error("set {0} is left out, because it names servers that the bank lacks")]
+    LeftOut(u64),
+}
+
+/// Adjacent rows with one set number. They finish before the next set begins.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Set {
+    /// The number in the file. It need not be unique: a number that returns later is another set.
+    pub number: u64,
+    /// The line of the first row, from 1.
+    pub line: usize,
+    /// The servers that are up at the start, ascending and unique. Empty if all are down.
+    pub live: Vec<NodeId>,
+    /// The servers that the client should contact first, ascending, at most one per cluster. The
+    /// runner asks each cluster's leader to hand over to its contact server. One that is not in
+    /// `live` stays down.
+    pub contacts: Vec<NodeId>,
+    /// The rows, at least one. A row's number in the set (`n` in JSON) is its index plus one,
+    /// whatever its command.
+    pub rows: Vec<SetRow>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SetRow {
+    /// The line in the file, from 1. It identifies the row, so rows that share a line get
+    /// consecutive numbers, as if each had a line of its own.
+    pub line: usize,
+    pub command: SetCommand,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SetCommand {
+    /// `(100, 501, 8)`: a transfer, not validated yet, see [`Transfer`].
+    Transfer(Transfer),
+    /// `(100)`: read a balance.
+    Balance(AccountId),
+    /// `F(S2)`: disconnect this server. Has no effect if it is down already.
+    Fail(NodeId),
+    /// `R(S2)`: reconnect this server, or start it if it is a thread that has crashed. Has no
+    /// effect if it is up.
+    Recover(NodeId),
+}
+
+impl SetCommand {
+    /// Returns the accounts of the command as written: at most two, which may be equal or unknown.
+    pub fn accounts(&self) -> impl Iterator<Item = AccountId> + use<> {
+        let (first, second) = match *self {
+            SetCommand::Transfer(t) => (Some(t.from), Some(t.to)),
+            SetCommand::Balance(account) => (Some(account), None),
+            SetCommand::Fail(_) | SetCommand::Recover(_) => (None, None),
+        };
+        first.into_iter().chain(second)
+    }
+}
+
+impl Set {
+    /// Returns the accounts of this topology that occur in transfers, whatever their outcomes. Of a
+    /// row with several transfers, it sees only the first.
+    pub fn transfer_accounts(&self, topology: &Topology) -> BTreeSet<AccountId> {
+        SetFile::default().transfer_accounts(self, topology)
+    }
+}
+
+/// Returns the sender and the receiver of each transfer.
+pub(crate) fn accounts_of(transfers: &[Transfer]) -> impl Iterator<Item = AccountId> {
+    transfers.iter().flat_map(|transfer| [transfer.from, transfer.to])
+}
+
+impl SetFile {
+    /// The shards of the accounts when the file begins to run.
+    fn account_map(&self, topology: &Topology) -> AccountMap {
+        AccountMap::new(topology, self.moved.clone())
+    }
+
+    /// Returns all accounts of a row as written.
+    pub fn accounts(&self, row: &SetRow) -> Vec<AccountId> {
+        match self.transactions.get(&row.line) {
+            Some(transfers) => accounts_of(transfers).collect(),
+            None => row.command.accounts().collect(),
+        }
+    }
+
+    /// Returns the accounts that occur anywhere in the file, whether the bank has them or not.
+    pub(crate) fn all_accounts(&self) -> BTreeSet<AccountId> {
+        self.sets.iter().flat_map(|set| &set.rows).flat_map(|row| self.accounts(row)).collect()
+    }
+
+    /// Returns the accounts that occur in transfers of a set, whether the bank has them or not.
+    pub(crate) fn all_transfer_accounts(&self, set: &Set) -> BTreeSet<AccountId> {
+        let transfers = set.rows.iter().filter(|row| matches!(row.command, SetCommand::Transfer(_)));
+        transfers.flat_map(|row| self.accounts(row)).collect()
+    }
+
+    /// Like [`Set::transfer_accounts`], but includes all accounts of rows that have several
+    /// transfers.
+    pub fn transfer_accounts(&self, set: &Set, topology: &Topology) -> BTreeSet<AccountId> {
+        let mut accounts = self.all_transfer_accounts(set);
+        accounts.retain(|account| (1..=topology.accounts).contains(&account.0));
+        accounts
+    }
+
+    /// Returns the clusters that some rows need, although no set and no row brings any of their
+    /// servers up.
+    pub fn clusters_never_live(&self, topology: &Topology) -> BTreeSet<ShardId> {
+        let map = self.account_map(topology);
+        let homes = self.all_accounts().into_iter().filter_map(|account| map.first_home_of(account));
+        let mut needed: BTreeSet<ShardId> = homes.collect();
+        for set in &self.sets {
+            let recovered = set.rows.iter().filter_map(|row| match row.command {
+                SetCommand::Recover(server) => Some(server),
+                _ => None,
+            });
+            for server in set.live.iter().copied().chain(recovered) {
+                needed.remove(&topology.roster().shard_of(server));
+            }
+        }
+        needed
+    }
+
+    /// Returns the index of a set with this number: the first one from the index `from` on, or else
+    /// the first one of the file.
+    pub(crate) fn find_set(&self, number: u64, from: usize) -> Result<usize, NoSuchSet> {
+        let mut indexes = (from..self.sets.len()).chain(0..from);
+        indexes.find(|index| self.sets[*index].number == number).ok_or_else(|| {
+            if self.left_out.iter().any(|set| set.number == number) {
+                return NoSuchSet::LeftOut(number);
+            }
+            let [first, last] = [self.sets.first(), self.sets.last()].map(|set| set.map_or(0, |s| s.number));
+            NoSuchSet::Missing { number, first, last }
+        })
+    }
+
+    /// Returns the comment above a set, or an empty string.
+    pub fn comment(&self, set: &Set) -> &str {
+        self.comments.get(&set.line).map_or("", String::as_str)
+    }
+
+    /// Returns the reports that the file asks for after a set.
+    pub fn requested_reports(&self, set: &Set) -> impl Iterator<Item = ReportNote> {
+        self.notes.get(&set.line).into_iter().flatten().copied()
+    }
+
+    /// Returns the accounts in the file that the bank did not have at its founding, ascending and
+    /// unique. They deserve a warning at the start, because the file was usually written for a
+    /// larger bank.
+    pub fn unknown_accounts(&self, topology: &Topology) -> Vec<AccountId> {
+        self.all_accounts().into_iter().filter(|a| !(1..=topology.accounts).contains(&a.0)).collect()
+    }
+}

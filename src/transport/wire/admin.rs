@@ -1,0 +1,279 @@
+//! The frozen wire layouts of admin commands, and of the reports that answer them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::bank::Money;
+use crate::bank::command::SplitStep;
+use crate::base::codec::{OLDEST_VERSION, VERSION, WireFeature, encode_as};
+use crate::base::types::{AccountId, NodeId, Slot, TxnId};
+use crate::journal::{AuditAnswer, AuditRequest, RecentEvents};
+use crate::shard::history::committed_log::{Listing, PhaseEntry, SlotState};
+use crate::transport::admin::activity::{Activity, Tally};
+use crate::transport::admin::backup::{BackupAnswer, BackupRequest};
+use crate::transport::admin::command::{AdminCommand, AdminReport, CommittedLogReport, LogDetail};
+use crate::transport::admin::findings::Finding;
+use crate::transport::admin::growth::{GrowthStatus, SplitReport};
+use crate::transport::admin::held_locks::HeldLocks;
+use crate::transport::admin::status::{LedgerStatus, Status};
+use crate::wal::{Ballots, StoredRecord};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum FrozenCommand {
+    Fail,
+    Recover,
+    Balances(Vec<AccountId>),
+    AwaitApplied(Slot),
+    Log,
+    Status,
+    Activity { after: Option<Duration> },
+    Accounts { at_least: u64 },
+    KeyedLog,
+    Money { about: Vec<TxnId> },
+    Audit(AuditRequest),
+    Backup(BackupRequest),
+    Absent(Vec<NodeId>),
+    FullLog { with_phases: bool, journal_end: u64 },
+    Slot(Slot),
+    Split(Option<SplitStep>),
+    HandOver(NodeId),
+    Locks,
+    Wal,
+    ReleaseLevel,
+}
+
+encode_as!(AdminCommand => FrozenCommand);
+
+impl From<&AdminCommand> for FrozenCommand {
+    fn from(message: &AdminCommand) -> FrozenCommand {
+        match message {
+            AdminCommand::Log(detail) => match *detail {
+                LogDetail::Transfers => FrozenCommand::Log,
+                LogDetail::Keys => FrozenCommand::KeyedLog,
+                LogDetail::Full { with_phases, journal_end } => {
+                    FrozenCommand::FullLog { with_phases, journal_end }
+                }
+            },
+            AdminCommand::Fail => FrozenCommand::Fail,
+            AdminCommand::Recover => FrozenCommand::Recover,
+            AdminCommand::Balances(accounts) => FrozenCommand::Balances(accounts.clone()),
+            AdminCommand::AwaitApplied(slot) => FrozenCommand::AwaitApplied(*slot),
+            AdminCommand::Status => FrozenCommand::Status,
+            AdminCommand::Activity { after } => FrozenCommand::Activity { after: *after },
+            AdminCommand::Accounts { at_least } => FrozenCommand::Accounts { at_least: *at_least },
+            AdminCommand::Money { about } => FrozenCommand::Money { about: about.clone() },
+            AdminCommand::Audit(request) => FrozenCommand::Audit(*request),
+            AdminCommand::Backup(request) => FrozenCommand::Backup(request.clone()),
+            AdminCommand::Absent(peers) => FrozenCommand::Absent(peers.clone()),
+            AdminCommand::Slot(slot) => FrozenCommand::Slot(*slot),
+            AdminCommand::Split(step) => FrozenCommand::Split(*step),
+            AdminCommand::HandOver(peer) => FrozenCommand::HandOver(*peer),
+            AdminCommand::Locks => FrozenCommand::Locks,
+            AdminCommand::Wal => FrozenCommand::Wal,
+            AdminCommand::ReleaseLevel => FrozenCommand::ReleaseLevel,
+        }
+    }
+}
+
+impl From<FrozenCommand> for AdminCommand {
+    fn from(frozen: FrozenCommand) -> AdminCommand {
+        match frozen {
+            FrozenCommand::Log => AdminCommand::Log(LogDetail::Transfers),
+            FrozenCommand::KeyedLog => AdminCommand::Log(LogDetail::Keys),
+            FrozenCommand::FullLog { with_phases, journal_end } => {
+                AdminCommand::Log(LogDetail::Full { with_phases, journal_end })
+            }
+            FrozenCommand::Fail => AdminCommand::Fail,
+            FrozenCommand::Recover => AdminCommand::Recover,
+            FrozenCommand::Balances(accounts) => AdminCommand::Balances(accounts),
+            FrozenCommand::AwaitApplied(slot) => AdminCommand::AwaitApplied(slot),
+            FrozenCommand::Status => AdminCommand::Status,
+            FrozenCommand::Activity { after } => AdminCommand::Activity { after },
+            FrozenCommand::Accounts { at_least } => AdminCommand::Accounts { at_least },
+            FrozenCommand::Money { about } => AdminCommand::Money { about },
+            FrozenCommand::Audit(request) => AdminCommand::Audit(request),
+            FrozenCommand::Backup(request) => AdminCommand::Backup(request),
+            FrozenCommand::Absent(peers) => AdminCommand::Absent(peers),
+            FrozenCommand::Slot(slot) => AdminCommand::Slot(slot),
+            FrozenCommand::Split(step) => AdminCommand::Split(step),
+            FrozenCommand::HandOver(peer) => AdminCommand::HandOver(peer),
+            FrozenCommand::Locks => AdminCommand::Locks,
+            FrozenCommand::Wal => AdminCommand::Wal,
+            FrozenCommand::ReleaseLevel => AdminCommand::ReleaseLevel,
+        }
+    }
+}
+
+/// The wire layout of [`AdminReport`]. The fields that later releases added to a status or an
+/// activity are sent next to it in newer variants, because the layouts of those types skip them.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum FrozenReport {
+    Done,
+    Failed(String),
+    Behind {
+        applied: Slot,
+    },
+    Balances(Vec<Option<u64>>),
+    Log(Listing),
+    Status(Box<Status>),
+    Activity(Activity),
+    Accounts(u64),
+    KeyedLog(Listing, BTreeMap<TxnId, Vec<u8>>),
+    StatusWithFindings(Box<Status>, Vec<Finding>),
+    /// With the tally of each sample, and [`Activity::named_in_doubt`].
+    ActivityWithTallies(Activity, Vec<Option<Tally>>, Vec<TxnId>),
+    Money(Money),
+    StatusWithLedger(Box<Status>, Vec<Finding>, Option<LedgerStatus>),
+    Audit(AuditAnswer),
+    Backup(BackupAnswer),
+    /// The `u32` is the newest wire version of the reporting server.
+    StatusWithVersion(Box<Status>, Vec<Finding>, Option<LedgerStatus>, u32, Option<Box<GrowthStatus>>),
+    FullLog(Box<FullLog>),
+    Slot(SlotState),
+    Split(SplitReport),
+    FullLogWithBallots(Box<FullLog>, Ballots),
+    Locks(HeldLocks),
+    Wal(Vec<StoredRecord>),
+    /// With [`SplitReport::hears_parent`].
+    SplitWithContact(SplitReport, bool),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct FullLog {
+    listing: Listing,
+    keys: BTreeMap<TxnId, Vec<u8>>,
+    phases: Vec<PhaseEntry>,
+    events: RecentEvents,
+}
+
+/// Converts `report` to the richest layout that a program whose newest wire version is `version`
+/// can decode.
+pub(crate) fn report_for(version: u32, report: AdminReport) -> impl Serialize {
+    match report {
+        AdminReport::Status(status) => status_for(version, status),
+        AdminReport::Log(log) => log_for(version, *log),
+        AdminReport::Activity(mut activity) if WireFeature::Tallies.is_in(version) => {
+            let tallies = activity.samples.iter().map(|sample| sample.tally).collect();
+            let named_in_doubt = std::mem::take(&mut activity.named_in_doubt);
+            FrozenReport::ActivityWithTallies(activity, tallies, named_in_doubt)
+        }
+        AdminReport::Activity(activity) => FrozenReport::Activity(activity),
+        AdminReport::Done => FrozenReport::Done,
+        AdminReport::Behind { applied } => FrozenReport::Behind { applied },
+        AdminReport::Failed(why) => FrozenReport::Failed(why),
+        AdminReport::Balances(balances) => FrozenReport::Balances(balances),
+        AdminReport::Accounts(count) => FrozenReport::Accounts(count),
+        AdminReport::Money(money) => FrozenReport::Money(money),
+        AdminReport::Audit(answer) => FrozenReport::Audit(answer),
+        AdminReport::Backup(answer) => FrozenReport::Backup(answer),
+        AdminReport::Slot(state) => FrozenReport::Slot(state),
+        AdminReport::Split(split)
+            if WireFeature::ParentContact.is_in(version)
+                && let Some(hears_parent) = split.hears_parent =>
+        {
+            FrozenReport::SplitWithContact(split, hears_parent)
+        }
+        AdminReport::Split(split) => FrozenReport::Split(split),
+        AdminReport::Locks(locks) => FrozenReport::Locks(locks),
+        AdminReport::Wal(records) => FrozenReport::Wal(records),
+    }
+}
+
+fn status_for(version: u32, mut status: Box<Status>) -> FrozenReport {
+    let findings = std::mem::take(&mut status.findings);
+    let ledger = status.ledger;
+    if WireFeature::VersionInStatus.is_in(version) {
+        let growth = status.growth.take().map(Box::new);
+        let own_version = status.wire_version.unwrap_or(VERSION);
+        FrozenReport::StatusWithVersion(status, findings, ledger, own_version, growth)
+    } else if WireFeature::LedgerFigures.is_in(version) {
+        FrozenReport::StatusWithLedger(status, findings, ledger)
+    } else if WireFeature::Findings.is_in(version) {
+        FrozenReport::StatusWithFindings(status, findings)
+    } else {
+        FrozenReport::Status(status)
+    }
+}
+
+fn log_for(
+    version: u32,
+    CommittedLogReport { listing, keys, events, phases, ballots }: CommittedLogReport,
+) -> FrozenReport {
+    let Some(keys) = keys else { return FrozenReport::Log(listing) };
+    let Some(events) = events else { return FrozenReport::KeyedLog(listing, keys) };
+    let log = Box::new(FullLog { listing, keys, phases, events });
+    match WireFeature::Ballots.is_in(version) {
+        true => FrozenReport::FullLogWithBallots(log, ballots),
+        false => FrozenReport::FullLog(log),
+    }
+}
+
+impl<'de> Deserialize<'de> for AdminReport {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<AdminReport, D::Error> {
+        FrozenReport::deserialize(deserializer).map(AdminReport::from)
+    }
+}
+
+impl From<FrozenReport> for AdminReport {
+    fn from(frozen: FrozenReport) -> AdminReport {
+        let status_report = |status: Box<Status>, findings, ledger, version| {
+            AdminReport::Status(Box::new(Status { findings, ledger, wire_version: Some(version), ..*status }))
+        };
+        let log_report = |FullLog { listing, keys, phases, events }, ballots| {
+            AdminReport::Log(Box::new(CommittedLogReport {
+                listing,
+                keys: Some(keys),
+                events: Some(events),
+                phases,
+                ballots,
+            }))
+        };
+        match frozen {
+            FrozenReport::Status(status) => status_report(status, Vec::new(), None, OLDEST_VERSION),
+            FrozenReport::StatusWithFindings(status, findings) => {
+                status_report(status, findings, None, WireFeature::Findings.version())
+            }
+            FrozenReport::StatusWithLedger(status, findings, ledger) => {
+                status_report(status, findings, ledger, WireFeature::LedgerFigures.version())
+            }
+            FrozenReport::StatusWithVersion(mut status, findings, ledger, version, growth) => {
+                status.growth = growth.map(|growth| *growth);
+                status_report(status, findings, ledger, version)
+            }
+            FrozenReport::Log(listing) => {
+                AdminReport::Log(Box::new(CommittedLogReport { listing, ..CommittedLogReport::default() }))
+            }
+            FrozenReport::KeyedLog(listing, keys) => AdminReport::Log(Box::new(CommittedLogReport {
+                listing,
+                keys: Some(keys),
+                ..CommittedLogReport::default()
+            })),
+            FrozenReport::FullLog(log) => log_report(*log, Ballots::default()),
+            FrozenReport::FullLogWithBallots(log, ballots) => log_report(*log, ballots),
+            FrozenReport::Activity(activity) => AdminReport::Activity(activity),
+            FrozenReport::ActivityWithTallies(mut activity, tallies, named_in_doubt) => {
+                for (sample, tally) in activity.samples.iter_mut().zip(tallies) {
+                    sample.tally = tally;
+                }
+                AdminReport::Activity(Activity { named_in_doubt, ..activity })
+            }
+            FrozenReport::Done => AdminReport::Done,
+            FrozenReport::Behind { applied } => AdminReport::Behind { applied },
+            FrozenReport::Failed(why) => AdminReport::Failed(why),
+            FrozenReport::Balances(balances) => AdminReport::Balances(balances),
+            FrozenReport::Accounts(count) => AdminReport::Accounts(count),
+            FrozenReport::Money(money) => AdminReport::Money(money),
+            FrozenReport::Audit(answer) => AdminReport::Audit(answer),
+            FrozenReport::Backup(answer) => AdminReport::Backup(answer),
+            FrozenReport::Slot(state) => AdminReport::Slot(state),
+            FrozenReport::Split(split) => AdminReport::Split(split),
+            FrozenReport::SplitWithContact(split, hears_parent) => {
+                AdminReport::Split(SplitReport { hears_parent: Some(hears_parent), ..split })
+            }
+            FrozenReport::Locks(locks) => AdminReport::Locks(locks),
+            FrozenReport::Wal(records) => AdminReport::Wal(records),
+        }
+    }
+}
