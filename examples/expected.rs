@@ -41,6 +41,11 @@ fn expected(name: &str, bank: &[String]) -> Result<Value, String> {
     }
     topology.validate()?;
     let file = parse(name, &bytes, &topology).map_err(|e| e.to_string())?;
+    if !file.partitions.is_empty() {
+        return Err(format!(
+            "{name} has a partition, whose outcomes depend on who leads: run it with `bank run`"
+        ));
+    }
     for warning in &file.warnings {
         eprintln!("warning: {name}:{warning}");
     }

@@ -1,7 +1,6 @@
 //! The commands of the prompt that ask the servers for balances, logs, locks, money and figures.
 
 use std::collections::BTreeSet;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::bank::Money;
@@ -82,7 +81,7 @@ pub(crate) fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, Comman
         let is_used = used.contains(&transfer.from) || used.contains(&transfer.to);
         has_others |= !is_used;
         is_used
-    });
+    })?;
     let note =
         has_others.then(|| "Transfers between other accounts than those of the sets are left out.".into());
     Ok(stack([table, note.unwrap_or_default()]))
@@ -109,7 +108,7 @@ pub(crate) fn logs_of(
         let log = runner.servers.log_with(server, rows == RowLimit::All, u64::MAX)?;
         return Ok(stack([logs::one(server, &log, runner.letters), earlier_logs(runner)]));
     }
-    Ok(side_by_side(runner, wanted, rows, |_| true))
+    side_by_side(runner, wanted, rows, |_| true)
 }
 
 fn side_by_side(
@@ -117,13 +116,14 @@ fn side_by_side(
     wanted: &[NodeId],
     rows: RowLimit,
     mut is_shown: impl FnMut(&Transfer) -> bool,
-) -> String {
-    let Runner { servers, letters, .. } = runner;
-    let roster = servers.roster();
+) -> Result<String, CommandError> {
     // The logs are read one after the other while other clients extend them, so the logs of each
     // cluster are all shown only up to the same point.
-    let journal_ends = journal_lengths(servers);
-    let ends = applied_slots(servers);
+    let journal_ends = journal_lengths(&mut runner.servers);
+    let ends = applied_slots(runner)?;
+    let interrupt = runner.interrupt().clone();
+    let Runner { servers, letters, .. } = runner;
+    let roster = servers.roster();
     let mut replica = |server: NodeId| {
         let shard = roster.shard_of(server);
         let mut log = servers.log_with(server, rows == RowLimit::All, journal_ends[&shard]);
@@ -134,12 +134,14 @@ fn side_by_side(
         ReplicaLog { server, state: servers.state(server), log }
     };
     let cluster = |shard| {
-        let wanted = roster.servers_of(shard).filter(|server| wanted.contains(server));
+        let wanted =
+            roster.servers_of(shard).filter(|server| wanted.contains(server) && interrupt.is_empty());
         let replicas: Vec<ReplicaLog> = wanted.map(&mut replica).collect();
         (!replicas.is_empty()).then(|| ClusterLog::new(shard, &replicas, *letters))
     };
     let table = logs::many(&roster.shards().filter_map(cluster).collect::<Vec<_>>(), rows);
-    stack([table, earlier_logs(runner)])
+    runner.sleep(Duration::ZERO)?;
+    Ok(stack([table, earlier_logs(runner)]))
 }
 
 /// Formats one slot of the log on each server.
@@ -201,16 +203,16 @@ fn journal_lengths(servers: &mut RunServers) -> VecMap<ShardId, u64> {
 
 /// Returns the last slot that each cluster has applied, after waiting up to [`LAG_TIMEOUT`] for its
 /// live servers to reach that slot.
-fn applied_slots(servers: &mut RunServers) -> VecMap<ShardId, Slot> {
+fn applied_slots(runner: &mut Runner) -> Result<VecMap<ShardId, Slot>, CommandError> {
     let begun = Instant::now();
-    let mut rows = servers.server_rows();
+    let mut rows = runner.servers.server_rows();
     let ends = highest(&rows, |row| row.applied);
     let is_behind = |row: &ServerRow| row.up == ServerState::Live && row.applied < ends[&row.shard];
     while rows.iter().any(is_behind) && begun.elapsed() < LAG_TIMEOUT {
-        sleep(LAG_POLL);
-        rows = servers.server_rows();
+        runner.sleep(LAG_POLL)?;
+        rows = runner.servers.server_rows();
     }
-    ends
+    Ok(ends)
 }
 
 /// Returns the highest value of `figure` in each cluster.
@@ -271,7 +273,7 @@ pub(crate) fn overview(
         let begun = Instant::now();
         let before = runner.servers.begin_measuring();
         let half_commits_before = runner.servers.half_commits();
-        sleep(SAMPLE_DURATION);
+        runner.sleep(SAMPLE_DURATION)?;
         // The queries before and after the sleep reach each server with the same delay, so the span
         // runs from the start of the first ones to the start of the second ones.
         let mut watched = Performance { span: begun.elapsed(), ..Performance::default() };
@@ -321,7 +323,7 @@ fn numbered_total(runner: &mut Runner) -> Result<String, CommandError> {
         if begun >= end {
             return Ok(alarm.unwrap_or_else(|| total.text()));
         }
-        sleep((begun.elapsed() * BACKOFF_FACTOR).min(QUIET_TIMEOUT));
+        runner.sleep((begun.elapsed() * BACKOFF_FACTOR).min(QUIET_TIMEOUT))?;
     }
 }
 
@@ -340,7 +342,7 @@ fn count_money(servers: &mut RunServers, statuses: &[(NodeId, Option<Status>)], 
         };
         let shard = &mut shards[topology.roster().shard_of(*server).index()];
         let leads = status.as_ref().is_some_and(|status| status.role == ServerRole::Leader && !status.failed);
-        shard.has_leader |= leads && money.is_ok();
+        shard.has_leader |= leads && money.is_ok() && !servers.state(*server).is_stale();
         shard.servers.push(Holding { server: *server, state: servers.state(*server), money });
     }
     let expected = u128::from(topology.accounts) * u128::from(topology.initial_balance);

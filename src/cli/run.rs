@@ -202,6 +202,9 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
     if options.apply_reshard && config.is_some() {
         return Err(CommandError::usage(crate::runner::reshard::NEEDS_THREADS).about("--apply-reshard"));
     }
+    if !file.partitions.is_empty() && config.is_some() {
+        return Err(CommandError::usage(crate::runner::partition::NEEDS_THREADS).about(&name));
+    }
     if options.apply_reshard {
         warn_of_missing_reshard(&name, &file);
     }
@@ -326,21 +329,28 @@ fn run_all(
         if !as_json && !file.comment(set).is_empty() {
             print::line(format_args!("{}\n", comment(file, set)))?;
         }
+        match reshard::kept_moves(runner) {
+            Some(note) if as_json => print::note(format_args!("note: set {}: {note}", set.number)),
+            Some(note) => print::line(layout::fold(&note))?,
+            None => {}
+        }
         let mut report = runner.run_set_of(file, set)?;
         if as_json {
             report.reshard = file
                 .requested_reports(set)
                 .any(|note| note == ReportNote::Reshard)
-                .then(|| runner.plan_reshard(&report));
-            if let Some(plan) = report.reshard.as_mut().filter(|_| runner.applies_reshards()) {
-                let text = reshard::apply(runner, plan)?;
-                if !plan.is_applied {
-                    print::note(text);
-                }
-            }
+                .then(|| runner.plan_reshard(&report))
+                .transpose()?;
+            let plan = report.reshard.as_mut().filter(|_| runner.applies_reshards());
+            let applied = plan.map(|plan| reshard::apply(runner, plan)).transpose();
             let mut out = print::buffered();
             print::json_line(&mut out, &SetJson(&report))?;
             out.flush()?;
+            if let Some(text) =
+                applied?.filter(|_| report.reshard.as_ref().is_some_and(|plan| !plan.is_applied))
+            {
+                print::note(text);
+            }
             let order = tables::order_note(&report);
             if !order.is_empty() {
                 print::note(format_args!("note: {order}"));

@@ -90,10 +90,10 @@ pub(super) fn requested_report(
         ReportNote::Performance if figures == FigureSource::UnderLoad => return measure_under_load(runner),
         ReportNote::Performance => (FIGURES_TITLE, performance(runner)?),
         ReportNote::Reshard if runner.applies_reshards() => {
-            let mut plan = runner.plan_reshard(report);
+            let mut plan = runner.plan_reshard(report)?;
             ("The placement of accounts", reshard::apply(runner, &mut plan)?)
         }
-        ReportNote::Reshard => ("The placement of accounts", reshard::propose(runner, report)),
+        ReportNote::Reshard => ("The placement of accounts", reshard::propose(runner, report)?),
     };
     Ok(titled(title, note, text))
 }

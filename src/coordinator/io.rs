@@ -63,6 +63,12 @@ pub enum Input {
     /// Marks a newly opened session as used. When the bank needs capacity, unused sessions expire
     /// first, and a program may not use its session for a long time.
     Claim(Session),
+    /// Opens the coordinator's session now, and not with its first transaction.
+    OpenSession,
+    /// Sends the requests for this server's shard to it, as a client with outdated knowledge would.
+    AssumeLeader(NodeId),
+    /// Stops waiting for all assumed leaders.
+    EndAssumptions,
     /// Ends a turn: the coordinator acts on the turn's inputs and on its timeouts.
     TurnEnd,
 }

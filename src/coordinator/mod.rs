@@ -134,6 +134,9 @@ impl Coordinator {
                 }
             }
             Input::Claim(session) => front.claim(now, session, driver, out),
+            Input::OpenSession => front.open_session(now, driver),
+            Input::AssumeLeader(server) => driver.links.of_server(server).servers.assume_leader(server),
+            Input::EndAssumptions => driver.end_assumptions(now, front, out),
             Input::TurnEnd if driver.dormant => {}
             Input::TurnEnd => front.end_turn(now, driver, out),
         }

@@ -72,6 +72,12 @@ impl Handshake {
         }
     }
 
+    /// Forgets the processes of `peers`, which may have ended unseen. Their successors are then no
+    /// second servers with the same names.
+    pub(crate) fn forget(&mut self, peers: &[NodeId]) {
+        self.peers.retain(|peer, _| !peers.contains(peer));
+    }
+
     /// Checks the hello of connection `token`, which arrived at a listener for `audience`, and
     /// returns the role of the other end. An admitted peer is remembered, to detect a second server
     /// with its name.

@@ -66,6 +66,8 @@ pub(crate) struct TurnLog {
     pub won: Vec<Won>,
     /// Whether a part of the journal has arrived from a peer.
     has_fetched: bool,
+    /// The last slot whose transactions were counted before this server started.
+    pub counted: Slot,
     counts: Counts,
     half_commits: u64,
 }
@@ -82,7 +84,7 @@ impl TurnLog {
 
     pub(crate) fn count_shard(&mut self, event: &shard::Event) {
         match event {
-            shard::Event::Applied { committed, half_commits, aborted } => {
+            shard::Event::Applied { slot, committed, half_commits, aborted } if *slot > self.counted => {
                 self.counts.committed += committed;
                 self.half_commits += half_commits;
                 for why in aborted {

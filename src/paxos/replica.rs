@@ -105,6 +105,8 @@ pub struct Replica {
     /// for it (W2).
     pub(super) unreadable: Option<(Slot, Time)>,
     pub(super) unreadable_patience: Incidental<Patience>,
+    /// Whether a leader stays in office although it hears no majority.
+    is_check_quorum_paused: bool,
 }
 
 impl Replica {
@@ -155,6 +157,7 @@ impl Replica {
             decided_before_campaign: Slot::ZERO,
             unreadable: None,
             unreadable_patience: Incidental::default(),
+            is_check_quorum_paused: false,
         };
         replica.reset_deadline(now);
         replica
@@ -189,6 +192,12 @@ impl Replica {
     /// The vote for a slot, if it is in memory. For a decided slot, this is the decided value.
     pub fn entry(&self, slot: Slot) -> Option<&(Ballot, Value)> {
         self.log.get(slot)
+    }
+
+    /// While this is set, a leader does not step down for lack of a majority. That is safe, because
+    /// it still needs one for each decision and each read (P2, P5).
+    pub(crate) fn pause_check_quorum(&mut self, is_paused: bool) {
+        self.is_check_quorum_paused = is_paused;
     }
 
     pub fn is_leader(&self) -> bool {
@@ -368,7 +377,7 @@ impl Replica {
         } else if renews {
             self.step_down(now, STEP_DOWN_FOR_FORGOTTEN_VOTES, out);
             self.begin_pre_vote(now, out);
-        } else if hears_majority {
+        } else if hears_majority || self.is_check_quorum_paused {
             self.begin_round(out);
         } else {
             self.step_down(now, STEP_DOWN_FOR_NO_QUORUM, out);

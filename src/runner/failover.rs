@@ -46,7 +46,8 @@ impl Stopwatch {
             {
                 let in_office = leader.uptime.saturating_sub(Duration::from_micros(won.at_us));
                 let took = self.since.elapsed().saturating_sub(in_office);
-                failovers.push(Failover { shard, from, to: leader.server, took });
+                let was_cut_off = from.is_some_and(|old| servers.state(old).is_up());
+                failovers.push(Failover { shard, from, was_cut_off, to: leader.server, took });
             }
         }
         Ok(failovers)

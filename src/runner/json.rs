@@ -13,7 +13,7 @@ use crate::base::types::{NodeId, Transfer};
 use crate::base::vec_map::VecMap;
 use crate::runner::report::{Performance, Resolved, RowOutcome, RowReport, Scope, ServerBalances, SetReport};
 use crate::runner::reshard::ReshardPlan;
-use crate::set_file::{Action, RowKey, SetCommand};
+use crate::set_file::{Action, Partition, RowKey, SetCommand};
 use crate::support::metrics::Latencies;
 
 /// Serializes a report row by row. A single tree of values for a long set would take far more
@@ -63,6 +63,11 @@ pub(crate) fn row(row: &RowReport) -> Value {
         }
         (SetCommand::Balance(account), Balance(_) | Aborted(_)) => {
             json!({"kind": "balance", "account": account.0})
+        }
+        _ if let Some(Partition(groups)) = &row.partition => {
+            let names = |group: &Vec<NodeId>| Value::from_iter(group.iter().map(NodeId::to_string));
+            let kind = if groups.is_empty() { "heal" } else { "partition" };
+            json!({"kind": kind, "groups": Value::from_iter(groups.iter().map(names))})
         }
         (SetCommand::Fail(server), Done) => json!({"kind": "fail", "server": server.to_string()}),
         (SetCommand::Recover(server), Done) => json!({"kind": "recover", "server": server.to_string()}),

@@ -13,6 +13,7 @@ pub mod coordinator_thread;
 pub(crate) mod cores;
 mod failover;
 pub mod json;
+pub(crate) mod partition;
 pub mod report;
 pub(crate) mod requests;
 pub mod reset;
@@ -137,6 +138,7 @@ pub struct Runner {
     /// The transactions of coordinators that have died, while the shards hold their locks.
     orphans: Vec<Orphan>,
     orphan_reports: Vec<CoordinatorFailure>,
+    old_leaders: Vec<partition::OldLeader>,
     /// The servers that the coordinator contacts first in the current set, at most one per cluster.
     first_choices: Vec<NodeId>,
     options: RunOptions,
@@ -180,6 +182,7 @@ impl Runner {
             coordinator_number: 1,
             orphans: Vec::new(),
             orphan_reports: Vec::new(),
+            old_leaders: Vec::new(),
             first_choices: Vec::new(),
             options,
             interrupt: interrupt.unwrap_or_else(never),
@@ -260,7 +263,7 @@ impl Runner {
             && let Some(tracing) = &mut self.tracing
         {
             let servers = self.servers.topology().roster().servers();
-            let down = servers.filter(|server| self.servers.state(*server) != ServerState::Live);
+            let down = servers.filter(|server| !self.servers.state(*server).is_up());
             tracing.begin(recorder, set, down.collect(), self.servers.account_map().moved().clone());
         }
         let report = self.run_to_end(file, set, is_typed);
@@ -308,7 +311,7 @@ impl Runner {
             match (row.command, file.coordinator_failures.get(&row.line)) {
                 (SetCommand::Fail(_) | SetCommand::Recover(_), _) => self.change_servers(&mut run)?,
                 (_, Some(point)) => self.fail_coordinator(&mut run, *point)?,
-                _ => _ = self.run_rows(run.count_concurrent(self.paused_orphan().is_some()), &mut run)?,
+                _ => self.run_concurrent(&mut run)?,
             }
         }
         if !is_typed {
@@ -338,6 +341,16 @@ impl Runner {
         })
     }
 
+    /// Runs as many transfers and reads as may run together. One that goes to a leader which is cut
+    /// off runs alone.
+    fn run_concurrent(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
+        let rows = &run.rest()[..run.count_concurrent(self.paused_orphan().is_some())];
+        match rows.iter().take_while(|row| self.misled_by(run.file, row).is_empty()).count() {
+            0 => self.run_misled(run, self.misled_by(run.file, &rows[0])),
+            count => self.run_rows(count, run).map(drop),
+        }
+    }
+
     /// Returns the outcomes that have become known since the last call, and counts them.
     pub(crate) fn take_resolved(&mut self) -> Vec<Resolved> {
         for late in &self.resolved {
@@ -357,13 +370,14 @@ impl Runner {
         self.coordinator.send(CoordinatorCommand::Hints(self.first_choices.clone()));
     }
 
-    /// Executes the next row, which fails or recovers a server.
+    /// Executes the next row, which fails or recovers a server, or changes the network.
     fn change_servers(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
         let row = run.rest()[0];
         let begun = self.trace_time();
         self.barrier(false)?;
         let mut command = row.command;
         match command {
+            _ if let Some(partition) = run.file.partitions.get(&row.line) => self.partition(partition)?,
             _ if run.file.leader_failures.contains_key(&row.line) => {
                 // The parser did not know accounts that were added to the bank after its founding,
                 // so the cluster is determined again.
@@ -399,6 +413,7 @@ impl Runner {
             transaction,
             keyed,
             crash: None,
+            partition: file.partitions.get(&line).cloned(),
             scope: None,
             outcome: RowOutcome::Unknown,
             latency: None,
@@ -420,12 +435,16 @@ impl Runner {
     /// may be that its outcome is unknown. Returns the transaction with which the coordinator died,
     /// if it did.
     fn run_rows(&mut self, count: usize, run: &mut SetRun<'_>) -> Result<Option<TxnId>, CommandError> {
-        let set = run.set.number;
+        self.submit_rows(count, run);
+        self.await_rows(count, run)
+    }
+
+    fn submit_rows(&mut self, count: usize, run: &mut SetRun<'_>) {
         let from = run.results.len();
         for (row, n) in run.rest()[..count].iter().zip(from + 1..) {
             run.results.push(self.pending_row(n, row, run.file));
         }
-        let rows = &mut run.results[from..];
+        let rows = &run.results[from..];
         let first_tag = self.next_tag;
         self.next_tag += rows.len() as u64;
         if self.tracing.is_some() {
@@ -434,6 +453,14 @@ impl Runner {
         let given = rows.iter().zip(first_tag..).map(|(row, tag)| for_coordinator(row, tag)).collect();
         let RunOptions { in_flight, race, .. } = self.options;
         self.coordinator.send(CoordinatorCommand::Rows { rows: given, in_flight, race });
+    }
+
+    /// Waits for the answers to the `count` rows that were submitted last.
+    fn await_rows(&mut self, count: usize, run: &mut SetRun<'_>) -> Result<Option<TxnId>, CommandError> {
+        let set = run.set.number;
+        let first_tag = self.next_tag - count as u64;
+        let from = run.results.len() - count;
+        let rows = &mut run.results[from..];
         loop {
             match self.next_update()? {
                 CoordinatorUpdate::RowAnswered { tag, outcome, latency, retries } => {
@@ -489,6 +516,7 @@ impl Runner {
             (Some(_), Outcome::Write(WriteOutcome::Aborted(reason))) => {
                 self.resolve_row(tag, RowOutcome::Aborted(reason))
             }
+            (Some(_), Outcome::Write(WriteOutcome::Unknown)) => {}
             (Some(unknown), other) => {
                 let transfers = self.letters.written(&unknown.transfers);
                 log::error!("{transfers} ended as {other:?}, which is not an outcome");
@@ -552,6 +580,7 @@ impl Runner {
     /// warning. With `anew`, new and damaged disks must also vote again, if their cluster works.
     fn barrier(&mut self, anew: bool) -> Result<(), CommandError> {
         if anew {
+            self.update_old_leaders();
             self.announce_absent()?;
             self.execute_op(Op::Confirm { anew: true })?;
         }
@@ -560,7 +589,7 @@ impl Runner {
         for (shard, reach) in self.servers.roster().shards().zip(self.shard_reaches()?) {
             let ShardReach::Leader { decided, .. } = reach else { continue };
             for server in self.topology().roster().servers_of(shard) {
-                if self.servers.fleet.state(server) == ServerState::Live
+                if self.servers.state(server) == ServerState::Live
                     && let Some(AdminReport::Behind { applied }) =
                         self.servers.ask(server, AdminCommand::AwaitApplied(decided))?
                 {
@@ -587,13 +616,17 @@ impl Runner {
     }
 
     /// Fails the leader of a cluster, and returns that server. A cluster without a majority has no
-    /// leader; then this returns a server that is already down.
+    /// leader; then this returns a server that is already down, unless one thinks that it leads.
     pub fn fail_leader(&mut self, cluster: ShardId) -> Result<NodeId, CommandError> {
         if let Some(&ShardReach::Leader { server, .. }) = self.shard_reaches()?.get(cluster.index()) {
             return self.change(server, ServerChange::Fail).map(|_| server);
         }
-        let mut servers = self.topology().roster().servers_of(cluster);
-        let down = servers.find(|server| self.servers.fleet.state(*server) != ServerState::Live);
+        let servers = Vec::from_iter(self.topology().roster().servers_of(cluster));
+        let old = self.old_leaders().find(|old| servers.contains(old));
+        let down = servers.iter().copied().find(|server| !self.servers.state(*server).is_up());
+        if let Some(old) = old {
+            return self.change(old, ServerChange::Fail).map(|_| old);
+        }
         down.ok_or_else(|| CommandError::failure(format!("all servers of {cluster} are up, but none leads")))
     }
 

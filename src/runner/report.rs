@@ -11,7 +11,7 @@ use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Trans
 use crate::base::vec_map::VecMap;
 use crate::coordinator::Retries;
 use crate::ledger::NamedTransfer;
-use crate::set_file::{CrashPoint, Letters, RowKey, SetCommand};
+use crate::set_file::{CrashPoint, Letters, Partition, RowKey, SetCommand};
 use crate::shard::history::committed_log::PhaseEntry;
 use crate::support::metrics::{Latencies, ServerMetrics, per_second};
 pub use crate::transport::admin::status::ServerRole;
@@ -75,6 +75,8 @@ pub struct RowReport {
     pub keyed: Option<RowKey>,
     /// The moment at which the row's coordinator died, if it did.
     pub crash: Option<CrashPoint>,
+    /// The new state of the network, if the row changes that. `command` then means nothing.
+    pub partition: Option<Partition>,
     /// Whether the row crosses shards. It is set only for transfers between existing accounts.
     pub scope: Option<Scope>,
     pub outcome: RowOutcome,
@@ -162,6 +164,17 @@ pub struct Performance {
     /// The failovers. Their time is not part of `span`.
     pub failovers: Vec<Failover>,
     pub coordinator_failures: Vec<CoordinatorFailure>,
+    /// The rows of this set that went to a leader which was cut off.
+    pub unanswered: Vec<UnansweredRow>,
+}
+
+/// A row that a leader could not answer, because a partition had cut it off.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct UnansweredRow {
+    pub n: usize,
+    pub old_leader: NodeId,
+    /// The slot in which that server accepted the row, if it did.
+    pub slot: Option<Slot>,
 }
 
 /// The work of one server in some period.
@@ -178,6 +191,8 @@ pub struct Failover {
     pub shard: ShardId,
     /// The leader that failed. `None` if the cluster had none, and got its majority back.
     pub from: Option<NodeId>,
+    /// Whether `from` still runs, behind a partition.
+    pub was_cut_off: bool,
     pub to: NodeId,
     /// The time from the failure or the recovery until the new leader won its election.
     pub took: Duration,
@@ -233,11 +248,25 @@ pub struct ServerRow {
 pub enum ServerState {
     #[default]
     Live,
+    /// Running, but a partition keeps it from a majority of its cluster.
+    CutOff,
     /// Disconnected, with its memory and disk intact.
     Failed,
     /// The server's thread and memory are gone, and only its directory is left. A process that
     /// cannot be reached also counts as crashed.
     Crashed,
+}
+
+impl ServerState {
+    /// Whether the server runs, and answers clients.
+    pub(crate) fn is_up(self) -> bool {
+        matches!(self, ServerState::Live | ServerState::CutOff)
+    }
+
+    /// Whether the server shows its state, but misses the decisions of its cluster.
+    pub(crate) fn is_stale(self) -> bool {
+        matches!(self, ServerState::CutOff | ServerState::Failed)
+    }
 }
 
 /// A change of a server's state.
@@ -265,6 +294,8 @@ pub struct ElectionReport {
     pub at: Duration,
     /// The number of open slots that phase 1 found.
     pub phase1_slots: u64,
+    /// The number of reshards before the election. Each begins the ballots anew.
+    pub reshards: usize,
 }
 
 /// One transfer of a committed transaction in the log of one server.
@@ -460,6 +491,7 @@ impl fmt::Display for ServerState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             ServerState::Live => "live",
+            ServerState::CutOff => "cut off",
             ServerState::Failed => "failed",
             ServerState::Crashed => "crashed",
         })

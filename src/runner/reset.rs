@@ -71,6 +71,7 @@ impl Runner {
             unknown.keyed = None;
         }
         self.orphans.clear();
+        self.old_leaders.clear();
         self.needs_catch_up = true;
         self.is_bank_used = false;
         // A browser that shows the console stays with the run.

@@ -19,7 +19,9 @@ use crate::runner::report::{
     CommittedLog, ElectionReport, JournalPayment, LogLine, Performance, Scope, ServerBalances, ServerChange,
     ServerRole, ServerRow, ServerState, ServerWork,
 };
+use crate::set_file::Partition;
 use crate::shard::history::committed_log::{Listing, SlotState};
+use crate::support::metrics::ServerMetrics;
 use crate::terminal::exit::CommandError;
 use crate::terminal::print::layout::{Tone, fold};
 use crate::transport::admin::activity::Sample;
@@ -40,6 +42,9 @@ pub struct RunServers {
     /// The keys of the `elections` that precede the bank's beginning; see
     /// [`RunServers::begin_with`].
     early_elections: BTreeSet<(u64, NodeId)>,
+    /// The number of reshards since the bank's beginning.
+    pub(super) reshards: usize,
+    partition: Partition,
 }
 
 impl RunServers {
@@ -52,6 +57,8 @@ impl RunServers {
             fleet,
             elections: VecMap::new(),
             early_elections: BTreeSet::new(),
+            reshards: 0,
+            partition: Partition::default(),
         }
     }
 
@@ -80,7 +87,52 @@ impl RunServers {
     }
 
     pub fn state(&self, server: NodeId) -> ServerState {
-        self.fleet.state(server)
+        match self.fleet.state(server) {
+            ServerState::Live if self.partition.cuts_off(server, self.roster()) => ServerState::CutOff,
+            state => state,
+        }
+    }
+
+    /// Returns the servers that run and answer clients, even if they are cut off.
+    pub(crate) fn up(&self) -> Vec<NodeId> {
+        self.roster().servers().filter(|server| self.state(*server).is_up()).collect()
+    }
+
+    pub(crate) fn partition(&self) -> &Partition {
+        &self.partition
+    }
+
+    /// Cuts all new links before it mends any, so that no majority meets that neither partition
+    /// allows.
+    pub(super) fn set_partition(&mut self, new: &Partition) -> Result<(), CommandError> {
+        let roster = self.roster();
+        let lost =
+            |server| (server, self.partition.lost_peers(server, roster), new.lost_peers(server, roster));
+        let changes = Vec::from_iter(roster.servers().map(lost).filter(|(_, old, new)| old != new));
+        for (server, old, new) in &changes {
+            let both = roster.peers_of(*server).filter(|peer| old.contains(peer) || new.contains(peer));
+            self.fleet.cut_links(*server, both.collect())?;
+        }
+        for (server, _, new) in changes {
+            self.fleet.cut_links(server, new)?;
+        }
+        self.partition = new.clone();
+        Ok(())
+    }
+
+    /// Lets a leader that is cut off notice that, so that it steps down.
+    pub(super) fn depose(&mut self, server: NodeId) -> Result<(), CommandError> {
+        let lost = self.partition.lost_peers(server, self.roster());
+        self.ask(server, AdminCommand::Absent(lost)).map(drop)
+    }
+
+    /// Returns the last slot for which a server has a value.
+    pub(super) fn last_accepted(&mut self, server: NodeId) -> Result<Slot, CommandError> {
+        let mut last = self.fleet.latest_status(server).map_or(Slot::ZERO, |status| status.decided);
+        while self.slot(server, last.next())?.entry.is_some() {
+            last = last.next();
+        }
+        Ok(last)
     }
 
     /// Sends a command to a server. Returns `None` if the server has crashed or turns out to be
@@ -133,6 +185,7 @@ impl RunServers {
     /// See [`Fleet::replace_bank`].
     pub(super) fn replace_bank(&mut self, write: &BankWriter<'_>) -> Result<PathBuf, CommandError> {
         let earlier = self.fleet.replace_bank(write);
+        self.reshards += usize::from(earlier.is_ok());
         self.account_map = self.context().account_map();
         earlier
     }
@@ -140,7 +193,7 @@ impl RunServers {
     /// Returns the servers to contact first: for each cluster, its contact server if that is
     /// live, or else the first live server.
     pub(super) fn first_choices(&self, live: &[NodeId], contacts: &[NodeId]) -> Vec<NodeId> {
-        let up = |s: &NodeId| live.contains(s) && self.fleet.state(*s) == ServerState::Live;
+        let up = |s: &NodeId| live.contains(s) && self.state(*s) == ServerState::Live;
         let choice = |shard: ShardId| {
             let contact = contacts.iter().copied().find(|c| self.topology.roster().shard_of(*c) == shard);
             contact.filter(up).or_else(|| self.topology.roster().servers_of(shard).find(up))
@@ -230,9 +283,19 @@ impl RunServers {
     pub(crate) fn begin_measuring(&mut self) -> VecMap<NodeId, ServerWork> {
         let statuses = self.statuses();
         self.update_account_count(&statuses);
-        let work =
-            |status: Option<Status>| status.map_or_else(ServerWork::default, |s| ServerWork::of(&s.metrics));
-        statuses.into_iter().map(|(server, status)| (server, work(status))).collect()
+        let work = |(server, status): (NodeId, Option<Status>)| {
+            let metrics = status.map(|status| status.metrics).unwrap_or_default();
+            (server, ServerWork::of(&self.with_earlier_work(server, metrics)))
+        };
+        statuses.into_iter().map(work).collect()
+    }
+
+    /// Adds the work of a server before its last start to its `metrics`.
+    fn with_earlier_work(&self, server: NodeId, mut metrics: ServerMetrics) -> ServerMetrics {
+        if let Some(earlier) = self.fleet.earlier_work(server) {
+            metrics.add_work(earlier);
+        }
+        metrics
     }
 
     /// Fills in the state of the servers, and their work since `before`.
@@ -275,7 +338,7 @@ impl RunServers {
                 decided,
                 applied,
                 disk_full: room.is_some(),
-                metrics,
+                metrics: self.with_earlier_work(server, metrics),
             }
         };
         statuses.into_iter().map(row).collect()
@@ -433,8 +496,14 @@ impl RunServers {
             for won in status.into_iter().flat_map(|s| s.elections) {
                 let shard = self.topology.roster().shard_of(server);
                 let at = Duration::from_micros(won.at_us);
-                let election =
-                    ElectionReport { shard, server, ballot: won.ballot, at, phase1_slots: won.reproposed };
+                let election = ElectionReport {
+                    shard,
+                    server,
+                    ballot: won.ballot,
+                    at,
+                    phase1_slots: won.reproposed,
+                    reshards: self.reshards,
+                };
                 self.elections.insert((won.at_us, server), election);
             }
         }

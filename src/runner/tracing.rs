@@ -13,7 +13,7 @@ use crate::set_file::{Set, SetFile};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::trace::page::{self, PageInfo};
 use crate::trace::story::RowSubject;
-use crate::trace::{MAX_EVENTS, Recorder};
+use crate::trace::{MAX_EVENTS, Recorder, TraceRecording};
 
 /// The trace page of a run, with all sets so far.
 pub(crate) struct Tracing {
@@ -95,6 +95,20 @@ impl Tracing {
         if !set.rows.is_empty() {
             self.sets.push(page::data(&self.about, &record, set));
         }
+    }
+
+    /// Adds a row that separates the sets before a reshard from those after it.
+    pub(crate) fn add_reshard(&mut self, moves: usize) {
+        let row = serde_json::json!({"n": 1, "kind": "reshard", "moves": moves});
+        let set = page::TracedSet {
+            name: "reshard".into(),
+            comment: String::new(),
+            down: Vec::new(),
+            moved: MovedAccounts::default(),
+            rows: vec![(row, RowSubject::Nothing)],
+        };
+        let nothing = TraceRecording { events: Vec::new(), is_truncated: false };
+        self.sets.push(page::data(&self.about, &nothing, set));
     }
 
     /// Writes the page and returns its path.

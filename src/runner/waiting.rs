@@ -10,14 +10,14 @@
 
 use std::time::{Duration, Instant};
 
-use crossbeam::channel::after;
+use crossbeam::channel::{after, select_biased};
 use crossbeam::select;
 
 use super::{CoordinatorCommand, CoordinatorUpdate, Runner};
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, ShardId};
 use crate::runner::cluster::slow_disk_remedy;
-use crate::runner::report::ServerRole;
+use crate::runner::report::{ServerRole, ServerState};
 use crate::support::metrics::Durations;
 use crate::terminal::exit::{CommandError, Exit};
 use crate::terminal::print::layout::{duration, joined};
@@ -120,9 +120,14 @@ impl Runner {
     /// Pauses between two checks of the condition that `wait` is for.
     pub(super) fn await_next_poll(&mut self, wait: &mut Wait) -> Result<(), CommandError> {
         self.keep_waiting(wait)?;
-        select! {
+        self.sleep(POLL_INTERVAL)
+    }
+
+    /// Sleeps, unless the user interrupts the run.
+    pub(crate) fn sleep(&self, time: Duration) -> Result<(), CommandError> {
+        select_biased! {
             recv(self.interrupt) -> _ => Err(CommandError::new(Exit::Interrupted, "interrupted")),
-            recv(after(POLL_INTERVAL)) -> _ => Ok(()),
+            recv(after(time)) -> _ => Ok(()),
         }
     }
 
@@ -203,8 +208,12 @@ impl Runner {
     /// live majority. Fails if a disk is too slow.
     fn look_at_servers(&mut self) -> Result<Vec<Status>, CommandError> {
         let roster = self.servers.roster();
-        let statuses: Vec<Status> =
+        let mut statuses: Vec<Status> =
             roster.servers().filter_map(|server| self.servers.fleet.latest_status(server)).collect();
+        // For the rest of its cluster, a server that is cut off is like one that has failed.
+        for status in &mut statuses {
+            status.failed |= self.servers.state(status.server) == ServerState::CutOff;
+        }
         self.coordinator.send(CoordinatorCommand::LiveShards(self.live_shards(&statuses)));
         self.disks.resize(roster.server_count(), DiskSpeed::default());
         for status in &statuses {

@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 use super::numbers::{is_digits, without_point};
 use super::text::plain;
 use super::{
-    CrashPoint, RowKey, RowMistake, SetCommand, coordinator, invalid, keyed, malformed, transaction,
+    CrashPoint, Partition, RowKey, RowMistake, SetCommand, coordinator, invalid, keyed, malformed, partition,
+    transaction,
 };
 use crate::base::config::{Roster, Topology};
 use crate::base::types::{AccountId, NodeId, Transfer};
 use crate::ledger::grammar;
 
-pub(super) const COMMANDS: &str = "\"(from, to, amount)\", (account), F(server), R(server), LF, \
+pub(super) const COMMANDS: &str = "\"(from, to, amount)\", (account), F(server), R(server), LF, \"partition [S1] [S2, S3]\", heal, \
                                    \"CF (from, to, amount)\", the same with CF1, and transfers with KEY, HOLD, POST or VOID; \
                                    in a file without set numbers, also exactly three whole numbers a line";
 const LIST: &str = "a list such as \"[S1, S2, n3]\"";
@@ -34,6 +35,8 @@ pub(super) enum ParsedCell {
     Transaction(Vec<Transfer>),
     /// `(100, 501, 8) KEY rent`: transfers with an idempotency key, or a reservation.
     Keyed(Vec<Transfer>, RowKey),
+    /// `partition [S1] [S2, S3]` or `heal`.
+    Partition(Partition),
     /// `LF`: fail the leader.
     LeaderFails,
     /// `CF (100, 1501, 8)`: transfers whose coordinator dies.
@@ -91,6 +94,9 @@ fn parse_without_cf(text: &str, topology: &Topology) -> Result<ParsedCell, RowMi
     let malformed = || malformed("transaction", text, COMMANDS);
     if text.strip_prefix('-').is_some_and(|number| number.starts_with(|c: char| c.is_ascii_digit())) {
         return negated(text).map(ParsedCell::Negated);
+    }
+    if let Some(partition) = partition::parse_cell(text, topology.roster()) {
+        return partition.map(ParsedCell::Partition);
     }
     if text.eq_ignore_ascii_case("LF") {
         return Ok(ParsedCell::LeaderFails);
@@ -249,7 +255,7 @@ pub(super) fn looks_like_data(text: &str) -> bool {
     let name = text.split_once('(').map_or("", |(name, _)| name.trim_end());
     let is_reservation =
         text.contains('(') && keyed::split_verb(text).is_some_and(|(_, rest)| rest.starts_with('('));
-    let is_change = matches!(name, "F" | "f" | "R" | "r");
+    let is_change = matches!(name, "F" | "f" | "R" | "r") || partition::length(text).is_some();
     let words: Vec<&[u8]> = text.split_whitespace().map(str::as_bytes).collect();
     let is_request = text.contains('/') && matches!(grammar::parse(&words), Some(Ok(_)));
     text.starts_with(['(', '[']) || is_change || is_reservation || is_request || are_numbers || holds_transfer

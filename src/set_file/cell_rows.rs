@@ -1,9 +1,9 @@
 //! Cells in which semicolons, or on request commas, separate several rows: `(1, 2, 4); LF; (5, 6,
 //! 2)`.
 
-use super::coordinator;
 use super::keyed::{self, QUOTES};
 use super::text::plain;
+use super::{coordinator, partition};
 
 /// The meaning of commas between the transfers of one cell.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -23,6 +23,7 @@ pub(super) fn begins_row(text: &str) -> bool {
     let name = start.split(['(', ';', ',']).next().unwrap_or("");
     let has_parenthesis = start[name.len()..].starts_with('(');
     match name.trim_end() {
+        _ if partition::length(&start).is_some() => true,
         "" | "F" | "f" | "R" | "r" => has_parenthesis,
         name if name.eq_ignore_ascii_case("LF") => !has_parenthesis,
         name if matches!(coordinator::split_word(name), Some((_, ""))) => true,

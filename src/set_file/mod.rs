@@ -11,8 +11,9 @@
 //!   `cell_rows` (cells with several rows), `triples` (transfers without parentheses), `cell`
 //!   (transactions and servers), `numbers` (numbers with a point), `live` (lists of live servers on
 //!   later rows), `leaders` (rows that fail a leader), `coordinator` (rows whose coordinator dies),
-//!   `transaction` (rows with several transfers), `keyed` (keys and reservations), `letters`
-//!   (accounts written as letters), and `notes` (requests for reports).
+//!   `partition` (rows that cut links), `transaction` (rows with several transfers), `keyed` (keys
+//!   and reservations), `letters` (accounts written as letters), and `notes` (requests for
+//!   reports).
 //! * [`shape`] guesses the topology of the bank for which a file was written.
 //! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
 //!   servers with it, and `conflicts` uses it to find rows that would conflict on a lock.
@@ -37,6 +38,7 @@ pub mod model;
 mod notes;
 mod numbers;
 pub mod parse;
+mod partition;
 mod rows;
 pub mod shape;
 mod spaced;
@@ -62,6 +64,7 @@ pub use letters::Letters;
 pub use mistake::{MistakeAtLine, RowMistake};
 pub use notes::ReportNote;
 pub use parse::{ParseError, parse, parse_sets, parse_with};
+pub use partition::Partition;
 pub use text::read;
 pub use transaction::transfer;
 pub(crate) use warnings::Warning;
@@ -83,6 +86,8 @@ pub struct SetFile {
     pub leader_failures: BTreeMap<usize, ShardId>,
     /// The rows whose coordinator dies. The command of such a row is its transfer.
     pub coordinator_failures: BTreeMap<usize, CrashPoint>,
+    /// The rows that cut or mend links. The command of such a row fails a server that no bank has.
+    pub partitions: BTreeMap<usize, Partition>,
     /// All transfers of the rows that have several. The command of such a row is its first
     /// transfer.
     pub transactions: BTreeMap<usize, Arc<[Transfer]>>,
@@ -160,6 +165,9 @@ pub enum SetCommand {
 }
 
 impl SetCommand {
+    /// The command of a row in [`SetFile::partitions`].
+    pub(crate) const PARTITION: SetCommand = SetCommand::Fail(NodeId(0));
+
     /// Returns the accounts of the command as written: at most two, which may be equal or unknown.
     pub fn accounts(&self) -> impl Iterator<Item = AccountId> + use<> {
         let (first, second) = match *self {

@@ -6,9 +6,9 @@
 //! are.
 //!
 //! The only locks in the model are the shared ones of a dead coordinator. It therefore does not
-//! cover runs with conflicting rows (`--race`) or with servers that fail under load. For a row that
-//! fails a leader, it uses the expected leader, which gives the same outcomes unless later rows
-//! name servers, too.
+//! cover runs with conflicting rows (`--race`), with partitions, or with servers that fail under
+//! load. For a row that fails a leader, it uses the expected leader, which gives the same outcomes
+//! unless later rows name servers, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 

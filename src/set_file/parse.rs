@@ -371,6 +371,10 @@ impl SetsBuilder {
                 self.file.coordinator_failures.insert(self.last_line, point);
                 self.transfers(transfers)
             }
+            ParsedCell::Partition(partition) => {
+                self.file.partitions.insert(self.last_line, partition);
+                SetCommand::PARTITION
+            }
             ParsedCell::LeaderFails => {
                 self.leader_lines.insert(self.last_line);
                 // The leader depends on the other rows of the set, and is filled in at the end.

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use super::cell::excerpt;
 use super::cell_rows::begins_row;
-use super::{MistakeAtLine, RowMistake, coordinator, invalid, keyed, spaced};
+use super::{MistakeAtLine, RowMistake, coordinator, invalid, keyed, partition, spaced};
 
 /// The maximum size of a row or of an unfinished quote, in bytes. A list of 9,000 servers takes a
 /// tenth of that.
@@ -160,12 +160,17 @@ fn field(text: &str, separator: char) -> Result<Field<'_>, QuoteError<'_>> {
         Some(b'(') => end_of_transfers(start),
         _ if after_word.is_some_and(|rest| rest.starts_with('(')) => end_of_transfers(start),
         Some(b'[') => start.find([']', '\n']).unwrap_or(start.len()),
-        _ => 0,
+        _ => partition::length(start).unwrap_or(0),
     };
     loop {
         let end = start[from..].find([separator, '\n']).map_or(start.len(), |at| from + at);
         // A further transaction may follow after a semicolon.
         let further = start[from..end].rsplit_once(';').map(|(_, last)| last).filter(|last| begins_row(last));
+        let partition_at = further.map(|last| end - last.len());
+        if let Some(after) = partition_at.and_then(|at| Some(at + partition::length(&start[at..])?)) {
+            from = after;
+            continue;
+        }
         match further.and_then(|last| Some(end - last.len() + last.find('(')?)) {
             Some(open) => from = open + end_of_transfers(&start[open..]),
             None => return Ok((Cow::Borrowed(start[..end].trim()), &start[end..])),

@@ -125,7 +125,7 @@ impl Mentions {
                         | ParsedCell::CoordinatorFails(_, all),
                     ) => all.into_iter().map(SetCommand::Transfer).collect(),
                     Ok(ParsedCell::Negated(account)) => vec![SetCommand::Balance(account)],
-                    Ok(ParsedCell::LeaderFails) | Err(_) => continue,
+                    Ok(ParsedCell::LeaderFails | ParsedCell::Partition(_)) | Err(_) => continue,
                 };
                 match commands[..] {
                     [SetCommand::Fail(server) | SetCommand::Recover(server)] => {

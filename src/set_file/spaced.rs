@@ -11,10 +11,10 @@
 
 use std::borrow::Cow;
 
-use super::RowMistake;
 use super::cell_rows::begins_row;
 use super::layout::COMMENT_SIGNS;
 use super::rows::is_comment;
+use super::{RowMistake, partition};
 
 /// The separator value that selects this format.
 pub(super) const SEPARATOR: char = ' ';
@@ -83,7 +83,11 @@ fn number_length(line: &str) -> usize {
 /// Returns the length of the text before the first list, or else before the end of the line.
 fn transaction_length(text: &str) -> usize {
     let follows_gap = |at: &usize| text[..*at].ends_with(|c| is_padding(c) || c == ')');
-    let list = text.match_indices('[').map(|(at, _)| at).find(follows_gap);
+    let start = text.trim_start_matches(is_padding);
+    let groups_end = partition::length(start).map_or(0, |length| text.len() - start.len() + length);
+    // The groups of a partition end at the first list that repeats a server.
+    let is_group = |at: usize| at < groups_end && !partition::repeats_server(&text[..at], &text[at..]);
+    let list = text.match_indices('[').map(|(at, _)| at).find(|at| follows_gap(at) && !is_group(*at));
     match list {
         Some(at) => text[..at].strip_suffix(QUOTES).map_or(at, str::len),
         None => text.trim_end_matches('\n').len(),

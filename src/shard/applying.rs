@@ -49,7 +49,7 @@ impl Shard {
         }
         self.scratch.0 = effects;
         if committed > 0 || !aborted.is_empty() {
-            out.events.push(Event::Applied { committed, half_commits, aborted });
+            out.events.push(Event::Applied { slot: self.bank.applied(), committed, half_commits, aborted });
         }
         self.replica.trim();
     }

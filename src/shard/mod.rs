@@ -379,6 +379,11 @@ impl Shard {
         }
     }
 
+    /// See [`Replica::pause_check_quorum`].
+    pub(crate) fn pause_check_quorum(&mut self, is_paused: bool) {
+        self.replica.pause_check_quorum(is_paused);
+    }
+
     fn peer_message(&mut self, now: Time, from: NodeId, message: PeerMessage, out: &mut Output) {
         match message {
             PeerMessage::Named(message) => return self.on_named_message(now, from, message),

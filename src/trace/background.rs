@@ -136,8 +136,8 @@ impl Background {
     }
 
     /// Whether a background step is relevant to a transaction with the given `coordinator` and
-    /// `shards`. Pre-votes are not, because they change nothing. Neither are catch-up steps,
-    /// because a transaction has its own.
+    /// `shards`. Pre-votes are not, because they change nothing. Neither are the messages with
+    /// slots, because a transaction has its own.
     pub(crate) fn concerns(
         &self,
         step: &TraceStep,
@@ -146,7 +146,14 @@ impl Background {
         shards: &BTreeSet<ShardId>,
     ) -> bool {
         match (step.from, role) {
-            (_, Role::PreVote | Role::PreVoteReply | Role::CatchUp) => false,
+            (
+                _,
+                Role::PreVote
+                | Role::PreVoteReply
+                | Role::CatchUp
+                | Role::AcceptAdopted
+                | Role::AcceptedAdopted,
+            ) => false,
             (Actor::Server(server), _) => shards.contains(&self.roster.shard_of(server)),
             (actor, _) => actor == coordinator && role == Role::Down,
         }

@@ -80,7 +80,7 @@ function transaction(about, set, index) {
   const hidden = EXPANDED ? [] : attempts.slice(1, -1);
   const shown = hidden.length ? partsOf(set, path, acts, hidden) : parts;
   tx.items = group(tx, [...shown, ...clientParts(tx, parts)].sort((a, b) => a.at - b.at || a.order - b.order));
-  tx.origin = onlyShard || submitted === null ? tx.items[0]?.at : submitted;
+  tx.origin = onlyShard || row.groups || submitted === null ? tx.items[0]?.at : submitted;
   tx.lanes = lanesOf(tx);
   tx.locks = locksOf(tx);
   return tx;
@@ -94,12 +94,12 @@ function partsOf(set, path, acts, hidden = []) {
   const flat = set.paths[path];
   const parts = new Map();
   for (let i = 0; i < flat.length; i += 3) {
-    const [at, lasted, from, to, ballot] = set.steps[flat[i]];
+    const [at, lasted, from, to, ballot, slot, value] = set.steps[flat[i]];
     const role = DATA.about.roles[flat[i + 1]];
     const act = acts[flat[i + 2]];
     if (hidden.includes(act?.id)) continue;
     const known = parts.get(flat[i]);
-    if (!known) parts.set(flat[i], { at, lasted, from, to, ballot, role, act, slots: [act?.slot], order: i + 10 });
+    if (!known) parts.set(flat[i], { at, lasted, from, to, ballot, role, act, value, slots: [act?.slot ?? slot], order: i + 10 });
     else if (known.role !== role && [known.role, role].includes("Decided")) {
       // A message that proposes an entry may also say that an earlier one is chosen.
       if (known.role === "Decided") Object.assign(known, { role, act, slots: [act.slot] });
@@ -303,7 +303,7 @@ function nameOf({ role, act }) {
   if (role === "Request") return { prepare: "2PC PREPARE", commit: "2PC COMMIT", abort: "2PC ABORT", fence: "2PC QUERY", read: "Read" }[act.purpose] ?? role;
   if (role === "Answer") return { prepare: vote, fence: vote, commit: "2PC ACK", abort: "2PC ACK" }[act.purpose] ?? "Reply";
   return {
-    Ask: "Request", AcceptDecided: "Accept", Decided: "Learn", Refuse: "Nack", CatchUp: "Catch-up",
+    Ask: "Request", AcceptDecided: "Accept", AcceptAdopted: "Accept", AcceptedAdopted: "Accepted", Decided: "Learn", Refuse: "Nack", CatchUp: "Catch-up",
     Probe: "Who leads?", NotLeader: "Not leader", NoQuorum: "No quorum",
   }[role] ?? role;
 }
@@ -340,15 +340,18 @@ function phaseOf(tx, item) {
   if (role === "Decision" || (role === "Request" && isOutcome(act))) return [from > 0 ? "Phase 2, without the coordinator" : "Two-phase commit, phase 2: the outcome", "twopc"];
   if (role === "Recovering") return ["Termination: the shards ask each other", "twopc"];
   if (role === "Prepare") return ["Paxos, phase 1: an election", "paxos"];
+  if (role === "Adopts") return ["Paxos, phase 2: the adopted value", "paxos"];
   if (role === "Ask" && item !== tx.items[0]) return ["The request", "plain"];
   const isSearch = tx.row.reason === "no-quorum" && !act && ["Probe", "PreVote", "Heartbeat"].includes(role);
   return isSearch ? ["The search for a leader fails", "plain"] : null;
 }
 
 /** Returns the notes beside a mark: balances, locks and ballots. */
-function notesOf(tx, item, { role, act, ballot }) {
+function notesOf(tx, item, { role, act, ballot, slots, value }) {
   const blocked = tx.blockers.slice(0, 1).map(({ account, row }) => `${account} locked by row ${row.n}`);
   if (role === "Leads") return [`leader, ballot ${ballot}`];
+  if (role === "Adopts") return [`slot ${slots[0]} keeps ${value ?? "its value"}`];
+  if (role === "Overwrites") return [`slot ${slots[0]} loses ${value ?? "its value"}`];
   if (role === "ReadWaits") return blocked;
   if (role === "GivesUp") return ["abort"];
   if (role === "Decision") return [tx.row.outcome === "committed" && !tx.isRepeated ? "commit" : "abort"];

@@ -33,7 +33,7 @@ function element(name, attributes = {}, ...children) {
 // ---- The list -------------------------------------------------------------------------------------
 
 /** The labels that highlight a row in the list, by the role of a step that the row contains. */
-const EVENTS = { Recovering: "recovery", Leads: "election" };
+const EVENTS = { Recovering: "recovery", Adopts: "adopted value", Overwrites: "overwritten value", Leads: "election" };
 const EVENTS_OF = new Map(DATA.sets.map((set) => [set, set.paths.map((flat) => {
   const roles = new Set(flat.filter((_, i) => i % 3 === 1).map((role) => ABOUT.roles[role]));
   return EVENTS[Object.keys(EVENTS).find((role) => roles.has(role))];
@@ -77,7 +77,7 @@ function commentNode(comment) {
   return rest ? element("details", { class: "comment" }, element("summary", {}, first), rest) : element("p", { class: "comment" }, comment);
 }
 
-const setTitle = (set) => (ABOUT.simulated ? set.name : set.name === "0" ? "Typed at the prompt" : `Set ${set.name}`);
+const setTitle = (set) => (ABOUT.simulated ? set.name : { 0: "Typed at the prompt", reshard: "Between the sets" }[set.name] ?? `Set ${set.name}`);
 
 const isAcross = (row) => row.scope && row.parties.length > 1;
 const shardsText = (row) => (row.parties.length === 2 ? "two shards" : `${row.parties.length} shards`);

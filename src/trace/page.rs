@@ -127,7 +127,11 @@ fn actor_number(actor: Actor) -> i64 {
 fn step_data(start: Time, step: &TraceStep) -> Value {
     let lasted = step.until.map_or(-1, |until| since(step.at, until).max(0));
     let ballot = step.ballot.map_or(String::new(), |ballot| ballot.to_string());
-    json!([since(start, step.at), lasted, actor_number(step.from), actor_number(step.to), ballot])
+    let [from, to] = [step.from, step.to].map(actor_number);
+    let Some((slot, transfer)) = step.value else {
+        return json!([since(start, step.at), lasted, from, to, ballot]);
+    };
+    json!([since(start, step.at), lasted, from, to, ballot, slot.0, transfer.map(|one| one.to_string())])
 }
 
 fn outage_data(start: Time, outage: &Outage) -> Value {

@@ -8,7 +8,7 @@ use crossbeam::channel::{Receiver, Sender, unbounded};
 
 use crate::bank::Bank;
 use crate::bank::command::{self, Command, TxnRange};
-use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
+use crate::base::types::{Ballot, ClientId, NodeId, Slot, Time, Value};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::{self, Coordinator, LinkEvent, Op, Outcome};
 use crate::paxos::{self, Message};
@@ -64,6 +64,12 @@ pub enum TraceEventKind {
     Applied {
         slot: Slot,
         value: Option<Value>,
+    },
+    /// The server has replaced the `value` that it had accepted in `ballot` by another.
+    Overwritten {
+        slot: Slot,
+        ballot: Ballot,
+        value: Value,
     },
     Paxos(paxos::Event),
     Shard(shard::Event),

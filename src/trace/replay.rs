@@ -69,6 +69,39 @@ pub(crate) fn entries(value: &[u8]) -> Vec<ReplayedTxn> {
     all
 }
 
+pub(crate) fn first_transfer(value: &Value) -> Option<Transfer> {
+    let mut blocks = command::blocks(&value.0).flatten();
+    let first = blocks.find(|block| matches!(block, Command::Transfers { .. } | Command::Prepare { .. }))?;
+    transfers(&first, 0).pop()
+}
+
+/// Returns the proposals whose slot got another value in a later ballot.
+pub(crate) fn outvoted<'a>(
+    topology: &Topology,
+    events: &'a [TraceEvent],
+) -> Vec<(ShardId, Slot, Ballot, &'a Value)> {
+    let mut all = Vec::new();
+    for event in events {
+        if let Actor::Server(server) = event.actor
+            && let TraceEventKind::Sent { packet: TracePacket::Peer(Message::Accept(accept)), .. } =
+                &event.what
+        {
+            let shard = topology.roster().shard_of(server);
+            let slots = (accept.first.0..).map(Slot).zip(&accept.values);
+            all.extend(slots.map(|(slot, value)| (shard, slot, accept.ballot, value)));
+        }
+    }
+    all.sort_unstable_by_key(|&(shard, slot, ballot, _)| (shard, slot, ballot));
+    all.dedup_by_key(|&mut (shard, slot, ballot, _)| (shard, slot, ballot));
+    let mut outvoted = Vec::new();
+    for rivals in all.chunk_by(|one, other| (one.0, one.1) == (other.0, other.1)) {
+        if let [earlier @ .., (.., last)] = rivals {
+            outvoted.extend(earlier.iter().filter(|(.., value)| value != last));
+        }
+    }
+    outvoted
+}
+
 fn purpose(command: &Command<'_>, i: usize) -> Purpose {
     match command {
         Command::Prepare { .. } => Purpose::Prepare,

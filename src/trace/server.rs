@@ -3,7 +3,7 @@
 use std::io;
 
 use super::recorder::{Actor, Recorder, TraceEvent, TraceEventKind, TracePacket};
-use crate::base::types::{Ballot, ClientId, NodeId, Slot, Time};
+use crate::base::types::{Ballot, ClientId, NodeId, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
@@ -21,8 +21,8 @@ pub struct ServerTap {
     /// The number of the recording for which the fields below are valid.
     recording: u64,
     applied: Slot,
-    /// The ballots of this server's votes for the slots after `applied`.
-    votes: VecMap<Slot, Ballot>,
+    /// This server's votes for the slots after `applied`.
+    votes: VecMap<Slot, (Ballot, Value)>,
 }
 
 impl ServerTap {
@@ -129,9 +129,13 @@ impl<P: Ports, C: Fn(&P) -> Time> Tapped<'_, P, C> {
     /// Adds to `unsynced` the slots whose votes are new, or have another ballot than before.
     fn note_votes(&mut self, shard: &Shard) {
         let mut slot = self.tap.applied.next();
-        while let Some((ballot, _)) = shard.replica().entry(slot) {
-            if self.tap.votes.insert(slot, *ballot) != Some(*ballot) {
+        while let Some(vote) = shard.replica().entry(slot) {
+            let old = self.tap.votes.insert(slot, vote.clone());
+            if old.as_ref().is_none_or(|(ballot, _)| *ballot != vote.0) {
                 self.unsynced.push(slot);
+                if let Some((ballot, value)) = old.filter(|(_, value)| *value != vote.1) {
+                    self.push((self.clock)(self.ports), TraceEventKind::Overwritten { slot, ballot, value });
+                }
             }
             slot = slot.next();
         }

@@ -1,7 +1,7 @@
 //! The steps of a recording, and the roles that they play in a row.
 
 use super::recorder::Actor;
-use crate::base::types::{Ballot, Time, named_enum};
+use crate::base::types::{Ballot, Slot, Time, Transfer, named_enum};
 use crate::coordinator::message::{ServerRefusal, ShardResponse};
 use crate::paxos::Message;
 
@@ -16,6 +16,8 @@ pub(crate) struct TraceStep {
     pub to: Actor,
     /// The ballot of a Paxos message, or the ballot in which a server begins to lead.
     pub ballot: Option<Ballot>,
+    /// The slot of a value that is adopted or overwritten, and its first transfer if it has one.
+    pub value: Option<(Slot, Option<Transfer>)>,
 }
 
 /// The ballot that a message belongs to. For a refusal, it is the ballot that the sender has
@@ -73,6 +75,13 @@ named_enum! {
         ReadWaits,
         /// A server sends decided slots to one that lags.
         CatchUp,
+        /// A new leader has found a value in phase 1, and must propose it again (P2).
+        Adopts,
+        /// Like `Accept` and `Accepted`, for such a value.
+        AcceptAdopted,
+        AcceptedAdopted,
+        /// A server replaces a value that it had accepted, and that was never decided.
+        Overwrites,
     }
 }
 

@@ -13,7 +13,7 @@ use super::recorder::{Actor, TraceEvent, TraceEventKind, TracePacket, TraceRecor
 use super::replay::{self, Purpose, ReplayedTxn, TxnEffect};
 use super::step::{Role, RowStep, TraceStep, ballot_of};
 use crate::base::config::{AccountMap, Topology};
-use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Time, TxnId};
+use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Time, TxnId, Value};
 use crate::coordinator::message::ShardRequest;
 use crate::coordinator::{Op, Outcome};
 use crate::paxos::{self, Message};
@@ -72,6 +72,9 @@ pub(crate) fn build(
         map: map.clone(),
         carriers: Vec::new(),
         slots: HashMap::new(),
+        outvoted: HashMap::new(),
+        ballots: HashMap::new(),
+        adoptions: HashMap::new(),
         steps: Vec::new(),
         in_transit: HashMap::new(),
         requests: HashMap::new(),
@@ -84,9 +87,20 @@ pub(crate) fn build(
         operations: HashMap::new(),
         background: Background::new(topology.roster(), down),
     };
+    for (shard, slot, ballot, value) in replay::outvoted(topology, &record.events) {
+        let at = builder.carrier(shard, Some(slot), replay::entries(&value.0));
+        builder.outvoted.insert((ballot, slot), at);
+    }
     for ((shard, slot), entries) in replay::replay(topology, &record.events) {
         let at = builder.carrier(shard, Some(slot), entries);
         builder.slots.insert((shard, slot), at);
+    }
+    for event in &record.events {
+        if let TraceEventKind::Paxos(paxos::Event::Leading { ballot, decided, phase1_end }) = event.what {
+            builder
+                .adoptions
+                .extend((phase1_end > decided).then_some((ballot, (decided.next(), phase1_end))));
+        }
     }
     for (event, caller) in record.events.iter().zip(callers(&record.events)) {
         builder.take(event, caller);
@@ -116,6 +130,12 @@ struct StoryBuilder<'a> {
     map: AccountMap,
     carriers: Vec<Carrier>,
     slots: HashMap<(ShardId, Slot), usize>,
+    /// The carriers of the proposals whose slot got another value.
+    outvoted: HashMap<(Ballot, Slot), usize>,
+    /// The ballot of the last proposal that each server has sent or received.
+    ballots: HashMap<Actor, Ballot>,
+    /// The slots that each ballot has found in phase 1 and not yet proposed, as its first and last.
+    adoptions: HashMap<Ballot, (Slot, Slot)>,
     steps: Vec<TraceStep>,
     /// The messages that have not arrived, each with its step, by destination and in the order of
     /// sending.
@@ -165,7 +185,24 @@ impl<'a> StoryBuilder<'a> {
 
     /// Adds a step that happens at one actor and takes no time.
     fn instant_step(&mut self, at: Time, actor: Actor) -> usize {
-        self.step(TraceStep { at, until: Some(at), from: actor, to: actor, ballot: None })
+        self.step(TraceStep { at, until: Some(at), from: actor, to: actor, ballot: None, value: None })
+    }
+
+    /// Adds a background step in which a server adopts or overwrites a value.
+    fn value_step(&mut self, at: Time, actor: Actor, role: Role, ballot: Ballot, slot: Slot, value: &Value) {
+        let step = self.instant_step(at, actor);
+        self.steps[step].ballot = Some(ballot);
+        self.steps[step].value = Some((slot, replay::first_transfer(value)));
+        self.background.add(step, role);
+    }
+
+    /// Adds the message `step` to the background, if it is about a slot that its ballot has found
+    /// in phase 1.
+    fn add_if_adopted(&mut self, step: usize, role: Role, ballot: Ballot, slot: Slot) {
+        if self.adoptions.get(&ballot).is_some_and(|(_, last)| slot <= *last) {
+            self.steps[step].value = Some((slot, None));
+            self.background.add(step, role);
+        }
     }
 
     fn shard_of(&self, actor: Actor) -> Option<ShardId> {
@@ -178,7 +215,10 @@ impl<'a> StoryBuilder<'a> {
     /// Adds a step to the carrier of a slot in the server's shard.
     fn add_to_slot(&mut self, server: Actor, slot: Slot, step: usize, role: Role) {
         let Some(shard) = self.shard_of(server) else { return };
-        if let Some(carrier) = self.slots.get(&(shard, slot)) {
+        let ballot = self.steps[step].ballot.or(self.ballots.get(&server).copied());
+        let is_vote = matches!(role, Role::Accept | Role::Disk | Role::Accepted);
+        let outvoted = ballot.filter(|_| is_vote).and_then(|ballot| self.outvoted.get(&(ballot, slot)));
+        if let Some(carrier) = outvoted.or(self.slots.get(&(shard, slot))) {
             self.carriers[*carrier].parts.push((step, role));
         }
     }
@@ -200,12 +240,16 @@ impl<'a> StoryBuilder<'a> {
                     from: actor,
                     to: actor,
                     ballot: None,
+                    value: None,
                 });
                 for slot in votes {
                     self.add_to_slot(actor, *slot, step, Role::Disk);
                 }
             }
             TraceEventKind::Applied { slot, .. } => self.applied(at, actor, *slot),
+            TraceEventKind::Overwritten { slot, ballot, value } => {
+                self.value_step(at, actor, Role::Overwrites, *ballot, *slot, value);
+            }
             TraceEventKind::Paxos(paxos::Event::Leading { ballot, .. }) => {
                 let step = self.instant_step(at, actor);
                 self.steps[step].ballot = Some(*ballot);
@@ -272,7 +316,7 @@ impl<'a> StoryBuilder<'a> {
             return;
         }
         let ballot = if let TracePacket::Peer(message) = packet { ballot_of(message) } else { None };
-        let step = self.step(TraceStep { at, until: None, from: actor, to, ballot });
+        let step = self.step(TraceStep { at, until: None, from: actor, to, ballot, value: None });
         self.in_transit.entry(to).or_default().push_back((step, packet));
         match packet {
             TracePacket::Peer(message) => self.peer_sent(actor, to, step, message),
@@ -293,6 +337,18 @@ impl<'a> StoryBuilder<'a> {
         }
         match message {
             Message::Accept(m) => {
+                self.ballots.insert(actor, m.ballot);
+                for (slot, value) in (m.first.0..).map(Slot).zip(&m.values) {
+                    if let Some((next, last)) = self.adoptions.get_mut(&m.ballot)
+                        && (*next..=*last).contains(&slot)
+                    {
+                        *next = slot.next();
+                        self.value_step(self.steps[step].at, actor, Role::Adopts, m.ballot, slot, value);
+                    }
+                }
+                if m.first > m.decided {
+                    self.add_if_adopted(step, Role::AcceptAdopted, m.ballot, m.first);
+                }
                 for slot in (m.first.0..).map(Slot).take(m.values.len()) {
                     let role = if m.decided >= slot { Role::AcceptDecided } else { Role::Accept };
                     self.add_to_slot(actor, slot, step, role);
@@ -303,6 +359,9 @@ impl<'a> StoryBuilder<'a> {
                 let Some(open) = self.proposed.get_mut(&(actor, m.ballot)) else { return };
                 let later = open.split_off(&m.position.next());
                 let accepted = std::mem::replace(open, later);
+                if let Some(first) = accepted.first() {
+                    self.add_if_adopted(step, Role::AcceptedAdopted, m.ballot, *first);
+                }
                 for slot in accepted {
                     self.add_to_slot(actor, slot, step, Role::Accepted);
                 }
@@ -366,6 +425,9 @@ impl<'a> StoryBuilder<'a> {
         self.steps[step].until = Some(at);
         match packet {
             TracePacket::Peer(message) => {
+                if let Message::Accept(m) = message {
+                    self.ballots.insert(actor, m.ballot);
+                }
                 if let Some(decided) = message.decided() {
                     self.decider.insert(actor, (step, decided));
                 }

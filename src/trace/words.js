@@ -115,6 +115,9 @@ function titleOf(row) {
   if (row.kind === "balance") return `Balance of ${row.account}`;
   if (row.kind === "fail") return `${row.server} fails`;
   if (row.kind === "recover") return `${row.server} returns`;
+  if (row.kind === "partition") return `Partition ${row.groups.map((group) => `[${group.join(", ")}]`).join(" ")}`;
+  if (row.kind === "heal") return "The network heals";
+  if (row.kind === "reshard") return `Reshard with ${plural(row.moves, "move")}`;
   return row.text ?? row.kind;
 }
 
@@ -209,12 +212,42 @@ const READ_AGAIN = "A read in the log counts only if the earlier rows of its acc
 
 /** Explains the outcome of a row in a few sentences. */
 function whyText(tx) {
-  const said = [...endText(tx), ...missingText(tx)];
+  const said = [...endText(tx), ...missingText(tx), ...unansweredText(tx), ...valueText(tx)];
   if (tx.row.kind === "balance" && tx.blockers.length) said.push(`The read had to wait, because ${blockedText(tx)}.`);
   else if (tx.row.reason !== "lock-contention" && tx.blockers.length) said.push(`At first, ${blockedText(tx)}.`);
   if (tx.attempts.length > 1) said.push(`The coordinator made ${tx.attempts.length} attempts, each under a new id.${tx.row.reason === "lock-contention" ? " Then it gave up. A transfer never waits for a lock inside a shard, so there are no deadlocks." : ""}`);
   return said;
 }
+
+/** The acts whose leader proposed them, but never learned of a majority. */
+const undecided = (tx) => tx.acts.filter((act) => isAttempt(act) && isLogged(act) && !act.answer && act.leader);
+
+/** Describes the requests that a leader without a majority could not answer. */
+function unansweredText(tx) {
+  const said = undecided(tx).map((act) => {
+    const { ballot } = tx.parts.find((part) => part.act === act && part.role === "Accept") ?? {};
+    const rival = tx.parts.find((part) => part.role === "Accept" && part.act.shard === act.shard && part.act.slot === act.slot && part.ballot !== ballot);
+    const end = rival ? `${tx.name(rival.from)} proposed another value for that slot in the higher ballot ${rival.ballot}.` : "A later leader either finds the value in phase 1 and adopts it, or decides another one.";
+    return `${tx.name(act.leader)} accepted the ${noun(tx.row)} in slot ${act.slot} with ballot ${ballot}, but no majority did. ${end}`;
+  });
+  if (said.length && tx.acts.some((act) => isFencedOut(tx, act))) said.push("The coordinator’s query, the fence, found no vote and wrote NO. So the row is resolved as aborted, and no money moved.");
+  const asked = tx.parts.filter((part) => part.role === "Heartbeat" && part.act).map((part) => part.from);
+  const silent = asked.filter((server) => !tx.parts.some((part) => part.role === "Answer" && part.from === server));
+  if (silent.length) said.push(`${list(silent.map(tx.name))} got the read first, and did not answer, because no majority confirmed that it still leads.`);
+  return said;
+}
+
+const valueOf = ({ value }) => (value ? `the transfer ${value}` : "a value");
+
+/** Explains why a value is adopted or overwritten. */
+function fateText(tx, part) {
+  const [server, [slot]] = [tx.name(part.from), part.slots];
+  return part.role === "Adopts"
+    ? `In phase 1, ${server} found ${valueOf(part)} in slot ${slot}. It cannot know whether a majority has accepted it, so it must propose the same value in its ballot ${part.ballot}.`
+    : `${server} had accepted ${valueOf(part)} in slot ${slot} with ballot ${part.ballot}. No majority had, so the value of a higher ballot replaces it.`;
+}
+
+const valueText = (tx) => tx.parts.filter(({ role }) => ["Adopts", "Overwrites"].includes(role)).map((part) => fateText(tx, part));
 
 function endText(tx) {
   const { row, votes } = tx;
@@ -291,13 +324,16 @@ function changeText(tx) {
     "The promises cover all later slots. So until the next election, each transaction needs only phase 2: Accept and Accepted.",
   ]);
   if (row.kind === "recover") return [`${row.server} was connected again, and fetched what it had missed.`, ...leads];
+  if (row.kind === "partition") return ["All servers keep running, but the messages between these groups are lost. A leader that is cut off still thinks that it leads.", ...leads];
+  if (row.kind === "heal") return ["All servers reach each other again, and fetch what they have missed.", ...leads];
+  if (row.kind === "reshard") return ["The servers stopped, the accounts moved, and the servers started again. From here on, the logs and the ballots begin anew."];
   if (row.kind !== "fail") return leads;
   const carriedOn = leads.length || missingText(tx).length ? [] : ["The other servers carried on; no election was necessary."];
   return [`${row.server} was disconnected from everybody else.`, ...leads, ...carriedOn];
 }
 
 /** Whether a fence of `act` found no vote, and wrote NO. */
-const isFencedOut = (tx, act) => act?.purpose === "fence" && isNo(act) && !tx.votes[act.shard];
+const isFencedOut = (tx, act) => act?.purpose === "fence" && isNo(act) && !tx.votes[act.shard]?.answer;
 
 /** Whether the shard of `server` has this row in doubt at the time `at`. */
 function isInDoubt(tx, server, at) {
@@ -361,14 +397,14 @@ function partsText(tx) {
   const who = [];
   if (row.kind === "balance" && tx.shards.length > 0) who.push(["Coordinator", "passed the request on to the leader."]);
   else if (tx.death && tx.isCross) who.push(["Coordinator", `is a part of the client’s program. It asked ${tx.unasked.length ? "only one shard" : "the shards"} to vote, and died. It stores nothing itself, so nothing was lost with it.`]);
-  else if (tx.shards.length > 0) {
+  else if (tx.shards.length > 0 && row.outcome !== "unknown") {
     who.push(["Coordinator", tx.isCross
       ? `is a part of the client’s program. It asked ${every(tx)} shards to vote, told the client the result, and passed the result on to ${every(tx)} shards. It stores nothing itself.`
       : `is a part of the client’s program. It passed the ${noun(row)} on to the shard’s leader and the result back to the client.`]);
   }
   for (const shard of tx.shards) {
     const last = tx.leaderOf[shard];
-    if (!last) continue;
+    if (!last || undecided(tx).includes(tx.votes[shard])) continue;
     const leader = tx.votes[shard]?.leader ?? last;
     const end = tx.parts.at(-1).at;
     const others = tx.about.serversOf(shard).filter((s) => s !== leader && s !== last);
@@ -460,6 +496,10 @@ function captionText(tx, item) {
     case "Unsure": return `${from} cannot say what became of it`;
     case "Accept": return `${from} propose${s} to log ${value}`;
     case "AcceptDecided": return `${from} send${s} the chosen entry to ${to}`;
+    case "Adopts": return `${from} must adopt ${valueOf(item.members[0])}`;
+    case "AcceptAdopted": return `${from} propose${s} it again`;
+    case "Overwrites": return `${from} overwrite${s} ${valueOf(item.members[0])}`;
+    case "AcceptedAdopted":
     case "Accepted": return `${from} accept${s} it`;
     case "Disk": return `${from} write${s} it to disk: ${item.members.length > 1 ? "up to " : ""}${time(Math.max(...item.members.map((m) => m.lasted)))}`;
     case "Decided": return `${from} announce${s} that ${value} is chosen`;
@@ -558,6 +598,10 @@ function explain(tx, item) {
       return [`A shard’s log is a list of numbered slots, and Paxos chooses one entry for each. ${list(added)}: ${entry}. A leader sends the copies first and writes to its own disk meanwhile, so nobody waits for two disks in a row.`, "P2"];
     }
     case "AcceptDecided": return [`A majority had the entry already, so nobody waited for ${to}. It receives the entry a little later, together with the news that it is chosen.`, "P2"];
+    case "Adopts":
+    case "Overwrites": return [fateText(tx, item.members[0]), "P2"];
+    case "AcceptAdopted": return [`${from} finishes the slots of earlier leaders before it proposes anything new.`, "P2"];
+    case "AcceptedAdopted":
     case "Accepted": return [`${from} ${verb(froms(tx, item), "has", "have")} the entry on disk. It is chosen as soon as ${majority} servers have accepted it in the same ballot, the leader included. One slow or broken server does not matter.`, "P1"];
     case "Disk": return [`${from} ${verb(froms(tx, item), "writes", "write")} the entry to disk before anybody counts on it. Waiting for disks is usually the longest part of a transaction.`, "P1"];
     case "Decided": return [`A majority has accepted the entry in the same ballot, so it is chosen. ${to} may carry it out now.`, "P2"];
@@ -626,7 +670,7 @@ function whatIf(tx, index) {
   const told = seen.some((item) => item.role === "Reply");
   const client = told ? "The client had its answer already." : `The client would have heard nothing, and would have to ask later what became of its ${noun(row)}.`;
   if (row.kind === "balance") return told ? "Nothing: the client had its answer already." : "The client would have heard nothing. Reading changes nothing, so it could simply ask again.";
-  if (!accountsOf(row).length || tx.shards.length === 0) return "";
+  if (!accountsOf(row).length || tx.shards.length === 0 || undecided(tx).length) return "";
   if (!did("Request", "prepare", "execute", "fence")) return `No server had heard of the ${noun(row)}, so nothing would have happened: no money moved, no account locked. The client would have heard nothing.`;
   if (tx.isRepeated) return `The same was done before under this key, so no money would have moved.${tx.isCross ? " The shards would have released what they had locked for this attempt." : ""} ${client}`;
   if (!tx.isCross) {

@@ -6,6 +6,8 @@ mod course;
 mod failures;
 mod locks;
 mod output;
+mod partition;
+mod reports;
 mod reshard;
 mod tour;
 mod warnings;
@@ -269,7 +271,7 @@ fn a_set_may_ask_which_accounts_to_move() {
     });
     assert_eq!((sets[0].get("reshard"), sets[1].get("reshard")), (Some(&plan), None));
     let said = typed(&["run", &file], "next\nPrintReshard\n");
-    let answer = "After 1 move, 0 % of the committed transfers cross shards, not 100 %:\n(2001, D3, D1)\n";
+    let answer = "After 1 move, 0 % of the committed transfers cross shards, not 100 %:\n(2001, c3, c1)\n";
     assert!(said.contains(answer), "{said}");
 }
 

@@ -1,7 +1,7 @@
 //! The locks of transactions in doubt, and the servers that hold them.
 
 use super::log_rows::named_transfer_text;
-use super::tables::{AbridgedLine, RowLimit, abridge};
+use super::tables::{AbridgedLine, RowLimit, abridge, stale_note};
 use crate::base::types::{NodeId, ShardId, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::ledger::Account;
@@ -48,7 +48,7 @@ pub(crate) fn table(servers: &[ServerLocks], letters: Letters) -> String {
                 continue;
             }
         };
-        let symbol = if *state == ServerState::Failed { "*" } else { "" };
+        let symbol = if state.is_stale() { "*" } else { "" };
         for (id, lock) in &locks.listed {
             for row in rows_of(*id, *shard, lock, letters) {
                 holders.entry(row).or_default().push(format!("{server}{symbol}"));
@@ -61,9 +61,8 @@ pub(crate) fn table(servers: &[ServerLocks], letters: Letters) -> String {
             ));
         }
     }
-    if holders.values().flatten().any(|server| server.ends_with('*')) {
-        notes.push("* failed: what the server last had".into());
-    }
+    let has_locks = |server: &&ServerLocks| server.locks.as_ref().is_ok_and(|locks| !locks.listed.is_empty());
+    notes.extend(stale_note(servers.iter().filter(has_locks).map(|server| server.state)));
     if holders.is_empty() {
         let has_answer = servers.iter().any(|server| server.locks.is_ok());
         if has_answer {

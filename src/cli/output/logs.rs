@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::log_rows::{ABORT, LogLocation, LogRow, named_transfer_text, rows_of};
-use super::tables::{AbridgedLine, RowLimit, abridge};
+use super::tables::{AbridgedLine, RowLimit, abridge, stale_note};
 use crate::base::types::{NodeId, ShardId, Slot, TxnId};
 use crate::node::health::list;
 use crate::runner::report::{CommittedLog, Scope, ServerState};
@@ -145,9 +145,7 @@ fn notes(replicas: &[ReplicaLog]) -> Vec<String> {
     for ((from, to), servers) in gaps {
         notes.push(format!("Slots {from} to {to} are not in the log of {} any more.", list(&servers)));
     }
-    if replicas.iter().any(|replica| replica.state == ServerState::Failed) {
-        notes.push("* failed: what the server last had".into());
-    }
+    notes.extend(stale_note(replicas.iter().map(|replica| replica.state)));
     notes
 }
 

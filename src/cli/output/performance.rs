@@ -174,8 +174,11 @@ impl Overview<'_> {
         let commits =
             format!("{}{}", metrics.counts.committed, if self.has_restarted(row) { "*" } else { "" });
         let period = if self.has_other_clients() { self.others } else { Some(self.figures) };
+        // A server may apply a transfer after its set, if it lags or the coordinator has died.
+        let are_all_own = !self.has_other_clients() && self.all_commits <= self.max_own_commits();
         let rate = period.map_or(NONE.into(), |period| {
-            rate(period.work.get(&row.server).map_or(0, |work| work.commits), period.span)
+            let in_period = period.work.get(&row.server).map_or(0, |work| work.commits);
+            rate(if are_all_own { in_period.max(metrics.counts.committed) } else { in_period }, period.span)
         });
         let [paxos_mean, _, paxos_p99] = times(&metrics.led_latency);
         let [sync_mean, ..] = times(&metrics.sync_latency);

@@ -1,6 +1,7 @@
 //! One slot of the log on each server: its stage in Paxos, and its contents.
 
 use super::blocks::summary;
+use super::tables::stale_note;
 use crate::base::types::{NodeId, ShardId, Slot};
 use crate::runner::report::ServerState;
 use crate::set_file::Letters;
@@ -25,7 +26,7 @@ pub(crate) fn table(slot: Slot, copies: &[SlotCopy], letters: Letters) -> String
     let mut table = Grid::new(["server", &format!("slot {slot}"), "ballot", "content"]).wrapping();
     let mut above = None;
     for copy in copies {
-        let symbol = if copy.state == ServerState::Failed { "*" } else { "" };
+        let symbol = if copy.state.is_stale() { "*" } else { "" };
         let (stage, ballot, content) = match &copy.slot {
             Err(_) if copy.state == ServerState::Crashed => ("crashed", NONE.into(), String::new()),
             Err(why) => ("unknown", NONE.into(), why.to_string()),
@@ -52,12 +53,8 @@ pub(crate) fn table(slot: Slot, copies: &[SlotCopy], letters: Letters) -> String
             content,
         ]);
     }
-    let has_failed = copies.iter().any(|copy| copy.state == ServerState::Failed);
-    stack([
-        table.to_string(),
-        fold(LEGEND),
-        if has_failed { "* failed: what the server last had" } else { "" }.into(),
-    ])
+    let note = stale_note(copies.iter().map(|copy| copy.state));
+    stack([table.to_string(), fold(LEGEND), note.unwrap_or_default()])
 }
 
 fn stage(state: &SlotState) -> &'static str {

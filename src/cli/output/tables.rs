@@ -2,13 +2,14 @@
 //!
 //! The text is the same on a terminal, in a pipe and in a file, apart from its colours.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{orphans, performance};
 use crate::calls::statement::{End, Statement};
 use crate::runner::report::{
     CoordinatorFailure, ElectionReport, Failover, Notation, Performance, Resolved, RowOutcome, RowReport,
-    Scope, ServerBalances, ServerRole, ServerRow, ServerState, SetReport, Takeover,
+    Scope, ServerBalances, ServerRole, ServerRow, ServerState, SetReport, Takeover, UnansweredRow,
 };
 use crate::set_file::{Letters, SetCommand};
 use crate::terminal::print::layout::{
@@ -129,8 +130,17 @@ pub fn results(report: &SetReport, rows: RowLimit) -> String {
     let mut parts = vec![table.to_string()];
     parts.extend(report.takeovers.iter().map(takeover));
     parts.extend(failovers.iter().map(failover));
+    parts.extend(report.performance.unanswered.iter().map(unanswered));
     parts.extend(coordinator_failures.iter().map(|failure| orphans::in_set(failure, report.set)));
     stack(parts)
+}
+
+fn unanswered(UnansweredRow { n, old_leader, slot }: &UnansweredRow) -> String {
+    let what = match slot {
+        Some(slot) => format!("It accepted the transfer, but could not decide it; see `slot {slot}`."),
+        None => "It did not answer, because no majority confirmed that it leads.".into(),
+    };
+    fold(&format!("Row {n} went to the old leader {old_leader}, which is cut off. {what}"))
 }
 
 fn takeover(Takeover { shard, from, to, obstacle }: &Takeover) -> String {
@@ -157,8 +167,9 @@ pub(crate) fn failover(failover: &Failover) -> String {
     let name = cluster(failover.shard);
     let to = failover.to;
     let took = duration(failover.took);
+    let fate = if failover.was_cut_off { "was cut off" } else { "failed" };
     let cause =
-        failover.from.map_or("it got its majority back".into(), |from| format!("the leader {from} failed"));
+        failover.from.map_or("it got its majority back".into(), |from| format!("the leader {from} {fate}"));
     format!("Failover in {name}: {cause}, and {to} was elected {took} later.")
 }
 
@@ -271,6 +282,12 @@ pub fn views(elections: &[ElectionReport]) -> String {
     if elections.is_empty() {
         return "No elections so far.".to_string();
     }
+    let banks = elections.chunk_by(|one, other| one.reshards == other.reshards);
+    Vec::from_iter(banks.map(views_of_bank))
+        .join("\nA reshard restarted all servers, and their ballots began anew:\n")
+}
+
+fn views_of_bank(elections: &[ElectionReport]) -> String {
     let mut table =
         Grid::new(["at", "cluster", "shard", "leader", "ballot", "open slots found"]).right([0, 5]);
     for election in elections {
@@ -322,6 +339,7 @@ fn transaction(row: &RowReport, letters: Letters) -> String {
                 .map_or_else(|| letters.written(transfers), |keyed| keyed.written(transfers, letters))
         }
         SetCommand::Balance(account) => format!("({})", letters.account(account)),
+        _ if let Some(partition) = &row.partition => partition.to_string(),
         SetCommand::Fail(server) => format!("F({server})"),
         SetCommand::Recover(server) => format!("R({server})"),
     }
@@ -330,19 +348,21 @@ fn transaction(row: &RowReport, letters: Letters) -> String {
 fn balance_cell(state: ServerState, balance: Option<u64>) -> GridCell {
     match (balance, state) {
         (None, _) => GridCell::new(NONE, Tone::Down),
-        (Some(balance), ServerState::Failed) => GridCell::new(format_args!("{balance}*"), Tone::Down),
+        (Some(balance), _) if state.is_stale() => GridCell::new(format_args!("{balance}*"), Tone::Down),
         (Some(balance), _) => balance.to_string().into(),
     }
 }
 
 /// Explains the symbols that [`balance_cell`] uses for the server states in `states`.
 fn legend(states: &[ServerState]) -> String {
-    let symbols = [
-        (ServerState::Failed, "* failed: what the server last had".to_string()),
-        (ServerState::Crashed, format!("{NONE} crashed")),
-    ];
-    let used = symbols.into_iter().filter(|(state, _)| states.contains(state));
-    used.map(|(_, symbol)| symbol).collect::<Vec<_>>().join("; ")
+    let crashed = states.contains(&ServerState::Crashed).then(|| format!("{NONE} crashed"));
+    Vec::from_iter(stale_note(states.iter().copied()).into_iter().chain(crashed)).join("; ")
+}
+
+/// Explains the `*` behind the servers with stale states, if there are any.
+pub(super) fn stale_note(states: impl Iterator<Item = ServerState>) -> Option<String> {
+    let names = BTreeSet::from_iter(states.filter(|state| state.is_stale()).map(|state| state.to_string()));
+    (!names.is_empty()).then(|| format!("* {}: what the server last had", Vec::from_iter(names).join(" or ")))
 }
 
 fn scope(scope: Option<Scope>) -> GridCell {

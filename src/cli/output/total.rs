@@ -76,8 +76,7 @@ impl ShardMoney {
     /// total differs from the newest one.
     fn is_stale(&self, holding: &Holding) -> bool {
         let (Ok(money), Some(newest)) = (&holding.money, self.newest()) else { return false };
-        holding.state == ServerState::Failed
-            || (money.applied < newest.applied && money.total != newest.total)
+        holding.state.is_stale() || (money.applied < newest.applied && money.total != newest.total)
     }
 }
 

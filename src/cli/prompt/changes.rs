@@ -1,10 +1,12 @@
-//! The commands of the prompt that fail, recover, crash and restart servers.
+//! The commands of the prompt that fail, recover, crash and restart servers, and cut their links.
 
+use super::{TYPED_LINE, typed_set};
 use crate::base::types::{NodeId, ShardId};
-use crate::cli::output::tables;
-use crate::node::health::list;
+use crate::cli::output::{orphans, tables};
+use crate::node::health::{list, servers_are};
 use crate::runner::Runner;
 use crate::runner::report::{ServerChange, ServerState};
+use crate::set_file::{Partition, SetCommand, SetFile};
 use crate::terminal::exit::CommandError;
 use crate::terminal::print::layout::{fold, stack};
 use crate::transport::admin::command::{AdminCommand, AdminReport};
@@ -60,7 +62,7 @@ pub(crate) fn apply(
 /// Disconnects the leader of a cluster, and describes the result.
 pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<String, CommandError> {
     let failovers = runner.figures().failovers.len();
-    let before = runner.servers.with_state(ServerState::Live);
+    let before = runner.servers.up();
     let server = runner.fail_leader(cluster)?;
     let text = match before.contains(&server) {
         true => format!("{server} has failed; it was the leader, and is disconnected"),
@@ -69,11 +71,36 @@ pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<Strin
     Ok(with_consequences(runner, text, failovers))
 }
 
-/// Appends to `text` the failovers after the first `known` ones, and the clusters that are
-/// unavailable now.
+/// Cuts or mends links as a set of its own, so that the trace shows it, and describes the result.
+pub(super) fn partition(runner: &mut Runner, partition: Partition) -> Result<String, CommandError> {
+    if partition.is_healed() && runner.servers.partition().is_healed() {
+        return Ok("no link is cut; `recover` brings back servers that have failed".into());
+    }
+    let mut file = SetFile::default();
+    file.partitions.insert(TYPED_LINE, partition);
+    let report = runner.run_typed(&file, &typed_set(runner, SetCommand::PARTITION))?;
+    let mut lines = vec![match &runner.servers.with_state(ServerState::CutOff)[..] {
+        _ if runner.servers.partition().is_healed() => "all links are mended".into(),
+        [] => "the links are cut until `heal`".into(),
+        servers => format!("{} until `heal`", servers_are(servers, "cut off from a majority")),
+    }];
+    lines.extend(
+        runner.old_leaders().map(|old| format!("{old} does not know that, and still thinks that it leads.")),
+    );
+    lines.extend(report.performance.failovers.iter().map(tables::failover));
+    lines.extend(report.performance.coordinator_failures.iter().map(orphans::fate));
+    Ok(stack([fold(&stack(lines)), tables::resolved(&report.resolved, runner.letters)]))
+}
+
+/// Appends to `text` the failovers after the first `known` ones, the clusters that are unavailable
+/// now, and the outcomes that have become known behind a partition.
 fn with_consequences(runner: &mut Runner, text: String, known: usize) -> String {
     let failovers = stack(runner.figures().failovers[known..].iter().map(tables::failover));
-    fold(&stack([text, failovers, stack(runner.servers.health().outages())]))
+    let text = fold(&stack([text, failovers, stack(runner.servers.health().outages())]));
+    if runner.servers.partition().is_healed() {
+        return text;
+    }
+    stack([text, tables::resolved(&runner.take_resolved(), runner.letters)])
 }
 
 /// Whether a server is already in the state that `change` would produce.
@@ -86,7 +113,7 @@ fn is_needless(runner: &mut Runner, change: ServerChange, server: NodeId) -> Res
     };
     match (change, state) {
         (ServerChange::Fail, ServerState::Failed) => reports_failed(true),
-        (ServerChange::Recover, ServerState::Live) => reports_failed(false),
+        (ServerChange::Recover, ServerState::Live | ServerState::CutOff) => reports_failed(false),
         (ServerChange::Fail | ServerChange::Recover, _) => Ok(false),
         (ServerChange::Crash, _) => Ok(state == ServerState::Crashed),
         (ServerChange::Restart | ServerChange::Rejoin, _) => Ok(state != ServerState::Crashed),

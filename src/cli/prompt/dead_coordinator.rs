@@ -29,6 +29,7 @@ pub(super) fn waits_for_recovery(command: &PromptCommand) -> bool {
             | PromptCommand::FailCoordinator(..)
             | PromptCommand::Trace(_)
             | PromptCommand::ApplyReshard
+            | PromptCommand::UndoReshard
     )
 }
 

@@ -24,7 +24,7 @@ use crate::base::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 use crate::cli::tour::{self, FigureSource};
 use crate::runner::Runner;
 use crate::runner::report::{RowOutcome, ServerState, SetReport};
-use crate::set_file::{CrashPoint, RowKey, Set, SetCommand, SetFile, SetRow};
+use crate::set_file::{CrashPoint, ReportNote, RowKey, Set, SetCommand, SetFile, SetRow};
 use crate::terminal::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::terminal::print;
 use crate::terminal::print::layout::{count, fold, joined, shape, stack};
@@ -72,8 +72,16 @@ pub(super) fn interact(
     };
     let has_user = at_terminal();
     let mut prompt = Prompt::new(language, has_user)?;
-    let mut session =
-        PromptSession { runner, file, figures, has_user, next_index, last: None, pager: Pager::default() };
+    let mut session = PromptSession {
+        runner,
+        file,
+        figures,
+        has_user,
+        next_index,
+        last: None,
+        pager: Pager::default(),
+        has_missed_reshard: false,
+    };
     print::line(stack([session.greeting(), session.introduction()]))?;
     loop {
         let command = match prompt.read(&session.prompt_text(), session.runner.interrupt()) {
@@ -120,6 +128,9 @@ pub(super) fn interact(
     if let Some(note) = session.runner.servers.exit_warning() {
         print::line(note)?;
     }
+    if session.has_missed_reshard {
+        return Err(CommandError::failure("--apply-reshard could not make the moves of a set").into());
+    }
     Ok(())
 }
 
@@ -135,6 +146,8 @@ struct PromptSession<'a> {
     /// The output of the last set that has not been shown yet. The command `next` shows it before
     /// it runs another set.
     pager: Pager,
+    /// Whether `--apply-reshard` could not make the moves of a set.
+    has_missed_reshard: bool,
 }
 
 impl PromptSession<'_> {
@@ -177,6 +190,10 @@ impl PromptSession<'_> {
     /// Executes a command, and returns its output. If the command has to wait for the recovery of a
     /// dead coordinator's transfer, that happens first.
     fn execute(&mut self, command: PromptCommand) -> Result<String, EarlyExit> {
+        // The unseen output describes the bank before this command.
+        if command != PromptCommand::Next && !self.pager.is_empty() {
+            print::line(self.pager.take_all())?;
+        }
         if dead_coordinator::waits_for_recovery(&command) {
             let recovered = dead_coordinator::await_recovery(self.runner)?;
             if !recovered.is_empty() {
@@ -232,13 +249,12 @@ impl PromptSession<'_> {
             }
             PromptCommand::Console => format!("open {} in a browser", runner.servers.console()?),
             PromptCommand::Views { wants_whole_run } => super::queries::views(runner, wants_whole_run),
-            PromptCommand::Reshard if let Some(report) = &self.last => reshard::propose(runner, report),
+            PromptCommand::Reshard if let Some(report) = &self.last => reshard::propose(runner, report)?,
             PromptCommand::ApplyReshard if let Some(report) = &self.last => {
-                let mut plan = runner.plan_reshard(report);
-                let result = reshard::apply(runner, &mut plan)?;
-                // The unseen output describes the bank before the moves, so it comes first.
-                stack([self.pager.take_all(), result])
+                let mut plan = runner.plan_reshard(report)?;
+                stack([reshard::apply(runner, &mut plan)?, write_trace_page(runner)])
             }
+            PromptCommand::UndoReshard => stack([reshard::undo(runner)?, write_trace_page(runner)]),
             PromptCommand::SaveMoves(path) if let Some(report) = &self.last => {
                 reshard::save(runner, report, &path)?
             }
@@ -263,6 +279,10 @@ impl PromptSession<'_> {
                 let text = changes::apply(runner, change, &servers)?;
                 dead_coordinator::with_locks(runner, text)?
             }
+            PromptCommand::Partition(partition) => {
+                let text = changes::partition(runner, partition)?;
+                stack([dead_coordinator::with_locks(runner, text)?, write_trace_page(runner)])
+            }
             PromptCommand::Help(text) => text,
             PromptCommand::Clear if print::out_is_terminal() => print::CLEAR.into(),
             PromptCommand::Clear | PromptCommand::Quit => String::new(),
@@ -281,13 +301,17 @@ impl PromptSession<'_> {
         if report.performance.aborted.contains_key(&RowOutcome::Aborted(Reason::NoQuorum)) {
             shown.extend(self.runner.servers.health().outages());
         }
-        let reports = self
-            .file
-            .requested_reports(set)
-            .map(|note| tour::requested_report(self.runner, self.file, note, &report, self.figures));
-        let reports: Result<Vec<String>, _> = reports.collect();
+        let mut reports = Vec::new();
+        for note in self.file.requested_reports(set) {
+            reports.push(match tour::requested_report(self.runner, self.file, note, &report, self.figures) {
+                Err(e) if e.exit != Exit::Interrupted => {
+                    self.has_missed_reshard |= note == ReportNote::Reshard;
+                    fold(&format!("error: {e}"))
+                }
+                text => text?,
+            });
+        }
         self.last = Some(report);
-        let reports = reports?;
         let ending = if self.next_set().is_none() { self.ending() } else { write_trace_page(self.runner) };
         let needs_paging = !reports.is_empty() || self.next_set().is_none() && !ending.is_empty();
         let parts = [stack(shown)].into_iter().chain(reports).chain([ending, self.introduction()]);
@@ -333,7 +357,6 @@ impl PromptSession<'_> {
         let Some(set) = self.next_set() else { return NO_SET_LEFT.into() };
         let skipped = format!("set {} is left out", set.number);
         self.next_index += 1;
-        self.pager = Pager::default();
         let has_ended = self.next_set().is_none() && self.last.is_some();
         stack([skipped, if has_ended { self.ending() } else { self.introduction() }])
     }
@@ -343,7 +366,6 @@ impl PromptSession<'_> {
         let index = self.file.find_set(number, self.next_index).map_err(CommandError::usage)?;
         let misses_transfers = index > self.next_index && !self.runner.resets_each_set();
         self.next_index = index;
-        self.pager = Pager::default();
         let caveat = if misses_transfers { format!("; {SKIPPED_TRANSFERS}") } else { String::new() };
         Ok(stack([fold(&format!("set {number} is next{caveat}")), self.introduction()]))
     }
@@ -374,7 +396,7 @@ impl PromptSession<'_> {
     fn run_typed(&mut self, transfers: Vec<Transfer>, mut file: SetFile) -> Result<String, CommandError> {
         let first = transfers[0];
         let is_plain = transfers.len() == 1 && file.keyed.is_empty();
-        let set = single_transfer_set(self.runner, first);
+        let set = typed_set(self.runner, SetCommand::Transfer(first));
         if transfers.len() > 1 {
             file.transactions.insert(TYPED_LINE, transfers.into());
         }
@@ -424,9 +446,10 @@ fn write_trace_page(runner: &Runner) -> String {
 fn describe_new_bank(runner: &Runner, set: &Set) -> String {
     let down = joined(runner.topology().roster().servers().filter(|server| !set.live.contains(server)));
     let without = if down.is_empty() { down } else { format!(", and disconnects {down}") };
-    let moved =
-        if runner.servers.account_map().moved().is_empty() { "" } else { " with the same moved accounts" };
-    fold(&format!("The set begins on a new bank{moved}{without}."))
+    fold(&stack([
+        format!("The set begins on a new bank{without}."),
+        reshard::kept_moves(runner).unwrap_or_default(),
+    ]))
 }
 
 /// Describes which servers a set reconnects (`true`) and disconnects (`false`) before it begins.
@@ -469,9 +492,9 @@ fn last_cluster(runner: &Runner, last: Option<&SetReport>) -> ShardId {
     accounts.find_map(|account| runner.servers.shard_of(account)).unwrap_or(ShardId(1))
 }
 
-/// Builds a set of one transfer, which keeps the currently live servers.
-fn single_transfer_set(runner: &Runner, transfer: Transfer) -> Set {
-    let live = runner.servers.with_state(ServerState::Live);
-    let rows = vec![SetRow { line: TYPED_LINE, command: SetCommand::Transfer(transfer) }];
+/// Builds a set of one row, which keeps the currently live servers.
+fn typed_set(runner: &Runner, command: SetCommand) -> Set {
+    let live = runner.servers.up();
+    let rows = vec![SetRow { line: TYPED_LINE, command }];
     Set { number: 0, line: TYPED_LINE, live, contacts: Vec::new(), rows }
 }

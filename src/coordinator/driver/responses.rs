@@ -309,6 +309,22 @@ impl Driver {
         }
     }
 
+    /// Gives up the requests to assumed leaders, and searches for the real ones.
+    pub(in crate::coordinator) fn end_assumptions(
+        &mut self,
+        now: Time,
+        clients: &mut dyn Clients,
+        out: &mut Output,
+    ) {
+        for index in 0..self.links.len() {
+            let Some(assumed) = self.links[index].servers.end_assumption() else { continue };
+            self.links.search(now, index);
+            for number in self.links[index].lost_requests(now, Some(assumed)) {
+                self.resend(now, index, number, clients, out);
+            }
+        }
+    }
+
     /// Resends to `leader` all requests that are pending at an earlier leader. Otherwise the new
     /// leader would get transfers ahead of the outcomes that unlock their accounts (T3).
     fn leave_old_leader(

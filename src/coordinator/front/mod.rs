@@ -61,6 +61,11 @@ impl Front {
         self.client_sessions.touch_again(now, session, &mut self.admission, &mut driver.links, out);
     }
 
+    /// See [`Input::OpenSession`](super::Input::OpenSession).
+    pub(super) fn open_session(&mut self, now: Time, driver: &mut Driver) {
+        self.session.open(now, &mut driver.links);
+    }
+
     /// Acts on timeouts, begins the operations that are ready, and sends their requests.
     pub(super) fn end_turn(&mut self, now: Time, driver: &mut Driver, out: &mut Output) {
         let earlier_answers = out.answers.len();

@@ -50,6 +50,8 @@ pub(crate) struct ShardServers {
     first_current_probe: u64,
     /// Whether a search has ended as *no quorum*, and no leader has answered since.
     was_down: bool,
+    /// Whether the leader is only assumed, so that no search or report replaces it.
+    is_assumed: bool,
 }
 
 impl ShardServers {
@@ -66,6 +68,7 @@ impl ShardServers {
             probe_due: now,
             first_current_probe: 0,
             was_down: false,
+            is_assumed: false,
         }
     }
 
@@ -76,9 +79,24 @@ impl ShardServers {
         }
     }
 
+    /// Takes `server` for the leader without asking anybody.
+    pub(crate) fn assume_leader(&mut self, server: NodeId) {
+        self.reach = ShardReach::Leader { server, ballot: Ballot::default(), decided: Slot::ZERO };
+        self.is_assumed = true;
+    }
+
+    /// Lets searches find the leader again. Returns the assumed one, if there is one.
+    pub(crate) fn end_assumption(&mut self) -> Option<NodeId> {
+        self.leader().filter(|_| std::mem::take(&mut self.is_assumed))
+    }
+
     /// Starts a search, which probes all servers. Answers to requests with a number below
     /// `next_request` are ignored from then on.
     pub(crate) fn search(&mut self, now: Time, next_request: u64) {
+        if self.is_assumed {
+            self.leader_heard = now;
+            return;
+        }
         self.first_current_probe = next_request;
         self.reach = ShardReach::Searching;
         self.search_since = now;
@@ -131,7 +149,7 @@ impl ShardServers {
     ) -> bool {
         self.was_down = false;
         let newer = match self.reach {
-            ShardReach::Leader { ballot: known, .. } => ballot > known,
+            ShardReach::Leader { ballot: known, .. } => ballot > known && !self.is_assumed,
             _ => true,
         };
         if request < self.first_current_probe || !self.contains(server) || !newer {

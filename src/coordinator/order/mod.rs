@@ -2,12 +2,12 @@
 //! concurrently (O1). A RESP connection, the rows of a set file and an ordered call are each a
 //! pipeline.
 //!
-//! The *predecessors* of an operation are the earlier operations that it must not overtake
-//! (`pipeline.rs`). The simple way to keep the order is to wait for their answers
-//! (`pipeline.rs`). That costs a round trip for each operation, so a transaction is usually sent
-//! *ahead* of these answers (`send_ahead.rs`). It then has *guards* (`guards.rs`): a shard *puts it
-//! off*, by voting NO without executing it, unless its predecessors have votes that cause no retry
-//! (O2). A transaction that was put off returns to its position in the pipeline.
+//! The *predecessors* of an operation are the earlier operations that it must not overtake. The
+//! simple way to keep the order is to wait for their answers (`pipeline.rs`). That costs a round
+//! trip for each operation, so a transaction is usually sent *ahead* of these answers
+//! (`send_ahead.rs`). It then has *guards* (`guards.rs`): a shard *puts it off*, by voting NO
+//! without executing it, unless its predecessors have votes that cause no retry (O2). A transaction
+//! that was put off returns to its position in the pipeline.
 //!
 //! A read of a balance is sent ahead in the same way (`logged_reads.rs`).
 

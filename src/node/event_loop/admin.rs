@@ -110,6 +110,12 @@ impl<D: SharedDisk> Node<D> {
                     self.command(state, now, command, ReportDestination::Channel(reply), inputs)
                 }
                 Ok(Control::PauseRecovery(is_paused)) => state.shard.pause_recovery(is_paused),
+                Ok(Control::CutLinks(peers)) => {
+                    state.shard.pause_check_quorum(!peers.is_empty());
+                    self.lost_peers = peers;
+                    self.inspect_at = now;
+                }
+                Ok(Control::CountAfter(slot)) => self.publisher.turn().counted = slot,
                 Ok(Control::Configured(config)) => self.apply_config(state, now, config, inputs),
                 Ok(Control::Leave) => self.begin_shutdown(state, now, inputs),
                 Ok(Control::Finish) => self.stop_after_turn(now),
@@ -221,6 +227,7 @@ impl<D: SharedDisk> Node<D> {
                 if self.is_disconnected {
                     log::info!("{} recovers", self.me);
                     self.is_disconnected = false;
+                    self.handshake.forget(&self.peers);
                     // An inspection redials the unreachable servers, which may be reachable again.
                     self.inspect_at = now;
                     self.trace_connectivity(TraceEventKind::Up);
@@ -316,6 +323,7 @@ impl<D: SharedDisk> Node<D> {
             }
         }
         self.handle_items(state, now, &mut closed, inputs);
+        self.handshake.forget(&absent);
         inputs.push(Input::Absent(absent));
         AdminReport::Done
     }

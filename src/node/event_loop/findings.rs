@@ -174,7 +174,7 @@ impl<D: SharedDisk> Node<D> {
             state.shard.topology().roster().with_clusters(state.shard.bank().ledger().joined_clusters());
         let matters = |server| counted.has_server(server) || counted.same_cluster(server, self.me);
         findings.retain(|finding| finding.about.is_none_or(matters));
-        findings.extend(self.isolation(state, now, &findings));
+        findings.extend(self.partition(state).or_else(|| self.isolation(state, now, &findings)));
         if state.shard.is_silent() {
             let text = "other servers of its cluster have another state after the same slot; \
                         it answers no client until a majority has settled whose is right";
@@ -284,6 +284,17 @@ impl<D: SharedDisk> Node<D> {
             Some(Finding::new(kind, text).about(server))
         };
         self.dial_failures(now).into_iter().filter_map(finding).collect()
+    }
+
+    /// Returns a finding if `partition` has cut this server off from a majority.
+    fn partition(&self, state: &NodeState<D>) -> Option<Finding> {
+        let reached = self.peers.len() + 1 - self.lost_peers.len();
+        (reached < self.conns.context.roster().majority()).then(|| {
+            let claim =
+                if state.shard.replica().is_leader() { ", but still thinks that it leads" } else { "" };
+            let text = format!("it is cut off from {} until `heal`{claim}", list(&self.lost_peers));
+            Finding::new(FindingKind::Isolated, text).unready()
+        })
     }
 
     /// Returns a finding if the failing `connections` keep the server from its leader or from a

@@ -133,6 +133,12 @@ pub enum Control {
     /// [`AdminCommand`], because a program that exited during the pause would leave accounts locked
     /// in servers that outlive it.
     PauseRecovery(bool),
+    /// Lose all messages to these peers, and to no others. A leader that they leave without a
+    /// majority does not notice. Like the pause, this must not outlive its sender.
+    CutLinks(Vec<NodeId>),
+    /// Count no transactions up to this slot, because the sender keeps the figures of the server's
+    /// earlier run.
+    CountAfter(Slot),
     /// The configuration file has changed.
     Configured(Arc<ConfigState>),
     /// Stop gracefully; see [`graceful_shutdown`].
@@ -205,6 +211,8 @@ struct Node<D: SharedDisk> {
     logged_cuts: usize,
     /// Whether an operator has disconnected the server with [`AdminCommand::Fail`].
     is_disconnected: bool,
+    /// See [`Control::CutLinks`].
+    lost_peers: Vec<NodeId>,
     shutdown: Option<ShutdownState>,
     pending: PendingCommands,
     audits: Audits,
@@ -320,6 +328,7 @@ impl<D: SharedDisk> Node<D> {
             was_behind: false,
             logged_cuts: 0,
             is_disconnected: false,
+            lost_peers: Vec::new(),
             shutdown: None,
             pending: PendingCommands::default(),
             audits,
@@ -494,6 +503,7 @@ impl<D: SharedDisk> Node<D> {
         let mut ports = NodePorts {
             now,
             opener: self.opener,
+            lost_peers: &self.lost_peers,
             conns: &mut self.conns,
             gateway: &mut self.gateway,
             turn: self.publisher.turn(),

@@ -26,6 +26,7 @@ pub(super) struct NodePorts<'a> {
     pub me: NodeId,
     pub clock: Clock,
     pub opener: Opener,
+    pub lost_peers: &'a [NodeId],
     pub conns: &'a mut Conns,
     pub gateway: &'a mut Gateway,
     pub turn: &'a mut TurnLog,
@@ -54,7 +55,8 @@ pub(super) fn respond(
 
 impl Ports for NodePorts<'_> {
     fn peer(&mut self, to: NodeId, message: &PeerMessage) {
-        if let Some(token) = self.conns.dial(self.now, to, self.opener)
+        if !self.lost_peers.contains(&to)
+            && let Some(token) = self.conns.dial(self.now, to, self.opener)
             && self.conns.send(token, kind::PEER, message)
         {
             self.turn.messages_out += 1;

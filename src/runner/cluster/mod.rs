@@ -23,10 +23,9 @@ use tempfile::TempDir;
 use crate::base::clock::Clock;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Limits, Settings, Timeouts, Topology, limits};
-use crate::base::types::{NodeId, Origin};
+use crate::base::types::{NodeId, Origin, Slot};
 use crate::base::vec_map::VecMap;
-use crate::journal;
-use crate::journal::Inventory;
+use crate::journal::{self, Inventory};
 use crate::net::Address;
 use crate::node::event_loop::{self, Control, NodeState, Setup, StateReadError, StateReader, poll_and_waker};
 use crate::node::http::{self, Http, ServerPages};
@@ -36,6 +35,7 @@ use crate::runner::capacity::{
 use crate::runner::cores;
 use crate::runner::report::{ServerChange, ServerState};
 use crate::shard::drive::{self, ServerConfig};
+use crate::support::metrics::ServerMetrics;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::terminal::print::waiting;
 use crate::trace::{Actor, Recorder, TraceEventKind};
@@ -47,14 +47,14 @@ use crate::wal::{
     DirectoryIdentity, ExpectedIdentity, FileDisk, RecoveredLog, Retention, SharedDisk, StorageError, Wal,
     is_formatted,
 };
+use directories::{BankLogs, OpenedWal, open_logs, set_aside};
+use exchange::Exchange;
 
 mod directories;
 mod exchange;
 mod port;
 mod processes;
 
-use directories::{BankLogs, OpenedWal, open_logs, set_aside};
-use exchange::Exchange;
 pub(crate) use exchange::{refuse_interrupted, undo_interrupted};
 pub use port::Port;
 pub(crate) use processes::Processes;
@@ -108,6 +108,16 @@ pub trait Fleet {
     /// Pauses or resumes the recovery of transactions in doubt (T4). Servers in other processes
     /// never pause.
     fn pause_recovery(&mut self, _is_paused: bool) {}
+
+    /// Makes `server` lose its messages to `peers`, and to no others. That outlasts its restarts.
+    fn cut_links(&mut self, _server: NodeId, _peers: Vec<NodeId>) -> Result<(), CommandError> {
+        Err(CommandError::failure(super::partition::NEEDS_THREADS))
+    }
+
+    /// The work of a server before it last stopped, if that is known.
+    fn earlier_work(&self, _server: NodeId) -> Option<&ServerMetrics> {
+        None
+    }
 
     /// Returns the address of the console, a page that shows the bank live. If this has to start
     /// it, it listens on `port`, or on any port if that is 0.
@@ -257,6 +267,24 @@ struct LocalServer {
     /// The status that the server publishes. It remains available after a crash.
     status: Arc<Mutex<Status>>,
     running: Option<ServerThread>,
+    /// See [`Fleet::cut_links`].
+    lost_peers: Vec<NodeId>,
+    earlier_work: ServerMetrics,
+    /// The last slot that `earlier_work` includes.
+    counted: Slot,
+}
+
+impl LocalServer {
+    /// Ends the server's thread, and keeps its figures. Returns whether it was running.
+    fn stop(&mut self, how: Control) -> bool {
+        self.state = ServerState::Crashed;
+        let Some(running) = self.running.take() else { return false };
+        running.stop(how);
+        let status = self.status.lock();
+        self.earlier_work.add_work(&status.metrics);
+        self.counted = self.counted.max(status.applied);
+        true
+    }
 }
 
 /// A server that listens and has its state, but does not run yet.
@@ -356,7 +384,18 @@ impl ThreadFleet {
         for server in topology.roster().servers() {
             let port = Port::reserve().or_usage(format_args!("{server}: no port on this machine"))?;
             let status = Arc::new(Mutex::new(Status::new(server)));
-            servers.insert(server, LocalServer { port, state: ServerState::Crashed, status, running: None });
+            servers.insert(
+                server,
+                LocalServer {
+                    port,
+                    state: ServerState::Crashed,
+                    status,
+                    running: None,
+                    lost_peers: Vec::new(),
+                    earlier_work: ServerMetrics::default(),
+                    counted: Slot::ZERO,
+                },
+            );
         }
         let addresses =
             servers.iter().map(|(id, s)| (*id, Endpoints::from(Address::from(s.port.address())))).collect();
@@ -407,10 +446,7 @@ impl ThreadFleet {
 
     fn stop_all(&mut self) {
         for server in self.servers.values_mut() {
-            server.state = ServerState::Crashed;
-            if let Some(running) = server.running.take() {
-                running.stop(Control::Finish);
-            }
+            server.stop(Control::Finish);
         }
     }
 
@@ -426,7 +462,13 @@ impl ThreadFleet {
     fn restore(&self, server: NodeId, log: OpenedWal) -> Result<RestoredServer, CommandError> {
         let (listener, _) = listen(self.servers[&server].port.address()).or_usage(server)?;
         let (control, commands) = unbounded();
-        control.send(Control::PauseRecovery(self.is_recovery_paused)).expect("the receiver is here");
+        for message in [
+            Control::PauseRecovery(self.is_recovery_paused),
+            Control::CutLinks(self.servers[&server].lost_peers.clone()),
+            Control::CountAfter(self.servers[&server].counted),
+        ] {
+            control.send(message).expect("the receiver is here");
+        }
         let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
         let status = self.servers[&server].status.clone();
         *status.lock() = Status::new(server);
@@ -486,9 +528,7 @@ impl ThreadFleet {
     }
 
     fn crash(&mut self, server: NodeId) {
-        self.server_mut(server).state = ServerState::Crashed;
-        if let Some(running) = self.server_mut(server).running.take() {
-            running.stop(Control::Stop);
+        if self.server_mut(server).stop(Control::Stop) {
             self.recorder.add_one(self.recorder.now(), Actor::Server(server), TraceEventKind::Down);
             log::info!("{server} has crashed");
         }
@@ -612,10 +652,10 @@ impl Fleet for ThreadFleet {
     }
 
     fn change(&mut self, server: NodeId, change: ServerChange) -> ChangeResult {
-        use ServerState::{Crashed, Failed, Live};
+        use ServerState::{Crashed, CutOff, Failed, Live};
         match (change, self.state(server)) {
-            (ServerChange::Fail, Failed | Crashed) | (ServerChange::Recover, Live) => {}
-            (ServerChange::Fail, Live) => self.switch(server, AdminCommand::Fail, Failed)?,
+            (ServerChange::Fail, Failed | Crashed) | (ServerChange::Recover, Live | CutOff) => {}
+            (ServerChange::Fail, Live | CutOff) => self.switch(server, AdminCommand::Fail, Failed)?,
             (ServerChange::Recover, Failed) => self.switch(server, AdminCommand::Recover, Live)?,
             (ServerChange::Crash, _) => self.crash(server),
             (ServerChange::Recover | ServerChange::Restart, Crashed) => {
@@ -629,7 +669,7 @@ impl Fleet for ThreadFleet {
                 )?;
                 return Ok(aside);
             }
-            (ServerChange::Restart | ServerChange::Rejoin, Live | Failed) => {
+            (ServerChange::Restart | ServerChange::Rejoin, Live | CutOff | Failed) => {
                 return Err(CommandError::failure(format!("{server} is running; crash it first")));
             }
         }
@@ -641,11 +681,30 @@ impl Fleet for ThreadFleet {
         self.console = None;
         self.stop_all();
         let earlier = self.exchange(write).map_err(|e| e.about("no account has moved"));
+        if earlier.is_ok() {
+            // The logs of the new bank begin anew.
+            for server in self.servers.values_mut() {
+                server.counted = Slot::ZERO;
+            }
+        }
         self.start_all(open_logs(self.context.topology, self.data.path())?)?;
         if let Some(Err(e)) = console_port.map(|port| self.console(port)) {
             log::warn!("the console has ended with its bank: {e}");
         }
         earlier
+    }
+
+    fn cut_links(&mut self, server: NodeId, peers: Vec<NodeId>) -> Result<(), CommandError> {
+        let local = self.server_mut(server);
+        local.lost_peers.clone_from(&peers);
+        let Some(running) = &local.running else { return Ok(()) };
+        running.send(Control::CutLinks(peers));
+        // The channel keeps its order, so any answer shows that the links are cut.
+        self.ask(server, AdminCommand::AwaitApplied(Slot::ZERO)).map(drop)
+    }
+
+    fn earlier_work(&self, server: NodeId) -> Option<&ServerMetrics> {
+        Some(&self.servers[&server].earlier_work)
     }
 
     fn pause_recovery(&mut self, is_paused: bool) {

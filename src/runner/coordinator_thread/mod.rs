@@ -46,7 +46,11 @@ pub struct TaggedOp {
 pub enum CoordinatorCommand {
     /// Run these rows, at most `in_flight` at a time. With `race`, rows that share an account are
     /// not kept in order. [`CoordinatorUpdate::RowsDone`] follows when all have an outcome.
-    Rows { rows: Vec<TaggedOp>, in_flight: usize, race: bool },
+    Rows {
+        rows: Vec<TaggedOp>,
+        in_flight: usize,
+        race: bool,
+    },
     /// End the thread during the two-phase commit of a row in the next batch, before any shard
     /// receives the outcome. The row is answered first (T3), as unknown if a vote is missing.
     Crash(PlannedCrash),
@@ -58,6 +62,12 @@ pub enum CoordinatorCommand {
     Absent(Vec<NodeId>),
     /// These shards have a live majority, and are awaited however slow they are.
     LiveShards(Vec<ShardId>),
+    OpenSession,
+    /// Take these servers for the leaders of their shards, until [`CoordinatorCommand::GiveUp`].
+    Mislead(Vec<NodeId>),
+    /// Stop waiting for these servers. A transfer in progress is answered as unknown, and a read
+    /// goes on to the real leader.
+    GiveUp,
 }
 
 /// The updates that the coordinator thread sends to its owner.
@@ -291,6 +301,21 @@ impl CoordinatorLoop {
         self.finish_batch();
     }
 
+    /// Executes [`CoordinatorCommand::GiveUp`]. The batch has one row.
+    fn give_up(&mut self, now: Time, out: &mut Output) {
+        let row = self.batch.as_ref().filter(|batch| batch.submitted_unanswered() > 0).map(|b| &b.rows[0]);
+        if let Some(&TaggedOp { tag, op: Op::Transfer(_) }) = row {
+            // This answer goes first, so whatever the fences show arrives as a late outcome.
+            let outcome = WriteOutcome::Unknown.into();
+            out.answers.insert(
+                0,
+                OpAnswer { tag, outcome, first_sent: None, retries: Retries::default(), scope: None },
+            );
+            self.io.coordinator.step(now, Input::GiveUp([tag].into()), out);
+        }
+        self.io.coordinator.step(now, Input::EndAssumptions, out);
+    }
+
     /// Executes all pending commands. Returns `false` if the handle has been dropped.
     fn execute_commands(&mut self, now: Time, out: &mut Output) -> bool {
         loop {
@@ -340,6 +365,15 @@ impl CoordinatorLoop {
                 Ok(CoordinatorCommand::LiveShards(live)) => {
                     self.io.coordinator.step(now, Input::LiveShards(live), out);
                 }
+                Ok(CoordinatorCommand::OpenSession) => self.io.coordinator.step(now, Input::OpenSession, out),
+                // Without a session, no transfer can be sent to anybody.
+                Ok(CoordinatorCommand::Mislead(_)) if self.io.coordinator.session().is_none() => {}
+                Ok(CoordinatorCommand::Mislead(leaders)) => {
+                    for leader in leaders {
+                        self.io.coordinator.step(now, Input::AssumeLeader(leader), out);
+                    }
+                }
+                Ok(CoordinatorCommand::GiveUp) => self.give_up(now, out),
                 Err(TryRecvError::Empty) => return true,
                 Err(TryRecvError::Disconnected) => return false,
             }

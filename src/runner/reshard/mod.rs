@@ -5,6 +5,7 @@
 //! of a new bank, and starts the servers again on the same ports.
 
 pub(crate) mod file;
+mod multilevel;
 mod plan;
 
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use super::{Runner, start_coordinator};
 use crate::base::config::Move;
 use crate::runner::report::{ServerChange, ServerState, SetReport};
-use crate::terminal::exit::CommandError;
+use crate::terminal::exit::{CommandError, Exit};
 pub use plan::ReshardPlan;
 
 /// The error message for servers that the runner has not started.
@@ -32,9 +33,11 @@ pub(super) struct Reshards {
 
 impl Runner {
     /// Proposes accounts to move to other shards, based on the transfers of a set.
-    pub(crate) fn plan_reshard(&mut self, report: &SetReport) -> ReshardPlan {
+    pub(crate) fn plan_reshard(&mut self, report: &SetReport) -> Result<ReshardPlan, CommandError> {
         let accounts = self.servers.count_accounts();
-        ReshardPlan::of(report, self.servers.account_map(), accounts)
+        let plan =
+            ReshardPlan::of(report, self.servers.account_map(), accounts, &|| !self.interrupt.is_empty());
+        plan.ok_or_else(|| CommandError::new(Exit::Interrupted, "interrupted"))
     }
 
     /// Whether the `reshard` of a set file moves accounts.
@@ -52,6 +55,9 @@ impl Runner {
     pub(crate) fn obstacle_to(&mut self, moves: &[Move]) -> Result<Option<String>, CommandError> {
         if !self.servers.are_threads() {
             return Ok(Some(NEEDS_THREADS.into()));
+        }
+        if !self.servers.partition().is_healed() {
+            return Ok(Some("the network is partitioned; `heal` mends it".into()));
         }
         if self.options.has_background_load {
             return Ok(Some("accounts do not move under load; run the demo without --load".into()));
@@ -77,6 +83,9 @@ impl Runner {
             .get_or_insert(Reshards { rewrite, earlier_dirs: Vec::new() })
             .earlier_dirs
             .push(earlier);
+        if let Some(tracing) = &mut self.tracing {
+            tracing.add_reshard(moves.len());
+        }
         Ok(())
     }
 
@@ -84,6 +93,9 @@ impl Runner {
     pub(super) fn move_again(&mut self, moves: &[Move]) -> Result<(), CommandError> {
         let Some(reshards) = &mut self.reshards else { return Ok(()) };
         reshards.earlier_dirs.clear();
+        if moves.is_empty() {
+            return Ok(());
+        }
         let rewrite = reshards.rewrite;
         self.catch_up()?;
         self.servers.hide_elections(|_| true);

@@ -1,26 +1,19 @@
 //! Proposes accounts to move to other shards, so that accounts that trade with each other share a
 //! shard and fewer transfers need a two-phase commit.
 //!
-//! Finding the best partition is NP-hard. This is a local search that starts from the current one:
-//! each account in turn moves to the shard with which it has the most transfers, until no move
-//! helps. The sizes of the shards stay within 10 % of each other, or at least no further apart than
-//! they were. If a move would break that, an account of the target shard moves the opposite way,
-//! preferably one whose transfers do not suffer.
+//! The accounts are the vertices of a graph, and the transfers are its edges. `multilevel.rs`
+//! divides that graph. The sizes of the shards stay within 10 % of each other, or at least no
+//! further apart than they were. Accounts without transfers move only to keep these sizes.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use super::multilevel::{self, Sizes};
 
 use crate::base::config::{AccountMap, Move};
 use crate::base::types::{AccountId, ShardId};
-use crate::base::vec_map::VecMap;
 use crate::runner::report::{RowOutcome, RowReport, SetReport};
 use crate::set_file::{Action, RowKey, SetCommand};
-use crate::terminal::print::layout::{WIDTH, cluster, count, fold, stack};
-
-/// The maximum number of passes through all accounts. The third pass nearly always changes nothing.
-const MAX_PASSES: usize = 32;
-/// The number of a shard's accounts that are considered for a move in the opposite direction.
-const CANDIDATES: usize = 1000;
+use crate::terminal::print::layout::{WIDTH, cluster, count, fold, joined, stack};
 
 const BASIS: &str = "This considers only the last set, or the transfer typed after it.";
 
@@ -33,14 +26,23 @@ pub struct ReshardPlan {
     /// after the moves. Both are zero if no transfer committed.
     pub cross_before: f64,
     pub cross_after: f64,
+    /// Each shard's share of the load, now and after the moves. A transfer across shards is work
+    /// for both.
+    pub load_before: Vec<f64>,
+    pub load_after: Vec<f64>,
     /// Whether the accounts have moved.
     pub is_applied: bool,
 }
 
 impl ReshardPlan {
     /// Makes a plan from the committed transfers of a set. `accounts` is the bank's current number
-    /// of accounts.
-    pub fn of(report: &SetReport, map: &AccountMap, accounts: u64) -> ReshardPlan {
+    /// of accounts. Returns `None` if `is_interrupted` has returned true.
+    pub fn of(
+        report: &SetReport,
+        map: &AccountMap,
+        accounts: u64,
+        is_interrupted: &dyn Fn() -> bool,
+    ) -> Option<ReshardPlan> {
         let committed = report.results.iter().filter(|row| row.outcome == RowOutcome::Committed);
         // Rows with the same idempotency key move money only once, and `hold` and `void` move none.
         let mut keys = BTreeSet::new();
@@ -51,29 +53,43 @@ impl ReshardPlan {
         });
         let transfers = moves.filter_map(RowReport::transfers);
         let transfers = transfers.flat_map(|all| all.iter().map(|t| (t.from, t.to)).collect::<Vec<_>>());
-        ReshardPlan::new(map, accounts, transfers)
+        ReshardPlan::new(map, accounts, &Vec::from_iter(transfers), is_interrupted)
     }
 
     /// Makes a plan from the sender and receiver of each transfer. Both accounts must exist, and
     /// differ.
-    pub fn new(
+    fn new(
         map: &AccountMap,
         accounts: u64,
-        transfers: impl Iterator<Item = (AccountId, AccountId)>,
-    ) -> ReshardPlan {
-        let mut trade = TradeGraph::new(map, accounts, transfers);
-        let cross_before = trade.cross_fraction();
-        let mut rounds = 0;
-        while rounds < MAX_PASSES && trade.improve() {
-            rounds += 1;
+        transfers: &[(AccountId, AccountId)],
+        is_interrupted: &dyn Fn() -> bool,
+    ) -> Option<ReshardPlan> {
+        let mut traders = Vec::from_iter(transfers.iter().flat_map(|(from, to)| [*from, *to]));
+        traders.sort_unstable();
+        traders.dedup();
+        let vertex = |account| traders.binary_search(account).expect("it has a transfer");
+        let edges = Vec::from_iter(transfers.iter().map(|(from, to)| (vertex(from), vertex(to))));
+        let before = Vec::from_iter(traders.iter().map(|account| home(map, *account)));
+        let mut shards = ShardSizes::new(map, accounts);
+        let parts = shards.sizes.len();
+        let after = multilevel::partition(parts, &before, &edges, shards.permitted, is_interrupted)?;
+        for (vertex, account) in traders.iter().enumerate() {
+            shards.put(*account, before[vertex], after[vertex]);
         }
-        log::debug!("a division into shards was found after {rounds} rounds");
-        ReshardPlan {
+        let idle =
+            (1..=accounts).rev().map(AccountId).filter(|account| traders.binary_search(account).is_err());
+        shards.even_out(idle.map(|account| (account, home(map, account))));
+        shards.moves.sort_unstable_by_key(|one| one.account);
+        let (cross_before, load_before) = traffic(parts, &before, &edges);
+        let (cross_after, load_after) = traffic(parts, &after, &edges);
+        Some(ReshardPlan {
+            moves: shards.moves,
             cross_before,
-            cross_after: trade.cross_fraction(),
-            moves: trade.moves(),
+            cross_after,
+            load_before,
+            load_after,
             is_applied: false,
-        }
+        })
     }
 
     /// Formats the plan for people.
@@ -85,10 +101,7 @@ impl ReshardPlan {
                 percent(self.cross_before)
             ));
         }
-        let triplet = |m: &Move| {
-            if self.is_applied { m.to_string() } else { format!("({}, {}, {})", m.account, m.from, m.to) }
-        };
-        let moves: Vec<String> = self.moves.iter().map(triplet).collect();
+        let moves: Vec<String> = self.moves.iter().map(Move::to_string).collect();
         let widest = moves.iter().map(String::len).max().unwrap_or(0);
         let lines = moves.chunks((WIDTH + 1) / (widest + 1)).map(|line| line.join(" "));
         let summary = format!(
@@ -107,41 +120,50 @@ impl ReshardPlan {
             )
         } else {
             format!(
-                "({account}, {from}, {to}) would move account {account} from shard {from}, on cluster {}, to shard {to}, \
-             on cluster {}. This is a proposal: no account has moved.",
+                "{} would move account {account} from cluster {} to {}. This is a proposal: no account has moved.",
+                moves[0],
                 cluster(from),
                 cluster(to)
             )
         };
-        fold(&[BASIS.into(), summary, stack(lines), legend].join("\n"))
+        let shares = (1..).map(ShardId).zip(self.load_before.iter().zip(&self.load_after));
+        let share = |(shard, (before, after)): (_, (&f64, &f64))| {
+            format!("{} {} → {}", cluster(shard), percent(*before), percent(*after))
+        };
+        let load = format!("Share of the load: {}.", joined(shares.map(share)));
+        fold(&[BASIS.into(), summary, stack(lines), load, legend].join("\n"))
     }
 }
 
-/// The graph of transfers between accounts, and a partition of the accounts into shards.
-struct TradeGraph<'a> {
-    map: &'a AccountMap,
-    /// For each account with a transfer, its partners and the number of transfers with each.
-    partners: BTreeMap<AccountId, BTreeMap<AccountId, u64>>,
-    /// The accounts that the search has moved away from their home shard, each with its new shard.
-    moved: BTreeMap<AccountId, ShardId>,
-    /// The number of accounts in each shard.
-    sizes: Vec<u64>,
-    /// The sizes of the smallest and the largest shard before any move.
-    initial_extremes: (u64, u64),
+/// The index of an account's shard.
+fn home(map: &AccountMap, account: AccountId) -> usize {
+    map.home_of(account).expect("the bank has this account").index()
 }
 
-impl TradeGraph<'_> {
-    fn new(
-        map: &AccountMap,
-        accounts: u64,
-        transfers: impl Iterator<Item = (AccountId, AccountId)>,
-    ) -> TradeGraph<'_> {
-        let mut partners = BTreeMap::<AccountId, BTreeMap<AccountId, u64>>::new();
-        for (from, to) in transfers {
-            for (one, other) in [(from, to), (to, from)] {
-                *partners.entry(one).or_default().entry(other).or_default() += 1;
-            }
+/// Returns the fraction of `edges` that cross shards, and each shard's share of the load.
+fn traffic(shards: usize, shard_of: &[usize], edges: &[(usize, usize)]) -> (f64, Vec<f64>) {
+    let mut cross = 0;
+    let mut loads = vec![0; shards];
+    for &(from, to) in edges {
+        loads[shard_of[from]] += 1;
+        if shard_of[from] != shard_of[to] {
+            loads[shard_of[to]] += 1;
+            cross += 1;
         }
+    }
+    let fraction = |part: usize, whole: usize| part as f64 / whole.max(1) as f64;
+    (fraction(cross, edges.len()), loads.iter().map(|load| fraction(*load, edges.len() + cross)).collect())
+}
+
+/// The numbers of accounts in the shards after some moves.
+struct ShardSizes {
+    sizes: Vec<u64>,
+    permitted: Sizes,
+    moves: Vec<Move>,
+}
+
+impl ShardSizes {
+    fn new(map: &AccountMap, accounts: u64) -> ShardSizes {
         let size = |shard| {
             let first = map.ranges().first_accounts(shard);
             let (arrived, left) = map.arrived_and_left(shard);
@@ -149,117 +171,39 @@ impl TradeGraph<'_> {
             by_ranges + arrived as u64 - left as u64
         };
         let sizes: Vec<u64> = (1..=map.ranges().shards()).map(ShardId).map(size).collect();
-        let initial_extremes = extremes(&sizes);
-        TradeGraph { map, partners, moved: BTreeMap::new(), sizes, initial_extremes }
+        let (smallest, largest) = extremes(&sizes);
+        // The range of 10 % lies around the average, as far as the present sizes allow.
+        let most = (accounts * 105 / 100 / sizes.len() as u64).min(smallest * 11 / 10).max(largest);
+        let least = (most * 10).div_ceil(11).min(smallest);
+        ShardSizes { sizes, permitted: Sizes { least, most, total: accounts }, moves: Vec::new() }
     }
 
-    fn home(&self, account: AccountId) -> ShardId {
-        self.map.home_of(account).expect("a committed transfer has existing accounts")
-    }
-
-    fn shard_of(&self, account: AccountId) -> ShardId {
-        self.moved.get(&account).copied().unwrap_or_else(|| self.home(account))
-    }
-
-    fn put(&mut self, account: AccountId, to: ShardId) {
-        let from = self.shard_of(account);
-        self.sizes[from.index()] -= 1;
-        self.sizes[to.index()] += 1;
-        if to == self.home(account) {
-            self.moved.remove(&account);
-        } else {
-            self.moved.insert(account, to);
+    fn put(&mut self, account: AccountId, from: usize, to: usize) {
+        if from != to {
+            self.sizes[from] -= 1;
+            self.sizes[to] += 1;
+            let [from, to] = [from, to].map(|index| ShardId(index as u16 + 1));
+            self.moves.push(Move { account, from, to });
         }
     }
 
-    /// Returns the number of transfers between `account` and each shard.
-    fn ties(&self, account: AccountId) -> VecMap<ShardId, i64> {
-        let mut ties = VecMap::new();
-        for (partner, transfers) in self.partners.get(&account).into_iter().flatten() {
-            *ties.entry(self.shard_of(*partner)).or_default() += *transfers as i64;
-        }
-        ties
-    }
-
-    /// Returns by how much the number of transfers across shards falls if `account` moves to the
-    /// shard `to`. It may be negative.
-    fn gain(&self, account: AccountId, to: ShardId) -> i64 {
-        let ties = self.ties(account);
-        let with = |shard| ties.get(&shard).copied().unwrap_or(0);
-        with(to) - with(self.shard_of(account))
-    }
-
-    /// Returns the gain of the best move of `account` and its target shard, if any move has a gain.
-    /// Of equally good shards, the first one wins.
-    fn best_move(&self, account: AccountId) -> Option<(i64, ShardId)> {
-        let ties = self.ties(account);
-        let best = ties.iter().max_by_key(|(shard, transfers)| (**transfers, Reverse(**shard)));
-        let (to, transfers) = best?;
-        let gain = transfers - ties.get(&self.shard_of(account)).unwrap_or(&0);
-        (gain > 0).then_some((gain, *to))
-    }
-
-    /// Lets each account move once. Returns whether any did.
-    fn improve(&mut self) -> bool {
-        let before = self.moved.clone();
-        let gain = |account: &AccountId| Some((Reverse(self.best_move(*account)?.0), *account));
-        let mut accounts: Vec<_> = self.partners.keys().filter_map(gain).collect();
-        // The largest gains come first, so a merchant moves before its customers, which saves many
-        // moves.
-        accounts.sort_unstable();
-        for (_, account) in accounts {
-            // The best move is computed again, because other accounts have moved since the sort.
-            let Some((gain, to)) = self.best_move(account) else { continue };
-            let from = self.shard_of(account);
-            self.put(account, to);
-            if !self.is_balanced() && !self.exchange(account, from, to, gain) {
-                self.put(account, from);
+    /// Moves `idle` accounts, each with its shard, until all sizes are permitted. Shards that are
+    /// too large give first, because that may already fill those that are too small.
+    fn even_out(&mut self, idle: impl Iterator<Item = (AccountId, usize)> + Clone) {
+        let Sizes { least, most, .. } = self.permitted;
+        let mut moved = BTreeSet::new();
+        for keep in [most, least] {
+            for (account, from) in idle.clone() {
+                let (smallest, largest) = extremes(&self.sizes);
+                if largest <= keep || largest <= most && smallest >= least {
+                    break;
+                }
+                if self.sizes[from] > keep && moved.insert(account) {
+                    let to = self.sizes.iter().position(|size| *size == smallest).expect("it is a size");
+                    self.put(account, from, to);
+                }
             }
         }
-        self.moved != before
-    }
-
-    /// After `account` has moved with the given `gain`, moves another account the opposite way if
-    /// both moves together help. Returns whether it did.
-    fn exchange(&mut self, account: AccountId, from: ShardId, to: ShardId, gain: i64) -> bool {
-        let traders = self.partners.keys().copied().filter(|other| self.shard_of(*other) == to);
-        let idle = self.map.ranges().first_accounts(to).rev().map(AccountId);
-        let idle = idle.filter(|other| !self.partners.contains_key(other) && self.shard_of(*other) == to);
-        let candidates = traders.take(CANDIDATES).chain(idle.take(1)).filter(|other| *other != account);
-        let best = candidates.map(|other| (self.gain(other, from), Reverse(other))).max();
-        match best {
-            Some((other_gain, Reverse(other))) if gain + other_gain > 0 => {
-                self.put(other, from);
-                true
-            }
-            _ => false,
-        }
-    }
-
-    /// Whether the largest shard has at most 10 % more accounts than the smallest one, or else all
-    /// sizes are still between the initial extremes.
-    fn is_balanced(&self) -> bool {
-        let (least, most) = extremes(&self.sizes);
-        let (initial_least, initial_most) = self.initial_extremes;
-        most * 10 <= least * 11 || (least >= initial_least && most <= initial_most)
-    }
-
-    /// The fraction of transfers that cross shards.
-    fn cross_fraction(&self) -> f64 {
-        let mut cross = 0;
-        let mut all = 0;
-        for (account, partners) in &self.partners {
-            for (partner, transfers) in partners {
-                all += transfers;
-                cross += if self.shard_of(*account) == self.shard_of(*partner) { 0 } else { *transfers };
-            }
-        }
-        if all == 0 { 0.0 } else { cross as f64 / all as f64 }
-    }
-
-    fn moves(&self) -> Vec<Move> {
-        let moves = self.moved.iter();
-        moves.map(|(account, to)| Move { account: *account, from: self.home(*account), to: *to }).collect()
     }
 }
 
@@ -271,44 +215,63 @@ fn extremes(sizes: &[u64]) -> (u64, u64) {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use proptest::prelude::*;
 
     use super::*;
     use crate::base::config::Topology;
+    use crate::sim::workload::SplitMix64;
 
     fn bank(clusters: u16, accounts: u64) -> Topology {
         Topology { clusters, accounts, ..Topology::default() }
     }
 
     fn plan(topology: &Topology, transfers: &[(u64, u64)]) -> ReshardPlan {
-        ReshardPlan::new(
-            &topology.unmoved(),
-            topology.accounts,
-            transfers.iter().map(|(from, to)| (AccountId(*from), AccountId(*to))),
-        )
+        let transfers = transfers.iter().filter(|(from, to)| from != to);
+        let transfers = Vec::from_iter(transfers.map(|(from, to)| (AccountId(*from), AccountId(*to))));
+        ReshardPlan::new(&topology.unmoved(), topology.accounts, &transfers, &|| false).expect("a plan")
     }
 
     #[test]
-    fn partners_come_together_with_few_moves() {
+    fn partners_come_together_with_the_fewest_moves() {
         let plan = plan(&bank(3, 3000), &[(1, 2), (1, 1001), (1001, 1002), (1002, 1003), (1, 2001)]);
-        let moved: Vec<String> =
-            plan.moves.iter().map(|m| format!("{} {} {}", m.account, m.from, m.to)).collect();
-        assert_eq!(moved, ["2001 D3 D1"], "{plan:?}");
-        assert_eq!((plan.cross_before, plan.cross_after), (0.4, 0.2));
         assert_eq!(
             plan.text(),
             "This considers only the last set, or the transfer typed after it.\n\
-             After 1 move, 20 % of the committed transfers cross shards, not 40 %:\n(2001, D3, D1)\n\
-             (2001, D3, D1) would move account 2001 from shard D3, on cluster C3, to shard\n\
-             D1, on cluster C1. This is a proposal: no account has moved."
+             After 3 moves, 0 % of the committed transfers cross shards, not 40 %:\n\
+             (1, c1, c2) (2, c1, c2) (2001, c3, c2)\n\
+             Share of the load: C1 43 % → 0 %, C2 43 % → 100 %, C3 14 % → 0 %.\n\
+             (1, c1, c2) would move account 1 from cluster C1 to C2. This is a proposal: no\n\
+             account has moved."
         );
+    }
+
+    #[test]
+    fn a_chain_moves_although_no_single_move_gains() {
+        let plan = plan(&bank(3, 9000), &[(210, 211), (211, 6210), (6210, 6211)]);
+        assert_eq!((plan.moves.len(), plan.cross_after), (2, 0.0));
+    }
+
+    #[test]
+    fn few_of_many_uniform_transfers_cross() {
+        let mut random = SplitMix64::new(1);
+        let transfers = Vec::from_iter((0..10_000).map(|_| (1 + random.below(9000), 1 + random.below(9000))));
+        let cross = plan(&bank(3, 9000), &transfers).cross_after;
+        assert!(cross <= 0.11, "{cross}");
+    }
+
+    #[test]
+    fn an_interruption_ends_the_search() {
+        let transfer = (AccountId(1), AccountId(3000));
+        assert_eq!(ReshardPlan::new(&bank(3, 3000).unmoved(), 3000, &[transfer], &|| true), None);
     }
 
     #[test]
     fn no_line_ends_inside_a_move() {
         let pairs: Vec<(u64, u64)> = (1..=40).map(|n| (n * 7, 1000 + n)).collect();
         let text = plan(&bank(3, 3000), &pairs).text();
-        let moves: Vec<&str> = text.lines().skip(2).take_while(|line| !line.contains("would")).collect();
+        let moves: Vec<&str> = text.lines().skip(2).take_while(|line| !line.contains("load")).collect();
         assert!(moves.len() > 5 && moves.iter().all(|line| line.ends_with(')')), "{text}");
     }
 
@@ -366,13 +329,12 @@ mod tests {
         fn groups_find_together(seed in any::<u64>()) {
             let topology = bank(3, 3000);
             // 2999 is a prime number, so this spreads the members over the bank.
-            let account = |n: u64| AccountId(1 + n * (1 + seed % 2998) % 2999);
+            let account = |n: u64| 1 + n * (1 + seed % 2998) % 2999;
             let trades = (0..30u64).flat_map(|group| {
                 (0..10).flat_map(move |a| (0..a).map(move |b| (group * 10 + a, group * 10 + b)))
             });
-            let trades = trades.map(|(a, b)| (account(a), account(b))).filter(|(a, b)| a != b);
-            let plan = ReshardPlan::new(&topology.unmoved(), topology.accounts, trades);
-            prop_assert!(plan.cross_after <= 0.1, "{} instead of {}", plan.cross_after, plan.cross_before);
+            let trades = Vec::from_iter(trades.map(|(a, b)| (account(a), account(b))));
+            prop_assert_eq!(plan(&topology, &trades).cross_after, 0.0);
         }
     }
 }

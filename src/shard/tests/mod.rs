@@ -293,7 +293,10 @@ fn one_event_reports_all_applied_slots_without_duplicates() {
     };
     let out = turn(&mut shard, now, transfer(3, 2, 1, 1));
     let aborted = vec![Some(Reason::InsufficientBalance)];
-    assert_eq!(applied(&out), [Event::Applied { committed: 2, half_commits: 4, aborted }]);
+    assert_eq!(
+        applied(&out),
+        [Event::Applied { slot: shard.bank().applied(), committed: 2, half_commits: 4, aborted }]
+    );
     assert_eq!(shard.queue(), (0, 0));
     // The client retries its request.
     let out = turn(&mut shard, now, transfer(3, 2, 1, 1));
@@ -316,7 +319,12 @@ fn a_transfer_across_shards_counts_half_in_each() {
     command::put_outcome(&mut blocks, range(2, 2), &[0b10]);
     let request = ShardRequest::Submit { request: 1, blocks: Value::from_slice(&blocks) };
     let out = turn(&mut shard, now, Input::Request { client: ClientId(1), request });
-    assert!(out.events.contains(&Event::Applied { committed: 2, half_commits: 3, aborted: vec![None] }));
+    assert!(out.events.contains(&Event::Applied {
+        slot: shard.bank().applied(),
+        committed: 2,
+        half_commits: 3,
+        aborted: vec![None]
+    }));
 }
 
 /// S1 holds a transaction in doubt and has started to recover it when S2 takes over. From then on,

@@ -46,6 +46,7 @@ fn row(n: usize, command: SetCommand, outcome: RowOutcome, latency_us: u64) -> R
         transaction: None,
         keyed: None,
         crash: None,
+        partition: None,
         scope,
         outcome,
         latency: (latency_us > 0).then(|| us(latency_us)),
@@ -311,8 +312,13 @@ fn a_plan_counts_money_that_moved() {
         row(5, SetCommand::Transfer(transfer(1, 2, 1)), RowOutcome::Committed, 1),
     ];
     let topology = Topology::default();
-    let plan =
-        ReshardPlan::of(&SetReport { results, ..empty_report() }, &topology.unmoved(), topology.accounts);
+    let plan = ReshardPlan::of(
+        &SetReport { results, ..empty_report() },
+        &topology.unmoved(),
+        topology.accounts,
+        &|| false,
+    )
+    .expect("a plan");
     assert_eq!(plan.cross_before, 0.5);
 }
 
@@ -405,7 +411,13 @@ fn balances_of_live_servers_need_no_legend() {
 #[test]
 fn failovers_and_dead_coordinators_are_named_with_their_times() {
     let mut report = report();
-    let failover = |from, ms: u64| Failover { shard: ShardId(1), from, to: NodeId(2), took: us(ms * 1000) };
+    let failover = |from, ms: u64| Failover {
+        shard: ShardId(1),
+        from,
+        was_cut_off: false,
+        to: NodeId(2),
+        took: us(ms * 1000),
+    };
     report.performance.failovers = vec![failover(Some(NodeId(1)), 312), failover(None, 100)];
     report.performance.coordinator_failures = vec![CoordinatorFailure {
         set: report.set,
@@ -440,6 +452,7 @@ fn views_name_cluster_and_shard() {
         server: NodeId(4),
         ballot: Ballot::new(2, NodeId(4)),
         at: Duration::from_millis(1503),
+        reshards: 0,
         phase1_slots: 3,
     };
     assert_text(

@@ -25,7 +25,13 @@ fn overview(run: &Performance) -> Overview<'_> {
 }
 
 fn failover(ms: u64) -> Failover {
-    Failover { shard: ShardId(1), from: Some(NodeId(2)), to: NodeId(1), took: Duration::from_millis(ms) }
+    Failover {
+        shard: ShardId(1),
+        from: Some(NodeId(2)),
+        was_cut_off: false,
+        to: NodeId(1),
+        took: Duration::from_millis(ms),
+    }
 }
 
 /// Committed transfers with these latencies. Those at odd positions cross shards.

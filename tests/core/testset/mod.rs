@@ -6,6 +6,7 @@ mod keyed;
 mod lists;
 mod other_labs;
 mod outcomes;
+mod partition;
 mod pasted;
 mod repairs;
 mod spellings;

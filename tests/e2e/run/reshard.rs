@@ -35,10 +35,10 @@ fn the_same_set_crosses_fewer_shards_and_a_kept_bank_remembers_the_moves() {
     assert_eq!(ran.err.lines().count(), 1, "{}", ran.err);
     let sets = ran.sets();
     assert_eq!(sets[0]["reshard"]["applied"], true);
-    assert_eq!([crossing(&sets[0]), crossing(&sets[1])], [17, 2]);
+    assert_eq!([crossing(&sets[0]), crossing(&sets[1])], [17, 0]);
     assert_eq!(agreed_balances(&sets[1])[&2007], 14);
     let again = run(&["run", &file(), "--json", "--from-set", "2", "--data-dir", &kept]).with_code(0).sets();
-    assert_eq!((crossing(&again[0]), agreed_balances(&again[0])[&2007]), (2, 16));
+    assert_eq!((crossing(&again[0]), agreed_balances(&again[0])[&2007]), (0, 16));
     let earlier = run(&["log", &format!("{kept}/old/bank-1/S7")]).with_code(0).out;
     assert!(earlier.contains("2007"), "{earlier}");
 }
@@ -60,7 +60,7 @@ fn a_file_is_checked_against_the_moved_accounts_of_a_kept_bank() {
 #[cfg_attr(feature = "full", test)]
 fn a_reset_restores_the_balances_and_keeps_the_moves() {
     let sets = run(&["run", &file(), "--json", "--apply-reshard", "--reset-each-set"]).with_code(0).sets();
-    assert_eq!((crossing(&sets[1]), agreed_balances(&sets[1])), (2, agreed_balances(&sets[0])));
+    assert_eq!((crossing(&sets[1]), agreed_balances(&sets[1])), (0, agreed_balances(&sets[0])));
 }
 
 #[test]
@@ -119,4 +119,25 @@ fn a_coordinator_dies_only_where_the_new_placement_needs_one() {
     let ran = run(&["run", &path, "--json", "--apply-reshard", "--servers", "1"]).with_code(0);
     assert!(ran.err.contains("row 1 stays inside one shard"), "{}", ran.err);
     assert_eq!(ran.sets()[1]["resolved"][0]["reason"], "coordinator-died");
+}
+
+#[test]
+fn the_flag_fails_the_run_if_no_account_can_move() {
+    let dir = temp();
+    let path = put(dir.path(), "sets.csv", "1,\"(1001, 1, 3)\",\"[S1, S2, S3, S4, S5, S6, S7]\",reshard\n");
+    let ran = run(&["run", &path, "--apply-reshard"]).with_code(1);
+    assert_in_order(&ran.err, &["No account has moved", "C3"]);
+}
+
+#[test]
+fn a_fresh_set_names_the_way_back_to_the_ranges() {
+    let dir = temp();
+    let path = put(dir.path(), "sets.csv", &format!("{SET}2,\"(1001, 1, 1)\"\n3,\"(1001, 1, 1)\"\n"));
+    let said =
+        typed(&["run", &path, "--reset-each-set"], "next\nreshard --apply\nnext\nreshard --undo\nnext\n");
+    assert_in_order(
+        &said,
+        &["keeps 1 move", "`reshard --undo`", "set 2:", "intra-shard", "set 3:", "cross-shard"],
+    );
+    assert_eq!(said.matches("keeps 1 move").count(), 1, "{said}");
 }

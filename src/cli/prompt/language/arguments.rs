@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use super::vocabulary::{APPLY, SAVE, Spec, Takes};
+use super::vocabulary::{APPLY, SAVE, Spec, Takes, UNDO};
 use super::{PromptCommand, PromptError};
 use crate::base::config::{Roster, Topology};
 use crate::base::types::{AccountId, NodeId, Transfer};
@@ -168,10 +168,11 @@ pub(crate) fn reshard(argument: &str) -> Result<PromptCommand, PromptError> {
     if flags(first, [SAVE]) == Ok([true]) {
         return file(rest.trim()).map(PromptCommand::SaveMoves);
     }
-    match flags(argument, [APPLY]) {
-        Ok([false]) => Ok(PromptCommand::Reshard),
-        Ok([true]) => Ok(PromptCommand::ApplyReshard),
-        Err(_) => Err(unexpected(format!("either {APPLY} or {SAVE} FILE may follow it"), argument)),
+    match flags(argument, [APPLY, UNDO]) {
+        Ok([false, false]) => Ok(PromptCommand::Reshard),
+        Ok([true, false]) => Ok(PromptCommand::ApplyReshard),
+        Ok([false, true]) => Ok(PromptCommand::UndoReshard),
+        _ => Err(unexpected(format!("either {APPLY}, {UNDO} or {SAVE} FILE may follow it"), argument)),
     }
 }
 

@@ -21,7 +21,8 @@ impl Language {
                 groups.iter().flat_map(|group| group.commands).map(|spec| short_usage(spec).chars().count());
             let width = width.max().unwrap_or(0);
             let section = |group: &HelpGroup| {
-                let offered = group.commands.iter().filter(|spec| self.offers(spec));
+                let offered =
+                    group.commands.iter().filter(|spec| self.offers(spec) && !spec.brief.is_empty());
                 let lines = offered.map(|spec| format!("{:width$}  {}", short_usage(spec), spec.brief));
                 stack([Tone::Title.paint(group.title)].into_iter().chain(lines))
             };

@@ -22,7 +22,7 @@ use crate::cli::output::tables::RowLimit;
 use crate::cli::request::{self, ManualPage, TypedRequest};
 use crate::ledger::Invalid;
 use crate::runner::report::ServerChange;
-use crate::set_file::{CrashPoint, Letters, RowKey, RowMistake, coordinator, keyed, transaction};
+use crate::set_file::{CrashPoint, Letters, Partition, RowKey, RowMistake, coordinator, keyed, transaction};
 use crate::terminal::print::layout::cluster;
 
 /// A parsed command. Each list has at least one item, and lists of accounts and of servers have no
@@ -67,9 +67,13 @@ pub enum PromptCommand {
     Reshard,
     /// Move these accounts.
     ApplyReshard,
+    /// Return all moved accounts to the shards of their ranges.
+    UndoReshard,
     /// Write these moves to a file.
     SaveMoves(PathBuf),
     Change(ServerChange, Vec<NodeId>),
+    /// Cut the links between groups of servers, and mend all others.
+    Partition(Partition),
     /// Fail the leader of the cluster in which the last transaction began.
     FailLeader,
     /// Run these transfers as one transaction across shards, and kill its coordinator.
@@ -238,6 +242,7 @@ impl Language {
                 let [wants_whole_run] = arguments::flags(argument, [WHOLE_RUN])?;
                 Ok(PromptCommand::Views { wants_whole_run })
             }
+            Takes::Groups => Ok(PromptCommand::Partition(Partition::parse(argument, self.roster)?)),
             Takes::Reshard => arguments::reshard(argument),
             Takes::Transfer => match (keyed::parse(argument), transaction::parse(argument)) {
                 (Some(parsed), _) => Ok(with_key(parsed?)),
@@ -339,9 +344,12 @@ impl Language {
         let mut offered: Vec<String> = match takes {
             Some(Takes::Servers(change)) => servers((*change == ServerChange::Restart).then_some(REJOIN)),
             Some(Takes::Log) => servers(Some(ALL)),
+            Some(Takes::Groups) => self.roster.servers().map(|server| server.to_string()).collect(),
             Some(Takes::Wal) => servers(None),
             Some(Takes::Performance) => vec![ALL.into(), WHOLE_RUN.into()],
-            Some(Takes::Reshard) => vec![vocabulary::APPLY.into(), vocabulary::SAVE.into()],
+            Some(Takes::Reshard) => {
+                vec![vocabulary::APPLY.into(), vocabulary::SAVE.into(), vocabulary::UNDO.into()]
+            }
             Some(Takes::Views) => vec![WHOLE_RUN.into()],
             _ if before.trim().is_empty() || matches!(takes, Some(Takes::Topic)) => {
                 let names = self.commands().flat_map(|spec| spec.names().take(max_extras.saturating_add(1)));

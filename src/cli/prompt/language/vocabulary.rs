@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use super::{PromptCommand, ServerChange};
 use crate::base::types::AccountId;
 use crate::cli::request::{MANUAL, ManualPage};
-use crate::set_file::CrashPoint;
+use crate::set_file::{CrashPoint, Partition};
 
 /// The option of `restart`.
 pub(crate) const REJOIN: &str = "--rejoin";
@@ -17,6 +17,7 @@ pub(crate) const WHOLE_RUN: &str = "--whole-run";
 /// The options of `reshard`.
 pub(crate) const APPLY: &str = "--apply";
 pub(crate) const SAVE: &str = "--save";
+pub(crate) const UNDO: &str = "--undo";
 /// An alias of `log --all`.
 pub(crate) const DATASTORE: &str = "PrintDatastore";
 
@@ -44,7 +45,9 @@ pub(crate) enum Takes {
     Performance,
     /// Optionally [`WHOLE_RUN`].
     Views,
-    /// Optionally [`APPLY`], or [`SAVE`] and a file.
+    /// The groups of a partition.
+    Groups,
+    /// Optionally [`APPLY`], [`UNDO`], or [`SAVE`] and a file.
     Reshard,
     Transfer,
     /// Transfers whose coordinator dies.
@@ -77,7 +80,7 @@ pub(crate) struct Spec {
     pub aliases: &'static [&'static str],
     pub takes: Takes,
     pub availability: Availability,
-    /// A few words for the list of all commands.
+    /// A few words for the list of all commands. Empty if those of another command name this one.
     pub brief: &'static str,
     /// The description in `help COMMAND`.
     pub about: &'static str,
@@ -117,7 +120,7 @@ impl Spec {
             Takes::Nothing(_) | Takes::Views => &[],
             Takes::Accounts(_) => &["A…"],
             Takes::Servers(ServerChange::Restart) => &["S…", "[--rejoin]"],
-            Takes::Servers(_) | Takes::Wal => &["S…"],
+            Takes::Servers(_) | Takes::Wal | Takes::Groups => &["S…"],
             Takes::Log => &["[S…]", "[--all]"],
             Takes::Reshard => &["[--apply]"],
             Takes::Slot => &["N"],
@@ -226,6 +229,9 @@ static MONEY: &[Spec] = &[
     .with_examples(&["void 1 KEY table-4"]),
 ];
 
+const CUT_THEIR_LINKS: Availability =
+    Availability::Threads("a firewall can cut their links, and `fail` disconnects them");
+
 static FAULTS: &[Spec] = &[
     spec(
         "fail",
@@ -273,6 +279,23 @@ static FAULTS: &[Spec] = &[
     )
     .with_aliases(&["R"])
     .with_examples(&["recover S1", "recover all"]),
+    spec(
+        "partition",
+        Takes::Groups,
+        "cut links, until heal",
+        "Cuts the links between groups of servers within their clusters. The servers that you do not name form one \
+         more group, and all keep running. A leader that is cut off still thinks that it leads, and gets the next \
+         transfer of its shard. `slot`, `wal` and `views` show what becomes of that value.",
+    )
+    .with_examples(&["partition [S1] [S2, S3]", "partition [S1] [S2] [S3]"])
+    .only(CUT_THEIR_LINKS),
+    spec(
+        "heal",
+        Takes::Nothing(PromptCommand::Partition(Partition(Vec::new()))),
+        "",
+        "Mends all links that `partition` has cut. The servers catch up with their clusters.",
+    )
+    .only(CUT_THEIR_LINKS),
     spec(
         "crash",
         Takes::Servers(ServerChange::Crash),
@@ -414,7 +437,8 @@ static LOOK: &[Spec] = &[
         Takes::Reshard,
         "accounts worth moving",
         "Proposes accounts to move to other shards, so that fewer transfers of the last set would cross shards. \
-         --apply stops the bank, moves them, and starts it again. --save FILE writes the moves for \
+         --apply stops the bank, moves them, and starts it again. --undo returns all accounts to their ranges. \
+         --save FILE writes the moves for \
          `bank restore --moves`.",
     )
     .with_aliases(&["PrintReshard"]).with_examples(&["reshard --apply", "reshard --save moves.csv"]),

@@ -1,0 +1,114 @@
+//! Rows that cut and mend the links between servers: `partition [S1] [S2, S3]` and `heal`.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use super::text::plain;
+use super::{RowMistake, cell, invalid, malformed};
+use crate::base::config::Roster;
+use crate::base::types::NodeId;
+
+const ACCEPTED: &str = "groups of servers, such as \"partition [S1] [S2, S3]\"";
+
+/// Groups of servers that cannot reach each other. The servers that no group names form one more.
+/// Only the links within a cluster are cut, because only they carry Paxos.
+///
+/// The default has no groups, and stands for `heal`.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Partition(pub Vec<Vec<NodeId>>);
+
+impl Partition {
+    pub(crate) fn is_healed(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the servers of its cluster that `server` cannot reach.
+    pub(crate) fn lost_peers(&self, server: NodeId, roster: Roster) -> Vec<NodeId> {
+        let group_of = |server| self.0.iter().position(|group| group.contains(&server));
+        roster.peers_of(server).filter(|peer| group_of(*peer) != group_of(server)).collect()
+    }
+
+    /// Whether `server` reaches no majority of its cluster, even if all servers are up.
+    pub(crate) fn cuts_off(&self, server: NodeId, roster: Roster) -> bool {
+        roster.cluster_size() - self.lost_peers(server, roster).len() < roster.majority()
+    }
+
+    /// Parses the groups. Without brackets, all servers form one group.
+    pub(crate) fn parse(text: &str, roster: Roster) -> Result<Partition, RowMistake> {
+        let text = &*plain(text);
+        let is_separator = |c: char| c.is_whitespace() || ",;".contains(c);
+        let mut named = BTreeSet::new();
+        let mut groups = Vec::new();
+        for list in text.split(['[', ']', '(', ')', '{', '}', '|']) {
+            let mut group = Vec::new();
+            for name in list.split(is_separator).filter(|name| !name.is_empty()) {
+                let server = cell::server(name, roster)?;
+                if !named.insert(server) {
+                    return Err(invalid(
+                        format!("{server} appears twice in the partition"),
+                        "each server once",
+                    ));
+                }
+                group.push(server);
+            }
+            groups.extend((!group.is_empty()).then_some(group));
+        }
+        if groups.is_empty() || text.matches('[').count() != text.matches(']').count() {
+            return Err(malformed("partition", text, ACCEPTED));
+        }
+        let partition = Partition(groups);
+        if named.iter().all(|server| partition.lost_peers(*server, roster).is_empty()) {
+            let what = "this partition splits no cluster, and only the links within a cluster can be cut";
+            return Err(invalid(what, ACCEPTED));
+        }
+        Ok(partition)
+    }
+}
+
+impl fmt::Display for Partition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_healed() { "heal" } else { "partition" })?;
+        for group in &self.0 {
+            write!(f, " [{}]", Vec::from_iter(group.iter().map(NodeId::to_string)).join(", "))?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the text after `word`, if `text` begins with that word.
+fn after_word<'a>(text: &'a str, word: &str) -> Option<&'a str> {
+    let (first, rest) = text.trim_start().split_at_checked(word.len())?;
+    (first.eq_ignore_ascii_case(word) && !rest.starts_with(char::is_alphanumeric)).then_some(rest)
+}
+
+/// Parses a cell, if it is a partition or `heal`.
+pub(super) fn parse_cell(text: &str, roster: Roster) -> Option<Result<Partition, RowMistake>> {
+    match after_word(text, "heal") {
+        Some(rest) => matches!(rest.trim(), "" | "()").then(|| Ok(Partition::default())),
+        None => after_word(text, "partition").map(|groups| Partition::parse(groups, roster)),
+    }
+}
+
+/// Whether the list that `rest` begins with has a server that `groups` names.
+pub(super) fn repeats_server(groups: &str, rest: &str) -> bool {
+    let is_break = |c: char| !c.is_alphanumeric();
+    let mut names = rest.split(']').next().unwrap_or("").split(is_break).filter(|name| !name.is_empty());
+    names.any(|name| groups.split(is_break).any(|other| other.eq_ignore_ascii_case(name)))
+}
+
+/// Returns the length of the `heal`, or of the partition with its lists, that `text` begins with.
+/// A title that merely begins with one of these words has none.
+pub(super) fn length(text: &str) -> Option<usize> {
+    if let Some(rest) = after_word(text, "heal") {
+        let has_ended = !rest.trim_start_matches(' ').starts_with(char::is_alphanumeric);
+        return has_ended.then_some(text.len() - rest.len());
+    }
+    let mut rest = after_word(text, "partition")?;
+    let mut length = None;
+    while let Some(list) = rest.trim_start_matches(' ').strip_prefix('[') {
+        rest = &list[list.find([']', '\n']).unwrap_or(list.len())..];
+        rest = rest.strip_prefix(']').unwrap_or(rest);
+        length = Some(text.len() - rest.len());
+    }
+    length
+}

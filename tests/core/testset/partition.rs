@@ -1,0 +1,44 @@
+//! Rows that cut and mend links.
+
+use shardpaxosbank::config::Topology;
+use shardpaxosbank::testset::{Commas, Partition, shape};
+
+use super::{parse_text, refusal, servers};
+
+#[test]
+fn a_partition_may_be_written_in_many_ways() {
+    for text in [
+        "1,\"partition [S1] [S2, S3]\",\"[S1, S2, S3]\"\n,heal",
+        "1,partition [S1] [S2, S3],[S1, S2, S3]\n,Heal,",
+        "1;PARTITION [s1][s2;s3];[S1, S2, S3]\n;HEAL;",
+        "1\tPartition [n1] [2 3]\t[S1, S2, S3]\n\theal()",
+        "1,\"partition([S1], [S2, S3])\",\"[S1, S2, S3]\"\n,heal",
+        "1,\"partition [S1] [S2, S3]; heal\",\"[S1, S2, S3]\"",
+        "1 partition [S1] [S2, S3] [S1, S2, S3]\nheal\n(1, 2, 3)",
+        "Partition tests\nSet,Transactions,Live\n1,\"partition [S1] [S2, S3]\",\"[S1, S2, S3]\"\n,heal",
+    ] {
+        let file = parse_text(text).unwrap_or_else(|e| panic!("{text}: {e}"));
+        assert_eq!(file.sets[0].live, servers(&[1, 2, 3]), "{text}");
+        let expected = [Partition(vec![servers(&[1]), servers(&[2, 3])]), Partition::default()];
+        assert_eq!(Vec::from_iter(file.partitions.into_values()), expected, "{text}");
+    }
+}
+
+#[test]
+fn a_partition_that_cuts_nothing_or_contradicts_itself_is_refused() {
+    for (cell, part) in [
+        ("partition", "groups of servers"),
+        ("partition [S1] [S1, S2]", "S1 appears twice"),
+        ("partition [S1, S2, S3] [S4, S5, S6]", "splits no cluster"),
+        ("partition [S1] [X]", "X"),
+    ] {
+        let error = refusal(&format!("1,(1),[S1]\n,\"{cell}\",\n"));
+        assert!(error.starts_with("2: ") && error.contains(part) && error.contains("accepted: "), "{error}");
+    }
+}
+
+#[test]
+fn the_word_partition_is_no_server_like_n1() {
+    let text = b"1,\"partition [1] [2, 3]\",\"[1, 2, 3, 4, 5, 6, 7, 8, 9]\"";
+    assert!(shape::guess(text, &Topology::default(), Commas::default()).is_none());
+}

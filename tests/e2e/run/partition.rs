@@ -1,0 +1,120 @@
+//! Partitions: a value that a leader has accepted alone is either overwritten or adopted.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use shardpaxosbank::config::Topology;
+use shardpaxosbank::lab::workload::SplitMix64;
+
+use super::tour::assert_in_order;
+use crate::support::{audit, audit_set, data, put, run, set_text, temp, typed};
+
+fn story(name: &str) -> String {
+    data(&format!("partition/{name}.csv")).display().to_string()
+}
+
+#[test]
+fn the_majority_overwrites_the_value_and_the_old_leader_serves_no_stale_read() {
+    let said = typed(&["run", &story("overwritten")], "next\nbalance 100\nstatus\nnext\nwal S1\n");
+    assert_in_order(
+        &said,
+        &["┆ unknown", "┆ committed", "balance 9", "aborted: no-quorum", "10*", "balance 10"],
+    );
+    assert_in_order(&said, &["Row 2 went to the old leader S1", "Row 4 went to the old leader S1"]);
+    assert_in_order(&said, &["S1: it is cut off from S2 and S3", "still thinks that it leads"]);
+    let log = said.split_once("of its write-ahead log").expect(&said).1;
+    let slot_of = |line: &str| line.split('┆').nth(2).map(str::to_string);
+    let slot = log.lines().find(|line| line.contains("(100, 200, 3)")).and_then(slot_of);
+    let last = log.lines().rfind(|line| slot_of(line) == slot && !line.contains("decided")).expect(log);
+    assert!(slot.is_some() && !last.contains("(100, 200, 3)"), "{log}");
+}
+
+#[test]
+fn a_new_leader_adopts_the_value_and_it_pays_once() {
+    let sets = run(&["run", &story("adopted"), "--json"]).with_code(0).sets();
+    assert_eq!(sets[0]["results"][1]["outcome"], "unknown");
+    assert_eq!(sets[1]["resolved"][0]["outcome"], "committed");
+    assert_eq!(sets[1]["results"][2]["balance"], 13);
+}
+
+#[test]
+fn a_typed_transfer_across_shards_keeps_its_lock_until_the_network_heals() {
+    let commands = "partition [S1] [S2] [S3]\ntransfer 100 1200 3\nlocks\nheal\nlocks\ntotal\n";
+    let said = typed(&["run", &data("first.csv").display().to_string()], commands);
+    assert_in_order(
+        &said,
+        &[
+            "unknown",
+            "C2: S4, S5, S6",
+            "mended",
+            "committed",
+            "No account is locked",
+            "No money was made or lost",
+        ],
+    );
+}
+
+#[cfg_attr(feature = "full", test)]
+fn the_trace_has_the_end_of_each_story() {
+    for (name, role, other) in [("adopted", "adopts", "overwrites"), ("overwritten", "overwrites", "adopts")]
+    {
+        let dir = temp();
+        run(&["run", &story(name), "--trace", &dir.path().display().to_string()]).with_code(0);
+        let page = std::fs::read_to_string(dir.path().join("index.html")).expect("a page");
+        let has = |role: &str| page.contains(&format!("\"role\":\"{role}\""));
+        assert!(has(role) && !has(other), "{name}");
+    }
+}
+
+fn random_row(rng: &mut SplitMix64, topology: &Topology) -> String {
+    let size = u64::from(topology.servers_per_cluster);
+    let first = 1 + size * rng.below(topology.clusters.into());
+    let server = first + rng.below(size);
+    let account = 1 + rng.below(topology.accounts);
+    match rng.below(14) {
+        0 | 1 => format!("partition [S{server}]"),
+        2 => format!("partition [S{first}] [S{}] [S{}]", first + 1, first + 2),
+        3 => "heal".into(),
+        4 => format!("F(S{server})"),
+        5 => format!("R(S{server})"),
+        _ => format!("({account}, {}, {})", 1 + rng.below(topology.accounts), 1 + rng.below(5)),
+    }
+}
+
+/// Every row gets one final outcome, and each server holds exactly what those outcomes say.
+#[cfg_attr(feature = "full", test)]
+fn random_partitions_keep_the_money_and_equal_replicas() {
+    for (seed, servers_per_cluster) in [(1, 3), (2, 3), (3, 3), (4, 5)] {
+        let topology = Topology { clusters: 2, servers_per_cluster, accounts: 40, initial_balance: 10 };
+        let mut rng = SplitMix64::new(seed);
+        let mut text = String::new();
+        for set in 1..=3 {
+            text +=
+                &set_text(set, &topology, &Vec::from_iter((0..15).map(|_| random_row(&mut rng, &topology))));
+        }
+        text += &set_text(4, &topology, &["heal".into()]);
+        text += &audit_set(5, &topology);
+        let dir = temp();
+        let path = put(dir.path(), "random.csv", &text);
+        let shape = ["--clusters", "2", "--servers", &servers_per_cluster.to_string(), "--accounts", "40"];
+        let sets = run(&[&["run", &path, "--json"], &shape[..]].concat()).with_code(0).sets();
+        let rows = |set: &Value, field: &str| set[field].as_array().cloned().unwrap_or_default();
+        let resolved = Vec::from_iter(sets.iter().flat_map(|set| rows(set, "resolved")));
+        let mut expected = BTreeMap::from_iter((1..=40).map(|account| (account, 10)));
+        for set in &sets {
+            for row in rows(set, "results") {
+                let later =
+                    Vec::from_iter(resolved.iter().filter(|r| r["set"] == set["set"] && r["n"] == row["n"]));
+                assert_eq!(later.len(), usize::from(row["outcome"] == "unknown"), "{row} in\n{text}");
+                if later.first().copied().unwrap_or(&row)["outcome"] == "committed" {
+                    let [from, to, amount] =
+                        ["from", "to", "amount"].map(|field| row[field].as_i64().expect(field));
+                    *expected.entry(from).or_default() -= amount;
+                    *expected.entry(to).or_default() += amount;
+                }
+            }
+        }
+        let stored = audit(&sets[4], &topology).into_values().map(|balance| balance as i64);
+        assert_eq!(Vec::from_iter(stored), Vec::from_iter(expected.into_values()), "{text}");
+    }
+}
