@@ -105,6 +105,21 @@ fn interop_the_page_of_a_traced_run_says_what_the_output_says_and_explains_it() 
     }
 }
 
+#[cfg_attr(feature = "full", test)]
+fn interop_the_page_tells_both_stories_of_a_partition() {
+    for (name, role) in [("adopted", "Adopts"), ("overwritten", "Overwrites")] {
+        let dir = temp();
+        let file = data(&format!("partition/{name}.csv")).display().to_string();
+        run(&["run", &file, "--trace", &dir.path().display().to_string()]).with_code(0);
+        let page = std::fs::read_to_string(dir.path().join("index.html")).expect("the page");
+        let script = "open('1.2'); const story = $('story').textContent; open('2.1');\
+                      return { story, roles: [...document.querySelectorAll('.step')].map((step) => step.dataset.role) };";
+        let said = in_browser(dir.path(), &page, 1400, script);
+        assert!(said["story"].as_str().expect("text").contains("but no majority did"), "{said}");
+        assert!(said["roles"].as_array().expect("steps").contains(&json!(role)), "{said}");
+    }
+}
+
 /// The page of a set with these rows.
 fn page_of(dir: &std::path::Path, rows: &[&str]) -> String {
     let place = dir.join("trace");

@@ -54,18 +54,6 @@ fn a_typed_transfer_across_shards_keeps_its_lock_until_the_network_heals() {
     );
 }
 
-#[cfg_attr(feature = "full", test)]
-fn the_trace_has_the_end_of_each_story() {
-    for (name, role, other) in [("adopted", "adopts", "overwrites"), ("overwritten", "overwrites", "adopts")]
-    {
-        let dir = temp();
-        run(&["run", &story(name), "--trace", &dir.path().display().to_string()]).with_code(0);
-        let page = std::fs::read_to_string(dir.path().join("index.html")).expect("a page");
-        let has = |role: &str| page.contains(&format!("\"role\":\"{role}\""));
-        assert!(has(role) && !has(other), "{name}");
-    }
-}
-
 fn random_row(rng: &mut SplitMix64, topology: &Topology) -> String {
     let size = u64::from(topology.servers_per_cluster);
     let first = 1 + size * rng.below(topology.clusters.into());
