@@ -3,6 +3,7 @@
 
 mod backup;
 mod books;
+mod count;
 mod endurance;
 mod hot_account;
 mod hot_paths;
@@ -41,6 +42,15 @@ enum Measurement {
         transfers: usize,
         early: Option<usize>,
     },
+    /// The instructions and allocations of a transfer, by layer. It needs valgrind.
+    Count {
+        /// Runs only the loads whose names contain this text, such as http or resp-3.
+        #[arg(default_value = "")]
+        only: String,
+    },
+    /// One load of `count`, which runs under callgrind.
+    #[command(hide = true)]
+    Counted { load: String },
     /// Memory and disk use over 50 million transfers.
     Endurance,
     /// Payments to one account from other shards.
@@ -73,6 +83,8 @@ fn main() {
     match Args::parse().measurement.unwrap_or(Measurement::HotPaths) {
         Measurement::Backup { accounts, transfers } => backup::run(accounts, transfers),
         Measurement::Books { transfers, early } => books::run(transfers, early),
+        Measurement::Count { only } => count::run(&only),
+        Measurement::Counted { load } => count::run_counted(&load),
         Measurement::Endurance => endurance::run(),
         Measurement::HotAccount => hot_account::run(),
         Measurement::HotPaths => hot_paths::run(),

@@ -2,6 +2,7 @@
 //! suspended. Otherwise a coordinator would not notice that an idempotency key has expired in the
 //! meantime (B4).
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use crate::base::os::machine_uptime;
@@ -10,20 +11,34 @@ use crate::base::types::Time;
 /// A monotonic clock. It starts at one second, so that times shortly before the start can be
 /// expressed.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock {
+pub struct Clock(TimeSource);
+
+#[derive(Clone, Copy, Debug)]
+enum TimeSource {
     /// The machine's uptime when the clock started.
-    origin: Duration,
+    Machine(Duration),
+    /// The microseconds that a benchmark has let pass.
+    Virtual(&'static AtomicU64),
 }
 
 const HEAD_START: Duration = Duration::from_secs(1);
 
 impl Clock {
     pub fn start() -> Clock {
-        Clock { origin: machine_uptime() }
+        Clock(TimeSource::Machine(machine_uptime()))
+    }
+
+    /// Returns a clock that advances only when `elapsed_us` does.
+    pub(crate) fn following(elapsed_us: &'static AtomicU64) -> Clock {
+        Clock(TimeSource::Virtual(elapsed_us))
     }
 
     pub fn now(&self) -> Time {
-        Time::default() + HEAD_START + (machine_uptime() - self.origin)
+        let elapsed = match self.0 {
+            TimeSource::Machine(origin) => machine_uptime() - origin,
+            TimeSource::Virtual(elapsed_us) => Duration::from_micros(elapsed_us.load(Ordering::Relaxed)),
+        };
+        Time::default() + HEAD_START + elapsed
     }
 }
 

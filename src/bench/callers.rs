@@ -1,7 +1,7 @@
 //! The ways in which a program sends batches of transfers between named accounts: through the
 //! library, as a pipeline of Redis' protocol, or over HTTP.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
 
 use crate::base::types::Reason;
@@ -39,7 +39,7 @@ impl KeyedTransfer {
         std::array::from_fn(|n| b"0123456789abcdef"[(self.key >> (4 * n)) as usize % 16])
     }
 
-    fn request(&self) -> Request {
+    pub(super) fn request(&self) -> Request {
         let key = self.key();
         Request::transfer(
             str::from_utf8(&key).expect("digits"),
@@ -51,7 +51,7 @@ impl KeyedTransfer {
 
     /// Appends the transfer as an HTTP request. The benchmark's account names need no escapes in
     /// JSON.
-    fn put_http(&self, out: &mut Vec<u8>) {
+    pub(super) fn put_http(&self, out: &mut Vec<u8>) {
         let KeyedTransfer { from, to, amount, .. } = self;
         let body = format!(r#"{{"transfers":[{{"from":"{from}","to":"{to}","amount":"{amount}"}}]}}"#);
         out.extend_from_slice(b"POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\n");
@@ -63,7 +63,7 @@ impl KeyedTransfer {
         out.extend_from_slice(body.as_bytes());
     }
 
-    fn put_resp(&self, out: &mut Vec<u8>) {
+    pub(super) fn put_resp(&self, out: &mut Vec<u8>) {
         let mut amount = itoa::Buffer::new();
         let mut length = itoa::Buffer::new();
         out.extend_from_slice(b"*6\r\n$8\r\nTRANSFER");
@@ -158,15 +158,20 @@ fn post(stream: &mut BufReader<TcpStream>, payment: &KeyedTransfer) -> io::Resul
     let mut bytes = Vec::with_capacity(512);
     payment.put_http(&mut bytes);
     stream.get_mut().write_all(&bytes)?;
+    read_response(stream, &mut bytes)
+}
+
+/// Reads the HTTP response to a transfer, with `bytes` as a buffer.
+pub(super) fn read_response(stream: &mut dyn BufRead, bytes: &mut Vec<u8>) -> io::Result<WriteOutcome> {
     bytes.clear();
     while !bytes.ends_with(b"\r\n\r\n") {
-        if stream.read_until(b'\n', &mut bytes)? == 0 {
-            return Err(io::Error::other(CLOSED));
+        if stream.read_until(b'\n', bytes)? == 0 {
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, CLOSED));
         }
     }
     let mut headers = [httparse::EMPTY_HEADER; 16];
     let mut response = httparse::Response::new(&mut headers);
-    response.parse(&bytes).map_err(io::Error::other)?;
+    response.parse(bytes).map_err(io::Error::other)?;
     let length = response.headers.iter().find(|header| header.name == "Content-Length");
     let mut body = vec![0; length.and_then(|header| number(header.value)).unwrap_or_default() as usize];
     stream.read_exact(&mut body)?;
@@ -179,7 +184,7 @@ fn post(stream: &mut BufReader<TcpStream>, payment: &KeyedTransfer) -> io::Resul
 
 /// Returns the outcome that a stamp or an error code stands for, or `None` for a reply that load
 /// alone cannot cause.
-fn outcome_of(reply: Token<'_>) -> Option<WriteOutcome> {
+pub(super) fn outcome_of(reply: Token<'_>) -> Option<WriteOutcome> {
     let Token::Error(text) = reply else {
         return matches!(reply, Token::Bulk(_)).then_some(WriteOutcome::Committed);
     };

@@ -20,6 +20,7 @@ mod machine;
 mod named;
 mod plot;
 mod report;
+pub mod stepped;
 mod usage;
 
 use std::net::{Ipv4Addr, TcpListener};

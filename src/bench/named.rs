@@ -156,7 +156,7 @@ impl Twins {
 
 /// Returns a name for each numbered account. The name belongs to the account's shard, or to one
 /// that has split from it.
-fn names(topology: &Topology) -> Vec<Account> {
+pub(super) fn names(topology: &Topology) -> Vec<Account> {
     let placement = topology.placement();
     let sizes: Vec<usize> =
         topology.roster().shards().map(|shard| placement.first_accounts(shard).count()).collect();

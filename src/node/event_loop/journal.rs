@@ -11,8 +11,9 @@ use crossbeam::channel::{Receiver, bounded};
 use mio::Waker;
 
 use crate::base::clock::{Clock, until};
+use crate::base::types::NodeId;
 use crate::journal::cold::{self, ColdWorkers, Volume};
-use crate::journal::{self, Journal};
+use crate::journal::{self, Journal, JournalReader, Keeper};
 use crate::shard::Shard;
 use crate::wal::SharedDisk;
 
@@ -26,24 +27,39 @@ const READER_NAMES: [&str; 2] = ["keys", "books"];
 
 /// The handles of the journal's threads. The threads end once their [`Journal`] is dropped, so this
 /// value has to be dropped after the journal.
+#[derive(Default)]
 pub(super) struct JournalThreads {
     threads: Vec<JoinHandle<()>>,
     /// A channel that disconnects when the threads of the cold directory have ended.
     cold_ended: Option<Receiver<()>>,
 }
 
-/// Opens the journal of a server, and starts its threads.
-pub(super) fn start<D: SharedDisk>(
+/// The workers of a journal, before they have threads.
+pub(super) struct JournalWorkers<D: SharedDisk> {
+    pub keeper: Keeper<D>,
+    pub readers: [JournalReader<D>; 2],
+    cold: Option<ColdWorkers<D>>,
+}
+
+pub(super) fn open<D: SharedDisk>(
     disk: &D,
     shard: &Shard,
     volume: Option<&Arc<Volume>>,
+) -> io::Result<(Journal<D>, JournalWorkers<D>)> {
+    let (mut journal, mut keeper, mut readers) = journal::open(disk, shard)?;
+    let cold = cold::attach(volume, &mut journal, &mut keeper, &mut readers)?;
+    Ok((journal, JournalWorkers { keeper, readers, cold }))
+}
+
+pub(super) fn spawn<D: SharedDisk>(
+    workers: JournalWorkers<D>,
+    server: NodeId,
     clock: Clock,
     waker: &Arc<Waker>,
-) -> io::Result<(Journal<D>, JournalThreads)> {
-    let (mut journal, mut keeper, mut readers) = journal::open(disk, shard)?;
-    let workers = cold::attach(volume, &mut journal, &mut keeper, &mut readers)?;
-    let cold_ended = workers.map(|workers| start_cold(workers, waker.clone())).transpose()?;
-    let thread = |job| std::thread::Builder::new().name(format!("{} {job}", shard.id()));
+) -> io::Result<JournalThreads> {
+    let JournalWorkers { mut keeper, readers, cold } = workers;
+    let cold_ended = cold.map(|workers| start_cold(workers, waker.clone())).transpose()?;
+    let thread = |job| std::thread::Builder::new().name(format!("{server} {job}"));
     // Waking fails only if the event loop has ended.
     let wake_with = |waker: Arc<Waker>| move || _ = waker.wake();
     let keeper_wakes = wake_with(waker.clone());
@@ -62,7 +78,7 @@ pub(super) fn start<D: SharedDisk>(
         let wake = wake_with(waker.clone());
         threads.push(thread(name).spawn(move || while reader.work_and_wake(&wake) {})?);
     }
-    Ok((journal, JournalThreads { threads, cold_ended }))
+    Ok(JournalThreads { threads, cold_ended })
 }
 
 fn start_cold<D: SharedDisk>(workers: ColdWorkers<D>, waker: Arc<Waker>) -> io::Result<Receiver<()>> {

@@ -49,6 +49,7 @@ mod reachability;
 mod settings;
 mod state;
 mod statements;
+pub(crate) mod stepped;
 #[cfg(test)]
 mod tests;
 mod users;
@@ -57,7 +58,7 @@ mod volumes;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crossbeam::channel::{Receiver, Sender};
 use mio::net::TcpListener;
@@ -99,7 +100,7 @@ use clocks::Clocks;
 use completeness::Completeness;
 use findings::Probes;
 use graceful_shutdown::ShutdownState;
-use journal::JournalThreads;
+use journal::{JournalThreads, JournalWorkers};
 use outputs::NodePorts;
 use preferred_leaders::LeaderPreference;
 use reachability::UnreachableReports;
@@ -225,6 +226,19 @@ struct Node<D: SharedDisk> {
     tap: Option<ServerTap>,
 }
 
+/// The input of a turn at its three stages. The memory is reused.
+struct TurnBuffers {
+    events: Events,
+    received: Vec<ReceivedItem>,
+    inputs: Vec<Input>,
+}
+
+impl TurnBuffers {
+    fn new() -> TurnBuffers {
+        TurnBuffers { events: Events::with_capacity(256), received: Vec::new(), inputs: Vec::new() }
+    }
+}
+
 /// Runs a server until it is stopped.
 ///
 /// # Errors
@@ -238,7 +252,7 @@ pub fn run<D: SharedDisk>(setup: Setup<D>) -> io::Result<()> {
 
 /// Like [`run`], but passes every turn to `recorder` while that is switched on.
 pub(crate) fn run_recorded<D: SharedDisk>(setup: Setup<D>, recorder: Option<Recorder>) -> io::Result<()> {
-    let (mut node, mut poll) = Node::new(setup)?;
+    let (mut node, mut poll) = Node::start(setup)?;
     node.tap = recorder.map(|recorder| ServerTap::new(node.me, recorder));
     let result = node.run(&mut poll);
     if let Err(e) = &result {
@@ -256,7 +270,15 @@ pub(crate) fn run_recorded<D: SharedDisk>(setup: Setup<D>, recorder: Option<Reco
 }
 
 impl<D: SharedDisk> Node<D> {
-    fn new(setup: Setup<D>) -> io::Result<(Node<D>, Poll)> {
+    /// Creates a server, and starts the threads of its journal.
+    fn start(setup: Setup<D>) -> io::Result<(Node<D>, Poll)> {
+        let waker = setup.waker.clone();
+        let (mut node, poll, workers) = Node::new(setup)?;
+        node._journal_threads = journal::spawn(workers, node.me, node.clock, &waker)?;
+        Ok((node, poll))
+    }
+
+    fn new(setup: Setup<D>) -> io::Result<(Node<D>, Poll, JournalWorkers<D>)> {
         let Setup {
             context,
             state,
@@ -285,7 +307,7 @@ impl<D: SharedDisk> Node<D> {
         let cold =
             Volume::of(wal.disk(), data, wal.identity(), directories.cold, context.security().is_some())
                 .map(Arc::new);
-        let (journal, _journal_threads) = journal::start(wal.disk(), shard, cold.as_ref(), clock, &waker)?;
+        let (journal, workers) = journal::open(wal.disk(), shard, cold.as_ref())?;
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
         conns.owner = Some(me);
         let gateway_conns = conns.sibling(GATEWAY_FIRST_CONN)?;
@@ -310,7 +332,7 @@ impl<D: SharedDisk> Node<D> {
             conns,
             state: state.clone(),
             journal,
-            _journal_threads,
+            _journal_threads: JournalThreads::default(),
             clock,
             listeners,
             rejections: Refusals::default(),
@@ -337,50 +359,58 @@ impl<D: SharedDisk> Node<D> {
             unsent: Vec::new(),
             tap: None,
         };
-        Ok((node, poll))
+        Ok((node, poll, workers))
     }
 
     fn run(&mut self, poll: &mut Poll) -> io::Result<()> {
-        let mut events = Events::with_capacity(256);
-        let mut received: Vec<ReceivedItem> = Vec::new();
-        let mut inputs: Vec<Input> = Vec::new();
-        let shared_state = self.state.clone();
-        self.announce_level(&mut shared_state.lock());
-        let mut timeout = Duration::ZERO;
-        loop {
-            // 1. Wait for a socket or a timer, and take the lock.
-            wait(poll, &mut events, timeout)?;
-            let state = &mut *shared_state.lock();
-            state.is_in_turn = true;
-            // 2. Read the messages of peers, clients and operators.
-            let polled = self.dispatch(&events, &mut received);
-            let (begun, now) = self.take_input(state, polled, &mut received, &mut inputs);
-            self.resume_commands(state, now, &mut inputs);
-            if !self.handle_control_messages(state, now, &mut inputs) {
-                return Ok(());
-            }
-            // 3. Run the gateway and the core, which syncs the log.
-            if self.is_disconnected {
-                inputs.clear();
-            } else {
-                self.serve_clients(state, now, &mut received, &mut inputs);
-                self.turn(state, now, &mut inputs)?;
-            }
-            // 4. Publish the status, and send the remaining replies.
-            let sync = self.publisher.turn().commits.last().copied();
-            self.send_output(state, now, &mut received);
-            // 5. Do the work that nobody waits for.
-            if !self.is_disconnected {
-                self.maintain_log(state, now)?;
-                self.record_speed(state, begun, sync)?;
-            }
-            if self.advance_shutdown(state, now, &mut received) {
-                log::info!("{} stops", self.me);
-                return drive::save_decided(&state.shard, &mut state.wal);
-            }
-            timeout = self.timeout(state);
-            state.is_in_turn = false;
+        let mut buffers = TurnBuffers::new();
+        let state = self.state.clone();
+        self.announce_level(&mut state.lock());
+        let mut next_wait = Some(Duration::ZERO);
+        while let Some(timeout) = next_wait {
+            wait(poll, &mut buffers.events, timeout)?;
+            next_wait = self.take_turn(&mut state.lock(), &mut buffers)?;
         }
+        Ok(())
+    }
+
+    /// Returns the longest wait before the next turn, or `None` if the server stops.
+    fn take_turn(
+        &mut self,
+        state: &mut NodeState<D>,
+        buffers: &mut TurnBuffers,
+    ) -> io::Result<Option<Duration>> {
+        let TurnBuffers { events, received, inputs } = buffers;
+        state.is_in_turn = true;
+        // 1. Read the messages of peers, clients and operators.
+        let polled = self.dispatch(events, received);
+        let (begun, now) = self.take_input(state, polled, received, inputs);
+        self.resume_commands(state, now, inputs);
+        if !self.handle_control_messages(state, now, inputs) {
+            return Ok(None);
+        }
+        // 2. Run the gateway and the core, which syncs the log.
+        if self.is_disconnected {
+            inputs.clear();
+        } else {
+            self.serve_clients(state, now, received, inputs);
+            self.turn(state, now, inputs)?;
+        }
+        // 3. Publish the status, and send the remaining replies.
+        let sync = self.publisher.turn().commits.last().copied();
+        self.send_output(state, now, received);
+        // 4. Do the work that nobody waits for.
+        if !self.is_disconnected {
+            self.maintain_log(state, now)?;
+            self.record_speed(state, begun, sync)?;
+        }
+        if self.advance_shutdown(state, now, received) {
+            log::info!("{} stops", self.me);
+            drive::save_decided(&state.shard, &mut state.wal)?;
+            return Ok(None);
+        }
+        state.is_in_turn = false;
+        Ok(Some(self.timeout(state)))
     }
 
     /// Passes each event to the owner of its socket, and accepts new connections. Returns the time
@@ -511,7 +541,7 @@ impl<D: SharedDisk> Node<D> {
             statement_requests: &mut self.statement_requests,
             me: self.me,
             clock: self.clock,
-            flushed: Instant::now(),
+            flushed: now,
         };
         let shard = &mut state.shard;
         let wal = &mut state.wal;

@@ -1,9 +1,6 @@
 //! Sends the messages of the core, and logs and counts its events.
 
 use super::gateway_links::OWN_GATEWAY;
-
-use std::time::Instant;
-
 use crate::base::clock::{Clock, uptime, wall_time};
 use crate::base::codec::{Opener, kind};
 use crate::base::config::Rules;
@@ -34,7 +31,7 @@ pub(super) struct NodePorts<'a> {
     pub unsent: &'a mut Vec<LinkEvent>,
     pub statement_requests: &'a mut StatementRequests,
     /// The time at which the sockets were last flushed, which is when the sync of this turn began.
-    pub flushed: Instant,
+    pub flushed: Time,
 }
 
 /// Passes a response of the core to its client. Returns `false` if it had to be dropped.
@@ -102,11 +99,11 @@ impl Ports for NodePorts<'_> {
         // The followers have their proposals now, so these replies do not delay them.
         self.gateway.reply_early(self.now, self.conns);
         self.conns.flush_quietly();
-        self.flushed = Instant::now();
+        self.flushed = self.clock.now();
     }
 
     fn synced(&mut self, stats: &CommitStats) {
-        self.turn.commits.push(self.flushed.elapsed() / stats.syncs.max(1));
+        self.turn.commits.push(self.clock.now().since(self.flushed) / stats.syncs.max(1));
         self.turn.wal_bytes += stats.bytes;
     }
 

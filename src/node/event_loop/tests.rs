@@ -37,7 +37,7 @@ fn node_in(dir: &std::path::Path) -> (Node<FileDisk>, Poll) {
         reach: limits::WITNESS_REACH,
     };
     let setup = prepare(ME, context, Settings::default(), Clock::start(), log, event_loop).expect("a core");
-    Node::new(setup).expect("a server")
+    Node::start(setup).expect("a server")
 }
 
 /// A core whose bank an added cluster has joined, as happens before a split (G2).
