@@ -101,7 +101,7 @@ enum Command {
     },
     /// Stop the servers that `bank up` started.
     Down(Local),
-    /// Restart the servers of `bank up` one by one, without an outage.
+    /// Restart the servers of `bank up` without an outage.
     #[command(after_help = "The servers start with this executable, this environment and the current \
         configuration. A server is stopped only while the others of its cluster are a majority and ready. \
         The configuration must set allow_admin, or have admin addresses.")]
@@ -117,7 +117,7 @@ enum Command {
     },
     /// Make a server the leader of its cluster.
     Lead(steer::Lead),
-    /// Finish an upgrade that --hold-level has kept open.
+    /// Finish a held upgrade; this cannot be undone.
     RaiseLevel(steer::RaiseLevel),
     /// Create, list or renew the certificates of a secured bank.
     Cert(access::Cert),
@@ -170,7 +170,7 @@ enum Command {
     #[command(after_help = "The server may be running. Nothing is changed.")]
     #[command(subcommand)]
     Wal(WalCommand),
-    /// List the committed transactions of numbered accounts in a data directory.
+    /// List the numbered accounts' commits in a data directory.
     #[command(
         after_help = "The list is in log order. The exit code is 1 if damage leaves some transactions \
         out of it. `bank export` lists the transactions of named accounts."

@@ -11,13 +11,15 @@ use shardpaxosbank::internal::exit::{CommandError, Exit, ResultExt, deliver};
 use shardpaxosbank::internal::operate::configuration;
 use shardpaxosbank::internal::print;
 
-/// The main commands, by purpose. Each gets one line in the help. The other commands are only named
-/// at its end.
-const GROUPS: [(&str, &[&str]); 4] = [
+/// The commands, by purpose. Each gets one line in the help.
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Try", &["demo", "run", "bench"]),
     ("Use", &["init", "up", "down", "client", "import", "export", "status"]),
-    ("Operate", &["node", "restart", "add", "split", "cert", "user"]),
+    ("Operate", &["node", "restart", "lead", "raise-level", "cert", "user"]),
+    ("Grow", &["grow", "add", "split"]),
     ("Protect", &["audit", "backup", "restore", "recover"]),
+    ("Inspect", &["log", "wal", "sim"]),
+    ("Set up", &["man", "completions"]),
 ];
 
 /// Gives `bank` a help that lists its commands in groups, which clap cannot do by itself.
@@ -32,13 +34,12 @@ pub fn grouped(command: clap::Command) -> clap::Command {
             let name = listed.get_name();
             let about = listed.get_about().cloned().unwrap_or_default();
             let gap = 9 - group.len();
-            help += &format!("{heading}{group}{heading:#}{:gap$}{literal}{name:9}{literal:#}", "");
+            help += &format!("{heading}{group}{heading:#}{:gap$}{literal}{name:13}{literal:#}", "");
             help += &format!("{about}\n");
         }
     }
-    help += "Usage: bank COMMAND. Also: help COMMAND, lead, raise-level, grow, sim, log,\n";
-    help +=
-        &format!("wal, man, completions, --version. Begin with the tour: {literal}bank demo{literal:#}\n");
+    help += "Usage: bank COMMAND, bank help COMMAND, or bank --version\n";
+    help += &format!("Begin with the tour: {literal}bank demo{literal:#}\n");
     command.override_help(help)
 }
 
@@ -129,15 +130,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_help_names_every_command() {
+    fn the_help_describes_every_command() {
         let help = grouped(crate::Cli::command()).render_help().to_string();
         assert!(help.lines().all(|line| line.chars().count() <= 80), "{help}");
-        for command in crate::Cli::command().get_subcommands().map(clap::Command::get_name) {
-            assert!(
-                help.contains(&format!("  {command:9}"))
-                    || help.split_whitespace().any(|word| word.strip_suffix(',') == Some(command)),
-                "{command}"
-            );
+        for command in crate::Cli::command().get_subcommands() {
+            let line =
+                format!("  {:13}{}\n", command.get_name(), command.get_about().expect("a description"));
+            assert!(help.contains(&line), "{line}");
         }
     }
 }

@@ -127,7 +127,7 @@ fn help_fits_an_ordinary_terminal() {
     let commands = all.lines().skip(1).take_while(|line| !line.starts_with("Usage:"));
     let names: Vec<&str> = commands.filter_map(|line| line[9..].split(' ').next()).collect();
     assert!(["demo", "run", "up", "status"].iter().all(|name| names.contains(name)), "{all}");
-    for name in names.into_iter().chain(["grow", "sim", "completions", "man"]) {
+    for name in names {
         let help = run(&["help", name]).with_code(0).out;
         assert!(help.lines().all(|line| line.chars().count() <= 80), "{help}");
     }
