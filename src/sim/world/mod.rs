@@ -458,7 +458,8 @@ impl World {
             if server.rejoining && !shard.replica().is_voter() {
                 return Some(format!("W3: {} is not readmitted", server.id));
             }
-            if server.busy_until.0 > self.now.0 + 500_000 {
+            // Idle servers measure slow disks, so one of many may be in a sync at any time.
+            if server.busy_until.0 > self.now.0 + self.options.sync_us.1.max(500_000) {
                 return Some(format!("{} is stalled", server.id));
             }
             let all = self.checker.decided(self.options.roster().shard_of(server.id));
