@@ -110,7 +110,8 @@ fn named_accounts_are_measured_through_http() {
 /// first. The run must continue until transfers are measured, too.
 #[test]
 fn a_short_run_measures_whole_batches() {
-    let said = object(run(&["bench", "--mix", "smallbank", "--transfers", "50", "--warm-up", "0", "--json"]));
+    let load = ["--mix", "smallbank", "--batch", "1000", "--transfers", "50", "--warm-up", "0"];
+    let said = object(run(&[&["bench", "--json"], &load[..]].concat()));
     assert!(number(&said, "/committed") > 0.0 && number(&said, "/throughput_tps") > 0.0, "{said}");
 }
 

@@ -142,6 +142,9 @@ fn a_coordinator_needs_the_rights_of_an_operator() {
     let pay = || Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 5 });
     let outcome = |user: &str| {
         let coordinator = CoordinatorThread::start(config_of(&all, user).context).expect("a thread");
+        if user == "operator" {
+            coordinator.send(CoordinatorCommand::LiveShards(all.topology().roster().shards().collect()));
+        }
         coordinator.send(CoordinatorCommand::Op(pay()));
         loop {
             if let CoordinatorUpdate::Op(outcome) =
