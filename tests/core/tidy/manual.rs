@@ -167,6 +167,23 @@ fn every_arrow_of_a_trace_is_matched_with_the_textbook() {
     assert_clean(missing.map(|name| format!("docs/start/textbook.md lacks the arrow {name}")).collect());
 }
 
+/// The last link to a source file before an excerpt names its file.
+#[test]
+fn the_excerpts_of_the_code_tour_equal_the_source() {
+    let unindented =
+        |text: &str| String::from_iter(text.lines().map(|line| format!("\n{}", line.trim()))) + "\n";
+    let page = &pages()["docs/internals/code-walk.md"];
+    let parts: Vec<&str> = page.split("```rust,ignore\n").collect();
+    assert!(parts.len() > 10, "the tour has about a dozen stops");
+    for pair in parts.windows(2) {
+        let link = pair[0].rsplit_once("](../../src/").and_then(|(_, link)| link.split_once(')'));
+        let (file, _) = link.expect("a link before each excerpt");
+        let source = fs::read_to_string(root().join("src").join(file)).expect(file);
+        let (excerpt, _) = pair[1].split_once("```").expect("the end of the excerpt");
+        assert!(unindented(&source).contains(&unindented(excerpt)), "src/{file} no longer has:\n{excerpt}");
+    }
+}
+
 /// Threads whose names are computed are checked on a running server, in `tests/e2e/docs.rs`.
 #[test]
 fn threads_with_a_fixed_name_are_listed() {
