@@ -99,12 +99,17 @@ fn layer_of(stack: &str) -> &str {
     "other"
 }
 
+/// Whether the benchmark only asks if a thread would wake. A real one sleeps instead.
+fn is_polling(stack: &str) -> bool {
+    stack.contains("SteppedServer") && !stack.contains("::take_turn") && !stack.contains("::work")
+}
+
 fn is_allocation(stack: &str) -> bool {
     let mut functions = stack.split('\'');
     let callee = functions.next().unwrap_or_default();
     let is_from_outside =
         functions.next().is_some_and(|caller| !caller.trim_start_matches('_').starts_with("mi_"));
-    is_from_outside && ["mi_malloc", "mi_zalloc", "mi_realloc"].iter().any(|name| callee.starts_with(name))
+    is_from_outside && callee.starts_with("mi_") && callee.contains("alloc")
 }
 
 fn read_profile(path: &Path) -> Counts {
@@ -112,7 +117,7 @@ fn read_profile(path: &Path) -> Counts {
     let number = |word: Option<&str>| word.map_or(0, |word| word.parse::<u64>().expect("a count"));
     let mut counts = Counts::default();
     let mut names = HashMap::new();
-    let mut layer = "";
+    let mut layer = None;
     let mut callee = "";
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
@@ -121,15 +126,17 @@ fn read_profile(path: &Path) -> Counts {
             let (id, name) = value.split_once(' ').unwrap_or((value, ""));
             callee = *names.entry(id).or_insert(name);
             if key == "fn" {
-                layer = layer_of(callee);
+                layer = (!is_polling(callee)).then(|| layer_of(callee));
             }
         } else if let Some(calls) = line.strip_prefix("calls=") {
             // The next line has the cost of the callee. The calls of clients have none.
             let cost = number(lines.next().and_then(|line| line.split(' ').nth(1)));
-            if cost > 0 && is_allocation(callee) {
+            if let Some(layer) = layer.filter(|_| cost > 0 && is_allocation(callee)) {
                 *counts.allocations.entry(layer.into()).or_default() += number(calls.split(' ').next());
             }
-        } else if line.starts_with(|c: char| c.is_ascii_digit() || "+-*".contains(c)) {
+        } else if let Some(layer) = layer
+            && line.starts_with(|c: char| c.is_ascii_digit() || "+-*".contains(c))
+        {
             *counts.instructions.entry(layer.into()).or_default() += number(line.split(' ').nth(1));
         }
     }
