@@ -66,8 +66,6 @@ pub(crate) struct TurnLog {
     pub won: Vec<Won>,
     /// Whether a part of the journal has arrived from a peer.
     has_fetched: bool,
-    /// The last slot whose transactions were counted before this server started.
-    pub counted: Slot,
     counts: Counts,
     half_commits: u64,
 }
@@ -84,7 +82,7 @@ impl TurnLog {
 
     pub(crate) fn count_shard(&mut self, event: &shard::Event) {
         match event {
-            shard::Event::Applied { slot, committed, half_commits, aborted } if *slot > self.counted => {
+            shard::Event::Applied { committed, half_commits, aborted } => {
                 self.counts.committed += committed;
                 self.half_commits += half_commits;
                 for why in aborted {

@@ -10,7 +10,7 @@ use crate::support::window::Window;
 /// frame, which has room for one window of slots beside the undecided ones.
 const MAX_BYTES: u64 = WINDOW_SLOTS * VALUE_BYTES as u64 * 3 / 4;
 
-/// The bytes that a follower gets before its link has shown what it carries.
+/// The bytes that a follower may have under way, whatever its link has carried so far.
 const SMALL_BYTES: u64 = 4 * VALUE_BYTES as u64;
 
 #[derive(Clone, Copy, Debug)]

@@ -20,7 +20,7 @@ impl Runner {
     ) -> Result<Vec<Takeover>, CommandError> {
         let mut takeovers = Vec::new();
         for &contact in contacts {
-            if self.servers.state(contact) == ServerState::Live {
+            if self.servers.state(contact).is_up() {
                 takeovers.extend(self.hand_over_to(contact)?);
             }
         }
@@ -37,6 +37,8 @@ impl Runner {
             }
             let obstacle = if !leader.supports(WireFeature::HandOver) {
                 "it runs an earlier release, which cannot hand over on request"
+            } else if self.servers.state(contact) == ServerState::CutOff {
+                "the contact server is cut off until `heal`"
             } else if attempts == ATTEMPTS {
                 "the contact server was not able to take over in time"
             } else {

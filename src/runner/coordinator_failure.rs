@@ -169,8 +169,8 @@ impl Runner {
         let mut wait = Wait::begin(RECOVERY, usual);
         let mut has_found = false;
         loop {
-            let statuses = self.servers.statuses().into_iter().filter_map(|(_, status)| status);
-            let statuses: Vec<_> = statuses.filter(|status| !status.failed).collect();
+            let mut statuses = self.look_at_servers()?;
+            statuses.retain(|status| !status.failed);
             let is_sure_to_end = self.is_only_client()
                 && self.live_shards(&statuses).len() == usize::from(self.servers.roster().clusters());
             let has_locks = statuses.iter().any(|status| status.in_doubt > 0 && status.room.is_none());

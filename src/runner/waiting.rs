@@ -206,7 +206,7 @@ impl Runner {
 
     /// Returns the statuses of the running servers, and tells the coordinator which shards have a
     /// live majority. Fails if a disk is too slow.
-    fn look_at_servers(&mut self) -> Result<Vec<Status>, CommandError> {
+    pub(super) fn look_at_servers(&mut self) -> Result<Vec<Status>, CommandError> {
         let roster = self.servers.roster();
         let mut statuses: Vec<Status> =
             roster.servers().filter_map(|server| self.servers.fleet.latest_status(server)).collect();

@@ -372,7 +372,7 @@ impl SetsBuilder {
                 self.transfers(transfers)
             }
             ParsedCell::Partition(partition) => {
-                self.file.partitions.insert(self.last_line, partition);
+                self.file.partitions.insert(self.last_line, partition.checked(self.topology.roster())?);
                 SetCommand::PARTITION
             }
             ParsedCell::LeaderFails => {

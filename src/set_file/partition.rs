@@ -56,12 +56,18 @@ impl Partition {
         if groups.is_empty() || text.matches('[').count() != text.matches(']').count() {
             return Err(malformed("partition", text, ACCEPTED));
         }
-        let partition = Partition(groups);
-        if named.iter().all(|server| partition.lost_peers(*server, roster).is_empty()) {
+        Ok(Partition(groups))
+    }
+
+    /// Refuses groups that split no cluster of this bank.
+    pub(crate) fn checked(self, roster: Roster) -> Result<Partition, RowMistake> {
+        if !self.is_healed()
+            && self.0.iter().flatten().all(|server| self.lost_peers(*server, roster).is_empty())
+        {
             let what = "this partition splits no cluster, and only the links within a cluster can be cut";
             return Err(invalid(what, ACCEPTED));
         }
-        Ok(partition)
+        Ok(self)
     }
 }
 
@@ -77,7 +83,7 @@ impl fmt::Display for Partition {
 
 /// Returns the text after `word`, if `text` begins with that word.
 fn after_word<'a>(text: &'a str, word: &str) -> Option<&'a str> {
-    let (first, rest) = text.trim_start().split_at_checked(word.len())?;
+    let (first, rest) = text.trim_start_matches([' ', '\u{a0}']).split_at_checked(word.len())?;
     (first.eq_ignore_ascii_case(word) && !rest.starts_with(char::is_alphanumeric)).then_some(rest)
 }
 

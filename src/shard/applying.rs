@@ -35,9 +35,11 @@ impl Shard {
             }
             self.snapshot_schedule.applied(&self.bank, &value);
             self.commit_list.applied(slot, &effects.history);
-            committed += effects.commits;
-            half_commits += self.half_commits(&effects);
-            aborted.append(&mut effects.tally.aborted);
+            if slot > self.counted {
+                committed += effects.commits;
+                half_commits += self.half_commits(&effects);
+                aborted.append(&mut effects.tally.aborted);
+            }
             // A slot that this leader inherited in its election has no batch of waiting requests.
             let batch = self.requests.take_batch(slot);
             if self.leading.is_some() {
@@ -49,7 +51,7 @@ impl Shard {
         }
         self.scratch.0 = effects;
         if committed > 0 || !aborted.is_empty() {
-            out.events.push(Event::Applied { slot: self.bank.applied(), committed, half_commits, aborted });
+            out.events.push(Event::Applied { committed, half_commits, aborted });
         }
         self.replica.trim();
     }

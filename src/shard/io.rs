@@ -141,7 +141,6 @@ pub enum Event {
     /// committed, and `aborted` has the reason for each of the others. The reason is `None` if
     /// another shard voted NO. Duplicates are not included.
     Applied {
-        slot: Slot,
         committed: u64,
         /// Summed over all shards, this is two for each committed transaction. Each shard of a
         /// single cross-shard transfer adds one. For any other transaction, the first participant

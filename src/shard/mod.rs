@@ -92,6 +92,8 @@ pub struct Shard {
     bank: Bank,
     /// Buffers for the effects of one slot, which are reused to save allocations.
     scratch: Incidental<SlotEffects>,
+    /// [`Event::Applied`] leaves out the slots up to this one, which an earlier run has counted.
+    pub(crate) counted: Slot,
     digest_comparison: DigestComparison,
     commit_list: CommitList,
     services: NamedServices,
@@ -158,6 +160,7 @@ impl Shard {
             jitter: Jitter::new(u64::from(me.0)),
             replica,
             scratch: Incidental::default(),
+            counted: Slot::ZERO,
             digest_comparison: DigestComparison::new(me, servers, &timeouts, limits::DIGEST_SLOTS),
             commit_list: CommitList::new(bank.applied(), limits::DIGEST_SLOTS),
             snapshot_schedule: SnapshotSchedule::new(&Limits::default(), &bank, Stagger::default()),

@@ -198,10 +198,10 @@ impl CommandHeader {
                 Command::Users(UsersBlock(records))
             }
             (WALL_TIME, 0, 0, 0, [0, 0], wall) if wall.len() == size_of::<u64>() => {
-                Command::WallTime(named::block::take_wall_time(wall)?.0)
+                Command::WallTime(take_wall_time(wall)?.0)
             }
             (SPLIT, 0, 0, 0, [0, 0], body) => {
-                let (wall, step) = named::block::take_wall_time(body)?;
+                let (wall, step) = take_wall_time(body)?;
                 Command::Split { wall, step: codec::decode(step).ok()? }
             }
             (COPY, 0, position, 0, [0, 0], bytes) => Command::Copy { position, bytes },

@@ -91,6 +91,7 @@ pub use fingerprint::Fingerprint;
 pub(crate) use fingerprint::hash_contents;
 pub(crate) use guards::require_outcomes;
 pub use guards::{Guard, GuardBlock};
+use named::block::take_wall_time;
 pub use named::block::{KeyFinding, put_forget, put_raise, put_stamped_outcome, put_wall_time};
 pub(crate) use reads::put_reads;
 pub use reads::{ReadBlock, ReadTarget};

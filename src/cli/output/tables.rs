@@ -138,7 +138,7 @@ pub fn results(report: &SetReport, rows: RowLimit) -> String {
 fn unanswered(UnansweredRow { n, old_leader, slot }: &UnansweredRow) -> String {
     let what = match slot {
         Some(slot) => format!("It accepted the transfer, but could not decide it; see `slot {slot}`."),
-        None => "It did not answer, because no majority confirmed that it leads.".into(),
+        None => "It could not serve it, because no majority confirmed that it leads.".into(),
     };
     fold(&format!("Row {n} went to the old leader {old_leader}, which is cut off. {what}"))
 }

@@ -118,7 +118,11 @@ pub(super) fn news(runner: &mut Runner) -> Result<String, CommandError> {
 fn describe(runner: &Runner, orphan: &CoordinatorFailure) -> String {
     let mut offered = Vec::new();
     if !orphan.holders.is_empty() {
-        let recover = |shard| Hint::new(format!("recover {}", cluster(shard)), "bring its majority back");
+        let is_cut_off = |server| runner.servers.state(server) == ServerState::CutOff;
+        let recover = |shard| match runner.servers.roster().servers_of(shard).any(is_cut_off) {
+            true => Hint::new("heal", "mend the links of its cluster"),
+            false => Hint::new(format!("recover {}", cluster(shard)), "bring its majority back"),
+        };
         offered.extend(orphan.missing.iter().copied().map(recover));
     } else if let (Some(shard), [_, ..]) = (orphan.unasked.first(), &orphan.voted_yes[..]) {
         let mut servers = runner.servers.roster().servers_of(*shard);

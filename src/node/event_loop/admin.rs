@@ -115,7 +115,7 @@ impl<D: SharedDisk> Node<D> {
                     self.lost_peers = peers;
                     self.inspect_at = now;
                 }
-                Ok(Control::CountAfter(slot)) => self.publisher.turn().counted = slot,
+                Ok(Control::CountAfter(slot)) => state.shard.counted = slot,
                 Ok(Control::Configured(config)) => self.apply_config(state, now, config, inputs),
                 Ok(Control::Leave) => self.begin_shutdown(state, now, inputs),
                 Ok(Control::Finish) => self.stop_after_turn(now),

@@ -288,8 +288,7 @@ impl<D: SharedDisk> Node<D> {
 
     /// Returns a finding if `partition` has cut this server off from a majority.
     fn partition(&self, state: &NodeState<D>) -> Option<Finding> {
-        let reached = self.peers.len() + 1 - self.lost_peers.len();
-        (reached < self.conns.context.roster().majority()).then(|| {
+        self.is_cut_off().then(|| {
             let claim =
                 if state.shard.replica().is_leader() { ", but still thinks that it leads" } else { "" };
             let text = format!("it is cut off from {} until `heal`{claim}", list(&self.lost_peers));

@@ -622,6 +622,11 @@ impl<D: SharedDisk> Node<D> {
         self.publisher.publish(now, &state.shard, &state.wal, figures);
     }
 
+    /// Whether [`Control::CutLinks`] has left this server without a majority.
+    fn is_cut_off(&self) -> bool {
+        2 * self.lost_peers.len() > self.peers.len()
+    }
+
     // ---- connections ----
 
     fn handle_items(
@@ -655,6 +660,8 @@ impl<D: SharedDisk> Node<D> {
                 return;
             }
             Received::Capabilities(theirs) => return self.handle_capabilities(token, role, theirs, inputs),
+            // Witnesses would tell an old leader that its cluster has gone on.
+            Received::Testimony(..) if self.is_cut_off() => return,
             Received::Testimony(testimony, wall) => {
                 if self.admit_witness(now, token, role, testimony.from, wall) {
                     self.handle_testimony(state, now, testimony, inputs);

@@ -15,6 +15,8 @@ pub(crate) struct Lag {
     /// The start and the goal of the current lap.
     lap: Option<(Time, Slot)>,
     is_behind: bool,
+    /// Whether the last lap was overdue, and the leader has gone on since.
+    is_trailing: bool,
 }
 
 impl Lag {
@@ -25,6 +27,8 @@ impl Lag {
         match self.lap {
             Some((start, goal)) if reached < goal => self.is_behind |= is_late(start),
             ended => {
+                self.is_trailing =
+                    self.is_behind && reached < decided && ended.is_some_and(|(start, _)| is_late(start));
                 self.is_behind = !is_near && ended.is_none_or(|(start, _)| is_late(start));
                 self.lap = Some((now, decided));
             }
@@ -33,5 +37,10 @@ impl Lag {
 
     pub(crate) fn is_behind(&self) -> bool {
         self.is_behind
+    }
+
+    /// Whether the server is on time. On a narrow link, even a few slots can take seconds.
+    pub(crate) fn keeps_up(&self) -> bool {
+        !self.is_behind && !self.is_trailing
     }
 }

@@ -2,8 +2,8 @@
 //! server.
 //!
 //! A follower campaigns when its leader falls silent, or when a client finds no leader. A leader
-//! steps down when it loses its majority. It also hands over when it shuts down, runs out of disk
-//! space, is [too slow](slow_leader), or lacks journal files that a peer has. Safety depends on
+//! steps down when it loses its majority or runs out of disk space. It hands over when it shuts
+//! down, is [too slow](slow_leader), or lacks journal files that a peer has. Safety depends on
 //! none of this.
 
 pub(crate) mod lag;
@@ -73,7 +73,7 @@ impl Shard {
     /// Whether this server votes, but is too far behind its leader to stand in for another one
     /// (Q11).
     pub(crate) fn is_behind(&self) -> bool {
-        self.leading.is_none() && self.lag.0.is_behind() && self.replica.is_voter()
+        self.leading.is_none() && !self.lag.0.keeps_up() && self.replica.is_voter()
     }
 
     pub(super) fn leader_status(&self, now: Time) -> LeaderStatus {

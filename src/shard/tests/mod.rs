@@ -293,10 +293,7 @@ fn one_event_reports_all_applied_slots_without_duplicates() {
     };
     let out = turn(&mut shard, now, transfer(3, 2, 1, 1));
     let aborted = vec![Some(Reason::InsufficientBalance)];
-    assert_eq!(
-        applied(&out),
-        [Event::Applied { slot: shard.bank().applied(), committed: 2, half_commits: 4, aborted }]
-    );
+    assert_eq!(applied(&out), [Event::Applied { committed: 2, half_commits: 4, aborted }]);
     assert_eq!(shard.queue(), (0, 0));
     // The client retries its request.
     let out = turn(&mut shard, now, transfer(3, 2, 1, 1));
@@ -319,12 +316,7 @@ fn a_transfer_across_shards_counts_half_in_each() {
     command::put_outcome(&mut blocks, range(2, 2), &[0b10]);
     let request = ShardRequest::Submit { request: 1, blocks: Value::from_slice(&blocks) };
     let out = turn(&mut shard, now, Input::Request { client: ClientId(1), request });
-    assert!(out.events.contains(&Event::Applied {
-        slot: shard.bank().applied(),
-        committed: 2,
-        half_commits: 3,
-        aborted: vec![None]
-    }));
+    assert!(out.events.contains(&Event::Applied { committed: 2, half_commits: 3, aborted: vec![None] }));
 }
 
 /// S1 holds a transaction in doubt and has started to recover it when S2 takes over. From then on,
@@ -463,4 +455,17 @@ fn clients_cannot_readmit_a_server() {
         &out.replies[..],
         [(_, ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. })]
     ));
+}
+
+/// Q11: its link is narrow, so it always has what the leader had four seconds ago.
+#[test]
+fn a_server_that_trails_by_a_few_slow_slots_never_keeps_up() {
+    let (shard, _) = alone();
+    let mut lag = shard.lag.0;
+    for second in 0..20 {
+        lag.record(Time(second * 1_000_000), Slot(second), Slot(second + 4), &shard.settings);
+        assert_eq!(lag.keeps_up(), second < 2, "after {second} s");
+    }
+    lag.record(Time(20_000_000), Slot(23), Slot(23), &shard.settings);
+    assert!(lag.keeps_up());
 }

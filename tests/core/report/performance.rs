@@ -72,7 +72,7 @@ Failover to a new leader: S1 in 312 ms, S1 in 290 ms
 Servers since their last start (* restarted). Paxos times only if one has led:
 server    role      commits  commits/s  Paxos avg     p99  syncs  sync avg
 S1 in C1  leader          7        366     333 µs  333 µs      9         —
-S2 in C1  failed          3        105          —       —      0         —
+S2 in C1  failed          3        157          —       —      0         —
 S3 in C1  crashed         —          —          —       —      —         —
 S4 in C2  follower       1*        157          —       —      0    150 µs
 avg: average. p50, p99: half and 99 % took at most this long. Paxos: proposal to

@@ -39,7 +39,7 @@ fn a_new_leader_adopts_the_value_and_it_pays_once() {
 
 #[test]
 fn a_typed_transfer_across_shards_keeps_its_lock_until_the_network_heals() {
-    let commands = "partition [S1] [S2] [S3]\ntransfer 100 1200 3\nlocks\nheal\nlocks\ntotal\n";
+    let commands = "partition [S1] [S2] [S3]\ntransfer 100 1200 3\nwait\nlocks\nheal\nlocks\ntotal\n";
     let said = typed(&["run", &data("first.csv").display().to_string()], commands);
     assert_in_order(
         &said,
@@ -52,6 +52,17 @@ fn a_typed_transfer_across_shards_keeps_its_lock_until_the_network_heals() {
             "No money was made or lost",
         ],
     );
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_partition_is_named_where_it_stands_in_the_way() {
+    let dir = temp();
+    let live = "\"[S1, S2, S3, S4, S5, S6, S7, S8, S9]\"";
+    let path = put(dir.path(), "sets.csv", &format!("1,partition [S1],{live},[S1]\n2,(1001),{live},[S1]\n"));
+    let commands =
+        "next\nnext\nCF 700 2700 8\nwait\ntransfer 1 2 3\nCF 600 2600 8\npartition [S7] [S8]\nwait\n";
+    let said = typed(&["run", &path], commands);
+    assert_in_order(&said, &["the contact server is cut off", "It accepted the transfer", "mend the links"]);
 }
 
 fn random_row(rng: &mut SplitMix64, topology: &Topology) -> String {

@@ -1,7 +1,7 @@
 //! The list of all commands, which fits one screen, and the explanation of each.
 
 use super::Language;
-use super::vocabulary::{COLUMNS, HelpGroup, NAMED, PAST, REQUESTS, Spec, Takes};
+use super::vocabulary::{COLUMNS, HelpGroup, NAMED, PAST, PROMPT, REQUESTS, Spec, Takes};
 use crate::cli::hints;
 use crate::cli::request::{self, MANUAL, ManualPage};
 use crate::terminal::print::layout::{Tone, fold, side_by_side, stack};
@@ -10,27 +10,26 @@ const NOTES: &str = "\
 A, B: accounts. S: a server (S3), a cluster (C1) or all. (1, 2, 5): a transfer.
 CF1, PrintBalance, PrintDatastore and PrintDB work, too. See `help ledger`.";
 
-/// The width of the right column.
-const RIGHT_WIDTH: usize = 38;
+const WIDTH: usize = 79;
 
 impl Language {
     /// Formats the list of all commands in two columns.
     pub fn help(&self) -> String {
-        let column = |groups: &[HelpGroup; 2]| {
+        let column = |groups: &[HelpGroup]| {
             let width =
                 groups.iter().flat_map(|group| group.commands).map(|spec| short_usage(spec).chars().count());
             let width = width.max().unwrap_or(0);
             let section = |group: &HelpGroup| {
-                let offered =
-                    group.commands.iter().filter(|spec| self.offers(spec) && !spec.brief.is_empty());
+                let offered = group.commands.iter().filter(|spec| self.offers(spec));
                 let lines = offered.map(|spec| format!("{:width$}  {}", short_usage(spec), spec.brief));
                 stack([Tone::Title.paint(group.title)].into_iter().chain(lines))
             };
-            groups.each_ref().map(section)
+            stack(groups.iter().map(section))
         };
-        let [left, right] = COLUMNS.each_ref().map(column);
-        let right = stack(right.into_iter().chain([request_names()]));
-        format!("{}\n{NOTES}", side_by_side(&[stack(left), right], "   "))
+        let own = Vec::from_iter(PROMPT.iter().filter(|spec| self.offers(spec)).map(short_usage));
+        let own = format!("{}  {}", Tone::Title.paint("This prompt:"), own.join("  "));
+        let [left, right] = COLUMNS.map(column);
+        stack([side_by_side(&[stack([left, own]), right], "   "), request_names(), NOTES.into()])
     }
 }
 
@@ -41,9 +40,7 @@ fn request_names() -> String {
     let mut lines = vec![TITLE.to_string()];
     for spec in REQUESTS.iter() {
         match lines.last_mut() {
-            Some(line) if line.len() + 1 + spec.name.len() <= RIGHT_WIDTH => {
-                *line += &format!(" {}", spec.name)
-            }
+            Some(line) if line.len() + 1 + spec.name.len() <= WIDTH => *line += &format!(" {}", spec.name),
             _ => lines.push(spec.name.into()),
         }
     }

@@ -242,7 +242,9 @@ impl Language {
                 let [wants_whole_run] = arguments::flags(argument, [WHOLE_RUN])?;
                 Ok(PromptCommand::Views { wants_whole_run })
             }
-            Takes::Groups => Ok(PromptCommand::Partition(Partition::parse(argument, self.roster)?)),
+            Takes::Groups => {
+                Ok(PromptCommand::Partition(Partition::parse(argument, self.roster)?.checked(self.roster)?))
+            }
             Takes::Reshard => arguments::reshard(argument),
             Takes::Transfer => match (keyed::parse(argument), transaction::parse(argument)) {
                 (Some(parsed), _) => Ok(with_key(parsed?)),

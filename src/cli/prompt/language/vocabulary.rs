@@ -152,9 +152,9 @@ pub(crate) struct HelpGroup {
 }
 
 /// The two columns of the help.
-pub(crate) static COLUMNS: [[HelpGroup; 2]; 2] = [
-    [HelpGroup { title: "Look", commands: LOOK }, HelpGroup { title: "This prompt", commands: PROMPT }],
-    [
+pub(crate) static COLUMNS: [&[HelpGroup]; 2] = [
+    &[HelpGroup { title: "Look", commands: LOOK }],
+    &[
         HelpGroup { title: "Move money", commands: MONEY },
         HelpGroup { title: "Break and repair", commands: FAULTS },
     ],
@@ -282,7 +282,7 @@ static FAULTS: &[Spec] = &[
     spec(
         "partition",
         Takes::Groups,
-        "cut links, until heal",
+        "cut links",
         "Cuts the links between groups of servers within their clusters. The servers that you do not name form one \
          more group, and all keep running. A leader that is cut off still thinks that it leads, and gets the next \
          transfer of its shard. `slot`, `wal` and `views` show what becomes of that value.",
@@ -292,7 +292,7 @@ static FAULTS: &[Spec] = &[
     spec(
         "heal",
         Takes::Nothing(PromptCommand::Partition(Partition(Vec::new()))),
-        "",
+        "mend all links",
         "Mends all links that `partition` has cut. The servers catch up with their clusters.",
     )
     .only(CUT_THEIR_LINKS),
@@ -450,7 +450,7 @@ static LOOK: &[Spec] = &[
     ),
 ];
 
-static PROMPT: &[Spec] = &[
+pub(crate) static PROMPT: &[Spec] = &[
     spec("help", Takes::Topic, "explain a command", "Lists all commands, or explains one.")
         .with_aliases(&["?"])
         .with_examples(&["help log", "help ledger", "help named", "help past"]),
