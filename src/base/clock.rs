@@ -22,6 +22,8 @@ enum TimeSource {
 }
 
 const HEAD_START: Duration = Duration::from_secs(1);
+/// The start of 2027.
+const VIRTUAL_EPOCH_NANOS: u64 = 1_798_761_600_000_000_000;
 
 impl Clock {
     pub fn start() -> Clock {
@@ -39,6 +41,15 @@ impl Clock {
             TimeSource::Virtual(elapsed_us) => Duration::from_micros(elapsed_us.load(Ordering::Relaxed)),
         };
         Time::default() + HEAD_START + elapsed
+    }
+
+    /// Like [`wall_time`]. A virtual clock needs its own, because servers stamp nothing while their
+    /// wall clocks seem to jump.
+    pub(crate) fn wall_time(&self) -> u64 {
+        match self.0 {
+            TimeSource::Machine(_) => wall_time(),
+            TimeSource::Virtual(_) => VIRTUAL_EPOCH_NANOS + 1000 * self.now().0,
+        }
     }
 }
 

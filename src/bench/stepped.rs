@@ -2,7 +2,7 @@
 //!
 //! The servers run their real event loops, on loopback sockets and real files. In each *round*,
 //! every server takes a turn if it has work. Time advances only between rounds, so the work for a
-//! transfer hardly depends on the speed of the machine. The wall clock and TCP's timers are real.
+//! transfer hardly depends on the speed of the machine. Only TCP's timers are real.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};

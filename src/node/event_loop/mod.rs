@@ -65,7 +65,7 @@ use mio::net::TcpListener;
 use mio::{Events, Poll, Token, Waker};
 use parking_lot::Mutex;
 
-use crate::base::clock::{Clock, until, uptime, wall_time};
+use crate::base::clock::{Clock, until, uptime};
 use crate::base::codec::{Capabilities, Hello, Opener, kind};
 use crate::base::config::Settings;
 use crate::base::config::rules::Feature;
@@ -473,13 +473,13 @@ impl<D: SharedDisk> Node<D> {
         let mut intake = self.conns.begin_intake(polled, received);
         let begun = self.clock.now();
         let mut now = begun;
-        let mut wall = wall_time();
+        let mut wall = self.clock.wall_time();
         self.handle_items(state, now, received, inputs);
         while self.conns.read_slice(&mut intake, self.clock.now(), received) {
             // L4: read the clock again, because after a pause of the process a request may be newer
             // than the start of the slice.
             now = self.clock.now();
-            wall = wall_time();
+            wall = self.clock.wall_time();
             self.handle_items(state, now, received, inputs);
         }
         inputs.insert(0, Input::WallTime(wall));

@@ -1,7 +1,7 @@
 //! Sends the messages of the core, and logs and counts its events.
 
 use super::gateway_links::OWN_GATEWAY;
-use crate::base::clock::{Clock, uptime, wall_time};
+use crate::base::clock::{Clock, uptime};
 use crate::base::codec::{Opener, kind};
 use crate::base::config::Rules;
 use crate::base::types::{ClientId, NodeId, Time};
@@ -84,7 +84,7 @@ impl Ports for NodePorts<'_> {
         let opener = if is_peer { self.opener } else { Opener::Client };
         if let Some(token) = self.conns.dial(self.now, to, opener) {
             let capabilities = self.conns.capabilities;
-            let frame = (capabilities, Some(&testimony), wall_time(), testimony.stall);
+            let frame = (capabilities, Some(&testimony), self.clock.wall_time(), testimony.stall);
             self.conns.send(token, kind::CAPABILITIES, &frame);
         }
     }
