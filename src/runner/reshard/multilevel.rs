@@ -50,14 +50,17 @@ impl Sizes {
 
 /// Returns the new part of each vertex, or `None` if `is_interrupted` has returned true. `homes`
 /// has the present parts, whose sizes must be permitted. The result never cuts more edges.
+///
+/// `exit_costs` has, for each part, the number of moves that a vertex causes by leaving it.
 pub(super) fn partition(
-    parts: usize,
+    exit_costs: &[i64],
     homes: &[usize],
     edges: &[(usize, usize)],
     sizes: Sizes,
     is_interrupted: &dyn Fn() -> bool,
 ) -> Option<Vec<usize>> {
-    let graph = Graph::new(parts, homes, edges);
+    let parts = exit_costs.len();
+    let graph = Graph::new(exit_costs, homes, edges);
     let present = (0..parts).chain(homes.iter().copied()).collect();
     let mut best = Division::new(&graph, sizes, present);
     best.refine(is_interrupted)?;
@@ -98,10 +101,11 @@ struct Graph {
 }
 
 impl Graph {
-    fn new(parts: usize, homes: &[usize], pairs: &[(usize, usize)]) -> Graph {
+    fn new(exit_costs: &[i64], homes: &[usize], pairs: &[(usize, usize)]) -> Graph {
+        let parts = exit_costs.len();
         let mut edges = vec![Vec::new(); parts];
-        edges.extend(homes.iter().map(|home| vec![(*home, 1)]));
-        let weight = homes.len() as i64 + 1;
+        edges.extend(homes.iter().map(|home| vec![(*home, exit_costs[*home])]));
+        let weight = homes.iter().map(|home| exit_costs[*home]).sum::<i64>() + 1;
         for (one, other) in pairs {
             edges[parts + one].push((parts + other, weight));
             edges[parts + other].push((parts + one, weight));

@@ -72,7 +72,10 @@ impl ReshardPlan {
         let before = Vec::from_iter(traders.iter().map(|account| home(map, *account)));
         let mut shards = ShardSizes::new(map, accounts);
         let parts = shards.sizes.len();
-        let after = multilevel::partition(parts, &before, &edges, shards.permitted, is_interrupted)?;
+        // A shard of the least size needs another account for each one that leaves.
+        let exit_costs =
+            Vec::from_iter(shards.sizes.iter().map(|size| 1 + i64::from(*size == shards.permitted.least)));
+        let after = multilevel::partition(&exit_costs, &before, &edges, shards.permitted, is_interrupted)?;
         for (vertex, account) in traders.iter().enumerate() {
             shards.put(*account, before[vertex], after[vertex]);
         }
