@@ -1,4 +1,4 @@
-//! What only servers and tools share: metrics, worker threads, the kinds of data files, and the
+//! Utilities for servers and tools: metrics, worker threads, the kinds of data files, and the
 //! pacing of timeouts and bulk transfers.
 
 pub(crate) mod bulk;

@@ -1,5 +1,4 @@
-//! What a coordinator knows of a shard's *level*, the version of the rules by which the shard
-//! applies its log, and the probes that ask for it.
+//! Tracks and probes a shard's *level*, the version of the rules by which it applies its log.
 
 use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
