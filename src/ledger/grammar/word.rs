@@ -12,8 +12,10 @@ pub(crate) fn number(digits: &[u8]) -> Option<u64> {
 }
 
 /// Compares bytes with a word and ignores the letter case.
+#[inline]
 pub(crate) fn is_word(bytes: &[u8], word: &str) -> bool {
-    bytes.eq_ignore_ascii_case(word.as_bytes())
+    // Most clients use the usual spelling, and the exact comparison is several times faster.
+    bytes.len() == word.len() && (bytes == word.as_bytes() || bytes.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 /// The beginning of a word, for an error reply.

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use crate::ledger::grammar::word::show;
+use crate::ledger::grammar::word::{is_word, show};
 use crate::protocols::api::head::RequestHead;
 use crate::protocols::api::problem::Problem;
 use crate::protocols::api::response::Status;
@@ -27,15 +27,15 @@ pub(crate) fn check_host<'a>(
     mut configured: impl Iterator<Item = &'a str>,
 ) -> Result<(), Problem> {
     let Some(host) = host else { return Ok(()) };
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.parse::<u16>().is_ok() => name,
+    let name = match host.bytes().rposition(|byte| byte == b':') {
+        Some(colon) if host[colon + 1..].parse::<u16>().is_ok() => &host[..colon],
         _ => host,
     };
     let is_address = match name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
         Some(address) => address.parse::<Ipv6Addr>().is_ok(),
         None => name.parse::<Ipv4Addr>().is_ok(),
     };
-    let is_same = |known: &str| known.trim_end_matches('.').eq_ignore_ascii_case(name.trim_end_matches('.'));
+    let is_same = |known: &str| is_word(name.trim_end_matches('.').as_bytes(), known.trim_end_matches('.'));
     if is_address || is_same("localhost") || configured.any(is_same) {
         return Ok(());
     }

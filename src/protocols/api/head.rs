@@ -1,13 +1,16 @@
 //! Parses the head of an HTTP request (its first line and its headers), for the API and for a
 //! server's monitoring pages.
 
+use std::mem::MaybeUninit;
 use std::net::IpAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use httparse::Header;
+use smallvec::SmallVec;
 use smol_str::SmolStr;
 
+use crate::base::types::named_enum;
 use crate::ledger::grammar::word::{is_word, number};
 use crate::protocols::api::keys::unquoted;
 use crate::protocols::api::problem::Problem;
@@ -73,41 +76,44 @@ impl RequestHead {
     /// Parses the head at the start of `arrived`. Returns it with its size in bytes, or `None` if
     /// it is incomplete.
     pub(crate) fn parse(arrived: &[u8], limits: HeadLimits) -> Result<Option<(RequestHead, usize)>, Problem> {
-        let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-        let mut request = httparse::Request::new(&mut headers[..limits.headers]);
-        let Some(size) = within_limits(arrived, limits, |bytes| request.parse(bytes))? else {
-            return Ok(None);
-        };
-        let headers = Headers(request.headers);
+        let mut slots = [const { MaybeUninit::uninit() }; MAX_HEADERS];
+        let slots = &mut slots[..limits.headers];
+        let mut request = httparse::Request::new(&mut []);
+        let size = within_limits(arrived, limits, |bytes| request.parse_with_uninit_headers(bytes, slots))?;
+        let Some(size) = size else { return Ok(None) };
+        let mut headers = Headers::default();
+        for header in request.headers.iter() {
+            headers.add(header);
+        }
         let is_http_1_0 = request.version == Some(0);
-        let is_plain = headers.items("Content-Encoding").all(|coding| is_word(coding, "identity"));
+        let is_plain = headers.items(HeaderName::ContentEncoding).all(|coding| is_word(coding, "identity"));
         let (authority, target) = split_target(request.path.unwrap_or_default());
         let head = RequestHead {
             method: request.method.unwrap_or_default().into(),
             target: target.into(),
             is_http_1_0,
             body_length: headers.body_length(is_http_1_0)?,
-            expects_continue: !is_http_1_0 && headers.contains_item("Expect", "100-continue"),
+            expects_continue: !is_http_1_0 && headers.contains_item(HeaderName::Expect, "100-continue"),
             is_json: is_plain
                 && headers
-                    .single("Content-Type")?
+                    .single(HeaderName::ContentType)?
                     .is_some_and(|value| is_word(without_parameters(value), JSON)),
             accepts_events: headers
-                .items("Accept")
+                .items(HeaderName::Accept)
                 .find(|item| is_word(item, JSON) || is_word(item, EVENTS))
                 .is_some_and(|first| is_word(first, EVENTS)),
-            host: authority.or(headers.text("Host")?).map(Into::into),
-            origin: headers.text("Origin")?.map(Into::into),
-            idempotency_key: headers.text("Idempotency-Key")?.map(unquoted),
-            last_event_id: headers.text("Last-Event-ID")?.filter(|id| !id.is_empty()).map(Into::into),
-            is_last: headers.contains_item("Connection", "close")
-                || is_http_1_0 && !headers.contains_item("Connection", "keep-alive"),
-            authorization: match headers.single("Authorization")? {
+            host: authority.or(headers.text(HeaderName::Host)?).map(Into::into),
+            origin: headers.text(HeaderName::Origin)?.map(Into::into),
+            idempotency_key: headers.text(HeaderName::IdempotencyKey)?.map(unquoted),
+            last_event_id: headers.text(HeaderName::LastEventId)?.filter(|id| !id.is_empty()).map(Into::into),
+            is_last: headers.contains_item(HeaderName::Connection, "close")
+                || is_http_1_0 && !headers.contains_item(HeaderName::Connection, "keep-alive"),
+            authorization: match headers.single(HeaderName::Authorization)? {
                 Some(value) => basic(value).map_or(Authorization::Unreadable, Authorization::Basic),
                 None => Authorization::Absent,
             },
             forwarded_for: headers
-                .items("X-Forwarded-For")
+                .items(HeaderName::XForwardedFor)
                 .last()
                 .and_then(|last| str::from_utf8(last).ok()?.parse().ok()),
             bytes: size,
@@ -137,6 +143,9 @@ impl RequestHead {
 /// Splits a request target in absolute form into its host and the rest. That host overrides the
 /// header `Host`; see RFC 9112. A target in any other form has no host.
 fn split_target(target: &str) -> (Option<&str>, &str) {
+    if target.starts_with('/') {
+        return (None, target);
+    }
     match target.split_once("://") {
         Some((scheme, rest)) if is_word(scheme.as_bytes(), "http") || is_word(scheme.as_bytes(), "https") => {
             let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
@@ -167,16 +176,45 @@ pub(super) fn within_limits<'a, T>(
     }
 }
 
-#[derive(Clone, Copy)]
-struct Headers<'a>(&'a [Header<'a>]);
+named_enum! {
+    /// The headers that the server uses.
+    #[derive(Clone, Copy)]
+    enum HeaderName {
+        Host => "Host",
+        ContentType => "Content-Type",
+        ContentLength => "Content-Length",
+        IdempotencyKey => "Idempotency-Key",
+        Accept => "Accept",
+        Authorization => "Authorization",
+        Connection => "Connection",
+        ContentEncoding => "Content-Encoding",
+        Expect => "Expect",
+        LastEventId => "Last-Event-ID",
+        Origin => "Origin",
+        TransferEncoding => "Transfer-Encoding",
+        XForwardedFor => "X-Forwarded-For",
+    }
+}
+
+/// The values of each [`HeaderName`], in the order of the request.
+#[derive(Default)]
+struct Headers<'a>([SmallVec<[&'a [u8]; 1]>; HeaderName::ALL.len()]);
 
 impl<'a> Headers<'a> {
-    fn all(self, name: &str) -> impl Iterator<Item = &'a [u8]> {
-        self.0.iter().filter(|header| header.name.eq_ignore_ascii_case(name)).map(|header| header.value)
+    /// Records a header, unless the server has no use for it.
+    fn add(&mut self, header: &Header<'a>) {
+        if let Some(name) = HeaderName::ALL.iter().find(|name| is_word(header.name.as_bytes(), name.name())) {
+            self.0[*name as usize].push(header.value);
+        }
+    }
+
+    fn all(&self, name: HeaderName) -> impl Iterator<Item = &'a [u8]> {
+        self.0[name as usize].iter().copied()
     }
 
     /// Returns the value of a header that must not have two different values.
-    fn single(self, name: &str) -> Result<Option<&'a [u8]>, Problem> {
+    #[inline]
+    fn single(&self, name: HeaderName) -> Result<Option<&'a [u8]>, Problem> {
         let mut values = self.all(name);
         let first = values.next();
         match values.all(|value| Some(value) == first) {
@@ -185,25 +223,26 @@ impl<'a> Headers<'a> {
         }
     }
 
-    fn text(self, name: &str) -> Result<Option<&'a str>, Problem> {
+    #[inline]
+    fn text(&self, name: HeaderName) -> Result<Option<&'a str>, Problem> {
         let text = self.single(name)?.map(str::from_utf8).transpose();
         text.map_err(|_| Problem::malformed(format!("the header {name} is not in UTF-8; convert it")))
     }
 
     /// Returns the items of a comma-separated header, without their parameters.
-    fn items(self, name: &str) -> impl Iterator<Item = &'a [u8]> {
+    fn items(&self, name: HeaderName) -> impl Iterator<Item = &'a [u8]> {
         self.all(name).flat_map(|value| value.split(|byte| *byte == b',')).map(without_parameters)
     }
 
-    fn contains_item(self, name: &str, word: &str) -> bool {
+    fn contains_item(&self, name: HeaderName, word: &str) -> bool {
         self.items(name).any(|item| is_word(item, word))
     }
 
     /// Returns the length of the body, or `None` if it is chunked. Refuses a length that a proxy
     /// could interpret differently (A1).
-    fn body_length(self, is_http_1_0: bool) -> Result<Option<u64>, Problem> {
-        let mut codings = self.all("Transfer-Encoding");
-        match (self.single("Content-Length")?, codings.next(), codings.next()) {
+    fn body_length(&self, is_http_1_0: bool) -> Result<Option<u64>, Problem> {
+        let mut codings = self.all(HeaderName::TransferEncoding);
+        match (self.single(HeaderName::ContentLength)?, codings.next(), codings.next()) {
             (None, None, _) => Ok(Some(0)),
             (Some(length), None, _) if let Some(length) = number(length) => Ok(Some(length)),
             (None, Some(coding), None) if is_word(coding, "chunked") && !is_http_1_0 => Ok(None),
@@ -234,6 +273,19 @@ fn basic(value: &[u8]) -> Option<Credentials> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn headers_are_grouped_by_name_in_any_letter_case() {
+        for name in HeaderName::ALL {
+            let spellings = [name.to_string(), format!("{name}s"), name.name().to_lowercase()];
+            let mut headers = Headers::default();
+            for (name, value) in spellings.iter().zip([b"1", b"2", b"3"]) {
+                headers.add(&Header { name, value });
+            }
+            assert_eq!(Vec::from_iter(headers.all(name)), [b"1", b"3"], "{name}");
+            assert_eq!(headers.0.iter().flatten().count(), 2, "{name}");
+        }
+    }
 
     #[test]
     fn a_login_is_read_as_browsers_send_it() {
