@@ -78,12 +78,19 @@ impl Stamp {
 
     /// Like `to_string`, but fast enough for every reply.
     pub(crate) fn to_text(self) -> String {
+        let mut text = String::with_capacity(32);
+        self.put_text(&mut text);
+        text
+    }
+
+    /// Appends the stamp to `text`.
+    #[inline]
+    pub(crate) fn put_text(self, text: &mut String) {
         // Redis libraries parse the second part as a number, so it must not begin with 0.
         let rest = (NANOS_PER_MILLI + self.nanos % NANOS_PER_MILLI) * 100_000 + u64::from(self.shard.0);
-        let mut text = String::with_capacity(32);
         text.push_str(itoa::Buffer::new().format(self.nanos / NANOS_PER_MILLI));
         text.push('-');
-        text + itoa::Buffer::new().format(rest)
+        text.push_str(itoa::Buffer::new().format(rest));
     }
 
     /// The shard that issued the stamp. It is no real shard in the stamp of a restore, or in one

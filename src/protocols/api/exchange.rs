@@ -208,7 +208,10 @@ impl Exchange {
 
     fn respond_with_stamp(&self, stamp: Stamp, is_replay: bool) -> ExchangeStep {
         let status = if self.creates { Status::Created } else { Status::Ok };
-        let body = [r#"{"stamp":""#, &stamp.to_text(), r#""}"#].concat();
+        let mut body = String::with_capacity(48);
+        body.push_str(r#"{"stamp":""#);
+        stamp.put_text(&mut body);
+        body.push_str(r#""}"#);
         ExchangeStep::Respond(self.encoder.json(
             status,
             is_replay.then_some(("Idempotent-Replayed", "true")),

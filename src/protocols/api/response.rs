@@ -1,6 +1,7 @@
 //! Encodes HTTP responses: complete ones, and the pieces of an event stream.
 
-use std::time::SystemTime;
+use std::cell::RefCell;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::base::types::named_enum;
 use crate::protocols::api::head::RequestHead;
@@ -83,7 +84,8 @@ impl Encoder {
         let mut text = self.head(status, media_type, [Some(length), header]);
         if !self.omits_body {
             text.reserve_exact(body.len() + 1);
-            text.extend([body, "\n"]);
+            text.push_str(body);
+            text.push('\n');
         }
         text.into_bytes()
     }
@@ -107,19 +109,58 @@ impl Encoder {
 
     fn head(self, status: Status, media_type: &str, headers: [Option<HeaderField<'_>>; 2]) -> String {
         let mut text = String::with_capacity(256);
-        text.extend(["HTTP/1.1 ", itoa::Buffer::new().format(status as u16), " ", status.name(), "\r\n"]);
-        let connection = if self.is_last { Some("close") } else { self.is_http_1_0.then_some("keep-alive") };
-        let date = httpdate::fmt_http_date(SystemTime::now());
-        let always = [
-            ("Date", date.as_str()),
-            ("Content-Type", media_type),
-            ("Cache-Control", "no-store"),
-            ("X-Content-Type-Options", "nosniff"),
-        ];
-        let others = headers.into_iter().flatten().chain(connection.map(|value| ("Connection", value)));
-        for (name, value) in always.into_iter().chain(others) {
-            text.extend([name, ": ", value, "\r\n"]);
+        text.push_str("HTTP/1.1 ");
+        text.push_str(itoa::Buffer::new().format(status as u16));
+        text.push(' ');
+        text.push_str(status.name());
+        text.push_str("\r\nDate: ");
+        put_date(&mut text, SystemTime::now());
+        text.push_str("\r\nContent-Type: ");
+        text.push_str(media_type);
+        text.push_str("\r\nCache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\n");
+        for (name, value) in headers.iter().flatten() {
+            text.push_str(name);
+            text.push_str(": ");
+            text.push_str(value);
+            text.push_str("\r\n");
+        }
+        if self.is_last {
+            text.push_str("Connection: close\r\n");
+        } else if self.is_http_1_0 {
+            text.push_str("Connection: keep-alive\r\n");
         }
         text + "\r\n"
+    }
+}
+
+/// Appends the value of the header `Date`. It is formatted only once per second, because that
+/// costs more than the rest of a response.
+fn put_date(text: &mut String, now: SystemTime) {
+    thread_local! {
+        static LATEST: RefCell<(Option<u64>, String)> = const { RefCell::new((None, String::new())) };
+    }
+    let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    LATEST.with_borrow_mut(|(formatted_second, date)| {
+        if formatted_second.replace(second) != Some(second) {
+            *date = httpdate::fmt_http_date(now);
+        }
+        text.push_str(date);
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_date_follows_the_clock_in_both_directions() {
+        for millis in [0, 999, 1000, 1_798_236_286_123, 1_798_236_286_999, 1_798_236_285_999] {
+            let now = UNIX_EPOCH + Duration::from_millis(millis);
+            let mut text = String::new();
+            put_date(&mut text, now);
+            assert_eq!(text, httpdate::fmt_http_date(now));
+        }
     }
 }
