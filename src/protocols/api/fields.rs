@@ -7,6 +7,8 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use smallvec::SmallVec;
+
 use crate::base::types::digits;
 use crate::ledger::Moment;
 use crate::ledger::grammar::word::show;
@@ -179,21 +181,19 @@ impl<'a> RequestFields<'a> {
         &self,
         name: &'static str,
         known: &[&str],
-    ) -> Result<Vec<RequestFields<'a>>, Problem> {
+    ) -> Result<SmallVec<[RequestFields<'a>; 2]>, Problem> {
         let wrong = || self.invalid(name, format!("it must be a list of objects with {}", known.join(", ")));
-        let fields = |index: usize, item: &'a JsonValue<'a>| match item {
-            JsonValue::Object(members) => {
-                RequestFields::new(FieldSource::Item(name, index), members, &[known])
-            }
-            _ => Err(wrong()),
+        let items = match self.value(name)? {
+            None | Some(JsonValue::Null) => &[][..],
+            Some(JsonValue::List(items)) => items,
+            Some(_) => return Err(wrong()),
         };
-        match self.value(name)? {
-            None | Some(JsonValue::Null) => Ok(Vec::new()),
-            Some(JsonValue::List(items)) => {
-                items.iter().enumerate().map(|(index, item)| fields(index, item)).collect()
-            }
-            Some(_) => Err(wrong()),
+        let mut objects = SmallVec::new();
+        for (index, item) in items.iter().enumerate() {
+            let JsonValue::Object(members) = item else { return Err(wrong()) };
+            objects.push(RequestFields::new(FieldSource::Item(name, index), members, &[known])?);
         }
+        Ok(objects)
     }
 }
 

@@ -38,15 +38,28 @@ pub(super) fn parse_object(body: &[u8]) -> Result<Vec<Member<'_>>, Problem> {
     if body.trim_ascii().is_empty() {
         return Ok(Vec::new());
     }
-    let mut parser = serde_json::Deserializer::from_slice(body);
-    let parsed = Builder { depth: 0, values: &Cell::new(0) }.deserialize(&mut parser);
-    match parsed.and_then(|json| parser.end().map(|()| json)) {
+    // Validating the whole body is faster than validating each string. If that fails, the parser
+    // finds the position of the first error.
+    let parsed = match str::from_utf8(body) {
+        Ok(text) => parse_value(serde_json::Deserializer::from_str(text)),
+        Err(_) => parse_value(serde_json::Deserializer::from_slice(body)),
+    };
+    match parsed {
         Ok(JsonValue::Object(members)) => Ok(members),
         Ok(_) => Err(Problem::malformed("the body is not an object; put its fields between { and }")),
         Err(e) => {
             Err(Problem::malformed(format!("the body cannot be read: {e}; send one JSON object in UTF-8")))
         }
     }
+}
+
+/// Parses one value, after which the input must end.
+fn parse_value<'de>(
+    mut parser: serde_json::Deserializer<impl serde_json::de::Read<'de>>,
+) -> serde_json::Result<JsonValue<'de>> {
+    let value = Builder { depth: 0, values: &Cell::new(0) }.deserialize(&mut parser)?;
+    parser.end()?;
+    Ok(value)
 }
 
 /// Builds one value, and enforces [`MAX_DEPTH`] and [`MAX_VALUES`].

@@ -116,11 +116,20 @@ impl Route {
         self.path.starts_with("/accounts/")
     }
 
+    /// Whether the path contains an idempotency key, which always belongs to an account.
+    fn names_key(&self) -> bool {
+        self.names_account() && self.path.contains("{key}")
+    }
+
     fn matches(&self, path: &str) -> bool {
-        let mut given = path.split('/');
-        for pattern in self.path.split('/') {
+        if path == self.path {
+            return true;
+        }
+        let is_slash = |byte: &u8| *byte == b'/';
+        let mut given = path.as_bytes().split(is_slash);
+        for pattern in self.path.as_bytes().split(is_slash) {
             let Some(segment) = given.next() else { return false };
-            let fills_placeholder = pattern.starts_with('{') && !segment.is_empty();
+            let fills_placeholder = pattern.starts_with(b"{") && !segment.is_empty();
             if segment != pattern && !fills_placeholder {
                 return false;
             }
@@ -137,7 +146,7 @@ pub(super) fn plan(
     let (path, query) = head.target.split_once('?').unwrap_or((&head.target, ""));
     let path = path.strip_prefix(PREFIX).unwrap_or_default().trim_end_matches('/');
     let route = find_route(head, path)?;
-    let parameters = parse_query(query)?;
+    let parameters = if query.is_empty() { Vec::new() } else { parse_query(query)? };
     let members;
     let fields = if route.method == "GET" {
         if !json::parse_object(body).is_ok_and(|members| members.is_empty()) {
@@ -156,7 +165,7 @@ pub(super) fn plan(
 /// Runs the route's handler, once for each reading of the key in the path.
 fn handle(mut input: RouteInput<'_>) -> Planned {
     let handler = input.route.handler;
-    if !input.route.path.contains("{key}") {
+    if !input.route.names_key() {
         return handler(&input);
     }
     let written = input.segment("{key}")?;
@@ -171,12 +180,12 @@ fn handle(mut input: RouteInput<'_>) -> Planned {
 
 fn find_route(head: &RequestHead, path: &str) -> Result<&'static Route, Problem> {
     let method = if head.method == "HEAD" { "GET" } else { &head.method };
-    let of_path = || ROUTES.iter().filter(|route| route.matches(path));
-    if let Some(route) = of_path().find(|route| route.method == method) {
+    if let Some(route) = ROUTES.iter().find(|route| route.method == method && route.matches(path)) {
         return Ok(route);
     }
+    let of_path = ROUTES.iter().filter(|route| route.matches(path));
     let allowed: Vec<&str> =
-        of_path().map(|route| if route.method == "GET" { "GET, HEAD" } else { route.method }).collect();
+        of_path.map(|route| if route.method == "GET" { "GET, HEAD" } else { route.method }).collect();
     if !allowed.is_empty() {
         return Err(Problem::wrong_method(allowed.join(", ")));
     }

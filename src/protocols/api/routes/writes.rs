@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use smallvec::SmallVec;
+
 use super::{Planned, RequestPlan, RouteInput};
 use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::calls::failure::Code;
@@ -22,7 +24,7 @@ pub(super) fn transact(input: &RouteInput<'_>) -> Planned {
         .ok_or_else(|| fields.invalid("transfers", "it is missing or empty; list at least one"))?;
     let account = fields.get("account")?.unwrap_or_else(|| first.owner().clone());
     let is_forced = fields.flag("force")?;
-    write(input, Request { transfers: transfers.into(), is_forced, ..Request::new(Kind::Transfer, &account) })
+    write(input, Request { transfers, is_forced, ..Request::new(Kind::Transfer, &account) })
 }
 
 pub(super) fn hold(input: &RouteInput<'_>) -> Planned {
@@ -125,15 +127,23 @@ fn complete(input: &RouteInput<'_>, mut request: Request) -> Result<Request, Pro
     if let Some(key) = key {
         request = request.request_key(&key);
     }
-    let request = Request { date: fields.get("date")?, ..request }
-        .memo(fields.text("memo")?.unwrap_or_default())
-        .reference(fields.text("ref")?.unwrap_or_default());
+    request.date = fields.get("date")?;
+    if let Some(memo) = fields.text("memo")? {
+        request.memo = memo.into();
+    }
+    if let Some(reference) = fields.text("ref")? {
+        request.labels.set_reference(reference);
+    }
     request.check()?;
     Ok(request)
 }
 
-fn transfers(fields: &RequestFields<'_>) -> Result<Vec<NamedTransfer>, Problem> {
-    fields.objects("transfers", &["from", "to", "amount"])?.iter().map(transfer).collect()
+fn transfers(fields: &RequestFields<'_>) -> Result<SmallVec<[NamedTransfer; 1]>, Problem> {
+    let mut transfers = SmallVec::new();
+    for object in &fields.objects("transfers", &["from", "to", "amount"])? {
+        transfers.push(transfer(object)?);
+    }
+    Ok(transfers)
 }
 
 fn transfer(fields: &RequestFields<'_>) -> Result<NamedTransfer, Problem> {
