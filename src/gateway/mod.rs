@@ -529,6 +529,7 @@ impl Gateway {
         };
         match client.map(|client| client.answer(number, reply)) {
             None => {}
+            Some(Ok(())) if self.ready.last() == Some(&token) => {}
             Some(Ok(())) => self.ready.push(token),
             Some(Err(NoRoom)) => {
                 self.served.refused += 1;

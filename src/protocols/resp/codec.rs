@@ -161,19 +161,24 @@ fn take_bulk<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], EarlyStop> {
 }
 
 /// Reads the number on a line such as `*3` or `$12`. The first byte is the type.
+#[inline]
 fn take_length(rest: &mut &[u8], invalid: ProtocolError) -> Result<usize, EarlyStop> {
     // Nearly every length has one or two digits.
-    let short = match **rest {
-        [_, ones @ b'0'..=b'9', b'\r', b'\n', ..] => Some((ones - b'0', 4)),
-        [_, tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
-            Some(((tens - b'0') * 10 + (ones - b'0'), 5))
+    let (length, after) = match *rest {
+        [_, ones @ b'0'..=b'9', b'\r', b'\n', after @ ..] => (ones - b'0', after),
+        [_, tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', after @ ..] => {
+            ((tens - b'0') * 10 + (ones - b'0'), after)
         }
-        _ => None,
+        _ => return take_any_length(rest, invalid),
     };
-    if let Some((length, line)) = short {
-        *rest = &rest[line..];
-        return Ok(length.into());
-    }
+    *rest = after;
+    Ok(length.into())
+}
+
+/// Like [`take_length`], for a line that may be long, incomplete or malformed.
+#[cold]
+#[inline(never)]
+fn take_any_length(rest: &mut &[u8], invalid: ProtocolError) -> Result<usize, EarlyStop> {
     let start = &rest[..rest.len().min(MAX_LENGTH_LINE_BYTES)];
     let Some(newline) = start.iter().position(|byte| *byte == b'\n') else {
         return Err(if start.len() < MAX_LENGTH_LINE_BYTES { EarlyStop::Incomplete } else { invalid.into() });

@@ -96,8 +96,9 @@ pub enum ClientSubcommand {
 pub fn parse(args: &[&[u8]]) -> Result<Command, Failure> {
     let Some((&name, rest)) = args.split_first() else { return Err(unknown_command(b"", &[])) };
     if let Some(command) = grammar::parse(args) {
-        let checked = command.and_then(|command| command.check().map(|()| command));
-        return checked.map(Command::Ledger).map_err(Failure::from);
+        let command = command?;
+        command.check()?;
+        return Ok(Command::Ledger(command));
     }
     if let Some(remedy) = unsupported_stream_remedy(name) {
         return Err(error(&format!("the bank has no {}; {remedy}", show(name).to_uppercase())));

@@ -22,7 +22,7 @@ impl Durations {
 
     pub fn record(&mut self, duration: Duration) {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-        let range = Self::BOUNDS_US.iter().filter(|bound| **bound * 1000 < nanos).count();
+        let range = Self::BOUNDS_US.partition_point(|bound| bound * 1000 < nanos);
         self.counts[range] += 1;
         self.sum = self.sum.saturating_add(duration);
     }
