@@ -3,6 +3,8 @@
 //! The votes are durable, so the decision is reported before the participants receive the outcome
 //! (T3). A group finishes when all of them have confirmed it (T7).
 
+use smallvec::SmallVec;
+
 use super::{CommitMachine, Decision, GroupId, Report, Request};
 use crate::bank::command::TxnRange;
 use crate::bank::{BlockResult, TxnStatus};
@@ -37,7 +39,7 @@ impl<P> CommitMachine<P> {
         let may_harm = !group.has_client_id() && commits.contains(&false);
         let is_foreign = |vote| matches!(vote, TxnStatus::Committed | TxnStatus::Aborted(Reason::IdReused));
         group.commits = Some(commits);
-        let mut receivers = Vec::new();
+        let mut receivers = SmallVec::<[ShardId; 4]>::new();
         for (position, votes) in group.votes.iter().enumerate() {
             let Some(votes) = votes else {
                 // A shard whose vote a recovery did not await finishes the transaction itself (T4).

@@ -40,7 +40,7 @@ pub(crate) struct Group<P> {
     pub(super) early_commits: Vec<bool>,
     pub(super) commits: Option<Vec<bool>>,
     /// For each participant, whether it has applied the outcome or needs none from this machine.
-    pub(super) confirmed: Vec<bool>,
+    pub(super) confirmed: SmallVec<[bool; 8]>,
     pub(super) first_sent: Option<Time>,
     pub(super) is_fenced: bool,
     /// In a recovery, the shard that has the transaction in doubt.
@@ -56,11 +56,11 @@ impl<P> Group<P> {
             keeps_notes: false,
             last_voter: None,
             reads_from: SmallVec::new(),
-            votes: vec![None; participants.len()],
+            votes: participants.iter().map(|_| None).collect(),
             notes: Vec::new(),
             early_commits: Vec::new(),
             commits: None,
-            confirmed: vec![false; participants.len()],
+            confirmed: SmallVec::from_elem(false, participants.len()),
             first_sent: None,
             is_fenced: false,
             recovery_home: None,

@@ -28,15 +28,20 @@ impl<P> CommitMachine<P> {
         let request = self.requests.answered(shard, id);
         let is_usual =
             |vote: &TxnStatus| matches!(vote, TxnStatus::Yes | TxnStatus::Committed | TxnStatus::Aborted(_));
-        if !self[id].is_recovery() && !votes.iter().all(is_usual) {
+        if !votes.iter().all(is_usual) && !self[id].is_recovery() {
             self.interpret(shard, id, request, &mut votes);
         }
         let group = &mut self[id];
         let position = group.position_of(shard);
         group.votes[position] = Some(votes);
         if group.keeps_notes {
-            group.notes.resize(group.votes.len(), Vec::new());
-            group.notes[position] = result.notes().collect();
+            if group.notes.is_empty() {
+                group.notes = group.participants.iter().map(|_| Vec::new()).collect();
+            }
+            // The notes come in nested ranges, over which `for_each` is faster than `collect`.
+            let mut notes = Vec::with_capacity(group.len());
+            result.notes().for_each(|note| notes.push(note));
+            group.notes[position] = notes;
         }
         if group.is_recovery() {
             self.advance_recovery(id);

@@ -105,7 +105,9 @@ impl Requests {
 
     pub(super) fn send(&mut self, shard: ShardId, request: Request) {
         if let Some(id) = request.group() {
-            self.open.resize_with(self.open.len().max(shard.index() + 1), BTreeMap::new);
+            if self.open.len() <= shard.index() {
+                self.open.resize_with(shard.index() + 1, BTreeMap::new);
+            }
             self.open[shard.index()].insert(id, OpenRequest { request, copies: 0, in_flight: false });
         }
         self.actions.push_back(Action::Send(shard, request));

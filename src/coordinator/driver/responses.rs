@@ -388,8 +388,14 @@ impl Driver {
         clients: &mut dyn Clients,
         out: &mut Output,
     ) {
+        if !self.links[index].has_requests_in_flight() {
+            return;
+        }
         if self.links[index].silent_since().is_some_and(|since| since + self.timeouts.unreachable() <= now) {
             self.links.search(now, index);
+        }
+        if self.links[index].next_timeout().is_none_or(|timeout| timeout > now) {
+            return;
         }
         for request in self.links[index].lost_requests(now, None) {
             if self.repeat_query(now, index, request, clients, out).is_some() {

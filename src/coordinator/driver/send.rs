@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use crate::bank::{BlockResult, VoteNote, command};
-use crate::base::types::{NodeId, ShardId, Time, TxnId, Value};
+use crate::base::types::{NodeId, Session, ShardId, Time, TxnId, Value};
 use crate::coordinator::admission::flow_control;
 use crate::coordinator::driver::{Clients, Driver};
 use crate::coordinator::io::Output;
@@ -53,14 +55,16 @@ impl Driver {
         if due.is_empty() {
             return;
         }
-        let mut frame = SubmitFrame::default();
+        self.links[index].dequeue(&due);
         let groups = due.iter().filter_map(|(kind, _)| Some(&self.machine[kind.group()?]));
-        frame
-            .blocks
-            .reserve(groups.map(|group| group.block_bytes()).sum::<usize>().min(self.limits.frame_bytes));
+        let bytes = groups.map(|group| group.block_bytes()).sum::<usize>().min(self.limits.frame_bytes);
+        let mut frame = SubmitFrame {
+            // A mark usually precedes the tasks.
+            blocks: Vec::with_capacity(SMALL_BLOCK_BYTES + bytes),
+            ..SubmitFrame::default()
+        };
         self.put_marks(now, index, clients.next_id(), &mut frame);
         for (kind, id) in due {
-            self.links[index].dequeue(kind, id);
             if let TaskKind::Read { tag, question: read_kind } = kind {
                 // The read follows the outcomes on the same connection.
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
@@ -102,10 +106,15 @@ impl Driver {
     /// the first unused id of the current session.
     fn put_marks(&mut self, now: Time, index: usize, next_id: Option<TxnId>, frame: &mut SubmitFrame) {
         let shard = self.links[index].shard;
-        let mut sessions = self.machine.marks().sessions(shard);
-        sessions.extend(next_id.map(|id| id.session).filter(|session| self.links.may_use(shard, *session)));
+        let mut sessions: SmallVec<[Session; 2]> = self.machine.marks().sessions(shard).collect();
+        if let Some(TxnId { session, .. }) = next_id
+            && let Err(position) = sessions.binary_search(&session)
+            && self.links.may_use(shard, session)
+        {
+            sessions.insert(position, session);
+        }
         let link = &mut self.links[index];
-        link.retain_marks(|session| sessions.contains(&session));
+        link.retain_marks(|session| sessions.binary_search(&session).is_ok());
         for session in sessions {
             let mark = self.machine.marks().mark(shard, session, next_id.map_or(1, |id| id.seq));
             if link.advance_mark(now, session, mark) {
@@ -118,24 +127,38 @@ impl Driver {
     /// Returns the tasks of one shard that may be sent now, outcomes first. If there are only
     /// outcomes, they wait up to [`OUTCOME_DELAY`] for other tasks.
     fn due(&mut self, now: Time, index: usize, deferred: &BTreeSet<GroupId>) -> Vec<(TaskKind, TaskId)> {
-        let link = &self.links[index];
-        let mut quota = Quota::default();
-        let (outcomes, others): (Vec<_>, Vec<_>) = link
-            .ready()
-            .filter(|(kind, _)| self.may_send(*kind, link.shard, deferred) && quota.admits(*kind, link))
-            .partition(|(kind, _)| matches!(kind, TaskKind::Commit(Request::Outcome(_))));
         let link = &mut self.links[index];
-        if outcomes.is_empty() {
-            // The outcomes that set this time may have been dropped.
-            link.outcomes_due = None;
-            return others;
-        }
-        let outcomes_due = *link.outcomes_due.get_or_insert(now + OUTCOME_DELAY);
-        if others.is_empty() && outcomes_due > now {
+        // The outcomes that set this time may have been dropped, so it stays only while some wait.
+        let outcomes_due = link.outcomes_due.take();
+        if !link.has_ready() {
             return Vec::new();
         }
-        link.outcomes_due = None;
-        [outcomes, others].concat()
+        let outcomes_due = outcomes_due.unwrap_or(now + OUTCOME_DELAY);
+        if outcomes_due > now && link.has_only_outcomes_ready() {
+            link.outcomes_due = Some(outcomes_due);
+            return Vec::new();
+        }
+        let link = &self.links[index];
+        let mut quota = Quota::default();
+        let mut due = Vec::with_capacity(link.ready().len());
+        // The outcomes are adjacent in the queue, after the tasks for sessions.
+        let mut outcomes = 0;
+        let mut outcomes_end = 0;
+        for (kind, id) in link.ready() {
+            if kind.is_outcome() {
+                due.push((kind, id));
+                outcomes += 1;
+                outcomes_end = due.len();
+            } else if self.may_send(kind, link.shard, deferred) && quota.admits(kind, link) {
+                due.push((kind, id));
+            }
+        }
+        if outcomes_due > now && outcomes == due.len() {
+            self.links[index].outcomes_due = (outcomes > 0).then_some(outcomes_due);
+            return Vec::new();
+        }
+        due[..outcomes_end].rotate_right(outcomes);
+        due
     }
 
     fn may_send(&self, kind: TaskKind, shard: ShardId, deferred: &BTreeSet<GroupId>) -> bool {
@@ -187,7 +210,8 @@ impl Driver {
         let deadline = self.read_deadline(now);
         let link = &mut self.links[read.shard.index()];
         out.send.push((to, clients.read_request(now, read, request, link)));
-        let sent = SentRequest { to, deadline, sent_at: now, tasks: vec![id], marks: 0, blocks: Vec::new() };
+        let tasks = SmallVec::from_slice(&[id]);
+        let sent = SentRequest { to, deadline, sent_at: now, tasks, marks: 0, blocks: Vec::new() };
         link.record_sent_read(request, sent);
     }
 
@@ -218,7 +242,7 @@ impl Driver {
 #[derive(Default)]
 struct SubmitFrame {
     blocks: Vec<u8>,
-    tasks: Vec<TaskId>,
+    tasks: SmallVec<[TaskId; 4]>,
     /// The number of blocks of each task.
     counts: Vec<BlockCount>,
     /// The number of low-water marks, which precede the blocks of the tasks.

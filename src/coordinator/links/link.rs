@@ -5,9 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smallvec::SmallVec;
+
 use crate::bank::{BlockResult, TxnStatus, VoteNote};
 use crate::base::config::Timeouts;
 use crate::base::types::{Incidental, NodeId, Session, ShardId, Time};
+use crate::base::vec_map::VecMap;
 use crate::coordinator::links::clock::ShardClock;
 use crate::coordinator::links::level::KnownLevel;
 use crate::coordinator::links::reads::{QueryBacklog, ReadKind, ShardRead};
@@ -48,6 +51,10 @@ impl TaskKind {
         if let TaskKind::Read { question, .. } = self { question.backlog() } else { None }
     }
 
+    pub(crate) fn is_outcome(self) -> bool {
+        matches!(self, TaskKind::Commit(Request::Outcome(_)))
+    }
+
     pub(crate) fn group(self) -> Option<GroupId> {
         if let TaskKind::Commit(request) = self { request.group() } else { None }
     }
@@ -60,7 +67,7 @@ pub(crate) struct SentRequest {
     /// The time at which the request times out.
     pub deadline: Time,
     pub sent_at: Time,
-    pub tasks: Vec<TaskId>,
+    pub tasks: SmallVec<[TaskId; 4]>,
     /// The number of blocks with low-water marks, which precede the blocks of the tasks.
     pub marks: usize,
     /// The number of blocks of each task. The task itself may be gone when the response arrives.
@@ -159,7 +166,7 @@ pub(crate) struct ShardLink {
     pub was_idle: bool,
     /// The last mark that was sent for each session. An old session with unfinished transactions
     /// still needs its window to move.
-    sent_marks: BTreeMap<Session, u64>,
+    sent_marks: VecMap<Session, u64>,
 }
 
 /// The maximum size of `ShardLink::late`.
@@ -188,7 +195,7 @@ impl ShardLink {
             full_until: Time::default(),
             outcomes_due: None,
             was_idle: true,
-            sent_marks: BTreeMap::new(),
+            sent_marks: VecMap::new(),
         }
     }
 
@@ -206,13 +213,33 @@ impl ShardLink {
     }
 
     /// The tasks that wait to be sent, in that order.
-    pub(crate) fn ready(&self) -> impl Iterator<Item = (TaskKind, TaskId)> {
+    pub(crate) fn ready(&self) -> impl ExactSizeIterator<Item = (TaskKind, TaskId)> {
         self.ready.iter().copied()
     }
 
-    /// Takes a task out of the queue, because it is about to be sent.
-    pub(crate) fn dequeue(&mut self, kind: TaskKind, id: TaskId) {
-        self.ready.remove(&(kind, id));
+    pub(crate) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Whether outcomes wait to be sent, and no other tasks do.
+    pub(crate) fn has_only_outcomes_ready(&self) -> bool {
+        let is_outcome = |(kind, _): &(TaskKind, TaskId)| kind.is_outcome();
+        self.ready.last().is_some_and(is_outcome) && self.ready.first().is_some_and(is_outcome)
+    }
+
+    /// Takes distinct [ready](Self::ready) tasks out of the queue, because they are about to be
+    /// sent.
+    pub(crate) fn dequeue(&mut self, tasks: &[(TaskKind, TaskId)]) {
+        if tasks.len() == self.ready.len() {
+            return self.ready.clear();
+        }
+        for task in tasks {
+            self.ready.remove(task);
+        }
+    }
+
+    pub(crate) fn has_requests_in_flight(&self) -> bool {
+        !self.sent.is_empty() || !self.sent_reads.is_empty()
     }
 
     /// Records a request with blocks for the log, which has left.
@@ -380,6 +407,10 @@ impl ShardLink {
         self.ready.iter().rev().copied().filter(|(kind, _)| kind.backlog().is_some() || kind.weight() > 0)
     }
 
+    pub(crate) fn has_queries(&self) -> bool {
+        self.backlogs.0.iter().any(|backlog| backlog.len() > 0)
+    }
+
     /// Returns the unsent queries that the shard would answer too late (Q10).
     pub(crate) fn hopeless_queries(&self, timeouts: &Timeouts) -> Vec<TaskId> {
         let mut hopeless = Vec::new();
@@ -392,8 +423,8 @@ impl ShardLink {
 
     /// The time since which the leader has owed an answer, and has sent nothing.
     pub(crate) fn silent_since(&self) -> Option<Time> {
-        let oldest = self.sent.values().next().into_iter().chain(self.sent_reads.values().next());
-        let asked = oldest.map(|sent| sent.sent_at).min()?;
+        let oldest = |all: &BTreeMap<u64, SentRequest>| all.first_key_value().map(|(_, sent)| sent.sent_at);
+        let asked = earliest(oldest(&self.sent), oldest(&self.sent_reads))?;
         self.leader().map(|_| asked.max(self.servers.leader_heard))
     }
 
@@ -422,6 +453,15 @@ impl ShardLink {
         while self.late.len() > LATE_MAX {
             self.late.pop_first();
         }
+    }
+
+    /// The time at which the first request in flight times out.
+    pub(crate) fn next_timeout(&self) -> Option<Time> {
+        let mut next = self.sent.first_key_value().map(|(_, sent)| sent.deadline);
+        for read in self.sent_reads.values() {
+            next = earliest(next, Some(read.deadline));
+        }
+        next
     }
 
     /// Returns the numbers of all requests in flight to `server`, or, if it is `None`, of the
@@ -465,8 +505,7 @@ impl ShardLink {
     /// Whether there is no task for this shard, no request in flight, and no timer.
     pub(crate) fn is_quiet(&self) -> bool {
         self.tasks.is_empty()
-            && self.sent.is_empty()
-            && self.sent_reads.is_empty()
+            && !self.has_requests_in_flight()
             && self.outcomes_due.is_none()
             && self.backoff_until == Time::default()
     }
@@ -474,12 +513,19 @@ impl ShardLink {
     /// The time at which this link needs a turn even if no input arrives. `idle` links do not
     /// probe.
     pub(crate) fn next_deadline(&self, idle: bool, timeouts: &Timeouts) -> Option<Time> {
-        let lost = self.sent.values().take(1).chain(self.sent_reads.values()).map(|s| s.deadline).min();
+        let lost = self.next_timeout();
         let probe = if idle { None } else { self.servers.next_probe(self.doubts_leader_from(timeouts)) };
         let check = self.silent_since().map(|since| since + timeouts.unreachable());
         let outcomes =
             self.outcomes_due.filter(|_| self.leader().is_some()).map(|due| due.max(self.backoff_until));
         let pause = (self.backoff_until > Time::default()).then_some(self.backoff_until);
-        [lost, check, probe, outcomes, pause].into_iter().flatten().min()
+        [check, probe, outcomes, pause].into_iter().fold(lost, earliest)
+    }
+}
+
+fn earliest(one: Option<Time>, other: Option<Time>) -> Option<Time> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
     }
 }

@@ -283,6 +283,9 @@ impl PendingReads {
         links: &mut ShardLinks,
         out: &mut Output,
     ) {
+        if !links.iter().any(ShardLink::has_queries) {
+            return;
+        }
         let select = |reads: &PendingReads, link: &ShardLink| {
             let mut hopeless = link.hopeless_queries(timeouts);
             hopeless.retain(
