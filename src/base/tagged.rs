@@ -41,10 +41,11 @@ impl<T> Tagged<T> {
     }
 
     /// The tag that the next request gets. It is neither below 2^26 nor `u64::MAX`.
+    #[inline]
     pub(crate) fn next_tag(&self) -> u64 {
         let index = self.free.last().copied().unwrap_or(self.entries.len());
         assert!(index < 1 << INDEX_BITS, "B3: the limits on requests in progress keep their tags apart");
-        (self.serial % MAX_SERIAL + 1) << INDEX_BITS | index as u64
+        (self.serial + 1) << INDEX_BITS | index as u64
     }
 
     /// Adds a request, and returns its tag.
@@ -59,7 +60,7 @@ impl<T> Tagged<T> {
             prefetch_all(&self.entries[*later]);
         }
         self.entries[index] = Some((tag, request));
-        self.serial += 1;
+        self.serial = if self.serial + 1 < MAX_SERIAL { self.serial + 1 } else { 0 };
         tag
     }
 

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use smallvec::SmallVec;
+
 use crate::base::config::Timeouts;
 use crate::base::hash::DenseMap;
 use crate::base::types::{AccountId, Incidental, Reason, Session, ShardId, Time, Transfer};
@@ -284,6 +286,8 @@ impl<T> TaggedQueue<T> {
 
 /// Transactions with the same participants that have no sequence numbers yet.
 pub(crate) trait TxnBatch {
+    fn is_empty(&self) -> bool;
+
     /// Removes up to `limit` transactions for one group, and returns them with their tags. A shard
     /// gets all blocks of a group in one request, so they have to fit into `frame_bytes`.
     fn take_group(&mut self, limit: usize, frame_bytes: usize) -> Option<(GroupContents, Vec<u64>)>;
@@ -296,12 +300,20 @@ pub(crate) trait TxnBatch {
 }
 
 impl TxnBatch for TaggedQueue<Transfer> {
+    fn is_empty(&self) -> bool {
+        self.tags.is_empty()
+    }
+
     fn take_group(&mut self, limit: usize, _: usize) -> Option<(GroupContents, Vec<u64>)> {
         self.take(limit, GroupContents::plain)
     }
 }
 
 impl TxnBatch for TaggedQueue<AnyTxn> {
+    fn is_empty(&self) -> bool {
+        self.tags.is_empty()
+    }
+
     fn take_group(&mut self, limit: usize, frame_bytes: usize) -> Option<(GroupContents, Vec<u64>)> {
         self.take(limit.min(fitting(&self.items, frame_bytes)), GroupContents::of)
     }
@@ -341,12 +353,15 @@ pub(crate) struct Batches {
 #[derive(Clone, Default, Debug)]
 struct BucketOrder {
     /// The positions of the batches with the same participants, in ascending order.
-    by_participants: VecMap<Participants, Vec<usize>>,
+    by_participants: VecMap<Participants, SmallVec<[usize; 2]>>,
     /// For each bucket, the position of the last batch that has one of its accounts.
     by_bucket: DenseMap<u32, usize>,
 }
 
 impl BucketOrder {
+    /// The capacity below which `by_bucket` does not shrink.
+    const MIN_CAPACITY: usize = 100;
+
     /// Returns the position of the first batch that a transaction may join without overtaking
     /// another one in `buckets`.
     fn find(&self, participants: &Participants, buckets: &[u16]) -> Option<usize> {
@@ -446,7 +461,10 @@ impl Batches {
     fn rebuild_bucket_order(&mut self) {
         let order = &mut self.bucket_order.0;
         order.by_participants.clear();
+        // Clearing takes time in proportion to the capacity, which one burst may have inflated.
+        let capacity = (8 * order.by_bucket.len()).max(BucketOrder::MIN_CAPACITY);
         order.by_bucket.clear();
+        order.by_bucket.shrink_to(capacity);
         for (position, (participants, queue)) in self.others.iter().enumerate() {
             if queue.items[0].buckets().is_some() && queue.items[0].log_reserve() != LogReserve::Claimed {
                 order.note_batch(participants, position);
@@ -472,6 +490,9 @@ impl Batches {
     /// participants, whether the batch may use the space that a full log reserves for urgent
     /// transactions, and the batch.
     pub(crate) fn offer(&mut self, mut form: impl FnMut(&[ShardId], bool, &mut dyn TxnBatch)) {
+        if self.is_empty() {
+            return;
+        }
         let waiting = self.count_others();
         self.others.retain_mut(|(participants, queue)| {
             form(participants, queue.items[0].log_reserve() == LogReserve::Claimed, queue);

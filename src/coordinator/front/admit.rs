@@ -162,6 +162,9 @@ impl Front {
         while let Some((tag, txn)) = self.reads.pop_duplicate() {
             self.accept(now, tag, ValidOp::Txn(txn), driver, out);
         }
+        if !self.admission.has_queue() {
+            return;
+        }
         let mut still_waiting = Vec::new();
         // Set once a transaction waits only for a probe of the shards' level. Later transactions of
         // named accounts must not overtake it.
@@ -274,6 +277,10 @@ impl Front {
     /// Starts the search for the leaders of `participants`, if this coordinator searches only on
     /// demand.
     pub(super) fn find_leaders(&mut self, now: Time, participants: &[ShardId], driver: &mut Driver) {
+        let has_leader = |shard: &ShardId| driver.links[shard.index()].leader().is_some();
+        if self.session().is_some() && participants.iter().all(has_leader) {
+            return;
+        }
         if driver.links.is_lazy() {
             // Without a session, search all founding shards. The first one that answers opens the
             // session.
@@ -364,7 +371,7 @@ fn begin_batch(
     driver: &mut Driver,
 ) {
     let Some(current) = session.current() else { return };
-    loop {
+    while !batch.is_empty() {
         let limit = driver.limits.group_max.min(session.window_left(current, participants, driver));
         let Some((contents, tags)) = batch.take_group(limit, driver.limits.frame_bytes) else { return };
         let range = session.take_range(current, tags.len());

@@ -101,8 +101,9 @@ impl Front {
         out: &mut Output,
     ) {
         let txn = AnyTxn::Named(NamedTxn::new(driver.links.map(), request, user));
+        let needs = txn.needs();
         let is_supported = |link: &ShardLink| {
-            txn.needs().is_none_or(|needs| {
+            needs.is_none_or(|needs| {
                 link.level.has(needs.feature) && needs.preferred.is_none_or(|later| link.level.has(later))
             })
         };

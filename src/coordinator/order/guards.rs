@@ -236,6 +236,9 @@ impl Gates {
 
     /// Opens the gates whose foreign votes have arrived.
     pub(super) fn open(&mut self, machine: &mut Machine, links: &mut ShardLinks) {
+        if self.0.is_empty() {
+            return;
+        }
         let still_shut = Vec::with_capacity(self.0.len());
         for (id, earlier) in std::mem::replace(&mut self.0, still_shut) {
             // Most groups of a long chain only wait for other gates.

@@ -65,7 +65,8 @@ pub(super) struct PipelineEntry {
     pub awaited: u32,
     predecessors: Numbers,
     successors: Numbers,
-    deferred: Option<DeferredOp>,
+    /// Boxed, because it is larger than all other fields together, and many operations never wait.
+    deferred: Option<Box<DeferredOp>>,
     /// The number of the first request after the operation arrived. Probes from this number on are
     /// recent enough for it.
     first_probe: u64,
@@ -215,7 +216,7 @@ impl Pipeline {
     fn store(&mut self, number: u64, deferred: DeferredOp, state: OpState) {
         self.waiting += 1;
         let entry = self.entry(number);
-        entry.deferred = Some(deferred);
+        entry.deferred = Some(Box::new(deferred));
         entry.state = state;
     }
 
@@ -223,7 +224,7 @@ impl Pipeline {
         self.waiting -= 1;
         let entry = self.entry(number);
         entry.state = state;
-        (entry.tag, entry.deferred.take().expect("O1: an operation starts once"))
+        (entry.tag, *entry.deferred.take().expect("O1: an operation starts once"))
     }
 
     fn is_unblocked(&self, number: u64) -> bool {
@@ -255,7 +256,7 @@ impl Pipeline {
     pub(super) fn reroute(&mut self, number: u64, map: &BucketMap) {
         if !map.cuts().is_empty()
             && self.state(number) == OpState::Waiting
-            && let Some(DeferredOp::Txn(txn)) = &mut self.entry(number).deferred
+            && let Some(DeferredOp::Txn(txn)) = self.entry(number).deferred.as_deref_mut()
         {
             txn.reroute(map);
         }
@@ -269,7 +270,7 @@ impl Pipeline {
         }
         self[number]
             .deferred
-            .as_ref()
+            .as_deref()
             .filter(|op| matches!(op, DeferredOp::Txn(_)) || self.is_logged_read(op))
     }
 
@@ -344,14 +345,17 @@ impl Pipeline {
         self.budget = self.budget.max(1);
         self.entry(number).state = OpState::Answered;
         let mut answered = Numbers::new();
-        answered.push(number);
-        while let Some(number) = answered.pop() {
+        let mut first = Some(number);
+        while let Some(number) = first.take().or_else(|| answered.pop()) {
             let entry = self.entry(number);
             if entry.awaited > 0 {
                 continue;
             }
             entry.state = OpState::Ended;
-            for later in std::mem::take(&mut entry.successors) {
+            if entry.successors.is_empty() {
+                continue;
+            }
+            for &later in &std::mem::take(&mut entry.successors) {
                 let entry = self.entry(later);
                 entry.awaited -= 1;
                 match entry.state {
@@ -429,9 +433,10 @@ impl LastUses {
                     uses.voted = unfinished.end;
                 }
                 uses.write = unfinished.end;
-                for read in uses.reads.drain(..) {
-                    follow(read);
+                for read in &uses.reads {
+                    follow(*read);
                 }
+                uses.reads.clear();
                 return;
             }
             if uses.reads.get(uses.reads.len() / 2).is_some_and(|middle| *middle < unfinished.start) {
@@ -439,8 +444,10 @@ impl LastUses {
             }
             uses.reads.push(unfinished.end);
         });
-        earlier.sort_unstable();
-        earlier.dedup();
+        if earlier.len() > 1 {
+            earlier.sort_unstable();
+            earlier.dedup();
+        }
         earlier
     }
 

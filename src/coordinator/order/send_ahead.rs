@@ -81,6 +81,9 @@ impl Pipelines {
         out: &mut Output,
     ) {
         self.salt = (self.salt.rotate_left(32) ^ now.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        if self.agenda.candidates.is_empty() {
+            return;
+        }
         let Some(session) = context.session.current() else { return self.agenda.candidates.clear() };
         let mut planner = Planner { context, session, batches: Vec::new(), count: 0, window: usize::MAX };
         while let Some(position) = self.agenda.candidates.pop_front() {
