@@ -17,7 +17,7 @@ use crate::bank::participant::session_table::ActiveSession;
 use crate::bank::participant::{self, Decision, LockRef, PlainLocks, Settle, TxnStatus, VoteNote, WrapsLock};
 use crate::base::config::Topology;
 use crate::base::config::rules::Feature;
-use crate::base::types::{AccountId, ShardId, Transfer, TxnId};
+use crate::base::types::{AccountId, ShardId, Transfer};
 
 /// The accounts of one shard.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -87,13 +87,13 @@ impl participant::Lock for Lock {
         either!(self, lock => lock.plain_hash())
     }
 
-    fn contribution(&self, index: usize, id: TxnId) -> u64 {
-        either!(self, lock => lock.contribution(index, id))
+    fn contribution(&self, first_index: usize, ids: TxnRange) -> u64 {
+        either!(self, lock => lock.contribution(first_index, ids))
     }
 
     #[inline]
-    fn image_bytes(&self, index: usize) -> u64 {
-        either!(self, lock => lock.image_bytes(index))
+    fn image_bytes(&self, indices: Range<usize>) -> u64 {
+        either!(self, lock => lock.image_bytes(indices))
     }
 
     fn part(&self, indices: Range<usize>) -> Lock {

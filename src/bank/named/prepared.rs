@@ -13,13 +13,18 @@ use smallvec::SmallVec;
 
 use super::NamedLeg;
 use super::plan::OwnKey;
-use crate::bank::command::{Fingerprint, LedgerEntry};
+use crate::bank::command::{Fingerprint, LedgerEntry, TxnRange};
 use crate::bank::participant::Lock;
-use crate::bank::tables::digest::{NAMED_LOCK, contribution, contribution_of, fold};
+use crate::bank::tables::digest::{DigestSum, NAMED_LOCK, contribution, contribution_of, fold};
 use crate::base::hash::crc32c;
 use crate::base::prefetch::{prefetch_beyond, prefetch_slice};
 use crate::base::types::{ShardId, TxnId, Value};
 use crate::ledger::Stamp;
+
+/// The size of a leg in an image.
+const LEG_BYTES: usize = 30;
+/// The size of a key in an image.
+const KEY_BYTES: usize = 36;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct PreparedBlock {
@@ -71,6 +76,7 @@ pub(crate) struct StoredLock {
 
 impl PreparedBlock {
     /// Creates an empty record with space for `count` transfers whose entries take `entry_bytes`.
+    #[inline]
     pub(super) fn with_capacity(
         participants: SmallVec<[ShardId; 4]>,
         count: usize,
@@ -112,6 +118,7 @@ impl PreparedBlock {
     }
 
     /// Frees the space that was reserved for transactions that got no YES.
+    #[inline]
     pub(super) fn finish(mut self) -> Arc<PreparedBlock> {
         if self.txns.len() < self.txns.capacity() {
             self.txns.shrink_to_fit();
@@ -138,6 +145,25 @@ impl PreparedBlock {
             key: self.keys[start.keys as usize..end.keys as usize].first(),
             entry: &self.entries[start.entries as usize..end.entries as usize],
         }
+    }
+
+    /// Returns the locks at `indices`. This is faster than looking up each of them.
+    #[inline]
+    fn locks(&self, indices: Range<usize>) -> impl Iterator<Item = LedgerLock<'_>> {
+        let participants = self.participants.as_slice();
+        let legs = self.legs.as_slice();
+        let keys = self.keys.as_slice();
+        let mut next = self.start_of(indices.start);
+        self.txns[indices].iter().map(move |&PreparedTxn { vote, end }| {
+            let start = std::mem::replace(&mut next, end);
+            LedgerLock {
+                vote,
+                participants,
+                legs: &legs[start.legs as usize..end.legs as usize],
+                key: keys[start.keys as usize..end.keys as usize].first(),
+                entry: &self.entries[start.entries as usize..end.entries as usize],
+            }
+        })
     }
 
     /// Prefetches at most `count` locks from `index` on, and returns their legs and keys.
@@ -170,27 +196,29 @@ impl Lock for Arc<PreparedBlock> {
         None
     }
 
-    #[inline]
-    fn contribution(&self, index: usize, id: TxnId) -> u64 {
-        self.lock(index).contribution(id)
+    fn contribution(&self, first_index: usize, ids: TxnRange) -> u64 {
+        let mut sum = DigestSum::default();
+        for (seq, lock) in (ids.first..).zip(self.locks(first_index..first_index + ids.count as usize)) {
+            sum.add(lock.contribution(ids.id(seq)));
+        }
+        sum.sum()
     }
 
     #[inline]
-    fn image_bytes(&self, index: usize) -> u64 {
-        let lock = self.lock(index);
-        StoredLock::image_bytes(
-            lock.participants.len(),
-            lock.legs.len(),
-            lock.key.is_some(),
-            lock.entry.len(),
-        )
+    fn image_bytes(&self, indices: Range<usize>) -> u64 {
+        let start = self.start_of(indices.start);
+        let end = self.start_of(indices.end);
+        indices.len() as u64 * StoredLock::image_bytes(self.participants.len(), 0, false, 0)
+            + u64::from(end.legs - start.legs) * LEG_BYTES as u64
+            + u64::from(end.keys - start.keys) * KEY_BYTES as u64
+            + u64::from(end.entries - start.entries)
     }
 
     fn part(&self, indices: Range<usize>) -> Arc<PreparedBlock> {
         let entry_bytes = self.start_of(indices.end).entries - self.start_of(indices.start).entries;
         let mut part =
             PreparedBlock::with_capacity(self.participants.clone(), indices.len(), entry_bytes as usize);
-        for lock in indices.map(|index| self.lock(index)) {
+        for lock in self.locks(indices) {
             part.push(lock.vote, lock.entry, lock.legs, lock.key);
         }
         part.finish()
@@ -220,7 +248,8 @@ impl<'a> LedgerLock<'a> {
         }
     }
 
-    #[inline]
+    // Inlining lets a loop over the locks of a block hash their session once.
+    #[inline(always)]
     pub(in crate::bank) fn contribution(&self, id: TxnId) -> u64 {
         let both = |number: u128| fold(number as u64, (number >> u64::BITS) as u64);
         let vote = fold(self.vote.nanos(), u64::from(self.vote.shard().0) << 32 | self.legs.len() as u64);
@@ -254,8 +283,6 @@ impl StoredLock {
     pub(super) fn image_bytes(participants: usize, legs: usize, has_key: bool, entry_bytes: usize) -> u64 {
         /// The header of the part, the id, the vote, three lengths, and the flag of the key.
         const FIXED_BYTES: usize = 8 + 16 + 10 + 3 * 8 + 1;
-        const LEG_BYTES: usize = 30;
-        const KEY_BYTES: usize = 36;
         let key_bytes = if has_key { KEY_BYTES } else { 0 };
         (FIXED_BYTES + participants * size_of::<ShardId>() + legs * LEG_BYTES + key_bytes + entry_bytes)
             as u64
@@ -282,7 +309,12 @@ mod tests {
             for n in 0..4 {
                 let lock = record.lock(n);
                 assert_eq!((lock.entry, lock.legs, lock.key.copied()), (&b"abcd"[n..], &legs[..n], key(n)));
-                assert_eq!(record.image_bytes(n), part_bytes(&(id, lock.to_stored())));
+                assert_eq!(record.image_bytes(n..n + 1), part_bytes(&(id, lock.to_stored())));
+                let bytes: u64 = (n..4).map(|n| record.image_bytes(n..n + 1)).sum();
+                assert_eq!(record.image_bytes(n..4), bytes);
+                let ids = TxnRange { session: id.session, first: n as u64, count: 4 - n as u32 };
+                let sum: DigestSum = (n..4).map(|n| record.lock(n).contribution(ids.id(n as u64))).collect();
+                assert_eq!(record.contribution(n, ids), sum.sum());
             }
         }
     }

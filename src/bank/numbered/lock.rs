@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::command::Fingerprint;
+use crate::bank::command::{Fingerprint, TxnRange};
 use crate::bank::participant::Lock;
 use crate::bank::participant::locks::plain_contribution;
 use crate::bank::tables::digest::{GENERAL_LOCK, LOCK, contribution, contribution_of, fold, halves, stem};
@@ -172,14 +172,15 @@ impl Lock for NumberedLock {
         self.clone()
     }
 
-    fn contribution(&self, _: usize, id: TxnId) -> u64 {
+    fn contribution(&self, _: usize, ids: TxnRange) -> u64 {
+        let id = ids.id(ids.first);
         match self {
             NumberedLock::Plain(record, _) => record.contribution(id),
             NumberedLock::General(record, _) => record.contribution(id),
         }
     }
 
-    fn image_bytes(&self, _: usize) -> u64 {
+    fn image_bytes(&self, _: Range<usize>) -> u64 {
         let id = TxnId { session: Session(0), seq: 0 };
         match self {
             NumberedLock::Plain(record, _) => part_bytes(&(id, record)),
@@ -343,7 +344,7 @@ mod tests {
                 key: (n < 4).then_some(7),
             };
             let encoded = part_bytes(&(TxnId { session: Session(1), seq: 1 }, &record));
-            assert_eq!(NumberedLock::General(record.into(), [].into()).image_bytes(0), encoded);
+            assert_eq!(NumberedLock::General(record.into(), [].into()).image_bytes(0..1), encoded);
         }
     }
 

@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use super::session::Register;
 use super::{KeyAnswer, LockRef, PlainLocks, VoteNote};
 use crate::bank::command::{Fingerprint, TxnRange};
-use crate::base::types::{Reason, ShardId, TxnId};
+use crate::base::types::{Reason, ShardId};
 
 /// A block that requests votes, together with the accounts that it concerns.
 pub(crate) trait Block {
@@ -122,11 +122,11 @@ pub trait Lock: Clone + Eq + Hash + Debug + Send + Sync + 'static {
     /// size, and the table keeps them in a faster form.
     fn plain_hash(&self) -> Option<u64>;
 
-    /// The lock's contribution to the digest (P4).
-    fn contribution(&self, index: usize, id: TxnId) -> u64;
+    /// The contribution to the digest of the locks of `ids`, which begin at `first_index` (P4).
+    fn contribution(&self, first_index: usize, ids: TxnRange) -> u64;
 
-    /// The lock's size in a snapshot image, in bytes.
-    fn image_bytes(&self, index: usize) -> u64;
+    /// The size in a snapshot image of the locks at `indices`, of which there is at least one.
+    fn image_bytes(&self, indices: ops::Range<usize>) -> u64;
 
     /// Returns a record that has only the locks at `indices`, of which there is at least one.
     fn part(&self, indices: ops::Range<usize>) -> Self;

@@ -208,7 +208,7 @@ impl<L: Lock> PlainLocks<L> {
 
     /// The size of all locks in an image, in which they all have the same size.
     pub(super) fn bytes(&self) -> u64 {
-        self.iter().next().map_or(0, |(_, first)| self.len as u64 * first.image_bytes(0))
+        self.iter().next().map_or(0, |(_, first)| self.len as u64 * first.image_bytes(0..1))
     }
 
     pub(super) fn get(&self, id: TxnId) -> Option<&L> {
@@ -297,7 +297,8 @@ impl<L: Lock> PlainLocks<L> {
 
 #[derive(Clone, Debug)]
 pub(super) struct GeneralLocks<L> {
-    ranges: RangeMap<TxnId, LockedRange<L>>,
+    /// The ranges are boxed, because the map moves several of them with every change.
+    ranges: RangeMap<TxnId, Box<LockedRange<L>>>,
     len: usize,
     totals: LockTotals,
     /// The part of `totals.bytes` that belongs to each [`quota_key`].
@@ -344,14 +345,9 @@ fn last_of(ids: TxnRange) -> TxnId {
 impl LockTotals {
     /// Computes the totals of `ids`, whose locks begin at `first_index` of `record`.
     fn of(ids: TxnRange, record: &impl Lock, first_index: usize) -> LockTotals {
-        let mut totals = LockTotals::default();
-        for offset in 0..ids.count as usize {
-            totals
-                .digest_sum
-                .add(record.contribution(first_index + offset, ids.id(ids.first + offset as u64)));
-            totals.bytes += record.image_bytes(first_index + offset);
-        }
-        totals
+        let mut digest_sum = DigestSum::default();
+        digest_sum.add(record.contribution(first_index, ids));
+        LockTotals { digest_sum, bytes: record.image_bytes(first_index..first_index + ids.count as usize) }
     }
 
     fn without(mut self, part: LockTotals) -> LockTotals {
@@ -377,7 +373,7 @@ impl<L: Lock> LockedRange<L> {
     }
 }
 
-impl<L: Lock> KeyRange for LockedRange<L> {
+impl<L: Lock> KeyRange for Box<LockedRange<L>> {
     type Key = TxnId;
 
     fn first(&self) -> TxnId {
@@ -392,7 +388,7 @@ impl<L: Lock> KeyRange for LockedRange<L> {
         TxnId { seq: id.seq + 1, ..id }
     }
 
-    fn split_off(&mut self, TxnId { seq, .. }: TxnId) -> LockedRange<L> {
+    fn split_off(&mut self, TxnId { seq, .. }: TxnId) -> Self {
         let kept = (seq - self.ids.first) as u32;
         let ids = TxnRange { first: seq, count: self.ids.count - kept, ..self.ids };
         self.ids.count = kept;
@@ -404,7 +400,7 @@ impl<L: Lock> KeyRange for LockedRange<L> {
             self.totals.without(LockTotals::of(self.ids, &self.record, self.first_index))
         };
         self.totals = self.totals.without(totals);
-        LockedRange { ids, record: self.record.clone(), extent: self.extent, first_index, totals }
+        Box::new(LockedRange { ids, record: self.record.clone(), extent: self.extent, first_index, totals })
     }
 }
 
@@ -449,7 +445,7 @@ impl<L: Lock> GeneralLocks<L> {
 
     /// Returns all locks in order of their ids.
     pub(super) fn iter(&self) -> impl Iterator<Item = (TxnId, LockRef<'_, L>)> {
-        self.ranges.iter().flat_map(LockedRange::iter)
+        self.ranges.iter().flat_map(|range| range.iter())
     }
 
     /// Adds a record whose locks belong, in order, to the transactions of `ranges`.
@@ -458,7 +454,7 @@ impl<L: Lock> GeneralLocks<L> {
         let extent = RecordExtent {
             first: ranges[0].id(ranges[0].first),
             last: last_of(ranges[ranges.len() - 1]),
-            bytes: (0..count as usize).map(|index| record.image_bytes(index)).sum(),
+            bytes: record.image_bytes(0..count as usize),
         };
         let mut first_index = 0;
         for &ids in ranges {
@@ -471,7 +467,8 @@ impl<L: Lock> GeneralLocks<L> {
             self.totals.digest_sum.add(totals.digest_sum.sum());
             self.totals.bytes += totals.bytes;
             *self.quota_bytes.entry(quota_key(record.participants())).or_default() += totals.bytes;
-            self.ranges.insert(LockedRange { ids, record: record.clone(), extent, first_index, totals });
+            let range = LockedRange { ids, record: record.clone(), extent, first_index, totals };
+            self.ranges.insert(Box::new(range));
             first_index += ids.count as usize;
         }
     }
@@ -495,7 +492,7 @@ impl<L: Lock> GeneralLocks<L> {
     }
 
     /// Removes and returns the first consecutive locks of `ids` that share a record.
-    fn take_first_of(&mut self, ids: TxnRange) -> Option<LockedRange<L>> {
+    fn take_first_of(&mut self, ids: TxnRange) -> Option<Box<LockedRange<L>>> {
         let range = self.ranges.take_first_within(ids.id(ids.first), last_of(ids))?;
         self.subtract(&range);
         Some(range)
@@ -577,7 +574,7 @@ impl<'a, L: Lock> LockCursor<'a, L> {
         if let Some(lock) = self.range.and_then(|range| range.get(id)) {
             return Some(lock);
         }
-        self.range = self.table.ranges.first_within(id, id);
+        self.range = self.table.ranges.first_within(id, id).map(Box::as_ref);
         self.range?.get(id)
     }
 }

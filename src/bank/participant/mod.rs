@@ -107,7 +107,7 @@ impl SlotTally {
             Some((range, shards)) if range.id(range.seqs().end) == id && shards[..] == *participants => {
                 range.count += 1
             }
-            _ => self.general_commits.push((TxnRange::one(id), participants.into())),
+            _ => self.general_commits.push((TxnRange::one(id), SmallVec::from_slice(participants))),
         }
     }
 

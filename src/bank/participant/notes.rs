@@ -126,33 +126,50 @@ impl NoteRange {
     }
 }
 
-impl KeyRange for NoteRange {
+/// A range in the table.
+#[derive(Clone, Debug)]
+struct StoredRange {
+    notes: NoteRange,
+    /// What the range added to the digest, unless it has been split since.
+    contribution: Option<u64>,
+}
+
+impl StoredRange {
+    fn contribution(&self, session: Session) -> u64 {
+        self.contribution.unwrap_or_else(|| self.notes.contribution(session))
+    }
+}
+
+impl KeyRange for StoredRange {
     type Key = u64;
 
     fn first(&self) -> u64 {
-        self.first
+        self.notes.first
     }
 
     fn last(&self) -> u64 {
-        self.end - 1
+        self.notes.end - 1
     }
 
     fn after(seq: u64) -> u64 {
         seq + 1
     }
 
-    fn split_off(&mut self, seq: u64) -> NoteRange {
-        NoteRange { first: seq, first_note: self.note_at(seq), end: std::mem::replace(&mut self.end, seq) }
+    fn split_off(&mut self, seq: u64) -> StoredRange {
+        let notes = NoteRange { first: seq, first_note: self.notes.note_at(seq), end: self.notes.end };
+        self.notes.end = seq;
+        self.contribution = None;
+        StoredRange { notes, contribution: None }
     }
 }
 
 /// The notes of one session.
 #[derive(Clone, Default, Debug)]
-struct NoteRanges(RangeMap<u64, NoteRange>);
+struct NoteRanges(RangeMap<u64, StoredRange>);
 
 impl NoteRanges {
     fn iter(&self) -> impl Iterator<Item = (u64, VoteNote)> {
-        self.0.iter().flat_map(|range| range.iter())
+        self.0.iter().flat_map(|range| range.notes.iter())
     }
 }
 
@@ -186,29 +203,32 @@ impl Notes {
     }
 
     pub(crate) fn get(&self, id: TxnId) -> Option<VoteNote> {
-        Some(self.sessions.get(&id.session)?.0.first_within(id.seq, id.seq)?.note_at(id.seq))
+        Some(self.sessions.get(&id.session)?.0.first_within(id.seq, id.seq)?.notes.note_at(id.seq))
     }
 
     /// Sets notes of `session`, and replaces any earlier notes of these transactions.
     pub(super) fn set_all(&mut self, session: Session, ranges: impl IntoIterator<Item = NoteRange>) {
         for range in ranges {
             let NoteRanges(notes) = Arc::make_mut(self.sessions.entry(session).or_default());
-            // Outcomes usually come in the same ranges as their votes.
-            match notes.exactly(range.first, range.last()) {
-                Some(stored) if *stored == range => continue,
-                Some(stored) => {
-                    self.digest_sum.remove(std::mem::replace(stored, range).contribution(session));
-                    self.len -= range.len();
-                }
-                None => {
-                    while let Some(removed) = notes.take_first_within(range.first, range.last()) {
-                        self.digest_sum.remove(removed.contribution(session));
-                        self.len -= removed.len();
-                    }
-                    notes.insert(range);
-                }
+            let last = range.end - 1;
+            // Votes usually come in order, and outcomes in the same ranges as their votes.
+            let may_overlap = !notes.ends_before(range.first);
+            let stored = if may_overlap { notes.exactly(range.first, last) } else { None };
+            if stored.as_ref().is_some_and(|stored| stored.notes == range) {
+                continue;
             }
-            self.digest_sum.add(range.contribution(session));
+            let contribution = range.contribution(session);
+            self.digest_sum.add(contribution);
+            let new = StoredRange { notes: range, contribution: Some(contribution) };
+            if let Some(stored) = stored {
+                self.digest_sum.remove(std::mem::replace(stored, new).contribution(session));
+                continue;
+            }
+            while may_overlap && let Some(removed) = notes.take_first_within(range.first, last) {
+                self.digest_sum.remove(removed.contribution(session));
+                self.len -= removed.notes.len();
+            }
+            notes.insert(new);
             self.len += range.len();
         }
     }
@@ -218,9 +238,9 @@ impl Notes {
     pub(crate) fn forget(&mut self, session: Session, mark: Option<u64>) {
         let Some(last) = mark.unwrap_or(u64::MAX).checked_sub(1) else { return };
         let Some(notes) = self.sessions.get_mut(&session).map(Arc::make_mut) else { return };
-        while let Some(removed) = notes.0.take_first_within(0, last) {
+        while let Some(removed) = notes.0.pop_first_through(last) {
             self.digest_sum.remove(removed.contribution(session));
-            self.len -= removed.len();
+            self.len -= removed.notes.len();
         }
         if notes.0.is_empty() {
             self.sessions.remove(&session);

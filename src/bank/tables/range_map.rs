@@ -2,6 +2,7 @@
 //! usually serves all of them.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 /// An entry that covers the keys from `first` to `last` inclusive.
 pub(crate) trait KeyRange {
@@ -37,6 +38,11 @@ impl<K: Copy + Ord, R: KeyRange<Key = K>> RangeMap<K, R> {
         self.0.values()
     }
 
+    /// Whether all entries end before `key`.
+    pub(crate) fn ends_before(&self, key: K) -> bool {
+        self.0.last_key_value().is_none_or(|(end, _)| *end < key)
+    }
+
     /// Returns the entries that end between `first` and `last`. Their keys must not change.
     pub(crate) fn ending_within(&mut self, first: K, last: K) -> impl Iterator<Item = &mut R> {
         self.0.range_mut(first..=last).map(|(_, range)| range)
@@ -65,6 +71,12 @@ impl<K: Copy + Ord, R: KeyRange<Key = K>> RangeMap<K, R> {
     /// Removes and returns that part of the [first such entry](Self::first_within) which lies
     /// between `first` and `last`.
     pub(crate) fn take_first_within(&mut self, first: K, last: K) -> Option<R> {
+        // An entry usually leaves as a whole, which takes only one search.
+        if let Entry::Occupied(entry) = self.0.entry(last)
+            && entry.get().first() == first
+        {
+            return Some(entry.remove());
+        }
         let end = self.first_within(first, last)?.last();
         let mut range = self.0.remove(&end)?;
         if range.first() < first {
@@ -75,6 +87,16 @@ impl<K: Copy + Ord, R: KeyRange<Key = K>> RangeMap<K, R> {
             self.insert(range.split_off(R::after(last)));
         }
         Some(range)
+    }
+
+    /// Removes and returns the part of the first entry up to and including `last`.
+    pub(crate) fn pop_first_through(&mut self, last: K) -> Option<R> {
+        let mut entry = self.0.first_entry().filter(|entry| entry.get().first() <= last)?;
+        if *entry.key() <= last {
+            return Some(entry.remove());
+        }
+        let rest = entry.get_mut().split_off(R::after(last));
+        Some(entry.insert(rest))
     }
 
     pub(crate) fn pop_first(&mut self) -> Option<R> {
