@@ -30,7 +30,7 @@ use crate::bank::tables::digest::{HISTORY_HASH, contribution};
 use crate::base::config::Topology;
 use crate::base::config::rules::Feature;
 use crate::base::hash::crc32c;
-use crate::base::types::{NodeId, Rejoined, ShardId, Slot, Value};
+use crate::base::types::{NodeId, Rejoined, Session, ShardId, Slot, Value};
 use crate::base::vec_map::VecMap;
 pub(crate) use effects::NewerRules;
 pub use effects::SlotEffects;
@@ -72,8 +72,8 @@ impl Bank {
         let mut active: Option<ActiveSession> = None;
         let mut guards = None;
         for block in command::blocks(&value.0) {
-            let command = block.expect("P4: the leader checked these bytes before it proposed them");
-            if let Command::Guards(block) = command
+            let command = block.as_ref().expect("P4: the leader checked these bytes before it proposed them");
+            if let Command::Guards(block) = *command
                 && self.participant.rules.has(Feature::Guards)
             {
                 self.raise_time(block.not_before);
@@ -81,25 +81,28 @@ impl Bank {
                 effects.results.push(BlockResult::pack(TxnStatus::Done, &[TxnStatus::Done]));
                 continue;
             }
-            let range = command.range();
-            if let Some(other) =
-                active.take_if(|active| range.is_none_or(|range| range.session != active.id()))
-            {
+            let session = command.used_session();
+            // A touch looks for its session in the table.
+            let is_touch = matches!(command, Command::Touch { .. });
+            if let Some(other) = active.take_if(|active| is_touch || session != Some(active.id())) {
                 self.return_session(other);
             }
-            effects
-                .used_sessions
-                .extend(command.used_session().filter(|session| session.shard() == self.shard));
-            let result = match range {
+            if let Some(session) = session.filter(|session| session.shard() == self.shard) {
+                effects.used_sessions.push(session);
+            }
+            let result = match command.range() {
                 Some(range) => {
                     let has_key = command.attempt().is_some();
                     let key = if has_key { Some(key_hashes.next(&self.accounts.numbered)) } else { None };
                     if guards.as_ref().is_some_and(|guards| !guards.covers(range)) {
                         guards = None;
                     }
-                    self.apply_transactions(&command, range, key, &mut guards, &mut active, effects)
+                    self.apply_transactions(command, range, key, &mut guards, &mut active, effects)
                 }
-                None => self.apply_other(&command, effects),
+                None if let Command::Mark { session, mark } = *command => {
+                    self.apply_mark(session, mark, &mut active)
+                }
+                None => self.apply_other(command, effects),
             };
             effects.results.push(result);
             if effects.newer_rules.is_some() {
@@ -127,15 +130,7 @@ impl Bank {
         effects: &mut SlotEffects,
     ) -> BlockResult {
         effects.block_commits.begin(range.count as usize);
-        let session = match active {
-            Some(session) => Ok(session),
-            None => self
-                .participant
-                .sessions
-                .take(range.session, self.participant.rules.level)
-                .map(|session| active.insert(session)),
-        };
-        match session {
+        match self.activate(range.session, active) {
             Ok(session) => self.execute_block(command, range, key, guards, session, effects),
             Err(status) => effects.tally.answer_all(range, status),
         }
@@ -145,7 +140,17 @@ impl Bank {
         effects.tally.take_result(usual_status(command))
     }
 
-    /// Applies a block that has no transactions.
+    /// Advances the low-water mark of a session, and forgets the notes below it.
+    fn apply_mark(&mut self, id: Session, mark: u64, active: &mut Option<ActiveSession>) -> BlockResult {
+        let reached = self.activate(id, active).map(|session| {
+            session.advance(mark);
+            session.state().mark()
+        });
+        self.participant.notes.forget(id, reached.ok());
+        BlockResult::pack(TxnStatus::Done, &[reached.err().unwrap_or(TxnStatus::Done)])
+    }
+
+    /// Applies a block that has neither transactions nor a mark.
     fn apply_other(&mut self, command: &Command<'_>, effects: &mut SlotEffects) -> BlockResult {
         let level = self.participant.rules.level;
         let is_added_issuer = Feature::AddedIssuers.is_in(level) && self.shard.0 > self.topology.clusters;
@@ -171,7 +176,6 @@ impl Bank {
             }
             Command::Guards(_) => TxnStatus::Invalid,
             Command::MoreSessions => self.participant.sessions.issue_more(),
-            Command::Mark { session, mark } => self.participant.sessions.advance_mark(session, mark, level),
             Command::Touch { session } if self.participant.sessions.has_client_ids(session) => {
                 TxnStatus::Done
             }
@@ -208,6 +212,19 @@ impl Bank {
             self.participant.notes.forget(session, self.participant.sessions.mark(session));
         }
         BlockResult::pack(TxnStatus::Done, &[status])
+    }
+
+    /// Takes a session out of its table, unless it is `active` already. No other session may be.
+    #[inline]
+    fn activate<'a>(
+        &mut self,
+        id: Session,
+        active: &'a mut Option<ActiveSession>,
+    ) -> Result<&'a mut ActiveSession, TxnStatus> {
+        match active {
+            Some(session) => Ok(session),
+            None => Ok(active.insert(self.participant.sessions.take(id, self.participant.rules.level)?)),
+        }
     }
 
     fn return_session(&mut self, session: ActiveSession) {

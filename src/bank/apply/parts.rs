@@ -304,7 +304,8 @@ impl Bank {
     /// that agree at a slot agree at all slots before it.
     pub fn digest(&self) -> u64 {
         let mut digest_sum: DigestSum = self.tables().into_iter().map(AnyTable::contribution).collect();
-        for part in self.first_parts().chain(self.last_parts()) {
+        self.visit_first_parts(|part| digest_sum.add(part.contribution()));
+        for part in self.last_parts() {
             digest_sum.add(part.contribution());
         }
         digest_sum.sum().wrapping_add(self.balances().contribution())
@@ -330,25 +331,40 @@ impl Bank {
     /// part that still has its initial value is left out, so that the states of old logs keep their
     /// digests.
     pub(in crate::bank) fn first_parts(&self) -> impl Iterator<Item = ImagePart> + '_ {
+        let mut parts = Vec::new();
+        self.visit_first_parts(|part| parts.push(part.clone()));
+        parts.into_iter()
+    }
+
+    /// Calls `visit` with each of the [first parts](Bank::first_parts). Every slot needs their
+    /// digest, and an iterator would spend more time on moving them.
+    pub(in crate::bank) fn visit_first_parts(&self, mut visit: impl FnMut(&ImagePart)) {
+        visit(&ImagePart::NextSession(self.sessions().next_number()));
+        visit(&ImagePart::HistoryHash(self.history_hash));
+        if self.rules() != Rules::FIRST {
+            visit(&ImagePart::Rules(self.rules()));
+        }
+        if self.sessions().issues_more() {
+            visit(&ImagePart::MoreSessions);
+        }
         let clock = self.keys().clock();
+        if clock != ExpiryClock::default() {
+            visit(&ImagePart::Clock(clock));
+        }
         let ledger = self.ledger();
-        let head =
-            ImagePart::LedgerHead { time: ledger.time(), head: ledger.head(), forgotten: ledger.forgotten() };
-        let numbers = [
-            Some(ImagePart::NextSession(self.sessions().next_number())),
-            Some(ImagePart::HistoryHash(self.history_hash)),
-            (self.rules() != Rules::FIRST).then_some(ImagePart::Rules(self.rules())),
-            self.sessions().issues_more().then_some(ImagePart::MoreSessions),
-            (clock != ExpiryClock::default()).then_some(ImagePart::Clock(clock)),
-            (ledger.time() > 0).then_some(head),
-            ledger.split_state_part().map(|split_state| ImagePart::SplitState(Box::new(split_state))),
-        ];
-        let floors = self.sessions().floors().map(|(issuer, floor)| ImagePart::Floor(issuer, floor));
-        numbers
-            .into_iter()
-            .flatten()
-            .chain(floors)
-            .chain(self.balances().grown_total().map(ImagePart::TotalAccounts))
+        let time = ledger.time();
+        if time > 0 {
+            visit(&ImagePart::LedgerHead { time, head: ledger.head(), forgotten: ledger.forgotten() });
+        }
+        if let Some(split_state) = ledger.split_state_part() {
+            visit(&ImagePart::SplitState(Box::new(split_state)));
+        }
+        for (issuer, floor) in self.sessions().floors() {
+            visit(&ImagePart::Floor(issuer, floor));
+        }
+        if let Some(total) = self.balances().grown_total() {
+            visit(&ImagePart::TotalAccounts(total));
+        }
     }
 
     /// Returns the few parts that an image stores after the tables.

@@ -40,15 +40,12 @@ pub struct Blocks<'a>(&'a [u8]);
 impl<'a> Iterator for Blocks<'a> {
     type Item = Result<Command<'a>, MalformedBlock>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.0.is_empty() {
             return None;
         }
-        let block = take(&mut self.0);
-        if block.is_err() {
-            self.0 = &[];
-        }
-        Some(block)
+        Some(take(&mut self.0))
     }
 }
 
@@ -95,7 +92,7 @@ pub struct ValueStats {
 pub fn check(value: &[u8]) -> Result<ValueStats, ValueError> {
     let mut stats = ValueStats::default();
     for block in blocks(value) {
-        let block = block.map_err(|error| ValueError::Block(stats.blocks + 1, error))?;
+        let block = block.as_ref().map_err(|error| ValueError::Block(stats.blocks + 1, *error))?;
         stats.blocks += 1;
         if matches!(block, Command::Ledger(block) if !block.is_valid()) {
             return Err(ValueError::Block(stats.blocks, MalformedBlock::Fields(LEDGER)));
@@ -117,13 +114,12 @@ pub fn check(value: &[u8]) -> Result<ValueStats, ValueError> {
     Ok(stats)
 }
 
-/// Decodes the first block of `rest`, and advances `rest` past it.
+/// Decodes the first block of `rest`, and advances `rest` past it. An error leaves `rest` empty.
 fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, MalformedBlock> {
-    let (header, _) =
-        CommandHeader::read_from_prefix(rest).map_err(|_| MalformedBlock::NoHeader(rest.len()))?;
+    let all = std::mem::take(rest);
+    let (header, _) = CommandHeader::ref_from_prefix(all).map_err(|_| MalformedBlock::NoHeader(all.len()))?;
     let bytes = header.bytes.get() as usize;
-    let body = rest.get(HEADER..bytes).ok_or(MalformedBlock::Length { bytes, left: rest.len() })?;
-    *rest = &rest[bytes..];
+    let body = all.get(HEADER..bytes).ok_or(MalformedBlock::Length { bytes, left: all.len() })?;
 
     let can_have_client_ids =
         matches!(header.kind, OPEN | TRANSFERS | PREPARE | OUTCOME | FENCE | TRANSACTION);
@@ -150,6 +146,9 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, MalformedBlock> {
         | COPY => header.shard_command(body),
         kind => return Err(MalformedBlock::UnknownKind(kind)),
     };
+    if command.is_some() {
+        *rest = &all[bytes..];
+    }
     command.ok_or(MalformedBlock::Fields(header.kind))
 }
 
@@ -265,35 +264,32 @@ impl CommandHeader {
         let fingerprints = |bytes| records(bytes, if has_client_ids { range.count } else { 0 });
         let transfers = || TransferRecords::decode(body, Widths::from_code(self.widths.get())?, range.count);
         let is_early = matches!(self.kind, EARLY_OUTCOME | EARLY_STAMPED_OUTCOME);
-        Some(match self.kind {
-            TRANSFERS => Command::Transfers { range, records: transfers()?, has_client_ids },
+        // A command is large. With a `Some` around the whole match, it would be copied once more.
+        match self.kind {
+            TRANSFERS => Some(Command::Transfers { range, records: transfers()?, has_client_ids }),
             PREPARE if participants[0].0 > 0 && participants[0] < participants[1] => {
-                Command::Prepare { range, participants, records: transfers()?, has_client_ids }
+                Some(Command::Prepare { range, participants, records: transfers()?, has_client_ids })
             }
             OUTCOME | EARLY_OUTCOME => {
                 let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;
-                Command::Outcome { range, commits, fingerprints: fingerprints(rest)?, stamps: &[], is_early }
+                Some(Command::Outcome { range, commits, fingerprints: fingerprints(rest)?, stamps: &[], is_early })
             }
             STAMPED_OUTCOME | EARLY_STAMPED_OUTCOME => {
                 let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;
                 let stamps = <[StampRecord]>::ref_from_bytes_with_elems(rest, range.count as usize).ok()?;
-                let are_possible = stamps.iter().all(|stamp| stamp.get().nanos() <= Stamp::MAX_NANOS);
-                are_possible.then_some(Command::Outcome {
-                    range,
-                    commits,
-                    fingerprints: &[],
-                    stamps,
-                    is_early,
-                })?
+                if stamps.iter().any(|stamp| stamp.get().nanos() > Stamp::MAX_NANOS) {
+                    return None;
+                }
+                Some(Command::Outcome { range, commits, fingerprints: &[], stamps, is_early })
             }
             LEDGER => {
                 let [participant_count, range_code] = participants.map(|field| field.0);
-                Command::Ledger(LedgerBlock::decode(range, participant_count, range_code, body)?)
+                Some(Command::Ledger(LedgerBlock::decode(range, participant_count, range_code, body)?))
             }
-            GUARDS => Command::Guards(GuardBlock::decode(range, participants.map(|flags| flags.0), body)?),
-            READS => Command::Reads(ReadBlock::decode(range, body)?),
-            FENCE => Command::Fence { range, fingerprints: fingerprints(body)? },
-            _ => return None,
-        })
+            GUARDS => Some(Command::Guards(GuardBlock::decode(range, participants.map(|flags| flags.0), body)?)),
+            READS => Some(Command::Reads(ReadBlock::decode(range, body)?)),
+            FENCE => Some(Command::Fence { range, fingerprints: fingerprints(body)? }),
+            _ => None,
+        }
     }
 }

@@ -171,7 +171,8 @@ impl Bank {
     }
 
     fn image_bytes_with(&self, max_part_bytes: usize) -> u64 {
-        let ends: u64 = self.first_parts().chain(self.last_parts()).map(|part| part.bytes()).sum();
+        let mut ends: u64 = self.last_parts().map(|part| part.bytes()).sum();
+        self.visit_first_parts(|part| ends += part.bytes());
         let tables: u64 = self.tables().iter().map(|table| table.image_bytes(max_part_bytes)).sum();
         self.balances().image_bytes() + ends + tables
     }

@@ -136,6 +136,9 @@ fn put_transfers(
     let widths = union.map(|n| (u64::BITS - n.leading_zeros()).div_ceil(8) as usize);
     let first = out.len();
     out.extend(widths.map(|width| width as u8));
+    if transfers.len() == 0 && sizes.is_empty() {
+        return;
+    }
     if !sizes.is_empty() {
         out[first] |= WITH_SIZES;
         out.extend((sizes.len() as u32).to_le_bytes());

@@ -204,7 +204,7 @@ impl SessionState {
 
     /// Sets the register of `seq`, which must not be below the mark, and returns the previous
     /// value.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn set(&mut self, seq: u64, register: Register) -> Register {
         let index = (seq - self.mark) as usize;
         if let Some(code) = self.ring.get_mut(index) {
@@ -215,10 +215,15 @@ impl SessionState {
             self.ring.push_back(register.code());
             return Register::Empty;
         }
+        self.set_beyond_ring(seq, register)
+    }
+
+    /// Like [`SessionState::set`], for a register after a gap or beyond the window.
+    fn set_beyond_ring(&mut self, seq: u64, register: Register) -> Register {
         let before = self.get(seq);
         if self.in_window(seq) {
-            self.ring.resize(index + 1, 0);
-            self.ring[index] = register.code();
+            self.ring.resize((seq - self.mark) as usize, 0);
+            self.ring.push_back(register.code());
         } else {
             self.overflow.insert(seq, register.code());
         }

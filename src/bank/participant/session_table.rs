@@ -127,7 +127,7 @@ impl SessionTable {
 
     /// Changes a known session, and updates the sum for the digest.
     fn edit(&mut self, session: Session, change: impl FnOnce(&mut ActiveSession)) {
-        let mut active = self.take(session);
+        let mut active = self.take(session).expect("B3: the session was admitted");
         change(&mut active);
         self.put_back(active);
     }
@@ -145,34 +145,14 @@ impl SessionTable {
         self.digest_sum.add(contribution(CLOSED, session.0, 0));
     }
 
-    /// Moves the low-water mark of a known session. See [`SessionState::advance`].
-    pub(crate) fn advance(&mut self, session: Session, mark: u64) {
-        self.edit(session, |ActiveSession { state, stems, change, .. }| {
-            let before = state.mark();
-            state.advance(mark, |seqs, register, fingerprint| {
-                if register != Register::Empty {
-                    if let Some(fingerprint) = fingerprint {
-                        change.remove(fingerprint_contribution(
-                            TxnId { session, seq: seqs.start },
-                            fingerprint,
-                        ));
-                    }
-                    change.remove(range_contribution(stems.of(session, register), seqs));
-                }
-            });
-            change.remove(contribution(MARK, session.0, before));
-            change.add(contribution(MARK, session.0, state.mark()));
-        });
-    }
-
     /// Takes the state of a known session out of the table, so that it can be changed without
     /// further lookups. The table holds an empty placeholder until [`SessionTable::put_back`].
-    pub(crate) fn take(&mut self, id: Session) -> ActiveSession {
-        let state = self.state(id).expect("B3: the session was admitted");
-        let state = std::mem::replace(state, SessionState::new(0));
+    #[inline]
+    pub(crate) fn take(&mut self, id: Session) -> Option<ActiveSession> {
+        let state = std::mem::replace(self.state(id)?, SessionState::new(0));
         let stems = Stems::new(id);
         let change = DigestSum::default();
-        ActiveSession { id, image_bytes: state.image_bytes(), state, stems, change }
+        Some(ActiveSession { id, image_bytes: state.image_bytes(), state, stems, change })
     }
 
     pub(crate) fn put_back(&mut self, ActiveSession { id, state, image_bytes, change, .. }: ActiveSession) {
@@ -252,6 +232,23 @@ impl ActiveSession {
     #[inline]
     pub(crate) fn state(&self) -> &SessionState {
         &self.state
+    }
+
+    /// Moves the low-water mark. See [`SessionState::advance`].
+    pub(crate) fn advance(&mut self, mark: u64) {
+        let session = self.id;
+        let ActiveSession { state, stems, change, .. } = self;
+        let before = state.mark();
+        state.advance(mark, |seqs, register, fingerprint| {
+            if register != Register::Empty {
+                if let Some(fingerprint) = fingerprint {
+                    change.remove(fingerprint_contribution(TxnId { session, seq: seqs.start }, fingerprint));
+                }
+                change.remove(range_contribution(stems.of(session, register), seqs));
+            }
+        });
+        change.remove(contribution(MARK, session.0, before));
+        change.add(contribution(MARK, session.0, state.mark()));
     }
 
     /// Sets an empty register, or turns an in-doubt YES into its outcome. Nothing else is ever

@@ -313,19 +313,15 @@ impl ShardSessions {
     /// Takes the state of a session out of the table while its blocks are applied.
     /// [`ShardSessions::put_back`] returns it.
     pub(crate) fn take(&mut self, session: Session, level: u32) -> Result<ActiveSession, TxnStatus> {
-        self.admit(session, level).map(|()| self.known.take(session))
+        if let Some(active) = self.known.take(session) {
+            return Ok(active);
+        }
+        self.admit(session, level)?;
+        Ok(self.known.take(session).expect("B3: the session was admitted"))
     }
 
     pub(crate) fn put_back(&mut self, session: ActiveSession) {
         self.known.put_back(session);
-    }
-
-    pub(crate) fn advance_mark(&mut self, session: Session, mark: u64, level: u32) -> TxnStatus {
-        if let Err(status) = self.admit(session, level) {
-            return status;
-        }
-        self.known.advance(session, mark);
-        TxnStatus::Done
     }
 
     /// Closes a session. Returns `Done` if none of its transactions is in doubt in this shard or

@@ -159,6 +159,11 @@ impl BlockResult {
 
     /// Packs statuses. `common` is the one that most of them have.
     pub(crate) fn pack(common: TxnStatus, statuses: &[TxnStatus]) -> BlockResult {
+        // Marks and the outcomes of single requests have one status.
+        if statuses == [common] {
+            let bits = Bytes::from_slice(&[1]);
+            return BlockResult::Statuses { count: 1, common: common.code(), bits, rest: Bytes::new() };
+        }
         let mut bits = Bytes::from_elem(!0, statuses.len().div_ceil(8));
         let mut rest = Bytes::new();
         if let Some(last) = bits.last_mut() {
@@ -207,7 +212,7 @@ impl BlockResult {
     /// Returns the statuses in order, or `None` if this result has no statuses or is malformed.
     pub fn unpack(&self) -> Option<Vec<TxnStatus>> {
         if let BlockResult::Noted(all) = self {
-            let mut statuses = Vec::new();
+            let mut statuses = Vec::with_capacity(all.len());
             for (code, count) in all.codes() {
                 statuses.resize(statuses.len() + count, TxnStatus::from_code(code)?);
             }
@@ -281,6 +286,14 @@ mod tests {
         let count = |common| BlockResult::pack(common, &[common, no, common]).transactions();
         assert_eq!([TxnStatus::Committed, TxnStatus::Yes, TxnStatus::Done].map(count), [3, 3, 0]);
         assert_eq!(BlockResult::Opened(Session::new(crate::base::types::ShardId(1), 1)).transactions(), 0);
+    }
+
+    #[test]
+    fn a_single_status_takes_the_lowest_bit() {
+        let common = TxnStatus::Done.code();
+        let packed = BlockResult::Statuses { count: 1, common, bits: crate::bank::command::bits([true]), rest: Bytes::new() };
+        assert_eq!(BlockResult::pack(TxnStatus::Done, &[TxnStatus::Done]), packed);
+        assert_eq!(packed.unpack(), Some(vec![TxnStatus::Done]));
     }
 
     #[test]

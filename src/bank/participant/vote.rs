@@ -36,10 +36,13 @@ pub(super) struct TxnRef {
 
 /// Returns the transactions of a fence or of a block of outcomes.
 fn transactions<'a>(range: TxnRange, command: &'a Command<'_>) -> impl Iterator<Item = TxnRef> + 'a {
+    let (Command::Outcome { fingerprints, .. } | Command::Fence { fingerprints, .. }) = *command else {
+        unreachable!("other blocks are voted on")
+    };
     range.seqs().enumerate().map(move |(index, seq)| TxnRef {
         index,
         id: range.id(seq),
-        fingerprint: command.fingerprint(index),
+        fingerprint: fingerprints.get(index).map(|fingerprint| fingerprint.get().into()),
     })
 }
 
@@ -390,7 +393,7 @@ pub(super) const PUT_OFF: Register = Register::No(Reason::LockContention);
 
 /// Writes NO into the register if a guard of the transaction fails, unless the transaction has a
 /// response already. The caller then finds that register, and responds as it does to a retry.
-#[inline]
+#[inline(always)]
 pub(super) fn put_off_if_guard_fails(
     block: &mut Option<GuardBlock<'_>>,
     session: &mut ActiveSession,

@@ -211,9 +211,14 @@ pub fn set_range_code(block: &mut [u8], range_code: u16) {
 /// Appends the outcomes of transactions of named accounts. `commits` has the stamp of each commit,
 /// and `None` for each abort.
 pub fn put_stamped_outcome(out: &mut Vec<u8>, range: TxnRange, commits: &[Option<Stamp>]) {
-    let stamps: Vec<StampRecord> = commits.iter().map(|stamp| stamp.unwrap_or(Stamp::ZERO).into()).collect();
+    let start = out.len();
     let bits = bits(commits.iter().map(Option::is_some));
-    put(out, STAMPED_OUTCOME, NO_PARTICIPANTS, range, &[&bits, stamps.as_bytes()].concat());
+    out.reserve(HEADER + bits.len() + commits.len() * size_of::<StampRecord>());
+    put(out, STAMPED_OUTCOME, NO_PARTICIPANTS, range, &bits);
+    for stamp in commits {
+        out.extend_from_slice(StampRecord::from(stamp.unwrap_or(Stamp::ZERO)).as_bytes());
+    }
+    set_length(&mut out[start..]);
 }
 
 /// Appends a block for [`set_wall_time`] to fill in.
