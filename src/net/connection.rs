@@ -247,7 +247,7 @@ impl Connection {
 
     /// Reads like [`fill`](Self::fill), with a budget of the caller's choice.
     pub(crate) fn fill_up_to(&mut self, mut budget: usize) -> io::Result<ReadStatus> {
-        if !self.finish_connect()? {
+        if self.connecting && !self.finish_connect()? {
             return Ok(ReadStatus::Drained);
         }
         self.channel.expect_input();
@@ -336,7 +336,7 @@ impl Connection {
     /// empty. After false, an event announces new space: call again then. An error concerns this
     /// connection only: close it.
     pub fn flush(&mut self) -> io::Result<bool> {
-        if !self.finish_connect()? {
+        if self.connecting && !self.finish_connect()? {
             return Ok(!self.wants_write());
         }
         while self.wants_write() {

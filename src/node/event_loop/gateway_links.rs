@@ -24,6 +24,8 @@ pub(super) struct GatewayLinks {
     /// open.
     wants_own_link: bool,
     pub conns: Conns,
+    /// The items on their way from `conns` to the gateway. The memory is reused.
+    received: Vec<ReceivedItem>,
     rejections: Refusals,
 }
 
@@ -34,19 +36,19 @@ impl GatewayLinks {
             own_requests: Vec::new(),
             wants_own_link: false,
             conns,
+            received: Vec::new(),
             rejections: Refusals::default(),
         }
     }
 
     /// Passes all received messages to the gateway.
     pub(super) fn receive(&mut self, now: Time, gateway: &mut Gateway) {
-        let mut received = Vec::new();
         if std::mem::take(&mut self.wants_own_link) {
             gateway.receive(now, LinkEvent::Connected(self.me).into());
         }
         self.conns.dial_resolved(now);
-        self.conns.receive(now, &mut received);
-        self.pass_on(now, received, gateway);
+        self.conns.receive(now, &mut self.received);
+        self.pass_on(now, gateway);
     }
 
     /// Whether [`GatewayLinks::receive`] has something to pass on without waiting for an event.
@@ -56,9 +58,8 @@ impl GatewayLinks {
 
     /// Writes the requests of a turn.
     pub(super) fn flush(&mut self, now: Time, gateway: &mut Gateway) {
-        let mut closed = Vec::new();
-        self.conns.flush(&mut closed);
-        self.pass_on(now, closed, gateway);
+        self.conns.flush(&mut self.received);
+        self.pass_on(now, gateway);
     }
 
     /// Switches to new server addresses.
@@ -68,20 +69,18 @@ impl GatewayLinks {
         addresses: &BTreeMap<NodeId, Endpoints>,
         gateway: &mut Gateway,
     ) {
-        let mut closed = Vec::new();
-        self.conns.update_addresses(addresses, &mut closed);
-        self.pass_on(now, closed, gateway);
+        self.conns.update_addresses(addresses, &mut self.received);
+        self.pass_on(now, gateway);
     }
 
     pub(super) fn close_all(&mut self, now: Time, gateway: &mut Gateway) {
-        let mut closed = Vec::new();
-        self.conns.close_all(&mut closed);
+        self.conns.close_all(&mut self.received);
         gateway.receive(now, LinkEvent::Disconnected(self.me).into());
-        self.pass_on(now, closed, gateway);
+        self.pass_on(now, gateway);
     }
 
-    fn pass_on(&mut self, now: Time, items: Vec<ReceivedItem>, gateway: &mut Gateway) {
-        for item in items {
+    fn pass_on(&mut self, now: Time, gateway: &mut Gateway) {
+        for item in self.received.drain(..) {
             if let (ConnectionRole::Dialled(from), Received::Reject(why)) = (item.role, &item.received)
                 && self.rejections.record_if_new(from, why)
             {

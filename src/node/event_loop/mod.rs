@@ -127,6 +127,9 @@ const FIRST_PROBE: usize = 1 << 49;
 /// period.
 const RETIRE_INTERVAL: Duration = Duration::from_secs(3600);
 
+/// Most turns have at most this many inputs for the core.
+const USUAL_INPUTS: usize = 16;
+
 /// A message on the control channel of a server's thread.
 pub enum Control {
     Admin(AdminCommand, Sender<AdminReport>),
@@ -226,7 +229,7 @@ struct Node<D: SharedDisk> {
     tap: Option<ServerTap>,
 }
 
-/// The input of a turn at its three stages. The memory is reused.
+/// The input of a turn at its three stages. The memory of the first two is reused.
 struct TurnBuffers {
     events: Events,
     received: Vec<ReceivedItem>,
@@ -546,11 +549,13 @@ impl<D: SharedDisk> Node<D> {
         let shard = &mut state.shard;
         let wal = &mut state.wal;
         let was_blank = shard.bank().applied() == Slot::ZERO;
+        // The core takes the vector itself, which costs less than moving each input.
+        let inputs = std::mem::replace(inputs, Vec::with_capacity(USUAL_INPUTS));
         match self.tap.as_mut().filter(|tap| tap.is_on()) {
-            None => drive::turn(now, shard, wal, inputs.drain(..), &mut ports),
+            None => drive::turn(now, shard, wal, inputs, &mut ports),
             Some(tap) => {
                 let recorder = tap.recorder().clone();
-                tap.turn(now, shard, wal, std::mem::take(inputs), &mut ports, |_| recorder.now())
+                tap.turn(now, shard, wal, inputs, &mut ports, |_| recorder.now())
             }
         }?;
         if was_blank {

@@ -110,7 +110,7 @@ impl Conns {
     /// The error is the event that tells the coordinator why the request was not sent. A full send
     /// buffer does not close the connection (Q1).
     pub(crate) fn send_request(&mut self, to: NodeId, request: &ShardRequest) -> Result<(), Box<LinkEvent>> {
-        let token = self.dialled(to).ok_or(LinkEvent::Disconnected(to))?;
+        let Some(token) = self.dialled(to) else { return Err(LinkEvent::Disconnected(to).into()) };
         if self.send(token, kind::REQUEST, request) {
             Ok(())
         } else {

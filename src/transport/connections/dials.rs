@@ -193,6 +193,9 @@ impl Conns {
 
     /// Dials the servers whose names have been resolved.
     pub(crate) fn dial_resolved(&mut self, now: Time) {
+        if self.dials.values().all(|dial| dial.redial.resolving.is_none()) {
+            return;
+        }
         let waiting = self.dials.iter().filter_map(|(server, dial)| Some((*server, dial.redial.resolving?)));
         for (server, opener) in waiting.collect::<Vec<_>>() {
             self.dial(now, server, opener);

@@ -280,11 +280,13 @@ impl Conns {
     /// that connection has stalled. If it still needs the grant, its input is refused. Returns
     /// whether there was such a connection.
     fn reclaim_grant(&mut self, part: BudgetPart, received: &mut Vec<ReceivedItem>) -> bool {
+        let ready = self.ready.sorted();
         let granted_since = |token: &usize| {
             let conn = self.conns.get(token)?;
             // A client has not stalled while the server has yet to read its bytes or check its
             // password.
-            let awaits_server = self.ready.contains(token) || conn.http.is_previous_kept || conn.awaits_login;
+            let is_ready = ready.binary_search(token).is_ok();
+            let awaits_server = is_ready || conn.http.is_previous_kept || conn.awaits_login;
             match conn.allowance {
                 Allowance::Granted { since, .. } if !awaits_server => Some((since, *token)),
                 _ => None,

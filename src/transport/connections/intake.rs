@@ -12,6 +12,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use crate::base::types::Time;
 use crate::net::{Connection, ReadStatus};
 use crate::transport::connections::{Conn, ConnectionRole, Conns, PIPELINE, ReceivedItem};
@@ -116,11 +118,19 @@ impl Conns {
     pub(crate) fn begin_intake(&mut self, now: Time, received: &mut Vec<ReceivedItem>) -> Intake {
         self.now = now;
         let is_client = |conn: &Conn| conn.role.is_client() || conn.role == ConnectionRole::Admin;
-        let (mut clients, others): (Vec<usize>, Vec<usize>) = std::mem::take(&mut self.ready)
-            .into_iter()
-            .partition(|token| self.conns.get(token).is_some_and(is_client));
+        let ready = self.ready.sorted();
+        let mut clients = Vec::with_capacity(ready.len());
+        let mut others: SmallVec<[usize; 16]> = SmallVec::new();
+        for &token in ready {
+            if self.conns.get(&token).is_some_and(is_client) {
+                clients.push(token);
+            } else {
+                others.push(token);
+            }
+        }
+        self.ready.clear();
         let mut strangers = 0;
-        for token in others {
+        for &token in &others {
             let is_stranger = self.role(token) == Some(ConnectionRole::Stranger);
             strangers += usize::from(is_stranger);
             let must_wait = is_stranger && strangers > TURN_STRANGERS;
@@ -150,7 +160,8 @@ impl Conns {
         now: Time,
         received: &mut Vec<ReceivedItem>,
     ) -> bool {
-        if now >= *intake.deadline.get_or_insert(now + TURN_TIME) {
+        let is_done = intake.waiting.is_empty() && intake.interrupted.is_none();
+        if is_done || now >= *intake.deadline.get_or_insert(now + TURN_TIME) {
             return false;
         }
         let mut size = 0;
@@ -187,7 +198,8 @@ impl Conns {
                 self.first_client = visit.token;
             }
         }
-        self.ready.extend(intake.waiting.into_iter().chain(intake.unfinished));
+        self.ready.extend(intake.waiting);
+        self.ready.extend(intake.unfinished);
         self.grant_input(received);
     }
 }

@@ -17,6 +17,7 @@ pub(crate) mod login;
 mod output_budget;
 pub(crate) mod reach;
 mod read;
+mod token_list;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -44,6 +45,7 @@ use crate::transport::connections::input_budget::{Allowance, InputBudget, ReadSu
 use crate::transport::connections::intake::ReadQuota;
 use crate::transport::connections::login::Login;
 use crate::transport::connections::output_budget::{Blocked, ReleaseSchedule};
+use crate::transport::connections::token_list::TokenList;
 
 pub use crate::net::context::{Context, Endpoints};
 pub use read::ConnectionRole;
@@ -126,6 +128,13 @@ impl Conn {
         self.connection.set_delivery_timeout(CLIENT_DELIVERY_TIMEOUT);
     }
 
+    /// Whether a client has to read its replies before more of its requests are read, even if its
+    /// send buffer has space.
+    fn must_read_first(&self) -> bool {
+        let has_unsent = self.role.is_client() && self.connection.queued_bytes() > 0;
+        has_unsent && (!self.is_admitted || self.connection.charge().is_tight())
+    }
+
     /// Describes the other end, for logs.
     fn name(&self) -> String {
         let remote = self.remote;
@@ -154,14 +163,14 @@ pub(crate) struct Conns {
     next_token: usize,
     dials: VecMap<NodeId, dials::Dial>,
     /// Connections that may have unread data.
-    ready: BTreeSet<usize>,
+    ready: TokenList,
     /// `Some` while the requests of users are not read. It has their connections that may have
     /// unread data.
     paused: Option<BTreeSet<usize>>,
     /// The client that is read first in the next turn.
     first_client: usize,
     /// Connections with data to write.
-    dirty: BTreeSet<usize>,
+    dirty: TokenList,
     /// The time at which the current turn began.
     now: Time,
     /// The time of the next search for idle connections.
@@ -199,13 +208,13 @@ impl Conns {
             conns: DenseMap::default(),
             next_token: first_token,
             dials: VecMap::new(),
-            ready: BTreeSet::new(),
+            ready: TokenList::default(),
             paused: None,
             first_client: 0,
             now: Time::default(),
             idle_check_at: Time::default(),
             pipeline: PIPELINE,
-            dirty: BTreeSet::new(),
+            dirty: TokenList::default(),
             draining: BTreeMap::new(),
             broken: Vec::new(),
             bytes: (0, 0),
@@ -438,24 +447,13 @@ impl Conns {
 
     fn mark_ready(&mut self, token: usize) {
         self.step_draining(token);
-        if self.conns.contains_key(&token) {
-            self.ready.insert(token);
-            self.dirty.insert(token);
-        }
+        self.ready.insert(token);
+        self.dirty.insert(token);
     }
 
     /// Whether data can be read without waiting for an event.
     pub(crate) fn has_more(&self) -> bool {
-        !self.ready.is_empty()
-    }
-
-    /// Whether a client has to read its replies before more of its requests are read, even if its
-    /// send buffer has space.
-    fn must_read_first(&self, token: usize) -> bool {
-        self.conns.get(&token).is_some_and(|conn| {
-            let has_unsent = conn.role.is_client() && conn.connection.queued_bytes() > 0;
-            has_unsent && (!conn.is_admitted || conn.connection.charge().is_tight())
-        })
+        self.ready.any(|token| self.conns.contains_key(token))
     }
 
     /// Reads one connection. Returns whether more can be read without waiting for an event.
@@ -465,7 +463,6 @@ impl Conns {
         quota: &mut ReadQuota,
         received: &mut Vec<ReceivedItem>,
     ) -> bool {
-        let must_read_first = self.must_read_first(token);
         let Some(conn) = self.conns.get_mut(&token) else { return false };
         if conn.ended {
             // `reply` marks the connection as ready when all requests are answered.
@@ -483,8 +480,8 @@ impl Conns {
         }
         // Back-pressure: a client that does not read its replies is not read either, until its
         // buffer drains.
-        conn.is_throttled = must_read_first;
-        if conn.role.is_client() && conn.connection.is_full() || must_read_first {
+        conn.is_throttled = conn.must_read_first();
+        if conn.role.is_client() && conn.connection.is_full() || conn.is_throttled {
             return false;
         }
         if matches!(conn.allowance, Allowance::Waiting { .. }) {
@@ -567,7 +564,7 @@ impl Conns {
     /// Like [`Conns::flush`], but closes nothing. Broken connections are remembered for the next
     /// flush, because the system reports a refused connection only once.
     pub(crate) fn flush_quietly(&mut self) {
-        for token in std::mem::take(&mut self.dirty) {
+        for &token in self.dirty.sorted() {
             let Some(conn) = self.conns.get_mut(&token) else { continue };
             let was_full = conn.connection.is_full();
             let before = conn.connection.bytes_out();
@@ -577,7 +574,7 @@ impl Conns {
                 conn.active = self.now;
             }
             match flushed {
-                Ok(_) if was_full && !conn.connection.is_full() => _ = self.ready.insert(token),
+                Ok(_) if was_full && !conn.connection.is_full() => self.ready.insert(token),
                 Ok(true) if conn.is_throttled => {
                     conn.is_throttled = false;
                     self.ready.insert(token);
@@ -586,6 +583,7 @@ impl Conns {
                 Err(e) => self.broken.push((token, e)),
             }
         }
+        self.dirty.clear();
     }
 
     /// Closes a connection at once, and adds [`Received::Closed`] to `received`. Queued data is
@@ -608,7 +606,7 @@ impl Conns {
     /// Removes a connection and reports it as closed.
     fn forget(&mut self, token: usize, why: &str, received: &mut Vec<ReceivedItem>) -> Option<Conn> {
         let conn = self.conns.remove(&token)?;
-        self.clean_up(token, &conn);
+        self.input.take_back(token, &conn);
         match conn.role {
             ConnectionRole::Dialled(server) => {
                 let dial = self.dials.entry(server).or_default();
@@ -623,13 +621,6 @@ impl Conns {
         Some(conn)
     }
 
-    /// Removes the token of a closed connection from the queues.
-    fn clean_up(&mut self, token: usize, conn: &Conn) {
-        self.input.take_back(token, conn);
-        self.ready.remove(&token);
-        self.dirty.remove(&token);
-    }
-
     /// Closes all connections at once and discards their queued data. The connections of operators
     /// stay open: an operator who disconnects the server still needs the answer. The recorded
     /// failures to reach other servers are kept, so that a server which its peers refuse does not
@@ -640,7 +631,7 @@ impl Conns {
         }
         let closed: Vec<_> = self.conns.extract_if(|_, conn| conn.role != ConnectionRole::Admin).collect();
         for (token, conn) in closed {
-            self.clean_up(token, &conn);
+            self.input.take_back(token, &conn);
             self.limit.remove(token);
             received.push(ReceivedItem { token, role: conn.role, received: Received::Closed });
         }

@@ -173,8 +173,17 @@ fn take(
     }
     while !quota.is_used_up() {
         let pending = conn.connection.pending().len();
-        let Some(message) = next_message(conn).inspect_err(|e| log_closing(conn, e))? else {
-            return Ok(DecodeStop::NeedsBytes);
+        let decoded = match conn.connection.next_frame() {
+            Ok(None) => return Ok(DecodeStop::NeedsBytes),
+            Ok(Some(frame)) => decode_frame(conn.role, frame),
+            Err(e) => Err(e.into()),
+        };
+        let message = match decoded {
+            Ok(message) => message,
+            Err(e) => {
+                log_closing(conn, &e);
+                return Err(e);
+            }
         };
         if let Received::Hello(hello) = &message {
             conn.timeouts = Some(hello.timeouts);
@@ -243,9 +252,8 @@ fn take_requests(
     DecodeStop::PipelineFull
 }
 
-fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
-    let Some(Frame { kind, payload }) = conn.connection.next_frame()? else { return Ok(None) };
-    Ok(Some(match (conn.role, kind) {
+fn decode_frame(role: ConnectionRole, Frame { kind, payload }: Frame<'_>) -> Result<Received, ReadError> {
+    Ok(match (role, kind) {
         (ConnectionRole::Stranger, kind::HELLO) => Received::Hello(codec::decode(payload)?),
         (
             ConnectionRole::Peer(_) | ConnectionRole::Client | ConnectionRole::Caller | ConnectionRole::Admin,
@@ -290,7 +298,7 @@ fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
         (ConnectionRole::Dialled(_), kind::RESPONSE) => Received::Response(codec::decode(payload)?),
         (ConnectionRole::Dialled(_), kind::REJECT) => Received::Reject(codec::decode_rejection(payload)?),
         _ => return Err(ReadError::Misplaced(kind)),
-    }))
+    })
 }
 
 /// The other end of a connection.
