@@ -61,6 +61,9 @@ impl Replica {
     /// Returns the servers that keep a new bank from starting, because they have been silent for an
     /// election timeout.
     pub(crate) fn awaited_founders(&self, now: Time) -> Vec<NodeId> {
+        if self.decided >= FIRST {
+            return Vec::new();
+        }
         let timeout = self.timeouts.election();
         if let Role::Leader(leader) = &self.role {
             let silent = |server: &NodeId| now.since(leader.progress[server].heard) >= timeout;

@@ -26,7 +26,7 @@ impl Shard {
                 out.newer_rules = effects.newer_rules.take();
                 return;
             }
-            self.digest_comparison.applied(slot, self.bank.digest());
+            self.digest_comparison.applied(slot, || self.bank.digest());
             self.after_slot(before, &effects);
             if slot == Slot(1)
                 && let Some(witness) = self.rollback.witness_mut()
@@ -92,7 +92,8 @@ impl Shard {
         out: &mut Output,
     ) {
         let mut blocks = command::blocks(&value.0).flatten();
-        let mut results = std::mem::take(&mut effects.results).into_iter();
+        let mut results = effects.results.drain(..);
+        out.replies.reserve(batch.requests.len());
         let mut transactions = 0;
         for batched in batch.requests {
             let request = batched.request;

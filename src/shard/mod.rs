@@ -296,9 +296,11 @@ impl Shard {
             out.unlisted = Some(UnlistedCluster(joined_clusters));
             return;
         }
-        let is_turn_end = input == Input::TurnEnd;
+        let is_turn_end = matches!(input, Input::TurnEnd);
         self.dispatch(now, input, out);
-        self.snapshots.offer(out);
+        if !out.paxos.gone.is_empty() {
+            self.snapshots.offer(out);
+        }
         self.handle_leadership_change(now, out);
         self.apply_decided(now, out);
         if is_turn_end {

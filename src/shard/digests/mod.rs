@@ -261,12 +261,12 @@ impl DigestComparison {
         self.resend_due.into_iter().chain(self.dispute_ends).min()
     }
 
-    /// Handles a slot that this server has applied. `digest` is the digest of the state after the
-    /// slot.
-    pub(crate) fn applied(&mut self, slot: Slot, digest: u64) {
+    /// Handles a slot that this server has applied. `digest` computes the digest of the state after
+    /// the slot, which only an agreed slot needs.
+    pub(crate) fn applied(&mut self, slot: Slot, digest: impl FnOnce() -> u64) {
         self.reached = slot;
         if slot.0.is_multiple_of(self.slot_interval) || self.views.contains_key(&slot) {
-            self.report(slot, digest);
+            self.report(slot, digest());
         }
     }
 

@@ -51,7 +51,7 @@ impl World {
     }
 
     fn apply(&mut self, id: u16, slot: Slot, digest: u64) {
-        self.turn(id, |server, _| server.applied(slot, digest));
+        self.turn(id, |server, _| server.applied(slot, || digest));
     }
 
     /// Delivers the `n`-th message in flight.

@@ -141,6 +141,13 @@ pub(crate) struct JournalTail {
     handed: usize,
     /// The total size of the chunks that have been handed to the keeper.
     handed_bytes: u64,
+    /// The number of chunks that begin after the end of the previous one. Every turn asks for gaps,
+    /// and hundreds of chunks may be waiting.
+    gaps: usize,
+}
+
+fn has_gap(previous: &EventChunk, next: &EventChunk) -> bool {
+    next.start.position > previous.end.position
 }
 
 impl JournalTail {
@@ -150,12 +157,21 @@ impl JournalTail {
     pub(crate) fn skip_to_snapshot(&mut self, confirmed: Slot, head: Anchor) {
         self.chunks.retain(|(slot, _)| *slot <= confirmed);
         self.chunks.push_back((Slot::ZERO, EventChunk::empty(head)));
+        let pairs = self.chunks.iter().zip(self.chunks.range(1..));
+        self.gaps = pairs.filter(|((_, previous), (_, next))| has_gap(previous, next)).count();
+    }
+
+    /// Whether the chunks continue a journal that ends at `written`, without a gap.
+    fn continues(&self, written: u64) -> bool {
+        self.gaps == 0 && self.chunks.front().is_none_or(|(_, first)| first.start.position <= written)
     }
 
     /// Adds the events of a slot.
     pub(crate) fn applied(&mut self, slot: Slot, start: Anchor, end: Anchor, bytes: &[u8]) {
         if !bytes.is_empty() {
-            self.chunks.push_back((slot, EventChunk { start, end, bytes: Value::from_slice(bytes) }));
+            let chunk = EventChunk { start, end, bytes: Value::from_slice(bytes) };
+            self.gaps += usize::from(self.chunks.back().is_some_and(|(_, last)| has_gap(last, &chunk)));
+            self.chunks.push_back((slot, chunk));
         }
     }
 
@@ -168,13 +184,16 @@ impl JournalTail {
         let first = if end.position <= stored { end } else { start.follow(bytes, stored) };
         let bytes = Value::from_slice(&bytes[(first.position - start.position) as usize..]);
         self.chunks = [(slot, EventChunk { start: first, end, bytes })].into();
+        self.gaps = 0;
     }
 
     fn hand_over(&mut self, confirmed: Slot) -> Vec<EventChunk> {
-        let waiting = self.chunks.range(self.handed..).take_while(|(slot, _)| *slot <= confirmed);
-        let chunks: Vec<EventChunk> = waiting.map(|(_, chunk)| chunk.clone()).collect();
-        self.handed += chunks.len();
-        self.handed_bytes += chunks.iter().map(|chunk| chunk.bytes.len() as u64).sum::<u64>();
+        let mut chunks = Vec::new();
+        while let Some((_, chunk)) = self.chunks.get(self.handed).filter(|(slot, _)| *slot <= confirmed) {
+            self.handed += 1;
+            self.handed_bytes += chunk.bytes.len() as u64;
+            chunks.push(chunk.clone());
+        }
         chunks
     }
 
@@ -183,6 +202,7 @@ impl JournalTail {
         while let Some((_, chunk)) =
             self.chunks.pop_front_if(|(_, chunk)| self.handed > 0 && chunk.end.position <= written)
         {
+            self.gaps -= usize::from(self.chunks.front().is_some_and(|(_, next)| has_gap(&chunk, next)));
             self.handed -= 1;
             self.handed_bytes -= chunk.bytes.len() as u64;
         }
@@ -293,10 +313,7 @@ impl JournalState {
     pub(crate) fn is_complete(&self, ledger: &Ledger) -> bool {
         let JournalState { tail, progress, .. } = self;
         // Installing a snapshot leaves a gap, which the keeper may not have reported yet.
-        let follows = |end: u64, (_, chunk): &(Slot, EventChunk)| {
-            (chunk.start.position <= end).then_some(chunk.end.position)
-        };
-        tail.chunks.iter().try_fold(progress.written, follows).is_some()
+        tail.continues(progress.written)
             && progress.missing_bytes == 0
             && progress.indexed >= ledger.forgotten()
     }
@@ -441,5 +458,21 @@ mod tests {
         }
         tail.skip_to_snapshot(Slot(1), at(9));
         assert!(tail.hand_over(Slot(9)).iter().map(|chunk| chunk.end.position).eq([1, 9]));
+    }
+
+    #[test]
+    fn a_gap_lasts_until_the_keeper_has_written_past_it() {
+        let at = |position| Anchor { position, ..Anchor::default() };
+        let mut tail = JournalTail::default();
+        tail.applied(Slot(1), at(0), at(1), &[0]);
+        assert!(tail.continues(0));
+        tail.skip_to_snapshot(Slot(1), at(5));
+        tail.applied(Slot(6), at(5), at(6), &[0]);
+        tail.applied(Slot(7), at(8), at(9), &[0]);
+        tail.hand_over(Slot(7));
+        for written in 0..10 {
+            tail.release(written);
+            assert_eq!(tail.continues(written), written >= 8, "{written}");
+        }
     }
 }

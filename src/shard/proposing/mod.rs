@@ -61,7 +61,7 @@ impl Shard {
         free_sessions: &mut Option<usize>,
         out: &mut Output,
     ) -> Option<(ProposedBatch, Value)> {
-        let mut batch = BatchBuilder::new(now);
+        let mut batch = BatchBuilder::new(now, &self.requests, &self.settings.limits);
         while self.next_request().is_some_and(|next| batch.reserve(next, &self.settings.limits)) {
             let next = self.requests.pop().expect("the front was just read");
             let opens = next.size.opens;

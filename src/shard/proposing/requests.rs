@@ -284,9 +284,11 @@ pub(crate) struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    pub(crate) fn new(now: Time) -> BatchBuilder {
+    /// Begins a batch with memory for as much of `queue` as a slot can hold.
+    pub(crate) fn new(now: Time, queue: &ProposalQueue, limits: &Limits) -> BatchBuilder {
+        let bytes = Vec::with_capacity(queue.bytes().min(limits.batch_bytes));
         let batch = ProposedBatch { proposed_at: now, requests: Vec::new(), opens: 0, new_keys: 0 };
-        BatchBuilder { batch, bytes: Vec::new(), last: None, sequences: 0, wall_time: None }
+        BatchBuilder { batch, bytes, last: None, sequences: 0, wall_time: None }
     }
 
     /// Counts `next` towards the slot's limits, and returns whether it fits. The first request

@@ -54,22 +54,23 @@ impl InDoubtTracker {
         let end = range.seqs().end;
         let first = range.first;
         let last = end - 1;
-        let before = self.groups.range(..=range.id(first)).next_back().map(|(first, _)| *first);
-        let from = before.filter(|before| before.session == range.session).unwrap_or(range.id(first));
-        let mut finished = Vec::new();
-        for (first_id, group) in self.groups.range_mut(from..=range.id(last)) {
+        let mut from = range.id(first);
+        if !self.groups.contains_key(&from)
+            && let Some((before, _)) = self.groups.range(..from).next_back()
+            && before.session == range.session
+        {
+            from = *before;
+        }
+        let finished = self.groups.extract_if(from..=range.id(last), |first_id, group| {
             let group_end = first_id.seq + u64::from(group.count);
             group.in_doubt_count -= group_end.min(end).saturating_sub(first_id.seq.max(first)) as u32;
-            if group.in_doubt_count == 0 {
-                finished.push(*first_id);
-                self.deadlines.remove(&(group.deadline, *first_id));
-                if group.since >= undisturbed {
-                    self.longest = (self.longest - self.longest / DECAY_DIVISOR).max(now.since(group.since));
-                }
+            group.in_doubt_count == 0
+        });
+        for (first_id, group) in finished {
+            self.deadlines.remove(&(group.deadline, first_id));
+            if group.since >= undisturbed {
+                self.longest = (self.longest - self.longest / DECAY_DIVISOR).max(now.since(group.since));
             }
-        }
-        for first_id in &finished {
-            self.groups.remove(first_id);
         }
     }
 

@@ -54,7 +54,7 @@ impl Shard {
         let slot = bank.applied();
         let confirmed = self.confirmed_slot();
         self.commit_list.skip_to_snapshot(confirmed, slot);
-        self.digest_comparison.applied(slot, bank.digest());
+        self.digest_comparison.applied(slot, || bank.digest());
         let replaced = std::mem::replace(&mut self.bank, bank);
         self.after_install(confirmed);
         self.snapshots.free_later(replaced.image(self.settings.limits.piece_bytes));
