@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use super::fetch::KeeperMessage;
 use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
@@ -28,7 +30,7 @@ impl SyncProgress {
 
     /// The position that a majority has synced, this server included.
     pub(super) fn position(&self) -> u64 {
-        let mut reports: Vec<u64> = self.peers.values().copied().collect();
+        let mut reports: SmallVec<[u64; 8]> = self.peers.values().copied().collect();
         reports.sort_unstable();
         reports.get(reports.len() / 2).map_or(self.locally_synced, |report| self.locally_synced.min(*report))
     }

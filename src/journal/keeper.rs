@@ -193,11 +193,8 @@ impl<D: Disk + Clone> Keeper<D> {
         let is_index_waiting = self.backoffs[WorkKind::Index as usize].is_some();
         let merge = if is_index_waiting { None } else { self.index.next_step() };
         let cold = self.mover.as_ref().and_then(Mover::next_deadline);
-        [fetch, check, merge, cold, self.durable.next_deadline()]
-            .into_iter()
-            .chain(self.backoffs)
-            .flatten()
-            .min()
+        let deadlines = [fetch, check, merge, cold, self.durable.next_deadline()];
+        deadlines.iter().chain(&self.backoffs).filter_map(|due| *due).min()
     }
 
     /// Waits up to `timeout` for a job. Returns `false` once the server has stopped.

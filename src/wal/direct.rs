@@ -135,8 +135,11 @@ impl PartialBlock {
             blocks[before..end].copy_from_slice(part);
             blocks[end..].fill(0);
             file.write_all_at(blocks, self.at - before as u64)?;
-            self.block.clear();
-            self.block.extend_from_slice(&blocks[end - end % ALIGN..end]);
+            if end < ALIGN {
+                self.block.extend_from_slice(part);
+            } else {
+                blocks[end - end % ALIGN..end].clone_into(&mut self.block);
+            }
             self.at += part.len() as u64;
             buf = rest;
         }
