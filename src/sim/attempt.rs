@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::sim::chaos::{self, SeedSummary};
 use crate::sim::plan::Plan;
 use crate::sim::world::trace::TraceSink;
-use crate::sim::{edge, reshard, slow_disks};
+use crate::sim::{busy_accounts, edge, reshard, slow_disks};
 use crate::trace::Recorder;
 
 /// The number of log lines in a report: the last ones overall, and the last ones of each server.
@@ -110,14 +110,16 @@ pub fn run(seed: u64, trace: TraceSink) -> SeedSummary {
 }
 
 /// Like [`run`]. The recorder receives every message of the seed's first bank, but none of the
-/// further banks that [`edge`], [`reshard`] and [`slow_disks`] simulate.
+/// further banks that some seeds add.
 fn run_recorded(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> SeedSummary {
     let mut summary = chaos::run_recorded(seed, trace.clone(), recorder);
     let with_gateways = edge::is_due(seed).then(|| edge::run(seed, &trace));
     let resharded = reshard::is_due(seed).then(|| reshard::run(seed, &trace));
     let slow = slow_disks::is_due(seed).then(|| slow_disks::run(seed, &trace));
     let loaded = edge::steady::is_due(seed).then(|| edge::steady::run(seed, &trace));
-    for other in with_gateways.into_iter().flatten().chain(resharded).chain(slow).chain(loaded) {
+    let busy = busy_accounts::is_due(seed).then(|| busy_accounts::run(seed, &trace));
+    let others = [resharded, slow, loaded, busy].into_iter().flatten();
+    for other in with_gateways.into_iter().flatten().chain(others) {
         summary.hash = summary.hash.rotate_left(1) ^ other.hash;
         summary.is_search_complete &= other.is_search_complete;
         summary.coverage.merge(&other.coverage);

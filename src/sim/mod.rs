@@ -9,6 +9,7 @@
 //!   that clients received, and has the sequential model of named accounts.
 //! * `edge` adds real gateways with RESP and HTTP clients, the client library, and an import.
 //! * `reshard` moves the accounts of a bank between the phases of its run.
+//! * `slow_disks` and `busy_accounts` run a bank under one lasting strain.
 //! * A *run* is one execution of a seed. A [`Plan`] is drawn from the seed, and `chaos` executes
 //!   it: it injects faults, then *heals* (repairs) them, and then the bank must become quiescent.
 //!   [`attempt`] catches violations. [`Coverage`] counts the situations that runs have met.
@@ -17,6 +18,7 @@
 //! description of the protocol. The simulator checks the code that ships.
 
 mod attempt;
+mod busy_accounts;
 mod chaos;
 mod checks;
 mod coverage;

@@ -5,7 +5,7 @@
 //! latencies. After each disturbance, the latencies must come back near those, and every server
 //! must catch up and vote.
 //!
-//! Half of the runs have slow reads and a burst of statements. The others have servers at unequal
+//! Half of the runs have slow reads and bursts of statements. The others have servers at unequal
 //! distances, one of which gets a new disk. All have the usual faults, and a leader that hangs.
 
 use super::STEP_US;
@@ -31,6 +31,8 @@ const RECOVERY_US: u64 = 40 * SECOND_US;
 /// A normal latency is at most twice the undisturbed one, plus this time.
 const MARGIN_US: u64 = 200_000;
 const BURST: usize = 60;
+/// These statements wait long enough to be sent again, and are still answered in time.
+const STALLED_BURST: usize = 8;
 const SHARD: ShardId = ShardId(1);
 const FAR_SERVER: NodeId = NodeId(3);
 
@@ -46,7 +48,9 @@ pub(in crate::sim) fn run(seed: u64, trace: &TraceSink) -> SeedSummary {
         assert!(bank.run.lose_disk(FAR_SERVER), "a healthy cluster can spare a disk");
         bank.await_normal("a new disk");
     } else {
-        bank.check_burst();
+        bank.check_burst(BURST);
+        bank.stall_reports();
+        bank.check_burst(STALLED_BURST);
     }
     bank.check_hung_leader();
     bank.inject_faults();
@@ -196,11 +200,19 @@ impl LoadedBank {
         }
     }
 
+    /// Stalls the leader's reports for a little longer than a coordinator waits for them.
+    fn stall_reports(&mut self) {
+        let leader = self.leader().expect("a normal bank has a leader");
+        let timeouts = Timeouts::default();
+        let length = timeouts.read() + timeouts.unreachable();
+        self.run.world.stall_reports(leader, length.as_micros() as u64 + MARGIN_US);
+    }
+
     /// Checks that a burst of statements delays no payment, and that each is executed once.
-    fn check_burst(&mut self) {
+    fn check_burst(&mut self, statements: usize) {
         let first = self.shop.attempts.len();
         let executed_before = self.run.world.executed_reports;
-        for _ in 0..BURST {
+        for _ in 0..statements {
             self.shop.send(Job::Statement, &mut self.gateways.wires);
         }
         let beside_burst = self.watch_period();

@@ -120,6 +120,17 @@ impl World {
         self.wake_threads(id);
     }
 
+    /// Keeps a server's reader of reports busy for `length_us`, as one very slow read does.
+    pub(crate) fn stall_reports(&mut self, id: NodeId, length_us: u64) {
+        let until = Time(self.now.0 + length_us);
+        let Some(running) = &mut self.server(id).running else { return };
+        let [_, reports] = &mut running.journal.readers;
+        reports.busy_until = until;
+        reports.due = None;
+        self.note(|| format!("the reports of {id} stall until {until:?}"));
+        self.wake_threads(id);
+    }
+
     /// Schedules the pending work of the keeper and the reader.
     fn wake_threads(&mut self, id: NodeId) {
         let now = self.now;

@@ -1,0 +1,75 @@
+//! A further bank for some seeds, whose few named accounts are always locked (L11).
+//!
+//! A read can show a balance that the books never had only while several transactions of its
+//! account are in doubt, and end in another order than that of their stamps. The usual load is too
+//! thin for that. Here, clients at unequal distances pay and read without waiting for their
+//! answers.
+
+use crate::coordinator::Op;
+use crate::ledger::{Account, Amount, Limit, Request};
+use crate::sim::chaos::{SeedSummary, Simulation};
+use crate::sim::faults::wall_clocks::WallFaults;
+use crate::sim::plan::Plan;
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::network::{Endpoint, Weather};
+use crate::sim::world::trace::TraceSink;
+
+/// One in this many seeds simulates the further bank.
+const SEEDS_PER_RUN: u64 = 32;
+const ACCOUNTS: u64 = 6;
+const CLIENTS: u64 = 4;
+const PAYMENTS: u64 = 300;
+const ELECTION_US: u64 = 2_000_000;
+const MAX_DELAY_US: u64 = 3_000;
+const MAX_PAUSE_US: u64 = 1_000;
+
+pub(super) fn is_due(seed: u64) -> bool {
+    seed % SEEDS_PER_RUN == 13
+}
+
+/// Simulates the bank. Panics with the number of a violated rule.
+pub(super) fn run(seed: u64, trace: &TraceSink) -> SeedSummary {
+    let rng = &mut SplitMix64::new(seed ^ 0xb057);
+    let mut run = Simulation::new(draw_plan(rng), trace.clone(), None);
+    run.world.note(|| format!("a bank with busy accounts begins: {:?}", run.plan));
+    let clients: Vec<u32> = (0..CLIENTS).map(|_| run.world.add_client()).collect();
+    run.pass_time(ELECTION_US);
+    for n in 0..ACCOUNTS {
+        let opening = run.next_submission(Request::open(&account(n), Limit::NONE));
+        run.submit_and_wait(clients[0], opening);
+    }
+    for client in &clients {
+        run.world.network.slow_down(Endpoint::Client(*client), rng.below(MAX_DELAY_US));
+    }
+    for key in 0..PAYMENTS {
+        let client = clients[rng.below(CLIENTS) as usize];
+        let payer = rng.below(ACCOUNTS);
+        let payee = (payer + 1 + rng.below(ACCOUNTS - 1)) % ACCOUNTS;
+        // Large random amounts give each set of payments a balance of its own.
+        let amount = Amount(1 + rng.below(1 << 40));
+        let payment = run.next_submission(Request::transfer(
+            &key.to_string(),
+            &account(payer),
+            &account(payee),
+            amount,
+        ));
+        run.world.submit(client, payment);
+        run.world.submit(client, Op::NamedBalance(account(rng.below(ACCOUNTS))));
+        run.pass_time(rng.below(MAX_PAUSE_US));
+    }
+    let quiescence_us = run.await_quiescence();
+    let is_search_complete = run.world.check_transcripts();
+    run.summary(seed, quiescence_us, is_search_complete)
+}
+
+fn account(n: u64) -> Account {
+    format!("h{n}/EUR").parse().expect("a valid name")
+}
+
+fn draw_plan(rng: &mut SplitMix64) -> Plan {
+    let mut plan = Plan::with_default_settings(rng, |plan| plan.options.roster().clusters() == 3);
+    plan.options.weather = Weather::CALM;
+    plan.options.sync_us = (50, 1_000);
+    plan.wall_faults = WallFaults::default();
+    plan
+}
