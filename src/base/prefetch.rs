@@ -20,16 +20,17 @@ pub(crate) fn prefetch<T>(address: *const T) {
 pub(crate) fn prefetch_all<T: ?Sized>(value: &T) {
     let start = std::ptr::from_ref(value).cast::<u8>();
     let last = size_of_val(value).clamp(1, 4 * CACHE_LINE) - 1;
-    for offset in (0..last).step_by(CACHE_LINE).chain([last]) {
-        prefetch(start.wrapping_add(offset));
+    for line in 0..last.div_ceil(CACHE_LINE) {
+        prefetch(start.wrapping_add(line * CACHE_LINE));
     }
+    prefetch(start.wrapping_add(last));
 }
 
 /// Prefetches all of `values`.
 #[inline]
 pub(crate) fn prefetch_slice<T>(values: &[T]) {
-    for offset in (0..size_of_val(values)).step_by(CACHE_LINE) {
-        prefetch(values.as_ptr().wrapping_byte_add(offset));
+    for line in 0..size_of_val(values).div_ceil(CACHE_LINE) {
+        prefetch(values.as_ptr().wrapping_byte_add(line * CACHE_LINE));
     }
 }
 

@@ -13,8 +13,8 @@ pub(crate) fn encoded_bytes(number: u64) -> usize {
 
 /// Writes to the end of a vector, into space that was allocated in advance.
 pub(crate) struct VarintWriter<'a> {
-    buffer: &'a mut [u8],
-    used: usize,
+    /// The space that is still free.
+    rest: &'a mut [u8],
 }
 
 impl VarintWriter<'_> {
@@ -24,41 +24,56 @@ impl VarintWriter<'_> {
         let start = out.len();
         // A number is written as a whole word, even if it is shorter.
         out.resize(start + max_bytes + size_of::<u64>(), 0);
-        let mut writer = VarintWriter { buffer: &mut out[start..], used: 0 };
+        let mut writer = VarintWriter { rest: &mut out[start..] };
         write(&mut writer);
-        let end = start + writer.used;
-        out.truncate(end);
+        let unused = writer.rest.len();
+        out.truncate(out.len() - unused);
+    }
+
+    #[inline(always)]
+    fn advance(&mut self, bytes: usize) {
+        self.rest = &mut std::mem::take(&mut self.rest)[bytes..];
     }
 
     #[inline(always)]
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
-        self.buffer[self.used..][..bytes.len()].copy_from_slice(bytes);
-        self.used += bytes.len();
+        self.rest[..bytes.len()].copy_from_slice(bytes);
+        self.advance(bytes.len());
+    }
+
+    /// Writes all eight bytes of a number, if there is one.
+    #[inline(always)]
+    pub(crate) fn optional_word(&mut self, word: Option<u64>) {
+        if let Some(word) = word {
+            self.bytes(&word.to_le_bytes());
+        }
     }
 
     #[inline(always)]
     pub(crate) fn number(&mut self, number: impl Into<u128>) {
-        let mut number = number.into();
+        let number = number.into();
         if number < 0x80 {
-            return self.bytes(&[number as u8]);
+            self.bytes(&[number as u8]);
+        } else if number < 1 << 28 {
+            // The lengths of amounts and times are unpredictable, so up to eight bytes take no
+            // loop.
+            self.groups(spread(number as u32).into());
+        } else if number < 1 << 56 {
+            let low = spread(number as u32 & 0x0fff_ffff);
+            self.groups(u64::from(spread((number >> 28) as u32)) << 32 | u64::from(low));
+        } else {
+            let bytes = put_wide(self.rest, number);
+            self.advance(bytes);
         }
-        // The lengths of amounts and times are unpredictable, so up to eight bytes take no loop.
-        if number < 1 << 56 {
-            let mut word = number as u64;
-            let bytes = encoded_bytes(word);
-            word = word & 0x0fff_ffff | (word & !0x0fff_ffff) << 4;
-            word = word & 0x3fff_0000_3fff | (word & !0x3fff_0000_3fff) << 2;
-            word = word & 0x007f_007f_007f_007f | (word & !0x007f_007f_007f_007f) << 1;
-            word |= 0x0080_8080_8080_8080 >> (64 - 8 * bytes);
-            self.buffer[self.used..][..size_of::<u64>()].copy_from_slice(&word.to_le_bytes());
-            self.used += bytes;
-            return;
-        }
-        while number >= 0x80 {
-            self.bytes(&[number as u8 | 0x80]);
-            number >>= 7;
-        }
-        self.bytes(&[number as u8]);
+    }
+
+    /// Writes a number that has seven bits in each byte of `word`.
+    #[inline(always)]
+    fn groups(&mut self, word: u64) {
+        let last = (word | 1).ilog2() as usize / 8;
+        let continued = 0x0080_8080_8080_8080 >> (56 - 8 * last);
+        self.rest[..size_of::<u64>()].copy_from_slice(&(word | continued).to_le_bytes());
+        self.advance(last + 1);
     }
 
     /// Writes a signed number in zigzag encoding, which is short for small numbers of either sign.
@@ -66,6 +81,27 @@ impl VarintWriter<'_> {
     pub(crate) fn signed(&mut self, number: i128) {
         self.number(((number << 1) ^ (number >> 127)) as u128);
     }
+}
+
+/// Gives each group of seven bits of a 28-bit number a byte of its own.
+#[inline(always)]
+fn spread(number: u32) -> u32 {
+    // Adding bits to themselves shifts them by one place, and adding them three times by two.
+    let halves = number + 3 * (number & 0x0fff_c000);
+    halves + (halves & 0x3f80_3f80)
+}
+
+/// Writes a number of any size to the start of `out`, and returns its size.
+#[cold]
+fn put_wide(out: &mut [u8], mut number: u128) -> usize {
+    let mut last = 0;
+    while number >= 0x80 {
+        out[last] = number as u8 | 0x80;
+        number >>= 7;
+        last += 1;
+    }
+    out[last] = number as u8;
+    last + 1
 }
 
 /// Reads a number from the front of `rest`, and advances `rest`. Returns `None` if the number is
@@ -118,7 +154,9 @@ mod tests {
             (0..64).flat_map(|bits| [(1 << bits) - 1, 1 << bits, 0x9e37_79b9_7f4a_7c15_u64 >> bits]);
         let mut bytes = Vec::new();
         for number in numbers.clone() {
+            let start = bytes.len();
             VarintWriter::append(&mut bytes, MAX_BYTES, |out| out.number(number));
+            assert_eq!(bytes.len() - start, encoded_bytes(number));
         }
         let rest = &mut &bytes[..];
         assert!(std::iter::from_fn(|| take::<u64>(rest)).eq(numbers));

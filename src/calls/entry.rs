@@ -28,7 +28,7 @@ use crate::base::varint::{self, VarintWriter};
 use crate::ledger::reversal::is_reversal_key;
 use crate::ledger::{
     Account, Amount, Date, Direction, Entry, EntryKind, Kind, Labels, Limit, Link, NamedTransfer, Request,
-    Stamp, currency_of, is_world,
+    Stamp, is_world,
 };
 
 /// The fixed-size beginning of an entry. The `*_bytes` fields are the lengths of the texts.
@@ -342,8 +342,9 @@ impl<'a> LedgerEntry<'a> {
 
     /// Whether a valid request can lead to this entry.
     pub(crate) fn is_valid(&self) -> bool {
-        let is_text =
-            |text: &[u8], max: usize| text.len() <= max && (text.is_ascii() || str::from_utf8(text).is_ok());
+        let is_text = |text: &[u8], max: usize| {
+            text.is_empty() || text.len() <= max && (text.is_ascii() || str::from_utf8(text).is_ok())
+        };
         let mut rest = self.transfers;
         let mut next_index = 0;
         let mut is_owner_checked = false;
@@ -496,9 +497,7 @@ impl<'a> EntryTransfer<'a> {
         usize::from(self.index) < Transfer::MAX_PER_TRANSACTION
             && (1..=Amount::MAX.0).contains(&self.amount)
             && self.from != self.to
-            && currency_of(self.from) == currency_of(self.to)
-            && Account::is_name(self.from)
-            && Account::is_name(self.to)
+            && Account::are_names_of_one_currency(self.from, self.to)
     }
 
     #[inline]

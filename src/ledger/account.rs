@@ -84,6 +84,15 @@ impl Account {
         is_ascii_name(name) || Account::check(name).is_ok()
     }
 
+    /// Whether both names are valid, and have the same currency.
+    #[inline]
+    pub(crate) fn are_names_of_one_currency(one: &[u8], other: &[u8]) -> bool {
+        let currency = currency_of(one);
+        let has_holder = |name| is_ascii_text(name) || Account::check(name).is_ok();
+        let Some(slash) = one.len().checked_sub(currency.len() + 1) else { return false };
+        is_currency(currency) && other.ends_with(&one[slash..]) && has_holder(one) && has_holder(other)
+    }
+
     /// Validates a name, and returns it as text.
     pub(crate) fn check(name: &[u8]) -> Result<&str, Invalid> {
         if name.len() > Account::MAX_BYTES {
@@ -106,17 +115,20 @@ impl Account {
 /// [`Account::check`].
 #[inline]
 fn is_ascii_name(name: &[u8]) -> bool {
-    let is_printable = |bytes: &[u8]| bytes.iter().fold(true, |all, byte| all & (b' '..=b'~').contains(byte));
     let currency = currency_of(name);
+    currency.len() < name.len() && is_currency(currency) && is_ascii_text(name)
+}
+
+/// Like [`is_ascii_name`], for a name that is known to end in a slash and a currency.
+#[inline]
+fn is_ascii_text(name: &[u8]) -> bool {
+    let is_printable = |bytes: &[u8]| bytes.iter().fold(true, |all, byte| all & (b' '..=b'~').contains(byte));
     // Eight bytes are checked at once. The last chunk may overlap the one before it.
     let are_printable = name.last_chunk::<8>().map_or_else(
         || is_printable(name),
         |last| is_printable(last) && name.as_chunks::<8>().0.iter().all(|word| is_printable(word)),
     );
-    (currency.len() + 1..=Account::MAX_BYTES).contains(&name.len())
-        && name[0] != b'/'
-        && is_currency(currency)
-        && are_printable
+    are_printable && name.len() <= Account::MAX_BYTES && name[0] != b'/'
 }
 
 /// Whether `text` is a valid currency. Lower-case letters are refused, because a typo such as `eur`
@@ -130,17 +142,23 @@ pub(super) fn is_currency(text: &[u8]) -> bool {
 /// The part of a name after its last slash.
 #[inline]
 pub(crate) fn currency_of(name: &[u8]) -> &[u8] {
-    name.rsplit(|byte| *byte == b'/').next().unwrap_or_default()
+    match name {
+        // Most currencies have three letters.
+        [.., b'/', b'A'..=b'Z', b'A'..=b'Z', b'A'..=b'Z'] => &name[name.len() - 3..],
+        _ => name.rsplit(|byte| *byte == b'/').next().unwrap_or_default(),
+    }
 }
 
 /// The part of a name before its currency.
+#[inline]
 fn holder_of(name: &[u8]) -> &[u8] {
     &name[..name.len().saturating_sub(currency_of(name).len() + 1)]
 }
 
 #[inline]
 pub(crate) fn is_world(name: &[u8]) -> bool {
-    name.starts_with(WORLD.as_bytes()) && holder_of(name).len() == WORLD.len()
+    name.strip_prefix(WORLD.as_bytes())
+        .is_some_and(|rest| matches!(rest, [b'/', currency @ ..] if !currency.contains(&b'/')))
 }
 
 /// The bucket of an account, which decides its shard. Stored data depends on this function, so it
@@ -167,7 +185,10 @@ impl FromStr for Account {
     type Err = Invalid;
 
     fn from_str(name: &str) -> Result<Account, Invalid> {
-        Account::from_bytes(name.as_bytes())
+        if !is_ascii_name(name.as_bytes()) {
+            Account::check(name.as_bytes())?;
+        }
+        Ok(Account(name.into()))
     }
 }
 
@@ -234,7 +255,7 @@ impl State {
 
     /// Whether transfers in this direction are stopped.
     pub(crate) fn stops(self, direction: Direction) -> bool {
-        self.frozen(direction) == self
+        self != State::Open && self.frozen(direction) == self
     }
 }
 
@@ -300,6 +321,13 @@ mod tests {
         fn the_short_test_takes_exactly_the_valid_names_in_ascii(name in "[a/ ~]{0,20}[\t\x7f\u{e9}]?[a/]{0,9}[A1a]{0,4}") {
             let is_valid = name.is_ascii() && Account::check(name.as_bytes()).is_ok();
             proptest::prop_assert_eq!(is_ascii_name(name.as_bytes()), is_valid);
+        }
+
+        #[test]
+        fn a_pair_is_judged_like_its_two_names(names in ["[a/\t\u{e9}]{0,2}/?(EUR|E|eur|)"; 2]) {
+            let [one, other] = names.each_ref().map(String::as_bytes);
+            let is_pair = Account::is_name(one) && Account::is_name(other) && currency_of(one) == currency_of(other);
+            proptest::prop_assert_eq!(Account::are_names_of_one_currency(one, other), is_pair);
         }
     }
 

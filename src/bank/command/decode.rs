@@ -272,7 +272,13 @@ impl CommandHeader {
             }
             OUTCOME | EARLY_OUTCOME => {
                 let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;
-                Some(Command::Outcome { range, commits, fingerprints: fingerprints(rest)?, stamps: &[], is_early })
+                Some(Command::Outcome {
+                    range,
+                    commits,
+                    fingerprints: fingerprints(rest)?,
+                    stamps: &[],
+                    is_early,
+                })
             }
             STAMPED_OUTCOME | EARLY_STAMPED_OUTCOME => {
                 let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;
@@ -286,7 +292,9 @@ impl CommandHeader {
                 let [participant_count, range_code] = participants.map(|field| field.0);
                 Some(Command::Ledger(LedgerBlock::decode(range, participant_count, range_code, body)?))
             }
-            GUARDS => Some(Command::Guards(GuardBlock::decode(range, participants.map(|flags| flags.0), body)?)),
+            GUARDS => {
+                Some(Command::Guards(GuardBlock::decode(range, participants.map(|flags| flags.0), body)?))
+            }
             READS => Some(Command::Reads(ReadBlock::decode(range, body)?)),
             FENCE => Some(Command::Fence { range, fingerprints: fingerprints(body)? }),
             _ => None,

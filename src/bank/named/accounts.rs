@@ -4,8 +4,6 @@
 //! index is derived from the rows, so no snapshot shares it, and opening an account copies at most
 //! one chunk.
 
-use std::collections::VecDeque;
-
 use serde::{Deserialize, Serialize};
 // Unlike the standard one, this `Arc` needs no atomic write to change a chunk that is not shared.
 use triomphe::Arc;
@@ -120,7 +118,7 @@ impl AccountTable {
     }
 
     fn find_hashed(&self, name: &[u8], hash: u64) -> Option<u32> {
-        self.index.candidates(hash).find(|position| self.is_at(name, *position))
+        self.index.find(hash, |position| self.is_at(name, position))
     }
 
     /// Whether the row at `position` has `name`. This compares the whole name: otherwise, two names
@@ -136,9 +134,9 @@ impl AccountTable {
 
     /// Returns the position of the first row whose name may have this hash, and prefetches the row.
     /// It may belong to another name.
-    #[inline]
+    #[inline(always)]
     pub(super) fn guess(&self, hash: u64) -> Option<u32> {
-        let position = self.index.candidates(hash).next()?;
+        let position = self.index.find(hash, |_| true)?;
         prefetch_all(self.get(position));
         Some(position)
     }
@@ -162,9 +160,9 @@ impl AccountTable {
         rows.digest_sum.add(row.contribution(position));
         rows.name_bytes += row.name.as_bytes().len() as u64;
         rows.len += 1;
-        match rows.chunks.back_mut().filter(|last| last.len() < CHUNK) {
+        match rows.chunks.last_mut().filter(|last| last.len() < CHUNK) {
             Some(last) => Arc::make_mut(last).push(row),
-            None => rows.chunks.push_back(Arc::new(vec![row])),
+            None => rows.chunks.push(Arc::new(vec![row])),
         }
         position
     }
@@ -204,7 +202,7 @@ impl AccountTable {
 /// All rows of a shard. Only the last chunk may be shorter than [`CHUNK`].
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct AccountRows {
-    chunks: VecDeque<Arc<Vec<AccountRow>>>,
+    chunks: Vec<Arc<Vec<AccountRow>>>,
     len: u32,
     name_bytes: u64,
     digest_sum: DigestSum,
@@ -233,7 +231,7 @@ impl StateTable for AccountRows {
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
-        let Some(first) = self.chunks.front().map(|chunk| &chunk[0]) else { return 0 };
+        let Some(first) = self.chunks.first().map(|chunk| &chunk[0]) else { return 0 };
         let part = |rows: Vec<AccountRow>| part_bytes(&(0_u32, rows));
         let row = part(vec![first.clone()]) - part(Vec::new()) - first.name.as_bytes().len() as u64;
         self.chunks.len() as u64 * part(Vec::new()) + u64::from(self.len) * row + self.name_bytes
@@ -241,14 +239,18 @@ impl StateTable for AccountRows {
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
         let first = self.taken;
-        let rows = self.chunks.pop_front()?;
+        if first == 0 {
+            // The first chunk comes off first.
+            self.chunks.reverse();
+        }
+        let rows = self.chunks.pop()?;
         self.taken += rows.len() as u32;
         write((first, Arc::unwrap_or_clone(rows)));
         Some(())
     }
 
     fn free_some(&mut self) -> Option<()> {
-        self.chunks.pop_front().map(drop)
+        self.chunks.pop().map(drop)
     }
 }
 

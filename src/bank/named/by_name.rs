@@ -39,15 +39,16 @@ fn tag_of(hash: u64) -> u32 {
 }
 
 impl ByName {
-    /// Returns the positions of the accounts whose names may have this hash.
+    /// Returns the first position that `is_wanted`, among those of the accounts whose names may
+    /// have this hash.
     #[inline]
-    pub(super) fn candidates(&self, hash: u64) -> impl Iterator<Item = u32> + '_ {
+    pub(super) fn find(&self, hash: u64, is_wanted: impl Fn(u32) -> bool) -> Option<u32> {
         let tag = tag_of(hash);
-        let searched = self.0.get(hash as usize % BINS).map(|bin| bin.candidates(tag as usize));
-        searched.into_iter().flatten().filter(move |cell| cell.tag == tag).map(|cell| cell.position)
+        let mut cells = self.0.get(hash as usize % BINS)?.candidates(tag as usize);
+        cells.find(|cell| cell.tag == tag && is_wanted(cell.position)).map(|cell| cell.position)
     }
 
-    /// Prefetches the memory in which [`ByName::candidates`] will most likely find its result.
+    /// Prefetches the memory in which [`ByName::find`] will most likely find its result.
     #[inline]
     pub(super) fn prefetch(&self, hash: u64) {
         if let Some(bin) = self.0.get(hash as usize % BINS) {
@@ -73,10 +74,10 @@ mod tests {
             index.insert(hash(n), n);
         }
         for n in (0..400).step_by(2) {
-            let mut found: Vec<u32> = index.candidates(hash(n)).collect();
-            found.sort_unstable();
-            assert_eq!(found, [n, n + 1]);
+            let find = |wanted| index.find(hash(n), |position| position == wanted);
+            assert_eq!([n, n + 1].map(find), [Some(n), Some(n + 1)]);
+            assert_eq!(index.find(hash(n), |position| position / 2 != n / 2), None);
         }
-        assert_eq!(index.candidates(200 << u32::BITS).next(), None);
+        assert_eq!(index.find(200 << u32::BITS, |_| true), None);
     }
 }

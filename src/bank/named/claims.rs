@@ -83,19 +83,25 @@ impl ClaimTable {
     }
 
     #[inline]
-    pub(super) fn of(&self, position: u32) -> AccountClaim {
-        self.get(position).map(|claimed| claimed.claim).unwrap_or_default()
+    pub(super) fn of(&self, position: u32) -> &AccountClaim {
+        self.get(position).map_or(&AccountClaim::NONE, |claimed| &claimed.claim)
     }
 
     #[inline]
     pub(super) fn first_vote(&self) -> Option<u64> {
-        self.votes.first().into_iter().chain(self.lost_vote).min()
+        self.or_lost_vote(self.votes.first())
     }
 
     #[inline]
     pub(super) fn first_vote_on(&self, position: u32) -> Option<u64> {
-        let first = self.get(position).and_then(|claimed| claimed.votes.first());
-        first.into_iter().chain(self.lost_vote).min()
+        self.or_lost_vote(self.get(position).and_then(|claimed| claimed.votes.first()))
+    }
+
+    /// Returns the earlier one of `vote` and the lost vote.
+    #[inline]
+    fn or_lost_vote(&self, vote: Option<u64>) -> Option<u64> {
+        let Some(lost) = self.lost_vote else { return vote };
+        Some(vote.map_or(lost, |vote| vote.min(lost)))
     }
 
     /// Prefetches the claim on an account.
@@ -146,19 +152,23 @@ impl ClaimTable {
         }
         let claimed = &mut self.claims[*index as usize];
         change(claimed);
-        if claimed.claim == AccountClaim::default() {
+        if claimed.claim.locks == 0 && claimed.claim.reserved == 0 {
             self.free.push(std::mem::replace(index, UNCLAIMED));
         }
     }
 }
 
 impl AccountClaim {
+    const NONE: AccountClaim = AccountClaim { reserved: 0, locks: 0, debits: 0, credits: 0, releases: 0 };
+
     /// Adds the leg of a lock to the sums if `sign` is 1, and removes it if `sign` is -1.
     #[inline]
     fn apply_leg(&mut self, leg: &NamedLeg, sign: i32) {
         self.locks = self.locks.checked_add_signed(sign).expect("T5: a lock ends once");
         self.debits += i128::from(sign) * leg.unreserved_debit();
         self.credits += i128::from(sign) * leg.change.max(0);
-        self.releases += i128::from(sign) * (i128::from(leg.reserved) + leg.change.min(0)).max(0);
+        if leg.reserved > 0 {
+            self.releases += i128::from(sign) * (i128::from(leg.reserved) + leg.change.min(0)).max(0);
+        }
     }
 }

@@ -116,7 +116,7 @@ impl Ledger {
                     stamp,
                     self.head.position,
                 ));
-                contents = contents_of(entry, None, None);
+                contents = contents_of(entry, None);
             }
             if ends_reservation(entry.kind) {
                 let is_unreserved =
@@ -136,10 +136,10 @@ impl Ledger {
             let purpose = KeyPurpose::of(entry);
             self.keys.push(KeyUseRecord::new(hash, contents, purpose, stamp, self.head.position));
         }
-        if key.is_some() || entry.key.is_empty() {
+        if !entry.request_key.is_empty() && (key.is_some() || entry.key.is_empty()) {
             self.record_request_key(entry, stamp);
         }
-        let details = EventDetails { key: key.map(|key| short_hash(key.hash)), ..details };
+        details.key = key.map(|key| short_hash(key.hash));
         self.emit(stamp, details, entry.bytes, legs, events);
     }
 

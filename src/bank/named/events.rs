@@ -488,22 +488,25 @@ impl EventBuffer {
         let start = self.bytes.len();
         let out = &mut self.bytes;
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-        let fields = [(key, KEY), (until, UNTIL), (backup, BACKUP), (held_reference, HELD_REFERENCE)];
-        let flags = fields.iter().map(|(field, bit)| flag(field.is_some(), *bit)).sum::<u8>();
+        let flags = flag(is_expiry, EXPIRY)
+            | flag(key.is_some(), KEY)
+            | flag(until.is_some(), UNTIL)
+            | flag(terms.is_some(), TERMS)
+            | flag(backup.is_some(), BACKUP)
+            | flag(is_stand_in, STAND_IN)
+            | flag(held_reference.is_some(), HELD_REFERENCE)
+            | flag(has_held_memo, HELD_MEMO);
         VarintWriter::append(out, MAX_HEADER_BYTES + entry.len() + lines.len() * MAX_LINE_BYTES, |out| {
             out.bytes(&[0; LENGTH]);
-            out.bytes(&[flags
-                | flag(is_expiry, EXPIRY)
-                | flag(is_stand_in, STAND_IN)
-                | flag(has_held_memo, HELD_MEMO)
-                | flag(terms.is_some(), TERMS)]);
+            out.bytes(&[flags]);
             out.bytes(&stamp.nanos().to_le_bytes());
             out.number(stamp.shard().0);
             out.number(shard_time - stamp.nanos());
             out.number(shard_time - shard_settled);
-            for n in fields.iter().filter_map(|(field, _)| *field) {
-                out.bytes(&n.to_le_bytes());
-            }
+            out.optional_word(key);
+            out.optional_word(until);
+            out.optional_word(backup);
+            out.optional_word(held_reference);
             if let Some((limit, state)) = terms {
                 out.number(limit.code());
                 out.number(state as u8);

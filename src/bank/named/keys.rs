@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::JournalEvent;
 use super::request_keys::Claimant;
-use crate::bank::command::{KeyFinding, LedgerEntry};
+use crate::bank::command::{EntryTransfer, KeyFinding, LedgerEntry};
 use crate::bank::tables::digest::{NAMED_KEY, contribution, fold, halves};
 use crate::base::hash::sha256;
 use crate::base::types::ShardId;
@@ -65,16 +65,27 @@ pub(crate) fn index_hashes<'a>(
 /// that account is in this shard.
 ///
 /// The key implies its owner, so a single transfer inside the shard fits into the number without
-/// hashing. Other requests need their hash, which the caller passes as `hash` if it has computed
-/// it. These include a reservation, whose receiver may be opened later.
-#[inline]
-pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>, hash: Option<u128>) -> u128 {
+/// hashing. Other requests need their hash. These include a reservation, whose receiver may be
+/// opened later.
+pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>) -> u128 {
+    contents_from(entry, entry.transfers().next().as_ref(), other, None)
+}
+
+/// Like [`contents_of`], for a caller that has the entry's `first` transfer, and may have its
+/// `hash`.
+#[inline(always)]
+pub(super) fn contents_from(
+    entry: &LedgerEntry<'_>,
+    first: Option<&EntryTransfer<'_>>,
+    other: Option<u32>,
+    hash: Option<u128>,
+) -> u128 {
     if entry.blocks_key() {
         return 0;
     }
     let is_single_transfer = entry.kind == Kind::Transfer && !entry.is_list();
     let other = if is_single_transfer { other } else { None };
-    let Some((other, only)) = other.zip(entry.transfers().next()) else {
+    let Some((other, only)) = other.zip(first) else {
         return hash.unwrap_or_else(|| entry.request_hash()) | 1;
     };
     let flags = u32::from(entry.is_forced) << 2 | u32::from(entry.is_owner(only.from)) << 1;
@@ -210,6 +221,9 @@ impl KeyFinding {
     /// Returns the first use of the key and the end of its reservation, as far as they were found.
     #[inline(always)]
     pub(super) fn uses(&self) -> (Option<EarlierUse>, Option<EarlierUse>) {
+        if self.code & KeyFinding::PURPOSE == 0 {
+            return (None, None);
+        }
         let purpose =
             KeyPurpose::ALL.into_iter().find(|purpose| *purpose as u8 == self.code & KeyFinding::PURPOSE);
         let is_same = self.code & KeyFinding::IS_SAME != 0;

@@ -5,23 +5,37 @@ use smallvec::SmallVec;
 
 use super::keys::hash_keys;
 use super::{Ledger, PreparedBlock};
-use crate::bank::command::{LedgerBlock, LedgerEntry};
+use crate::bank::command::{EntryTransfer, LedgerBlock, LedgerEntry};
 use crate::base::hash::seeded_hash;
 use crate::base::prefetch::prefetch_all;
 use crate::ledger::{bucket_of, is_world};
+
+/// What the look-ahead has found out about an account.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Place {
+    /// The account needs a search. An earlier entry of the batch may open it, or it is `world`,
+    /// whose shard depends on the other account.
+    #[default]
+    Unresolved,
+    /// The account has the row at this position.
+    Row(u32),
+    /// The account is in another participant.
+    Foreign,
+}
 
 /// The results of the look-ahead for one entry. Nearly every entry needs them, and no earlier entry
 /// of the batch can make them wrong.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct ResolvedEntry<'a> {
-    /// The name and the row position of the entry's owner, and of the other account of its first
-    /// transfer. An account without a position may still be in this shard.
-    pub(super) accounts: [(&'a [u8], Option<u32>); 2],
+    /// The first transfer of the entry.
+    pub(super) first: Option<EntryTransfer<'a>>,
+    pub(super) owner: Place,
+    /// The account of the first transfer that is not the owner.
+    pub(super) other: Place,
+    pub(super) other_name: &'a [u8],
     /// The hash of the entry's key, which is always set if the owner is in this shard. Otherwise it
     /// depends on the seed of the index, so nothing may follow from its presence (P4).
     pub(super) key: Option<u128>,
-    /// Whether each of the two accounts is known to be in another participant.
-    pub(super) is_foreign: [bool; 2],
     /// The hash of the request, if it is a single unforced transfer whose owner is in this shard
     /// and whose other account is in another participant.
     pub(super) request_hash: Option<u128>,
@@ -44,14 +58,8 @@ impl Ledger {
     /// The maximum number of entries that [`Ledger::look_ahead`] takes at once.
     pub(in crate::bank) const LOOK_AHEAD: usize = 32;
 
-    /// Whether an account other than `world` belongs to another participant of the block.
-    #[inline]
-    fn is_foreign(&self, block: &LedgerBlock<'_>, name: &[u8]) -> bool {
-        let home = self.map().home(|| bucket_of(name));
-        home != self.shard && self.may_include(block, home) && !is_world(name)
-    }
-
-    /// Fills `resolved` for `entries`, and prefetches their accounts and keys.
+    /// Fills `resolved` for `entries`, and prefetches their accounts and keys. Each pass uses the
+    /// memory that an earlier one has asked for.
     pub(in crate::bank) fn look_ahead<'a>(
         &self,
         block: &LedgerBlock<'_>,
@@ -59,43 +67,80 @@ impl Ledger {
         resolved: &mut [ResolvedEntry<'a>],
     ) {
         let resolved = &mut resolved[..entries.len()];
-        let mut hashes = [[None; 2]; Ledger::LOOK_AHEAD];
-        for ((entry, resolved), hashes) in entries.iter().zip(&mut *resolved).zip(&mut hashes) {
+        let mut hashes = SmallVec::<[_; Ledger::LOOK_AHEAD]>::new();
+        for (entry, resolved) in entries.iter().zip(&mut *resolved) {
             let first = entry.transfers().next();
-            let other = first.map(|first| if entry.is_owner(first.from) { first.to } else { first.from });
-            let names = [entry.account, other.unwrap_or_default()];
-            *resolved =
-                ResolvedEntry { accounts: names.map(|name| (name, None)), ..ResolvedEntry::default() };
-            for (n, name) in names.into_iter().enumerate() {
-                resolved.is_foreign[n] = !block.is_local() && self.is_foreign(block, name);
-                hashes[n] = (!resolved.is_foreign[n] && self.is_live(name)).then(|| seeded_hash(name));
+            let other_name =
+                first.map(|first| if entry.is_owner(first.from) { first.to } else { first.from });
+            let other_name = other_name.unwrap_or_default();
+            *resolved = ResolvedEntry { first, other_name, ..ResolvedEntry::default() };
+            if !block.is_local() {
+                // A single transfer has at least one of its accounts in each participant.
+                if self.is_foreign(block, entry.account) {
+                    resolved.owner = Place::Foreign;
+                } else if self.is_foreign(block, other_name) {
+                    resolved.other = Place::Foreign;
+                }
             }
-            for hash in hashes.iter().flatten() {
-                self.accounts.index().prefetch(*hash);
+            hashes.push((
+                self.hash_name(entry.account, resolved.owner),
+                self.hash_name(other_name, resolved.other),
+            ));
+        }
+        let mut owned = SmallVec::<[usize; Ledger::LOOK_AHEAD]>::new();
+        for (n, (resolved, (owner, other))) in resolved.iter_mut().zip(&hashes).enumerate() {
+            if let Some(position) = owner.and_then(|hash| self.accounts.guess(hash)) {
+                resolved.owner = Place::Row(position);
+                owned.push(n);
+            }
+            if let Some(position) = other.and_then(|hash| self.accounts.guess(hash)) {
+                resolved.other = Place::Row(position);
             }
         }
-        let accounts = resolved.iter_mut().flat_map(|resolved| &mut resolved.accounts);
-        for ((_, position), hash) in accounts.zip(hashes.as_flattened()) {
-            *position = hash.and_then(|hash| self.accounts.guess(hash));
-        }
-        let mut owned: SmallVec<[usize; Ledger::LOOK_AHEAD]> =
-            (0..resolved.len()).filter(|n| resolved[*n].accounts[0].1.is_some()).collect();
         hash_keys(owned.iter().map(|n| &entries[*n]), |n, key| {
             resolved[owned[n]].key = Some(key);
             self.keys.prefetch(key);
             self.claims.keys.prefetch(key);
         });
-        owned.retain(|n| resolved[*n].is_foreign[1] && entries[*n].is_simple_transfer());
-        if !owned.is_empty() {
+        if !block.is_local() {
+            owned.retain(|n| resolved[*n].other == Place::Foreign && entries[*n].is_simple_transfer());
             LedgerEntry::hash_simple_transfers(owned.iter().map(|n| &entries[*n]), |n, hash| {
                 resolved[owned[n]].request_hash = Some(hash)
             });
         }
-        for (name, position) in resolved.iter_mut().flat_map(|resolved| &mut resolved.accounts) {
-            *position = position.filter(|position| self.accounts.is_at(name, *position));
-            if let Some(position) = *position {
-                self.claims.prefetch(position);
-            }
+        for (entry, resolved) in entries.iter().zip(resolved) {
+            self.confirm_guess(entry.account, &mut resolved.owner);
+            self.confirm_guess(resolved.other_name, &mut resolved.other);
+        }
+    }
+
+    /// Whether an account other than `world` belongs to another participant of the block.
+    #[inline]
+    fn is_foreign(&self, block: &LedgerBlock<'_>, name: &[u8]) -> bool {
+        let home = self.map().home(|| bucket_of(name));
+        home != self.shard && self.may_include(block, home) && !is_world(name)
+    }
+
+    /// Hashes the name of an account that may be in this shard, and prefetches its part of the
+    /// index.
+    #[inline(always)]
+    fn hash_name(&self, name: &[u8], place: Place) -> Option<u64> {
+        if place == Place::Foreign || is_world(name) || !self.is_live(name) {
+            return None;
+        }
+        let hash = seeded_hash(name);
+        self.accounts.index().prefetch(hash);
+        Some(hash)
+    }
+
+    /// Takes back a guess whose row has another name. Prefetches the claim of any other.
+    #[inline(always)]
+    fn confirm_guess(&self, name: &[u8], place: &mut Place) {
+        let Place::Row(position) = *place else { return };
+        if self.accounts.is_at(name, position) {
+            self.claims.prefetch(position);
+        } else {
+            *place = Place::Unresolved;
         }
     }
 }

@@ -198,7 +198,7 @@ impl Ledger {
     ) -> Result<bool, LostSideError> {
         let owner = self.accounts.find(entry.account).filter(|_| self.owns(entry.account));
         let hash = hash_key(entry.account, entry.key);
-        let contents = contents_of(entry, self.other_row(entry), None);
+        let contents = contents_of(entry, self.other_row(entry));
         let is_late = entry.is_replayed_post()
             && self.keys.get(reservation_end_hash(hash)).is_some_and(KeyUseRecord::is_release);
         let lacks_hold = owner.is_some() && entry.kind == Kind::Post && !self.is_reserved(hash) && !is_late;

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::Ledger;
-use super::accounts::OpeningLimit;
+use super::accounts::{AccountRow, OpeningLimit};
 use super::keys::{
-    EarlierUse, KeyPurpose, LOST_HOLD, contents_of, ends_reservation, hash_key, reservation_end_hash,
+    EarlierUse, KeyPurpose, LOST_HOLD, contents_from, ends_reservation, hash_key, reservation_end_hash,
 };
-use super::look_ahead::ResolvedEntry;
+use super::look_ahead::{Place, ResolvedEntry};
 use super::request_keys::Claimant;
 use crate::bank::command::{EntryTransfer, KeyFinding, LedgerBlock, LedgerEntry};
 use crate::base::config::rules::{Feature, Rules};
@@ -70,8 +70,8 @@ impl NamedLeg {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct OwnKey {
     pub hash: u128,
-    /// The [contents](contents_of) of the request, or [`LOST_HOLD`] for a `POST` that stands in for
-    /// its `HOLD`, too.
+    /// The [contents](super::keys::contents_of) of the request, or [`LOST_HOLD`] for a `POST` that
+    /// stands in for its `HOLD`, too.
     pub contents: u128,
     /// The row position of the account that owns the key.
     pub owner: u32,
@@ -130,7 +130,7 @@ impl Ledger {
             legs.extend(planning.check_opening(limit)?);
             return Ok(());
         }
-        let owner = planning.position(entry.account, entry.account, Mention::OWNER)?;
+        let owner = planning.owner_position()?;
         *key = if entry.key.is_empty() { None } else { owner.map(|owner| planning.key(owner)) };
         let mut spent = None;
         if let Some(key) = key {
@@ -157,27 +157,25 @@ impl Ledger {
 impl Planning<'_> {
     /// Returns the row position of the account `name`, or `None` if the account is in another
     /// participant. `world` resolves to its part in the shard of `other`, the other account of the
-    /// transfer. The error for an unknown account refers to `mention`.
-    #[inline]
-    fn position(&self, name: &[u8], other: &[u8], mention: Mention) -> Result<Option<u32>, Decline> {
-        // A position from the look-ahead is conclusive except for `world`, which has a row in every
-        // shard that uses its currency.
-        let index = self.resolved.accounts.iter().position(|(resolved, _)| std::ptr::eq(*resolved, name));
-        if let Some(index) = index {
-            let (_, position) = self.resolved.accounts[index];
-            if position.is_some() && !is_world(name) {
-                return Ok(position);
-            }
-            if self.resolved.is_foreign[index] {
-                return Ok(None);
-            }
+    /// transfer. `place` is the result of the look-ahead.
+    #[inline(always)]
+    fn position(&self, place: Place, name: &[u8], other: &[u8]) -> Result<Option<u32>, Cause> {
+        match place {
+            Place::Row(position) => Ok(Some(position)),
+            Place::Foreign => Ok(None),
+            Place::Unresolved => self.search(name, other),
         }
-        self.search(name, other, mention)
+    }
+
+    #[inline(always)]
+    fn owner_position(&self) -> Result<Option<u32>, Decline> {
+        let position = self.position(self.resolved.owner, self.entry.account, self.entry.account);
+        position.map_err(|cause| Decline { cause, mention: Mention::OWNER })
     }
 
     /// Like [`Planning::position`], for an account that the look-ahead has not found.
-    fn search(&self, name: &[u8], other: &[u8], mention: Mention) -> Result<Option<u32>, Decline> {
-        let unknown = Decline { cause: Cause::UnknownAccount, mention };
+    fn search(&self, name: &[u8], other: &[u8]) -> Result<Option<u32>, Cause> {
+        let unknown = Cause::UnknownAccount;
         let home = self.ledger.map().home(|| bucket_of(if is_world(name) { other } else { name }));
         if home != self.ledger.shard {
             return if self.ledger.may_include(self.block, home) { Ok(None) } else { Err(unknown) };
@@ -188,22 +186,26 @@ impl Planning<'_> {
     /// Returns the key of the entry. `owner` is the row position of the key's account.
     #[inline(always)]
     fn key(&self, owner: u32) -> OwnKey {
-        let (other, _) = self.resolved.accounts[1];
-        let mut other = self.position(other, self.entry.account, Mention::OWNER).unwrap_or(None);
+        let Planning { entry, resolved, .. } = self;
+        let mut other = self.position(resolved.other, resolved.other_name, entry.account).unwrap_or(None);
         // G8: the first attempt may have found the other account in this shard, before a cut moved
         // it.
         if other.is_none() && self.ledger.has_dead_rows() {
             other = self.ledger.other_row(self.entry);
         }
-        let hash = self.resolved.key.unwrap_or_else(|| hash_key(self.entry.account, self.entry.key));
-        OwnKey { hash, contents: contents_of(self.entry, other, self.resolved.request_hash), owner }
+        let hash = resolved.key.unwrap_or_else(|| hash_key(entry.account, entry.key));
+        OwnKey {
+            hash,
+            contents: contents_from(entry, resolved.first.as_ref(), other, resolved.request_hash),
+            owner,
+        }
     }
 
     /// Checks an `OPEN`. Returns `None` for a new account, and the account's leg if a recovery has
     /// opened it again.
     fn check_opening(&self, limit: Limit) -> Result<Option<NamedLeg>, PlanRefusal> {
         let accounts = &self.ledger.accounts;
-        match self.position(self.entry.account, self.entry.account, Mention::OWNER) {
+        match self.owner_position() {
             Ok(Some(position)) if accounts.get(position).opening.is_retried_by(limit) => {
                 Err(PlanRefusal::Duplicate(self.ledger.info(position).opened))
             }
@@ -242,7 +244,8 @@ impl Planning<'_> {
 
     /// Checks that the request may use its key (L5).
     #[inline(always)]
-    fn check_key(&self, OwnKey { hash: key, contents, .. }: OwnKey) -> Result<KeyEffect, PlanRefusal> {
+    fn check_key(&self, own: OwnKey) -> Result<KeyEffect, PlanRefusal> {
+        let key = own.hash;
         let Planning { ledger, entry, finding, .. } = self;
         // T3: the client of a transaction in doubt may know its outcome already, so no answer is
         // safe yet.
@@ -252,16 +255,9 @@ impl Planning<'_> {
         if entry.cancels_key() {
             ledger.check_unused(key)?;
         }
-        let earlier = |hash, found: Option<EarlierUse>| match ledger.keys.get(hash) {
-            Some(recent) => {
-                Ok(Some(recent.earlier(entry.kind, contents, ledger.recent_claimant(entry, key))))
-            }
-            None if self.is_certain() => Ok(found),
-            None => Err(PlanRefusal::Pending),
-        };
         let (first, end) = finding.uses();
         let ends_reservation = ends_reservation(entry.kind);
-        let Some(first) = earlier(key, first)? else {
+        let Some(first) = self.earlier_use(own, key, first)? else {
             // An open reservation proves that the key is used, so the finding is wrong. A second
             // reservation would replace the first.
             if matches!(entry.kind, Kind::Hold { .. }) && ledger.reservations.get(key).is_some() {
@@ -281,7 +277,7 @@ impl Planning<'_> {
             return Err(self.answer_for_used_key(first));
         }
         let Some(reservation) = ledger.reservations.get(key) else {
-            let end = earlier(reservation_end_hash(key), end)?.ok_or(PlanRefusal::Pending)?;
+            let end = self.earlier_use(own, reservation_end_hash(key), end)?.ok_or(PlanRefusal::Pending)?;
             // L9: in the original bank, the `POST` paid before the reservation ended.
             let is_late = entry.is_replayed_post() && end.purpose == KeyPurpose::Released;
             return if is_late { Ok(KeyEffect::Takes) } else { Err(self.answer_for_used_key(end)) };
@@ -313,6 +309,25 @@ impl Planning<'_> {
         }))
     }
 
+    /// Returns the use that the state has under `hash`, or else the one that the leader has
+    /// `found`.
+    #[inline(always)]
+    fn earlier_use(
+        &self,
+        own: OwnKey,
+        hash: u128,
+        found: Option<EarlierUse>,
+    ) -> Result<Option<EarlierUse>, PlanRefusal> {
+        let Planning { ledger, entry, .. } = self;
+        match ledger.keys.get(hash) {
+            Some(recent) => {
+                Ok(Some(recent.earlier(entry.kind, own.contents, ledger.recent_claimant(entry, own.hash))))
+            }
+            None if self.is_certain() => Ok(found),
+            None => Err(PlanRefusal::Pending),
+        }
+    }
+
     /// Returns the response to a request whose key has been used before.
     fn answer_for_used_key(&self, earlier: EarlierUse) -> PlanRefusal {
         match (earlier.purpose, self.entry.kind) {
@@ -335,21 +350,19 @@ impl Planning<'_> {
         spent: Option<NamedLeg>,
         legs: &mut SmallVec<[NamedLeg; 2]>,
     ) -> Result<(), PlanRefusal> {
-        let mut first = None::<Decline>;
         if let Some(leg) = spent {
             legs.push(leg);
         }
-        for transfer in self.entry.transfers() {
+        let first = match &self.resolved.first {
+            Some(only) if !self.entry.is_list() => self.add_legs(only, self.places_of(only), legs),
             // Each transfer is checked separately. Otherwise, money could pass through a frozen
             // account (L6).
-            for direction in [Direction::Out, Direction::In] {
-                match self.leg(&transfer, direction) {
-                    Ok(Some(leg)) => legs.push(leg),
-                    Ok(None) => {}
-                    Err(decline) => first = Some(first.map_or(decline, |first| first.min(decline))),
-                }
-            }
-        }
+            _ => self
+                .entry
+                .transfers()
+                .filter_map(|one| self.add_legs(&one, [Place::Unresolved; 2], legs))
+                .min(),
+        };
         if let Some(decline) = first {
             return Err(decline.into());
         }
@@ -359,10 +372,45 @@ impl Planning<'_> {
         self.check(legs)
     }
 
+    /// Returns the places of the sender and the receiver of the entry's only transfer.
+    #[inline(always)]
+    fn places_of(&self, only: &EntryTransfer<'_>) -> [Place; 2] {
+        let ResolvedEntry { owner, other, .. } = *self.resolved;
+        if self.entry.is_owner(only.from) { [owner, other] } else { [other, Place::Unresolved] }
+    }
+
+    /// Appends the legs that a transfer has in this shard, or returns the first reason against it.
+    #[inline(always)]
+    fn add_legs(
+        &self,
+        transfer: &EntryTransfer<'_>,
+        [sender, receiver]: [Place; 2],
+        legs: &mut SmallVec<[NamedLeg; 2]>,
+    ) -> Option<Decline> {
+        match (self.leg(transfer, Direction::Out, sender), self.leg(transfer, Direction::In, receiver)) {
+            (Ok(debit), Ok(credit)) => {
+                if let Some(debit) = debit {
+                    legs.push(debit);
+                }
+                if let Some(credit) = credit {
+                    legs.push(credit);
+                }
+                None
+            }
+            (Err(one), Err(other)) => Some(one.min(other)),
+            (Err(decline), _) | (_, Err(decline)) => Some(decline),
+        }
+    }
+
     /// Returns the leg for the sender (`Direction::Out`) or the receiver of a transfer, or `None`
     /// if that account is in another participant.
     #[inline(always)]
-    fn leg(&self, transfer: &EntryTransfer<'_>, direction: Direction) -> Result<Option<NamedLeg>, Decline> {
+    fn leg(
+        &self,
+        transfer: &EntryTransfer<'_>,
+        direction: Direction,
+        place: Place,
+    ) -> Result<Option<NamedLeg>, Decline> {
         let EntryTransfer { index, from, to, amount } = *transfer;
         let sender = Mention::sender(index);
         let receiver = Mention::receiver(index);
@@ -372,8 +420,8 @@ impl Planning<'_> {
         };
         // A part of `world` is missing only if the other account is missing, so report that
         // account.
-        let blamed = if is_world(name) { other_mention } else { mention };
-        let Some(position) = self.position(name, other, blamed)? else { return Ok(None) };
+        let blame = |cause| Decline { cause, mention: if is_world(name) { other_mention } else { mention } };
+        let Some(position) = self.position(place, name, other).map_err(blame)? else { return Ok(None) };
         match self.ledger.accounts.get(position).state {
             State::Closed => Err(Decline { cause: Cause::Closed, mention }),
             state if state.stops(direction) && !self.entry.ignores_restrictions() => {
@@ -386,8 +434,9 @@ impl Planning<'_> {
     /// Checks a `HOLD`, and returns the row position of the account that pays. A reservation is
     /// checked like a debit, and its receiver is not checked.
     fn check_hold(&self) -> Result<u32, PlanRefusal> {
-        let transfer = self.entry.transfers().next().expect("P4: the leader has checked the entry");
-        let debit = self.leg(&transfer, Direction::Out)?.ok_or(Cause::UnknownAccount)?;
+        let transfer = self.resolved.first.expect("P4: the leader has checked the entry");
+        let [sender, _] = self.places_of(&transfer);
+        let debit = self.leg(&transfer, Direction::Out, sender)?.ok_or(Cause::UnknownAccount)?;
         self.check(&[debit])?;
         Ok(debit.position)
     }
@@ -410,30 +459,42 @@ impl Planning<'_> {
     /// (L1). The check must hold for every case, because an outcome cannot be refused later. The
     /// refusal is `Contended` if other outcomes of the locks would allow the legs, or if a lock is
     /// exclusive.
+    #[inline]
     fn check(&self, legs: &[NamedLeg]) -> Result<(), PlanRefusal> {
-        let mut first = None::<Decline>;
-        let mut is_contended = false;
-        for leg in legs {
-            let row = self.ledger.accounts.get(leg.position);
-            let claim = self.ledger.claims.of(leg.position);
-            if row.name.is_world() {
-                continue;
-            }
-            let limit = if self.entry.ignores_restrictions() { Limit::NONE } else { row.limit };
-            let available = row.balance - claim.reserved;
-            let at_worst = obstacle(leg, limit, available - claim.debits, row.balance + claim.credits);
-            is_contended |= at_worst.is_some() || self.rules.excludes() && claim.locks > 0;
-            let best_available = available + claim.credits + claim.releases;
-            let least_balance = row.balance - claim.debits - if claim.locks > 0 { claim.reserved } else { 0 };
-            if let Some(cause) = at_worst.and(obstacle(leg, limit, best_available, least_balance)) {
-                let decline = Decline { cause, mention: leg.mention };
-                first = Some(first.map_or(decline, |first| first.min(decline)));
-            }
+        if legs.iter().all(|leg| self.is_allowed_at_worst(leg)) {
+            return Ok(());
         }
-        if let Some(decline) = first {
-            return Err(decline.into());
-        }
-        if is_contended { Err(PlanRefusal::Contended) } else { Ok(()) }
+        let declines = legs.iter().filter_map(|leg| self.decline_at_best(leg));
+        Err(declines.min().map_or(PlanRefusal::Contended, PlanRefusal::Declined))
+    }
+
+    /// Whether the account allows a leg even after the worst outcomes of its locks.
+    #[inline]
+    fn is_allowed_at_worst(&self, leg: &NamedLeg) -> bool {
+        let row = self.ledger.accounts.get(leg.position);
+        let claim = self.ledger.claims.of(leg.position);
+        let available = row.balance - claim.reserved;
+        let at_worst =
+            obstacle(leg, self.limit_of(row), available - claim.debits, row.balance + claim.credits);
+        let is_excluded = claim.locks > 0 && self.rules.excludes();
+        at_worst.is_none() && !is_excluded || row.name.is_world()
+    }
+
+    /// Returns the reason against a leg that remains after the best outcomes of the account's
+    /// locks.
+    #[cold]
+    fn decline_at_best(&self, leg: &NamedLeg) -> Option<Decline> {
+        let row = self.ledger.accounts.get(leg.position);
+        let claim = self.ledger.claims.of(leg.position);
+        let best_available = row.balance - claim.reserved + claim.credits + claim.releases;
+        let least_balance = row.balance - claim.debits - if claim.locks > 0 { claim.reserved } else { 0 };
+        let cause = obstacle(leg, self.limit_of(row), best_available, least_balance)?;
+        (!row.name.is_world()).then_some(Decline { cause, mention: leg.mention })
+    }
+
+    #[inline]
+    fn limit_of(&self, row: &AccountRow) -> Limit {
+        if self.entry.ignores_restrictions() { Limit::NONE } else { row.limit }
     }
 }
 
@@ -453,13 +514,16 @@ fn merge_legs(legs: &mut SmallVec<[NamedLeg; 2]>) {
 
 /// Returns the cause that prevents `leg`, if any. A debit is checked against `available`, and a
 /// credit against `balance`. Reserved money can be spent whatever the limit is.
+#[inline]
 fn obstacle(leg: &NamedLeg, limit: Limit, available: i128, balance: i128) -> Option<Cause> {
+    if leg.change > 0 {
+        return (balance + leg.change > i64::MAX.into()).then_some(Cause::Overflow);
+    }
     let debit = leg.unreserved_debit();
     let left = available - debit;
     if debit > 0 && limit.amount().is_some_and(|limit| left < -i128::from(limit.0)) {
         Some(Cause::Insufficient)
-    } else if debit > 0 && left < i64::MIN.into() || leg.change > 0 && balance + leg.change > i64::MAX.into()
-    {
+    } else if debit > 0 && left < i64::MIN.into() {
         Some(Cause::Overflow)
     } else {
         None

@@ -20,8 +20,8 @@ const CELLS: usize = 7;
 /// The index is rebuilt when the average number of uses per bucket exceeds this, or falls below
 /// 1/4.
 const MAX_LOAD: usize = 3;
-/// While the index is rebuilt, buckets are prefetched this many keys ahead.
-const PREFETCHED: usize = 16;
+/// While the index is rebuilt, the buckets of this many keys are prefetched at once.
+const PREFETCHED: usize = 64;
 
 /// The uses, oldest first. Each has a serial *number*, which is never reused. Its *offset* is the
 /// number of older uses that are still remembered.
@@ -105,6 +105,8 @@ struct IndexBucket {
     numbers: [u32; CELLS],
     /// The low 32 bits of the number of the latest use that found no free cell.
     spilled: u32,
+    /// The cell that the next use gets. The cells take turns, so this one is the first to be free.
+    next: u32,
 }
 
 #[derive(Clone, Default, Debug)]
@@ -164,9 +166,11 @@ impl RecentKeys {
         // This check rejects nearly every new key, without a branch to mispredict.
         let has_tag = bucket.tags.iter().fold(false, |has_tag, tag| has_tag | (*tag == key as u32));
         let has_spilled = uses.offset(bucket.spilled).is_some();
-        if !(has_tag | has_spilled) {
-            return None;
-        }
+        if has_tag | has_spilled { self.search(bucket, key) } else { None }
+    }
+
+    fn search(&self, bucket: &IndexBucket, key: u128) -> Option<&KeyUseRecord> {
+        let uses = &self.uses;
         let tagged = bucket.numbers.into_iter().zip(bucket.tags).filter(|(_, tag)| *tag == key as u32);
         let spilled = self.spilled.get(&key).map(|number| *number as u32);
         let offsets =
@@ -185,34 +189,39 @@ impl RecentKeys {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn add_to_index(&mut self, key: u128, offset: usize) {
         let number = self.uses.first + offset as u64;
         let index = self.bucket_of(key);
         let bucket = &mut self.buckets[index];
-        let is_free = |number: &u32| u32::from(self.uses.offset(*number).is_none());
-        let free = bucket.numbers.iter().rfold(0, |free, number| free << 1 | is_free(number));
-        match free.trailing_zeros() as usize {
-            at @ ..CELLS => {
-                bucket.tags[at] = key as u32;
-                bucket.numbers[at] = number as u32;
-            }
-            _ => {
-                bucket.spilled = number as u32;
-                self.spilled.insert(key, number);
-            }
+        let at = bucket.next as usize;
+        if self.uses.offset(bucket.numbers[at]).is_none() {
+            bucket.tags[at] = key as u32;
+            bucket.numbers[at] = number as u32;
+            bucket.next = if at + 1 == CELLS { 0 } else { bucket.next + 1 };
+        } else {
+            bucket.spilled = number as u32;
+            self.spilled.insert(key, number);
         }
     }
 
     #[cold]
     fn build_index(&mut self) {
         let forgotten = self.uses.first.wrapping_sub(1) as u32;
-        let empty = IndexBucket { tags: [0; CELLS], numbers: [forgotten; CELLS], spilled: forgotten };
+        let empty =
+            IndexBucket { tags: [0; CELLS], numbers: [forgotten; CELLS], spilled: forgotten, next: 0 };
         self.buckets = vec![empty; self.len().div_ceil(MAX_LOAD).next_power_of_two()];
         self.spilled.clear();
-        for offset in 0..self.len() {
-            self.prefetch(self.uses.get((offset + PREFETCHED).min(self.len() - 1)).key);
-            self.add_to_index(self.uses.get(offset).key, offset);
+        let mut keys = [0; PREFETCHED];
+        for first in (0..self.len()).step_by(PREFETCHED) {
+            let offsets = first..self.len().min(first + PREFETCHED);
+            for (offset, key) in offsets.clone().zip(&mut keys) {
+                *key = self.uses.get(offset).key;
+                self.prefetch(*key);
+            }
+            for (offset, key) in offsets.zip(&keys) {
+                self.add_to_index(*key, offset);
+            }
         }
     }
 

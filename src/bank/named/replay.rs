@@ -250,7 +250,7 @@ impl Ledger {
         let (contents, purpose) = if event.details.is_expiry {
             (0, KeyPurpose::Released)
         } else {
-            (contents_of(entry, other.or_else(|| self.other_row(entry)), None), KeyPurpose::of(entry))
+            (contents_of(entry, other.or_else(|| self.other_row(entry))), KeyPurpose::of(entry))
         };
         self.keys.push(KeyUseRecord::new(
             if ends { reservation_end_hash(key) } else { key },

@@ -26,7 +26,11 @@ impl AllVotes {
     }
 
     pub(super) fn remove(&mut self, vote: u64) {
-        if let Entry::Occupied(mut bits) = self.0.entry(vote / BITS) {
+        let entry = match self.0.first_entry() {
+            Some(first) if *first.key() == vote / BITS => Entry::Occupied(first),
+            _ => self.0.entry(vote / BITS),
+        };
+        if let Entry::Occupied(mut bits) = entry {
             *bits.get_mut() &= !(1 << (vote % BITS));
             if *bits.get() == 0 {
                 bits.remove();

@@ -291,7 +291,12 @@ mod tests {
     #[test]
     fn a_single_status_takes_the_lowest_bit() {
         let common = TxnStatus::Done.code();
-        let packed = BlockResult::Statuses { count: 1, common, bits: crate::bank::command::bits([true]), rest: Bytes::new() };
+        let packed = BlockResult::Statuses {
+            count: 1,
+            common,
+            bits: crate::bank::command::bits([true]),
+            rest: Bytes::new(),
+        };
         assert_eq!(BlockResult::pack(TxnStatus::Done, &[TxnStatus::Done]), packed);
         assert_eq!(packed.unpack(), Some(vec![TxnStatus::Done]));
     }

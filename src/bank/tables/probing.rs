@@ -55,8 +55,9 @@ impl<C: ProbedCell> ProbingTable<C> {
     /// Prefetches the first `count` cells of a search from `home`.
     #[inline]
     pub(crate) fn prefetch(&self, home: usize, count: usize) {
-        for index in self.probe(home).take(count) {
-            prefetch(&self.cells[index]);
+        let first = home & self.cells.len().wrapping_sub(1);
+        for step in 0..count {
+            prefetch(self.cells.as_ptr().wrapping_add(first).wrapping_add(step));
         }
     }
 

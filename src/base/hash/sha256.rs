@@ -49,6 +49,9 @@ pub(crate) fn of_each<'a, const PARTS: usize>(
     messages: impl Iterator<Item = [&'a [u8]; PARTS]>,
     mut take: impl FnMut(usize, [u8; 32]),
 ) {
+    if messages.size_hint().1.is_some_and(|count| count <= 1) {
+        return messages.for_each(|parts| take(0, of(&parts)));
+    }
     let mut blocks = SmallVec::<[_; 32]>::new();
     let mut ranges = SmallVec::<[_; 32]>::new();
     for parts in messages {
@@ -104,19 +107,23 @@ fn side_by_side(
     }
     for (first, ranges) in (0..).step_by(WIDTH).zip(ranges.chunks(WIDTH)) {
         let mut state = INITIAL.map(|word| [word; WIDTH]);
-        let mut hashes = [[0; 32]; WIDTH];
+        let mut hashes = [[0_u32; 8]; WIDTH];
         for step in 0..ranges.iter().map(ExactSizeIterator::len).max().unwrap_or(0) {
             // Any block will do for a message that has ended.
-            let next =
-                |n: usize| &blocks[ranges.get(n).and_then(|range| range.clone().nth(step)).unwrap_or(0)];
+            let mut next = [&blocks[0]; WIDTH];
+            for (next, range) in next.iter_mut().zip(ranges) {
+                *next = &blocks[(range.start + step).min(range.end - 1)];
+            }
             // SAFETY: the CPU has AVX2.
-            unsafe { compress(&mut state, std::array::from_fn(next)) };
-            for n in (0..ranges.len()).filter(|n| ranges[*n].len() == step + 1) {
-                hashes[n] = zerocopy::transmute!(state.each_ref().map(|words| words[n].to_be_bytes()));
+            unsafe { compress(&mut state, next) };
+            for (n, range) in (0..WIDTH).zip(ranges) {
+                if range.start + step + 1 == range.end {
+                    hashes[n] = std::array::from_fn(|word| state[word][n]);
+                }
             }
         }
         for (n, hash) in (first..).zip(&hashes[..ranges.len()]) {
-            take(n, *hash);
+            take(n, zerocopy::transmute!(hash.map(u32::to_be_bytes)));
         }
     }
     true

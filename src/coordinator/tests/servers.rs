@@ -161,8 +161,14 @@ fn a_search_ends_at_once_if_it_is_lookup_consistent_that_a_majority_is_down() {
 fn a_link_wakes_for_whatever_comes_first() {
     let mut link = three();
     assert!(leads(&mut link, 10, S1, 1));
-    let sent =
-        |deadline| SentRequest { to: S1, deadline, sent_at: START, tasks: vec![].into(), marks: 0, blocks: vec![] };
+    let sent = |deadline| SentRequest {
+        to: S1,
+        deadline,
+        sent_at: START,
+        tasks: vec![].into(),
+        marks: 0,
+        blocks: vec![],
+    };
     let due = |link: &ShardLink| link.next_deadline(false, &Timeouts::default());
     link.record_sent_read(12, sent(after(900)));
     assert_eq!(due(&link), Some(after(300)), "Q12: whether the leader of a read still leads");
