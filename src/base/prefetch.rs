@@ -29,8 +29,8 @@ pub(crate) fn prefetch_all<T: ?Sized>(value: &T) {
 /// Prefetches all of `values`.
 #[inline]
 pub(crate) fn prefetch_slice<T>(values: &[T]) {
-    for line in 0..size_of_val(values).div_ceil(CACHE_LINE) {
-        prefetch(values.as_ptr().wrapping_byte_add(line * CACHE_LINE));
+    for offset in (0..size_of_val(values)).step_by(CACHE_LINE) {
+        prefetch(values.as_ptr().wrapping_byte_add(offset));
     }
 }
 

@@ -141,7 +141,7 @@ impl AccountTable {
         Some(position)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&self, position: u32) -> &AccountRow {
         self.rows.get(position)
     }
@@ -211,7 +211,7 @@ pub struct AccountRows {
 }
 
 impl AccountRows {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn get(&self, position: u32) -> &AccountRow {
         &self.chunks[position as usize / CHUNK][position as usize % CHUNK]
     }

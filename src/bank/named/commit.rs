@@ -318,6 +318,9 @@ impl Ledger {
 
     /// Completes the new events, and brings the hash of the journal up to date (J1).
     pub(in crate::bank) fn seal_events(&mut self, events: &mut EventBuffer) {
-        self.head.hash = events.seal(self.head.hash);
+        events.is_sealing_deferred = false;
+        if events.has_unsealed() {
+            self.head.hash = events.seal(self.head.hash);
+        }
     }
 }

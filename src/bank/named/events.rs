@@ -449,10 +449,13 @@ impl EventBuffer {
         self.is_sealing_deferred = true;
     }
 
+    pub(super) fn has_unsealed(&self) -> bool {
+        self.unsealed_bytes > 0
+    }
+
     /// Fills in the checksums of the unsealed events. Returns the hash of the journal after them,
     /// given the `hash` before them.
     pub(super) fn seal(&mut self, hash: [u8; 32]) -> [u8; 32] {
-        self.is_sealing_deferred = false;
         let start = self.bytes.len() - std::mem::take(&mut self.unsealed_bytes);
         let mut rest = &mut self.bytes[start..];
         while let Some(event) = JournalEvent::length(rest).and_then(|length| rest.split_off_mut(..length)) {

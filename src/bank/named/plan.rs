@@ -376,7 +376,8 @@ impl Planning<'_> {
     #[inline(always)]
     fn places_of(&self, only: &EntryTransfer<'_>) -> [Place; 2] {
         let ResolvedEntry { owner, other, .. } = *self.resolved;
-        if self.entry.is_owner(only.from) { [owner, other] } else { [other, Place::Unresolved] }
+        // The receiver is the owner if `world` pays.
+        if self.entry.is_owner(only.from) { [owner, other] } else { [other, owner] }
     }
 
     /// Appends the legs that a transfer has in this shard, or returns the first reason against it.

@@ -41,6 +41,7 @@ fn of_short(state: u32, bytes: &[u8]) -> u32 {
 }
 
 fn of_any(before: u32, bytes: &[u8]) -> u32 {
+    // A digest takes longer to set up.
     if before == 0 {
         return crc_fast::crc32_iscsi(bytes);
     }

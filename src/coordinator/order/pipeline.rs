@@ -65,8 +65,7 @@ pub(super) struct PipelineEntry {
     pub awaited: u32,
     predecessors: Numbers,
     successors: Numbers,
-    /// Boxed, because it is larger than all other fields together, and many operations never wait.
-    deferred: Option<Box<DeferredOp>>,
+    deferred: Option<DeferredOp>,
     /// The number of the first request after the operation arrived. Probes from this number on are
     /// recent enough for it.
     first_probe: u64,
@@ -216,7 +215,7 @@ impl Pipeline {
     fn store(&mut self, number: u64, deferred: DeferredOp, state: OpState) {
         self.waiting += 1;
         let entry = self.entry(number);
-        entry.deferred = Some(Box::new(deferred));
+        entry.deferred = Some(deferred);
         entry.state = state;
     }
 
@@ -224,7 +223,7 @@ impl Pipeline {
         self.waiting -= 1;
         let entry = self.entry(number);
         entry.state = state;
-        (entry.tag, *entry.deferred.take().expect("O1: an operation starts once"))
+        (entry.tag, entry.deferred.take().expect("O1: an operation starts once"))
     }
 
     fn is_unblocked(&self, number: u64) -> bool {
@@ -256,7 +255,7 @@ impl Pipeline {
     pub(super) fn reroute(&mut self, number: u64, map: &BucketMap) {
         if !map.cuts().is_empty()
             && self.state(number) == OpState::Waiting
-            && let Some(DeferredOp::Txn(txn)) = self.entry(number).deferred.as_deref_mut()
+            && let Some(DeferredOp::Txn(txn)) = &mut self.entry(number).deferred
         {
             txn.reroute(map);
         }
@@ -270,7 +269,7 @@ impl Pipeline {
         }
         self[number]
             .deferred
-            .as_deref()
+            .as_ref()
             .filter(|op| matches!(op, DeferredOp::Txn(_)) || self.is_logged_read(op))
     }
 
