@@ -9,13 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Group, GroupId};
 use crate::base::types::{Session, ShardId, TxnId};
-use crate::base::vec_map::VecMap;
 
 /// The registers that unfinished groups need.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Marks {
-    /// An entry exists only while it has groups. A coordinator rarely has more than one session.
-    sessions: VecMap<(ShardId, Session), SessionGroups>,
+    /// An entry exists only while it has groups.
+    sessions: BTreeMap<(ShardId, Session), SessionGroups>,
 }
 
 /// The unfinished groups of one session at one participant.

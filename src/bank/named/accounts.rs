@@ -206,7 +206,8 @@ pub struct AccountRows {
     len: u32,
     name_bytes: u64,
     digest_sum: DigestSum,
-    /// The number of rows that an image has removed from the front of its clone.
+    /// The number of rows that an image has removed from the front of its clone. The other chunks
+    /// are then in reverse order.
     taken: u32,
 }
 

@@ -13,8 +13,8 @@ use crate::ledger::{bucket_of, is_world};
 /// What the look-ahead has found out about an account.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) enum Place {
-    /// The account needs a search. An earlier entry of the batch may open it, or it is `world`,
-    /// whose shard depends on the other account.
+    /// The account needs a search, which is right in every case. For example, an earlier entry of
+    /// the batch may open it, and the shard of `world` depends on the other account.
     #[default]
     Unresolved,
     /// The account has the row at this position.
@@ -75,7 +75,7 @@ impl Ledger {
             let other_name = other_name.unwrap_or_default();
             *resolved = ResolvedEntry { first, other_name, ..ResolvedEntry::default() };
             if !block.is_local() {
-                // A single transfer has at least one of its accounts in each participant.
+                // Both accounts are rarely foreign, and the second one is then left to a search.
                 if self.is_foreign(block, entry.account) {
                     resolved.owner = Place::Foreign;
                 } else if self.is_foreign(block, other_name) {

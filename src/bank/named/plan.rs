@@ -354,14 +354,10 @@ impl Planning<'_> {
             legs.push(leg);
         }
         let first = match &self.resolved.first {
-            Some(only) if !self.entry.is_list() => self.add_legs(only, self.places_of(only), legs),
+            Some(only) if !self.entry.is_list() => self.add_legs(only, legs),
             // Each transfer is checked separately. Otherwise, money could pass through a frozen
             // account (L6).
-            _ => self
-                .entry
-                .transfers()
-                .filter_map(|one| self.add_legs(&one, [Place::Unresolved; 2], legs))
-                .min(),
+            _ => self.entry.transfers().filter_map(|one| self.add_legs(&one, legs)).min(),
         };
         if let Some(decline) = first {
             return Err(decline.into());
@@ -372,23 +368,22 @@ impl Planning<'_> {
         self.check(legs)
     }
 
-    /// Returns the places of the sender and the receiver of the entry's only transfer.
+    /// Returns what the look-ahead knows about an account of one of the entry's transfers.
     #[inline(always)]
-    fn places_of(&self, only: &EntryTransfer<'_>) -> [Place; 2] {
-        let ResolvedEntry { owner, other, .. } = *self.resolved;
-        // The receiver is the owner if `world` pays.
-        if self.entry.is_owner(only.from) { [owner, other] } else { [other, owner] }
+    fn place_of(&self, name: &[u8]) -> Place {
+        if std::ptr::eq(name, self.resolved.other_name) {
+            self.resolved.other
+        } else if self.entry.is_owner(name) {
+            self.resolved.owner
+        } else {
+            Place::Unresolved
+        }
     }
 
     /// Appends the legs that a transfer has in this shard, or returns the first reason against it.
     #[inline(always)]
-    fn add_legs(
-        &self,
-        transfer: &EntryTransfer<'_>,
-        [sender, receiver]: [Place; 2],
-        legs: &mut SmallVec<[NamedLeg; 2]>,
-    ) -> Option<Decline> {
-        match (self.leg(transfer, Direction::Out, sender), self.leg(transfer, Direction::In, receiver)) {
+    fn add_legs(&self, transfer: &EntryTransfer<'_>, legs: &mut SmallVec<[NamedLeg; 2]>) -> Option<Decline> {
+        match (self.leg(transfer, Direction::Out), self.leg(transfer, Direction::In)) {
             (Ok(debit), Ok(credit)) => {
                 if let Some(debit) = debit {
                     legs.push(debit);
@@ -406,12 +401,7 @@ impl Planning<'_> {
     /// Returns the leg for the sender (`Direction::Out`) or the receiver of a transfer, or `None`
     /// if that account is in another participant.
     #[inline(always)]
-    fn leg(
-        &self,
-        transfer: &EntryTransfer<'_>,
-        direction: Direction,
-        place: Place,
-    ) -> Result<Option<NamedLeg>, Decline> {
+    fn leg(&self, transfer: &EntryTransfer<'_>, direction: Direction) -> Result<Option<NamedLeg>, Decline> {
         let EntryTransfer { index, from, to, amount } = *transfer;
         let sender = Mention::sender(index);
         let receiver = Mention::receiver(index);
@@ -422,7 +412,9 @@ impl Planning<'_> {
         // A part of `world` is missing only if the other account is missing, so report that
         // account.
         let blame = |cause| Decline { cause, mention: if is_world(name) { other_mention } else { mention } };
-        let Some(position) = self.position(place, name, other).map_err(blame)? else { return Ok(None) };
+        let Some(position) = self.position(self.place_of(name), name, other).map_err(blame)? else {
+            return Ok(None);
+        };
         match self.ledger.accounts.get(position).state {
             State::Closed => Err(Decline { cause: Cause::Closed, mention }),
             state if state.stops(direction) && !self.entry.ignores_restrictions() => {
@@ -436,8 +428,7 @@ impl Planning<'_> {
     /// checked like a debit, and its receiver is not checked.
     fn check_hold(&self) -> Result<u32, PlanRefusal> {
         let transfer = self.resolved.first.expect("P4: the leader has checked the entry");
-        let [sender, _] = self.places_of(&transfer);
-        let debit = self.leg(&transfer, Direction::Out, sender)?.ok_or(Cause::UnknownAccount)?;
+        let debit = self.leg(&transfer, Direction::Out)?.ok_or(Cause::UnknownAccount)?;
         self.check(&[debit])?;
         Ok(debit.position)
     }

@@ -35,7 +35,7 @@ pub(crate) fn deferred_groups(
         || machine.groups().filter(|(_, group)| !group.is_fenced() && group.commits().is_none());
     let mut deferred = BTreeSet::new();
     if links.iter().all(|link| !link.has_ready() || link.has_only_outcomes_ready()) {
-        // Every group has been sent.
+        // No request for votes waits to be sent.
         return deferred;
     }
     if voting_groups().map(|(_, group)| group.block_bytes()).sum::<usize>() <= limits.unvoted_bytes {

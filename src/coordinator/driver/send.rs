@@ -140,7 +140,7 @@ impl Driver {
         }
         let link = &self.links[index];
         let mut quota = Quota::default();
-        let mut due = Vec::with_capacity(link.ready().len());
+        let mut due = Vec::new();
         // The outcomes are adjacent in the queue, after the tasks for sessions.
         let mut outcomes = 0;
         let mut outcomes_end = 0;

@@ -10,7 +10,6 @@ use smallvec::SmallVec;
 use crate::bank::{BlockResult, TxnStatus, VoteNote};
 use crate::base::config::Timeouts;
 use crate::base::types::{Incidental, NodeId, Session, ShardId, Time};
-use crate::base::vec_map::VecMap;
 use crate::coordinator::links::clock::ShardClock;
 use crate::coordinator::links::level::KnownLevel;
 use crate::coordinator::links::reads::{QueryBacklog, ReadKind, ShardRead};
@@ -166,7 +165,7 @@ pub(crate) struct ShardLink {
     pub was_idle: bool,
     /// The last mark that was sent for each session. An old session with unfinished transactions
     /// still needs its window to move.
-    sent_marks: VecMap<Session, u64>,
+    sent_marks: BTreeMap<Session, u64>,
 }
 
 /// The maximum size of `ShardLink::late`.
@@ -195,7 +194,7 @@ impl ShardLink {
             full_until: Time::default(),
             outcomes_due: None,
             was_idle: true,
-            sent_marks: VecMap::new(),
+            sent_marks: BTreeMap::new(),
         }
     }
 
@@ -213,7 +212,7 @@ impl ShardLink {
     }
 
     /// The tasks that wait to be sent, in that order.
-    pub(crate) fn ready(&self) -> impl ExactSizeIterator<Item = (TaskKind, TaskId)> {
+    pub(crate) fn ready(&self) -> impl Iterator<Item = (TaskKind, TaskId)> {
         self.ready.iter().copied()
     }
 

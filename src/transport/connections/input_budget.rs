@@ -259,6 +259,8 @@ impl Conns {
     /// Gives grants to the waiting connections, and reclaims those of stalled connections if
     /// necessary.
     pub(super) fn grant_input(&mut self, received: &mut Vec<ReceivedItem>) {
+        // These become ready only in the end, so that `ready` stays sorted meanwhile.
+        let mut granted = Vec::new();
         for part in [BudgetPart::Admitted, BudgetPart::Unverified] {
             while let Some(&token) = self.input.pool(part).waiting.last() {
                 let is_waiting = |conn: &&mut Conn| matches!(conn.allowance, Allowance::Waiting { .. });
@@ -268,12 +270,13 @@ impl Conns {
                 };
                 if conn.wanted_bytes() <= self.input.pool(part).free {
                     self.input.grant(token, conn, part, self.now);
-                    self.ready.insert(token);
+                    granted.push(token);
                 } else if !self.reclaim_grant(part, received) {
                     break;
                 }
             }
         }
+        self.ready.extend(granted);
     }
 
     /// Reclaims the grant of the connection that has gone longest without a complete request, if
