@@ -301,7 +301,7 @@ fn servers_that_crash_in_a_transfer() {
 
 #[test]
 fn a_client_that_is_disconnected() {
-    let (pauses, states) = if is_full() { (1, 471_797) } else { (0, 11_812) };
+    let (pauses, states) = if is_full() { (1, 616_622) } else { (0, 11_812) };
     let budget = Budget { cuts: 1, waits: 1, pauses, ..Budget::default() };
     let mut bounds = shards("A client that is cut off from a server", budget);
     bounds.must.extend([Seen::FenceBeatsPrepare, Seen::ToldUnknown]);
