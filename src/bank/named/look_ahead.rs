@@ -10,7 +10,7 @@ use crate::base::hash::seeded_hash;
 use crate::base::prefetch::prefetch_all;
 use crate::ledger::{bucket_of, is_world};
 
-/// What the look-ahead has found out about an account.
+/// The location of an account, as far as the look-ahead knows it.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) enum Place {
     /// The account needs a search, which is right in every case. For example, an earlier entry of

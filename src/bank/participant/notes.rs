@@ -130,7 +130,7 @@ impl NoteRange {
 #[derive(Clone, Debug)]
 struct StoredRange {
     notes: NoteRange,
-    /// What the range added to the digest, unless it has been split since.
+    /// The range's contribution to the digest, or `None` after a split.
     contribution: Option<u64>,
 }
 

@@ -50,7 +50,10 @@ pub(crate) fn of_each<'a, const PARTS: usize>(
     mut take: impl FnMut(usize, [u8; 32]),
 ) {
     if messages.size_hint().1.is_some_and(|count| count <= 1) {
-        return messages.for_each(|parts| take(0, of(&parts)));
+        for parts in messages {
+            take(0, of(&parts));
+        }
+        return;
     }
     let mut blocks = SmallVec::<[_; 32]>::new();
     let mut ranges = SmallVec::<[_; 32]>::new();
