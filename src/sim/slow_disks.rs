@@ -135,13 +135,14 @@ impl Simulation {
 
     fn check_slow_leader_leaves(&mut self, client: u32) {
         let roster = self.world.options.roster();
-        let leader = self.highest_ballots()[0].and_then(|ballot| ballot.leader());
-        let Some(leader) = leader.filter(|_| roster.cluster_size() > 1) else { return };
+        let latest_leader = |run: &Simulation| run.highest_ballots()[0].and_then(|ballot| ballot.leader());
+        let Some(leader) = latest_leader(self).filter(|_| roster.cluster_size() > 1) else { return };
         // Its syncs take about half an election timeout, so no follower suspects it.
         self.world.options.sync_us = (400, 500);
         self.world.slow_disk(leader, 350);
         for _ in 0..8 * REQUESTS {
-            if !self.world.servers[&leader].leads() {
+            // A leader that waits for its disk may not know yet that it has a successor.
+            if latest_leader(self) != Some(leader) {
                 return;
             }
             let Some(transfer) = self.new_transfer(client) else { return };
