@@ -394,7 +394,7 @@ impl Simulation {
                 self.world.start(id);
             }
         }
-        let new = roster.servers().filter(|id| !self.world.is_founded(roster.shard_of(*id)));
+        let new = roster.servers().filter(|id| self.world.needs_all_founders(*id));
         for id in new.collect::<Vec<_>>() {
             self.prepare_for_founding(id);
         }
@@ -482,8 +482,8 @@ impl Simulation {
         kept_down
     }
 
-    /// Makes a server of a cluster without a founding entry able to start, because that first log
-    /// entry needs every server (W3). A lost server gets a new disk.
+    /// Makes a server able to start, because the founding of its cluster needs every server (W3). A
+    /// lost server gets a new disk.
     fn prepare_for_founding(&mut self, id: NodeId) {
         self.world.disarm(id);
         // A damaged server on a full disk cannot start, because it has to rewrite its log.

@@ -40,9 +40,17 @@ const MIN_TOLERANCE: Duration = Duration::from_millis(100);
 struct ClockReading {
     wall: u64,
     at: Time,
+    /// The end of the reading's validity. Timeouts that stretch later (P6) do not move it, because
+    /// the lifetime bounds the error that a fault of this server's timer can cause.
+    expires: Time,
 }
 
 impl ClockReading {
+    fn new(wall: u64, now: Time, settings: &CoreSettings) -> ClockReading {
+        let lifetime = settings.timeouts.election() * READING_LIFETIME_IN_ELECTIONS;
+        ClockReading { wall, at: now, expires: now + lifetime }
+    }
+
     /// Estimates the time that the clock shows at `now`.
     fn estimate_at(self, now: Time) -> u64 {
         let passed = u64::try_from(now.since(self.at).as_nanos()).unwrap_or(u64::MAX);
@@ -81,7 +89,7 @@ impl WallClocks {
     /// have been suspended with its timers stopped. The other readings are then older than they
     /// seem, and are dropped.
     pub(crate) fn record_own_reading(&mut self, now: Time, wall: u64, settings: &CoreSettings) {
-        let before = self.readings.insert(settings.me, ClockReading { wall, at: now });
+        let before = self.readings.insert(settings.me, ClockReading::new(wall, now, settings));
         let leap = before
             .map_or(0, |before| wall.min(Stamp::MAX_WALL_NANOS).saturating_sub(before.estimate_at(now)));
         if Duration::from_nanos(leap) > settings.configured_timeouts.election() {
@@ -101,14 +109,11 @@ impl WallClocks {
         let tolerance = MIN_TOLERANCE.max(2 * settings.timeouts.heartbeat()).as_nanos() as u64;
         let WallClocks { readings, unconfirmed, .. } = self;
         let expected = readings.get(&peer).or(readings.get(&settings.me)).map(|last| last.estimate_at(now));
-        let reading = ClockReading { wall, at: now };
+        let reading = ClockReading::new(wall, now, settings);
         if expected.is_some_and(|expected| wall.saturating_add(tolerance) < expected) {
-            let is_recent = |first: &&ClockReading| {
-                now.since(first.at) <= settings.timeouts.election() * READING_LIFETIME_IN_ELECTIONS
-            };
             let first = unconfirmed
                 .get(&peer)
-                .filter(is_recent)
+                .filter(|first| now <= first.expires)
                 .filter(|first| first.estimate_at(now).abs_diff(wall) <= tolerance);
             match first {
                 None => {
@@ -126,9 +131,8 @@ impl WallClocks {
 
     /// Estimates the current wall time of each server of the cluster from recent readings.
     pub(crate) fn times(&self, now: Time, settings: &CoreSettings) -> impl Iterator<Item = (NodeId, u64)> {
-        let lifetime = settings.timeouts.election() * READING_LIFETIME_IN_ELECTIONS;
-        let is_recent = move |server: NodeId, at: Time| server == settings.me || now.since(at) <= lifetime;
-        let recent = self.readings.iter().filter(move |(server, last)| is_recent(**server, last.at));
+        let me = settings.me;
+        let recent = self.readings.iter().filter(move |(server, last)| **server == me || now <= last.expires);
         recent.map(move |(server, last)| (*server, last.estimate_at(now)))
     }
 

@@ -81,7 +81,7 @@ fn a_slow_leader_without_a_successor_stays() {
     assert!(shard.replica().is_leader());
 }
 
-fn stall_of(server: NodeId, ms: u64) -> Input {
+pub(super) fn stall_of(server: NodeId, ms: u64) -> Input {
     let stall = Duration::from_millis(ms);
     Input::Testimony(Box::new(Testimony { stall, ..testimony(server, 0) }))
 }

@@ -253,6 +253,19 @@ fn readings_that_waited_during_a_stall_are_not_used() {
     }
 }
 
+/// A timer that jumps ahead looks like a stall, so the timeouts may stretch just when the age of
+/// each reading is wrong.
+#[test]
+fn stretched_timeouts_prolong_only_later_readings() {
+    let (mut shard, start) = leader_of_three();
+    turn_of_many(&mut shard, start, [S1, S2, S3].map(|server| clock(server, TODAY)).into());
+    turn_of_many(&mut shard, start, [S2, S3].map(|peer| slow::stall_of(peer, 2000)).into());
+    let later = start + Duration::from_secs(9);
+    assert_eq!(shard.agreed_wall_time(later), None, "L4");
+    turn(&mut shard, start, clock(S2, TODAY));
+    assert_eq!(shard.agreed_wall_time(later), Some(TODAY + 9 * SECOND));
+}
+
 #[test]
 fn no_query_raises_the_time_to_the_last_stamp() {
     let (mut shard, now) = leader_of_three();

@@ -2,7 +2,6 @@
 //! wrong clocks.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use crate::base::config::limits::WITNESS_REACH;
 use crate::base::types::{ClientId, NodeId, Origin, ShardId, Slot, Time};
@@ -302,12 +301,6 @@ impl World {
         }
     }
 
-    /// The longest election timeout that any server may have.
-    fn longest_election(&self) -> Duration {
-        let new = self.options.releases.new_timeouts().map(|timeouts| timeouts.election());
-        self.options.timeouts.election().max(new.unwrap_or_default())
-    }
-
     /// Checks a server that has started, and lets it run.
     fn started(&mut self, id: NodeId, running: RunningServer, start: StartReport) {
         let StartReport { damaged, reported_damage, misled } = start;
@@ -355,10 +348,21 @@ impl World {
     /// Whether the cluster of `id` can lose one more server, which means that the lost and damaged
     /// servers remain a minority.
     pub(crate) fn can_spare(&self, id: NodeId) -> bool {
-        let topology = self.options.topology;
-        let members = topology.roster().cluster_of(id);
-        let gone = members.filter(|m| self.servers[m].is_unreliable() || self.lacks_founding(*m)).count();
-        gone < topology.roster().spare()
+        self.missing_voters(id) < self.options.topology.roster().spare()
+    }
+
+    /// Whether the cluster of `id` needs all its servers to finish its founding (W3). This can
+    /// outlast the decision, if a server has missed the entry and another one loses it.
+    pub(crate) fn needs_all_founders(&self, id: NodeId) -> bool {
+        let roster = self.options.roster();
+        let is_interrupted = roster.cluster_of(id).any(|member| self.lacks_founding(member));
+        !self.is_founded(roster.shard_of(id)) || (is_interrupted && self.missing_voters(id) > roster.spare())
+    }
+
+    /// The number of servers in the cluster of `id` that cannot be relied on to vote.
+    fn missing_voters(&self, id: NodeId) -> usize {
+        let members = self.options.topology.roster().cluster_of(id);
+        members.filter(|m| self.servers[m].is_unreliable() || self.lacks_founding(*m)).count()
     }
 
     /// Whether a server has yet to accept the founding entry (the first entry of a new bank) that
@@ -564,7 +568,7 @@ impl World {
         self.note(|| format!("the clock of {id} runs at {rate} millionths"));
         self.server(id).clock.run_at(now, rate);
         if rate > 1_000_000 {
-            self.checker.timer_gains(id, self.longest_election());
+            self.checker.timer_gains(id);
         }
         self.wake(Endpoint::Server(id), now);
     }
@@ -577,7 +581,7 @@ impl World {
         server.clock.jump(now, by_us);
         server.jumped = Some(by_us > 0);
         if by_us > 0 {
-            self.checker.timer_gains(id, self.longest_election());
+            self.checker.timer_gains(id);
         }
         self.wake(Endpoint::Server(id), now);
     }

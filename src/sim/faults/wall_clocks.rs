@@ -63,6 +63,9 @@ impl World {
         }
         let wall = self.wall_time(id)?;
         self.checker.wall_clock_shows(id, self.now, wall);
+        if let Some(running) = &self.servers[&id].running {
+            self.checker.election_timeout_is(id, running.shard.timeouts().election());
+        }
         Some(Input::WallTime(wall))
     }
 }

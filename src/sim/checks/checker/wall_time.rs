@@ -2,7 +2,8 @@
 //!
 //! A leader adds the elapsed time to each reading of a clock, and cannot know that the clock was
 //! set back meanwhile. The check therefore credits each clock with the greatest lead over the true
-//! time that it has ever had.
+//! time that it has ever had. A leader whose timer gains also overestimates the elapsed time, by at
+//! most the lifetime of a reading.
 
 use std::time::Duration;
 
@@ -23,14 +24,26 @@ struct ClockReadings {
     greatest_lead: u64,
 }
 
+/// Whether a server's timer has ever gained, and the longest election timeout that it has had.
+#[derive(Clone, Copy, Default)]
+struct Timer {
+    has_gained: bool,
+    longest_election: Duration,
+}
+
+impl Timer {
+    /// The nanoseconds by which the server may overestimate the age of a reading.
+    fn allowance(&self) -> u64 {
+        if self.has_gained { (self.longest_election * READING_LIFETIME).as_nanos() as u64 } else { 0 }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct WallTimes {
     shown: VecMap<NodeId, ClockReadings>,
     /// The true time of the last reading, in nanoseconds.
     now: u64,
-    /// For each shard, the nanoseconds by which a leader with a faulty timer may overestimate the
-    /// age of a reading.
-    allowance: VecMap<ShardId, u64>,
+    timers: VecMap<NodeId, Timer>,
     /// The wall time in the last slot of each shard that had one.
     logged: VecMap<ShardId, u64>,
 }
@@ -45,17 +58,23 @@ impl Checker {
     }
 
     /// Records that the timer of a server runs fast or jumps ahead.
-    pub(crate) fn timer_gains(&mut self, server: NodeId, election: Duration) {
-        let allowance = (election * READING_LIFETIME).as_nanos() as u64;
-        self.walls.allowance.insert(self.roster.shard_of(server), allowance);
+    pub(crate) fn timer_gains(&mut self, server: NodeId) {
+        self.walls.timers.entry(server).or_default().has_gained = true;
+    }
+
+    /// Records the current election timeout of a server, which slow disks stretch (P6).
+    pub(crate) fn election_timeout_is(&mut self, server: NodeId, election: Duration) {
+        let timer = self.walls.timers.entry(server).or_default();
+        timer.longest_election = timer.longest_election.max(election);
     }
 
     /// Whether a majority of the clocks of the shard's cluster may have shown the time `wall`.
     pub(super) fn clocks_have_reached(&self, shard: ShardId, wall: u64) -> bool {
         let roster = self.roster;
-        let WallTimes { shown, now, allowance, .. } = &self.walls;
+        let WallTimes { shown, now, timers, .. } = &self.walls;
         let clocks = roster.servers_of(shard).filter_map(|server| shown.get(&server));
-        let allowance = allowance.get(&shard).copied().unwrap_or_default();
+        let timers = roster.servers_of(shard).filter_map(|server| timers.get(&server));
+        let allowance = timers.map(Timer::allowance).max().unwrap_or_default();
         clocks.filter(|clock| now + clock.greatest_lead + allowance >= wall).count() >= roster.majority()
     }
 
