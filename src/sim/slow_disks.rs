@@ -142,7 +142,7 @@ impl Simulation {
         self.world.slow_disk(leader, 350);
         for _ in 0..8 * REQUESTS {
             // A leader that waits for its disk may not know yet that it has a successor.
-            if latest_leader(self) != Some(leader) {
+            if latest_leader(self).is_some_and(|id| id != leader && self.world.servers[&id].leads()) {
                 return;
             }
             let Some(transfer) = self.new_transfer(client) else { return };

@@ -253,8 +253,7 @@ fn readings_that_waited_during_a_stall_are_not_used() {
     }
 }
 
-/// A timer that jumps ahead looks like a stall, so the timeouts may stretch just when the age of
-/// each reading is wrong.
+/// The older a reading is, the more a fast timer adds to it.
 #[test]
 fn stretched_timeouts_prolong_only_later_readings() {
     let (mut shard, start) = leader_of_three();

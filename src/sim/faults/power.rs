@@ -352,7 +352,7 @@ impl World {
     }
 
     /// Whether the cluster of `id` needs all its servers to finish its founding (W3). This can
-    /// outlast the decision, if a server has missed the entry and another one loses it.
+    /// outlast the decision, if a server has missed the entry and another one's disk has failed.
     pub(crate) fn needs_all_founders(&self, id: NodeId) -> bool {
         let roster = self.options.roster();
         let is_interrupted = roster.cluster_of(id).any(|member| self.lacks_founding(member));
@@ -567,9 +567,6 @@ impl World {
         let now = self.now;
         self.note(|| format!("the clock of {id} runs at {rate} millionths"));
         self.server(id).clock.run_at(now, rate);
-        if rate > 1_000_000 {
-            self.checker.timer_gains(id);
-        }
         self.wake(Endpoint::Server(id), now);
     }
 
@@ -580,9 +577,6 @@ impl World {
         let server = self.server(id);
         server.clock.jump(now, by_us);
         server.jumped = Some(by_us > 0);
-        if by_us > 0 {
-            self.checker.timer_gains(id);
-        }
         self.wake(Endpoint::Server(id), now);
     }
 

@@ -63,8 +63,10 @@ impl World {
         }
         let wall = self.wall_time(id)?;
         self.checker.wall_clock_shows(id, self.now, wall);
-        if let Some(running) = &self.servers[&id].running {
-            self.checker.election_timeout_is(id, running.shard.timeouts().election());
+        let server = &self.servers[&id];
+        if let Some(running) = &server.running {
+            let election = running.shard.timeouts().election();
+            self.checker.timer_shows(id, self.now, server.clock.local(self.now), election);
         }
         Some(Input::WallTime(wall))
     }

@@ -2,8 +2,8 @@
 //!
 //! A leader adds the elapsed time to each reading of a clock, and cannot know that the clock was
 //! set back meanwhile. The check therefore credits each clock with the greatest lead over the true
-//! time that it has ever had. A leader whose timer gains also overestimates the elapsed time, by at
-//! most the lifetime of a reading.
+//! time that it has ever had. A leader whose timer gains also overestimates the elapsed time, by
+//! that gain or the lifetime of a reading, whichever is less.
 
 use std::time::Duration;
 
@@ -24,17 +24,20 @@ struct ClockReadings {
     greatest_lead: u64,
 }
 
-/// Whether a server's timer has ever gained, and the longest election timeout that it has had.
+/// The faults that a server's timer has shown, and the longest election timeout that it has had.
 #[derive(Clone, Copy, Default)]
 struct Timer {
-    has_gained: bool,
+    /// The timer's smallest lead over the true time, in microseconds.
+    least_lead_us: i64,
+    /// The most that the timer has gained on the true time between any two turns.
+    greatest_gain: Duration,
     longest_election: Duration,
 }
 
 impl Timer {
     /// The nanoseconds by which the server may overestimate the age of a reading.
     fn allowance(&self) -> u64 {
-        if self.has_gained { (self.longest_election * READING_LIFETIME).as_nanos() as u64 } else { 0 }
+        self.greatest_gain.min(self.longest_election * READING_LIFETIME).as_nanos() as u64
     }
 }
 
@@ -57,14 +60,15 @@ impl Checker {
         *shown = ClockReadings { last: wall, greatest_lead: shown.greatest_lead.max(wall - self.walls.now) };
     }
 
-    /// Records that the timer of a server runs fast or jumps ahead.
-    pub(crate) fn timer_gains(&mut self, server: NodeId) {
-        self.walls.timers.entry(server).or_default().has_gained = true;
-    }
-
-    /// Records the current election timeout of a server, which slow disks stretch (P6).
-    pub(crate) fn election_timeout_is(&mut self, server: NodeId, election: Duration) {
-        let timer = self.walls.timers.entry(server).or_default();
+    /// Records the time `local` on a server's timer at the true time `now`, and its election
+    /// timeout, which slow disks stretch (P6).
+    pub(crate) fn timer_shows(&mut self, server: NodeId, now: Time, local: Time, election: Duration) {
+        let lead_us = local.0 as i64 - now.0 as i64;
+        let timer =
+            self.walls.timers.entry(server).or_insert(Timer { least_lead_us: lead_us, ..Timer::default() });
+        timer.least_lead_us = timer.least_lead_us.min(lead_us);
+        let gain = Duration::from_micros(lead_us.abs_diff(timer.least_lead_us));
+        timer.greatest_gain = timer.greatest_gain.max(gain);
         timer.longest_election = timer.longest_election.max(election);
     }
 
