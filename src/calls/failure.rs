@@ -258,7 +258,7 @@ impl Display for Failure {
             ),
             Failure::Unsupported => f.write_str(
                 "a cluster still follows the rules of an older release, which does not know this request; nothing was \
-                 done, all of its servers must be up and run this release",
+                 done, all of its servers must be up and run this release, and a held level needs `bank raise-level`",
             ),
             Failure::SessionFull { last } => {
                 write!(f, "a session has the IDs 1 to {last}; nothing was done, open another one with SESSION")

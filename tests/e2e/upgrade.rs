@@ -148,7 +148,8 @@ fn named_accounts_wait_for_the_last_server_of_the_bank() {
         let mut guest = Guest::of(all, 1);
         eventually(request, || guest.ask(request).starts_with(beginning).then_some(()));
     };
-    let refusal = "-ERR a cluster still follows the rules of an older release";
+    let refusal = "-ERR a cluster still follows the rules of an older release, which does not know this request; \
+        nothing was done, all of its servers must be up and run this release, and a held level needs `bank raise-level`";
     answers(&all, &format!("OPEN {near}"), refusal);
     answers(&all, "TRANSFER 1 11 1 KEY before", "+OK");
 
