@@ -78,6 +78,7 @@ fn missing_accounts_refused_rows_and_reused_keys_are_named() {
         "refused: line 3: ann/E",
         "refused: line 6: ben/E",
         "3 new, 0 already there, 2 refused",
+        "first delete those that must stay refused",
     ] {
         assert!(ran.err.contains(part), "{ran:?}");
     }
@@ -94,6 +95,24 @@ fn missing_accounts_refused_rows_and_reused_keys_are_named() {
     assert_eq!(keys(&["--date-to", "2019-05-01"]), "1");
     assert_eq!(keys(&["--date-from", "2019-05-02", "--date-to", "2019-12-31"]), "3");
     assert_eq!(keys(&["--date-from", "2020-01-01"]), "4");
+}
+
+#[test]
+fn the_advice_for_a_refused_row_books_no_equal_row_twice() {
+    let all = Processes::start_clusters(1, |text| text);
+    let file = "from,to,amount\nann/E,shop/E,5\nworld/E,ann/E,100\nann/E,shop/E,5\n";
+    let import = || import_text(&all, file, &["--derive-keys", "--keep-going", "--open-missing", "0"]);
+    let ran = import().with_code(1);
+    assert!(ran.err.contains("`bank client cancel ACCOUNT KEY key`"), "{ran:?}");
+    assert!(!ran.err.contains("first delete"), "{ran:?}");
+
+    let shown = import_text(&all, file, &["--derive-keys", "--dry-run"]).with_code(0).out;
+    let refused: Vec<&str> = shown.lines().nth(1).expect("the first row").split(',').collect();
+    let [key, _, _, _, account, ..] = refused[..] else { panic!("{shown}") };
+    run(&["client", "--config", &all.path, "cancel", account, "KEY", key]).with_code(0);
+    let ran = import().with_code(1);
+    assert!(ran.err.contains("0 new, 2 already there, 1 refused"), "{ran:?}");
+    assert_eq!(sorted_accounts(&all), ["ann/E,95,0,open", "shop/E,5,0,open"]);
 }
 
 #[test]

@@ -259,6 +259,7 @@ impl PlanBuilder<'_> {
             ));
         }
         if first != row.line {
+            self.plan.numbers_equal_rows = true;
             self.remarks.equal_rows.add(|| pays_too(row.line, first));
         }
         Ok(())

@@ -27,8 +27,7 @@ const SLOW_AFTER: Duration = Duration::from_secs(2);
 /// could be read.
 const FEW_REQUESTS: u64 = 100;
 const RUN_AGAIN: &str = "run the same command again, which books no row twice";
-const TRIES_AGAIN: &str = "it tries every row that the bank lacks against the balances of that time, so first \
-                           delete those that must stay refused";
+const TRIES_AGAIN: &str = "it tries every row that the bank lacks against the balances of that time";
 const LATE: &str = "its answer was lost, and it was then booked after a later row of its account; the order of \
                     the file might have refused it, so check it";
 
@@ -79,7 +78,7 @@ pub(super) fn send(
     let stop = |line: usize, tally: ImportTally, later_rows: &str, explanation: (Exit, String, &str)| {
         let (exit, cause, remedy) = explanation;
         let state = format!("done before line {line}: {} of {total} ({tally})", tally.new + tally.repeated);
-        let caveat = if keeps_going { format!("; {TRIES_AGAIN}") } else { String::new() };
+        let caveat = if keeps_going { format!("; {}", retry_warning(plan)) } else { String::new() };
         CommandError::new(
             exit,
             format!("line {line}: {cause}\n{state}; {later_rows}\n{remedy}, {RUN_AGAIN}{caveat}"),
@@ -151,7 +150,8 @@ pub(super) fn send(
     }
     if tally.refused > 0 {
         return Err(CommandError::failure(format!(
-            "{total}: {tally}\nonce the causes are removed, {RUN_AGAIN}; {TRIES_AGAIN}"
+            "{total}: {tally}\nonce the causes are removed, {RUN_AGAIN}; {}",
+            retry_warning(plan)
         )));
     }
     if tally.late > 0 {
@@ -160,6 +160,19 @@ pub(super) fn send(
         )));
     }
     Ok(tally)
+}
+
+/// Warns that another run retries the refused rows, and says how to prevent that. Deleting one of
+/// several equal rows would give its derived key to the next, which may be booked already.
+fn retry_warning(plan: &ImportPlan) -> String {
+    let remedy = if plan.numbers_equal_rows {
+        "cancel the keys of those that must stay refused, with `bank client cancel ACCOUNT KEY key`; --dry-run \
+         shows each row's key and account\n\
+         do not delete or edit a row that equals another, because the other could then be booked twice"
+    } else {
+        "delete those that must stay refused"
+    };
+    format!("{TRIES_AGAIN}, so first {remedy}")
 }
 
 /// Whether `--keep-going` continues after this error. The import of a journal stops at a missing
