@@ -34,7 +34,7 @@
 //!   level 7.
 //! * **16:** the admin commands that steer a cluster. Request keys and `QueryRound::CheckedRead`
 //!   need level 8.
-//! * **17:** the stall after a testimony.
+//! * **17:** the stall after a testimony, and a peer's `LeaderNote`.
 //!
 //! # Splits
 //!
