@@ -99,7 +99,7 @@ kinds=$(checks | cut -d ' ' -f 1)
 # Scripted tests are short, so they do without optimisation.
 ! grep -q -E 'lib|core|e2e' <<<"$kinds" || build --lib --test core --test e2e
 # The simulator may have to search thousands of seeds.
-faster=(--config=profile.long.package.shardpaxosbank.{opt-level=2,debug-assertions=false,codegen-units=4})
+faster=(--config=profile.long.package.shardpaxosbank.{debug-assertions=false,codegen-units=4})
 ! grep -q -E 'seed|model' <<<"$kinds" || build --profile long "${faster[@]}" --test model
 echo "built after $SECONDS s"
 
