@@ -38,7 +38,18 @@ named_enum! {
 impl Cause {
     /// Says what is wrong with the account, and what to do.
     pub(crate) fn explain(self, account: &Account) -> String {
-        let (fault, remedy) = match self {
+        let (_, remedy) = self.fault_and_remedy();
+        self.explain_with(account, remedy)
+    }
+
+    /// Like [`Cause::explain`], with another remedy.
+    pub(crate) fn explain_with(self, account: &Account, remedy: &str) -> String {
+        let (fault, _) = self.fault_and_remedy();
+        format!("{account} {fault}; nothing was done: {remedy}")
+    }
+
+    fn fault_and_remedy(self) -> (&'static str, &'static str) {
+        match self {
             Cause::Cancelled => ("has cancelled this KEY", "a new request needs another KEY"),
             Cause::KeyReused => (
                 "has another request that took effect under this KEY, or on this reservation",
@@ -57,8 +68,7 @@ impl Cause {
             }
             Cause::Insufficient => ("has too little available", "choose a lower amount, or raise its LIMIT"),
             Cause::Overflow => ("would have a balance beyond 64 bits", "choose a lower amount"),
-        };
-        format!("{account} {fault}; nothing was done: {remedy}")
+        }
     }
 }
 

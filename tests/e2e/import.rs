@@ -101,17 +101,20 @@ fn missing_accounts_refused_rows_and_reused_keys_are_named() {
 fn the_advice_for_a_refused_row_books_no_equal_row_twice() {
     let all = Processes::start_clusters(1, |text| text);
     let file = "from,to,amount\nann/E,shop/E,5\nworld/E,ann/E,100\nann/E,shop/E,5\n";
-    let import = || import_text(&all, file, &["--derive-keys", "--keep-going", "--open-missing", "0"]);
-    let ran = import().with_code(1);
-    assert!(ran.err.contains("`bank client cancel ACCOUNT KEY key`"), "{ran:?}");
-    assert!(!ran.err.contains("first delete"), "{ran:?}");
+    let import = |flags: &[&str]| {
+        import_text(&all, file, &[&["--derive-keys", "--open-missing", "0"], flags].concat()).with_code(1).err
+    };
+    let [stopped, continued] = [import(&[]), import(&["--keep-going"])].map(|advice| {
+        assert!(advice.contains("may be booked twice"), "{advice}");
+        assert!(!advice.contains("first delete") && !advice.contains("lower amount"), "{advice}");
+        advice.split('`').find_map(|part| part.strip_prefix("bank client ")).expect("a command").to_owned()
+    });
+    assert_eq!(stopped, continued);
 
-    let shown = import_text(&all, file, &["--derive-keys", "--dry-run"]).with_code(0).out;
-    let refused: Vec<&str> = shown.lines().nth(1).expect("the first row").split(',').collect();
-    let [key, _, _, _, account, ..] = refused[..] else { panic!("{shown}") };
-    run(&["client", "--config", &all.path, "cancel", account, "KEY", key]).with_code(0);
-    let ran = import().with_code(1);
-    assert!(ran.err.contains("0 new, 2 already there, 1 refused"), "{ran:?}");
+    let cancel: Vec<&str> = ["client", "--config", &all.path].into_iter().chain(stopped.split(' ')).collect();
+    run(&cancel).with_code(0);
+    let report = import(&["--keep-going"]);
+    assert!(report.contains("0 new, 2 already there, 1 refused"), "{report}");
     assert_eq!(sorted_accounts(&all), ["ann/E,95,0,open", "shop/E,5,0,open"]);
 }
 

@@ -66,8 +66,8 @@ pub(super) struct ImportPlan {
     pub reversals: Vec<(Stamp, Request)>,
     pub has_references: bool,
     pub has_request_keys: bool,
-    /// Whether the derived keys of some rows depend on the number of equal rows before them.
-    pub numbers_equal_rows: bool,
+    /// Whether the keys come from the contents of the rows.
+    pub derives_keys: bool,
     /// The encoded steps, each prefixed with its length.
     file: BufWriter<File>,
     encoded: Vec<u8>,
@@ -93,7 +93,7 @@ impl ImportPlan {
             reversals: Vec::new(),
             has_references: false,
             has_request_keys: false,
-            numbers_equal_rows: false,
+            derives_keys: false,
             file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?),
             encoded: Vec::new(),
             written: 0,

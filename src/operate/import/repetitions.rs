@@ -123,7 +123,8 @@ impl DuplicateChecker {
     }
 
     pub(super) fn report(self, args: &ImportArgs) {
-        let advice = "nothing was booked for such a row; if it is a new payment, give it a key of its own";
+        let advice = "nothing was booked for such a row; if it is a new payment, import it from a separate \
+                      file, under a new key in a column `key`";
         if let Err(differences) = self.differences.with_advice(Some(advice.into())).into_result() {
             args.warn(&differences.to_string());
         }

@@ -247,6 +247,7 @@ impl PlanBuilder<'_> {
         header_line: usize,
     ) -> Result<(), ImportMistake> {
         let cell = |index: &usize| row.cells.get(*index).map_or("", |cell| cell.text.as_str());
+        self.plan.derives_keys = true;
         let (key, first) = self.derived_keys.derive(step, self.parser.header.key_indexes.iter().map(cell));
         step.request.key = Some(key);
         if first < header_line && !self.parser.layout.allows_equal_rows {
@@ -259,7 +260,6 @@ impl PlanBuilder<'_> {
             ));
         }
         if first != row.line {
-            self.plan.numbers_equal_rows = true;
             self.remarks.equal_rows.add(|| pays_too(row.line, first));
         }
         Ok(())

@@ -9,6 +9,7 @@ use super::plan::{FileKind, ImportPlan, ImportStep};
 use crate::client::window::BatchWindow;
 use crate::client::{Error, Executed};
 use crate::ledger::Cause;
+use crate::operate::configuration::shell_word;
 use crate::terminal::exit::{CommandError, Exit};
 use crate::terminal::print;
 use crate::terminal::print::progress::bar;
@@ -26,8 +27,6 @@ const SLOW_AFTER: Duration = Duration::from_secs(2);
 /// The number of requests up to which no progress bar is shown, because the import ends before it
 /// could be read.
 const FEW_REQUESTS: u64 = 100;
-const RUN_AGAIN: &str = "run the same command again, which books no row twice";
-const TRIES_AGAIN: &str = "it tries every row that the bank lacks against the balances of that time";
 const LATE: &str = "its answer was lost, and it was then booked after a later row of its account; the order of \
                     the file might have refused it, so check it";
 
@@ -75,14 +74,11 @@ pub(super) fn send(
     let total = plan.contents.format_count(plan.total());
     let template = "importing {wide_bar} {human_pos}/{human_len}, {per_sec:0}, {eta} left";
     let bar = bar(plan.total() > FEW_REQUESTS, plan.total(), template);
+    let run_again = retry_advice(plan, keeps_going);
     let stop = |line: usize, tally: ImportTally, later_rows: &str, explanation: (Exit, String, &str)| {
         let (exit, cause, remedy) = explanation;
         let state = format!("done before line {line}: {} of {total} ({tally})", tally.new + tally.repeated);
-        let caveat = if keeps_going { format!("; {}", retry_warning(plan)) } else { String::new() };
-        CommandError::new(
-            exit,
-            format!("line {line}: {cause}\n{state}; {later_rows}\n{remedy}, {RUN_AGAIN}{caveat}"),
-        )
+        CommandError::new(exit, format!("line {line}: {cause}\n{state}; {later_rows}\n{remedy}, {run_again}"))
     };
     let since = |earlier| now().duration_since(earlier).unwrap_or_default();
     let began = now();
@@ -113,21 +109,22 @@ pub(super) fn send(
                 }
                 Err(error) if keeps_going && may_continue(plan, &error) => {
                     tally.refused += 1;
-                    remarks.push(format!("refused: line {}: {}", step.line, explain(&error).1));
+                    let (_, cause, _) = explain_step(plan, step, &error);
+                    remarks.push(format!("refused: line {}: {cause}", step.line));
                 }
                 Err(error) => {
                     unknown += usize::from(matches!(error, Error::UnknownKey { .. }));
-                    failure.get_or_insert((step.line, tally, error));
+                    failure.get_or_insert((step, tally, error));
                 }
             }
         }
         if !remarks.is_empty() {
             bar.suspend(|| print::note(remarks.join("\n")));
         }
-        if let Some((line, before, error)) = failure {
+        if let Some((step, before, error)) = failure {
             let last = chunk[chunk.len() - 1].line;
             let later_rows = match error {
-                _ if keeps_going && last_answered > line => {
+                _ if keeps_going && last_answered > step.line => {
                     format!("up to line {last_answered}: {tally}, {unknown} unknown")
                 }
                 Error::UnknownKey { .. } if !keeps_going => {
@@ -135,7 +132,7 @@ pub(super) fn send(
                 }
                 _ => "this run has booked no later row, but an earlier run may have".into(),
             };
-            return Err(stop(line, before, &later_rows, explain(&error)));
+            return Err(stop(step.line, before, &later_rows, explain_step(plan, step, &error)));
         }
         let done = tally.new + tally.repeated + tally.refused;
         bar.set_position(done);
@@ -150,8 +147,7 @@ pub(super) fn send(
     }
     if tally.refused > 0 {
         return Err(CommandError::failure(format!(
-            "{total}: {tally}\nonce the causes are removed, {RUN_AGAIN}; {}",
-            retry_warning(plan)
+            "{total}: {tally}\nonce the causes are removed, {run_again}"
         )));
     }
     if tally.late > 0 {
@@ -162,17 +158,45 @@ pub(super) fn send(
     Ok(tally)
 }
 
-/// Warns that another run retries the refused rows, and says how to prevent that. Deleting one of
-/// several equal rows would give its derived key to the next, which may be booked already.
-fn retry_warning(plan: &ImportPlan) -> String {
-    let remedy = if plan.numbers_equal_rows {
-        "cancel the keys of those that must stay refused, with `bank client cancel ACCOUNT KEY key`; --dry-run \
-         shows each row's key and account\n\
-         do not delete or edit a row that equals another, because the other could then be booked twice"
-    } else {
-        "delete those that must stay refused"
+/// Says how to run the import again, and how to keep a refused row from being booked then.
+fn retry_advice(plan: &ImportPlan, keeps_going: bool) -> String {
+    let mut advice = String::from("run the same command again, which books no row twice");
+    if keeps_going {
+        advice += "; it tries every row that the bank lacks against the balances of that time";
+    }
+    // Deleting one of several equal rows gives its derived key to the next, which this run or an
+    // earlier one may have booked. Rows that look different can be equal for this purpose.
+    if plan.derives_keys {
+        advice += "\ncorrect only misspelt accounts in the file: if you delete a row or edit anything else, a similar \
+                   row may be booked twice\n\
+                   if a row must stay refused, first cancel it, and then import with --keep-going";
+    } else if keeps_going {
+        advice += ", so first delete those that must stay refused, with all rows of their transactions";
+    }
+    advice
+}
+
+/// Like [`explain`], but a refused row with a derived key gets a remedy that leaves the file as it
+/// is, and the command that cancels the row.
+fn explain_step(plan: &ImportPlan, step: &ImportStep, error: &Error) -> (Exit, String, &'static str) {
+    let (exit, usual, condition) = explain(error);
+    let (true, Error::Declined { cause, account }) = (plan.derives_keys, error) else {
+        return (exit, usual, condition);
     };
-    format!("{TRIES_AGAIN}, so first {remedy}")
+    // The key belongs to the request's account, which need not be the one that has refused.
+    let cancel = format!(
+        "cancel the row with `bank client cancel {} KEY {}`",
+        shell_word(step.request.account.as_str()),
+        step.request.key.as_deref().unwrap_or_default()
+    );
+    let remedy = match cause {
+        Cause::Insufficient => format!("fund it, raise its LIMIT, or {cancel}"),
+        Cause::Frozen => format!("UNFREEZE it, or {cancel}"),
+        Cause::Closed | Cause::Overflow => format!("{cancel}, and book the payment in another way"),
+        Cause::Cancelled => "the row stays refused, and --keep-going continues past it".into(),
+        _ => return (exit, usual, condition),
+    };
+    (exit, cause.explain_with(account, &remedy), condition)
 }
 
 /// Whether `--keep-going` continues after this error. The import of a journal stops at a missing

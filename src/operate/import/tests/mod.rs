@@ -326,6 +326,34 @@ fn only_refusals_are_passed_and_only_on_request() {
 }
 
 #[test]
+fn every_stop_with_derived_keys_warns_against_edits_and_a_refusal_names_the_owner_of_the_key() {
+    let layout = CsvLayout { key_columns: Some(Vec::new()), ..CsvLayout::default() };
+    let plan = valid("from,to,amount\nann b/E,shop/E,5\n", &layout);
+    let advice = |keeps_going, is_interrupted, error: &Error| {
+        let (signal, interrupt) = crossbeam::channel::unbounded();
+        if is_interrupted {
+            signal.send(()).expect("the import listens");
+        }
+        let execute = |_: &[ImportStep]| vec![Err(error.clone())];
+        let sent = send::send(std::time::SystemTime::now, &plan, keeps_going, &interrupt, execute);
+        sent.expect_err("it stops").message
+    };
+    let refusal = |cause| Error::Declined { cause, account: account("shop/E") };
+    for error in [refusal(Cause::Frozen), Error::UnknownKey { key: "k".into(), refusal: None }] {
+        for (keeps_going, is_interrupted) in [(false, false), (false, true), (true, false), (true, true)] {
+            let advice = advice(keeps_going, is_interrupted, &error);
+            assert!(advice.contains("may be booked twice") && !advice.contains("first delete"), "{advice}");
+        }
+    }
+    let key = requests_of(&plan).remove(0).key.expect("a key");
+    for cause in [Cause::Insufficient, Cause::Frozen, Cause::Closed, Cause::Overflow] {
+        let advice = advice(false, false, &refusal(cause));
+        assert!(advice.contains(&format!("`bank client cancel 'ann b/E' KEY {key}`")), "{advice}");
+        assert!(!advice.contains("choose"), "{advice}");
+    }
+}
+
+#[test]
 fn a_row_that_was_booked_out_of_its_turn_fails_the_import() {
     let answer =
         |step: &ImportStep| Ok(Executed { is_late: step.line == 3, ..Executed::new(Stamp::ZERO, false) });
