@@ -180,8 +180,9 @@ fn retry_advice(plan: &ImportPlan, keeps_going: bool) -> String {
 /// is, and the command that cancels the row.
 fn explain_step(plan: &ImportPlan, step: &ImportStep, error: &Error) -> (Exit, String, &'static str) {
     let (exit, usual, condition) = explain(error);
-    let (true, Error::Declined { cause, account }) = (plan.derives_keys, error) else {
-        return (exit, usual, condition);
+    let (cause, account) = match error {
+        Error::Declined { cause, account } if plan.derives_keys => (cause, account),
+        _ => return (exit, usual, condition),
     };
     // The key belongs to the request's account, which need not be the one that has refused.
     let cancel = format!(
