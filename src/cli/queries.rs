@@ -230,8 +230,9 @@ pub(crate) fn views(runner: &mut Runner, wants_whole_run: bool) -> String {
     if runner.period(wants_whole_run) != Period::AllBanks {
         return tables::views(&runner.servers.views());
     }
-    let titled = |(set, elections): (u64, Vec<_>)| {
-        stack([Tone::Title.paint(format_args!("Set {set}")), tables::views(&elections)])
+    let titled = |(set, elections): (Option<u64>, Vec<_>)| {
+        let title = set.map_or("Before the first set".into(), |number| format!("Set {number}"));
+        stack([Tone::Title.paint(title), tables::views(&elections)])
     };
     stack(runner.views_of_all_banks().into_iter().map(titled))
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crossbeam::channel::Receiver;
 
-use crate::base::config::{Keep, Locks, MovedAccounts, Settings, Topology};
+use crate::base::config::{Keep, Locks, MovedAccounts, Settings, Timeouts, Topology};
 use crate::base::os;
 use crate::cli::bank_choice::{BankChoice, BankFlags, stored_identities, stored_moves};
 use crate::cli::output::tables;
@@ -219,7 +219,7 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
         let prepared = if args.fresh { remove_server_dirs(dir) } else { check_founders_only(dir) };
         prepared.map_err(|e| e.about("--data-dir"))?;
     }
-    let mut runner = create_runner(factory(args, config, topology), options, interrupt)?;
+    let mut runner = create_runner(factory(args, config, topology)?, options, interrupt)?;
     runner.letters = file.letters;
     warn_of_unknown_accounts(&name, &file, &mut runner);
     // The tour demonstrates a lock conflict itself, and with `--config` the configuration sets the
@@ -263,23 +263,41 @@ fn describe_fault(
 
 /// Returns a factory that connects to the servers of `config`, or else starts servers in this
 /// process.
-fn factory(args: &RunArgs, config: Option<ClusterConfig>, topology: Topology) -> Factory {
+fn factory(
+    args: &RunArgs,
+    config: Option<ClusterConfig>,
+    topology: Topology,
+) -> Result<Factory, CommandError> {
     if let Some((config, path)) = config.zip(args.config.clone()) {
-        return Box::new(move || require_reachable(Processes::connect_and_recover(&config.context)?, &path));
+        let connect = move || require_reachable(Processes::connect_and_recover(&config.context)?, &path);
+        return Ok(Box::new(connect));
     }
-    let timeouts = shared_timeouts(&topology);
+    let timeouts = timeouts_of_run(&topology)?;
     let data_dir = args.data_dir.clone();
     let settings = Settings { keep: args.keep, locks: args.locks, timeouts, ..Settings::default() };
     let is_first = Cell::new(true);
-    Box::new(move || {
+    Ok(Box::new(move || {
         let data = data_dir.clone().map_or_else(DataDir::temporary, |dir| Ok(DataDir::Kept(dir)))?;
         let description = describe_data_dir(&data);
-        let cluster = ThreadFleet::start(topology, settings, data)?;
+        let cluster = ThreadFleet::start_directed(topology, settings, data)?;
         if is_first.replace(false) {
             print::note(format_args!("data directory: {description}"));
         }
         Ok(Box::new(cluster))
-    })
+    }))
+}
+
+/// Returns the timeouts of the servers that a run starts. Tests choose others with
+/// `BANK_TEST_TIMEOUTS`, to show that no outcome depends on them.
+fn timeouts_of_run(topology: &Topology) -> Result<Timeouts, CommandError> {
+    const VARIABLE: &str = "BANK_TEST_TIMEOUTS";
+    let timeouts = match std::env::var(VARIABLE) {
+        Ok(table) => toml::from_str(&table).or_usage(VARIABLE)?,
+        Err(_) => shared_timeouts(topology),
+    };
+    timeouts.validate().or_usage(VARIABLE)?;
+    // P7: the coordinator's session outlasts any pause at the prompt.
+    Ok(Timeouts { session_idle_timeout_ms: Timeouts::MAX_SESSION_IDLE_MS, ..timeouts })
 }
 
 /// Refuses a data directory that contains added clusters. A run starts only the founding clusters,
@@ -351,6 +369,10 @@ fn run_all(
             {
                 print::note(text);
             }
+            for cuts in &report.performance.mended {
+                let subject = format!("note: set {}: the partition of row {}", set.number, cuts.n);
+                print::note(tables::mended(&subject, cuts));
+            }
             let order = tables::order_note(&report);
             if !order.is_empty() {
                 print::note(format_args!("note: {order}"));
@@ -378,6 +400,9 @@ fn after_set(report: &SetReport, with_balances: bool) -> String {
     let mut accounts = BTreeSet::new();
     for transfers in report.results.iter().filter(may_change).filter_map(RowReport::transfers) {
         accounts.extend(set_file::accounts_of(&transfers));
+    }
+    for late in report.resolved.iter().filter(|late| late.outcome == RowOutcome::Committed) {
+        accounts.extend(set_file::accounts_of(&late.transfers));
     }
     let mut changed = report.modified.clone();
     changed.retain(|account, _| accounts.contains(account));

@@ -57,6 +57,8 @@ pub enum Input {
     /// The complete list of the servers that are reported to be down. It only shortens the search
     /// for leaders.
     Absent(Vec<NodeId>),
+    /// Like `Absent`, for the servers that run, but cannot reach a majority of their cluster.
+    CutOff(Vec<NodeId>),
     /// The complete list of the shards that are reported to have a live majority. No operation
     /// fails because such a shard is slow, so the sender has to limit its own wait (T8).
     LiveShards(Vec<ShardId>),
@@ -65,7 +67,8 @@ pub enum Input {
     Claim(Session),
     /// Opens the coordinator's session now, and not with its first transaction.
     OpenSession,
-    /// Sends the requests for this server's shard to it, as a client with outdated knowledge would.
+    /// Sends new transactions and reads of this server's shard to it, as a client with outdated
+    /// knowledge would. These requests do not time out.
     AssumeLeader(NodeId),
     /// Stops waiting for all assumed leaders.
     EndAssumptions,

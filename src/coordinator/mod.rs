@@ -128,6 +128,11 @@ impl Coordinator {
                     link.servers.note_absent(&all);
                 }
             }
+            Input::CutOff(all) => {
+                for link in driver.links.iter_mut() {
+                    link.servers.note_cut_off(&all);
+                }
+            }
             Input::LiveShards(live) => {
                 for link in driver.links.iter_mut() {
                     link.servers.is_reported_live = live.contains(&link.shard);
@@ -180,6 +185,11 @@ impl Coordinator {
     /// The session of this coordinator, once it is open.
     pub fn session(&self) -> Option<Session> {
         self.front.session()
+    }
+
+    /// Whether a shard still owes a vote, or has yet to confirm an outcome.
+    pub(crate) fn has_unfinished(&self) -> bool {
+        self.driver.machine.groups().len() > 0
     }
 
     pub(crate) fn account_map(&self) -> &AccountMap {

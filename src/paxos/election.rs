@@ -297,6 +297,10 @@ impl Replica {
 
     fn campaign_if_granted(&mut self, now: Time, out: &mut Output) {
         let Role::PreCandidate { grants, .. } = &self.role else { return };
+        // P7: pre-votes are repeated sooner than prepares, so they wait for the voters' connections.
+        if !self.may_campaign() || self.awaits_voter(|voter| grants.contains_key(voter)) {
+            return;
+        }
         let timeout = self.timeouts.election();
         let fresh = || grants.values().filter(|(at, _)| now.since(*at) <= timeout);
         // The grants of voters, the candidate's own included. A new bank needs every server instead
@@ -355,6 +359,10 @@ impl Replica {
         let me = self.me;
         let majority = self.majority();
         let decided = self.decided;
+        let Role::Candidate { promises, .. } = &self.role else { return };
+        if self.awaits_voter(|voter| promises.contains_key(voter)) {
+            return;
+        }
         let Role::Candidate { promises, fetching } = &mut self.role else { return };
         if promises.len() < majority || !promises.contains_key(&me) {
             return;

@@ -62,6 +62,7 @@
 mod absence;
 mod acceptor;
 mod commit;
+mod direction;
 pub(crate) mod disk_space;
 mod election;
 mod entries;
@@ -80,6 +81,7 @@ mod replication;
 #[cfg(test)]
 mod tests;
 
+pub use direction::Direction;
 pub(crate) use membership::{Membership, RejoinCodec};
 pub use message::Message;
 pub use output::{Event, Output};

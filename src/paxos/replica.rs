@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{Ballot, Incidental, NodeId, Record, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
+use crate::paxos::direction::Direction;
 use crate::paxos::disk_space::FullDisk;
 use crate::paxos::election::Election;
 use crate::paxos::fetching::LearnerFetch;
@@ -105,8 +106,8 @@ pub struct Replica {
     /// for it (W2).
     pub(super) unreadable: Option<(Slot, Time)>,
     pub(super) unreadable_patience: Incidental<Patience>,
-    /// Whether a leader stays in office although it hears no majority.
-    is_check_quorum_paused: bool,
+    /// Set while the owner of all servers directs their elections (P7).
+    pub(super) direction: Option<Direction>,
 }
 
 impl Replica {
@@ -157,7 +158,7 @@ impl Replica {
             decided_before_campaign: Slot::ZERO,
             unreadable: None,
             unreadable_patience: Incidental::default(),
-            is_check_quorum_paused: false,
+            direction: None,
         };
         replica.reset_deadline(now);
         replica
@@ -192,12 +193,6 @@ impl Replica {
     /// The vote for a slot, if it is in memory. For a decided slot, this is the decided value.
     pub fn entry(&self, slot: Slot) -> Option<&(Ballot, Value)> {
         self.log.get(slot)
-    }
-
-    /// While this is set, a leader does not step down for lack of a majority. That is safe, because
-    /// it still needs one for each decision and each read (P2, P5).
-    pub(crate) fn pause_check_quorum(&mut self, is_paused: bool) {
-        self.is_check_quorum_paused = is_paused;
     }
 
     pub fn is_leader(&self) -> bool {
@@ -377,7 +372,7 @@ impl Replica {
         } else if renews {
             self.step_down(now, STEP_DOWN_FOR_FORGOTTEN_VOTES, out);
             self.begin_pre_vote(now, out);
-        } else if hears_majority || self.is_check_quorum_paused {
+        } else if hears_majority || self.direction.is_some() {
             self.begin_round(out);
         } else {
             self.step_down(now, STEP_DOWN_FOR_NO_QUORUM, out);

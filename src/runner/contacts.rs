@@ -45,6 +45,7 @@ impl Runner {
                 attempts += 1;
                 takeover.get_or_insert(Takeover { shard, from: leader.server, to: contact, obstacle: None });
                 self.servers.ask(leader.server, AdminCommand::HandOver(contact))?;
+                self.leaders.insert(shard, contact);
                 self.barrier(true)?;
                 continue;
             };

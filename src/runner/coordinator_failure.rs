@@ -6,16 +6,15 @@
 //! ended, the runner waits until the shards have finished the orphan. If a missing majority
 //! prevents that, the locks stay, and the runner waits again when that majority returns.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::waiting::Wait;
 use super::{CoordinatorCommand, Runner, SetRun, start_coordinator};
 use crate::base::types::{AccountId, ShardId, TxnId};
 use crate::coordinator::ShardReach;
-use crate::runner::coordinator_thread::PlannedCrash;
+use crate::runner::coordinator_thread::{CoordinatorThread, PlannedCrash};
 use crate::runner::report::{CoordinatorFailure, RowOutcome, RowRefusal, Scope};
-use crate::set_file::{CrashPoint, accounts_of};
+use crate::set_file::{CrashPoint, Set, accounts_of};
 use crate::terminal::exit::{CommandError, Exit};
 use crate::terminal::print;
 use crate::transport::admin::command::{AdminCommand, AdminReport};
@@ -77,10 +76,32 @@ impl Runner {
     ) -> Result<(), CommandError> {
         // Earlier transfers finish first, so that they do not lose their coordinator as well.
         self.barrier(false)?;
+        // Those that wait for a majority keep theirs, and the row gets a coordinator of its own.
+        let survivor = match self.coordinator.has_unfinished() {
+            true => Some(self.replace_coordinator(run.set)?),
+            false => None,
+        };
+
         self.servers.fleet.pause_recovery(true);
         let result = self.run_until_crash(run, point);
         self.servers.fleet.pause_recovery(self.paused_orphan().is_some());
+
+        let Some(survivor) = survivor else { return result };
+        let result = result.and_then(|()| self.barrier(false));
+        self.coordinator = survivor;
         result
+    }
+
+    /// Starts a new coordinator, and returns the earlier one.
+    fn replace_coordinator(&mut self, set: &Set) -> Result<CoordinatorThread, CommandError> {
+        self.coordinator_number += 1;
+        let new = start_coordinator(self.servers.fleet.as_ref(), self.coordinator_number)?;
+        let earlier = std::mem::replace(&mut self.coordinator, new);
+        self.send_server_hints(set);
+        // The new coordinator has to find out which clusters have no majority, or their transfers
+        // would end as unknown.
+        self.barrier(true)?;
+        Ok(earlier)
     }
 
     fn run_until_crash(&mut self, run: &mut SetRun<'_>, point: CrashPoint) -> Result<(), CommandError> {
@@ -102,19 +123,12 @@ impl Runner {
         let Some(id) = self.run_rows(1, run)? else { return Ok(()) };
         let death = Instant::now();
         run.results[row.n - 1].crash = Some(point);
-        self.coordinator_number += 1;
-        self.coordinator = start_coordinator(self.servers.fleet.as_ref(), self.coordinator_number)?;
-        self.send_server_hints(run.set);
-        // The new coordinator has to find out which clusters have no majority, or their transfers
-        // would end as unknown.
-        self.barrier(true)?;
+        self.replace_coordinator(run.set)?;
 
-        let homes: BTreeSet<ShardId> =
-            accounts_of(&transfers).filter_map(|a| self.servers.shard_of(a)).collect();
-        let participants = Vec::from_iter(homes);
+        let participants = Vec::from_iter(self.shards_of(&transfers).unwrap_or_default());
         let is_unasked = |shard: &ShardId| only_shard.is_some_and(|only| only != *shard);
         let state = CoordinatorFailure {
-            set: run.set.number,
+            set: run.number,
             n: row.n,
             transfers,
             unasked: participants.iter().copied().filter(is_unasked).collect(),

@@ -119,7 +119,7 @@ fn key(RowKey { key, action }: &RowKey) -> Value {
     }
 }
 
-fn outcome(outcome: RowOutcome) -> Value {
+pub(super) fn outcome(outcome: RowOutcome) -> Value {
     match outcome {
         RowOutcome::Committed | RowOutcome::Unknown => json!({"outcome": outcome.name()}),
         RowOutcome::Aborted(_) | RowOutcome::Refused(_) => {

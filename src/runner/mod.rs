@@ -11,6 +11,7 @@ mod contacts;
 mod coordinator_failure;
 pub mod coordinator_thread;
 pub(crate) mod cores;
+mod elections;
 mod failover;
 pub mod json;
 pub(crate) mod partition;
@@ -31,7 +32,8 @@ use crossbeam::channel::{Receiver, never};
 
 use crate::bank::command::{Intent, Ttl};
 use crate::base::config::Topology;
-use crate::base::types::{AccountId, NodeId, ShardId, Time, Transfer, TxnId};
+use crate::base::types::{AccountId, Ballot, NodeId, ShardId, Time, Transfer, TxnId};
+use crate::base::vec_map::VecMap;
 use crate::calls::failure::Failure;
 use crate::calls::statement::Statement;
 use crate::coordinator::{
@@ -42,8 +44,8 @@ use crate::runner::coordinator_thread::{
     BatchMeasurements, CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp,
 };
 use crate::runner::report::{
-    CoordinatorFailure, Notation, Performance, Resolved, RowOutcome, RowRefusal, RowReport, Scope,
-    ServerChange, ServerState, SetReport,
+    CoordinatorFailure, MendedCuts, Notation, Performance, Resolved, RowOutcome, RowRefusal, RowReport,
+    Scope, ServerChange, ServerState, SetReport,
 };
 use crate::runner::reshard::Reshards;
 use crate::runner::tracing::Tracing;
@@ -90,7 +92,7 @@ pub type Factory = Box<dyn Fn() -> Result<Box<dyn Fleet>, CommandError>>;
 
 /// A transfer that was reported as unknown, and whose outcome may still arrive.
 struct UnknownTransfer {
-    set: u64,
+    set: Option<u64>,
     n: usize,
     transfers: Arc<[Transfer]>,
     keyed: Option<RowKey>,
@@ -100,6 +102,8 @@ struct UnknownTransfer {
 struct SetRun<'a> {
     file: &'a SetFile,
     set: &'a Set,
+    /// The number of the set, or `None` for a row that was typed at the prompt.
+    number: Option<u64>,
     /// One report for each row that has begun.
     results: Vec<RowReport>,
     performance: Performance,
@@ -139,6 +143,8 @@ pub struct Runner {
     orphans: Vec<Orphan>,
     orphan_reports: Vec<CoordinatorFailure>,
     old_leaders: Vec<partition::OldLeader>,
+    /// The server that leads, or is chosen to lead, each shard with a majority.
+    leaders: VecMap<ShardId, NodeId>,
     /// The servers that the coordinator contacts first in the current set, at most one per cluster.
     first_choices: Vec<NodeId>,
     options: RunOptions,
@@ -183,6 +189,7 @@ impl Runner {
             orphans: Vec::new(),
             orphan_reports: Vec::new(),
             old_leaders: Vec::new(),
+            leaders: VecMap::new(),
             first_choices: Vec::new(),
             options,
             interrupt: interrupt.unwrap_or_else(never),
@@ -240,7 +247,7 @@ impl Runner {
 
     /// Whether the outcome of a transaction is still unknown.
     pub(crate) fn has_unknown(&self) -> bool {
-        !self.unknown_transfers.is_empty() || self.unknown_requests.has_open()
+        !self.unknown_transfers.is_empty() || self.earlier.has_unknown || self.unknown_requests.has_open()
     }
 
     /// Runs `set`. `file` supplies the extras of its rows, such as keys and coordinator failures.
@@ -264,7 +271,13 @@ impl Runner {
         {
             let servers = self.servers.topology().roster().servers();
             let down = servers.filter(|server| !self.servers.state(*server).is_up());
-            tracing.begin(recorder, set, down.collect(), self.servers.account_map().moved().clone());
+            tracing.begin(
+                recorder,
+                set,
+                is_typed,
+                down.collect(),
+                self.servers.account_map().moved().clone(),
+            );
         }
         let report = self.run_to_end(file, set, is_typed);
         if let Ok(report) = &report
@@ -303,7 +316,8 @@ impl Runner {
         let before = self.servers.begin_measuring();
         let bar = row_bar(if self.options.progress { set.rows.len() } else { 0 }, set.number);
         let results = Vec::with_capacity(set.rows.len());
-        let mut run = SetRun { file, set, results, performance: Performance::default(), bar };
+        let number = (!is_typed).then_some(set.number);
+        let mut run = SetRun { file, set, number, results, performance: Performance::default(), bar };
         while let Some(row) = run.rest().first() {
             if !file.runs_in_doubt(row) {
                 self.end_pause_in_set(&run)?;
@@ -328,15 +342,19 @@ impl Runner {
         performance.failovers = self.figures.failovers.split_off(earlier_failovers);
         performance.coordinator_failures = std::mem::take(&mut self.orphan_reports);
         self.figures.merge(&performance);
+
+        // A row of an earlier bank has moved no money in this one.
+        let mut accounts = BTreeSet::from_iter(file.all_transfer_accounts(set));
+        accounts.extend(self.resolved.iter().flat_map(|late| accounts_of(&late.transfers)));
         Ok(SetReport {
             reshard: None,
             notation: self.notation(),
-            set: set.number,
+            set: number,
             live: set.live.clone(),
             takeovers,
             results,
             resolved: self.take_resolved(),
-            modified: self.servers.balances(file.all_transfer_accounts(set))?,
+            modified: self.servers.balances(accounts)?,
             performance,
         })
     }
@@ -353,10 +371,12 @@ impl Runner {
 
     /// Returns the outcomes that have become known since the last call, and counts them.
     pub(crate) fn take_resolved(&mut self) -> Vec<Resolved> {
-        for late in &self.resolved {
-            self.figures.resolve(late);
+        let mut all = std::mem::take(&mut self.earlier.resolved);
+        for late in std::mem::take(&mut self.resolved) {
+            self.figures.resolve(&late, &self.shards_of(&late.transfers).unwrap_or_default());
+            all.push(late);
         }
-        std::mem::take(&mut self.resolved)
+        all
     }
 
     /// Chooses the server of each cluster that the coordinator should contact first, and tells the
@@ -377,7 +397,14 @@ impl Runner {
         self.barrier(false)?;
         let mut command = row.command;
         match command {
-            _ if let Some(partition) = run.file.partitions.get(&row.line) => self.partition(partition)?,
+            _ if let Some(partition) = run.file.partitions.get(&row.line) => {
+                let roster = self.servers.roster();
+                let mended = self.servers.partition().clusters_mended_by(partition, roster);
+                self.partition(partition)?;
+                if !mended.is_empty() {
+                    run.performance.mended.push(MendedCuts { n: run.results.len() + 1, clusters: mended });
+                }
+            }
             _ if run.file.leader_failures.contains_key(&row.line) => {
                 // The parser did not know accounts that were added to the bank after its founding,
                 // so the cluster is determined again.
@@ -426,9 +453,12 @@ impl Runner {
     /// Returns whether `transfers` stay inside one shard or cross shards, or `None` if an account
     /// does not exist.
     fn scope_of(&self, transfers: &[Transfer]) -> Option<Scope> {
-        let shards = accounts_of(transfers).map(|account| self.servers.shard_of(account));
-        let shards: BTreeSet<ShardId> = shards.collect::<Option<_>>()?;
-        Some(if shards.len() == 1 { Scope::IntraShard } else { Scope::CrossShard })
+        Some(if self.shards_of(transfers)?.len() == 1 { Scope::IntraShard } else { Scope::CrossShard })
+    }
+
+    /// Returns the shards of `transfers`, or `None` if an account does not exist.
+    fn shards_of(&self, transfers: &[Transfer]) -> Option<BTreeSet<ShardId>> {
+        accounts_of(transfers).map(|account| self.servers.shard_of(account)).collect()
     }
 
     /// Passes the next `count` rows to the coordinator, and waits until each has an answer, which
@@ -457,7 +487,7 @@ impl Runner {
 
     /// Waits for the answers to the `count` rows that were submitted last.
     fn await_rows(&mut self, count: usize, run: &mut SetRun<'_>) -> Result<Option<TxnId>, CommandError> {
-        let set = run.set.number;
+        let set = run.number;
         let first_tag = self.next_tag - count as u64;
         let from = run.results.len() - count;
         let rows = &mut run.results[from..];
@@ -528,6 +558,9 @@ impl Runner {
     /// Records the outcome of a row, if that was reported as unknown.
     fn resolve_row(&mut self, tag: u64, outcome: RowOutcome) {
         let Some(unknown) = self.unknown_transfers.remove(&tag) else { return };
+        if let Some(tracing) = &mut self.tracing {
+            tracing.resolve(tag, outcome);
+        }
         let scope = self.scope_of(&unknown.transfers);
         self.resolved.push(Resolved {
             set: unknown.set,
@@ -580,8 +613,8 @@ impl Runner {
     /// warning. With `anew`, new and damaged disks must also vote again, if their cluster works.
     fn barrier(&mut self, anew: bool) -> Result<(), CommandError> {
         if anew {
-            self.update_old_leaders();
             self.announce_absent()?;
+            self.settle_old_leaders()?;
             self.execute_op(Op::Confirm { anew: true })?;
         }
         let mut wait = Wait::begin("all live servers to catch up", Duration::ZERO);
@@ -610,24 +643,33 @@ impl Runner {
     /// Returns the state of each shard: its leader, or that it has no majority.
     fn shard_reaches(&mut self) -> Result<Vec<ShardReach>, CommandError> {
         match self.execute_op(Op::Confirm { anew: false })? {
-            Outcome::Control(ControlOutcome::Confirmed(reaches)) => Ok(reaches),
+            Outcome::Control(ControlOutcome::Confirmed(reaches)) => {
+                self.note_leaders(&reaches);
+                Ok(reaches)
+            }
             _ => Err(CommandError::failure("the coordinator sent an unexpected answer")),
         }
     }
 
     /// Fails the leader of a cluster, and returns that server. A cluster without a majority has no
-    /// leader; then this returns a server that is already down, unless one thinks that it leads.
+    /// leader; then this returns a server that is already down, unless one thinks that it leads. If
+    /// none is down either, the server that led last fails.
     pub fn fail_leader(&mut self, cluster: ShardId) -> Result<NodeId, CommandError> {
         if let Some(&ShardReach::Leader { server, .. }) = self.shard_reaches()?.get(cluster.index()) {
             return self.change(server, ServerChange::Fail).map(|_| server);
         }
         let servers = Vec::from_iter(self.topology().roster().servers_of(cluster));
-        let old = self.old_leaders().find(|old| servers.contains(old));
+        let old = self.old_leaders().rfind(|old| servers.contains(old));
         let down = servers.iter().copied().find(|server| !self.servers.state(*server).is_up());
         if let Some(old) = old {
             return self.change(old, ServerChange::Fail).map(|_| old);
         }
-        down.ok_or_else(|| CommandError::failure(format!("all servers of {cluster} are up, but none leads")))
+        if let Some(down) = down {
+            return Ok(down);
+        }
+        let statuses = servers.iter().filter_map(|server| self.servers.fleet.latest_status(*server));
+        let last = statuses.map(|status| status.ballot).max().and_then(Ballot::leader).unwrap_or(servers[0]);
+        self.change(last, ServerChange::Fail).map(|_| last)
     }
 
     /// Changes one server like [`Fleet::change`], and waits for its cluster.

@@ -6,48 +6,70 @@
 //! The *old leader* keeps thinking that it leads, and gets the next plain transfer and the next
 //! read of its shard. Paxos is safe with any timing, so this needs no change of the protocol.
 //!
-//! The coordinator gets no answer, reports the transfer as unknown, and fences it (T8). If the
-//! other servers are a majority, they decide that fence, and the old leader's vote is overwritten
-//! when it returns. Otherwise the next leader finds the vote in phase 1, and must adopt it (P2).
+//! The coordinator gets no answer, reports the transfer as unknown, and fences it (T8). The next
+//! majority settles its fate. If one of its servers has accepted the transfer, the new leader finds
+//! it in phase 1, and must adopt it (P2). Otherwise the fence is decided, and the old leader's vote
+//! is overwritten when it returns.
+//!
+//! Each step waits until the servers have done all that they can, so no pause changes a fate (P7).
 
-use std::time::Instant;
+use std::time::Duration;
 
 use super::failover::Stopwatch;
 use super::waiting::Wait;
 use super::{CoordinatorCommand, Runner, SetRun};
-use crate::base::types::{NodeId, Slot};
-use crate::runner::report::{RowOutcome, ServerRole, ServerState, UnansweredRow};
+use crate::bank::command::{self, Command};
+use crate::base::config::Roster;
+use crate::base::types::{NodeId, ShardId, Slot, Value};
+use crate::runner::report::{RowOutcome, ServerState, UnansweredRow};
 use crate::set_file::{Partition, SetCommand, SetFile, SetRow};
+use crate::shard::Shard;
 use crate::terminal::exit::CommandError;
+use crate::transport::admin::command::AdminCommand;
 
 /// The error message for servers that the runner has not started.
 pub(crate) const NEEDS_THREADS: &str =
     "`partition` needs the servers in the same process, as `bank run` without --config starts them";
 
-/// The number of election timeouts after which a transfer is given up, even if its old leader has
-/// not proposed it. A leader with a full window of slots never does.
-const MAX_TIMEOUTS: u32 = 20;
+const OLD_LEADER: &str = "a leader that is cut off";
 
 /// A leader that a partition has cut off.
 pub(super) struct OldLeader {
     server: NodeId,
+    shard: ShardId,
+    /// Whether its cluster has elected another leader since.
+    has_successor: bool,
     has_got_transfer: bool,
     has_got_read: bool,
 }
 
+impl Partition {
+    /// Returns the clusters that this partition splits, and that the `next` one makes whole without
+    /// being asked to, as `heal` would be.
+    pub(super) fn clusters_mended_by(&self, next: &Partition, roster: Roster) -> Vec<ShardId> {
+        let splits = |partition: &Partition, shard| {
+            roster.servers_of(shard).any(|server| !partition.lost_peers(server, roster).is_empty())
+        };
+        let is_mended = |shard: &ShardId| splits(self, *shard) && !splits(next, *shard) && !next.is_healed();
+        roster.shards().filter(is_mended).collect()
+    }
+}
+
 impl Runner {
-    /// The servers that are cut off, and still think that they lead.
-    pub(crate) fn old_leaders(&self) -> impl Iterator<Item = NodeId> {
+    /// The servers that are cut off, and still think that they lead, in the order of their ballots.
+    pub(crate) fn old_leaders(&self) -> impl DoubleEndedIterator<Item = NodeId> {
         self.old_leaders.iter().map(|old| old.server)
     }
 
-    /// Forgets the old leaders that have failed, crashed, stepped down or returned.
-    pub(super) fn update_old_leaders(&mut self) {
-        let servers = &mut self.servers;
-        self.old_leaders.retain(|old| {
-            servers.state(old.server) == ServerState::CutOff
-                && servers.fleet.latest_status(old.server).is_some_and(|s| s.role == ServerRole::Leader)
-        });
+    pub(super) fn is_old_leader(&self, server: NodeId) -> bool {
+        self.old_leaders().any(|old| old == server)
+    }
+
+    /// Records that `shard` has a leader with a majority.
+    pub(super) fn note_successor(&mut self, shard: ShardId) {
+        for old in self.old_leaders.iter_mut().filter(|old| old.shard == shard) {
+            old.has_successor = true;
+        }
     }
 
     /// Replaces the partition, and waits until each majority has a leader.
@@ -64,56 +86,28 @@ impl Runner {
             }
         }
         let stopwatch = Stopwatch::start(&changes, &mut self.servers)?;
-        let mut first_step = partition.clone();
-        for shard in roster.shards() {
-            match self.servers.leader(shard)? {
-                Some(leader) if partition.cuts_off(leader.server, roster) => {
-                    let server = leader.server;
-                    self.old_leaders.push(OldLeader { server, has_got_transfer: false, has_got_read: false });
-                }
-                Some(_) => {}
-                None => self.narrow_election(roster.servers_of(shard).collect(), &mut first_step)?,
+
+        // The new links are cut before any is mended, so that no majority meets that neither
+        // partition allows. In between, an old leader that gets a majority back is deposed.
+        let earlier = self.servers.cut_links(partition)?;
+        for (&shard, &server) in &self.leaders {
+            if partition.cuts_off(server, roster) {
+                let old = OldLeader {
+                    server,
+                    shard,
+                    has_successor: false,
+                    has_got_transfer: false,
+                    has_got_read: false,
+                };
+                self.old_leaders.push(old);
             }
         }
-        if first_step != *partition {
-            self.cut_links(&first_step)?;
-        }
-        self.cut_links(partition)?;
+        self.look_at_servers()?;
+        self.servers.mend_links(&earlier)?;
+
+        self.barrier(true)?;
         self.figures.failovers.extend(stopwatch.stop(&mut self.servers)?);
         self.resume_recovery()
-    }
-
-    /// Prepares the election in a `cluster` without a leader. A candidate takes the first majority
-    /// of promises, which may or may not include an old leader's. So that every run ends alike,
-    /// `partition` at first admits only a bare majority that does.
-    fn narrow_election(
-        &mut self,
-        mut cluster: Vec<NodeId>,
-        partition: &mut Partition,
-    ) -> Result<(), CommandError> {
-        let roster = self.servers.roster();
-        cluster.retain(|server| self.servers.state(*server).is_up() && !partition.cuts_off(*server, roster));
-        let (old, others): (Vec<NodeId>, Vec<NodeId>) =
-            cluster.iter().partition(|server| self.old_leaders().any(|old| old == **server));
-        if old.is_empty() {
-            return Ok(());
-        }
-        for server in &old {
-            self.servers.depose(*server)?;
-        }
-        for late in others.iter().skip(roster.majority().saturating_sub(old.len())) {
-            // A server belongs to the first group that names it.
-            partition.0.insert(0, vec![*late]);
-        }
-        Ok(())
-    }
-
-    fn cut_links(&mut self, partition: &Partition) -> Result<(), CommandError> {
-        self.servers.set_partition(partition)?;
-        let mut candidates = self.servers.with_state(ServerState::Live);
-        candidates.retain(|server| self.old_leaders().all(|old| old != *server));
-        self.send_hints_among(&candidates, &[]);
-        self.barrier(true)
     }
 
     fn open_session(&mut self) -> Result<(), CommandError> {
@@ -121,45 +115,99 @@ impl Runner {
         self.barrier(false)
     }
 
+    /// Waits until the servers that an old leader reaches have its values, or have deposed it. Then
+    /// forgets the old leaders that have failed, crashed, stepped down or returned.
+    pub(super) fn settle_old_leaders(&mut self) -> Result<(), CommandError> {
+        self.old_leaders.retain(|old| self.servers.state(old.server) == ServerState::CutOff);
+        for leader in Vec::from_iter(self.old_leaders()) {
+            let group = self.servers.group_of(leader);
+            let mut wait = Wait::begin(OLD_LEADER, Duration::ZERO);
+            while self.servers.leads(leader)? && !self.is_followed(leader, &group)? {
+                self.await_next_poll(&mut wait)?;
+            }
+
+            if !self.servers.leads(leader)? {
+                self.old_leaders.retain(|old| old.server != leader);
+                continue;
+            }
+            let decided = self.servers.inspect(leader, |shard| shard.replica().decided())?;
+            for server in group {
+                if self.servers.inspect(server, is_voter_with_space)? {
+                    self.servers.ask(server, AdminCommand::AwaitApplied(decided))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether `leader` knows that the voters of its `group` have all its values, and none of them
+    /// is going to refuse its ballot.
+    fn is_followed(&mut self, leader: NodeId, group: &[NodeId]) -> Result<bool, CommandError> {
+        let ballot = self.servers.inspect(leader, |shard| shard.replica().promised())?;
+        for &peer in group.iter().filter(|peer| **peer != leader) {
+            let has_all = |shard: &Shard| shard.replica().has_replicated_to(peer, shard.replica().position());
+            let refuses = self.servers.inspect(peer, |shard| shard.replica().promised() > ballot)?;
+            let lags =
+                self.servers.inspect(peer, is_voter_with_space)? && !self.servers.inspect(leader, has_all)?;
+            if refuses || lags {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the old leader that the coordinator takes for the leader of `shard`: the last one.
+    /// Once that has a successor, it counts only while a majority can overwrite its value. Otherwise
+    /// the fate of the value would depend on how many slots the successor happened to fill.
+    fn presumed_leader(&self, shard: ShardId) -> Option<&OldLeader> {
+        let last = self.old_leaders.iter().rfind(|old| old.shard == shard);
+        last.filter(|old| !old.has_successor || self.leaders.contains_key(&shard))
+    }
+
     /// Returns the old leaders to which the coordinator sends `row`. Keys and transactions of
     /// several transfers need answers of a leader before they are sent, so they go to none.
     pub(super) fn misled_by(&self, file: &SetFile, row: &SetRow) -> Vec<NodeId> {
+        if self.old_leaders.is_empty() {
+            return Vec::new();
+        }
         let gets_row = |old: &&OldLeader| {
-            let shard = self.servers.roster().shard_of(old.server);
             let is_next = match row.command {
                 SetCommand::Transfer(_) => !old.has_got_transfer && file.runs_in_doubt(row),
                 _ => !old.has_got_read,
             };
-            is_next && row.command.accounts().any(|account| self.servers.shard_of(account) == Some(shard))
+            is_next && row.command.accounts().any(|account| self.servers.shard_of(account) == Some(old.shard))
         };
-        self.old_leaders.iter().filter(gets_row).map(|old| old.server).collect()
+        let presumed = self.servers.roster().shards().filter_map(|shard| self.presumed_leader(shard));
+        presumed.filter(gets_row).map(|old| old.server).collect()
     }
 
-    /// Sends the next row to the old `leaders`, and gives up on them when they have accepted it.
+    /// Sends the next row to the old `leaders`, and gives up on them when they have got it.
     pub(super) fn run_misled(
         &mut self,
         run: &mut SetRun<'_>,
         leaders: Vec<NodeId>,
     ) -> Result<(), CommandError> {
         self.open_session()?;
-        let is_transfer = matches!(run.rest()[0].command, SetCommand::Transfer(_));
+        let command = run.rest()[0].command;
+        let is_transfer = matches!(command, SetCommand::Transfer(_));
         let mut ends = Vec::new();
-        for leader in &leaders {
-            ends.push((*leader, self.servers.last_accepted(*leader)?));
+        for &leader in &leaders {
+            ends.push((leader, self.servers.inspect(leader, |shard| shard.replica().position())?));
         }
+
         self.coordinator.send(CoordinatorCommand::Mislead(leaders.clone()));
         self.submit_rows(1, run);
-        let waited = self.await_votes(if is_transfer { &ends } else { &[] });
+        let waited = ends.iter().try_for_each(|&(leader, end)| self.await_arrival(command, leader, end));
         let is_refused = !self.coordinator.updates.is_empty();
         self.coordinator.send(CoordinatorCommand::GiveUp);
         waited?;
         self.await_rows(1, run)?;
+
         let n = run.results.len();
         let was_sent =
             if is_transfer { run.results[n - 1].outcome == RowOutcome::Unknown } else { !is_refused };
         for (old_leader, end) in ends.into_iter().filter(|_| was_sent) {
-            let slot =
-                Some(self.servers.last_accepted(old_leader)?).filter(|last| is_transfer && *last > end);
+            let slot = self.servers.inspect(old_leader, |shard| slot_of_transfer(shard, end))?;
             run.performance.unanswered.push(UnansweredRow { n, old_leader, slot });
         }
         for old in self.old_leaders.iter_mut().filter(|old| was_sent && leaders.contains(&old.server)) {
@@ -169,22 +217,32 @@ impl Runner {
         self.barrier(true)
     }
 
-    /// Waits for an election timeout, as a client would, and until each of the servers has accepted
-    /// a slot after the given one. The wait ends early if the coordinator refuses the row.
-    fn await_votes(&mut self, ends: &[(NodeId, Slot)]) -> Result<(), CommandError> {
-        let timeout = self.stretched_timeouts().election();
-        let begun = Instant::now();
-        let mut wait = Wait::begin("a leader that is cut off", timeout);
-        while self.coordinator.updates.is_empty() && begun.elapsed() < MAX_TIMEOUTS * timeout {
-            let mut is_over = begun.elapsed() >= timeout;
-            for (server, end) in ends {
-                is_over &= self.servers.last_accepted(*server)? > *end;
-            }
-            if is_over {
-                break;
-            }
+    /// Waits until `leader` has the read of `command`, or has accepted its transfer in a slot after
+    /// `end`. The wait ends early if the coordinator refuses the row.
+    fn await_arrival(&mut self, command: SetCommand, leader: NodeId, end: Slot) -> Result<(), CommandError> {
+        let has_arrived = |shard: &Shard| match command {
+            _ if !shard.replica().is_leader() => true,
+            SetCommand::Balance(account) => shard.has_waiting_read(account),
+            _ => slot_of_transfer(shard, end).is_some(),
+        };
+        let mut wait = Wait::begin(OLD_LEADER, Duration::ZERO);
+        while self.coordinator.updates.is_empty() && !self.servers.inspect(leader, has_arrived)? {
             self.await_next_poll(&mut wait)?;
         }
         Ok(())
     }
+}
+
+fn is_voter_with_space(shard: &Shard) -> bool {
+    shard.replica().is_voter() && shard.replica().has_space()
+}
+
+/// Returns the first slot after `end` in which a server has accepted a plain transfer. Other shards
+/// may have sent it fences meanwhile.
+fn slot_of_transfer(shard: &Shard, end: Slot) -> Option<Slot> {
+    let is_transfer =
+        |block: Command<'_>| matches!(block, Command::Transfers { .. } | Command::Prepare { .. });
+    let has_transfer = |value: &Value| command::blocks(&value.0).flatten().any(is_transfer);
+    let mut slots = (end.0 + 1..=shard.replica().position().0).map(Slot);
+    slots.find(|slot| shard.replica().entry(*slot).is_some_and(|(_, value)| has_transfer(value)))
 }

@@ -1,7 +1,7 @@
 //! The results of a run, as plain data. The runner fills in [`SetReport`], and others only format
 //! it, so people, programs and tests all see the same numbers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +24,8 @@ pub(crate) type ServerBalances = BTreeMap<AccountId, VecMap<NodeId, Option<u64>>
 /// The results of one set.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SetReport {
-    /// The set's number in the file, which need not be unique.
-    pub set: u64,
+    /// The set's number in the file, which need not be unique. A typed row has none.
+    pub set: Option<u64>,
     /// The servers that the set lists as live, in ascending order. One that cannot be started is
     /// listed, too.
     pub live: Vec<NodeId>,
@@ -36,8 +36,8 @@ pub struct SetReport {
     pub results: Vec<RowReport>,
     /// Transfers, usually of earlier sets, whose unknown outcome became known during this set.
     pub resolved: Vec<Resolved>,
-    /// The balances of all existing accounts in the set's transfers, whether they have changed or
-    /// not.
+    /// The balances of all existing accounts in the set's transfers and in those that it has
+    /// resolved, whether they have changed or not.
     pub modified: ServerBalances,
     pub performance: Performance,
     /// The proposal of accounts to move to other shards, if the set file asks for one.
@@ -116,8 +116,8 @@ pub enum RowRefusal {
 /// An outcome that became known after the transfer had been reported as unknown.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Resolved {
-    /// The number of the transfer's set. `n` is its row in that set, from 1.
-    pub set: u64,
+    /// The number of the transfer's set, unless it was typed. `n` is its row in that set, from 1.
+    pub set: Option<u64>,
     pub n: usize,
     /// The transfers of the row, at least one.
     pub transfers: Arc<[Transfer]>,
@@ -166,6 +166,17 @@ pub struct Performance {
     pub coordinator_failures: Vec<CoordinatorFailure>,
     /// The rows of this set that went to a leader which was cut off.
     pub unanswered: Vec<UnansweredRow>,
+    /// The rows of this set whose partition has mended the cuts of an earlier one.
+    pub mended: Vec<MendedCuts>,
+    /// For each shard, the commits that were unknown at first; see [`ScopeTally::late`].
+    pub late_in_shard: VecMap<ShardId, u64>,
+}
+
+/// A partition that has replaced an earlier one, and so has made these clusters whole again.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MendedCuts {
+    pub n: usize,
+    pub clusters: Vec<ShardId>,
 }
 
 /// A row that a leader could not answer, because a partition had cut it off.
@@ -201,8 +212,8 @@ pub struct Failover {
 /// The state of a transaction whose coordinator has died, after the shards have tried to finish it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CoordinatorFailure {
-    /// The number of the transaction's set. `n` is its row in that set, from 1.
-    pub set: u64,
+    /// The number of the transaction's set, unless it was typed. `n` is its row in that set, from 1.
+    pub set: Option<u64>,
     pub n: usize,
     pub transfers: Arc<[Transfer]>,
     /// The participants that the coordinator never asked to vote.
@@ -223,6 +234,9 @@ pub struct CoordinatorFailure {
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct ScopeTally {
     pub committed: u64,
+    /// The commits among these that were unknown at first. No span includes their wait, so no rate
+    /// counts them.
+    pub late: u64,
     pub aborted: u64,
     pub unknown: u64,
     /// The latencies of the transfers with a reply, without the backoff between their attempts.
@@ -434,7 +448,12 @@ impl Performance {
     /// Committed transfers per second, from the first request to the last reply. Unlike `span`,
     /// that time includes `paused`.
     pub fn throughput(&self) -> f64 {
-        per_second(self.committed, self.span + self.paused)
+        per_second(self.timely_commits(), self.span + self.paused)
+    }
+
+    /// The commits that were reported within `span`.
+    pub fn timely_commits(&self) -> u64 {
+        self.committed - self.intra.late - self.cross.late
     }
 
     pub fn aborted_total(&self) -> u64 {
@@ -464,15 +483,23 @@ impl Performance {
             let sum = self.work.entry(*server).or_default();
             *sum = ServerWork { commits: sum.commits + work.commits, syncs: sum.syncs + work.syncs };
         }
+        for (shard, late) in &later.late_in_shard {
+            *self.late_in_shard.entry(*shard).or_default() += late;
+        }
         self.failovers.extend(&later.failovers);
         self.coordinator_failures.extend_from_slice(&later.coordinator_failures);
     }
 
-    /// Counts a transfer by its late outcome, instead of as unknown.
-    pub fn resolve(&mut self, late: &Resolved) {
+    /// Counts a transfer of these `shards` by its late outcome, instead of as unknown.
+    pub fn resolve(&mut self, late: &Resolved, shards: &BTreeSet<ShardId>) {
+        let commits = u64::from(late.outcome == RowOutcome::Committed);
         self.unknown = self.unknown.saturating_sub(1);
         if let Some(tally) = self.tally(late.scope) {
             tally.unknown = tally.unknown.saturating_sub(1);
+            tally.late += commits;
+        }
+        for shard in shards {
+            *self.late_in_shard.entry(*shard).or_default() += commits;
         }
         self.count_outcome(late.scope, late.outcome);
     }
@@ -481,6 +508,7 @@ impl Performance {
 impl ScopeTally {
     fn merge(&mut self, later: &ScopeTally) {
         self.committed += later.committed;
+        self.late += later.late;
         self.aborted += later.aborted;
         self.unknown += later.unknown;
         self.latency.merge(&later.latency);

@@ -3,8 +3,8 @@
 use super::{RunServers, Runner, start_coordinator};
 use crate::base::types::NodeId;
 use crate::base::vec_map::VecMap;
-use crate::runner::report::{ElectionReport, Performance, ServerRow};
-use crate::set_file::Set;
+use crate::runner::report::{ElectionReport, Performance, Resolved, ServerChange, ServerRow};
+use crate::set_file::{Partition, Set};
 use crate::support::metrics::ServerMetrics;
 use crate::terminal::exit::CommandError;
 
@@ -25,8 +25,13 @@ pub(super) struct EarlierBanks {
     performance: Performance,
     /// The sum of each server's metrics.
     metrics: VecMap<NodeId, ServerMetrics>,
-    /// The elections of each bank, with the number of its set.
-    elections: Vec<(u64, Vec<ElectionReport>)>,
+    /// The elections of each bank, with the number of its set. The bank of rows that were typed
+    /// before the first set has none.
+    elections: Vec<(Option<u64>, Vec<ElectionReport>)>,
+    /// The late outcomes that `performance` counts, and that no report has shown yet.
+    pub resolved: Vec<Resolved>,
+    /// Whether an outcome was still unknown when its bank ended.
+    pub has_unknown: bool,
 }
 
 impl Runner {
@@ -55,23 +60,36 @@ impl Runner {
         Ok(())
     }
 
+    /// Brings all servers of a bank that is about to end together again, if that tells an unknown
+    /// row its fate. Only a retry would tell one with a key.
+    fn resolve_unknown_rows(&mut self) -> Result<(), CommandError> {
+        if self.unknown_transfers.values().any(|unknown| unknown.keyed.is_none()) {
+            let failovers = self.figures.failovers.len();
+            let down =
+                Vec::from_iter(self.servers.roster().servers().filter(|s| !self.servers.state(*s).is_up()));
+            self.change_all(&down, ServerChange::Recover)?;
+            self.partition(&Partition::default())?;
+            self.figures.failovers.truncate(failovers);
+            self.orphan_reports.clear();
+        }
+        self.earlier.resolved = self.take_resolved();
+        self.earlier.has_unknown |= !std::mem::take(&mut self.unknown_transfers).is_empty();
+        Ok(())
+    }
+
     fn replace_bank(&mut self) -> Result<(), CommandError> {
+        self.resolve_unknown_rows()?;
         let servers = RunServers::new((self.factory)()?);
         self.coordinator = start_coordinator(servers.fleet.as_ref(), self.coordinator_number)?;
         let mut old = std::mem::replace(&mut self.servers, servers);
         self.earlier.performance.merge(&std::mem::take(&mut self.figures));
-        // What was typed before the first set is a set 0.
-        self.earlier.elections.push((self.set_of_bank.unwrap_or(0), old.views()));
+        self.earlier.elections.push((self.set_of_bank, old.views()));
         for row in old.server_rows() {
             self.earlier.metrics.entry(row.server).or_default().add_work(&row.metrics);
         }
-        // Unknown outcomes stay unknown, because the servers that knew them are gone. Dropping the
-        // keys stops later rows from resolving them.
-        for unknown in self.unknown_transfers.values_mut() {
-            unknown.keyed = None;
-        }
         self.orphans.clear();
         self.old_leaders.clear();
+        self.leaders.clear();
         self.needs_catch_up = true;
         self.is_bank_used = false;
         // A browser that shows the console stays with the run.
@@ -118,9 +136,9 @@ impl Runner {
     }
 
     /// Returns the elections of each bank so far, with the number of its set.
-    pub(crate) fn views_of_all_banks(&mut self) -> Vec<(u64, Vec<ElectionReport>)> {
+    pub(crate) fn views_of_all_banks(&mut self) -> Vec<(Option<u64>, Vec<ElectionReport>)> {
         let mut all = self.earlier.elections.clone();
-        all.push((self.set_of_bank.unwrap_or(0), self.servers.views()));
+        all.push((self.set_of_bank, self.servers.views()));
         all
     }
 }

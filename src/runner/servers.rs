@@ -20,6 +20,7 @@ use crate::runner::report::{
     ServerRole, ServerRow, ServerState, ServerWork,
 };
 use crate::set_file::Partition;
+use crate::shard::Shard;
 use crate::shard::history::committed_log::{Listing, SlotState};
 use crate::support::metrics::ServerMetrics;
 use crate::terminal::exit::CommandError;
@@ -102,37 +103,58 @@ impl RunServers {
         &self.partition
     }
 
-    /// Cuts all new links before it mends any, so that no majority meets that neither partition
-    /// allows.
-    pub(super) fn set_partition(&mut self, new: &Partition) -> Result<(), CommandError> {
+    /// Cuts the links that `new` cuts, and mends none yet. Returns the earlier partition.
+    pub(super) fn cut_links(&mut self, new: &Partition) -> Result<Partition, CommandError> {
         let roster = self.roster();
-        let lost =
-            |server| (server, self.partition.lost_peers(server, roster), new.lost_peers(server, roster));
-        let changes = Vec::from_iter(roster.servers().map(lost).filter(|(_, old, new)| old != new));
-        for (server, old, new) in &changes {
-            let both = roster.peers_of(*server).filter(|peer| old.contains(peer) || new.contains(peer));
-            self.fleet.cut_links(*server, both.collect())?;
+        for server in roster.servers() {
+            let mut lost = self.partition.lost_peers(server, roster);
+            let earlier = lost.len();
+            for peer in new.lost_peers(server, roster) {
+                if !lost.contains(&peer) {
+                    lost.push(peer);
+                }
+            }
+            if lost.len() > earlier {
+                self.fleet.cut_links(server, lost)?;
+            }
         }
-        for (server, _, new) in changes {
-            self.fleet.cut_links(server, new)?;
+        Ok(std::mem::replace(&mut self.partition, new.clone()))
+    }
+
+    /// Mends the links that only the `earlier` partition has cut.
+    pub(super) fn mend_links(&mut self, earlier: &Partition) -> Result<(), CommandError> {
+        let roster = self.roster();
+        for server in roster.servers() {
+            let lost = self.partition.lost_peers(server, roster);
+            if lost != earlier.lost_peers(server, roster) {
+                self.fleet.cut_links(server, lost)?;
+            }
         }
-        self.partition = new.clone();
         Ok(())
     }
 
-    /// Lets a leader that is cut off notice that, so that it steps down.
-    pub(super) fn depose(&mut self, server: NodeId) -> Result<(), CommandError> {
-        let lost = self.partition.lost_peers(server, self.roster());
-        self.ask(server, AdminCommand::Absent(lost)).map(drop)
+    /// Returns the servers of its cluster that are up and that `server` reaches, itself included.
+    pub(super) fn group_of(&self, server: NodeId) -> Vec<NodeId> {
+        let roster = self.roster();
+        let lost = self.partition.lost_peers(server, roster);
+        let cluster = roster.servers_of(roster.shard_of(server));
+        cluster.filter(|other| !lost.contains(other) && self.state(*other).is_up()).collect()
     }
 
-    /// Returns the last slot for which a server has a value.
-    pub(super) fn last_accepted(&mut self, server: NodeId) -> Result<Slot, CommandError> {
-        let mut last = self.fleet.latest_status(server).map_or(Slot::ZERO, |status| status.decided);
-        while self.slot(server, last.next())?.entry.is_some() {
-            last = last.next();
-        }
-        Ok(last)
+    /// See [`Fleet::inspect`].
+    pub(super) fn inspect<T>(
+        &mut self,
+        server: NodeId,
+        look: impl Fn(&Shard) -> T,
+    ) -> Result<T, CommandError> {
+        let mut seen = None;
+        self.fleet.inspect(server, &mut |shard| seen = Some(look(shard)))?;
+        Ok(seen.expect("a fleet looks, or fails"))
+    }
+
+    /// Whether a running thread thinks that it leads.
+    pub(super) fn leads(&mut self, server: NodeId) -> Result<bool, CommandError> {
+        self.inspect(server, |shard| shard.replica().is_leader())
     }
 
     /// Sends a command to a server. Returns `None` if the server has crashed or turns out to be
@@ -160,7 +182,9 @@ impl RunServers {
     /// Recovers the servers in `live` and disconnects the others; see [`RunServers::changes`].
     /// Returns whether any server had to change.
     pub(super) fn set_live_servers(&mut self, live: &[NodeId]) -> Result<bool, CommandError> {
-        let changes = self.changes(live);
+        let mut changes = self.changes(live);
+        // P7: a server that returns must not meet one that is about to leave.
+        changes.sort_by_key(|(_, up)| *up);
         for (server, up) in &changes {
             self.fleet.change(*server, if *up { ServerChange::Recover } else { ServerChange::Fail })?;
         }
@@ -256,7 +280,8 @@ impl RunServers {
 
     /// Queries the current health of the clusters.
     pub(crate) fn health(&mut self) -> BankHealth {
-        let look = || {
+        let is_split = !self.with_state(ServerState::CutOff).is_empty();
+        let mut look = || {
             let mut statuses = self.statuses();
             let accounts = self.update_account_count(&statuses);
             for status in statuses.iter_mut().filter_map(|(_, status)| status.as_mut()) {
@@ -265,7 +290,8 @@ impl RunServers {
             let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref()?)));
             ((), BankHealth::new(self.topology, self.roster(), &answers.collect()))
         };
-        poll_while_settling(look).1
+        // Waiting does not make a server well that is cut off.
+        if is_split { look().1 } else { poll_while_settling(look).1 }
     }
 
     /// Queries the status of each server. It is `None` for a server that does not answer.

@@ -8,7 +8,7 @@ use crate::base::config::MovedAccounts;
 use crate::base::types::NodeId;
 use crate::runner::cluster::Fleet;
 use crate::runner::json;
-use crate::runner::report::SetReport;
+use crate::runner::report::{RowOutcome, SetReport};
 use crate::set_file::{Set, SetFile};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::trace::page::{self, PageInfo};
@@ -26,6 +26,10 @@ pub(crate) struct Tracing {
     current: Option<page::TracedSet>,
     /// The number of further events that may be recorded.
     events_left: usize,
+    /// The indices of the set and the row of each operation that was reported as unknown, by tag.
+    unknown_rows: BTreeMap<u64, [usize; 2]>,
+    /// The late outcomes of operations, by tag.
+    late_outcomes: BTreeMap<u64, RowOutcome>,
 }
 
 impl Tracing {
@@ -55,16 +59,25 @@ impl Tracing {
             sets: Vec::new(),
             current: None,
             events_left: MAX_EVENTS,
+            unknown_rows: BTreeMap::new(),
+            late_outcomes: BTreeMap::new(),
         })
     }
 
     /// Begins to record `set`. If a recording is still open, as after a coordinator failure at the
     /// prompt, `set` continues it. `down` lists the servers that are down.
-    pub(crate) fn begin(&mut self, recorder: &Recorder, set: &Set, down: Vec<NodeId>, moved: MovedAccounts) {
+    pub(crate) fn begin(
+        &mut self,
+        recorder: &Recorder,
+        set: &Set,
+        is_typed: bool,
+        down: Vec<NodeId>,
+        moved: MovedAccounts,
+    ) {
         if self.current.is_none() {
             let comment = self.comments.get(&set.line).cloned().unwrap_or_default();
             self.current = Some(page::TracedSet {
-                name: set.number.to_string(),
+                name: if is_typed { "typed".into() } else { set.number.to_string() },
                 comment,
                 down,
                 moved,
@@ -80,9 +93,20 @@ impl Tracing {
 
     /// Adds the rows of `report` to the recording. `subjects` has one entry per row.
     pub(crate) fn add_rows(&mut self, report: &SetReport, subjects: Vec<RowSubject>) {
-        if let Some(set) = &mut self.current {
-            set.rows.extend(report.results.iter().map(json::row).zip(subjects));
+        let Some(set) = &mut self.current else { return };
+        for (row, subject) in report.results.iter().zip(subjects) {
+            if let RowSubject::Operation { tag } = subject
+                && row.outcome == RowOutcome::Unknown
+            {
+                self.unknown_rows.insert(tag, [self.sets.len(), set.rows.len()]);
+            }
+            set.rows.push((json::row(row), subject));
         }
+    }
+
+    /// Notes the late outcome of the row with this tag. The row may have been recorded long ago.
+    pub(crate) fn resolve(&mut self, tag: u64, outcome: RowOutcome) {
+        self.late_outcomes.insert(tag, outcome);
     }
 
     /// Ends the recording, and adds its set to the page unless the set has no rows. This does not
@@ -113,7 +137,13 @@ impl Tracing {
 
     /// Writes the page and returns its path.
     pub(crate) fn write(&self) -> Result<&Path, CommandError> {
-        let written = std::fs::write(&self.page_path, page::html(&self.about, &self.sets));
+        let mut late = Vec::new();
+        for (tag, &[set, row]) in self.unknown_rows.iter().filter(|(_, [set, _])| *set < self.sets.len()) {
+            if let Some(outcome) = self.late_outcomes.get(tag) {
+                late.push(serde_json::json!([set, row, json::outcome(*outcome)]));
+            }
+        }
+        let written = std::fs::write(&self.page_path, page::html(&self.about, &self.sets, &late));
         written.map(|()| &*self.page_path).or_failure(cannot_be("written", &self.page_path))
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A coordinator alone cannot tell a slow cluster from one without a majority. The runner can,
 //! because it knows which servers are down. It tells the servers and the coordinator, which then
-//! need no timeout to give up on a lost majority, and never give up on a live one. The servers
-//! still elect their leaders by themselves.
+//! need no timeout to give up on a lost majority, and never give up on a live one. Servers that
+//! are threads also learn [whom to elect](super::elections).
 //!
 //! The runner limits the wait instead. It says what it waits for, and ends the run with an error if
 //! disks are too slow, or if nothing happens for [`LIMIT`].
@@ -91,14 +91,17 @@ impl Runner {
         }
         // The servers that the coordinator contacts first are notified last: they campaign at once,
         // and peers that have not been notified yet would refuse them.
-        listeners.sort_by_key(|server| self.first_choices.contains(server));
+        let is_chosen = |server| self.leaders.values().any(|leader| *leader == server);
+        listeners.sort_by_key(|server| (is_chosen(*server), self.first_choices.contains(server)));
         let roster = self.topology().roster();
         for server in listeners {
             let peers: Vec<NodeId> = roster.peers_of(server).filter(|peer| absent.contains(peer)).collect();
             // A server that refuses the notification falls back on its timeouts.
             self.servers.ask(server, AdminCommand::Absent(peers))?;
         }
-        self.coordinator.send(CoordinatorCommand::Absent(absent));
+        let is_cut_off = |server: &NodeId| self.servers.state(*server) == ServerState::CutOff;
+        let (cut_off, down) = absent.into_iter().partition(is_cut_off);
+        self.coordinator.send(CoordinatorCommand::Absent { down, cut_off });
         Ok(())
     }
 
@@ -204,8 +207,8 @@ impl Runner {
         }
     }
 
-    /// Returns the statuses of the running servers, and tells the coordinator which shards have a
-    /// live majority. Fails if a disk is too slow.
+    /// Returns the statuses of the running servers. Tells the coordinator which shards have a live
+    /// majority, and the servers whom to elect. Fails if a disk is too slow.
     pub(super) fn look_at_servers(&mut self) -> Result<Vec<Status>, CommandError> {
         let roster = self.servers.roster();
         let mut statuses: Vec<Status> =
@@ -214,7 +217,8 @@ impl Runner {
         for status in &mut statuses {
             status.failed |= self.servers.state(status.server) == ServerState::CutOff;
         }
-        self.coordinator.send(CoordinatorCommand::LiveShards(self.live_shards(&statuses)));
+        let live = self.live_shards(&statuses);
+        self.coordinator.send(CoordinatorCommand::LiveShards(live.clone()));
         self.disks.resize(roster.server_count(), DiskSpeed::default());
         for status in &statuses {
             let disk = &mut self.disks[status.server.index()];
@@ -224,6 +228,7 @@ impl Runner {
                 return Err(CommandError::failure(format!("{cause}; {}", slow_disk_remedy())));
             }
         }
+        self.direct_elections(&statuses, &live)?;
         Ok(statuses)
     }
 
@@ -239,7 +244,7 @@ impl Runner {
     }
 }
 
-fn can_vote(status: &Status) -> bool {
+pub(super) fn can_vote(status: &Status) -> bool {
     status.role != ServerRole::Learner && !status.repairing && !is_hindered(status)
 }
 

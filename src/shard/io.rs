@@ -71,6 +71,8 @@ pub enum Input {
     Resume,
     /// An operator reports that the listed peers are down, and that all others are up.
     Absent(Vec<NodeId>),
+    /// The owner of all servers directs their elections, or stops doing that (P7).
+    Direct(Option<paxos::Direction>),
     /// An operator requests that the bank grow to `total` numbered accounts. Only a leader acts on
     /// this input.
     Grow {

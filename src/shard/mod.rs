@@ -36,7 +36,9 @@ pub mod witness;
 
 use crate::bank::{Bank, SlotEffects};
 use crate::base::config::{Limits, Roster, Stagger, Timeouts, Topology, limits};
-use crate::base::types::{Ballot, Incidental, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value};
+use crate::base::types::{
+    AccountId, Ballot, Incidental, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value,
+};
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::coordinator::{self, LinkEvent, Recoverer, RecoveryInput};
 use crate::paxos::disk_space::record_bytes;
@@ -380,13 +382,9 @@ impl Shard {
                 self.replica.restart_as_follower(now, &mut out.paxos);
             }
             Input::Absent(peers) => self.replica.note_absent(now, &peers, &mut out.paxos),
+            Input::Direct(direction) => self.direct(now, direction, out),
             Input::TurnEnd => self.end_turn(now, out),
         }
-    }
-
-    /// See [`Replica::pause_check_quorum`].
-    pub(crate) fn pause_check_quorum(&mut self, is_paused: bool) {
-        self.replica.pause_check_quorum(is_paused);
     }
 
     fn peer_message(&mut self, now: Time, from: NodeId, message: PeerMessage, out: &mut Output) {
@@ -456,6 +454,7 @@ impl Shard {
         }
         self.rule_changes.propose(now, &self.bank, &self.replica, &self.settings, &mut self.requests, out);
         self.refuse_if_rolled_back(now, out);
+        self.refuse_own_requests_if_stranded(now, out);
         self.propose_queue(now, out);
         self.transfer_leadership(now, out);
         self.reads.begin_round(&mut self.replica, out);
@@ -762,6 +761,11 @@ impl Shard {
     /// leader has waiting requests.
     pub fn queue(&self) -> (usize, usize) {
         (self.requests.len(), self.requests.bytes())
+    }
+
+    /// Whether a read of `account` waits at this server.
+    pub(crate) fn has_waiting_read(&self, account: AccountId) -> bool {
+        self.reads.has_read_of(account)
     }
 
     /// Whether the next turn has work to do without any input. The driver must not wait then.

@@ -146,7 +146,9 @@ function group(tx, parts) {
   for (const part of parts) {
     const purpose = part.act?.purpose;
     const byLeader = part.role === "Applied" && part.from === (part.act.leader ?? tx.leaderOf[part.act.shard]);
-    const key = [part.role, purpose, part.act?.id, byLeader, part.from < 0].join();
+    // A mark has one note, so each slot that keeps or loses its value gets a line.
+    const slot = ["Adopts", "Overwrites"].includes(part.role) && part.slots[0];
+    const key = [part.role, purpose, part.act?.id, byLeader, part.from < 0, slot].join();
     let into = null;
     for (let i = items.length - 1; i >= 0 && !EXPANDED; i--) {
       const item = items[i];

@@ -6,6 +6,7 @@ for (const set of DATA.sets) {
   set.about = bank(DATA.about, set.moved);
   for (const row of set.rows) row.parties = set.about.partiesOf(row);
 }
+for (const [set, row, late] of DATA.about.late) DATA.sets[set].rows[row].late = late;
 /** The number of rows that the list shows at first, and that each click on “Show more” adds. */
 const SHOWN = 1000;
 const ZOOM = [0, 0.5, 1, 2, 4, 8, 16];
@@ -77,7 +78,7 @@ function commentNode(comment) {
   return rest ? element("details", { class: "comment" }, element("summary", {}, first), rest) : element("p", { class: "comment" }, comment);
 }
 
-const setTitle = (set) => (ABOUT.simulated ? set.name : { 0: "Typed at the prompt", reshard: "Between the sets" }[set.name] ?? `Set ${set.name}`);
+const setTitle = (set) => (ABOUT.simulated ? set.name : { typed: "Typed at the prompt", reshard: "Between the sets" }[set.name] ?? `Set ${set.name}`);
 
 const isAcross = (row) => row.scope && row.parties.length > 1;
 const shardsText = (row) => (row.parties.length === 2 ? "two shards" : `${row.parties.length} shards`);
@@ -89,7 +90,7 @@ function rowNode({ row, key, event }) {
     element("span", { class: "n" }, String(row.n)),
     element("span", { class: "line" }, element("span", { class: "what" }, titleOf(row), ...(row.amount === undefined ? [] : [": ", element("b", {}, units(row.amount))])),
       element("span", { class: "latency", title: latency && `${row.latency_us} µs` }, latency)),
-    element("span", { class: "line" }, element("span", { class: `outcome ${row.outcome ?? "done"}` }, outcome),
+    element("span", { class: "line" }, element("span", { class: `outcome ${(row.late ?? row).outcome ?? "done"}` }, outcome),
       element("span", { class: event ? "scope event" : "scope" }, event ?? (isAcross(row) ? shardsText(row) : ""))));
 }
 
@@ -125,7 +126,7 @@ function storyNodes({ set, row }) {
   const back = element("button", { class: "back", onclick: () => { location.hash = ""; } }, "‹ All transactions");
   const place = `${setTitle(set)} · row ${row.n}`;
   const facts = [
-    element("span", { class: `outcome ${row.outcome ?? "done"}` }, outcomeOf(row)),
+    element("span", { class: `outcome ${(row.late ?? row).outcome ?? "done"}` }, outcomeOf(row)),
     row.latency_us === undefined ? "" : element("span", { class: "latency", title: `${row.latency_us} µs` }, latencyText(row)),
     row.scope ? element("span", {}, isAcross(row) ? `across ${shardsText(row)}` : "inside one shard") : "",
   ];
@@ -152,7 +153,7 @@ function card(title, children) {
 
 function summary() {
   const { row } = tx;
-  const verbs = { committed: "Why it committed", aborted: "Why it aborted", unknown: tx.unasked.length ? "Why the client got no answer" : "Why nobody knows" };
+  const verbs = { committed: "Why it committed", aborted: "Why it aborted", unknown: tx.unasked.length ? "Why the client got no answer" : row.late ? "Why it was unknown at first" : "Why nobody knows" };
   const cards = [];
   const bullets = (texts) => element("ul", {}, ...texts.map((text) => element("li", {}, text)));
   const recovery = recoveryText(tx);

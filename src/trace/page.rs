@@ -67,8 +67,9 @@ pub fn data(about: &PageInfo, record: &TraceRecording, set: TracedSet) -> String
     .to_string()
 }
 
-/// Builds the page. `sets` holds the results of [`data`].
-pub(crate) fn html(about: &PageInfo, sets: &[String]) -> String {
+/// Builds the page. `sets` holds the results of [`data`]. `late` has a triple for each unknown row
+/// that was resolved: the indices of its set and of the row, and its outcome.
+pub(crate) fn html(about: &PageInfo, sets: &[String], late: &[Value]) -> String {
     let topology = about.topology;
     let ranges =
         topology.roster().shards().map(|shard| topology.placement().first_accounts(shard).into_inner());
@@ -80,6 +81,7 @@ pub(crate) fn html(about: &PageInfo, sets: &[String]) -> String {
         "inDoubt": about.timeouts.in_doubt_timeout_ms,
         "simulated": about.is_simulated,
         "limit": MAX_EVENTS,
+        "late": late,
         "roles": Role::ALL.map(Role::name),
     });
     let data = format!("{{\"about\":{whole},\"sets\":[{}]}}", sets.join(","));

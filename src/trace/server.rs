@@ -200,8 +200,18 @@ impl<P: Ports, C: Fn(&P) -> Time> Ports for Tapped<'_, P, C> {
     }
 
     fn paxos_event(&mut self, event: paxos::Event) {
-        let at = (self.clock)(self.ports);
-        self.push(at, TraceEventKind::Paxos(event.clone()));
+        // A turn reports its events after its messages, but a leader wins before it sends any.
+        let is_from_winner = |sent: &TraceEvent| match (&event, &sent.what) {
+            (
+                paxos::Event::Leading { ballot, .. },
+                TraceEventKind::Sent { packet: TracePacket::Peer(message), .. },
+            ) => message.senders_ballot() == Some(*ballot) && !matches!(message, Message::Prepare(_)),
+            _ => false,
+        };
+        let index = self.events.iter().position(is_from_winner).unwrap_or(self.events.len());
+        let at = self.events.get(index).map_or_else(|| (self.clock)(self.ports), |sent| sent.at);
+        let what = TraceEventKind::Paxos(event.clone());
+        self.events.insert(index, TraceEvent { at, actor: Actor::Server(self.tap.me), what });
         self.ports.paxos_event(event);
     }
 

@@ -191,7 +191,7 @@ fn transactions_that_share_messages_share_the_steps_and_have_their_own_effects()
     let data: Value = serde_json::from_str(&data).expect("JSON");
     assert_eq!(data["paths"].as_array().map(Vec::len), Some(1), "the steps are there once");
     assert_eq!(data["rows"][2]["reason"], json!("insufficient-balance"));
-    let page = page::html(&about, &[data.to_string()]);
+    let page = page::html(&about, &[data.to_string()], &[]);
     assert_eq!(page.matches("</script>").count(), 2, "neither a title nor a comment ends a script");
 }
 

@@ -135,6 +135,7 @@ function headingOf(row) {
 
 function outcomeOf(row) {
   if (row.kind === "balance" && row.outcome === "ok") return units(row.balance);
+  if (row.late) return `unknown, then ${outcomeOf(row.late)}`;
   if (row.outcome === "aborted") return `aborted: ${row.reason}`;
   return row.outcome ?? "done";
 }
@@ -213,6 +214,8 @@ const READ_AGAIN = "A read in the log counts only if the earlier rows of its acc
 /** Explains the outcome of a row in a few sentences. */
 function whyText(tx) {
   const said = [...endText(tx), ...missingText(tx), ...unansweredText(tx), ...valueText(tx)];
+  if (tx.row.late?.outcome === "committed") said.push(`Later, the ${noun(tx.row)} turned out to be committed. ${effectText(tx.row)}`);
+  else if (tx.row.late && !tx.acts.some((act) => isFencedOut(tx, act))) said.push(`Later, the ${noun(tx.row)} turned out to be aborted. No money moved.`);
   if (tx.row.kind === "balance" && tx.blockers.length) said.push(`The read had to wait, because ${blockedText(tx)}.`);
   else if (tx.row.reason !== "lock-contention" && tx.blockers.length) said.push(`At first, ${blockedText(tx)}.`);
   if (tx.attempts.length > 1) said.push(`The coordinator made ${tx.attempts.length} attempts, each under a new id.${tx.row.reason === "lock-contention" ? " Then it gave up. A transfer never waits for a lock inside a shard, so there are no deadlocks." : ""}`);

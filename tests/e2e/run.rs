@@ -9,6 +9,7 @@ mod output;
 mod partition;
 mod reports;
 mod reshard;
+mod stories;
 mod tour;
 mod warnings;
 

@@ -117,6 +117,12 @@ impl Running {
         }
     }
 
+    /// Writes to standard input, which must be piped.
+    pub fn type_in(&mut self, text: &str) {
+        let input = self.child.stdin.as_mut().expect("it is piped");
+        input.write_all(text.as_bytes()).expect("it reads");
+    }
+
     pub fn has_ended(&mut self) -> bool {
         self.child.try_wait().expect("a child can be asked").is_some()
     }

@@ -5,11 +5,11 @@ use crate::runner::report::CoordinatorFailure;
 use crate::terminal::print::layout::{cluster, duration, fold};
 
 /// Describes the death and its consequences below the rows of the set with the number `set`.
-pub(super) fn in_set(failure: &CoordinatorFailure, set: u64) -> String {
+pub(super) fn in_set(failure: &CoordinatorFailure, set: Option<u64>) -> String {
     let row = match failure.set {
         own if own == set => format!("row {}", failure.n),
-        0 => "a typed transfer".into(),
-        other => format!("row {} of set {other}", failure.n),
+        None => "a typed transfer".into(),
+        Some(other) => format!("row {} of set {other}", failure.n),
     };
     fold(&format!("The coordinator of {row} {}. {}", death(failure), fate(failure)))
 }
@@ -48,6 +48,6 @@ pub(crate) fn fate(failure: &CoordinatorFailure) -> String {
     }
 }
 
-fn clusters(shards: &[ShardId]) -> String {
+pub(super) fn clusters(shards: &[ShardId]) -> String {
     shards.iter().map(|shard| cluster(*shard)).collect::<Vec<_>>().join(" and ")
 }

@@ -113,7 +113,9 @@ impl Overview<'_> {
     fn headline(&self) -> String {
         let title =
             |commits, span| Tone::Title.paint(format_args!("{} commits a second", rate(commits, span)));
-        let Performance { committed, span, .. } = *self.figures;
+        let committed = self.figures.timely_commits();
+        let span = self.figures.span;
+        let late = self.figures.committed - committed;
         let whose = if self.has_run() { " Latencies are of your own transfers." } else { "" };
         let all = count(self.all_commits, "commit");
         match self.others {
@@ -122,6 +124,8 @@ impl Overview<'_> {
                 format!("{}{whose}", Tone::Title.paint("The bank commits nothing just now."))
             }
             None if !self.has_run() => format!("The bank is idle, after {all} since its servers started."),
+            None if committed == 0 && late > 0 => Tone::Title
+                .paint(format_args!("No rate: only {} after an unknown outcome.", count(late, "commit"))),
             None if span.is_zero() => Tone::Title.paint("No server has answered a transfer yet."),
             None if self.all_commits > self.max_own_commits() => {
                 let rate = title(committed, span);
@@ -132,7 +136,11 @@ impl Overview<'_> {
                 let last = self.last_set.filter(|last| last.span != span && !last.span.is_zero());
                 let last = last.map(|last| format!("; {} in the last set", rate(last.committed, last.span)));
                 let work = duration(span);
-                let last = last.unwrap_or_default();
+                let last = if late > 0 {
+                    format!(", without {late} unknown at first")
+                } else {
+                    last.unwrap_or_default()
+                };
                 format!("{} ({committed} in {work} of work){last}", title(committed, span))
             }
         }
@@ -178,7 +186,9 @@ impl Overview<'_> {
         let are_all_own = !self.has_other_clients() && self.all_commits <= self.max_own_commits();
         let rate = period.map_or(NONE.into(), |period| {
             let in_period = period.work.get(&row.server).map_or(0, |work| work.commits);
-            rate(if are_all_own { in_period.max(metrics.counts.committed) } else { in_period }, period.span)
+            let commits = if are_all_own { in_period.max(metrics.counts.committed) } else { in_period };
+            let late = period.late_in_shard.get(&row.shard).copied().unwrap_or(0);
+            rate(commits.saturating_sub(late), period.span)
         });
         let [paxos_mean, _, paxos_p99] = times(&metrics.led_latency);
         let [sync_mean, ..] = times(&metrics.sync_latency);
@@ -210,7 +220,7 @@ fn scopes(whose: &str, run: &Performance, has_rates: bool) -> String {
         let [mean, p50, p99] = times(&tally.latency);
         let [commits, aborts, unknown] =
             [tally.committed, tally.aborted, tally.unknown].map(|n| n.to_string());
-        let rate = rate(tally.committed, run.span);
+        let rate = rate(tally.committed - tally.late, run.span);
         table.add(shown([format!("{bar} {name}"), rate, mean, p50, p99, commits, aborts, unknown]));
     }
     table.to_string()
@@ -328,7 +338,7 @@ fn totals(columns: &[(&str, &Performance)]) -> String {
     let outcomes = |t: &ScopeTally| format!("{} / {} / {}", t.committed, t.aborted, t.unknown);
     line("intra-shard committed / aborted / unknown", &|p| outcomes(&p.intra));
     line("cross-shard committed / aborted / unknown", &|p| outcomes(&p.cross));
-    line("throughput, commits a second", &|p| rate(p.committed, p.span));
+    line("throughput, commits a second", &|p| rate(p.timely_commits(), p.span));
     line("time", &|p| duration(p.span));
     line("most rows in progress at once", &|p| p.peak_in_flight.to_string());
     line("syncs", &|p| p.syncs.to_string());

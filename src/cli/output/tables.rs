@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::{orphans, performance};
 use crate::calls::statement::{End, Statement};
 use crate::runner::report::{
-    CoordinatorFailure, ElectionReport, Failover, Notation, Performance, Resolved, RowOutcome, RowReport,
-    Scope, ServerBalances, ServerRole, ServerRow, ServerState, SetReport, Takeover, UnansweredRow,
+    CoordinatorFailure, ElectionReport, Failover, MendedCuts, Notation, Performance, Resolved, RowOutcome,
+    RowReport, Scope, ServerBalances, ServerRole, ServerRow, ServerState, SetReport, Takeover, UnansweredRow,
 };
 use crate::set_file::{Letters, SetCommand};
 use crate::terminal::print::layout::{
@@ -58,7 +58,7 @@ pub(crate) fn order_note(report: &SetReport) -> String {
     match 2 * held_up > span + paused && held_up >= NOTICEABLE {
         true => format!(
             "Set {} mostly waited for rows that share accounts; --race gives up their order.",
-            report.set
+            report.set.unwrap_or_default()
         ),
         false => String::new(),
     }
@@ -99,7 +99,12 @@ pub fn summary(report: &SetReport) -> String {
         let took = duration(failovers.iter().map(|failover| failover.took).sum());
         parts.push(format!("plus {took} for {}", count(failovers.len() as u64, "failover")));
     }
-    format!("set {}: {}", report.set, parts.join(", "))
+    format!("{}: {}", set_name(report.set), parts.join(", "))
+}
+
+/// Names the set with this number. Rows that were typed at the prompt have none.
+fn set_name(number: Option<u64>) -> String {
+    number.map_or("typed".into(), |number| format!("set {number}"))
 }
 
 /// Formats a table of the set's rows, which is abridged if `rows` allows it. A line for each new
@@ -129,10 +134,21 @@ pub fn results(report: &SetReport, rows: RowLimit) -> String {
     }
     let mut parts = vec![table.to_string()];
     parts.extend(report.takeovers.iter().map(takeover));
+    let subject = |mended: &MendedCuts| format!("The partition of row {}", mended.n);
+    parts.extend(report.performance.mended.iter().map(|cuts| mended(&subject(cuts), cuts)));
     parts.extend(failovers.iter().map(failover));
     parts.extend(report.performance.unanswered.iter().map(unanswered));
     parts.extend(coordinator_failures.iter().map(|failure| orphans::in_set(failure, report.set)));
     stack(parts)
+}
+
+/// Says that the partition which `subject` names has mended the cuts of an earlier one.
+pub(crate) fn mended(subject: &str, cuts: &MendedCuts) -> String {
+    let clusters = orphans::clusters(&cuts.clusters);
+    fold(&format!(
+        "{subject} replaces the earlier one, so it mends the links in {clusters}. To keep several clusters \
+         split, name all their groups in one partition."
+    ))
 }
 
 fn unanswered(UnansweredRow { n, old_leader, slot }: &UnansweredRow) -> String {
@@ -192,12 +208,14 @@ pub(crate) fn resolved(all: &[Resolved], letters: Letters) -> String {
     let mut table = Grid::new(["set", "n", "transaction", "scope", "outcome"]).right([0, 1]).wrapping();
     for late in all {
         let what = letters.written(&late.transfers).into();
-        table.add([late.set.into(), late.n.into(), what, scope(late.scope), outcome(late.outcome)]);
+        let set = late.set.map_or("typed".into(), GridCell::from);
+        table.add([set, late.n.into(), what, scope(late.scope), outcome(late.outcome)]);
     }
     format!("Unknown before, known now:\n{table}")
 }
 
-/// Formats the balances of the accounts in the set's transfers, whether they have changed or not.
+/// Formats the balances of the accounts in the set's transfers and in those that it has resolved,
+/// whether they have changed or not.
 pub fn modified(report: &SetReport, rows: RowLimit) -> String {
     if report.modified.is_empty() {
         let has_transfers = report.results.iter().any(|row| row.transfers().is_some());

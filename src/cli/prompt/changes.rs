@@ -5,7 +5,7 @@ use crate::base::types::{NodeId, ShardId};
 use crate::cli::output::{orphans, tables};
 use crate::node::health::{list, servers_are};
 use crate::runner::Runner;
-use crate::runner::report::{ServerChange, ServerState};
+use crate::runner::report::{Resolved, ServerChange, ServerState};
 use crate::set_file::{Partition, SetCommand, SetFile};
 use crate::terminal::exit::CommandError;
 use crate::terminal::print::layout::{fold, stack};
@@ -71,36 +71,38 @@ pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<Strin
     Ok(with_consequences(runner, text, failovers))
 }
 
-/// Cuts or mends links as a set of its own, so that the trace shows it, and describes the result.
-pub(super) fn partition(runner: &mut Runner, partition: Partition) -> Result<String, CommandError> {
+/// Cuts or mends links as a set of its own, so that the trace shows it. Returns a description of
+/// the result, and the outcomes that have become known.
+pub(super) fn partition(
+    runner: &mut Runner,
+    partition: Partition,
+) -> Result<(String, Vec<Resolved>), CommandError> {
     if partition.is_healed() && runner.servers.partition().is_healed() {
-        return Ok("no link is cut; `recover` brings back servers that have failed".into());
+        return Ok(("no link is cut; `recover` brings back servers that have failed".into(), Vec::new()));
     }
     let mut file = SetFile::default();
     file.partitions.insert(TYPED_LINE, partition);
     let report = runner.run_typed(&file, &typed_set(runner, SetCommand::PARTITION))?;
+    let mended = report.performance.mended.iter().map(|cuts| tables::mended("This partition", cuts));
     let mut lines = vec![match &runner.servers.with_state(ServerState::CutOff)[..] {
         _ if runner.servers.partition().is_healed() => "all links are mended".into(),
         [] => "the links are cut until `heal`".into(),
         servers => format!("{} until `heal`", servers_are(servers, "cut off from a majority")),
     }];
+    lines.extend(mended);
     lines.extend(
         runner.old_leaders().map(|old| format!("{old} does not know that, and still thinks that it leads.")),
     );
     lines.extend(report.performance.failovers.iter().map(tables::failover));
     lines.extend(report.performance.coordinator_failures.iter().map(orphans::fate));
-    Ok(stack([fold(&stack(lines)), tables::resolved(&report.resolved, runner.letters)]))
+    Ok((fold(&stack(lines)), report.resolved))
 }
 
-/// Appends to `text` the failovers after the first `known` ones, the clusters that are unavailable
-/// now, and the outcomes that have become known behind a partition.
+/// Appends to `text` the failovers after the first `known` ones, and the clusters that are
+/// unavailable now.
 fn with_consequences(runner: &mut Runner, text: String, known: usize) -> String {
     let failovers = stack(runner.figures().failovers[known..].iter().map(tables::failover));
-    let text = fold(&stack([text, failovers, stack(runner.servers.health().outages())]));
-    if runner.servers.partition().is_healed() {
-        return text;
-    }
-    stack([text, tables::resolved(&runner.take_resolved(), runner.letters)])
+    fold(&stack([text, failovers, stack(runner.servers.health().outages())]))
 }
 
 /// Whether a server is already in the state that `change` would produce.

@@ -2,7 +2,7 @@
 //! which the user can inspect the locks, and fail the servers that hold them.
 
 use super::language::PromptCommand;
-use crate::base::types::AccountId;
+use crate::base::types::{AccountId, ShardId};
 use crate::cli::hints::{self, Hint};
 use crate::cli::output::{orphans, tables};
 use crate::cli::queries;
@@ -119,11 +119,13 @@ fn describe(runner: &Runner, orphan: &CoordinatorFailure) -> String {
     let mut offered = Vec::new();
     if !orphan.holders.is_empty() {
         let is_cut_off = |server| runner.servers.state(server) == ServerState::CutOff;
-        let recover = |shard| match runner.servers.roster().servers_of(shard).any(is_cut_off) {
-            true => Hint::new("heal", "mend the links of its cluster"),
-            false => Hint::new(format!("recover {}", cluster(shard)), "bring its majority back"),
-        };
-        offered.extend(orphan.missing.iter().copied().map(recover));
+        let is_split = |shard: &&ShardId| runner.servers.roster().servers_of(**shard).any(is_cut_off);
+        if orphan.missing.iter().any(|shard| is_split(&shard)) {
+            offered.push(Hint::new("heal", "mend the links of its cluster"));
+        }
+        for shard in orphan.missing.iter().filter(|shard| !is_split(shard)) {
+            offered.push(Hint::new(format!("recover {}", cluster(*shard)), "bring its majority back"));
+        }
     } else if let (Some(shard), [_, ..]) = (orphan.unasked.first(), &orphan.voted_yes[..]) {
         let mut servers = runner.servers.roster().servers_of(*shard);
         let live = servers.find(|server| runner.servers.state(*server) == ServerState::Live);

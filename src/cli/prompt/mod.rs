@@ -23,8 +23,8 @@ use crate::cli::prompt::language::{Language, PromptCommand};
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 use crate::cli::tour::{self, FigureSource};
 use crate::runner::Runner;
-use crate::runner::report::{RowOutcome, ServerState, SetReport};
-use crate::set_file::{CrashPoint, ReportNote, RowKey, Set, SetCommand, SetFile, SetRow};
+use crate::runner::report::{Resolved, RowOutcome, ServerState, SetReport};
+use crate::set_file::{CrashPoint, ReportNote, RowKey, Set, SetCommand, SetFile, SetRow, accounts_of};
 use crate::terminal::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::terminal::print;
 use crate::terminal::print::layout::{count, fold, joined, shape, stack};
@@ -70,6 +70,10 @@ pub(super) fn interact(
         has_sets: !file.sets.is_empty(),
         has_threads: runner.servers.are_threads(),
     };
+    // Threads elect no leader until the runner has chosen one.
+    if language.has_threads {
+        runner.catch_up()?;
+    }
     let has_user = at_terminal();
     let mut prompt = Prompt::new(language, has_user)?;
     let mut session = PromptSession {
@@ -108,7 +112,7 @@ pub(super) fn interact(
                 Err(ended) => return Err(ended),
             },
         }
-        let late = stack([dead_coordinator::news(session.runner)?, requests::late_outcomes(session.runner)]);
+        let late = session.news()?;
         if !late.is_empty() {
             print::line(late)?;
         }
@@ -203,6 +207,24 @@ impl PromptSession<'_> {
         Ok(self.dispatch(command)?)
     }
 
+    /// Describes the outcomes that the last command has made known without reporting them.
+    fn news(&mut self) -> Result<String, CommandError> {
+        let orphans = dead_coordinator::news(self.runner)?;
+        let resolved = self.runner.take_resolved();
+        let rows = self.describe_resolved(&resolved)?;
+        let page = if resolved.is_empty() { String::new() } else { write_trace_page(self.runner) };
+        Ok(stack([orphans, rows, page, requests::late_outcomes(self.runner)]))
+    }
+
+    /// Formats late outcomes that belong to no set's report, and adds their accounts to `db`.
+    fn describe_resolved(&mut self, resolved: &[Resolved]) -> Result<String, CommandError> {
+        if let Some(last) = &mut self.last {
+            let accounts = resolved.iter().flat_map(|late| accounts_of(&late.transfers));
+            last.modified.extend(self.runner.servers.balances(accounts)?);
+        }
+        Ok(tables::resolved(resolved, self.runner.letters))
+    }
+
     fn dispatch(&mut self, command: PromptCommand) -> Result<String, CommandError> {
         let runner = &mut *self.runner;
         Ok(match command {
@@ -280,8 +302,9 @@ impl PromptSession<'_> {
                 dead_coordinator::with_locks(runner, text)?
             }
             PromptCommand::Partition(partition) => {
-                let text = changes::partition(runner, partition)?;
-                stack([dead_coordinator::with_locks(runner, text)?, write_trace_page(runner)])
+                let (text, resolved) = changes::partition(runner, partition)?;
+                let text = stack([text, self.describe_resolved(&resolved)?]);
+                stack([dead_coordinator::with_locks(self.runner, text)?, write_trace_page(self.runner)])
             }
             PromptCommand::Help(text) => text,
             PromptCommand::Clear if print::out_is_terminal() => print::CLEAR.into(),

@@ -51,7 +51,12 @@ impl Driver {
         }
         self.links[index].backoff_until = Time::default();
         let Some(leader) = self.links[index].leader() else { return };
-        let due = self.due(now, index, deferred);
+        let mut due = self.due(now, index, deferred);
+        // Fences, outcomes and marks wait for a real leader.
+        let is_assumed = self.links[index].servers.is_assumed();
+        if is_assumed {
+            due.retain(|(kind, _)| kind.is_new_work());
+        }
         if due.is_empty() {
             return;
         }
@@ -63,7 +68,9 @@ impl Driver {
             blocks: Vec::with_capacity(SMALL_BLOCK_BYTES + bytes),
             ..SubmitFrame::default()
         };
-        self.put_marks(now, index, clients.next_id(), &mut frame);
+        if !is_assumed {
+            self.put_marks(now, index, clients.next_id(), &mut frame);
+        }
         for (kind, id) in due {
             if let TaskKind::Read { tag, question: read_kind } = kind {
                 // The read follows the outcomes on the same connection.

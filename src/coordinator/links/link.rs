@@ -54,6 +54,14 @@ impl TaskKind {
         matches!(self, TaskKind::Commit(Request::Outcome(_)))
     }
 
+    /// Whether the task begins an operation: it is a read, or the first request for votes.
+    pub(crate) fn is_new_work(self) -> bool {
+        match self {
+            TaskKind::Commit(request) => request.is_prepare(),
+            kind => matches!(kind, TaskKind::Read { .. }),
+        }
+    }
+
     pub(crate) fn group(self) -> Option<GroupId> {
         if let TaskKind::Commit(request) = self { request.group() } else { None }
     }
@@ -424,7 +432,7 @@ impl ShardLink {
     pub(crate) fn silent_since(&self) -> Option<Time> {
         let oldest = |all: &BTreeMap<u64, SentRequest>| all.first_key_value().map(|(_, sent)| sent.sent_at);
         let asked = earliest(oldest(&self.sent), oldest(&self.sent_reads))?;
-        self.leader().map(|_| asked.max(self.servers.leader_heard))
+        self.leader().filter(|_| !self.servers.is_assumed()).map(|_| asked.max(self.servers.leader_heard))
     }
 
     /// The time from which all servers are probed, because a silent leader may have a successor by
@@ -456,6 +464,9 @@ impl ShardLink {
 
     /// The time at which the first request in flight times out.
     pub(crate) fn next_timeout(&self) -> Option<Time> {
+        if self.servers.is_assumed() {
+            return None;
+        }
         let mut next = self.sent.first_key_value().map(|(_, sent)| sent.deadline);
         for read in self.sent_reads.values() {
             next = earliest(next, Some(read.deadline));

@@ -39,6 +39,8 @@ pub(crate) struct ShardServers {
     servers: VecMap<NodeId, ProbedServer>,
     /// The servers that an operator has reported as down.
     absent: BTreeSet<NodeId>,
+    /// The servers that an operator has reported as running, but cut off from a majority.
+    cut_off: BTreeSet<NodeId>,
     /// Whether an operator has reported a live majority, so that silence only means slowness.
     pub is_reported_live: bool,
     pub search_since: Time,
@@ -62,6 +64,7 @@ impl ShardServers {
             hint: *servers.keys().next().expect("a cluster has servers"),
             servers,
             absent: BTreeSet::new(),
+            cut_off: BTreeSet::new(),
             is_reported_live: false,
             search_since: now,
             leader_heard: now,
@@ -85,6 +88,10 @@ impl ShardServers {
         self.is_assumed = true;
     }
 
+    pub(crate) fn is_assumed(&self) -> bool {
+        self.is_assumed
+    }
+
     /// Lets searches find the leader again. Returns the assumed one, if there is one.
     pub(crate) fn end_assumption(&mut self) -> Option<NodeId> {
         self.leader().filter(|_| std::mem::take(&mut self.is_assumed))
@@ -94,7 +101,6 @@ impl ShardServers {
     /// `next_request` are ignored from then on.
     pub(crate) fn search(&mut self, now: Time, next_request: u64) {
         if self.is_assumed {
-            self.leader_heard = now;
             return;
         }
         self.first_current_probe = next_request;
@@ -138,6 +144,16 @@ impl ShardServers {
         self.absent = all.iter().copied().filter(|server| self.contains(*server)).collect();
     }
 
+    /// Like [`ShardServers::note_absent`], for the servers that are reported as cut off.
+    pub(crate) fn note_cut_off(&mut self, all: &[NodeId]) {
+        self.cut_off = all.iter().copied().filter(|server| self.contains(*server)).collect();
+    }
+
+    /// Whether `server` is reported as down or cut off.
+    fn is_out(&self, server: &NodeId) -> bool {
+        self.absent.contains(server) || self.cut_off.contains(server)
+    }
+
     /// Handles the report of `server` that a majority confirmed it as leader after `request`
     /// arrived. Returns whether the known leader or its ballot has changed.
     pub(crate) fn record_leader(
@@ -147,6 +163,10 @@ impl ShardServers {
         ballot: Ballot,
         decided: Slot,
     ) -> bool {
+        // A server that changes sides may complete the confirmation of a probe from long ago.
+        if self.cut_off.contains(&server) {
+            return false;
+        }
         self.was_down = false;
         let newer = match self.reach {
             ShardReach::Leader { ballot: known, .. } => ballot > known && !self.is_assumed,
@@ -210,17 +230,19 @@ impl ShardServers {
     /// is the last of the other servers, whose ballot would win if they all campaigned together.
     fn preferred(&self) -> Option<NodeId> {
         let mut choices = std::iter::once(&self.hint).chain(self.servers.keys().rev());
-        choices.find(|server| !self.absent.contains(server)).copied()
+        choices.find(|server| !self.is_out(server)).copied()
     }
 
-    /// Whether a majority is reported as down, and the search confirms that: none of these servers
-    /// is connected, and all others have answered that they do not lead.
+    /// Whether a majority is reported as down or cut off, and the search confirms that: no server
+    /// that is down is connected, and all that are not cut off have answered that they do not lead.
     fn is_majority_absent(&self) -> bool {
         let agrees = |(id, s): (&NodeId, &ProbedServer)| match self.absent.contains(id) {
             true => !s.connected,
-            false => s.answered.is_some(),
+            // A leader that is cut off never answers.
+            false => s.answered.is_some() || s.connected && self.cut_off.contains(id),
         };
-        self.servers.len() - self.absent.len() <= self.servers.len() / 2 && self.servers.iter().all(agrees)
+        let present = self.servers.keys().filter(|server| !self.is_out(server)).count();
+        present <= self.servers.len() / 2 && self.servers.iter().all(agrees)
     }
 
     /// Whether the current search has to end as *no quorum* (T8). This is false once it has ended.

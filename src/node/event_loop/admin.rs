@@ -111,10 +111,10 @@ impl<D: SharedDisk> Node<D> {
                 }
                 Ok(Control::PauseRecovery(is_paused)) => state.shard.pause_recovery(is_paused),
                 Ok(Control::CutLinks(peers)) => {
-                    state.shard.pause_check_quorum(!peers.is_empty());
                     self.lost_peers = peers;
                     self.inspect_at = now;
                 }
+                Ok(Control::Direct(direction)) => self.new_direction = Some(Input::Direct(direction)),
                 Ok(Control::CountAfter(slot)) => state.shard.counted = slot,
                 Ok(Control::Configured(config)) => self.apply_config(state, now, config, inputs),
                 Ok(Control::Leave) => self.begin_shutdown(state, now, inputs),

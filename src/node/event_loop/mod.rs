@@ -81,7 +81,7 @@ use crate::node::handshake::{Handshake, Rejection};
 use crate::node::listeners::Listeners;
 use crate::node::rejections::RecentRejections;
 use crate::node::turn_log::{LoopState, ReportedDamage, StatusPublisher};
-use crate::paxos::Message;
+use crate::paxos::{Direction, Message};
 use crate::shard::witness::Testimony;
 use crate::shard::{Input, UnlistedCluster, drive};
 use crate::trace::{Recorder, ServerTap, TraceEventKind};
@@ -137,9 +137,11 @@ pub enum Control {
     /// [`AdminCommand`], because a program that exited during the pause would leave accounts locked
     /// in servers that outlive it.
     PauseRecovery(bool),
-    /// Lose all messages to these peers, and to no others. A leader that they leave without a
-    /// majority does not notice. Like the pause, this must not outlive its sender.
+    /// Lose all messages to these peers, and to no others. Like the pause, this must not outlive
+    /// its sender.
     CutLinks(Vec<NodeId>),
+    /// Follow this direction, or elect leaders freely (P7). This must not outlive its sender either.
+    Direct(Option<Direction>),
     /// Count no transactions up to this slot, because the sender keeps the figures of the server's
     /// earlier run.
     CountAfter(Slot),
@@ -217,6 +219,8 @@ struct Node<D: SharedDisk> {
     is_disconnected: bool,
     /// See [`Control::CutLinks`].
     lost_peers: Vec<NodeId>,
+    /// The last [`Control::Direct`], until the core runs. It does not while it is disconnected.
+    new_direction: Option<Input>,
     shutdown: Option<ShutdownState>,
     pending: PendingCommands,
     audits: Audits,
@@ -354,6 +358,7 @@ impl<D: SharedDisk> Node<D> {
             logged_cuts: 0,
             is_disconnected: false,
             lost_peers: Vec::new(),
+            new_direction: None,
             shutdown: None,
             pending: PendingCommands::default(),
             audits,
@@ -529,6 +534,7 @@ impl<D: SharedDisk> Node<D> {
             inputs.push(Input::Request { client: OWN_GATEWAY, request });
         }
         inputs.extend(self.other_timeouts.take_change());
+        inputs.extend(self.new_direction.take());
         if state.shard.next_deadline() <= now {
             inputs.push(Input::Timer { random: rand::random() });
         }

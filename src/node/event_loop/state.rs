@@ -102,6 +102,14 @@ impl<D: SharedDisk> StateReader<D> {
         }
     }
 
+    pub(crate) fn inspect(
+        &self,
+        timeout: Duration,
+        look: &mut dyn FnMut(&Shard),
+    ) -> Result<(), StateReadError> {
+        self.between_turns(timeout, |state| look(&state.shard))
+    }
+
     fn between_turns<T>(
         &self,
         timeout: Duration,

@@ -29,11 +29,13 @@ use crate::journal::{self, Inventory};
 use crate::net::Address;
 use crate::node::event_loop::{self, Control, NodeState, Setup, StateReadError, StateReader, poll_and_waker};
 use crate::node::http::{self, Http, ServerPages};
+use crate::paxos::Direction;
 use crate::runner::capacity::{
     affordable_connections, check_descriptors, check_memory, check_threads, limit_huge_pages, witness_reach,
 };
 use crate::runner::cores;
 use crate::runner::report::{ServerChange, ServerState};
+use crate::shard::Shard;
 use crate::shard::drive::{self, ServerConfig};
 use crate::support::metrics::ServerMetrics;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
@@ -111,6 +113,17 @@ pub trait Fleet {
 
     /// Makes `server` lose its messages to `peers`, and to no others. That outlasts its restarts.
     fn cut_links(&mut self, _server: NodeId, _peers: Vec<NodeId>) -> Result<(), CommandError> {
+        Err(CommandError::failure(super::partition::NEEDS_THREADS))
+    }
+
+    /// Directs the elections of a running server until it stops (P7). Servers in other processes
+    /// always elect freely.
+    fn direct(&mut self, _server: NodeId, _direction: Option<Direction>) -> Result<(), CommandError> {
+        Ok(())
+    }
+
+    /// Passes the core of a server to `look`, between two of its turns.
+    fn inspect(&mut self, _server: NodeId, _look: &mut dyn FnMut(&Shard)) -> Result<(), CommandError> {
         Err(CommandError::failure(super::partition::NEEDS_THREADS))
     }
 
@@ -269,6 +282,8 @@ struct LocalServer {
     running: Option<ServerThread>,
     /// See [`Fleet::cut_links`].
     lost_peers: Vec<NodeId>,
+    /// See [`Fleet::direct`].
+    direction: Option<Direction>,
     earlier_work: ServerMetrics,
     /// The last slot that `earlier_work` includes.
     counted: Slot,
@@ -278,6 +293,8 @@ impl LocalServer {
     /// Ends the server's thread, and keeps its figures. Returns whether it was running.
     fn stop(&mut self, how: Control) -> bool {
         self.state = ServerState::Crashed;
+        // When it starts again, its direction may be outdated. It then waits for a new one.
+        self.direction = self.direction.as_ref().map(|_| Direction::default());
         let Some(running) = self.running.take() else { return false };
         running.stop(how);
         let status = self.status.lock();
@@ -369,6 +386,24 @@ impl ThreadFleet {
     /// whose directory is empty or damaged beyond use is left out and treated as crashed, provided
     /// that its cluster has a majority without it.
     pub fn start(topology: Topology, settings: Settings, data: DataDir) -> Result<ThreadFleet, CommandError> {
+        ThreadFleet::launch(topology, settings, data, false)
+    }
+
+    /// Like [`ThreadFleet::start`], but no server campaigns until it is [directed](Fleet::direct).
+    pub fn start_directed(
+        topology: Topology,
+        settings: Settings,
+        data: DataDir,
+    ) -> Result<ThreadFleet, CommandError> {
+        ThreadFleet::launch(topology, settings, data, true)
+    }
+
+    fn launch(
+        topology: Topology,
+        settings: Settings,
+        data: DataDir,
+        is_directed: bool,
+    ) -> Result<ThreadFleet, CommandError> {
         topology.validate().map_err(CommandError::usage)?;
         check_descriptors(&topology)?;
         check_threads(&topology)?;
@@ -392,6 +427,7 @@ impl ThreadFleet {
                     status,
                     running: None,
                     lost_peers: Vec::new(),
+                    direction: is_directed.then(Direction::default),
                     earlier_work: ServerMetrics::default(),
                     counted: Slot::ZERO,
                 },
@@ -465,6 +501,7 @@ impl ThreadFleet {
         for message in [
             Control::PauseRecovery(self.is_recovery_paused),
             Control::CutLinks(self.servers[&server].lost_peers.clone()),
+            Control::Direct(self.servers[&server].direction.clone()),
             Control::CountAfter(self.servers[&server].counted),
         ] {
             control.send(message).expect("the receiver is here");
@@ -532,6 +569,29 @@ impl ThreadFleet {
             self.recorder.add_one(self.recorder.now(), Actor::Server(server), TraceEventKind::Down);
             log::info!("{server} has crashed");
         }
+    }
+
+    /// Waits until a server has acted on the messages in its control channel, which keeps their
+    /// order.
+    fn await_control(&mut self, server: NodeId) -> Result<(), CommandError> {
+        self.ask(server, AdminCommand::AwaitApplied(Slot::ZERO)).map(drop)
+    }
+
+    /// How long to wait for a server.
+    fn patience(&self) -> Duration {
+        if self.is_hung { waiting::NOTICEABLE } else { ADMIN_TIMEOUT }
+    }
+
+    /// Notes whether a server has answered in time, and describes its failure to answer.
+    fn explained<T>(&mut self, server: NodeId, answer: Result<T, StateReadError>) -> Result<T, CommandError> {
+        self.is_hung = matches!(answer, Err(StateReadError::TimedOut));
+        answer.map_err(|why| match why {
+            StateReadError::TimedOut => CommandError::failure(format!(
+                "{server} does not answer, probably because its disk hangs; {}",
+                slow_disk_remedy()
+            )),
+            StateReadError::Stopped => self.why_stopped(server),
+        })
     }
 
     fn why_stopped(&self, server: NodeId) -> CommandError {
@@ -632,16 +692,26 @@ impl Fleet for ThreadFleet {
             return Ok(wal_report(server, &FileDisk::open_read_only(server_dir(self.data.path(), server))));
         }
         let running = running.ok_or_else(|| CommandError::failure(format!("{server} has crashed")))?;
-        let answer =
-            running.ask(server, command, if self.is_hung { waiting::NOTICEABLE } else { ADMIN_TIMEOUT });
-        self.is_hung = matches!(answer, Err(StateReadError::TimedOut));
-        answer.map_err(|why| match why {
-            StateReadError::TimedOut => CommandError::failure(format!(
-                "{server} does not answer, probably because its disk hangs; {}",
-                slow_disk_remedy()
-            )),
-            StateReadError::Stopped => self.why_stopped(server),
-        })
+        let answer = running.ask(server, command, self.patience());
+        self.explained(server, answer)
+    }
+
+    fn inspect(&mut self, server: NodeId, look: &mut dyn FnMut(&Shard)) -> Result<(), CommandError> {
+        let seen = match &self.servers[&server].running {
+            Some(running) => running.state.inspect(self.patience(), look),
+            None => Err(StateReadError::Stopped),
+        };
+        self.explained(server, seen)
+    }
+
+    fn direct(&mut self, server: NodeId, direction: Option<Direction>) -> Result<(), CommandError> {
+        let local = self.server_mut(server);
+        let Some(running) = local.running.as_ref().filter(|_| local.direction != direction) else {
+            return Ok(());
+        };
+        running.send(Control::Direct(direction.clone()));
+        local.direction = direction;
+        self.await_control(server)
     }
 
     fn latest_status(&mut self, server: NodeId) -> Option<Status> {
@@ -699,8 +769,7 @@ impl Fleet for ThreadFleet {
         local.lost_peers.clone_from(&peers);
         let Some(running) = &local.running else { return Ok(()) };
         running.send(Control::CutLinks(peers));
-        // The channel keeps its order, so any answer shows that the links are cut.
-        self.ask(server, AdminCommand::AwaitApplied(Slot::ZERO)).map(drop)
+        self.await_control(server)
     }
 
     fn earlier_work(&self, server: NodeId) -> Option<&ServerMetrics> {

@@ -58,8 +58,13 @@ pub enum CoordinatorCommand {
     Op(Op),
     /// The servers to contact first.
     Hints(Vec<NodeId>),
-    /// These servers are down, and all others are up.
-    Absent(Vec<NodeId>),
+    /// The servers that are down, and those that run but reach no majority. All others are up.
+    Absent {
+        down: Vec<NodeId>,
+        cut_off: Vec<NodeId>,
+    },
+    /// See [`CoordinatorThread::has_unfinished`].
+    HasUnfinished(Sender<bool>),
     /// These shards have a live majority, and are awaited however slow they are.
     LiveShards(Vec<ShardId>),
     OpenSession,
@@ -151,6 +156,13 @@ impl CoordinatorThread {
 
     pub fn send(&self, command: CoordinatorCommand) {
         self.thread.send(command);
+    }
+
+    /// Whether a transaction still waits for a shard, even if its row has an answer.
+    pub(super) fn has_unfinished(&self) -> bool {
+        let (reply, answer) = unbounded();
+        self.send(CoordinatorCommand::HasUnfinished(reply));
+        answer.recv().unwrap_or(false)
     }
 
     /// Ends the thread, and closes its connections.
@@ -355,12 +367,16 @@ impl CoordinatorLoop {
                         self.io.coordinator.step(now, Input::Hint(server), out);
                     }
                 }
-                Ok(CoordinatorCommand::Absent(absent)) => {
+                Ok(CoordinatorCommand::Absent { down, cut_off }) => {
                     let servers = self.io.conns.context.roster().servers();
-                    for server in servers.filter(|server| !absent.contains(server)) {
+                    for server in servers.filter(|server| !down.contains(server)) {
                         self.io.conns.end_redial_backoff(now, server);
                     }
-                    self.io.coordinator.step(now, Input::Absent(absent), out);
+                    self.io.coordinator.step(now, Input::Absent(down), out);
+                    self.io.coordinator.step(now, Input::CutOff(cut_off), out);
+                }
+                Ok(CoordinatorCommand::HasUnfinished(reply)) => {
+                    _ = reply.send(self.io.coordinator.has_unfinished())
                 }
                 Ok(CoordinatorCommand::LiveShards(live)) => {
                     self.io.coordinator.step(now, Input::LiveShards(live), out);

@@ -6,6 +6,7 @@
 //! down, is [too slow](slow_leader), or lacks journal files that a peer has. Safety depends on
 //! none of this.
 
+pub(super) mod direction;
 pub(crate) mod lag;
 pub(crate) mod learners;
 pub(crate) mod peer_timeouts;
@@ -130,7 +131,9 @@ impl Shard {
         let timeouts = &self.settings.configured_timeouts;
         let has_quicker_peer =
             |delay| self.replica.successor(now, |peer| self.stalls.0.is_quicker(now, peer, delay)).is_some();
-        if self.slow_leader.is_too_slow(now, timeouts, has_quicker_peer) {
+        // P7: a busy processor must not change the leader of a directed cluster.
+        if self.slow_leader.is_too_slow(now, timeouts, has_quicker_peer) && self.replica.direction().is_none()
+        {
             self.slow_leader.begin_step_down(now, timeouts);
             self.key_clock.request_tick_now(now, &self.bank, &self.settings.limits);
             out.events.push(Event::TooSlow);

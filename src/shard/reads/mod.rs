@@ -23,6 +23,7 @@ use crate::ledger::{Account, AccountInfo, Stamp, Unread};
 use crate::paxos::Replica;
 use crate::shard::io::CoreSettings;
 use crate::shard::jitter::Jitter;
+use crate::shard::leadership::direction::is_lock_stuck;
 use crate::shard::named::books::{HistoryQuery, HistoryQueryStep, TimeRaises};
 use crate::shard::named::final_reads::{FinalRead, FinalReads};
 use crate::shard::named::journal::JournalState;
@@ -186,6 +187,10 @@ impl WaitingReads {
     pub(super) fn abandon(&mut self) -> impl Iterator<Item = (ResponseTarget, u64)> + use<> {
         self.final_reads = FinalReads::default();
         std::mem::take(&mut self.pending).into_iter().map(|read| (read.requester, read.request))
+    }
+
+    pub(super) fn has_read_of(&self, account: AccountId) -> bool {
+        self.pending.iter().any(|read| read.query.account_to_read() == Some(account))
     }
 
     pub(super) fn drain(&self) -> &Drain {
@@ -526,6 +531,10 @@ impl WaitingReads {
                     if !read.is_wait_reported {
                         read.is_wait_reported = true;
                         out.events.push(Event::ReadWaits { account });
+                        let is_stuck = |direction| is_lock_stuck(account, bank, direction, settings.roster);
+                        if replica.direction().is_some_and(is_stuck) {
+                            read.deadline = now;
+                        }
                     }
                     None
                 }

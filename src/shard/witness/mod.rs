@@ -87,6 +87,8 @@ pub(crate) struct WitnessStart {
 struct OtherWitness {
     /// Whether the other witness has answered this process.
     answered: bool,
+    /// Whether it is known to be absent, so that a starting server need not wait for it.
+    is_excused: bool,
     /// The condition that the other witness last reported, and the time of that report.
     condition: Option<(RollbackCondition, Time)>,
     /// The process number in the other witness's request, until this server has answered it.
@@ -240,7 +242,16 @@ impl Witness {
     /// The number of requests that this server still sends to silent witnesses before it starts
     /// without them, or 0 if it has stopped waiting.
     pub(crate) fn rounds_left(&self) -> u32 {
-        if self.rounds > 0 && self.others.values().any(|other| !other.answered) { self.rounds } else { 0 }
+        let is_awaited = |other: &OtherWitness| !other.answered && !other.is_excused;
+        if self.rounds > 0 && self.others.values().any(is_awaited) { self.rounds } else { 0 }
+    }
+
+    /// Stops waiting for the witnesses that `is_absent` selects, as if their time had run out. Their
+    /// first answers still count.
+    pub(crate) fn excuse(&mut self, is_absent: impl Fn(NodeId) -> bool) {
+        for (server, other) in self.others.iter_mut() {
+            other.is_excused |= is_absent(*server);
+        }
     }
 
     /// Whether this server must currently stay out of its cluster. A new incarnation may be used

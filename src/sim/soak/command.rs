@@ -60,7 +60,7 @@ fn page_of(seed: u64, record: &TraceRecording) -> String {
         moved: Default::default(),
         rows,
     };
-    page::html(&about, &[page::data(&about, record, set)])
+    page::html(&about, &[page::data(&about, record, set)], &[])
 }
 
 fn run_and_print(seed: u64, log: bool, recorder: Option<&Recorder>) -> bool {

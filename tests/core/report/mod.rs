@@ -124,7 +124,7 @@ fn report() -> SetReport {
     let results = results();
     let performance = performance(&results);
     let resolved = |n, transfer, scope, outcome| Resolved {
-        set: 2,
+        set: Some(2),
         n,
         transfers: Arc::from([transfer]),
         scope,
@@ -136,7 +136,7 @@ fn report() -> SetReport {
     SetReport {
         reshard: None,
         notation: Notation::default(),
-        set: 3,
+        set: Some(3),
         live: [1, 2, 3, 4].map(NodeId).to_vec(),
         results,
         takeovers: Vec::new(),
@@ -157,7 +157,7 @@ fn empty_report() -> SetReport {
     SetReport {
         reshard: None,
         notation: Notation::default(),
-        set: 0,
+        set: Some(0),
         live: vec![],
         results: vec![],
         takeovers: Vec::new(),
@@ -227,7 +227,10 @@ fn transfers_are_counted_by_outcome_and_scope() {
     assert_eq!((run.latency.summary().count, run.cross.aborted, run.peak_in_flight), (8, 2, 5));
     assert_eq!(run.throughput(), performance.throughput());
 
-    run.resolve(&Resolved { scope: Some(Scope::CrossShard), ..report().resolved.remove(0) });
+    run.resolve(
+        &Resolved { scope: Some(Scope::CrossShard), ..report().resolved.remove(0) },
+        &Default::default(),
+    );
     assert_eq!((run.committed, run.unknown, run.cross.committed, run.cross.unknown), (3, 1, 1, 1));
     assert_eq!(run.throughput(), 3.0 / 0.024);
 }
