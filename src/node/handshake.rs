@@ -1,5 +1,10 @@
 //! Decides who may talk to a server, based on the hello that opens each connection and on the
 //! identity that the other end has proved.
+//!
+//! A new process under a peer's name is either that peer after a restart, or a *twin* that runs
+//! beside it. Messages of the old process do not tell which, because a slow link delivers them long
+//! after their sender has died. So the new process waits, and the server closes the old connection.
+//! Only a process that is alive dials again.
 
 use std::time::Duration;
 
@@ -10,9 +15,11 @@ use crate::transport::admin::connection::ALLOW_ADMIN;
 use crate::transport::connections::login::{Login, LoginError};
 use crate::transport::connections::{Audience, ConnectionRole, Context};
 
-/// A process with the name of a known peer is refused until that peer has been silent for this
-/// long. With the same disk, it is admitted as soon as the peer's connection has closed.
+/// A process with the name of a known peer is admitted once that peer has closed its connection,
+/// or has been silent for this long.
 const TWIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of waiting processes that are remembered for each peer.
+const MAX_RIVALS: usize = 16;
 
 /// The reason why a connection is rejected, worded so that it makes sense in the logs of both ends.
 #[derive(Debug, thiserror::Error)]
@@ -27,6 +34,10 @@ pub(crate) enum Rejection {
     Impostor { claimed: NodeId, proved: Login },
     #[error("another {server} runs, with {} data directory", if *.is_copy { "a copy of this" } else { "another" })]
     Twin { server: NodeId, is_copy: bool },
+    /// This may be a restart, so nobody is told. If `needs_probe`, the caller closes the connection
+    /// of the earlier process, without reporting that to [`Handshake::peer_closed`].
+    #[error("an earlier process of {server} may still run")]
+    Undecided { server: NodeId, needs_probe: bool },
     #[error("admin commands over the wire are not allowed here ({ALLOW_ADMIN} in the configuration)")]
     NoAdminCommands,
     #[error("it shows no certificate; every user of this bank needs one")]
@@ -41,14 +52,46 @@ pub(crate) struct Handshake {
     peers: VecMap<NodeId, PeerRecord>,
 }
 
-/// The last process that connected under a peer's name.
+/// The last process that was admitted under a peer's name.
 struct PeerRecord {
+    /// The random id of the process.
+    process: u64,
     /// The incarnation of the peer's disk: a random number that changes when the disk is formatted.
     disk: u128,
-    /// The random id of the process, and the token of its connection. `None` once that connection
-    /// has closed, so that a restarted process does not have to wait.
-    connection: Option<(u64, usize)>,
+    /// The token of its connection. `None` once the peer has closed it, so that a restarted process
+    /// does not have to wait.
+    connection: Option<usize>,
     last_seen: Time,
+    /// The other processes that have asked for the name, by their ids.
+    rivals: VecMap<u64, Rival>,
+}
+
+#[derive(Clone, Copy)]
+enum Rival {
+    WaitingSince(Time),
+    /// The admitted process has dialled after this one did, so both run.
+    Twin,
+}
+
+impl PeerRecord {
+    fn holds_name(&self, now: Time) -> bool {
+        self.connection.is_some() && now.since(self.last_seen) < TWIN_TIMEOUT
+    }
+
+    /// Remembers another process that asks for the name `server`, and says why it cannot have it.
+    fn reject_rival(&mut self, now: Time, server: NodeId, disk: u128, process: u64) -> Rejection {
+        if self.rivals.len() == MAX_RIVALS && !self.rivals.contains_key(&process) {
+            self.rivals.clear();
+        }
+
+        match *self.rivals.entry(process).or_insert(Rival::WaitingSince(now)) {
+            Rival::Twin => Rejection::Twin { server, is_copy: self.disk == disk },
+            // A quiet connection needs no probe: it is about to end, or to time out.
+            Rival::WaitingSince(since) => {
+                Rejection::Undecided { server, needs_probe: self.last_seen > since }
+            }
+        }
+    }
 }
 
 impl Handshake {
@@ -66,14 +109,14 @@ impl Handshake {
     /// Records that the connection `token` of an admitted peer has closed.
     pub(crate) fn peer_closed(&mut self, peer: NodeId, token: usize) {
         if let Some(record) = self.peers.get_mut(&peer)
-            && record.connection.is_some_and(|(_, open_token)| open_token == token)
+            && record.connection == Some(token)
         {
             record.connection = None;
         }
     }
 
-    /// Forgets the processes of `peers`, which may have ended unseen. Their successors are then no
-    /// second servers with the same names.
+    /// Forgets the processes of `peers`, which may have ended unseen. Their successors then do
+    /// not have to wait.
     pub(crate) fn forget(&mut self, peers: &[NodeId]) {
         self.peers.retain(|peer, _| !peers.contains(peer));
     }
@@ -102,16 +145,7 @@ impl Handshake {
                 Err(Rejection::Impostor { claimed: server, proved: login.clone() })
             }
             (Opener::Peer { server, incarnation: disk, process }, _) => {
-                // Refuse a second server with the name of a peer that was heard from recently.
-                let recent =
-                    self.peers.get(&server).filter(|record| now.since(record.last_seen) < TWIN_TIMEOUT);
-                if let Some(record) = recent
-                    && (record.disk != disk || record.connection.is_some_and(|(other, _)| other != process))
-                {
-                    return Err(Rejection::Twin { server, is_copy: record.disk == disk });
-                }
-                self.peers
-                    .insert(server, PeerRecord { disk, connection: Some((process, token)), last_seen: now });
+                self.claim_name(now, token, server, disk, process)?;
                 Ok(ConnectionRole::Peer(server))
             }
             (Opener::Admin, _) if !self.allows_admin => Err(Rejection::NoAdminCommands),
@@ -120,6 +154,30 @@ impl Handshake {
             (Opener::Client, _) if login.is_operator() => Ok(ConnectionRole::Client),
             (Opener::Client, _) => Ok(ConnectionRole::Caller),
         }
+    }
+
+    /// Lets `process` speak as `server` on connection `token`, unless another process does.
+    fn claim_name(
+        &mut self,
+        now: Time,
+        token: usize,
+        server: NodeId,
+        disk: u128,
+        process: u64,
+    ) -> Result<(), Rejection> {
+        let rivals = match self.peers.get_mut(&server) {
+            Some(record) if record.process == process => {
+                record.rivals.keys().map(|rival| (*rival, Rival::Twin)).collect()
+            }
+            Some(record) if record.holds_name(now) => {
+                return Err(record.reject_rival(now, server, disk, process));
+            }
+            _ => VecMap::new(),
+        };
+
+        self.peers
+            .insert(server, PeerRecord { process, disk, connection: Some(token), last_seen: now, rivals });
+        Ok(())
     }
 }
 
@@ -147,49 +205,76 @@ mod tests {
         Time(ms * 1000)
     }
 
+    #[derive(PartialEq, Debug)]
+    enum Answer {
+        Admitted,
+        Waits,
+        /// It waits, and the connection of the admitted process is closed.
+        Probes,
+        Refused(String),
+    }
+
     /// S1's answer to an S2 with this disk, run by this process.
-    fn greet(
-        handshake: &mut Handshake,
-        now: Time,
-        token: usize,
-        disk: u128,
-        process: u64,
-    ) -> Result<ConnectionRole, String> {
+    fn greet(handshake: &mut Handshake, now: Time, token: usize, disk: u128, process: u64) -> Answer {
         let topology = Topology::default();
         let timeouts = Timeouts::default();
         let context = Context { cluster_id: 7, topology, timeouts, addresses: Default::default() };
         let hello = context.hello(S1, Opener::Peer { server: S2, incarnation: disk, process });
+
+        match handshake.admit(now, &context, token, Some(Audience::Anybody), &Login::Open, &hello) {
+            Ok(_) => Answer::Admitted,
+            Err(Rejection::Undecided { needs_probe: false, .. }) => Answer::Waits,
+            Err(Rejection::Undecided { needs_probe: true, .. }) => Answer::Probes,
+            Err(why) => Answer::Refused(why.to_string()),
+        }
+    }
+
+    /// S1, which has admitted process 1 of S2, with disk 5 and on connection 10.
+    fn connected() -> Handshake {
+        let mut handshake = Handshake::new(S1, false);
+        assert_eq!(greet(&mut handshake, ms(0), 10, 5, 1), Answer::Admitted);
         handshake
-            .admit(now, &context, token, Some(Audience::Anybody), &Login::Open, &hello)
-            .map_err(|e| e.to_string())
     }
 
     /// Two servers that start from copies of one disk would give conflicting promises.
     #[test]
     fn of_two_servers_of_one_name_one_is_heard() {
-        let mut handshake = Handshake::new(S1, false);
-        let admitted = Ok(ConnectionRole::Peer(S2));
-        assert_eq!(greet(&mut handshake, ms(0), 10, 5, 1), admitted);
-        let refused =
-            |answer: Result<ConnectionRole, String>, part: &str| answer.is_err_and(|why| why.ends_with(part));
-        assert!(refused(
-            greet(&mut handshake, ms(1), 11, 6, 2),
-            "another S2 runs, with another data directory"
-        ));
-        let copy = "another S2 runs, with a copy of this data directory";
-        assert!(refused(greet(&mut handshake, ms(1), 11, 5, 2), copy));
-        // The copy stays refused while the first process sends messages.
-        handshake.record_message(S2, ms(1_500));
-        assert!(refused(greet(&mut handshake, ms(3_499), 12, 5, 2), copy));
-        // The first process may reconnect before its old connection closes.
-        assert_eq!(greet(&mut handshake, ms(1_600), 13, 5, 1), admitted);
-        handshake.peer_closed(S2, 10);
-        assert!(refused(greet(&mut handshake, ms(1_700), 14, 5, 2), copy));
-        // A restarted process is admitted once the old connection is closed, or silent for long
-        // enough.
-        handshake.peer_closed(S2, 13);
-        assert_eq!(greet(&mut handshake, ms(1_701), 15, 5, 2), admitted);
-        assert_eq!(greet(&mut handshake, ms(3_701), 16, 5, 3), admitted);
-        assert_eq!(greet(&mut handshake, ms(5_701), 17, 6, 4), admitted);
+        for (disk, directory) in [(5, "a copy of this"), (6, "another")] {
+            let refused = Answer::Refused(format!("another S2 runs, with {directory} data directory"));
+            let mut handshake = connected();
+            assert_eq!(greet(&mut handshake, ms(1), 11, disk, 2), Answer::Waits);
+            handshake.record_message(S2, ms(50));
+            assert_eq!(greet(&mut handshake, ms(60), 12, disk, 2), Answer::Probes);
+
+            // The first process dials again. The end of its old connection means nothing.
+            assert_eq!(greet(&mut handshake, ms(70), 13, 5, 1), Answer::Admitted);
+            handshake.peer_closed(S2, 10);
+            assert_eq!(greet(&mut handshake, ms(80), 14, disk, 2), refused);
+
+            // The twin stays refused while the first process sends messages.
+            handshake.record_message(S2, ms(1_500));
+            assert_eq!(greet(&mut handshake, ms(3_499), 15, disk, 2), refused);
+            assert_eq!(greet(&mut handshake, ms(3_499), 16, 5, 3), Answer::Waits, "this may be a restart");
+            assert_eq!(greet(&mut handshake, ms(3_500), 17, disk, 2), Answer::Admitted);
+        }
+    }
+
+    #[test]
+    fn a_restart_is_admitted_once_the_old_connection_has_closed() {
+        for disk in [5, 6] {
+            let mut handshake = connected();
+            assert_eq!(greet(&mut handshake, ms(1), 11, disk, 2), Answer::Waits);
+            handshake.peer_closed(S2, 10);
+            assert_eq!(greet(&mut handshake, ms(2), 12, disk, 2), Answer::Admitted);
+        }
+    }
+
+    #[test]
+    fn late_messages_of_a_dead_process_do_not_make_its_successor_a_twin() {
+        let mut handshake = connected();
+        assert_eq!(greet(&mut handshake, ms(1), 11, 6, 2), Answer::Waits);
+        handshake.record_message(S2, ms(1_900));
+        assert_eq!(greet(&mut handshake, ms(3_899), 12, 6, 2), Answer::Probes);
+        assert_eq!(greet(&mut handshake, ms(3_900), 13, 6, 2), Answer::Admitted);
     }
 }

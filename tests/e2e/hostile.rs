@@ -209,11 +209,19 @@ fn send_hellos_of_strangers(bank: &mut Bank) {
         (Hello { to: NodeId(2), ..client }, "looks for S2"),
         (bank.hello(bank.peer(1)), "S1 is no peer"),
         (bank.hello(bank.peer(9)), "S9 is no peer"),
-        (bank.hello(other_disk), "another S2 runs, with another data directory"),
-        (bank.hello(bank.peer(2)), "another S2 runs, with a copy of this data directory"),
     ] {
         let said = bank.attack(&hello(&wrong), reason).unwrap_or_default();
         assert!(said.contains(reason), "no {reason:?} in {said:?}");
+    }
+
+    // These get their reason once the real S2 has shown that it still runs.
+    for (twin, reason) in [
+        (other_disk, "another S2 runs, with another data directory"),
+        (bank.peer(2), "another S2 runs, with a copy of this data directory"),
+    ] {
+        let said = eventually("a reason", || attack(bank.address(), &hello(&bank.hello(twin)), false));
+        assert!(said.contains(reason), "no {reason:?} in {said:?}");
+        bank.servers[0].complains_of(reason);
     }
 }
 

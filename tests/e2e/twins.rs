@@ -1,11 +1,11 @@
 //! Servers that do not fit together are told the reason, and the others continue.
 
-use std::fs;
+use std::fs::{self, File};
 
 use crate::resp::talk;
 use crate::support::ports::free_ports;
 use crate::support::processes::Processes;
-use crate::support::{Running, bank, eventually, put, run};
+use crate::support::{Running, bank, data, eventually, put, run, temp};
 
 fn commits(all: &Processes, server: usize) {
     // The leader may be among the servers that were just killed.
@@ -46,4 +46,18 @@ fn a_server_with_a_copy_of_anothers_directory_is_turned_away() {
         run(&["status", &all.path]).out.contains("a second S2 runs on 127.0.0.1").then_some(())
     });
     commits(&all, 1);
+}
+
+/// S3 is disconnected while S1 dies, and so does not see the end of its connection.
+#[test]
+fn a_restart_is_not_taken_for_a_copy() {
+    let dir = temp();
+    let commands =
+        "transfer 1 2 1\nfail S3\ncrash S1\nrecover S1\ntransfer 1 2 1\nrecover all\ntransfer 1 2 1\n";
+    let mut command = bank(&["run", &data("first.csv").display().to_string(), "--interactive"]);
+    command.stdin(File::open(put(dir.path(), "commands", commands)).expect("a file"));
+
+    let ran = Running::start(command).finish().with_code(0);
+    assert_eq!(ran.out.matches("┆ committed").count(), 3, "{ran:?}");
+    assert!(!ran.err.contains("another S"), "{ran:?}");
 }

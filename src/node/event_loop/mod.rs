@@ -901,6 +901,12 @@ impl<D: SharedDisk> Node<D> {
             Err(why @ Rejection::Twin { server, .. }) => {
                 self.reject_as(token, &why.to_string(), Some(server))
             }
+            Err(why @ Rejection::Undecided { server, needs_probe }) => {
+                if needs_probe {
+                    self.conns.close_peer(server, "it has to show that it still runs", &mut Vec::new());
+                }
+                self.conns.close(token, &why.to_string(), &mut Vec::new());
+            }
             Err(why) => self.reject(token, &why.to_string()),
             Ok(role) if !self.is_disconnected || role == ConnectionRole::Admin => {
                 self.conns.assign_role(token, role)
