@@ -159,3 +159,24 @@ fn the_last_line_of_the_tests_has_their_totals_and_a_failure_stays_one() {
     let (long, advice) = rest.and_then(|rest| rest.split_once(' ')).expect(&out);
     assert!(long.parse::<u32>().is_ok_and(|long| long > 300) && advice.contains("make test-long"), "{out}");
 }
+
+#[test]
+fn a_test_program_that_dies_counts_as_a_failure() {
+    let passes = "echo 'running 12 tests'; echo 'test result: ok. 12 passed; 0 failed; 0 ignored'";
+    let dies = "printf '\\nrunning 3 tests\\ntest a ... '";
+    for (script, code, totals) in [
+        (format!("{dies}; echo; {passes}; {dies}; exit 101"), 101, "12 tests passed, 2 failed. 2 of these"),
+        (format!("{dies}; kill -KILL $$"), 137, "0 tests passed, 1 failed. 1 of these"),
+        (format!("{passes}; exit 101"), 101, "12 tests passed, 1 failed. 1 of these"),
+    ] {
+        let mut count = Command::new("bash");
+        count.current_dir(env!("CARGO_MANIFEST_DIR")).args([
+            "tests/support/count-tests",
+            "sh",
+            "-c",
+            &script,
+        ]);
+        let out = Running::start(count).finish().with_code(code).out;
+        assert!(out.lines().last().is_some_and(|line| line.starts_with(totals)), "{script}: {out}");
+    }
+}
