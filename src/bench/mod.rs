@@ -291,7 +291,7 @@ fn measure(args: &BenchArgs, mut bank: BankUnderTest, stop: &AtomicBool) -> Resu
         OpGenerator::new(&topology, bank.fleet.context().account_map(), args.mix, args.skew, args.seed);
     // Writes out dirty pages, which earlier runs or the start of this one have left, so that they
     // do not count as load.
-    flush::page_cache();
+    flush::page_cache(bank.dir.path());
     let bar = progress::bar(true, 1000, "{wide_bar} {percent} %");
     let context = bank.fleet.context();
     let clients = || {

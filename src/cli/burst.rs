@@ -25,7 +25,9 @@ const DURATION: Duration = Duration::from_secs(1);
 
 /// Puts a new bank under load, and returns the overview of its figures.
 pub(super) fn measure(topology: Topology, interrupt: Receiver<()>) -> Result<String, CommandError> {
-    waiting::during("the disk to finish earlier writes, such as those of the build", flush::page_cache);
+    waiting::during("the disk to finish earlier writes, such as those of the build", || {
+        flush::page_cache(&std::env::temp_dir())
+    });
     let factory: Factory = Box::new(move || {
         Ok(Box::new(ThreadFleet::start(topology, Settings::default(), DataDir::temporary()?)?))
     });

@@ -23,6 +23,7 @@ const OPTIONAL: &[(c_long, &[c_int])] = &[
     (libc::SYS_setsockopt, &[libc::SOL_SOCKET, libc::SO_LINGER]),
     (libc::SYS_statfs, &[]),
     (libc::SYS_sync_file_range, &[]),
+    (libc::SYS_syncfs, &[]),
     (libc::SYS_timerfd_create, &[]),
 ];
 

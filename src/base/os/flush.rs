@@ -35,10 +35,13 @@ pub(crate) fn path(path: &Path) -> io::Result<()> {
     all(&File::open(path)?)
 }
 
-/// Writes out what any program has left in the page cache. A build leaves hundreds of megabytes
-/// there, which would slow down the syncs of a measurement.
-pub(crate) fn page_cache() {
-    if !is_skipped() {
-        rustix::fs::sync();
+/// Writes out what any program has left in the page cache for the file system of `dir`. A build
+/// leaves hundreds of megabytes there, which would slow down the syncs of a measurement. Other file
+/// systems are left alone, because one of them may be slow or hang.
+pub(crate) fn page_cache(dir: &Path) {
+    if !is_skipped()
+        && let Ok(dir) = File::open(dir)
+    {
+        super::write_back_file_system(&dir);
     }
 }

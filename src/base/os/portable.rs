@@ -35,6 +35,8 @@ pub(crate) fn begin_writeback(_file: &File, _offset: u64, _len: u64) {}
 
 pub(crate) fn evict(_file: &File) {}
 
+pub(crate) fn write_back_file_system(_file: &File) {}
+
 pub(crate) fn set_direct_writes(_file: &File, direct: bool) -> io::Result<()> {
     if direct { unsupported() } else { Ok(()) }
 }

@@ -4,6 +4,7 @@
 //! show it complaining. Code under `#[cfg(test)]` may use all of the standard library.
 
 mod configuration;
+mod files;
 mod manual;
 mod seam;
 mod size;

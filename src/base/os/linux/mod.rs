@@ -49,6 +49,11 @@ pub(crate) fn evict(file: &File) {
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
 }
 
+/// Writes out the dirty pages of the file system that holds `file`. Guarantees nothing.
+pub(crate) fn write_back_file_system(file: &File) {
+    let _ = rustix::fs::syncfs(file);
+}
+
 /// Turns `O_DIRECT` on or off. An error means that the file system does not support it.
 pub(crate) fn set_direct_writes(file: &File, direct: bool) -> io::Result<()> {
     let mut flags = fcntl_getfl(file)?;
