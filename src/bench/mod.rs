@@ -37,7 +37,7 @@ pub use drive::{EndCondition, Load, MAX_BATCH};
 
 use crate::base::config::{Locks, Settings, Topology};
 use crate::base::os;
-use crate::base::os::flush;
+use crate::base::os::{durable, flush};
 use crate::base::types::NodeId;
 use crate::base::vec_map::VecMap;
 use crate::bench::draw::OpGenerator;
@@ -123,7 +123,7 @@ pub fn run(args: &BenchArgs) -> Result<Exit, CommandError> {
     signals::on_termination(move || signalled.store(true, Ordering::Relaxed))?;
     let figures = match &args.report {
         Some(dir) => {
-            std::fs::create_dir_all(dir).or_usage(cannot_be("created", dir))?;
+            durable::create_dirs(dir).or_usage(cannot_be("created", dir))?;
             report::write(args, dir, &stop)
         }
         None => measure(args, BankUnderTest::start(args).map_err(CommandError::usage)?, &stop),

@@ -3,13 +3,13 @@
 //! The flags describe the first run, and each series varies one parameter of it. The page needs no
 //! network and follows the reader's choice of a light or dark theme.
 
-use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 
 use crate::base::config::Topology;
+use crate::base::os::durable;
 use crate::bench::drive::INTERVAL;
 use crate::bench::figures::Figures;
 use crate::bench::machine::Machine;
@@ -69,8 +69,9 @@ pub(crate) fn write(args: &BenchArgs, dir: &Path, stop: &AtomicBool) -> Result<F
     let all = json!({ "about": machine, "base": base.json(), "runs": others });
     let data = dir.join("report.json");
     let index = dir.join("index.html");
-    fs::write(&data, format!("{all:#}\n")).or_failure(data.display())?;
-    fs::write(&index, page(&machine, &base, &plots(args, &base, &measured))).or_failure(index.display())?;
+    durable::write(&data, format!("{all:#}\n")).or_failure(data.display())?;
+    durable::write(&index, page(&machine, &base, &plots(args, &base, &measured)))
+        .or_failure(index.display())?;
     print::note(format_args!("{} is written", index.display()));
     Ok(base)
 }

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use crate::base::config::Topology;
-use crate::base::os::{dirs, flush};
+use crate::base::os::durable;
 use crate::base::types::{NodeId, ShardId};
 use crate::client::config_file;
 use crate::node::health::list;
@@ -73,7 +73,7 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     }
     let file_before = |added| path.with_extension(format!("before-{}.toml", cluster(added)));
     let copy = file_before(args.cluster);
-    fs::copy(path, &copy).or_usage(cannot_be("written", &copy))?;
+    durable::copy(path, &copy).or_usage(cannot_be("written", &copy))?;
     if !args.config_only {
         format_founders(data, context.cluster_id, context.topology, servers.iter().copied())?;
     }
@@ -154,16 +154,16 @@ fn with_server_lines(text: &str, lines: &str) -> Option<String> {
 /// Replaces a file atomically, because running servers read it.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
-    let dir = dirs::parent(&path);
-    let mut draft = tempfile::NamedTempFile::new_in(dir)?;
-    draft.write_all(text.as_bytes())?;
     let old = fs::metadata(&path)?;
-    // Only root may change the owner of a file, and only root needs to, so a failure is ignored.
-    let _ = fchown(draft.as_file(), Some(old.uid()), Some(old.gid()));
-    draft.as_file().set_permissions(old.permissions())?;
-    flush::all(draft.as_file())?;
-    draft.persist(&path)?;
-    flush::path(dir)
+    let draft = path.with_extension(format!("{:08x}.new", rand::random::<u32>()));
+
+    durable::replace(&path, &draft, 0o600, |mut file| {
+        file.write_all(text.as_bytes())?;
+        // Only root may change the owner of a file, and only root needs to, so a failure is
+        // ignored.
+        let _ = fchown(file, Some(old.uid()), Some(old.gid()));
+        file.set_permissions(old.permissions())
+    })
 }
 
 /// Returns the cluster that should be split to fill `child`. The clusters split round-robin, so

@@ -1,10 +1,10 @@
 //! `bank init`: writes the configuration of a new bank, and formats its directories.
 
-use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use crate::base::config::{Locks, Topology};
+use crate::base::os::durable;
 use crate::base::types::{NodeId, Origin};
 use crate::base::vec_map::VecMap;
 use crate::client::config_file;
@@ -46,13 +46,13 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     let shown = path.display();
     // Validate the configuration before anything is created.
     config_file::check(&path, &text).map_err(CommandError::usage)?;
-    fs::create_dir_all(&args.dir).or_usage(cannot_be("created", &args.dir))?;
+    durable::create_dirs(&args.dir).or_usage(cannot_be("created", &args.dir))?;
     let has_directory = |server: &NodeId| server_dir(&args.dir, *server).exists();
     if let Some(server) = args.topology.roster().servers().find(has_directory) {
         return Err(CommandError::usage("is there already").about(server_dir(&args.dir, server).display()));
     }
-    let mut file = File::create_new(&path).or_usage(cannot_be("created", &path))?;
-    file.write_all(text.as_bytes()).or_usage(&shown)?;
+    durable::create(&path, 0o666, |mut file| file.write_all(text.as_bytes()))
+        .or_usage(cannot_be("created", &path))?;
     if args.tls {
         create_certificates(&path)?;
     }

@@ -10,7 +10,7 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, ServerName};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::base::os::dirs;
+use crate::base::os::durable;
 use crate::net::security::certificate::{
     AUTHORITY, Certificate, CertificateSubject, GENERATION, dns_name, files, read_chain, read_secret,
 };
@@ -150,5 +150,5 @@ fn set_validity(params: &mut CertificateParams, expires: SystemTime) {
 ///
 /// The parent directory cannot be written.
 pub fn create_dir(dir: &Path) -> Result<(), SecurityError> {
-    dirs::create_private(dir).map_err(io_error(dir, "created"))
+    durable::create_private_dirs(dir).map_err(io_error(dir, "created"))
 }

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::bulk;
 use super::direct::{self, DirectWriter};
-use crate::base::os::{self, dirs, flush};
+use crate::base::os::{self, durable, flush};
 
 /// A server's data directory. Created, renamed and removed files survive a power failure only after
 /// [`Disk::sync_dir`].
@@ -200,10 +200,7 @@ impl FileDisk {
     pub fn open(dir: impl Into<PathBuf>) -> io::Result<FileDisk> {
         let dir = dir.into();
         if !dir.is_dir() {
-            fs::create_dir_all(&dir).map_err(|e| with_path(&dir, e))?;
-            // The new directory is an entry of its parent, which needs a sync, too.
-            let parent = dirs::parent(&dir);
-            flush::path(parent).map_err(|e| with_path(parent, e))?;
+            durable::create_dirs(&dir).map_err(|e| with_path(&dir, e))?;
         }
         let lock = Some(Arc::new(Mutex::new(DataDirectoryLock::take(&dir)?)));
         let open = Some(Arc::new(File::open(&dir).map_err(|e| with_path(&dir, e))?));

@@ -22,6 +22,8 @@ mod copy;
 mod crowd;
 mod demo;
 mod docs;
+#[cfg(linux_calls)]
+mod durable_files;
 mod examples;
 mod export;
 mod failing_disk;

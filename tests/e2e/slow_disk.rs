@@ -12,19 +12,23 @@ use crate::support::{
     Ran, Running, assert_as_model, bank, data, eventually, load, model_of, put, set_text, temp,
 };
 
-static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| {
-    let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join("slow_syncs.so");
+static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| preloadable("slow_syncs"));
+
+/// Compiles a file of `tests/support` to a library for `LD_PRELOAD`.
+pub fn preloadable(name: &str) -> PathBuf {
+    let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.so"));
     let draft = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let draft = draft.path().join("slow_syncs.so");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/slow_syncs.rs");
+    let draft = draft.path().join("draft.so");
+    let source = format!("{}/tests/support/{name}.rs", env!("CARGO_MANIFEST_DIR"));
+
     let mut rustc = Command::new("rustc");
-    rustc.args(["--edition", "2024", "--crate-type", "cdylib", "-D", "warnings", source, "-o"]).arg(&draft);
+    rustc.args(["--edition", "2024", "--crate-type", "cdylib", "-D", "warnings", &source, "-o"]).arg(&draft);
     Running::start(rustc).finish().with_code(0);
     std::fs::rename(draft, &library).expect("a library");
     library
-});
+}
 
-fn with_syncs_of(ms: u64, mut command: Command) -> Command {
+pub fn with_syncs_of(ms: u64, mut command: Command) -> Command {
     command.env("LD_PRELOAD", &*LIBRARY).env("SYNC_MS", ms.to_string());
     command.env_remove("SYNC_LOCK").env_remove("BANK_TEST_FLUSHES");
     command

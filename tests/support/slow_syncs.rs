@@ -10,14 +10,33 @@
 //! | `SYNC_MS` | The duration of each sync. |
 //! | `SYNC_LOCK` | A file. All processes that name it share a drive that does one sync at a time. |
 //! | `SYNC_SWITCH` | A file. Syncs are slow only while it exists. |
+//! | `SYNC_LOG` | A file, which gets a line for each file and each name that a sync makes durable. |
 
 use std::env::{var, var_os};
-use std::fs::File;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirEntryExt, MetadataExt};
 use std::path::Path;
 use std::time::Duration;
 
+/// Logs a file as `INODE LENGTH`, and each entry of a directory as `INODE/NAME INODE`.
+fn log_sync(descriptor: i32, log: &Path) -> io::Result<()> {
+    let path = format!("/proc/self/fd/{descriptor}");
+    let synced = fs::metadata(&path)?;
+    let mut lines = format!("{} {}\n", synced.ino(), synced.len());
+    if synced.is_dir() {
+        for entry in fs::read_dir(&path)?.flatten() {
+            lines += &format!("{}/{} {}\n", synced.ino(), entry.file_name().display(), entry.ino());
+        }
+    }
+    File::options().append(true).create(true).open(log)?.write_all(lines.as_bytes())
+}
+
 #[unsafe(no_mangle)]
-extern "C" fn fsync(_descriptor: i32) -> i32 {
+extern "C" fn fsync(descriptor: i32) -> i32 {
+    if let Some(log) = var_os("SYNC_LOG") {
+        log_sync(descriptor, log.as_ref()).expect("a writable log");
+    }
     if var_os("SYNC_SWITCH").is_some_and(|switch| !Path::new(&switch).exists()) {
         return 0;
     }

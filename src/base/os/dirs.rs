@@ -1,8 +1,7 @@
 //! Helpers for directories.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// Returns the directory that contains `path`. Unlike [`Path::parent`], it can be opened even if
@@ -17,11 +16,6 @@ pub(crate) fn names(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut names: Vec<PathBuf> = entries.collect::<io::Result<_>>()?;
     names.sort_unstable();
     Ok(names)
-}
-
-/// Creates `dir` and its missing parents, so that only their owner can enter them.
-pub(crate) fn create_private(dir: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! only Linux has is needed for correctness, so a refusal must never fail the bank.
 
 pub(crate) mod dirs;
+pub(crate) mod durable;
 pub(crate) mod flush;
 #[cfg(linux_calls)]
 mod linux;

@@ -27,7 +27,7 @@ use rustyline::{
 };
 
 use super::language::{Language, PromptCommand, takes_file};
-use crate::base::os::dirs;
+use crate::base::os::durable;
 use crate::set_file::Letters;
 use crate::terminal::print;
 use crate::terminal::print::layout::Tone;
@@ -172,7 +172,7 @@ fn history_file() -> Option<PathBuf> {
     let absolute = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let state = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
     let dir = state.join("shardpaxosbank");
-    dirs::create_private(&dir).ok()?;
+    durable::create_private_dirs(&dir).ok()?;
     let path = dir.join("history");
     let file = File::options().append(true).create(true).mode(0o600).open(&path).ok()?;
     file.metadata().ok()?.is_file().then_some(path)

@@ -10,6 +10,7 @@ mod requests;
 use std::io::{self, ErrorKind, IsTerminal};
 use std::path::Path;
 
+use crate::base::os::durable;
 use crate::base::types::text::is_hidden;
 use crate::cli::queries::total;
 use crate::cli::{hints, reshard};
@@ -281,7 +282,7 @@ impl PromptSession<'_> {
                 reshard::save(runner, report, &path)?
             }
             PromptCommand::Save(path) if let Some(report) = &self.last => {
-                std::fs::write(&path, tables::everything(report) + "\n")
+                durable::write(&path, tables::everything(report) + "\n")
                     .or_failure(cannot_be("written", &path))?;
                 format!("saved to {}", path.display())
             }

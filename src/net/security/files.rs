@@ -2,12 +2,12 @@
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
 use super::certificate::require;
 use super::error::{SecurityError, io_error};
-use crate::base::os::{dirs, flush};
+use crate::base::os::durable;
 
 /// The mode of a file that other users of the machine cannot read.
 pub(crate) const SECRET: u32 = 0o600;
@@ -52,25 +52,13 @@ pub(crate) fn keep_private(path: &Path) -> io::Result<()> {
 /// Replaces a file atomically, or creates it with `mode`. A replaced file keeps its owner and
 /// permissions, as far as [`inherit`] allows.
 pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<(), SecurityError> {
-    let new = path.with_extension("new");
-    let written = || {
-        // The file of an interrupted attempt may be there.
-        let _ = fs::remove_file(&new);
-        let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
+    let written = durable::replace(path, &path.with_extension("new"), mode, |mut file| {
         if let Ok(old) = fs::metadata(path) {
-            inherit(&file, &old, mode)?;
+            inherit(file, &old, mode)?;
         }
-        file.write_all(text.as_bytes())?;
-        flush::all(&file)?;
-        fs::rename(&new, path)?;
-        // Otherwise, a power cut could bring a removed user back.
-        flush::path(dirs::parent(path))
-    };
-    let result = written();
-    if result.is_err() {
-        let _ = fs::remove_file(&new);
-    }
-    result.map_err(io_error(path, "written"))
+        file.write_all(text.as_bytes())
+    });
+    written.map_err(io_error(path, "written"))
 }
 
 /// Gives `file` the owner, group and mode of the `old` file that it replaces, because root often

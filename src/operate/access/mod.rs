@@ -16,6 +16,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
+use crate::base::os::durable;
 use crate::base::types::NodeId;
 use crate::client::config_file::{self, ClusterConfig};
 use crate::net::security::certificate::{self, AUTHORITY, Certificate, CertificateSubject};
@@ -114,7 +115,7 @@ impl SecuredBank {
     fn remove_certificate(&self, name: &str) {
         for file in certificate::files(&self.dir, &CertificateSubject::User(name.into())) {
             // A user who logs in with a password has no such files.
-            let _ = fs::remove_file(file);
+            let _ = durable::remove(&file);
         }
     }
 }

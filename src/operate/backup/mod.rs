@@ -33,7 +33,6 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -55,7 +54,7 @@ use crate::bank::named::Anchor;
 use crate::bank::{Bank, ImageError, IncomingImage};
 use crate::base::config::{Topology, limits};
 use crate::base::hash::crc32c;
-use crate::base::os::flush;
+use crate::base::os::durable;
 use crate::base::types::text::hex;
 use crate::client::config_file;
 use crate::ledger::Stamp;
@@ -92,13 +91,7 @@ fn finish(text: &str, left_out: &[String]) -> Exit {
 
 /// Writes a new file that only its owner can read, and syncs it.
 fn create(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> Result<(), CommandError> {
-    let written = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)
-        .and_then(|file| write(&file).and_then(|()| flush::all(&file)));
-    written.or_failure(cannot_be("written", path))
+    durable::create(path, 0o600, write).or_failure(cannot_be("written", path))
 }
 
 /// Returns the error for a backup file whose content is wrong.

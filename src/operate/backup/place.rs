@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use super::manifest::MANIFEST;
 use super::target::{LOST_AND_FOUND, PARTIAL, seal};
-use crate::base::os::{dirs, flush};
+use crate::base::os::{dirs, durable, flush};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::wal::{Disk, FileDisk, RealFile};
 
@@ -56,7 +56,7 @@ impl BackupDir {
             let what = "holds something else; name a new or empty directory, or that of an earlier backup";
             return Err(CommandError::usage(what).about(dir.display()));
         }
-        dirs::create_private(dir).or_usage(cannot_be("made", dir))?;
+        durable::create_private_dirs(dir).or_usage(cannot_be("made", dir))?;
         let lock = FileDisk::open(dir).map_err(|e| match e.kind() {
             io::ErrorKind::ResourceBusy => {
                 CommandError::usage("another backup is being written there; wait until it has finished")
@@ -68,7 +68,7 @@ impl BackupDir {
         let prepare = || {
             seal(&dir.join(FileDisk::LOCK))?;
             backup_dir.move_next()?;
-            dirs::create_private(&backup_dir.partial)?;
+            durable::create_private_dirs(&backup_dir.partial)?;
             let paths =
                 dirs::names(&backup_dir.partial)?.into_iter().map(|name| backup_dir.partial.join(name));
             paths.filter(|path| !path.is_dir()).try_for_each(fs::remove_file)
@@ -81,10 +81,7 @@ impl BackupDir {
     pub(super) fn commit(&self) -> Result<(), CommandError> {
         let replace = || {
             seal(&self.partial)?;
-            fs::rename(&self.partial, self.dir.join(NEXT))?;
-            flush::path(&self.dir)?;
-            // Sync the parent too, because the backup directory itself may be new.
-            let _ = flush::path(&self.dir.join(".."));
+            durable::rename(&self.partial, &self.dir.join(NEXT))?;
             self.move_next()
         };
         replace().or_failure(cannot_be("written", &self.dir))

@@ -9,6 +9,7 @@ use toml::Spanned;
 use super::config_tables::with_moved;
 use super::resize::resize;
 use crate::base::config::{AccountMap, Locks, Topology};
+use crate::base::os::durable;
 use crate::client::config_file;
 use crate::net::security::certificate::AUTHORITY;
 use crate::net::security::{OPERATOR, users};
@@ -91,7 +92,7 @@ impl OldSettings {
         let text = with_moved(&text, map);
         let is_secured =
             config_file::check(&shown, &text).map_err(CommandError::failure)?.context.security().is_some();
-        fs::write(&path, text).or_failure(cannot_be("written", &path))?;
+        durable::write(&path, text).or_failure(cannot_be("written", &path))?;
         let file = shown.display();
         let bank = argument(&shown);
         let mut message = match self.configuration {
@@ -140,7 +141,7 @@ impl OldSettings {
         let old: ReplacedValues = toml::from_str(&text).or_failure("the old configuration")?;
         text.replace_range(old.cluster_id.span(), &format!("\"{cluster_id:032x}\""));
         let path = dir.join(configuration::DEFAULT);
-        fs::write(&path, with_moved(&text, map)).or_failure(cannot_be("written", &path))
+        durable::write(&path, with_moved(&text, map)).or_failure(cannot_be("written", &path))
     }
 
     /// The number of keys of numbered accounts that a shard may remember.
@@ -189,7 +190,7 @@ impl OldSettings {
     /// Fills `dir` with a copy of the old certificates, or with new ones if there are none. They
     /// are copied because their directory may be deleted with the old bank.
     fn write_certificates(&self, dir: &Path, config: &Path) -> Result<(), CommandError> {
-        fs::create_dir(dir).or_failure(cannot_be("made", dir))?;
+        durable::create_new_private_dir(dir).or_failure(cannot_be("made", dir))?;
         if let Some(old) = &self.certificates {
             if !old.join(AUTHORITY).is_file() {
                 let what = format!("has no {AUTHORITY}; name the directory of the old bank's certificates");
@@ -246,7 +247,7 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         if entry.path().is_file() {
-            fs::copy(entry.path(), to.join(entry.file_name()))?;
+            durable::copy(&entry.path(), &to.join(entry.file_name()))?;
         }
     }
     Ok(())

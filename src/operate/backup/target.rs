@@ -1,13 +1,13 @@
 //! The output directory of `bank backup` or `bank restore`. Its contents appear only when they are
 //! complete, and only their owner can read them.
 
-use std::fs::{self, DirBuilder, Permissions};
+use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use super::manifest::MANIFEST;
-use crate::base::os::{dirs, flush};
+use crate::base::os::{dirs, durable, flush};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 
 /// The suffix of a directory that is still being filled.
@@ -28,13 +28,12 @@ pub(super) fn fill<T>(
     let exists = to.is_dir();
     let partial = check(to)?;
     let parent = dirs::parent(&partial);
-    let made = fs::create_dir_all(parent).and_then(|()| DirBuilder::new().mode(0o700).create(&partial));
+    let made = durable::create_dirs(parent).and_then(|()| durable::create_new_private_dir(&partial));
     made.or_failure(cannot_be("made", &partial))?;
     let done = fill(&partial).and_then(|done| {
         seal(&partial).or_failure(cannot_be("synced", &partial))?;
-        let moved = if exists { move_up(&partial, to) } else { fs::rename(&partial, to) };
+        let moved = if exists { move_up(&partial, to) } else { durable::rename(&partial, to) };
         moved.or_failure(cannot_be("renamed", to))?;
-        flush::path(parent).or_failure(cannot_be("synced", parent))?;
         Ok(done)
     });
     if done.is_err() {
@@ -86,7 +85,8 @@ fn move_up(partial: &Path, to: &Path) -> io::Result<()> {
     let mut names = dirs::names(partial)?;
     names.sort_by_key(|name| name == Path::new(MANIFEST));
     for name in &names {
-        fs::rename(partial.join(name), to.join(name))?;
+        durable::rename(&partial.join(name), &to.join(name))?;
     }
-    fs::remove_dir(partial)
+    fs::remove_dir(partial)?;
+    flush::path(to)
 }

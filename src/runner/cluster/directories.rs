@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::{IfUnformatted, open_log, server_dir, unusable};
 use crate::base::config::Topology;
+use crate::base::os::durable;
 use crate::base::types::{NodeId, Origin};
 use crate::base::vec_map::VecMap;
 use crate::runner::capacity::check_space;
@@ -143,7 +144,7 @@ pub(super) fn set_aside(data: &Path, server: NodeId) -> Result<Option<PathBuf>, 
     }
     let mut numbered = (1..).map(|n| data.join(OLD).join(format!("{server}-{n}")));
     let aside = numbered.find(|path| !path.exists()).expect("some number is free");
-    let moved = std::fs::create_dir_all(data.join(OLD)).and_then(|()| std::fs::rename(dir, &aside));
+    let moved = durable::create_dirs(&data.join(OLD)).and_then(|()| durable::rename(dir, &aside));
     moved.or_usage(format_args!("{}: cannot be moved to {}", dir.display(), aside.display()))?;
     Ok(Some(aside))
 }

@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::directories::OLD;
-use crate::base::os::{dirs, flush};
+use crate::base::os::{dirs, durable};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::terminal::print;
 
@@ -54,7 +54,7 @@ impl Exchange {
 
     fn commit(&self) -> io::Result<()> {
         for (from, to) in self.prepare()? {
-            rename(&from, &to)?;
+            durable::rename(&from, &to)?;
         }
         Ok(())
     }
@@ -67,8 +67,7 @@ impl Exchange {
             let remedy = "use `reshard --save FILE` and `bank restore --moves FILE`";
             return Err(io::Error::other(format!("{} is a symbolic link; {remedy}", link.display())));
         }
-        fs::create_dir_all(&self.old)?;
-        flush::all(&File::open(self.data.join(OLD))?)?;
+        durable::create_dirs(&self.old)?;
         let leaving = names.iter().map(|name| (self.data.join(name), self.old.join(name)));
         let coming = names.iter().map(|name| (self.new.join(name), self.data.join(name)));
         Ok(leaving.rev().chain(coming).collect())
@@ -87,9 +86,9 @@ impl Exchange {
         if self.is_halfway() {
             for name in dirs::names(&self.old)? {
                 if self.data.join(&name).exists() {
-                    rename(&self.data.join(&name), &self.new.join(&name))?;
+                    durable::rename(&self.data.join(&name), &self.new.join(&name))?;
                 }
-                rename(&self.old.join(&name), &self.data.join(&name))?;
+                durable::rename(&self.old.join(&name), &self.data.join(&name))?;
             }
             fs::remove_dir(&self.old)?;
             print::note(format_args!(
@@ -136,12 +135,6 @@ fn lock(data: &Path) -> io::Result<File> {
     Ok(dir)
 }
 
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    flush::path(dirs::parent(to))?;
-    flush::path(dirs::parent(from))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -161,7 +154,7 @@ mod tests {
                 }
             }
             for (from, to) in &exchange.prepare()?[..steps] {
-                rename(from, to)?;
+                durable::rename(from, to)?;
             }
             assert_eq!(refuse_interrupted(dir.path()).is_ok(), steps == all_steps);
             assert_eq!(dir.path().join("cluster.toml").exists(), steps % all_steps == 0);

@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::config::{Move, MoveError};
+use crate::base::os::durable;
 use crate::base::types::{AccountId, ShardId};
 use crate::set_file::text;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
@@ -21,7 +22,7 @@ pub(crate) fn save(path: &Path, moves: &[Move]) -> Result<(), CommandError> {
     for Move { account, from, to } in moves {
         text += &format!("{account},c{},c{}\n", from.0, to.0);
     }
-    std::fs::write(path, text).or_failure(cannot_be("written", path))
+    durable::write(path, text).or_failure(cannot_be("written", path))
 }
 
 pub(crate) struct MovesFile {

@@ -7,6 +7,7 @@ use std::path::Path;
 use parking_lot::Mutex;
 
 use super::{SoakPlan, SoakTotals, soak};
+use crate::base::os::durable;
 use crate::sim::{self, SeedViolation, TraceSink, attempt_recorded};
 use crate::terminal::exit::{CommandError, Exit, ResultExt, after_output};
 use crate::terminal::print;
@@ -27,11 +28,11 @@ pub fn run_seed(seed: u64, log: bool, trace: Option<&Path>) -> Result<Exit, Comm
     let Some(dir) = trace else { return Ok(conclude(run_and_print(seed, log, None))) };
     let flag = format!("--trace {}", dir.display());
     let page = dir.join("index.html");
-    std::fs::create_dir_all(dir).or_usage(&flag)?;
+    durable::create_dirs(dir).or_usage(&flag)?;
     let recorder = Recorder::default();
     recorder.begin(MAX_EVENTS);
     let is_good = run_and_print(seed, log, Some(&recorder));
-    std::fs::write(&page, page_of(seed, &recorder.end())).or_usage(&flag)?;
+    durable::write(&page, page_of(seed, &recorder.end())).or_usage(&flag)?;
     print::note(format_args!("trace: {}", page.display()));
     Ok(conclude(is_good))
 }

@@ -10,6 +10,7 @@ use std::{fs, io, thread};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::base::os::durable;
 use crate::sim::{self, Coverage, SeedViolation, TraceSink};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::terminal::print::layout::joined;
@@ -173,11 +174,10 @@ pub fn soak(plan: &SoakPlan) -> Result<SoakTotals, CommandError> {
 
 fn save(file: &Path, plan: &SoakPlan, totals: &SoakTotals) -> io::Result<()> {
     let progress = ProgressFile { first: plan.first, totals };
-    // Writing a new file and renaming it leaves either the old or the new content after an
-    // interruption.
-    let beside = file.with_extension("new");
-    fs::write(&beside, serde_json::to_vec_pretty(&progress)?)?;
-    fs::rename(beside, file)
+    let text = serde_json::to_vec_pretty(&progress)?;
+    durable::replace(file, &file.with_extension("new"), 0o666, |mut draft| {
+        io::Write::write_all(&mut draft, &text)
+    })
 }
 
 fn resume(file: &Path, plan: &SoakPlan) -> Result<SoakTotals, CommandError> {
