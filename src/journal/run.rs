@@ -295,7 +295,10 @@ impl<F: DiskFile> RunWriter<F> {
             run.file.write_bulk(bytes, written)?;
             written += bytes.len() as u64;
         }
-        files::publish(disk, &mut run.file, &run.summary.file_name())?;
+
+        let name = run.summary.file_name();
+        files::publish(disk, run.file, &name)?;
+        run.file = disk.open(&name)?;
         Ok(run)
     }
 }

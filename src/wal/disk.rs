@@ -31,7 +31,8 @@ pub trait Disk {
     /// Returns the names of all files, sorted.
     fn list(&self) -> io::Result<Vec<String>>;
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Renames a file atomically. An existing `to` is replaced.
+    /// Renames a file atomically. An existing `to` is replaced. Close the file first, because an
+    /// open one may become unusable (W8).
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Makes the directory's entries durable, but not the contents of files.
     fn sync_dir(&self) -> io::Result<()>;

@@ -33,12 +33,15 @@ const LINE: u64 = 64;
 #[derive(Clone, Default, Debug)]
 pub struct MemDisk(Arc<Mutex<MemDiskState>>);
 
-/// An open file of a [`MemDisk`]. It becomes invalid with [`MemDisk::kill`] and [`MemDisk::crash`].
+/// An open file of a [`MemDisk`]. It becomes invalid with [`MemDisk::kill`] and [`MemDisk::crash`],
+/// and when the file is renamed (W8).
 #[derive(Debug)]
 pub struct MemFile {
     disk: MemDisk,
     inode: u64,
     generation: u64,
+    /// See [`Inode::renames`].
+    renames: u64,
 }
 
 /// Unsynced data that a power failure may destroy.
@@ -103,6 +106,8 @@ struct Inode {
     written_us: u64,
     /// Whether [`MemDisk::overwrite`] has made the file shorter than its writer believes.
     was_cut_short: bool,
+    /// The number of times that the file was renamed.
+    renames: u64,
 }
 
 impl Inode {
@@ -302,18 +307,21 @@ impl MemDisk {
         state.durable_names.insert(name.to_string(), inode);
         let written_us = state.now_us;
         let was_cut_short = state.inodes.get(&inode).is_some_and(|old| content.len() < old.current.len());
+        let renames = state.inodes.get(&inode).map_or(0, |old| old.renames);
         let content = Inode {
             current: content.clone(),
             durable: content,
             written_us,
             was_cut_short,
+            renames,
             ..Inode::default()
         };
         state.inodes.insert(inode, content);
     }
 
-    fn file(&self, inode: u64, generation: u64) -> MemFile {
-        MemFile { disk: self.clone(), inode, generation }
+    fn file(&self, inode: u64, state: &MemDiskState) -> MemFile {
+        let renames = state.inodes.get(&inode).map_or(0, |inode| inode.renames);
+        MemFile { disk: self.clone(), inode, generation: state.generation, renames }
     }
 }
 
@@ -342,7 +350,11 @@ impl MemDiskState {
         if file.generation != self.generation {
             return Err(io::Error::other("file was opened before the crash"));
         }
-        self.inodes.get_mut(&file.inode).ok_or_else(|| missing("removed file"))
+        let inode = self.inodes.get_mut(&file.inode).ok_or_else(|| missing("removed file"))?;
+        if file.renames != inode.renames {
+            return Err(io::Error::other("W8: file was opened before its rename"));
+        }
+        Ok(inode)
     }
 }
 
@@ -358,13 +370,13 @@ impl Disk for MemDisk {
         let inode = state.next_inode;
         state.inodes.insert(inode, Inode::default());
         state.set_entries(vec![(name.to_string(), Some(inode))]);
-        Ok(self.file(inode, state.generation))
+        Ok(self.file(inode, &state))
     }
 
     fn open(&self, name: &str) -> io::Result<MemFile> {
         let state = self.0.lock();
         let inode = *state.names.get(name).ok_or_else(|| missing(name))?;
-        Ok(self.file(inode, state.generation))
+        Ok(self.file(inode, &state))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -384,6 +396,7 @@ impl Disk for MemDisk {
         let mut state = self.0.lock();
         let inode = *state.names.get(from).ok_or_else(|| missing(from))?;
         state.set_entries(vec![(from.to_string(), None), (to.to_string(), Some(inode))]);
+        state.inodes.entry(inode).and_modify(|inode| inode.renames += 1);
         Ok(())
     }
 
@@ -509,6 +522,14 @@ mod tests {
         assert_eq!(disk.list().expect("list"), ["f"]);
         assert_eq!(disk.contents("f"), Some([[1; 512], [2; 512]].concat()));
         assert!(file.len().is_err(), "a handle outlived the crash");
+    }
+
+    #[test]
+    fn an_open_file_does_not_survive_its_rename() {
+        let (disk, file) = disk_with(&[1; 8]);
+        disk.rename("f", "g").expect("rename");
+        assert!(file.len().is_err());
+        assert_eq!(disk.open("g").and_then(|file| file.len()).ok(), Some(8));
     }
 
     #[test]

@@ -40,12 +40,14 @@ pub(super) fn encode(block: &BlockContent, sync_point: &SyncPoint) -> Vec<u8> {
 pub(super) fn write_atomically<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> io::Result<D::File> {
     let mut file = disk.create(SPARE_NEW)?;
     let written = file.write_at(bytes, 0).and_then(|()| file.sync_data());
+    drop(file);
     if let Err(e) = written.and_then(|()| disk.rename(SPARE_NEW, name)) {
         disk.remove(SPARE_NEW)?;
         return Err(e);
     }
-    disk.sync_dir().map_err(fatal_error)?;
-    Ok(file)
+
+    // The caller's handle of the replaced file is useless now, so it cannot go on without this one.
+    disk.sync_dir().and_then(|()| disk.open(name)).map_err(fatal_error)
 }
 
 /// Whether an intact second copy of the identity `block` exists, in the current format version.

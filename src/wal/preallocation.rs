@@ -51,29 +51,33 @@ impl<F: DiskFile> UnfinishedSegment<F> {
         Ok(UnfinishedSegment { number, file: disk.create(&segment_name_new(number))?, filled: 0 })
     }
 
-    /// Does one step of the work. Returns true when the segment is ready.
-    pub(crate) fn step<D: Disk<File = F>>(
-        &mut self,
-        disk: &D,
-        identity: DirectoryIdentity,
-        size: u64,
-    ) -> io::Result<bool> {
+    /// Writes the next zeros, if any are missing. Returns true when the segment has its `size`.
+    fn write_zeros(&mut self, size: u64) -> io::Result<bool> {
         if self.filled < size {
             let piece = PIECE.min(size - self.filled);
             self.file.write_at(&ZEROS[..piece as usize], self.filled)?;
             self.file.begin_writeback(self.filled, piece);
             self.filled += piece;
-            if self.filled < size {
-                return Ok(false);
-            }
         }
+        Ok(self.filled == size)
+    }
+
+    /// Writes the header, and syncs the file.
+    fn complete(&mut self, identity: DirectoryIdentity, size: u64) -> io::Result<()> {
         let header = BlockContent { identity, segment: self.number, segment_bytes: size };
         self.file.write_at(&header.encode(), 0)?;
-        sync(&mut self.file)?;
-        disk.rename(&segment_name_new(self.number), &segment_name(self.number))?;
-        disk.sync_dir().map_err(fatal_error)?;
-        Ok(true)
+        sync(&mut self.file)
     }
+}
+
+/// Gives a complete segment, which must be closed (W8), its final name, and opens it again. After
+/// an error that is not fatal, the segment can be made anew.
+fn publish_segment<D: Disk>(disk: &D, number: u32) -> io::Result<D::File> {
+    if let Err(e) = disk.rename(&segment_name_new(number), &segment_name(number)) {
+        return remove_if_present(disk, &segment_name_new(number)).and(Err(e));
+    }
+    disk.sync_dir().map_err(fatal_error)?;
+    disk.open(&segment_name(number))
 }
 
 /// The prepared segments after the one in which the log ends.
@@ -133,10 +137,17 @@ impl<F: DiskFile> SegmentsAhead<F> {
         if filling.filled == 0 && self.group_bytes >= LARGE_GROUP && filling.file.allocate(size) {
             filling.filled = size;
         }
-        if !filling.step(disk, identity, size)? {
+        if !filling.write_zeros(size)? {
             return Ok(false);
         }
-        self.ready.extend(self.filling.take().map(|filling| filling.file));
+
+        filling.complete(identity, size)?;
+        self.filling = None;
+        match publish_segment(disk, number) {
+            // W5: somebody has removed the file, so the next step begins another.
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
+            published => self.ready.push_back(published?),
+        }
         self.full = false;
         Ok(true)
     }
@@ -243,11 +254,6 @@ impl<D: Disk> Wal<D> {
             // One sync per segment costs next to nothing, and keeps the durable sync point from
             // lagging far behind the log.
             Ok(true) => self.sync_points.sync_primary().map_err(|e| self.poison(failed(), e)),
-            // W5: somebody has removed the unfinished file, so the next step begins another.
-            Err(e) if e.kind() == io::ErrorKind::NotFound && self.ahead.filling.is_some() => {
-                self.ahead.filling = None;
-                Ok(())
-            }
             // The log has priority over the snapshot.
             Err(e) if is_full(&e) && self.writing.is_some() => {
                 self.abandon_snapshot()?;

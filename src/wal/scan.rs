@@ -542,6 +542,7 @@ impl<'a, D: Disk> Scan<'a, D> {
             let mut file = self.disk.create(&name)?;
             file.write_at(&bytes, 0)?;
             file.sync_data()?;
+            drop(file);
             self.disk.rename(&name, &segment_name(segment))?;
             self.disk.sync_dir()
         };

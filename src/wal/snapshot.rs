@@ -329,7 +329,12 @@ impl<F: DiskFile> SnapshotWriter<F> {
         }
         file.write_at(&snapshot.encode(identity), 0)?;
         sync(file)?;
-        disk.rename(&name_new, &name)?;
+
+        // W8: the file is closed before its rename.
+        self.file = None;
+        if let Err(e) = disk.rename(&name_new, &name) {
+            return remove_if_present(disk, &name_new).and(Err(e));
+        }
         disk.sync_dir().map_err(fatal_error)?;
         Ok(Some(snapshot))
     }

@@ -149,6 +149,7 @@ impl<D: Disk> Wal<D> {
             .and_then(|()| file.sync_data())
             .and_then(|()| disk.sync_dir())
             .map_err(io_error(IDENTITY_NEW, "write"))?;
+        drop(file);
         for name in names.iter().filter(|name| is_of_log(name)) {
             disk.remove(name).map_err(io_error(name, "remove"))?;
         }

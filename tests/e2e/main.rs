@@ -81,3 +81,5 @@ mod typing;
 mod upgrade;
 mod verdict;
 mod wallet;
+#[cfg(linux_calls)]
+mod windows_drive;

@@ -75,7 +75,7 @@ pub(super) fn recorded_path(disk: &impl Disk) -> Option<PathBuf> {
 
 /// Writes `path` into the data directory, as the location of its cold directory.
 pub(super) fn record(disk: &impl Disk, path: &Path) -> io::Result<()> {
-    files::write_atomically(disk, FILE, path.as_os_str().as_bytes(), b"\n").map(drop)
+    files::write_atomically(disk, FILE, path.as_os_str().as_bytes(), b"\n")
 }
 
 /// Like [`files::read_events`], but follows a stub. The caller has to verify the running hash.

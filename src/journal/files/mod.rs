@@ -156,26 +156,21 @@ pub(super) fn create<D: Disk>(disk: &D, name: &str) -> io::Result<D::File> {
     disk.create(name)
 }
 
-/// Makes a finished file durable, and gives it its final name.
-pub(super) fn publish<D: Disk>(disk: &D, file: &mut D::File, name: &str) -> io::Result<()> {
+/// Makes a finished file durable, closes it (W8), and gives it its final name.
+pub(super) fn publish<D: Disk>(disk: &D, mut file: D::File, name: &str) -> io::Result<()> {
     file.sync_data().map_err(fatal_error)?;
+    drop(file);
     disk.rename(&unfinished(name), name)?;
     disk.sync_dir().map_err(fatal_error)
 }
 
 /// Replaces a file atomically and durably.
-pub(super) fn write_atomically<D: Disk>(
-    disk: &D,
-    name: &str,
-    head: &[u8],
-    rest: &[u8],
-) -> io::Result<D::File> {
+pub(super) fn write_atomically<D: Disk>(disk: &D, name: &str, head: &[u8], rest: &[u8]) -> io::Result<()> {
     let mut file = create(disk, &unfinished(name))?;
     if let Err(e) = file.write_at(head, 0).and_then(|()| file.write_bulk(rest, head.len() as u64)) {
         return remove(disk, &unfinished(name)).and(Err(e));
     }
-    publish(disk, &mut file, name)?;
-    Ok(file)
+    publish(disk, file, name)
 }
 
 /// Returns the name that a file has while it is written. The next start removes such files.
@@ -423,7 +418,8 @@ impl<D: Disk> Files<D> {
             file.write_at(&header.encode(), 0)?;
             file
         } else {
-            let file = self.replace(start.position, header, &ahead)?;
+            self.replace(start.position, header, &ahead)?;
+            let file = self.disk.open(&file_name(start.position))?;
             self.headers.remove(&start.position);
             file
         };
@@ -618,13 +614,13 @@ impl<D: Disk> Files<D> {
 
     /// Writes a sealed file, replacing any other that begins at the same position.
     pub(crate) fn store(&mut self, span: FileSpan, bytes: &[u8]) -> io::Result<()> {
-        self.replace(span.start.position, JournalFileHeader::sealed(span), bytes).map(drop)
+        self.replace(span.start.position, JournalFileHeader::sealed(span), bytes)
     }
 
-    fn replace(&mut self, position: u64, header: JournalFileHeader, bytes: &[u8]) -> io::Result<D::File> {
-        let file = write_atomically(&self.disk, &file_name(position), &header.encode(), bytes)?;
+    fn replace(&mut self, position: u64, header: JournalFileHeader, bytes: &[u8]) -> io::Result<()> {
+        write_atomically(&self.disk, &file_name(position), &header.encode(), bytes)?;
         self.headers.insert(position, header);
-        Ok(file)
+        Ok(())
     }
 
     /// Renames a file whose events do not belong to this journal, and keeps it for inspection.

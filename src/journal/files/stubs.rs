@@ -76,7 +76,7 @@ impl<D: Disk> Files<D> {
         let stub = stub_of(span);
         match self.replace(position, stub, &[]) {
             Err(e) if is_full(&e) => remove(&self.disk, RESERVE)?,
-            done => return done.map(drop),
+            done => return done,
         }
         self.replace(position, stub, &[])?;
         self.reserve_space_for_stubs();

@@ -229,7 +229,8 @@ impl NetworkBackup {
     /// Fetches the state of each shard from the servers. `previous` are the states of the previous
     /// backup, from which the logs may continue.
     fn fetch_states(&self, previous: VecMap<ShardId, Rc<Base>>) -> Result<BackupStates, CommandError> {
-        let dir = &self.backup_dir.partial;
+        // W8: temporary files may still be open when the directory of the new files is renamed.
+        let dir = &self.backup_dir.dir;
         let file = tempfile::tempfile_in(dir).or_failure(cannot_be("written", dir))?;
         let bar = progress::bar(true, u64::MAX, "reading the states and their logs: {decimal_bytes}");
         let cache = Rc::new(BlockCache::new(file, bar.clone()));

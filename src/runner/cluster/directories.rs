@@ -142,6 +142,9 @@ pub(super) fn set_aside(data: &Path, server: NodeId) -> Result<Option<PathBuf>, 
     if !holds_log(&disk).or_usage(dir.display())? {
         return Ok(None);
     }
+    // W8: a directory with an open file may refuse its rename.
+    drop(disk);
+
     let mut numbered = (1..).map(|n| data.join(OLD).join(format!("{server}-{n}")));
     let aside = numbered.find(|path| !path.exists()).expect("some number is free");
     let moved = durable::create_dirs(&data.join(OLD)).and_then(|()| durable::rename(dir, &aside));

@@ -9,9 +9,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::directories::OLD;
+use super::is_server_dir;
 use crate::base::os::{dirs, durable};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::terminal::print;
+use crate::wal::FileDisk;
 
 const NEW: &str = "resharding-";
 
@@ -55,6 +57,11 @@ impl Exchange {
     fn commit(&self) -> io::Result<()> {
         for (from, to) in self.prepare()? {
             durable::rename(&from, &to)?;
+            // W8: a directory cannot stay locked while it moves, so a server may have started in
+            // it. Its transfers would be missing from the new bank.
+            if to.starts_with(&self.old) && is_server_dir(&to) {
+                FileDisk::open(to)?;
+            }
         }
         Ok(())
     }
@@ -140,6 +147,17 @@ mod tests {
     use super::*;
 
     const FILES: [&str; 3] = ["S1/log", "S2/log", "cluster.toml"];
+
+    #[test]
+    fn a_server_that_starts_in_the_old_bank_prevents_the_exchange() -> io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let server = FileDisk::open(dir.path().join("S1"))?;
+
+        let write = |to: &Path| fs::create_dir_all(to.join("S1")).or_failure("the new bank");
+        let refusal = Exchange::run(dir.path(), write).expect_err("the old bank is in use");
+        assert!(refusal.message.contains("in use by another server"), "{refusal}");
+        crate::wal::Disk::keep_locked(&server)
+    }
 
     #[test]
     fn an_interruption_at_any_step_leaves_one_whole_bank() -> io::Result<()> {

@@ -489,10 +489,12 @@ impl ThreadFleet {
     /// Has `write` make a new bank of the stopped one, and exchanges the two.
     fn exchange(&self, write: &BankWriter<'_>) -> Result<PathBuf, CommandError> {
         let data = self.data.path();
-        // The locks keep other processes from starting the old bank meanwhile.
-        let locks = self.servers.keys().map(|server| FileDisk::open(server_dir(data, *server)));
-        let _locks = locks.collect::<Result<Vec<_>, _>>().map_err(CommandError::failure)?;
-        Exchange::run(data, |to| write(data, to))
+        Exchange::run(data, |to| {
+            // The locks keep other processes from starting the old bank while it is read.
+            let locks = self.servers.keys().map(|server| FileDisk::open(server_dir(data, *server)));
+            let _locks = locks.collect::<Result<Vec<_>, _>>().map_err(CommandError::failure)?;
+            write(data, to)
+        })
     }
 
     fn restore(&self, server: NodeId, log: OpenedWal) -> Result<RestoredServer, CommandError> {
