@@ -39,6 +39,7 @@ fn nothing_is_open_while_it_is_renamed() {
         "down bank",
         "backup bank --to offline",
         "restore online --to restored",
+        "recover --config bank bank --to recovered --yes",
         "add bank C2",
     ] {
         output(line);

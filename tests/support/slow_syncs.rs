@@ -10,7 +10,7 @@
 //! | `SYNC_MS` | The duration of each sync. |
 //! | `SYNC_LOCK` | A file. All processes that name it share a drive that does one sync at a time. |
 //! | `SYNC_SWITCH` | A file. Syncs are slow only while it exists. |
-//! | `SYNC_LOG` | A file, which gets a line for each file and each name that a sync makes durable. |
+//! | `SYNC_LOG` | A file. It gets a line for each file and name that a sync makes durable. |
 
 use std::env::{var, var_os};
 use std::fs::{self, File};
