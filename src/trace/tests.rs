@@ -317,6 +317,24 @@ fn an_election_shows_phase_1_in_the_rows_that_waited_for_it() {
 }
 
 #[test]
+fn a_leader_wins_before_it_sends_anything_as_the_leader() {
+    let (mut world, client) = world(TOPOLOGY);
+    let recorder = record(&mut world);
+    world.fail(leader(&world));
+    run(&mut world, client, &[transfer(1, 2, 1)]);
+
+    let events = recorder.end().events;
+    let new = Actor::Server(leader(&world));
+    let first = events.iter().filter(|event| event.actor == new).find(|event| match &event.what {
+        TraceEventKind::Sent { packet: TracePacket::Peer(message), .. } => {
+            matches!(message, crate::paxos::Message::Accept(_) | crate::paxos::Message::Heartbeat(_))
+        }
+        what => matches!(what, TraceEventKind::Paxos(crate::paxos::Event::Leading { .. })),
+    });
+    assert!(matches!(first.expect("an election").what, TraceEventKind::Paxos(_)), "{first:?}");
+}
+
+#[test]
 fn an_abort_for_lack_of_a_quorum_shows_the_search_that_failed() {
     let (mut world, client) = world(TOPOLOGY);
     let recorder = record(&mut world);

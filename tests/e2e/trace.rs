@@ -107,7 +107,7 @@ fn interop_the_page_of_a_traced_run_says_what_the_output_says_and_explains_it() 
 
 #[cfg_attr(feature = "full", test)]
 fn interop_the_page_tells_both_stories_of_a_partition() {
-    for (name, role) in [("adopted", "Adopts"), ("overwritten", "Overwrites")] {
+    for (name, role, fate) in [("adopted", "Adopts", "committed"), ("overwritten", "Overwrites", "aborted")] {
         let dir = temp();
         let file = data(&format!("partition/{name}.csv")).display().to_string();
         run(&["run", &file, "--trace", &dir.path().display().to_string()]).with_code(0);
@@ -116,7 +116,10 @@ fn interop_the_page_tells_both_stories_of_a_partition() {
                       return { story, roles: [...document.querySelectorAll('.step')].map((step) => step.dataset.role) };";
         let said = in_browser(dir.path(), &page, 1400, script);
         assert!(said["story"].as_str().expect("text").contains("but no majority did"), "{said}");
-        assert!(said["roles"].as_array().expect("steps").contains(&json!(role)), "{said}");
+        assert!(said["story"].as_str().expect("text").contains(&format!("unknown, then {fate}")), "{said}");
+        let roles = said["roles"].as_array().expect("steps");
+        let place = |role: &str| roles.iter().position(|other| other == role);
+        assert!(place(role).is_some() && place("Leads") <= place(role), "{said}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod absence;
 mod alone;
+mod direction;
 mod founding;
 mod leadership_transfer;
 mod rejoin;

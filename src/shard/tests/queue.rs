@@ -36,6 +36,20 @@ fn blocks_of_the_leader_wait_only_once() {
     assert_eq!(shard.queue().0, 2);
 }
 
+/// P7: the leader's own block waits until the open slot is decided, which needs a majority.
+#[test]
+fn a_leader_that_is_cut_off_proposes_a_transfer_behind_its_own_blocks() {
+    let (mut shard, now) = leader_of_three();
+    turn(&mut shard, now, Input::Grow { total: 100 });
+    turn(&mut shard, now, Input::Grow { total: 200 });
+    let open = shard.replica().position();
+    assert!(open > shard.replica().decided() && shard.queue().0 > 0);
+
+    turn(&mut shard, now, Input::Direct(Some(Default::default())));
+    turn(&mut shard, now, transfers(1, 1));
+    assert_eq!(shard.replica().position(), open.next());
+}
+
 /// T3: a coordinator sends a large request that begins with outcomes, then a small one with the
 /// next transfer from the same account. If only the small one fits, the transfer meets a lock that
 /// the outcomes would have freed.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::SplitMix64;
 
@@ -63,6 +63,48 @@ fn a_partition_is_named_where_it_stands_in_the_way() {
         "next\nnext\nCF 700 2700 8\nwait\ntransfer 1 2 3\nCF 600 2600 8\npartition [S7] [S8]\nwait\n";
     let said = typed(&["run", &path], commands);
     assert_in_order(&said, &["the contact server is cut off", "It accepted the transfer", "mend the links"]);
+}
+
+#[test]
+fn the_reports_show_an_adopted_transfer_without_counting_it_as_quick() {
+    let dir = temp();
+    let path =
+        put(dir.path(), "sets.csv", "1,\"partition [S1] [S2] [S3]\"\n,\"(41, 42, 6)\"\n,(43)\n2,heal\n");
+    let said = typed(&["run", &path], "next\nnext\ndb\nperformance\n");
+    let words = Vec::from_iter(said.split_whitespace()).join(" ");
+    assert_in_order(
+        &words,
+        &["known now", "committed", "41 4 4 4 42 16 16 16", "only 1 commit after an unknown"],
+    );
+    assert!(!said.contains("commits a second"), "{said}");
+}
+
+#[test]
+fn a_partition_says_which_cuts_it_mends_and_typed_rows_belong_to_no_set() {
+    let commands = "partition [S1] [S2] [S3]\ntransfer 1 2 3\ntransfer 1001 1002 1\npartition [S4]\ndb\n";
+    let said = typed(&["run", &data("first.csv").display().to_string()], commands);
+    let words = Vec::from_iter(said.split_whitespace()).join(" ");
+    assert_in_order(&words, &["mends the links in C1.", "typed ┆ 1 ┆ (1, 2, 3)", "committed", "1 7 7 7"]);
+    assert_eq!(said.matches("mends the links").count(), 1, "{said}");
+}
+
+/// The data of a step ends with a slot and its transfer if a server overwrites or adopts that value.
+#[test]
+fn the_trace_has_the_fate_of_a_transfer_and_the_slot_that_the_run_names() {
+    let dir = temp();
+    let ran = run(&["run", &story("overwritten"), "--trace", &dir.path().display().to_string()]).with_code(0);
+    let slot = ran.out.split_once("see `slot ").and_then(|(_, rest)| rest.split_once('`')).expect(&ran.out).0;
+
+    let page = std::fs::read_to_string(dir.path().join("index.html")).expect("the page");
+    let data =
+        page.split_once("{\"about\":").and_then(|(_, rest)| rest.split_once("</script>")).expect("data").0;
+    let data: Value = serde_json::from_str(&format!("{{\"about\":{data}")).expect("JSON");
+    assert_eq!(data["about"]["late"], json!([[0, 1, {"outcome": "aborted", "reason": "no-quorum"}]]));
+    let steps = data["sets"][1]["steps"].as_array().expect("steps");
+    let lost = Vec::from_iter(
+        steps.iter().filter(|step| !step[5].is_null()).map(|step| (step[5].to_string(), &step[6])),
+    );
+    assert_eq!(lost.last(), Some(&(slot.to_string(), &json!("(100, 200, 3)"))), "{lost:?}");
 }
 
 fn random_row(rng: &mut SplitMix64, topology: &Topology) -> String {
