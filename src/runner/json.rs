@@ -161,7 +161,7 @@ fn reshard(plan: &ReshardPlan) -> Value {
     let one = |m: &Move| json!({"account": m.account.0, "from": m.from.to_string(), "to": m.to.to_string()});
     let moves: Value = plan.moves.iter().map(one).collect();
     let mut object =
-        json!({"moves": moves, "cross_before": plan.cross_before, "cross_after": plan.cross_after});
+        json!({"moves": moves, "cross_before": plan.cross_before(), "cross_after": plan.cross_after()});
     if plan.is_applied {
         object["applied"] = true.into();
     }

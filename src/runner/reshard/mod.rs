@@ -7,6 +7,7 @@
 pub(crate) mod file;
 mod multilevel;
 mod plan;
+mod traffic;
 
 use std::path::{Path, PathBuf};
 

@@ -2,12 +2,14 @@
 //! shard and fewer transfers need a two-phase commit.
 //!
 //! The accounts are the vertices of a graph, and the transfers are its edges. `multilevel.rs`
-//! divides that graph. The sizes of the shards stay within 10 % of each other, or at least no
-//! further apart than they were. Accounts without transfers move only to keep these sizes.
+//! divides that graph in several ways, and `traffic.rs` judges the results. The sizes of the shards
+//! stay within 10 % of each other, or at least no further apart than they were. Accounts without
+//! transfers move only to keep these sizes.
 
 use std::collections::BTreeSet;
 
 use super::multilevel::{self, Sizes};
+use super::traffic::{Objection, Traffic};
 
 use crate::base::config::{AccountMap, Move};
 use crate::base::types::{AccountId, ShardId};
@@ -22,14 +24,11 @@ const BASIS: &str = "This considers only the last set, or the transfer typed aft
 pub struct ReshardPlan {
     /// The moves, ordered by account.
     pub moves: Vec<Move>,
-    /// The fraction of committed transfers that cross shards now; `cross_after` is the fraction
-    /// after the moves. Both are zero if no transfer committed.
-    pub cross_before: f64,
-    pub cross_after: f64,
-    /// Each shard's share of the load, now and after the moves. A transfer across shards is work
-    /// for both.
-    pub load_before: Vec<f64>,
-    pub load_after: Vec<f64>,
+    /// The work of the committed transfers now, and after the moves.
+    before: Traffic,
+    after: Traffic,
+    /// Why other plans were rejected.
+    objection: Objection,
     /// Whether the accounts have moved.
     pub is_applied: bool,
 }
@@ -69,50 +68,70 @@ impl ReshardPlan {
         traders.dedup();
         let vertex = |account| traders.binary_search(account).expect("it has a transfer");
         let edges = Vec::from_iter(transfers.iter().map(|(from, to)| (vertex(from), vertex(to))));
-        let before = Vec::from_iter(traders.iter().map(|account| home(map, *account)));
+        let homes = Vec::from_iter(traders.iter().map(|account| home(map, *account)));
+
         let mut shards = ShardSizes::new(map, accounts);
         let parts = shards.sizes.len();
         // A shard of the least size needs another account for each one that leaves.
         let exit_costs =
             Vec::from_iter(shards.sizes.iter().map(|size| 1 + i64::from(*size == shards.permitted.least)));
-        let after = multilevel::partition(&exit_costs, &before, &edges, shards.permitted, is_interrupted)?;
+        let candidates =
+            multilevel::partitions(&exit_costs, &homes, &edges, shards.permitted, is_interrupted)?;
+
+        let before = Traffic::new(parts, &homes, &edges);
+        let mut best = &homes;
+        let mut best_gain = 0;
+        let mut objection = Objection::SmallGain;
+        for candidate in &candidates {
+            match before.gain(&Traffic::new(parts, candidate, &edges), shards.count_moves(&homes, candidate))
+            {
+                Ok(gain) if gain > best_gain => {
+                    best = candidate;
+                    best_gain = gain;
+                }
+                Ok(_) => {}
+                Err(found) => objection = objection.max(found),
+            }
+        }
+
         for (vertex, account) in traders.iter().enumerate() {
-            shards.put(*account, before[vertex], after[vertex]);
+            shards.put(*account, homes[vertex], best[vertex]);
         }
         let idle =
             (1..=accounts).rev().map(AccountId).filter(|account| traders.binary_search(account).is_err());
         shards.even_out(idle.map(|account| (account, home(map, account))));
         shards.moves.sort_unstable_by_key(|one| one.account);
-        let (cross_before, load_before) = traffic(parts, &before, &edges);
-        let (cross_after, load_after) = traffic(parts, &after, &edges);
-        Some(ReshardPlan {
-            moves: shards.moves,
-            cross_before,
-            cross_after,
-            load_before,
-            load_after,
-            is_applied: false,
-        })
+
+        let after = Traffic::new(parts, best, &edges);
+        Some(ReshardPlan { moves: shards.moves, before, after, objection, is_applied: false })
+    }
+
+    /// The fraction of the committed transfers that cross shards now, or zero if there are none.
+    pub fn cross_before(&self) -> f64 {
+        self.before.crossing_share()
+    }
+
+    /// The same fraction after the moves.
+    pub fn cross_after(&self) -> f64 {
+        self.after.crossing_share()
     }
 
     /// Formats the plan for people.
     pub fn text(&self) -> String {
-        let percent = |share: f64| format!("{:.0} %", share * 100.0);
         if self.moves.is_empty() {
-            return fold(&format!(
-                "{BASIS}\nNo move of accounts helps: {} of the committed transfers cross shards.",
-                percent(self.cross_before)
-            ));
+            return fold(&format!("{BASIS}\n{}", self.why_nothing_moves()));
         }
+
         let moves: Vec<String> = self.moves.iter().map(Move::to_string).collect();
         let widest = moves.iter().map(String::len).max().unwrap_or(0);
         let lines = moves.chunks((WIDTH + 1) / (widest + 1)).map(|line| line.join(" "));
+        let [before, after] = [self.cross_before(), self.cross_after()].map(percent);
+        let comparison = if before == after { "as before".into() } else { format!("not {before}") };
         let summary = format!(
-            "After {}, {} of the committed transfers cross shards, not {}:",
-            count(self.moves.len() as u64, "move"),
-            percent(self.cross_after),
-            percent(self.cross_before)
+            "After {}, {after} of the committed transfers cross shards, {comparison}:",
+            count(self.moves.len() as u64, "move")
         );
+
         let Move { account, from, to } = self.moves[0];
         let legend = if self.is_applied {
             format!(
@@ -129,33 +148,45 @@ impl ReshardPlan {
                 cluster(to)
             )
         };
-        let shares = (1..).map(ShardId).zip(self.load_before.iter().zip(&self.load_after));
-        let share = |(shard, (before, after)): (_, (&f64, &f64))| {
-            format!("{} {} → {}", cluster(shard), percent(*before), percent(*after))
-        };
-        let load = format!("Share of the load: {}.", joined(shares.map(share)));
+
+        let shares = self.before.load_shares().into_iter().zip(self.after.load_shares());
+        let load =
+            share_of_load(shares.map(|(before, after)| format!("{} → {}", percent(before), percent(after))));
         fold(&[BASIS.into(), summary, stack(lines), load, legend].join("\n"))
     }
+
+    fn why_nothing_moves(&self) -> String {
+        let Traffic { transfers, crossing, .. } = self.before;
+        if transfers == 0 {
+            return "No moves are proposed, because no transfer has committed.".into();
+        }
+
+        let why = match self.objection {
+            Objection::SmallGain => "they would gain little or nothing",
+            Objection::MoreCrossing => "a more even load would make more transfers cross shards",
+            Objection::Overload => "bringing the partners together would overload one cluster",
+        };
+        stack([
+            format!("No moves are proposed, because {why}."),
+            format!("Committed transfers that cross shards: {crossing} of {transfers}."),
+            share_of_load(self.before.load_shares().into_iter().map(percent)),
+        ])
+    }
+}
+
+fn percent(share: f64) -> String {
+    format!("{:.0} %", share * 100.0)
+}
+
+/// Formats the line that has a text for each cluster.
+fn share_of_load(shares: impl Iterator<Item = String>) -> String {
+    let shares = (1..).zip(shares).map(|(shard, share)| format!("{} {share}", cluster(ShardId(shard))));
+    format!("Share of the load: {}.", joined(shares))
 }
 
 /// The index of an account's shard.
 fn home(map: &AccountMap, account: AccountId) -> usize {
     map.home_of(account).expect("the bank has this account").index()
-}
-
-/// Returns the fraction of `edges` that cross shards, and each shard's share of the load.
-fn traffic(shards: usize, shard_of: &[usize], edges: &[(usize, usize)]) -> (f64, Vec<f64>) {
-    let mut cross = 0;
-    let mut loads = vec![0; shards];
-    for &(from, to) in edges {
-        loads[shard_of[from]] += 1;
-        if shard_of[from] != shard_of[to] {
-            loads[shard_of[to]] += 1;
-            cross += 1;
-        }
-    }
-    let fraction = |part: usize, whole: usize| part as f64 / whole.max(1) as f64;
-    (fraction(cross, edges.len()), loads.iter().map(|load| fraction(*load, edges.len() + cross)).collect())
 }
 
 /// The numbers of accounts in the shards after some moves.
@@ -179,6 +210,22 @@ impl ShardSizes {
         let most = (accounts * 105 / 100 / sizes.len() as u64).min(smallest * 11 / 10).max(largest);
         let least = (most * 10).div_ceil(11).min(smallest);
         ShardSizes { sizes, permitted: Sizes { least, most, total: accounts }, moves: Vec::new() }
+    }
+
+    /// Returns the number of moves that take accounts from the shards `before` to those `after`,
+    /// with the moves that [`ShardSizes::even_out`] then adds.
+    fn count_moves(&self, before: &[usize], after: &[usize]) -> u64 {
+        let mut sizes = self.sizes.clone();
+        let mut moves = 0;
+        for (&from, &to) in before.iter().zip(after) {
+            sizes[from] -= 1;
+            sizes[to] += 1;
+            moves += u64::from(from != to);
+        }
+
+        let surplus: u64 = sizes.iter().map(|size| size.saturating_sub(self.permitted.most)).sum();
+        let shortage: u64 = sizes.iter().map(|size| self.permitted.least.saturating_sub(*size)).sum();
+        moves + surplus.max(shortage)
     }
 
     fn put(&mut self, account: AccountId, from: usize, to: usize) {
@@ -253,15 +300,123 @@ mod tests {
     #[test]
     fn a_chain_moves_although_no_single_move_gains() {
         let plan = plan(&bank(3, 9000), &[(210, 211), (211, 6210), (6210, 6211)]);
-        assert_eq!((plan.moves.len(), plan.cross_after), (2, 0.0));
+        assert_eq!((plan.moves.len(), plan.cross_after()), (2, 0.0));
     }
 
     #[test]
     fn few_of_many_uniform_transfers_cross() {
         let mut random = SplitMix64::new(1);
         let transfers = Vec::from_iter((0..10_000).map(|_| (1 + random.below(9000), 1 + random.below(9000))));
-        let cross = plan(&bank(3, 9000), &transfers).cross_after;
+        let cross = plan(&bank(3, 9000), &transfers).cross_after();
         assert!(cross <= 0.11, "{cross}");
+    }
+
+    /// Returns `count` transfers between random accounts of a group.
+    fn among(random: &mut SplitMix64, group: &[u64], count: u64) -> Vec<(u64, u64)> {
+        let size = group.len() as u64;
+        let transfer = |_| {
+            let from = random.below(size);
+            let to = (from + 1 + random.below(size - 1)) % size;
+            (group[from as usize], group[to as usize])
+        };
+        (0..count).map(transfer).collect()
+    }
+
+    /// Returns `count` transfers inside each of three shards, among `traders` of its accounts.
+    fn within_shards(random: &mut SplitMix64, traders: u64, count: u64) -> Vec<(u64, u64)> {
+        let groups = [1, 1001, 2001].map(|first| Vec::from_iter(first..first + traders));
+        groups.iter().flat_map(|group| among(random, group, count)).collect()
+    }
+
+    fn unfolded(plan: &ReshardPlan) -> String {
+        plan.text().replace('\n', " ")
+    }
+
+    #[test]
+    fn two_crossing_transfers_among_thousands_move_nothing() {
+        let mut transfers = within_shards(&mut SplitMix64::new(1), 300, 1000);
+        transfers.extend([(1, 1001), (1002, 2001)]);
+        assert_eq!(
+            plan(&bank(3, 3000), &transfers).text(),
+            "This considers only the last set, or the transfer typed after it.\n\
+             No moves are proposed, because they would gain little or nothing.\n\
+             Committed transfers that cross shards: 2 of 3002.\n\
+             Share of the load: C1 33 %, C2 33 %, C3 33 %."
+        );
+    }
+
+    #[test]
+    fn a_small_gain_is_not_proposed_even_if_it_takes_few_moves() {
+        for (crossing, moves) in [(25, 0), (40, 1)] {
+            let mut transfers = within_shards(&mut SplitMix64::new(1), 20, 200);
+            transfers.extend(vec![(500, 1001); crossing]);
+            assert_eq!(plan(&bank(3, 3000), &transfers).moves.len(), moves, "{crossing}");
+        }
+    }
+
+    #[test]
+    fn an_even_load_is_never_gathered_on_one_cluster() {
+        for seed in 0..24 {
+            let mut random = SplitMix64::new(seed);
+            let traders = 10 + random.below(40);
+            let mut transfers = within_shards(&mut random, traders, 100);
+            let all = Vec::from_iter((1..=traders).flat_map(|n| [n, 1000 + n, 2000 + n]));
+            transfers.extend(among(&mut random, &all, seed * seed));
+
+            let shares = plan(&bank(3, 3000), &transfers).after.load_shares();
+            assert!(shares.iter().all(|share| *share < 0.5), "seed {seed}: {shares:?}");
+        }
+    }
+
+    #[test]
+    fn closed_groups_are_shared_evenly_wherever_they_begin() {
+        for seed in 0..24 {
+            let mut random = SplitMix64::new(seed);
+            let clusters = 2 + seed % 3;
+            let groups_per_cluster = 1 + random.below(4);
+            // The members begin in the first shard, or in all of them.
+            let spread = if seed % 2 == 0 { 1 } else { clusters };
+            let mut transfers = Vec::new();
+            for group in 0..clusters * groups_per_cluster {
+                let members = Vec::from_iter((1..=5).map(|n| 1000 * random.below(spread) + 5 * group + n));
+                transfers.extend(among(&mut random, &members, 40));
+            }
+
+            let after = plan(&bank(clusters as u16, 1000 * clusters), &transfers).after;
+            let even = vec![40 * groups_per_cluster; clusters as usize];
+            assert_eq!((after.crossing, after.loads), (0, even), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_busy_group_stays_whole_although_the_load_is_then_uneven() {
+        let mut random = SplitMix64::new(1);
+        let mut transfers = Vec::new();
+        for (group, count) in (0..).zip([300, 50, 50, 50, 50]) {
+            let members = Vec::from_iter((1..=9).map(|n| n % 3 * 1000 + 10 * group + n));
+            transfers.extend(among(&mut random, &members, count));
+        }
+
+        let after = plan(&bank(3, 3000), &transfers).after;
+        assert_eq!((after.crossing, after.loads.iter().max()), (0, Some(&300)));
+    }
+
+    #[test]
+    fn the_text_says_why_nothing_moves() {
+        let mut random = SplitMix64::new(1);
+        let mut linked = within_shards(&mut random, 10, 100);
+        linked.extend((1..=10).flat_map(|n| [(n, 1000 + n), (1000 + n, 2000 + n), (2000 + n, n)]));
+        let ring = Vec::from_iter((1..=90).flat_map(|n| [(n, n % 90 + 1); 3]));
+
+        for (transfers, why) in [
+            (Vec::new(), "no transfer has committed"),
+            (vec![(1, 2)], "little or nothing"),
+            (linked, "would overload one cluster"),
+            (ring, "would make more transfers cross"),
+        ] {
+            let text = unfolded(&plan(&bank(3, 3000), &transfers));
+            assert!(text.contains("No moves are proposed") && text.contains(why), "{text}");
+        }
     }
 
     #[test]
@@ -282,7 +437,7 @@ mod tests {
     fn nothing_moves_where_nothing_helps() {
         for transfers in [&[][..], &[(1, 2)]] {
             let plan = plan(&bank(3, 3000), transfers);
-            assert_eq!((plan.moves.len(), plan.cross_before, plan.cross_after), (0, 0.0, 0.0));
+            assert_eq!((plan.moves.len(), plan.cross_before(), plan.cross_after()), (0, 0.0, 0.0));
         }
     }
 
@@ -292,7 +447,7 @@ mod tests {
     fn small_shards_exchange_accounts() {
         let plan = plan(&bank(3, 9), &[(1, 4), (1, 5), (4, 5)]);
         assert_eq!(plan.moves.len(), 2, "{plan:?}");
-        assert_eq!(plan.cross_after, 0.0);
+        assert_eq!(plan.cross_after(), 0.0);
     }
 
     proptest! {
@@ -316,9 +471,10 @@ mod tests {
                 prop_assert!(m.from != m.to);
             }
             let all = trades.len().max(1) as f64;
-            prop_assert_eq!(plan.cross_before, before as f64 / all);
-            prop_assert_eq!(plan.cross_after, cross(&shards) as f64 / all);
+            prop_assert_eq!(plan.cross_before(), before as f64 / all);
+            prop_assert_eq!(plan.cross_after(), cross(&shards) as f64 / all);
             prop_assert!(cross(&shards) <= before);
+            prop_assert!(plan.moves.is_empty() || plan.before.gain(&plan.after, plan.moves.len() as u64).is_ok());
             let mut sizes = vec![0u64; usize::from(clusters)];
             for shard in shards.values() {
                 sizes[shard.index()] += 1;
@@ -337,7 +493,7 @@ mod tests {
                 (0..10).flat_map(move |a| (0..a).map(move |b| (group * 10 + a, group * 10 + b)))
             });
             let trades = Vec::from_iter(trades.map(|(a, b)| (account(a), account(b))));
-            prop_assert_eq!(plan(&topology, &trades).cross_after, 0.0);
+            prop_assert_eq!(plan(&topology, &trades).cross_after(), 0.0);
         }
     }
 }

@@ -322,7 +322,7 @@ fn a_plan_counts_money_that_moved() {
         &|| false,
     )
     .expect("a plan");
-    assert_eq!(plan.cross_before, 0.5);
+    assert_eq!(plan.cross_before(), 0.5);
 }
 
 // ---- Tables ------------------------------------------------------------------------------------

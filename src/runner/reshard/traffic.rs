@@ -1,0 +1,84 @@
+//! The rule that decides which plan is best, and whether it is worth proposing.
+//!
+//! Fewer crossing transfers alone are no goal, because none crosses if one cluster does all the
+//! work. So the *cost* of a plan adds up the transfers that cross shards, the load of the busiest
+//! cluster, and the moves. The cheapest plan wins, unless it makes more transfers cross, or saves
+//! too little to be worth stopping the bank.
+
+/// The cost of a transfer that crosses shards, and of one on the busiest cluster. A move costs 1.
+pub(super) const TRANSFER_COST: u64 = 10;
+/// A load of up to this many transfers strains no cluster, and says nothing about the future.
+pub(super) const SLIGHT_LOAD: u64 = 20;
+/// A plan must save as much as if this percentage of the transfers stopped crossing shards.
+const LEAST_GAIN_PERCENT: u64 = 5;
+
+/// The reason why a plan is not proposed. The later ones tell the user more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Objection {
+    SmallGain,
+    /// It evens the load, but more transfers cross shards.
+    MoreCrossing,
+    /// Fewer transfers cross shards, but the load of one cluster outweighs that.
+    Overload,
+}
+
+/// The work that some transfers cause under one placement of their accounts.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Traffic {
+    pub transfers: u64,
+    /// The number of transfers that cross shards.
+    pub crossing: u64,
+    /// The number of transfers in which each shard takes part.
+    pub loads: Vec<u64>,
+}
+
+impl Traffic {
+    /// Counts `transfers`, whose ends are indexes into `shard_of`.
+    pub(super) fn new(shards: usize, shard_of: &[usize], transfers: &[(usize, usize)]) -> Traffic {
+        let mut crossing = 0;
+        let mut loads = vec![0; shards];
+        for &(from, to) in transfers {
+            loads[shard_of[from]] += 1;
+            if shard_of[from] != shard_of[to] {
+                loads[shard_of[to]] += 1;
+                crossing += 1;
+            }
+        }
+        Traffic { transfers: transfers.len() as u64, crossing, loads }
+    }
+
+    /// The fraction of the transfers that cross shards, or zero if there are none.
+    pub(super) fn crossing_share(&self) -> f64 {
+        self.crossing as f64 / self.transfers.max(1) as f64
+    }
+
+    /// Each shard's share of the load.
+    pub(super) fn load_shares(&self) -> Vec<f64> {
+        let total = (self.transfers + self.crossing).max(1);
+        self.loads.iter().map(|load| *load as f64 / total as f64).collect()
+    }
+
+    /// Returns the cost that is saved by reaching `after` with so many `moves`, if that plan is
+    /// worth proposing.
+    pub(super) fn gain(&self, after: &Traffic, moves: u64) -> Result<u64, Objection> {
+        let least = (TRANSFER_COST * self.transfers * LEAST_GAIN_PERCENT).div_ceil(100).max(1);
+        let saved = |old: u64, new: u64| (TRANSFER_COST * old).saturating_sub(TRANSFER_COST * new + moves);
+
+        // New load on the busiest cluster counts twice. Otherwise it would pay to gather a tangle
+        // of transfers on one cluster.
+        let growth = after.busiest_load().saturating_sub(self.busiest_load());
+        let gain = saved(self.crossing + self.busiest_load(), after.crossing + after.busiest_load() + growth);
+
+        if gain >= least {
+            if after.crossing <= self.crossing { Ok(gain) } else { Err(Objection::MoreCrossing) }
+        } else if saved(self.crossing, after.crossing) >= least {
+            Err(Objection::Overload)
+        } else {
+            Err(Objection::SmallGain)
+        }
+    }
+
+    fn busiest_load(&self) -> u64 {
+        self.loads.iter().copied().fold(SLIGHT_LOAD, u64::max)
+    }
+}
