@@ -34,8 +34,11 @@ pub(super) fn save(runner: &mut Runner, set: &SetReport, path: &Path) -> Result<
 /// Makes the moves of `plan`, records that in the plan, and describes the result.
 pub(super) fn apply(runner: &mut Runner, plan: &mut ReshardPlan) -> Result<String, CommandError> {
     if !plan.moves.is_empty() || !runner.servers.are_threads() {
-        make_moves(runner, &plan.moves)?;
-        plan.is_applied = true;
+        let reshards = runner.earlier_dirs().len();
+        let made = make_moves(runner, &plan.moves);
+        // The error may have come after the moves.
+        plan.is_applied = runner.earlier_dirs().len() > reshards;
+        made?;
     }
     Ok(plan.text())
 }

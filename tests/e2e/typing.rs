@@ -180,6 +180,16 @@ fn no_proposal_appears_after_its_moves() {
     assert!(said.starts_with("set 2: "), "{said}");
 }
 
+#[test]
+fn the_first_screen_of_a_set_says_that_accounts_have_moved() {
+    let dir = temp();
+    let file = data("reshard.csv").display().to_string();
+    let mut screen = Screen::start(bank(&["run", &file, "--apply-reshard"]), dir.path());
+    screen.wait_for("(next: set 1)> ");
+    let said = screen.ask("next");
+    assert!(said.contains("Accounts have moved"), "{said}");
+}
+
 /// The first steps of a new user: a failed server, an aborted transfer, and the reason for it.
 #[cfg_attr(feature = "full", test)]
 fn the_demo_leads_to_a_failure_and_its_reason() {

@@ -325,6 +325,7 @@ impl PromptSession<'_> {
         if report.performance.aborted.contains_key(&RowOutcome::Aborted(Reason::NoQuorum)) {
             shown.extend(self.runner.servers.health().outages());
         }
+        let reshards = self.runner.earlier_dirs().len();
         let mut reports = Vec::new();
         for note in self.file.requested_reports(set) {
             reports.push(match tour::requested_report(self.runner, self.file, note, &report, self.figures) {
@@ -334,6 +335,10 @@ impl PromptSession<'_> {
                 }
                 text => text?,
             });
+        }
+        // The user may leave before the pager reaches the report.
+        if self.has_user && self.runner.earlier_dirs().len() > reshards {
+            shown.push("Accounts have moved after this set. Its last report lists them.".into());
         }
         self.last = Some(report);
         let ending = if self.next_set().is_none() { self.ending() } else { write_trace_page(self.runner) };

@@ -759,7 +759,9 @@ impl Fleet for ThreadFleet {
                 server.counted = Slot::ZERO;
             }
         }
-        self.start_all(open_logs(self.context.topology, self.data.path())?)?;
+        let fate = if earlier.is_ok() { "the accounts have moved" } else { "no account has moved" };
+        let logs = open_logs(self.context.topology, self.data.path());
+        logs.and_then(|logs| self.start_all(logs)).map_err(|e| e.about(fate))?;
         if let Some(Err(e)) = console_port.map(|port| self.console(port)) {
             log::warn!("the console has ended with its bank: {e}");
         }

@@ -13,8 +13,10 @@ use std::path::{Path, PathBuf};
 
 use super::{Runner, start_coordinator};
 use crate::base::config::Move;
-use crate::runner::report::{ServerChange, ServerState, SetReport};
+use crate::base::types::NodeId;
+use crate::runner::report::{ElectionReport, ServerChange, ServerState, SetReport};
 use crate::terminal::exit::{CommandError, Exit};
+use crate::terminal::print::{self, layout::count};
 pub use plan::ReshardPlan;
 
 /// The error message for servers that the runner has not started.
@@ -32,13 +34,35 @@ pub(super) struct Reshards {
     earlier_dirs: Vec<PathBuf>,
 }
 
+/// The roles of the servers before a reshard, which they get back after it.
+struct ServerRoles {
+    live: Vec<NodeId>,
+    failed: Vec<NodeId>,
+    crashed: Vec<NodeId>,
+    leaders: Vec<NodeId>,
+    elections: Vec<ElectionReport>,
+}
+
+/// Makes sure that the user who gets `error` also learns the `fate` of the accounts. A run that is
+/// interrupted ends without printing its error, so that case is printed here.
+fn with_fate(error: CommandError, fate: &str) -> CommandError {
+    if error.exit == Exit::Interrupted {
+        print::note(format_args!("interrupted: {fate}"));
+    }
+    error.about(fate)
+}
+
+fn before_any_move(error: CommandError) -> CommandError {
+    with_fate(error, "no account has moved")
+}
+
 impl Runner {
     /// Proposes accounts to move to other shards, based on the transfers of a set.
     pub(crate) fn plan_reshard(&mut self, report: &SetReport) -> Result<ReshardPlan, CommandError> {
         let accounts = self.servers.count_accounts();
         let plan =
             ReshardPlan::of(report, self.servers.account_map(), accounts, &|| !self.interrupt.is_empty());
-        plan.ok_or_else(|| CommandError::new(Exit::Interrupted, "interrupted"))
+        plan.ok_or_else(|| before_any_move(CommandError::new(Exit::Interrupted, "interrupted")))
     }
 
     /// Whether the `reshard` of a set file moves accounts.
@@ -67,8 +91,8 @@ impl Runner {
         if let Err(e) = self.servers.account_map().after(moves, accounts) {
             return Ok(Some(e.to_string()));
         }
-        self.end_pause()?;
-        self.barrier(true)?;
+        self.end_pause().map_err(before_any_move)?;
+        self.barrier(true).map_err(before_any_move)?;
         let outages = self.servers.health().outages();
         let why = "only a majority of each cluster knows what it has decided";
         Ok((!outages.is_empty())
@@ -76,10 +100,21 @@ impl Runner {
     }
 
     /// Makes `moves`, to which there is no [obstacle](Runner::obstacle_to). If the new bank cannot
-    /// be written, the old one runs on.
+    /// be written, the old one runs on. Every error says whether the accounts have moved.
     pub(crate) fn reshard(&mut self, moves: &[Move], rewrite: Rewrite) -> Result<(), CommandError> {
         self.end_recording();
-        let earlier = self.replace_with_moved(moves, rewrite)?;
+        let roles = self.server_roles().map_err(before_any_move)?;
+        let replaced = self.replace_with_moved(moves, rewrite);
+        let fate = match &replaced {
+            Ok(_) => format!("the accounts have moved ({})", count(moves.len() as u64, "move")),
+            Err(error) => error.message.clone(),
+        };
+        let resumed = self.resume(roles).map_err(|error| with_fate(error, &fate));
+
+        let earlier = match replaced {
+            Ok(earlier) => earlier,
+            Err(error) => return resumed.and(Err(error)),
+        };
         self.reshards
             .get_or_insert(Reshards { rewrite, earlier_dirs: Vec::new() })
             .earlier_dirs
@@ -87,7 +122,7 @@ impl Runner {
         if let Some(tracing) = &mut self.tracing {
             tracing.add_reshard(moves.len());
         }
-        Ok(())
+        resumed
     }
 
     /// Repeats the `moves` of earlier sets in a bank that has just been reset.
@@ -100,31 +135,48 @@ impl Runner {
         let rewrite = reshards.rewrite;
         self.catch_up()?;
         self.servers.hide_elections(|_| true);
-        self.replace_with_moved(moves, rewrite).map(drop)
+        let roles = self.server_roles()?;
+        self.replace_with_moved(moves, rewrite).map(drop).and(self.resume(roles))
     }
 
-    fn replace_with_moved(&mut self, moves: &[Move], rewrite: Rewrite) -> Result<PathBuf, CommandError> {
-        let failed = self.servers.with_state(ServerState::Failed);
-        let crashed = self.servers.with_state(ServerState::Crashed);
-        let live = self.servers.with_state(ServerState::Live);
+    fn server_roles(&mut self) -> Result<ServerRoles, CommandError> {
         let elections = self.servers.views();
         let mut leaders = Vec::new();
         for shard in self.servers.roster().shards() {
             leaders.extend(self.servers.leader(shard)?.map(|leader| leader.server));
         }
+
+        Ok(ServerRoles {
+            live: self.servers.with_state(ServerState::Live),
+            failed: self.servers.with_state(ServerState::Failed),
+            crashed: self.servers.with_state(ServerState::Crashed),
+            leaders,
+            elections,
+        })
+    }
+
+    /// Replaces the bank, and returns the directory of the old one. Whatever the result, the runner
+    /// must then [resume](Runner::resume).
+    fn replace_with_moved(&mut self, moves: &[Move], rewrite: Rewrite) -> Result<PathBuf, CommandError> {
         self.coordinator.stop();
-        let earlier = self.servers.replace_bank(&|data, to| rewrite(data, to, moves));
+        self.servers.replace_bank(&|data, to| rewrite(data, to, moves))
+    }
+
+    /// Starts a coordinator, and gives the restarted servers their `roles` back.
+    fn resume(&mut self, roles: ServerRoles) -> Result<(), CommandError> {
+        let ServerRoles { live, failed, crashed, leaders, elections } = roles;
         self.coordinator = start_coordinator(self.servers.fleet.as_ref(), self.coordinator_number)?;
+
         // A server that starts waits for its witnesses (W4), so all of them come up first.
         self.send_hints_among(&live, &leaders);
         self.barrier(true)?;
         self.servers.hide_elections(|won| !live.contains(&won.server) && !elections.contains(won));
+
         for (servers, change) in [(failed, ServerChange::Fail), (crashed, ServerChange::Crash)] {
             for server in servers {
                 self.servers.fleet.change(server, change)?;
             }
         }
-        self.barrier(true)?;
-        earlier
+        self.barrier(true)
     }
 }

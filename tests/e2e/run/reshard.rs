@@ -1,12 +1,15 @@
 //! `reshard --apply` at the prompt, and `bank run --apply-reshard`.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::os::unix::fs::symlink;
+use std::path::Path;
 
 use serde_json::Value;
 
 use super::tour::assert_in_order;
-use crate::support::{agreed_balances, data, put, run, temp, typed};
+use crate::support::{LIMIT, Running, agreed_balances, bank, data, put, run, temp, typed};
 
 fn file() -> String {
     data("reshard.csv").display().to_string()
@@ -140,4 +143,56 @@ fn a_fresh_set_names_the_way_back_to_the_ranges() {
         &["keeps 1 move", "`reshard --undo`", "set 2:", "intra-shard", "set 3:", "cross-shard"],
     );
     assert_eq!(said.matches("keeps 1 move").count(), 1, "{said}");
+}
+
+/// Types `command` after a set, and presses Ctrl-C while the bank in `kept` is stopped for the
+/// moves. Returns everything that the run says from then on, in small letters.
+fn interrupted(kept: &Path, command: &str) -> String {
+    let dir = temp();
+    let file = put(dir.path(), "sets.csv", SET);
+    let (input, mut keys) = std::io::pipe().expect("a pipe");
+    let mut prompt = bank(&["run", &file, "--interactive", "--servers", "1", "--data-dir"]);
+    prompt.arg(kept).stdin(input);
+    let mut running = Running::start(prompt);
+
+    writeln!(keys, "next\nconsole").expect("it reads");
+    let address = std::iter::from_fn(|| running.line())
+        .find_map(|line| Some(line.strip_prefix("open http://")?.split(['/', ' ']).next()?.to_string()));
+    let mut console = TcpStream::connect(address.expect("an address")).expect("a console");
+    console.set_read_timeout(Some(LIMIT)).expect("a socket");
+
+    // The exchange of the banks waits for this lock, and the console closes just before it.
+    let lock = File::open(kept).expect("a directory");
+    lock.lock().expect("a lock");
+    writeln!(keys, "{command}").expect("it reads");
+    let _ = console.read_to_end(&mut Vec::new());
+    running.interrupt();
+    lock.unlock().expect("a lock");
+
+    let ran = running.finish().with_code(130);
+    format!("{}{}", ran.out, ran.err).to_lowercase()
+}
+
+#[test]
+fn ctrl_c_says_whether_accounts_have_moved() {
+    let dir = temp();
+    let kept = dir.path().join("kept");
+    for (command, old_bank, usual_answer) in [
+        ("reshard --apply", "old/bank-1", "the accounts have moved"),
+        ("reshard --undo", "old/bank-2", "its range again"),
+    ] {
+        let said = interrupted(&kept, command);
+        assert!(kept.join(old_bank).exists(), "{said}");
+        // The signal may take so long that the command ends first.
+        assert!(
+            said.contains("interrupted: the accounts have moved") || said.contains(usual_answer),
+            "{said}"
+        );
+    }
+
+    let disk = dir.path().join("disk");
+    fs::rename(kept.join("S1"), &disk).expect("a directory");
+    symlink(&disk, kept.join("S1")).expect("a free name");
+    let said = interrupted(&kept, "reshard --apply");
+    assert!(said.contains("no account has moved") && !kept.join("old/bank-3").exists(), "{said}");
 }
