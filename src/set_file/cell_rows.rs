@@ -1,6 +1,7 @@
 //! Cells in which semicolons, or on request commas, separate several rows: `(1, 2, 4); LF; (5, 6,
 //! 2)`.
 
+use super::cell::{ANY_BANK, transaction};
 use super::keyed::{self, QUOTES};
 use super::text::plain;
 use super::{coordinator, partition};
@@ -59,6 +60,12 @@ pub(super) fn split(cell: &str, commas: Commas) -> Vec<&str> {
         rows.push(cell[from..].trim());
     }
     rows
+}
+
+/// Whether a cell holds valid transactions, and nothing else.
+pub(super) fn are_transactions(cell: &str) -> bool {
+    let are_valid = |commas| split(cell, commas).into_iter().all(|text| transaction(text, &ANY_BANK).is_ok());
+    are_valid(Commas::Join) || are_valid(Commas::Split)
 }
 
 fn ends_with_key(text: &str) -> bool {

@@ -1,8 +1,10 @@
-//! Finds the lists of servers among the columns that a header names, and skips the other columns.
+//! Puts the columns that a header names into the standard order, and skips those that set files do
+//! not use.
 
 use std::borrow::Cow;
 
 use super::cell::{begins_with_server, excerpt};
+use super::cell_rows::{are_transactions, begins_row};
 use super::keyed::open_parentheses;
 use super::notes::is_note;
 use super::{WarningKind, Warnings};
@@ -31,46 +33,115 @@ const WORDS: [(&[&str], ColumnMeaning); 3] = [
     (&["byzantine", "malicious", "faulty", "failed", "down", "expected"], ColumnMeaning::OtherServers),
 ];
 
-/// The columns that the header of a file names, up to the last non-empty name. Empty if there is no
-/// header.
-pub(super) struct Columns(Vec<(String, ColumnMeaning)>);
+/// The names of the first two standard columns, as their letters before any parenthesis. These must
+/// match whole, because the name of a remark may well mention a set or a transfer.
+const SET_NAMES: [&str; 8] = ["set", "sets", "setnumber", "setnum", "setno", "setnr", "setid", "testset"];
+const TRANSACTION_NAMES: [&str; 5] = ["transaction", "transfer", "command", "operation", "txn"];
+
+/// Returns the names in the fields of a header, up to the last non-empty one.
+pub(super) fn names(header: &[Cow<'_, str>]) -> Vec<String> {
+    let mut names: Vec<String> = Vec::new();
+    let mut depth = 0;
+    for field in header {
+        // `Transaction (from, to, amount)` is one name, even without quotes.
+        match names.last_mut().filter(|_| depth > 0) {
+            Some(name) => *name += &format!(", {field}"),
+            None => names.push(field.to_string()),
+        }
+        depth = (depth + open_parentheses(field)).max(0);
+    }
+    names.truncate(names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1));
+    names
+}
+
+fn letters(name: &str) -> String {
+    name.chars()
+        .take_while(|c| *c != '(')
+        .filter(char::is_ascii_alphabetic)
+        .collect::<String>()
+        .to_lowercase()
+}
+
+fn meaning_of(name: &str) -> ColumnMeaning {
+    let lower = name.to_lowercase();
+    let has = |start: &&str| lower.split(|c: char| !c.is_alphabetic()).any(|word| word.starts_with(start));
+    let found = WORDS.iter().find(|(starts, _)| starts.iter().any(has));
+    found.map_or(ColumnMeaning::Unclear, |(_, meaning)| *meaning)
+}
+
+/// The indexes of the columns that come first in the standard order.
+#[derive(Clone, Copy)]
+pub(super) struct LeadingColumns {
+    /// `None` if the rows have no set numbers.
+    pub set: Option<usize>,
+    transaction: usize,
+}
+
+impl LeadingColumns {
+    /// Finds the columns by their `names`. The `first` row must have a transaction where the names
+    /// say, because the line above it may also be a title.
+    pub(super) fn find(names: &[String], first: &[Cow<'_, str>]) -> Option<LeadingColumns> {
+        let is_transaction = |(name, field): (&String, &Cow<'_, str>)| {
+            TRANSACTION_NAMES.contains(&letters(name).trim_end_matches('s'))
+                && (begins_row(field) || are_transactions(field))
+        };
+        let transaction = names.iter().zip(first).position(is_transaction)?;
+
+        let named = names.iter().position(|name| SET_NAMES.contains(&&*letters(name)));
+        let may_be_first = transaction > 0 && meaning_of(&names[0]) == ColumnMeaning::Unclear;
+        Some(LeadingColumns { set: named.or(may_be_first.then_some(0)), transaction })
+    }
+
+    pub(super) fn are_in_front(self) -> bool {
+        matches!((self.set, self.transaction), (Some(0), 1) | (None, 0))
+    }
+
+    /// Moves these columns to the front of a row. The others keep their order.
+    pub(super) fn move_to_front<T: Default>(self, row: &mut Vec<T>) {
+        let mut bring = |at: usize| {
+            let field = if at < row.len() { row.remove(at) } else { T::default() };
+            row.insert(0, field);
+        };
+        bring(self.transaction);
+        if let Some(set) = self.set {
+            bring(if set < self.transaction { set + 1 } else { set });
+        }
+    }
+}
+
+/// The columns that the header of a file names, after the leading ones have moved to the front.
+/// Empty if there is no header.
+#[derive(Default)]
+pub(super) struct Columns {
+    named: Vec<(String, ColumnMeaning)>,
+    has_live: bool,
+}
 
 impl Columns {
-    pub(crate) fn new<'a>(header: impl Iterator<Item = &'a str>) -> Columns {
-        let mut names: Vec<String> = Vec::new();
-        for field in header {
-            // `Transaction (from, to, amount)` is one name, even without quotes.
-            match names.last_mut().filter(|name| open_parentheses(name) > 0) {
-                Some(name) => *name += &format!(", {field}"),
-                None => names.push(field.into()),
+    pub(crate) fn new(names: impl Iterator<Item = String>) -> Columns {
+        let mut named = Vec::new();
+        let mut lists = Vec::new();
+        for (at, name) in names.enumerate() {
+            let meaning = match meaning_of(&name) {
+                _ if at < LIVE => ColumnMeaning::Unclear,
+                ColumnMeaning::List(list) if lists.contains(&list) => ColumnMeaning::OtherServers,
+                meaning => meaning,
+            };
+            if let ColumnMeaning::List(list) = meaning {
+                lists.push(list);
             }
+            named.push((name, meaning));
         }
-        names.truncate(names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1));
-        let mut columns: Vec<(String, ColumnMeaning)> = Vec::new();
-        for (at, name) in names.into_iter().enumerate() {
-            let lower = name.to_lowercase();
-            let has =
-                |start: &&str| lower.split(|c: char| !c.is_alphabetic()).any(|word| word.starts_with(start));
-            let found = WORDS.iter().find(|(starts, _)| at >= LIVE && starts.iter().any(has));
-            let meaning = found.map_or(ColumnMeaning::Unclear, |(_, meaning)| *meaning);
-            let is_second =
-                matches!(meaning, ColumnMeaning::List(_)) && columns.iter().any(|(_, m)| *m == meaning);
-            columns.push((name, if is_second { ColumnMeaning::OtherServers } else { meaning }));
-        }
-        Columns(columns)
+        Columns { named, has_live: lists.contains(&LIVE) }
     }
 
     /// Finds the lists in a header that has only spaces between its names. A line without a column
     /// for live servers may be a title, so it yields no columns.
     pub(super) fn from_words(header: &str) -> Columns {
-        let names_list = |word: &&str| {
-            let word = word.to_lowercase();
-            WORDS.iter().flat_map(|(starts, _)| *starts).any(|start| word.starts_with(start))
-        };
-        let lists = header.split(|c: char| !c.is_alphabetic()).filter(names_list);
-        let columns = Columns::new([""; LIVE].into_iter().chain(lists));
-        let has_live = columns.0.iter().any(|(_, meaning)| *meaning == ColumnMeaning::List(LIVE));
-        if has_live { columns } else { Columns(Vec::new()) }
+        let words = header.split(|c: char| !c.is_alphabetic());
+        let lists = words.filter(|word| meaning_of(word) != ColumnMeaning::Unclear);
+        let columns = Columns::new([""; LIVE].into_iter().chain(lists).map(String::from));
+        if columns.has_live { columns } else { Columns::default() }
     }
 
     /// Puts the fields of a row into the standard order: set number, transaction, live servers,
@@ -82,7 +153,7 @@ impl Columns {
         line: usize,
         warnings: &mut Warnings,
     ) -> Vec<Cow<'a, str>> {
-        if self.0.len() <= LIVE {
+        if self.named.len() <= LIVE {
             return fields;
         }
         let mut arranged = vec![Cow::Borrowed(""); CONTACTS + 1];
@@ -107,22 +178,21 @@ impl Columns {
     fn standard_column(&self, at: usize, field: &str) -> Result<usize, &str> {
         let has_bracket = field.starts_with(['[', '［']);
         let has_server = begins_with_server(field);
-        let lacks_live = self.0.iter().all(|(_, meaning)| *meaning != ColumnMeaning::List(LIVE));
         let is_list = match at {
             // Outcomes depend on the list of live servers, so even a malformed one is not skipped.
-            LIVE => lacks_live && (has_bracket || has_server),
+            LIVE => !self.has_live && (has_bracket || has_server),
             CONTACTS => has_bracket && has_server,
             _ => false,
         };
-        match self.0.get(at) {
+        match self.named.get(at) {
             _ if at < LIVE => Ok(at),
             Some((_, ColumnMeaning::List(column))) => Ok(*column),
             Some((name, ColumnMeaning::Unclear)) if is_list || name.is_empty() => Ok(at),
             Some((name, _)) => Err(name),
             // A remark after the lists may contain separators, and so extend beyond the header's
             // last column.
-            None => match self.0.last() {
-                Some((name, ColumnMeaning::Unclear)) if self.0.len() > CONTACTS => Err(name),
+            None => match self.named.last() {
+                Some((name, ColumnMeaning::Unclear)) if self.named.len() > CONTACTS => Err(name),
                 _ => Ok(at),
             },
         }

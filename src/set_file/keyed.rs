@@ -56,7 +56,7 @@ pub(super) fn split_verb(text: &str) -> Option<(&str, &str)> {
     let end = text.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(text.len());
     let (verb, rest) = text.split_at(end);
     let is_known = ["hold", "post", "void"].iter().any(|known| verb.eq_ignore_ascii_case(known));
-    is_known.then_some((verb, rest.trim_start()))
+    is_known.then(|| (verb, rest.trim_start()))
 }
 
 /// Returns the text before the word `KEY` and the text after it.

@@ -6,14 +6,12 @@
 
 use std::borrow::Cow;
 
-use super::cell::{
-    ANY_BANK, excerpt, is_formula_error, looks_like_data, looks_like_number, set_number, transaction,
-};
-use super::cell_rows::{self, begins_row};
-use super::columns::Columns;
+use super::cell::{excerpt, is_formula_error, looks_like_data, looks_like_number, set_number};
+use super::cell_rows::{are_transactions, begins_row};
+use super::columns::{self, Columns, LeadingColumns};
 use super::rows::{RawRow, RawRows, is_comment};
 use super::triples::{self, ColumnOrder};
-use super::{Commas, MistakeAtLine, WarningKind, Warnings, invalid, spaced};
+use super::{MistakeAtLine, WarningKind, Warnings, invalid, spaced};
 
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
 /// The characters that may precede the text of a comment.
@@ -39,6 +37,8 @@ struct RowStructure {
     is_bare: bool,
     /// The order of sender, receiver and amount in rows that consist of three bare numbers.
     order: ColumnOrder,
+    /// The columns to move to the front, unless they are there.
+    leading: Option<LeadingColumns>,
     columns: Columns,
 }
 
@@ -54,10 +54,20 @@ impl RowStructure {
                 "spaces separate the columns: each line is one row, and without a number belongs to the set above".into()
             });
             let columns = Columns::from_words(header.map_or("", |header| header.text));
-            return Ok(RowStructure { is_bare: false, order: ColumnOrder::USUAL, columns });
+            return Ok(RowStructure { is_bare: false, order: ColumnOrder::USUAL, leading: None, columns });
         }
-        let is_triple = triples::find(&first.fields).is_some();
-        let is_bare = is_triple || begins_row(&first.fields[0]);
+
+        let names_in = |header: &Option<RawRow<'_>>| {
+            header.as_ref().map_or(Vec::new(), |row| columns::names(&row.fields))
+        };
+        let leading =
+            LeadingColumns::find(&names_in(&header), &first.fields).filter(|found| !found.are_in_front());
+        let is_triple = leading.is_none() && triples::find(&first.fields).is_some();
+        let is_bare = match leading {
+            Some(leading) => leading.set.is_none(),
+            None => is_triple || begins_row(&first.fields[0]),
+        };
+
         let order = match &mut header {
             // Triples may also follow a failure or a read in the first row.
             Some(header) if is_triple || is_bare && triples::are_named_by(header) => {
@@ -78,12 +88,13 @@ impl RowStructure {
                 format!("the rows have no set numbers: they are set 1, and without a list all servers are live{columns}")
             });
         }
-        let names = header.iter().flat_map(|header| &header.fields).map(|name| &**name);
-        Ok(RowStructure {
-            is_bare,
-            order,
-            columns: Columns::new(is_bare.then_some("").into_iter().chain(names)),
-        })
+
+        let mut names = names_in(&header);
+        if let Some(leading) = leading {
+            leading.move_to_front(&mut names);
+        }
+        let columns = Columns::new(is_bare.then(String::new).into_iter().chain(names));
+        Ok(RowStructure { is_bare, order, leading, columns })
     }
 }
 
@@ -135,8 +146,9 @@ impl<'a> DataRows<'a> {
             let others_filled = row.fields.iter().skip(1).any(|field| !field.is_empty());
             if (row.is_comment || is_comment(first)) && !(is_formula_error(first) && others_filled) {
                 check_quotes_closed(&row)?;
-                commented_out = self.start_of_set(&row).map(|number| (row.line, number)).or(commented_out);
-                if !self.is_disabled(&row) {
+                let fields = self.fields_of_comment(&row);
+                commented_out = start_of_set(&fields).map(|number| (row.line, number)).or(commented_out);
+                if !is_disabled(&fields) {
                     comment.add(&row);
                 }
                 continue;
@@ -174,6 +186,9 @@ impl<'a> DataRows<'a> {
                 none.insert(RowStructure::new(self.all_rows.clone(), self.header.take(), &row, warnings)?)
             }
         };
+        if let Some(leading) = form.leading {
+            leading.move_to_front(&mut row.fields);
+        }
         if form.is_bare {
             form.order.join(&mut row.fields).map_err(|mistake| (row.line, mistake))?;
             row.fields.insert(0, Cow::Borrowed("1"));
@@ -187,20 +202,30 @@ impl<'a> DataRows<'a> {
         rows.any(|row| matches!(&row.fields[..], [number, cell, ..] if looks_like_number(number) && begins_row(cell)))
     }
 
-    /// Whether a comment is really a row that the author has commented out.
-    fn is_disabled(&self, comment: &RawRow<'_>) -> bool {
-        let [number, command, ..] = &comment.fields[..] else { return false };
-        let number = number.trim_start_matches(COMMENT_SIGNS);
-        are_transactions(command) && (number.is_empty() || looks_like_number(number))
+    /// Returns the fields that a comment would have as a row, with the leading columns in front.
+    fn fields_of_comment(&self, comment: &RawRow<'a>) -> Vec<Cow<'a, str>> {
+        // The sign would hide the quote or the bracket with which the first field begins.
+        let row = self.rows.of(comment.text.trim_start_matches(COMMENT_SIGNS)).next();
+        let mut fields = row.and_then(Result::ok).map_or(Vec::new(), |row| row.fields);
+        if let Some(leading) = self.structure.as_ref().and_then(|form| form.leading) {
+            leading.move_to_front(&mut fields);
+        }
+        fields
     }
+}
 
-    /// Returns the set number in `comment`, if the comment is a disabled row that has one.
-    fn start_of_set(&self, comment: &RawRow<'_>) -> Option<u64> {
-        let number = comment.fields.first()?;
-        let command = comment.fields.get(1)?;
-        let (number, _) = set_number(number.trim_start_matches(COMMENT_SIGNS)).ok()?;
-        are_transactions(command).then_some(number)
-    }
+/// Whether a comment is really a row that the author has commented out.
+fn is_disabled(comment: &[Cow<'_, str>]) -> bool {
+    let [number, command, ..] = comment else { return false };
+    let number = number.trim_start_matches(COMMENT_SIGNS);
+    are_transactions(command) && (number.is_empty() || looks_like_number(number))
+}
+
+/// Returns the set number in `comment`, if the comment is a disabled row that has one.
+fn start_of_set(comment: &[Cow<'_, str>]) -> Option<u64> {
+    let [number, command, ..] = comment else { return None };
+    let (number, _) = set_number(number.trim_start_matches(COMMENT_SIGNS)).ok()?;
+    are_transactions(command).then_some(number)
 }
 
 /// A block of adjacent comment lines, which is shown with the set below it.
@@ -232,12 +257,6 @@ impl Comment {
     }
 }
 
-fn are_transactions(cell: &str) -> bool {
-    let are_valid =
-        |commas| cell_rows::split(cell, commas).into_iter().all(|text| transaction(text, &ANY_BANK).is_ok());
-    are_valid(Commas::Join) || are_valid(Commas::Split)
-}
-
 /// Refuses a header or comment with a quoted field that spans lines and contains digits. Its quote
 /// was probably left open, and has swallowed the rows after it.
 fn check_quotes_closed(row: &RawRow<'_>) -> Result<(), MistakeAtLine> {
@@ -253,11 +272,29 @@ fn is_separator_hint(row: &RawRow<'_>) -> bool {
     row.line == 1 && row.fields[0].get(..4).is_some_and(|start| start.eq_ignore_ascii_case("sep="))
 }
 
+/// Whether `separator` puts a transaction below a header that has it in an unusual column.
+fn has_reordered_header(text: &str, separator: char) -> bool {
+    let is_filled = |row: &RawRow<'_>| !row.is_comment && row.fields.iter().any(|field| !field.is_empty());
+    let mut names = Vec::new();
+    for row in RawRows::new(text, separator).map_while(Result::ok).filter(is_filled).take(ROWS_TO_LOOK_AT) {
+        if let Some(leading) = LeadingColumns::find(&names, &row.fields) {
+            return !leading.are_in_front();
+        }
+        names = columns::names(&row.fields);
+    }
+    false
+}
+
 /// Detects the field separator. In order of preference, it is the separator that puts a transaction
-/// into the second column; spaces, if they separate a set number from a transaction; the separator
-/// that puts a set number into the first column; the one that puts a list after a transaction; or a
-/// comma. If several separators fit one rule, the one that does so on the earliest line wins.
+/// into the column that the header names, or else into the second column; spaces, if they separate
+/// a set number from a transaction; the separator that puts a set number into the first column; the
+/// one that puts a list after a transaction; or a comma. If several separators fit one rule, the
+/// one that does so on the earliest line wins.
 fn find_separator(text: &str) -> char {
+    if let Some(separator) = SEPARATORS.into_iter().find(|separator| has_reordered_header(text, *separator)) {
+        return separator;
+    }
+
     let first = |separators: &[char], fits: &dyn Fn(&RawRow<'_>) -> bool| {
         let found = separators.iter().filter_map(|separator| {
             let rows = RawRows::new(text, *separator).map_while(Result::ok).filter(|row| !row.is_comment);

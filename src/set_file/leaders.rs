@@ -20,10 +20,12 @@ pub(super) fn resolve(
 ) -> BTreeMap<usize, ShardId> {
     let mut found = BTreeMap::new();
     let mut up: BTreeSet<NodeId> = set.live.iter().copied().collect();
+    let shard_of = |account| map.first_home_of(account);
+    let mut cluster = cluster_of(set, 0, shard_of);
     for at in 0..set.rows.len() {
         let line = set.rows[at].line;
+        cluster = set.rows[at].command.accounts().find_map(shard_of).unwrap_or(cluster);
         if lines.contains(&line) {
-            let cluster = cluster_of(set, at, |account| map.first_home_of(account));
             set.rows[at].command = SetCommand::Fail(expected_leader(set, cluster, &up, topology));
             found.insert(line, cluster);
         }

@@ -7,7 +7,7 @@
 //! * [`parse`] turns bytes into a [`SetFile`], or into a one-line error with a position. It accepts
 //!   the variants that spreadsheets, editors and other implementations produce. Its helper modules
 //!   each handle one aspect: `text` (encodings), `rows` (fields), `spaced` (tables with spaces
-//!   between their columns), `layout` (headers and comments), `columns` (the names in a header),
+//!   between their columns), `layout` (headers and comments), `columns` (the order in a header),
 //!   `cell_rows` (cells with several rows), `triples` (transfers without parentheses), `cell`
 //!   (transactions and servers), `numbers` (numbers with a point), `live` (lists of live servers on
 //!   later rows), `leaders` (rows that fail a leader), `coordinator` (rows whose coordinator dies),

@@ -109,6 +109,8 @@ struct SetsBuilder {
     last_line: usize,
     /// Whether the last row belongs to a set that is left out. No set is open then.
     is_leaving_out: bool,
+    /// Whether a row so far asks for a reshard.
+    has_reshard: bool,
 }
 
 impl SetsBuilder {
@@ -167,6 +169,7 @@ impl SetsBuilder {
             return Err(invalid(what, "one pair of quotes around all transactions of a line"));
         }
         let live = cell::servers(row.field(2), "live servers", &self.topology)?;
+        self.check_list_after_partition(row.line, number, live.as_deref().unwrap_or_default())?;
         let contacts = if has_contact_list { row.field(3) } else { "" };
         let contacts = cell::servers(contacts, "contact servers", &self.topology)?;
         self.check_contacts(contacts.as_deref().unwrap_or_default())?;
@@ -198,8 +201,33 @@ impl SetsBuilder {
         let set = self.file.sets.last_mut().expect("a set is open");
         set.rows.extend(rows);
         for note in notes {
+            self.has_reshard |= note == ReportNote::Reshard;
             self.file.notes.entry(set.line).or_default().insert(note);
         }
+        Ok(())
+    }
+
+    /// Points out a list of live servers that may be meant as a further group of the partition
+    /// before it. On a later row of a set, it is an error unless it repeats the live servers.
+    fn check_list_after_partition(
+        &mut self,
+        line: usize,
+        number: Option<u64>,
+        list: &[NodeId],
+    ) -> Result<(), RowMistake> {
+        let partition = self.file.partitions.get(&self.last_line);
+        if !partition.is_some_and(|partition| partition.could_continue_with(list)) {
+            return Ok(());
+        }
+
+        let what = "the list after the partition is read as the live servers, not as one of its groups";
+        let remedy = "quotes around all groups, or only spaces between them";
+        let open = self.file.sets.last().filter(|_| self.continues_set(number));
+        if open.is_some_and(|set| set.live != list && !self.live.may_be(list)) {
+            return Err(invalid(what, remedy));
+        }
+        self.warnings
+            .add(WarningKind::ListAfterPartition, line, || format!("{what}; for a group, put {remedy}"));
         Ok(())
     }
 
@@ -365,7 +393,7 @@ impl SetsBuilder {
             }
             ParsedCell::CoordinatorFails(point, transfers) => {
                 // After a reshard, only the run knows the shards.
-                if !self.file.notes.values().any(|notes| notes.contains(&ReportNote::Reshard)) {
+                if !self.has_reshard {
                     coordinator::check_crosses_shards(&transfers, &self.file.account_map(&self.topology))?;
                 }
                 self.file.coordinator_failures.insert(self.last_line, point);

@@ -33,6 +33,12 @@ impl Partition {
         roster.cluster_size() - self.lost_peers(server, roster).len() < roster.majority()
     }
 
+    /// Whether `list`, which is sorted, could be one more group.
+    pub(super) fn could_continue_with(&self, list: &[NodeId]) -> bool {
+        let is_listed = |server| list.binary_search(server).is_ok();
+        !self.is_healed() && !list.is_empty() && !self.0.iter().flatten().any(is_listed)
+    }
+
     /// Parses the groups. Without brackets, all servers form one group.
     pub(crate) fn parse(text: &str, roster: Roster) -> Result<Partition, RowMistake> {
         let text = &*plain(text);
@@ -95,26 +101,59 @@ pub(super) fn parse_cell(text: &str, roster: Roster) -> Option<Result<Partition,
     }
 }
 
-/// Whether the list that `rest` begins with has a server that `groups` names.
-pub(super) fn repeats_server(groups: &str, rest: &str) -> bool {
-    let is_break = |c: char| !c.is_alphanumeric();
-    let mut names = rest.split(']').next().unwrap_or("").split(is_break).filter(|name| !name.is_empty());
-    names.any(|name| groups.split(is_break).any(|other| other.eq_ignore_ascii_case(name)))
-}
-
 /// Returns the length of the `heal`, or of the partition with its lists, that `text` begins with.
 /// A title that merely begins with one of these words has none.
 pub(super) fn length(text: &str) -> Option<usize> {
+    length_where(text, |gap| gap.is_empty().then_some(NextList::Group))
+}
+
+/// Like [`length`], in a row whose columns are separated by `separator` without a space. A
+/// separator with a space then belongs to the partition, as in `1,partition [S1], [S2, S3]`.
+pub(super) fn length_in_tight_row(text: &str, separator: char) -> Option<usize> {
+    length_where(text, |gap| match gap.strip_prefix(separator) {
+        Some(rest) => rest.starts_with(' ').then_some(NextList::GroupUnlessRepeating),
+        None => gap.is_empty().then_some(NextList::Group),
+    })
+}
+
+/// Like [`length`], in a table that has only spaces between its columns.
+pub(super) fn length_in_spaced_row(text: &str) -> Option<usize> {
+    length_where(text, |_| Some(NextList::GroupUnlessRepeating))
+}
+
+/// The meaning of a list that follows the groups so far.
+#[derive(PartialEq, Eq)]
+enum NextList {
+    Group,
+    /// No server is in two groups, so a list that repeats one belongs to the next column.
+    GroupUnlessRepeating,
+}
+
+/// Measures a partition in one pass. `after_gap` judges the punctuation before a list, without its
+/// leading spaces, and returns `None` if the partition ends there.
+fn length_where(text: &str, after_gap: impl Fn(&str) -> Option<NextList>) -> Option<usize> {
     if let Some(rest) = after_word(text, "heal") {
         let has_ended = !rest.trim_start_matches(' ').starts_with(char::is_alphanumeric);
         return has_ended.then_some(text.len() - rest.len());
     }
+
     let mut rest = after_word(text, "partition")?;
     let mut length = None;
-    while let Some(list) = rest.trim_start_matches(' ').strip_prefix('[') {
-        rest = &list[list.find([']', '\n']).unwrap_or(list.len())..];
-        rest = rest.strip_prefix(']').unwrap_or(rest);
+    let mut named = BTreeSet::new();
+    loop {
+        let gap = rest.trim_start_matches(' ');
+        let list =
+            gap.strip_prefix([',', ';']).filter(|_| length.is_some()).unwrap_or(gap).trim_start_matches(' ');
+        let Some(inside) = list.strip_prefix('[') else { return length };
+        let Some(meaning) = after_gap(&gap[..gap.len() - list.len()]) else { return length };
+
+        let (names, after) = inside.split_at(inside.find([']', '\n']).unwrap_or(inside.len()));
+        let numbers = names.split(|c: char| !c.is_ascii_digit()).filter(|number| !number.is_empty());
+        if meaning == NextList::GroupUnlessRepeating && numbers.clone().any(|number| named.contains(number)) {
+            return length;
+        }
+        named.extend(numbers);
+        rest = after.strip_prefix(']').unwrap_or(after);
         length = Some(text.len() - rest.len());
     }
-    length
 }

@@ -40,6 +40,11 @@ impl<'a> RawRows<'a> {
         RawRows { rest: text, line: 1, separator }
     }
 
+    /// Returns the rows of another text with the same separator.
+    pub(super) fn of(&self, text: &'a str) -> RawRows<'a> {
+        RawRows::new(text, self.separator)
+    }
+
     /// Whether only spaces separate the columns.
     pub(super) fn is_spaced(&self) -> bool {
         self.separator == spaced::SEPARATOR
@@ -154,20 +159,24 @@ fn field(text: &str, separator: char) -> Result<Field<'_>, QuoteError<'_>> {
     let after_word = keyed::split_verb(start)
         .map(|(_, rest)| rest)
         .or_else(|| coordinator::split_word(start).map(|(_, rest)| rest));
+    let partition_length = |rest| match start.len() == text.len() {
+        true => partition::length_in_tight_row(rest, separator),
+        false => partition::length(rest),
+    };
     // Separators inside a transaction or list belong to the field. If the closing bracket is
     // missing, the field takes the rest of the line.
     let mut from = match start.as_bytes().first() {
         Some(b'(') => end_of_transfers(start),
         _ if after_word.is_some_and(|rest| rest.starts_with('(')) => end_of_transfers(start),
         Some(b'[') => start.find([']', '\n']).unwrap_or(start.len()),
-        _ => partition::length(start).unwrap_or(0),
+        _ => partition_length(start).unwrap_or(0),
     };
     loop {
         let end = start[from..].find([separator, '\n']).map_or(start.len(), |at| from + at);
         // A further transaction may follow after a semicolon.
         let further = start[from..end].rsplit_once(';').map(|(_, last)| last).filter(|last| begins_row(last));
         let partition_at = further.map(|last| end - last.len());
-        if let Some(after) = partition_at.and_then(|at| Some(at + partition::length(&start[at..])?)) {
+        if let Some(after) = partition_at.and_then(|at| Some(at + partition_length(&start[at..])?)) {
             from = after;
             continue;
         }

@@ -84,10 +84,9 @@ fn number_length(line: &str) -> usize {
 fn transaction_length(text: &str) -> usize {
     let follows_gap = |at: &usize| text[..*at].ends_with(|c| is_padding(c) || c == ')');
     let start = text.trim_start_matches(is_padding);
-    let groups_end = partition::length(start).map_or(0, |length| text.len() - start.len() + length);
-    // The groups of a partition end at the first list that repeats a server.
-    let is_group = |at: usize| at < groups_end && !partition::repeats_server(&text[..at], &text[at..]);
-    let list = text.match_indices('[').map(|(at, _)| at).find(|at| follows_gap(at) && !is_group(*at));
+    let groups_end =
+        partition::length_in_spaced_row(start).map_or(0, |length| text.len() - start.len() + length);
+    let list = text.match_indices('[').map(|(at, _)| at).find(|at| *at >= groups_end && follows_gap(at));
     match list {
         Some(at) => text[..at].strip_suffix(QUOTES).map_or(at, str::len),
         None => text.trim_end_matches('\n').len(),

@@ -26,6 +26,7 @@ pub(super) enum WarningKind {
     Note,
     ListWithoutNumber,
     ListAfterLeader,
+    ListAfterPartition,
     NoLists,
     NoNumbers,
     Semicolons,

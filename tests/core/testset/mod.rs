@@ -1,5 +1,6 @@
 //! Set files: what is accepted, what is refused and how, and the generator's random files.
 
+mod columns;
 mod conflicts;
 mod coordinator;
 mod keyed;
