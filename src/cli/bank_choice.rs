@@ -7,7 +7,7 @@ use crate::base::config::{MovedAccounts, Topology};
 use crate::base::types::Slot;
 use crate::cli::run::RunArgs;
 use crate::operate::data_dirs;
-use crate::set_file::shape;
+use crate::set_file::{Commas, shape};
 use crate::terminal::exit::CommandError;
 use crate::terminal::print::{self, layout};
 use crate::wal::{DirectoryIdentity, FileDisk, read_identity};
@@ -114,6 +114,19 @@ impl BankChoice {
         let accounts = self.topology.accounts;
         let afresh = if self.resets_each_set { ", and begins each set afresh" } else { "" };
         print::note(format_args!("{name} runs on {bank} with {accounts} accounts{afresh}, because {reason}"));
+    }
+}
+
+/// Returns the advice for a file that names servers which `topology` lacks. It is empty if no bank
+/// has them.
+pub(super) fn advise_larger_bank(bytes: &[u8], commas: Commas, topology: &Topology) -> String {
+    let mut banks = shape::banks_with_all_servers(bytes, commas);
+    banks.retain(|bank| bank.roster().server_count() > topology.roster().server_count());
+    let flags =
+        |bank: &Topology| format!("--clusters {} --servers {}", bank.clusters, bank.servers_per_cluster);
+    match Vec::from_iter(banks.iter().map(flags)).join(" or ") {
+        choices if choices.is_empty() => choices,
+        choices => format!("; for a bank with all servers of the file, pass {choices}"),
     }
 }
 

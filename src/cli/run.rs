@@ -1,6 +1,6 @@
 //! `bank run`, which executes a set file, and the entry point of the prompt of `bank client`.
 
-use std::cell::Cell;
+use std::cell::{Cell, LazyCell};
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use crossbeam::channel::Receiver;
 
 use crate::base::config::{Keep, Locks, MovedAccounts, Settings, Timeouts, Topology};
 use crate::base::os;
-use crate::cli::bank_choice::{BankChoice, BankFlags, stored_identities, stored_moves};
+use crate::cli::bank_choice::{BankChoice, BankFlags, advise_larger_bank, stored_identities, stored_moves};
 use crate::cli::output::tables;
 use crate::cli::prompt::{EarlyExit, SKIPPED_TRANSFERS, comment, interact};
 use crate::cli::run_warnings::{
@@ -174,8 +174,9 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
     } else {
         parse_sets(&bytes, &topology, moved, args.commas)
     };
-    let mut file =
-        file.map_err(|fault| CommandError::usage(describe_fault(&name, fault, &topology, config.as_ref())))?;
+    let larger_bank = LazyCell::new(|| advise_larger_bank(&bytes, args.commas, &topology));
+    let describe = |fault| describe_fault(&name, fault, &topology, config.as_ref(), &larger_bank);
+    let mut file = file.map_err(|fault| CommandError::usage(describe(fault)))?;
     for warning in &file.warnings {
         print::note(format_args!("warning: {name}:{warning}"));
     }
@@ -187,7 +188,7 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
         file.left_out.retain(|set| set.fault.0 > first_line);
     }
     for LeftOutSet { number, fault } in &file.left_out {
-        let why = describe_fault(&name, fault.clone(), &topology, config.as_ref());
+        let why = describe(fault.clone());
         print::note(format_args!("error: set {number} is left out: {why}"));
     }
     if first_set > 0 && !options.reset_each_set {
@@ -248,9 +249,10 @@ fn describe_fault(
     fault: MistakeAtLine,
     topology: &Topology,
     config: Option<&ClusterConfig>,
+    larger_bank: &str,
 ) -> String {
     let advice = match (&fault, config) {
-        ((_, RowMistake::UnknownServer { .. }), None) => "; --clusters and --servers choose another bank",
+        ((_, RowMistake::UnknownServer { .. }), None) => larger_bank,
         ((_, RowMistake::UnknownServer { .. }), Some(config))
             if config.context.roster() != topology.roster() =>
         {

@@ -25,6 +25,8 @@ const MORE_ACCOUNTS: u64 = 9000;
 const JUST_BEYOND: u64 = 10;
 /// No file tests `unknown-account` with this many different accounts.
 const DOZENS: usize = 24;
+/// The sizes of clusters that survive a failure.
+const CLUSTER_SIZES: [u16; 4] = [3, 5, 7, 9];
 
 /// A bank that fits a file better than the default one.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,6 +44,8 @@ pub struct Guess {
 #[derive(Default)]
 struct Mentions {
     servers: BTreeSet<NodeId>,
+    /// The lists of contact servers, each ascending.
+    contacts: Vec<Vec<NodeId>>,
     /// The number of the highest server in each set, or 0.
     highest_of_sets: Vec<u16>,
     /// Whether some server is written as `n1`, and whether some is written as `S1`.
@@ -72,21 +76,17 @@ pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
     }
     let mut topology = *usual;
     let mut evidence = Vec::new();
-    let servers = mentions.servers.last().map_or(0, |server| server.0);
-    // The division into clusters of three must be unambiguous: fifteen servers could also be three
-    // clusters of five.
-    let has_one_division = servers.is_multiple_of(3) && [5, 7, 9].iter().all(|n| !servers.is_multiple_of(*n));
+    let servers = mentions.highest_server();
+    let names_more_servers = mentions.servers.len() == usize::from(servers)
+        && mentions.servers.len() > usual.roster().server_count();
     if mentions.has_letters() && servers <= LETTER_SERVERS {
         topology.clusters = 1;
         topology.servers_per_cluster = LETTER_SERVERS;
         evidence.push(format!("its accounts are letters and it names no server beyond S{LETTER_SERVERS}"));
-    } else if mentions.servers.len() == usize::from(servers)
-        && mentions.servers.len() > usual.roster().server_count()
-        && has_one_division
-    {
-        topology.clusters = servers / 3;
-        topology.servers_per_cluster = 3;
-        evidence.push(format!("it names {servers} servers"));
+    } else if names_more_servers && let Some((size, why)) = mentions.cluster_size() {
+        topology.clusters = servers / size;
+        topology.servers_per_cluster = size;
+        evidence.push(why);
     }
     let more_accounts = mentions.evidence_of_more_accounts(usual);
     let resets_each_set = more_accounts.is_some() && mentions.writes_n1();
@@ -97,6 +97,25 @@ pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
     let guess =
         Guess { topology, resets_each_set, evidence: evidence.join(", and "), mixes_names: has_nine_nodes };
     (topology != *usual || has_nine_nodes).then_some(guess)
+}
+
+/// Returns the banks that have every server of the file: the one that the file shows, or those that
+/// end with its highest server, or else the smallest one with clusters of three.
+pub(crate) fn banks_with_all_servers(bytes: &[u8], commas: Commas) -> Vec<Topology> {
+    let usual = Topology::default();
+    let mentions = Mentions::read(&decode(bytes).unwrap_or_default(), &usual, commas);
+    let servers = mentions.highest_server();
+
+    let mut sizes = match mentions.cluster_size() {
+        Some((size, _)) => vec![size],
+        None => mentions.exact_sizes().filter(|size| mentions.has_contacts_apart(*size)).collect(),
+    };
+    if sizes.is_empty() {
+        sizes.push(usual.servers_per_cluster);
+    }
+
+    let bank = |size| Topology { clusters: servers.div_ceil(size), servers_per_cluster: size, ..usual };
+    sizes.into_iter().map(bank).collect()
 }
 
 impl Mentions {
@@ -111,9 +130,10 @@ impl Mentions {
                 mentions.highest_of_sets.push(0);
                 open_set = number;
             }
-            for list in [row.field(2), row.field(3)] {
+            for (list, are_contacts) in [(row.field(2), false), (row.field(3), true)] {
                 if let Ok(Some(servers)) = cell::servers(list, "servers", &ANY_BANK) {
                     mentions.add_servers(list, &servers);
+                    mentions.contacts.extend(are_contacts.then_some(servers));
                 }
             }
             for text in cell_rows::split(row.field(1), commas) {
@@ -157,6 +177,38 @@ impl Mentions {
             usize::from(plain(text).split_once('(').is_some_and(|(_, inside)| is_letter(inside)));
         self.rows_with_high_accounts += usize::from(!high.is_empty());
         self.high_accounts.extend(high);
+    }
+
+    fn highest_server(&self) -> u16 {
+        self.servers.last().map_or(0, |server| server.0)
+    }
+
+    /// The sizes of clusters that divide the servers up to the highest one.
+    fn exact_sizes(&self) -> impl Iterator<Item = u16> {
+        CLUSTER_SIZES.into_iter().filter(|size| self.highest_server().is_multiple_of(*size))
+    }
+
+    /// Whether no list of contact servers has two of one cluster, if clusters have this size.
+    fn has_contacts_apart(&self, size: u16) -> bool {
+        let cluster = |server: &NodeId| (server.0 - 1) / size;
+        self.contacts
+            .iter()
+            .all(|list| list.array_windows().all(|[one, other]| cluster(one) != cluster(other)))
+    }
+
+    /// Returns the size of the clusters with its evidence, if the file leaves no doubt. Fifteen
+    /// servers alone are ambiguous: they could be five clusters of three, or three of five.
+    fn cluster_size(&self) -> Option<(u16, String)> {
+        let servers = self.highest_server();
+        if self.exact_sizes().eq([3]) {
+            return Some((3, format!("it names {servers} servers")));
+        }
+
+        let contacts = self.contacts.iter().map(Vec::len).max()?;
+        let has_one_each =
+            |size: &u16| usize::from(servers / size) == contacts && self.has_contacts_apart(*size);
+        let size = self.exact_sizes().find(has_one_each)?;
+        Some((size, format!("it names {servers} servers, with a contact server for every {size}")))
     }
 
     fn has_letters(&self) -> bool {

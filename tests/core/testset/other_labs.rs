@@ -134,6 +134,14 @@ fn only_clear_evidence_changes_the_bank() {
         (format!("1,(1),[{}]\n,F(n12)", list(11)), Some((4, 3, 3000, false))),
         (format!("1,(8000),[{}]", list(12)), Some((4, 3, 9000, true))),
         (format!("1,(1),[{}]", list(15)), None),
+        (format!("1,(1),[{}],[n1, n6, n11]", list(15)), Some((3, 5, 3000, false))),
+        (format!("1,(1),[{}],[n1, n4, n7, n10, n15]", list(15)), Some((5, 3, 3000, false))),
+        (format!("1,(1),[{}],[n5, n6]", list(10)), Some((2, 5, 3000, false))),
+        (format!("1,(1),[{}],[n1, n8, n15]", list(21)), Some((3, 7, 3000, false))),
+        (format!("1,(1),[{}],[n1, n4, n7]", list(15)), None),
+        (format!("1,(1),[{}],[n1, n6]", list(15)), None),
+        (format!("1,(1),[{}],[n1, n6, n11]\n2,(1),[n1, n15],[n1, n4]", list(15)), None),
+        (format!("1,(1),[{nine}, n15],[n1, n6, n11]"), None),
         (format!("1,(1),[{nine}, n12]"), None),
     ] {
         assert_eq!(guessed(&text), expected, "{text}");

@@ -1,4 +1,4 @@
-//! Files whose servers are `n1` to `n9`: their bank, and the reports after it was reset.
+//! Files for other banks, such as that of `n1` to `n9`: their bank, and the reports after a reset.
 
 use super::tour::assert_in_order;
 use crate::support::{Ran, put, run, temp, typed};
@@ -76,6 +76,50 @@ fn a_set_for_other_servers_is_reported_and_fails_the_run_at_its_end() {
     assert_eq!(outcomes(&run_json(&text, &["--from-set", "3"]).with_code(0)), "ok");
     assert!(run_json(&text, &["--from-set", "2"]).with_code(2).err.contains("set 2 is left out"));
     assert!(run_json(&text, &["--from-set", "7"]).with_code(2).err.contains("no set 7"));
+}
+
+#[test]
+fn a_file_with_too_many_servers_is_told_the_flags_that_fit() {
+    for (lists, advice) in [
+        ("[S1, S15]", "pass --clusters 5 --servers 3 or --clusters 3 --servers 5\n"),
+        ("[S1, S15],[S1, S6, S11]", "pass --clusters 3 --servers 5\n"),
+        ("[S1, S15],[S1, S4]", "pass --clusters 5 --servers 3\n"),
+        ("[S1, S11]", "pass --clusters 4 --servers 3\n"),
+        ("[S0]", "n1…n9\n"),
+    ] {
+        let refusal = run_json(&format!("1,(1),{lists}\n"), &[]).with_code(2).err;
+        assert!(refusal.ends_with(advice), "{lists}: {refusal}");
+    }
+}
+
+/// Repeats `text` with the numbers from 1 to `count` in the place of `@`.
+fn numbered(text: &str, count: usize) -> String {
+    (1..=count).map(|n| text.replace('@', &n.to_string())).collect()
+}
+
+/// A parser that compared each group with all earlier ones would seem to hang here.
+#[test]
+fn a_partition_of_very_many_groups_gets_its_answer() {
+    let ran = run_json(&format!("1 partition {}", numbered("[S@] ", 20_000)), &["--no-guess"]).with_code(2);
+    assert!(ran.err.contains("unknown server \"S10\""), "{}", ran.err);
+}
+
+/// Each file is so large that quadratic work would seem to hang.
+#[cfg_attr(feature = "full", test)]
+fn very_long_rows_and_files_get_their_answer() {
+    const MANY: usize = 250_000;
+    for text in [
+        format!("1 partition [{}] [{}]", "S1 ".repeat(MANY / 2), "S2 ".repeat(MANY / 2)),
+        format!("1,partition {}", numbered("[@], ", MANY / 3)),
+        format!("Set,Transfer (a{}\n1,(1)", ",bc".repeat(MANY)),
+        format!("Set,Transfer{},Live\n{}", ",x".repeat(MANY), "1,(1),y\n".repeat(MANY)),
+        format!("Transfer,{}Set\n(1),{}1\n{}", "x,".repeat(MANY), ",".repeat(MANY), "(1)\n".repeat(MANY)),
+        format!("1,(1){}", "\n".repeat(4 * MANY)),
+        format!("1,(1)\n{}", ",LF\n".repeat(2 * MANY)),
+        numbered("@,CF (1, 3000, 1),,db\n", MANY),
+    ] {
+        run_json(&text, &["--from-set", "0"]).with_code(2);
+    }
 }
 
 #[test]
