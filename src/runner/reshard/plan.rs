@@ -368,6 +368,16 @@ mod tests {
         }
     }
 
+    /// Any even division of these transfers leaves over half of them crossing.
+    #[test]
+    fn a_tangle_is_not_gathered_on_one_cluster() {
+        let all = Vec::from_iter((1..=15).flat_map(|n| [n, 1000 + n, 2000 + n]));
+        let transfers = among(&mut SplitMix64::new(1), &all, 1500);
+
+        let shares = plan(&bank(3, 3000), &transfers).after.load_shares();
+        assert!(shares.iter().all(|share| *share < 0.5), "{shares:?}");
+    }
+
     #[test]
     fn closed_groups_are_shared_evenly_wherever_they_begin() {
         for seed in 0..24 {
