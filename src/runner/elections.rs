@@ -9,6 +9,7 @@ use super::{CoordinatorCommand, Runner};
 use crate::base::types::{NodeId, ShardId};
 use crate::coordinator::ShardReach;
 use crate::paxos::Direction;
+use crate::runner::report::ServerState;
 use crate::terminal::exit::CommandError;
 use crate::transport::admin::status::Status;
 
@@ -44,7 +45,12 @@ impl Runner {
             let mut servers = Vec::from_iter(roster.servers_of(shard));
             servers.sort_by_key(|server| !self.is_old_leader(*server));
             for server in servers {
-                let direction = if is_present(server) { of_majority.clone() } else { Some(stranded.clone()) };
+                let direction = match self.servers.state(server) {
+                    ServerState::Live => of_majority.clone(),
+                    ServerState::CutOff => Some(stranded.clone()),
+                    // It acts on this when it is back, and others may be back by then, too.
+                    ServerState::Failed | ServerState::Crashed => Some(Direction::default()),
+                };
                 if statuses.iter().any(|status| status.server == server) {
                     self.servers.fleet.direct(server, direction)?;
                 }
@@ -54,13 +60,13 @@ impl Runner {
         Ok(())
     }
 
-    /// Keeps the leader of `shard` if it is among the `voters`. Otherwise the contact server takes
-    /// over, or else the voter with the lowest number. An old leader comes last, so that another
+    /// Keeps the leader of `shard` if it is among the `voters`. Otherwise the set's contact server
+    /// takes over, or else the voter with the lowest number. An old leader comes last, so that another
     /// server finds its value in phase 1.
     fn choose_leader(&mut self, shard: ShardId, voters: &[NodeId]) -> NodeId {
         let rank = |server: &NodeId| {
             let leads = self.leaders.get(&shard) == Some(server);
-            (!leads, self.is_old_leader(*server), !self.first_choices.contains(server))
+            (!leads, self.is_old_leader(*server), !self.contacts.contains(server))
         };
         let leader = voters.iter().copied().min_by_key(rank).expect("a majority is at least one server");
         self.leaders.insert(shard, leader);

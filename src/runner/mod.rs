@@ -147,6 +147,8 @@ pub struct Runner {
     leaders: VecMap<ShardId, NodeId>,
     /// The servers that the coordinator contacts first in the current set, at most one per cluster.
     first_choices: Vec<NodeId>,
+    /// The contact servers of the set in progress.
+    contacts: Vec<NodeId>,
     options: RunOptions,
     interrupt: Receiver<()>,
     /// The speed of each server's disk, by the server's index.
@@ -191,6 +193,7 @@ impl Runner {
             old_leaders: Vec::new(),
             leaders: VecMap::new(),
             first_choices: Vec::new(),
+            contacts: Vec::new(),
             options,
             interrupt: interrupt.unwrap_or_else(never),
             disks: Vec::new(),
@@ -279,7 +282,9 @@ impl Runner {
                 self.servers.account_map().moved().clone(),
             );
         }
+        self.contacts.clone_from(&set.contacts);
         let report = self.run_to_end(file, set, is_typed);
+        self.contacts.clear();
         if let Ok(report) = &report
             && let Some(tracing) = &mut self.tracing
         {
@@ -568,6 +573,7 @@ impl Runner {
             transfers: unknown.transfers,
             scope,
             outcome,
+            is_of_earlier_bank: false,
         });
     }
 

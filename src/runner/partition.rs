@@ -20,7 +20,7 @@ use super::waiting::Wait;
 use super::{CoordinatorCommand, Runner, SetRun};
 use crate::bank::command::{self, Command};
 use crate::base::config::Roster;
-use crate::base::types::{NodeId, ShardId, Slot, Value};
+use crate::base::types::{AccountId, NodeId, ShardId, Slot, Value};
 use crate::runner::report::{RowOutcome, ServerState, UnansweredRow};
 use crate::set_file::{Partition, SetCommand, SetFile, SetRow};
 use crate::shard::Shard;
@@ -164,10 +164,12 @@ impl Runner {
         last.filter(|old| !old.has_successor || self.leaders.contains_key(&shard))
     }
 
-    /// Returns the old leaders to which the coordinator sends `row`. Keys and transactions of
-    /// several transfers need answers of a leader before they are sent, so they go to none.
+    /// Returns the old leaders to which the coordinator sends `row`. Keys, transactions of several
+    /// transfers, and accounts that the bank did not begin with need answers of a leader before they
+    /// are sent, so they go to none.
     pub(super) fn misled_by(&self, file: &SetFile, row: &SetRow) -> Vec<NodeId> {
-        if self.old_leaders.is_empty() {
+        let is_later = |account: AccountId| account.0 > self.topology().accounts;
+        if self.old_leaders.is_empty() || row.command.accounts().any(is_later) {
             return Vec::new();
         }
         let gets_row = |old: &&OldLeader| {
@@ -207,7 +209,7 @@ impl Runner {
         let was_sent =
             if is_transfer { run.results[n - 1].outcome == RowOutcome::Unknown } else { !is_refused };
         for (old_leader, end) in ends.into_iter().filter(|_| was_sent) {
-            let slot = self.servers.inspect(old_leader, |shard| slot_of_transfer(shard, end))?;
+            let slot = self.servers.inspect(old_leader, |shard| slot_of(command, shard, end))?;
             run.performance.unanswered.push(UnansweredRow { n, old_leader, slot });
         }
         for old in self.old_leaders.iter_mut().filter(|old| was_sent && leaders.contains(&old.server)) {
@@ -223,7 +225,8 @@ impl Runner {
         let has_arrived = |shard: &Shard| match command {
             _ if !shard.replica().is_leader() => true,
             SetCommand::Balance(account) => shard.has_waiting_read(account),
-            _ => slot_of_transfer(shard, end).is_some(),
+            // Other clients may have used up the slots that it may leave undecided.
+            _ => slot_of(command, shard, end).is_some() || !shard.replica().can_propose(),
         };
         let mut wait = Wait::begin(OLD_LEADER, Duration::ZERO);
         while self.coordinator.updates.is_empty() && !self.servers.inspect(leader, has_arrived)? {
@@ -237,12 +240,16 @@ fn is_voter_with_space(shard: &Shard) -> bool {
     shard.replica().is_voter() && shard.replica().has_space()
 }
 
-/// Returns the first slot after `end` in which a server has accepted a plain transfer. Other shards
-/// may have sent it fences meanwhile.
-fn slot_of_transfer(shard: &Shard, end: Slot) -> Option<Slot> {
-    let is_transfer =
-        |block: Command<'_>| matches!(block, Command::Transfers { .. } | Command::Prepare { .. });
-    let has_transfer = |value: &Value| command::blocks(&value.0).flatten().any(is_transfer);
+/// Returns the first slot after `end` in which a server has accepted the transfer of a row. Other
+/// slots may hold the fences of other shards, and the transfers of other clients.
+fn slot_of(row: SetCommand, shard: &Shard, end: Slot) -> Option<Slot> {
+    let is_row = |block: Command<'_>| match block {
+        Command::Transfers { records, .. } | Command::Prepare { records, .. } => {
+            records.iter().any(|transfer| SetCommand::Transfer(transfer) == row)
+        }
+        _ => false,
+    };
+    let has_row = |value: &Value| command::blocks(&value.0).flatten().any(is_row);
     let mut slots = (end.0 + 1..=shard.replica().position().0).map(Slot);
-    slots.find(|slot| shard.replica().entry(*slot).is_some_and(|(_, value)| has_transfer(value)))
+    slots.find(|slot| shard.replica().entry(*slot).is_some_and(|(_, value)| has_row(value)))
 }

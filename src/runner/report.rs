@@ -124,6 +124,8 @@ pub struct Resolved {
     pub scope: Option<Scope>,
     /// `Committed`, `Aborted` or `Refused`.
     pub outcome: RowOutcome,
+    /// Whether the transfer's bank has been replaced since, because sets start afresh.
+    pub is_of_earlier_bank: bool,
 }
 
 /// Outcomes and speed of the transactions in a set, or in a whole run.

@@ -54,6 +54,8 @@ impl Runner {
         // A server that starts waits for its witnesses (W4), for a whole timeout if one is down. So
         // all servers come up first, and those that stay are asked to lead.
         self.send_server_hints(set);
+        let roster = self.servers.roster();
+        self.leaders = self.first_choices.iter().map(|server| (roster.shard_of(*server), *server)).collect();
         self.catch_up()?;
         self.needs_catch_up |= self.servers.begin_with(&set.live)?;
         self.set_of_bank = Some(set.number);
@@ -72,7 +74,8 @@ impl Runner {
             self.figures.failovers.truncate(failovers);
             self.orphan_reports.clear();
         }
-        self.earlier.resolved = self.take_resolved();
+        let resolved = self.take_resolved().into_iter();
+        self.earlier.resolved = resolved.map(|late| Resolved { is_of_earlier_bank: true, ..late }).collect();
         self.earlier.has_unknown |= !std::mem::take(&mut self.unknown_transfers).is_empty();
         Ok(())
     }

@@ -280,7 +280,7 @@ impl RunServers {
 
     /// Queries the current health of the clusters.
     pub(crate) fn health(&mut self) -> BankHealth {
-        let is_split = !self.with_state(ServerState::CutOff).is_empty();
+        let cut_off = self.with_state(ServerState::CutOff);
         let mut look = || {
             let mut statuses = self.statuses();
             let accounts = self.update_account_count(&statuses);
@@ -290,8 +290,14 @@ impl RunServers {
             let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref()?)));
             ((), BankHealth::new(self.topology, self.roster(), &answers.collect()))
         };
+        if cut_off.is_empty() {
+            return poll_while_settling(look).1;
+        }
+
         // Waiting does not make a server well that is cut off.
-        if is_split { look().1 } else { poll_while_settling(look).1 }
+        let ((), mut health) = look();
+        health.blame_partition(&cut_off);
+        health
     }
 
     /// Queries the status of each server. It is `None` for a server that does not answer.

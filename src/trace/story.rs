@@ -16,6 +16,7 @@ use crate::base::config::{AccountMap, Topology};
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Time, TxnId, Value};
 use crate::coordinator::message::ShardRequest;
 use crate::coordinator::{Op, Outcome};
+use crate::paxos::message::Accept;
 use crate::paxos::{self, Message};
 use crate::shard;
 
@@ -196,6 +197,18 @@ impl<'a> StoryBuilder<'a> {
         self.background.add(step, role);
     }
 
+    /// Adds a step for each value of phase 1 that a leader is about to propose for the first time.
+    fn add_adoptions(&mut self, at: Time, leader: Actor, accept: &Accept) {
+        for (slot, value) in (accept.first.0..).map(Slot).zip(&accept.values) {
+            if let Some((next, last)) = self.adoptions.get_mut(&accept.ballot)
+                && (*next..=*last).contains(&slot)
+            {
+                *next = slot.next();
+                self.value_step(at, leader, Role::Adopts, accept.ballot, slot, value);
+            }
+        }
+    }
+
     /// Adds the message `step` to the background, if it is about a slot that its ballot has found
     /// in phase 1.
     fn add_if_adopted(&mut self, step: usize, role: Role, ballot: Ballot, slot: Slot) {
@@ -315,6 +328,9 @@ impl<'a> StoryBuilder<'a> {
             // The request was sent before the recording began, or by a client that is not recorded.
             return;
         }
+        if let TracePacket::Peer(Message::Accept(accept)) = packet {
+            self.add_adoptions(at, actor, accept);
+        }
         let ballot = if let TracePacket::Peer(message) = packet { ballot_of(message) } else { None };
         let step = self.step(TraceStep { at, until: None, from: actor, to, ballot, value: None });
         self.in_transit.entry(to).or_default().push_back((step, packet));
@@ -338,14 +354,6 @@ impl<'a> StoryBuilder<'a> {
         match message {
             Message::Accept(m) => {
                 self.ballots.insert(actor, m.ballot);
-                for (slot, value) in (m.first.0..).map(Slot).zip(&m.values) {
-                    if let Some((next, last)) = self.adoptions.get_mut(&m.ballot)
-                        && (*next..=*last).contains(&slot)
-                    {
-                        *next = slot.next();
-                        self.value_step(self.steps[step].at, actor, Role::Adopts, m.ballot, slot, value);
-                    }
-                }
                 if m.first > m.decided {
                     self.add_if_adopted(step, Role::AcceptAdopted, m.ballot, m.first);
                 }

@@ -230,7 +230,9 @@ function unansweredText(tx) {
   const said = undecided(tx).map((act) => {
     const { ballot } = tx.parts.find((part) => part.act === act && part.role === "Accept") ?? {};
     const rival = tx.parts.find((part) => part.role === "Accept" && part.act.shard === act.shard && part.act.slot === act.slot && part.ballot !== ballot);
-    const end = rival ? `${tx.name(rival.from)} proposed another value for that slot in the higher ballot ${rival.ballot}.` : "A later leader either finds the value in phase 1 and adopts it, or decides another one.";
+    const end = rival ? `${tx.name(rival.from)} proposed another value for that slot in the higher ballot ${rival.ballot}.`
+      : tx.row.late?.outcome === "committed" ? "A later majority decided that value. If a new leader found it in phase 1, the row labelled “adopted value” shows that."
+      : "A later leader either finds the value in phase 1 and adopts it, or decides another one.";
     return `${tx.name(act.leader)} accepted the ${noun(tx.row)} in slot ${act.slot} with ballot ${ballot}, but no majority did. ${end}`;
   });
   if (said.length && tx.acts.some((act) => isFencedOut(tx, act))) said.push("The coordinator’s query, the fence, found no vote and wrote NO. So the row is resolved as aborted, and no money moved.");
@@ -470,7 +472,7 @@ function captionText(tx, item) {
     case "Ask": return askText(row);
     case "Decision": return decisionText(tx);
     case "GivesUp": return "The coordinator finds no majority";
-    case "Reply": return `The client hears “${outcomeOf(row)}”`;
+    case "Reply": return `The client hears “${outcomeOf({ ...row, late: null })}”`;
     case "Request": return {
       prepare: `${from} ask${s} ${shards} to vote`,
       execute: `${from} send${s} the ${noun(row)} to ${to}`,

@@ -117,6 +117,7 @@ fn interop_the_page_tells_both_stories_of_a_partition() {
         let said = in_browser(dir.path(), &page, 1400, script);
         assert!(said["story"].as_str().expect("text").contains("but no majority did"), "{said}");
         assert!(said["story"].as_str().expect("text").contains(&format!("unknown, then {fate}")), "{said}");
+        assert!(said["story"].as_str().expect("text").contains("The client hears “unknown”"), "{said}");
         let roles = said["roles"].as_array().expect("steps");
         let place = |role: &str| roles.iter().position(|other| other == role);
         assert!(place(role).is_some() && place("Leads") <= place(role), "{said}");

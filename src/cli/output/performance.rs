@@ -124,8 +124,9 @@ impl Overview<'_> {
                 format!("{}{whose}", Tone::Title.paint("The bank commits nothing just now."))
             }
             None if !self.has_run() => format!("The bank is idle, after {all} since its servers started."),
-            None if committed == 0 && late > 0 => Tone::Title
-                .paint(format_args!("No rate: only {} after an unknown outcome.", count(late, "commit"))),
+            None if committed == 0 && late > 0 => {
+                Tone::Title.paint("There is no rate, because every commit was unknown at first.")
+            }
             None if span.is_zero() => Tone::Title.paint("No server has answered a transfer yet."),
             None if self.all_commits > self.max_own_commits() => {
                 let rate = title(committed, span);

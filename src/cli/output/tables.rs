@@ -211,7 +211,14 @@ pub(crate) fn resolved(all: &[Resolved], letters: Letters) -> String {
         let set = late.set.map_or("typed".into(), GridCell::from);
         table.add([set, late.n.into(), what, scope(late.scope), outcome(late.outcome)]);
     }
-    format!("Unknown before, known now:\n{table}")
+    let note = match all.iter().any(|late| late.is_of_earlier_bank) {
+        true => {
+            "Before the previous bank ended, its links were mended and its servers came back. Its transfers \
+                 have moved no money in this bank."
+        }
+        false => "",
+    };
+    stack([format!("Unknown before, known now:\n{table}"), fold(note)])
 }
 
 /// Formats the balances of the accounts in the set's transfers and in those that it has resolved,

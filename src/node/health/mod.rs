@@ -143,6 +143,18 @@ impl ClusterHealth {
         }
     }
 
+    /// Names the partition as the reason why the `cut_off` servers are not ready, instead of its
+    /// symptoms, which change as their timers expire.
+    pub(crate) fn blame_partition(&mut self, cut_off: &[NodeId]) {
+        for (server, why) in self.unready.iter_mut().filter(|(server, _)| cut_off.contains(server)) {
+            let is_cut =
+                |(of, finding): &&(NodeId, Finding)| of == server && finding.is(FindingKind::Isolated);
+            if let Some((_, Finding { kind, text, .. })) = self.findings.iter().find(is_cut) {
+                *why = Unready { kind: kind.clone(), text: text.clone() };
+            }
+        }
+    }
+
     /// Whether the cluster has a leader and a majority.
     pub(crate) fn works(&self) -> bool {
         self.has_majority && self.leader.is_some()

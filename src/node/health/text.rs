@@ -31,6 +31,13 @@ impl BankHealth {
         BankHealth { topology, clusters, outdated_file: outdated_file(roster, answers.values().copied()) }
     }
 
+    /// See [`ClusterHealth::blame_partition`].
+    pub(crate) fn blame_partition(&mut self, cut_off: &[NodeId]) {
+        for cluster in &mut self.clusters {
+            cluster.blame_partition(cut_off);
+        }
+    }
+
     /// Whether every server of the joined clusters is ready, no server reports a fault, no cluster
     /// is waiting for its buckets, and the configuration lacks no cluster.
     pub(crate) fn is_well(&self) -> bool {

@@ -129,6 +129,7 @@ fn report() -> SetReport {
         transfers: Arc::from([transfer]),
         scope,
         outcome,
+        is_of_earlier_bank: false,
     };
     let on = |servers: [u16; 3], balances: [Option<u64>; 3]| -> VecMap<NodeId, Option<u64>> {
         servers.map(NodeId).into_iter().zip(balances).collect()

@@ -74,7 +74,7 @@ fn the_reports_show_an_adopted_transfer_without_counting_it_as_quick() {
     let words = Vec::from_iter(said.split_whitespace()).join(" ");
     assert_in_order(
         &words,
-        &["known now", "committed", "41 4 4 4 42 16 16 16", "only 1 commit after an unknown"],
+        &["known now", "committed", "41 4 4 4 42 16 16 16", "every commit was unknown at first"],
     );
     assert!(!said.contains("commits a second"), "{said}");
 }

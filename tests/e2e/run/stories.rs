@@ -109,8 +109,10 @@ impl Story {
         // A story may try to disconnect a server that has crashed.
         said.retain(|line| !line.contains("is not running"));
         let context = format!("{pace:?}, {}\n{}\n{}", self.describe(), said.join("\n"), ran.err);
+        let is_unknown_key = |line: &String| line.contains(" KEY ") && line.contains("┆ unknown");
+        let has_unknown_key = ran.code == Some(3) && said.iter().any(is_unknown_key);
         assert!(
-            ran.code == Some(0) && !context.to_lowercase().contains("error"),
+            (ran.code == Some(0) || has_unknown_key) && !context.to_lowercase().contains("error"),
             "{:?}, {context}",
             ran.code
         );
@@ -145,12 +147,16 @@ impl Story {
                 }
             };
 
-            let numbers = row.strip_prefix('(').and_then(|row| row.strip_suffix(')')).unwrap_or_default();
-            match Vec::from_iter(numbers.split(", ").filter_map(|n| n.parse::<i64>().ok()))[..] {
-                [_, _, _] if outcome == "unknown" => unknown.push(row),
-                [from, to, amount] if outcome == "committed" => {
-                    *balances.entry(from).or_insert(10) -= amount;
-                    *balances.entry(to).or_insert(10) += amount;
+            // Only a retry resolves a row with a key. Here such a row is unknown only if nothing was sent.
+            let (row, has_key) = row.split_once(" KEY").map_or((row, false), |(row, _)| (row, true));
+            let words = row.split(['(', ')', ',', ' ']).filter(|word| !word.is_empty());
+            match words.map(str::parse).collect::<Result<Vec<i64>, _>>().unwrap_or_default()[..] {
+                [_, _, _, ..] if outcome == "unknown" && !has_key => unknown.push(row),
+                ref numbers if outcome == "committed" => {
+                    for &[from, to, amount] in numbers.as_chunks().0 {
+                        *balances.entry(from).or_insert(10) -= amount;
+                        *balances.entry(to).or_insert(10) += amount;
+                    }
                 }
                 [account] if has_met && unknown.is_empty() && !self.resets_each_set => {
                     let expected = format!("balance {}", balances.get(&account).unwrap_or(&10));
@@ -190,9 +196,10 @@ fn outcome_in(line: &str) -> Option<String> {
     if line.contains("money on each server") {
         return Some(TOTAL.into());
     }
-    let is_stated = ["was elected", "which is cut off", "does not know that"];
+    let is_stated = ["was elected", "which is cut off", "does not know that", "has no leader"];
     let end = is_stated.iter().find_map(|words| Some(line.find(words)? + words.len()))?;
-    Some(line[..end].into())
+    // The reasons for an outage have no times.
+    Some(if line.contains("has no leader") { line } else { &line[..end] }.into())
 }
 
 /// Draws the parts of a story. Most of them concern the first cluster, so that they meet.
@@ -242,7 +249,7 @@ impl Teller {
     fn row(&mut self) -> String {
         let payer = self.cluster();
         let payee = self.cluster();
-        match self.rng.below(24) {
+        match self.rng.below(28) {
             0..=5 => self.partition(),
             6 => "heal".into(),
             7 | 8 => format!("F({})", self.server()),
@@ -254,6 +261,12 @@ impl Teller {
                 let payer = self.rng.below(CLUSTERS);
                 format!("{word} {}", self.transfer(payer, (payer + 1) % CLUSTERS))
             }
+            14 => format!("{} {}", self.transfer(payer, payee), self.transfer(payee, payer)),
+            15 => {
+                self.keys += 1;
+                format!("{} KEY k{}", self.transfer(payer, payee), self.keys)
+            }
+            16 => format!("({}, {}, 1)", self.account(payer), CLUSTERS * SHARD_ACCOUNTS + 1),
             _ => self.transfer(payer, payee),
         }
     }
@@ -397,6 +410,12 @@ fn a_value_that_changes_sides_is_decided_without_a_majority() {
     let commands = "partition [S1, S2] [S3, S4] [S5]; (1, 2, 3); partition [S1, S3] [S2, S4] [S5]";
     let outcomes = Story::typed(5, commands).outcomes(&quick_paces());
     assert_eq!(outcomes.last().expect("outcomes"), "typed | 1 | (1, 2, 3) | intra-shard | committed");
+}
+
+#[test]
+fn a_transfer_to_a_missing_account_goes_to_no_old_leader() {
+    let outcomes = Story::typed(3, "partition [S1]; (1, 16, 1)").outcomes(&[Pace::WithoutTimeouts]);
+    assert!(outcomes.last().is_some_and(|line| line.ends_with("aborted: unknown-account")), "{outcomes:?}");
 }
 
 #[test]
