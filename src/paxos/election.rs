@@ -297,7 +297,7 @@ impl Replica {
 
     fn campaign_if_granted(&mut self, now: Time, out: &mut Output) {
         let Role::PreCandidate { grants, .. } = &self.role else { return };
-        // P7: pre-votes are repeated sooner than prepares, so they wait for the voters' connections.
+        // P7: a lost pre-vote is repeated sooner than a lost prepare, so it tests the connections.
         if !self.may_campaign() || self.awaits_voter(|voter| grants.contains_key(voter)) {
             return;
         }

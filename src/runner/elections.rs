@@ -61,8 +61,8 @@ impl Runner {
     }
 
     /// Keeps the leader of `shard` if it is among the `voters`. Otherwise the set's contact server
-    /// takes over, or else the voter with the lowest number. An old leader comes last, so that another
-    /// server finds its value in phase 1.
+    /// takes over, or else the voter with the lowest number. An old leader comes last, so that
+    /// another server finds its value in phase 1.
     fn choose_leader(&mut self, shard: ShardId, voters: &[NodeId]) -> NodeId {
         let rank = |server: &NodeId| {
             let leads = self.leaders.get(&shard) == Some(server);

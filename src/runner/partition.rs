@@ -157,16 +157,16 @@ impl Runner {
     }
 
     /// Returns the old leader that the coordinator takes for the leader of `shard`: the last one.
-    /// Once that has a successor, it counts only while a majority can overwrite its value. Otherwise
-    /// the fate of the value would depend on how many slots the successor happened to fill.
+    /// Once that has a successor, it counts only while a majority can overwrite its value.
+    /// Otherwise its fate would depend on how many slots the successor happened to fill.
     fn presumed_leader(&self, shard: ShardId) -> Option<&OldLeader> {
         let last = self.old_leaders.iter().rfind(|old| old.shard == shard);
         last.filter(|old| !old.has_successor || self.leaders.contains_key(&shard))
     }
 
     /// Returns the old leaders to which the coordinator sends `row`. Keys, transactions of several
-    /// transfers, and accounts that the bank did not begin with need answers of a leader before they
-    /// are sent, so they go to none.
+    /// transfers, and accounts that the bank did not begin with need answers of a leader before
+    /// they are sent, so they go to none.
     pub(super) fn misled_by(&self, file: &SetFile, row: &SetRow) -> Vec<NodeId> {
         let is_later = |account: AccountId| account.0 > self.topology().accounts;
         if self.old_leaders.is_empty() || row.command.accounts().any(is_later) {

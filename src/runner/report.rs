@@ -214,7 +214,7 @@ pub struct Failover {
 /// The state of a transaction whose coordinator has died, after the shards have tried to finish it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CoordinatorFailure {
-    /// The number of the transaction's set, unless it was typed. `n` is its row in that set, from 1.
+    /// The number of the transaction's set, unless it was typed. `n` is its row there, from 1.
     pub set: Option<u64>,
     pub n: usize,
     pub transfers: Arc<[Transfer]>,

@@ -324,14 +324,17 @@ fn a_leader_wins_before_it_sends_anything_as_the_leader() {
     run(&mut world, client, &[transfer(1, 2, 1)]);
 
     let events = recorder.end().events;
-    let new = Actor::Server(leader(&world));
+    let is_victory = |event: &&TraceEvent| {
+        matches!(event.what, TraceEventKind::Paxos(crate::paxos::Event::Leading { .. }))
+    };
+    let new = events.iter().find(is_victory).expect("an election").actor;
     let first = events.iter().filter(|event| event.actor == new).find(|event| match &event.what {
         TraceEventKind::Sent { packet: TracePacket::Peer(message), .. } => {
             matches!(message, crate::paxos::Message::Accept(_) | crate::paxos::Message::Heartbeat(_))
         }
-        what => matches!(what, TraceEventKind::Paxos(crate::paxos::Event::Leading { .. })),
+        _ => is_victory(event),
     });
-    assert!(matches!(first.expect("an election").what, TraceEventKind::Paxos(_)), "{first:?}");
+    assert!(first.as_ref().is_some_and(is_victory), "{first:?}");
 }
 
 #[test]

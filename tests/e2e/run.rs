@@ -325,7 +325,7 @@ fn a_file_chooses_its_bank_unless_a_flag_or_a_directory_does() {
     assert_eq!(outcome(&small, &["--data-dir", &larger]), said("committed", true));
 
     let refused = run(&["run", &put(dir.path(), "ten.csv", "1,(1),[n10]")]).with_code(2).err;
-    assert!(refused.contains("--clusters and --servers"), "{refused}");
+    assert!(refused.contains("--clusters 2 --servers 5"), "{refused}");
 }
 
 /// The process may not take as much memory as the file is long.

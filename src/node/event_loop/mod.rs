@@ -140,7 +140,7 @@ pub enum Control {
     /// Lose all messages to these peers, and to no others. Like the pause, this must not outlive
     /// its sender.
     CutLinks(Vec<NodeId>),
-    /// Follow this direction, or elect leaders freely (P7). This must not outlive its sender either.
+    /// Follow this direction, or elect leaders freely (P7). This must not outlive its sender.
     Direct(Option<Direction>),
     /// Count no transactions up to this slot, because the sender keeps the figures of the server's
     /// earlier run.

@@ -503,7 +503,13 @@ mod tests {
                 (0..10).flat_map(move |a| (0..a).map(move |b| (group * 10 + a, group * 10 + b)))
             });
             let trades = Vec::from_iter(trades.map(|(a, b)| (account(a), account(b))));
-            prop_assert_eq!(plan(&topology, &trades).cross_after(), 0.0);
+            let plan = plan(&topology, &trades);
+            // A few seeds leave only one account apart from its group, which is worth no reshard.
+            if plan.cross_before() < 0.01 {
+                prop_assert_eq!(plan.moves, []);
+            } else {
+                prop_assert_eq!(plan.cross_after(), 0.0);
+            }
         }
     }
 }

@@ -246,10 +246,10 @@ impl Witness {
         if self.rounds > 0 && self.others.values().any(is_awaited) { self.rounds } else { 0 }
     }
 
-    /// Stops waiting for the witnesses that `is_absent` selects, as if their time had run out. Their
-    /// first answers still count.
+    /// Stops waiting for the witnesses that `is_absent` selects, as if their time had run out.
+    /// Their first answers still count.
     pub(crate) fn excuse(&mut self, is_absent: impl Fn(NodeId) -> bool) {
-        for (server, other) in self.others.iter_mut() {
+        for (server, other) in &mut self.others {
             other.is_excused |= is_absent(*server);
         }
     }

@@ -233,7 +233,7 @@ fn transfers_are_counted_by_outcome_and_scope() {
         &Default::default(),
     );
     assert_eq!((run.committed, run.unknown, run.cross.committed, run.cross.unknown), (3, 1, 1, 1));
-    assert_eq!(run.throughput(), 3.0 / 0.024);
+    assert_eq!(run.throughput(), 2.0 / 0.024, "the span does not cover the wait of a late commit");
 }
 
 // ---- JSON --------------------------------------------------------------------------------------

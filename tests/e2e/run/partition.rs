@@ -21,7 +21,7 @@ fn the_majority_overwrites_the_value_and_the_old_leader_serves_no_stale_read() {
         &["┆ unknown", "┆ committed", "balance 9", "aborted: no-quorum", "10*", "balance 10"],
     );
     assert_in_order(&said, &["Row 2 went to the old leader S1", "Row 4 went to the old leader S1"]);
-    assert_in_order(&said, &["S1: it is cut off from S2 and S3", "still thinks that it leads"]);
+    assert_in_order(&said, &["S1: isolated: it is cut off from S2 and S3", "still thinks that it leads"]);
     let log = said.split_once("of its write-ahead log").expect(&said).1;
     let slot_of = |line: &str| line.split('┆').nth(2).map(str::to_string);
     let slot = log.lines().find(|line| line.contains("(100, 200, 3)")).and_then(slot_of);
@@ -88,7 +88,7 @@ fn a_partition_says_which_cuts_it_mends_and_typed_rows_belong_to_no_set() {
     assert_eq!(said.matches("mends the links").count(), 1, "{said}");
 }
 
-/// The data of a step ends with a slot and its transfer if a server overwrites or adopts that value.
+/// The data of a step ends with a slot and its transfer if a server overwrites or adopts these.
 #[test]
 fn the_trace_has_the_fate_of_a_transfer_and_the_slot_that_the_run_names() {
     let dir = temp();

@@ -147,7 +147,7 @@ impl Story {
                 }
             };
 
-            // Only a retry resolves a row with a key. Here such a row is unknown only if nothing was sent.
+            // Only a retry resolves a row with a key. Here it is unknown only if nothing was sent.
             let (row, has_key) = row.split_once(" KEY").map_or((row, false), |(row, _)| (row, true));
             let words = row.split(['(', ')', ',', ' ']).filter(|word| !word.is_empty());
             match words.map(str::parse).collect::<Result<Vec<i64>, _>>().unwrap_or_default()[..] {
@@ -359,7 +359,7 @@ fn play_seeds(seeds: Range<u64>, paces: &[Pace]) {
         }
     };
     std::thread::scope(|scope| {
-        for _ in 0..(seeds.end - seeds.start).div_ceil(3).min(6) {
+        for _ in 0..(seeds.end - seeds.start).div_ceil(3).min(8) {
             scope.spawn(play);
         }
     });
@@ -371,7 +371,7 @@ fn generated_stories_end_alike_at_any_pace() {
     let (first, end) = seeds.split_once("..").expect("STORIES is a range, such as 0..200");
     let [first, end] = [first, end].map(|seed| seed.parse().expect("a seed"));
     let more =
-        [Pace::Hasty, Pace::Pausing(Duration::from_millis(350)), Pace::Pausing(Duration::from_millis(4500))];
+        [Pace::Hasty, Pace::Pausing(Duration::from_millis(350)), Pace::Pausing(Duration::from_millis(1600))];
     play_seeds(first..end, &[&quick_paces()[..], &more].concat());
 }
 
