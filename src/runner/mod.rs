@@ -165,7 +165,8 @@ pub struct Runner {
     needs_catch_up: bool,
     /// The transfers of sets whose outcome is unknown, by their tags.
     unknown_transfers: BTreeMap<u64, UnknownTransfer>,
-    resolved: Vec<Resolved>,
+    /// The late outcomes that no report has shown yet, by their tags, and so in the order of rows.
+    resolved: VecMap<u64, Resolved>,
     unknown_requests: UnknownRequests,
     /// The figures since the present bank started.
     figures: Performance,
@@ -204,7 +205,7 @@ impl Runner {
             reshards: None,
             needs_catch_up: true,
             unknown_transfers: BTreeMap::new(),
-            resolved: Vec::new(),
+            resolved: VecMap::new(),
             unknown_requests: UnknownRequests::default(),
             figures: Performance::default(),
             tracing: None,
@@ -350,7 +351,7 @@ impl Runner {
 
         // A row of an earlier bank has moved no money in this one.
         let mut accounts = BTreeSet::from_iter(file.all_transfer_accounts(set));
-        accounts.extend(self.resolved.iter().flat_map(|late| accounts_of(&late.transfers)));
+        accounts.extend(self.resolved.values().flat_map(|late| accounts_of(&late.transfers)));
         Ok(SetReport {
             reshard: None,
             notation: self.notation(),
@@ -377,7 +378,7 @@ impl Runner {
     /// Returns the outcomes that have become known since the last call, and counts them.
     pub(crate) fn take_resolved(&mut self) -> Vec<Resolved> {
         let mut all = std::mem::take(&mut self.earlier.resolved);
-        for late in std::mem::take(&mut self.resolved) {
+        for late in std::mem::take(&mut self.resolved).into_values() {
             self.figures.resolve(&late, &self.shards_of(&late.transfers).unwrap_or_default());
             all.push(late);
         }
@@ -567,14 +568,15 @@ impl Runner {
             tracing.resolve(tag, outcome);
         }
         let scope = self.scope_of(&unknown.transfers);
-        self.resolved.push(Resolved {
+        let late = Resolved {
             set: unknown.set,
             n: unknown.n,
             transfers: unknown.transfers,
             scope,
             outcome,
             is_of_earlier_bank: false,
-        });
+        };
+        self.resolved.insert(tag, late);
     }
 
     /// Executes an operation that is not a row, and waits for its answer.

@@ -196,10 +196,14 @@ fn outcome_in(line: &str) -> Option<String> {
     if line.contains("money on each server") {
         return Some(TOTAL.into());
     }
-    let is_stated = ["was elected", "which is cut off", "does not know that", "has no leader"];
+    if line.contains("has no leader") {
+        // What the other servers of the cluster believe may change as their timers expire.
+        let reasons = line.trim_end_matches(')').split(['(', ';']);
+        return Some(String::from_iter(reasons.filter(|reason| reason.contains("is cut off"))));
+    }
+    let is_stated = ["was elected", "which is cut off", "does not know that"];
     let end = is_stated.iter().find_map(|words| Some(line.find(words)? + words.len()))?;
-    // The reasons for an outage have no times.
-    Some(if line.contains("has no leader") { line } else { &line[..end] }.into())
+    Some(line[..end].into())
 }
 
 /// Draws the parts of a story. Most of them concern the first cluster, so that they meet.
