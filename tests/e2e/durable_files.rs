@@ -1,4 +1,4 @@
-//! What a command has written survives a power failure (W7).
+//! The files that a command writes survive a power failure (W7).
 
 use std::fs::{self, File};
 use std::os::unix::fs::{DirEntryExt, MetadataExt};

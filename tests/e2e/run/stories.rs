@@ -197,7 +197,7 @@ fn outcome_in(line: &str) -> Option<String> {
         return Some(TOTAL.into());
     }
     if line.contains("has no leader") {
-        // What the other servers of the cluster believe may change as their timers expire.
+        // The other servers may change their belief about the leader as their timers expire.
         let reasons = line.trim_end_matches(')').split(['(', ';']);
         return Some(String::from_iter(reasons.filter(|reason| reason.contains("is cut off"))));
     }
