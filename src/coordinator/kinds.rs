@@ -5,7 +5,7 @@
 use crate::bank::VoteNote;
 use crate::bank::command::{self, Fingerprint, ReadTarget};
 use crate::base::config::rules::Feature;
-use crate::base::config::{AccountMap, BucketMap, Limits, Timeouts};
+use crate::base::config::{AccountMap, BucketMap, ClusterTimeouts, Limits};
 use crate::base::types::{ShardId, Time, Transfer};
 use crate::calls::op::Op;
 use crate::calls::outcome::WriteOutcome;
@@ -114,7 +114,7 @@ impl TxnReadiness for AnyTxn {
         now: Time,
         since: Time,
         links: &mut ShardLinks,
-        timeouts: &Timeouts,
+        timeouts: &ClusterTimeouts,
         limits: &Limits,
         out: &mut Output,
     ) -> Result<(), NotAdmitted> {

@@ -49,7 +49,7 @@ mod transaction;
 use smol_str::SmolStr;
 
 use crate::bank::command::{EncodedRequest, TxnRange};
-use crate::base::config::{AccountMap, BucketMap, Cut, Limits, Roster, Timeouts, Topology};
+use crate::base::config::{AccountMap, BucketMap, ClusterTimeouts, Cut, Limits, Roster, Timeouts, Topology};
 use crate::base::types::{NodeId, Reason, Session, Time, Transfer};
 pub(crate) use crate::calls::ShardReach;
 pub use crate::calls::op::Op;
@@ -104,12 +104,12 @@ impl Coordinator {
     }
 
     pub(crate) fn timeouts(&self) -> Timeouts {
-        self.driver.timeouts
+        *self.driver.timeouts.usual()
     }
 
     /// Changes the timeouts, which the hosting server stretches while disks are slow (P6).
-    pub(crate) fn set_timeouts(&mut self, timeouts: Timeouts) {
-        self.driver.timeouts = timeouts;
+    pub(crate) fn set_timeouts(&mut self, timeouts: &ClusterTimeouts) {
+        self.driver.set_timeouts(timeouts);
     }
 
     /// Handles one input, and appends the resulting requests, answers and events to `out`.

@@ -2,7 +2,7 @@
 //! T7). It is the commit machine with its driver, and has no clients.
 
 use crate::base::config::rules::Feature;
-use crate::base::config::{Limits, Roster, Timeouts, Topology};
+use crate::base::config::{ClusterTimeouts, Limits, Roster, Timeouts, Topology};
 use crate::base::types::{Session, ShardId, Time};
 use crate::coordinator::driver::{Clients, Driver, WantedLeaders};
 use crate::coordinator::io::{LinkEvent, Output};
@@ -62,8 +62,8 @@ impl Recoverer {
         Recoverer { driver: self.driver.with_roster(roster, now), ..self }
     }
 
-    pub(crate) fn set_timeouts(&mut self, timeouts: Timeouts) {
-        self.driver.timeouts = timeouts;
+    pub(crate) fn set_timeouts(&mut self, timeouts: &ClusterTimeouts) {
+        self.driver.set_timeouts(timeouts);
     }
 
     pub(crate) fn with_limits(mut self, limits: Limits) -> Recoverer {

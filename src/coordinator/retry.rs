@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::bank::{KeyAnswer, TxnStatus};
-use crate::base::config::Timeouts;
+use crate::base::config::ClusterTimeouts;
 use crate::base::types::{Reason, Time};
 use crate::coordinator::admission::queue::{AdmissionQueue, Unsent, ValidOp, Wait};
 use crate::coordinator::admission::readiness::TxnReadiness;
@@ -152,9 +152,10 @@ impl Retrier {
         group: &mut TxnGroup,
         admission: &mut AdmissionQueue,
         links: &ShardLinks,
-        timeouts: &Timeouts,
+        timeouts: &ClusterTimeouts,
         out: &mut Output,
     ) {
+        let timeouts = timeouts.of_all(&group.participants);
         let mut transfers = 0;
         for i in 0..group.len() {
             if !group.may_retry(i) {

@@ -577,7 +577,7 @@ impl Gateway {
         shard: &Shard,
     ) -> Vec<usize> {
         self.leads = shard.replica().is_leader();
-        self.coordinator.set_timeouts(*shard.timeouts());
+        self.coordinator.set_timeouts(shard.cluster_timeouts());
         self.coordinator.add_cuts(shard.bank().ledger().map().cuts());
         self.finish_logins(now, conns);
         self.send_queries(now, conns);

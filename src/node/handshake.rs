@@ -106,6 +106,11 @@ impl Handshake {
         }
     }
 
+    /// Whether `peer` has an open connection to this server.
+    pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|record| record.connection.is_some())
+    }
+
     /// Records that the connection `token` of an admitted peer has closed.
     pub(crate) fn peer_closed(&mut self, peer: NodeId, token: usize) {
         if let Some(record) = self.peers.get_mut(&peer)

@@ -313,7 +313,7 @@ impl StatusPublisher {
             Standing::Searching | Standing::NoQuorum => None,
         };
         let awaited = replica.awaited_founders(now);
-        let led_until = replica.led_until(now).map_or(Duration::ZERO, uptime);
+        let led_until = replica.led_until(now, shard.timeouts().election()).map_or(Duration::ZERO, uptime);
         let in_flight = if replica.is_leader() { replica.position().0 - replica.decided().0 } else { 0 };
         let known_decided = self.known_decided.max(replica.known_decided());
         let (queued, queued_bytes) = shard.queue();

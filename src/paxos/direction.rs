@@ -52,7 +52,10 @@ impl Replica {
     }
 
     pub(super) fn may_campaign(&self) -> bool {
-        self.direction.as_ref().is_none_or(|direction| direction.candidate == Some(self.me))
+        match &self.direction {
+            Some(direction) => direction.candidate == Some(self.me),
+            None => !self.defers,
+        }
     }
 
     /// Whether this server has to wait for a voter for which `has_answered` is false.

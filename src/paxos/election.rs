@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use crate::base::config::Timeouts;
 use crate::base::config::limits::RECORD_BYTES;
 use crate::base::types::{Ballot, NodeId, Record, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
@@ -17,6 +16,17 @@ use crate::paxos::replica::{Replica, Role};
 /// The limit of a backoff in election timeouts, before jitter. The servers that it makes room for
 /// may fail, and then this one must campaign again.
 const MAX_BACKOFF: u32 = 32;
+
+/// The timing of elections in a cluster that has slow servers (P6).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ElectionPace {
+    /// The election timeout.
+    pub timeout: Duration,
+    /// The time for which a leader stays without hearing a majority.
+    pub quorum_timeout: Duration,
+    /// Whether this server leaves the campaigns to quicker ones.
+    pub defers: bool,
+}
 
 /// A server's view of who leads its cluster, and its election timer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -180,13 +190,30 @@ pub(super) fn highest_votes<'a>(
 }
 
 impl Replica {
-    /// Changes the timeouts, also for the election timer that is running. A server learns that its
+    /// Changes the pace, also for the election timer that is running. A server learns that its
     /// disk is slow only after the promise that has started the timer (P6).
-    pub(crate) fn set_timeouts(&mut self, timeouts: Timeouts) {
-        let before = std::mem::replace(&mut self.timeouts, timeouts).election();
+    pub(crate) fn set_pace(&mut self, pace: ElectionPace) {
+        let before = self.timeouts.election();
+        self.timeouts.election_timeout_ms = pace.timeout.as_millis() as u64;
+        self.quorum_timeout = pace.quorum_timeout;
+        self.defers = pace.defers;
+
         // Pre-votes need no disk, and are repeated at the pace of heartbeats.
-        if timeouts.election() != before && !matches!(self.role, Role::PreCandidate { .. }) {
-            self.election.scale(timeouts.election().div_duration_f64(before));
+        if pace.timeout != before && !matches!(self.role, Role::PreCandidate { .. }) {
+            self.election.scale(pace.timeout.div_duration_f64(before));
+        }
+    }
+
+    /// The time for which this server has asked the others for a leader, or zero if it has one.
+    pub(crate) fn searched_for(&self, now: Time) -> Duration {
+        now.since(self.election.search_since.unwrap_or(now))
+    }
+
+    /// Seeks a new leader at once if this server follows `peer`, whose process has ended.
+    pub(crate) fn note_stopped(&mut self, now: Time, peer: NodeId) {
+        if matches!(self.role, Role::Follower) && self.election.leader == Some(peer) {
+            self.election.stop_waiting_for_leader();
+            self.election.wait(now, Duration::ZERO);
         }
     }
 
@@ -224,13 +251,13 @@ impl Replica {
         }
     }
 
-    /// Returns the time until which this server can assume that its cluster has a leader: one
-    /// election timeout after the latest evidence.
+    /// Returns the time until which this server can assume that its cluster has a leader:
+    /// `timeout` after the latest evidence.
     ///
     /// A leader's evidence is that a majority confirms its ballot, provided that every slot which
     /// phase 1 found is decided. A follower's evidence is a message from its leader. Without
     /// evidence, this returns `None`.
-    pub(crate) fn led_until(&self, now: Time) -> Option<Time> {
+    pub(crate) fn led_until(&self, now: Time, timeout: Duration) -> Option<Time> {
         let heard = match &self.role {
             Role::Leader(leader) if self.confirmed_round() > 0 && self.phase1_decided() => {
                 leader.majority_heard(self.me, self.majority(), now)
@@ -238,7 +265,7 @@ impl Replica {
             Role::Follower if self.election.leader.is_some() => self.election.leader_heard,
             _ => return None,
         };
-        Some(heard + self.timeouts.election())
+        Some(heard + timeout)
     }
 
     pub(super) fn begin_pre_vote(&mut self, now: Time, out: &mut Output) {

@@ -82,6 +82,7 @@ mod replication;
 mod tests;
 
 pub use direction::Direction;
+pub(crate) use election::ElectionPace;
 pub(crate) use membership::{Membership, RejoinCodec};
 pub use message::Message;
 pub use output::{Event, Output};

@@ -73,6 +73,9 @@ pub struct Replica {
     /// The time between two heartbeats. It may be shorter than `timeouts` says, if another server
     /// has a shorter election timeout.
     pub(super) heartbeat_interval: Duration,
+    /// See [`ElectionPace`](crate::paxos::ElectionPace) for this field and the next.
+    pub(super) quorum_timeout: Duration,
+    pub(super) defers: bool,
     pub(super) limits: Limits,
     pub(super) promised: Ballot,
     /// Every slot up to this one is accepted in the promised ballot, or decided (P2).
@@ -139,6 +142,8 @@ impl Replica {
             servers,
             timeouts,
             heartbeat_interval: timeouts.heartbeat(),
+            quorum_timeout: timeouts.election(),
+            defers: false,
             limits: Limits::default(),
             promised,
             position,
@@ -358,6 +363,7 @@ impl Replica {
         let me = self.me;
         let majority = self.majority();
         let timeout = self.timeouts.election();
+        let quorum_timeout = self.quorum_timeout.max(timeout);
         let interval = self.heartbeat_interval;
         let transfers_leadership = self.should_transfer_leadership(now);
         let remembers_votes = self.forgotten_votes() == ForgottenVotes::None;
@@ -366,7 +372,7 @@ impl Replica {
         leader.heartbeat_due = now + interval;
         leader.race_due = true;
         let renews = remembers_votes && leader.should_renew_ballot(me, majority, now, timeout);
-        let hears_majority = leader.hears_majority(me, majority, now, timeout);
+        let hears_majority = leader.hears_majority(me, majority, now, quorum_timeout);
         if transfers_leadership {
             self.step_down(now, STEP_DOWN_FOR_SPACE, out);
         } else if renews {

@@ -71,7 +71,7 @@ impl Shard {
         // A drain delays transactions, so those that overlap with one are no measure of how long
         // transactions normally take.
         let undisturbed = self.reads.drain().undisturbed_since(now);
-        self.recovery_timers.applied(now, effects, undisturbed, &self.settings, &mut self.jitter);
+        self.recovery_timers.applied(now, effects, undisturbed, &self.bank, &self.settings, &mut self.jitter);
         self.reads.applied(self.settings.shard, &self.bank, value, effects);
         let session_idle = self.settings.shared_timeouts.session_idle;
         self.session_expiry.used(now, session_idle, &effects.used_sessions, is_own, &self.bank);

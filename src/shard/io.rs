@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::bank::command::SplitStep;
 use crate::bank::{ImageError, NewerRules, StateImage};
-use crate::base::config::{Limits, Roster, Rules, Timeouts, Topology};
+use crate::base::config::{ClusterTimeouts, Limits, Roster, Rules, Timeouts, Topology};
 use crate::base::types::records::Records;
 use crate::base::types::{
     AccountId, Ballot, ClientId, NodeId, Reason, ShardId, Slot, SnapshotInfo, TxnId, Value,
@@ -67,6 +67,8 @@ pub enum Input {
     Leave,
     /// An operator requests that the given peer lead. Only a leader acts on this input.
     HandOver(NodeId),
+    /// A peer refuses connections and has closed its own, so its process has probably ended.
+    Stopped(NodeId),
     /// The server resumes after it was disconnected with its timers stopped.
     Resume,
     /// An operator reports that the listed peers are down, and that all others are up.
@@ -268,8 +270,10 @@ pub(crate) struct CoreSettings {
     pub roster: Roster,
     pub limits: Limits,
     pub configured_timeouts: Timeouts,
-    /// The timeouts with which this server waits: the configured ones, stretched while servers are
-    /// slow (P6).
+    /// The timeouts with which this server waits for each cluster: the configured ones, stretched
+    /// while servers are slow (P6).
+    pub cluster_timeouts: ClusterTimeouts,
+    /// Those for its own cluster.
     pub timeouts: Timeouts,
     /// The configured timeouts, adjusted so that they also suit the connected servers.
     pub shared_timeouts: SharedTimeouts,

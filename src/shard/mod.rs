@@ -35,7 +35,7 @@ mod tests;
 pub mod witness;
 
 use crate::bank::{Bank, SlotEffects};
-use crate::base::config::{Limits, Roster, Stagger, Timeouts, Topology, limits};
+use crate::base::config::{ClusterTimeouts, Limits, Roster, Stagger, Timeouts, Topology, limits};
 use crate::base::types::{
     AccountId, Ballot, Incidental, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value,
 };
@@ -156,6 +156,7 @@ impl Shard {
                 roster,
                 limits: Limits::default(),
                 configured_timeouts: timeouts,
+                cluster_timeouts: ClusterTimeouts::new(timeouts),
                 timeouts,
                 shared_timeouts: SharedTimeouts::new(&timeouts, &[]),
             },
@@ -377,6 +378,7 @@ impl Shard {
             Input::Grow { .. } | Input::Split(_) if !self.is_established_leader() => {}
             Input::Grow { total } => propose_growth(total, &self.bank, &mut self.requests),
             Input::Split(step) => propose_split(step, &self.bank, self.settings.roster, &mut self.requests),
+            Input::Stopped(peer) => self.note_stopped(now, peer),
             Input::Resume => {
                 self.digest_comparison.resume();
                 self.replica.restart_as_follower(now, &mut out.paxos);

@@ -118,7 +118,8 @@ fn run_recorded(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> See
     let slow = slow_disks::is_due(seed).then(|| slow_disks::run(seed, &trace));
     let loaded = edge::steady::is_due(seed).then(|| edge::steady::run(seed, &trace));
     let busy = busy_accounts::is_due(seed).then(|| busy_accounts::run(seed, &trace));
-    let others = [resharded, slow, loaded, busy].into_iter().flatten();
+    let sick = edge::sick::is_due(seed).then(|| edge::sick::run(seed, &trace));
+    let others = [resharded, slow, loaded, busy, sick].into_iter().flatten();
     for other in with_gateways.into_iter().flatten().chain(others) {
         summary.hash = summary.hash.rotate_left(1) ^ other.hash;
         summary.is_search_complete &= other.is_search_complete;

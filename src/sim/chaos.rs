@@ -139,6 +139,7 @@ impl Simulation {
         world.chatter = true;
         world.thread_lag_us = plan.thread_lag_us;
         world.seek_us = plan.seek_us;
+        world.refuses_connections = plan.refuses_connections;
         world.network.bandwidth.usual = plan.bytes_per_second;
         world.buffer_bytes = plan.buffer_bytes;
         world.reads_back = plan.swarm.queries > 0;
@@ -400,6 +401,7 @@ impl Simulation {
         }
         let kept_down = self.choose_kept_down();
         self.mend_network();
+        self.end_hearsay();
         self.steady_network(self.plan.steady_us);
         self.world.thread_lag_us = self.world.thread_lag_us.min(FAST_US);
         let now = self.world.now;

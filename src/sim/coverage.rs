@@ -42,6 +42,9 @@ situations! {
     LinkFlapping "a flapping link dropped a frame",
     // Faults of servers and their disks.
     Crashed "a running server crashed",
+    PeerStopped "a server found that a peer refuses connections (P6)",
+    FalselyAbsent "an operator reported a running server as down",
+    LeaderAssumed "a coordinator was told to assume a leader",
     UnsyncedWriteLost "a power failure lost unsynced bytes",
     UnsyncedWriteTorn "a power failure kept a part of an unsynced write",
     UnsyncedLinesTorn "a power failure kept some cache lines of an unsynced write to the log",

@@ -7,7 +7,8 @@
 //! * `load` has the clients, and the operator who splits shards.
 //! * `checks` panics with the number of a violated rule. [`serializability`] checks the answers
 //!   that clients received, and has the sequential model of named accounts.
-//! * `edge` adds real gateways with RESP and HTTP clients, the client library, and an import.
+//! * `edge` adds real gateways with RESP and HTTP clients, the client library, and an import. It
+//!   also times failures beside a sick server.
 //! * `reshard` moves the accounts of a bank between the phases of its run.
 //! * `slow_disks` and `busy_accounts` run a bank under one lasting strain.
 //! * A *run* is one execution of a seed. A [`Plan`] is drawn from the seed, and `chaos` executes

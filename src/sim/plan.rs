@@ -93,6 +93,8 @@ pub struct Swarm {
     pub submit: u64,
     /// A coordinator abandons its open operations, as it does when they time out in a gateway.
     pub give_up: u64,
+    /// An operator reports servers as down, or lets a coordinator assume a leader.
+    pub hearsay: u64,
 }
 
 /// The choices that a seed makes before its run begins.
@@ -128,6 +130,9 @@ pub struct Plan {
     /// The longest delay of a message after everything has healed. The network is steady then, but
     /// not always fast.
     pub steady_us: u64,
+    /// Whether the peers of a process that ends find their connections refused. A firewall may hide
+    /// that.
+    pub refuses_connections: bool,
 }
 
 /// In runs whose sessions expire, the idle timeout of a session is below this limit.
@@ -203,6 +208,8 @@ impl Plan {
         if rng.one_in(2) {
             plan.charge_for_bytes(rng);
         }
+        plan.refuses_connections = rng.one_in(2);
+        plan.swarm.hearsay = if rng.one_in(6) { 1 + rng.below(40) } else { 0 };
         plan
     }
 
@@ -311,6 +318,7 @@ impl Plan {
             unit,
             chaos_us,
             steady_us: FAST_US,
+            refuses_connections: false,
         }
     }
 

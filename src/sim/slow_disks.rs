@@ -156,7 +156,11 @@ impl Simulation {
         self.pass_time(2 * FORGETTING_US);
         for running in self.world.servers.values().filter_map(|server| server.running_if_up()) {
             let id = running.shard.id();
-            assert_eq!(*running.shard.timeouts(), Timeouts::default(), "P6: the timeouts of {id} stay long");
+            assert_eq!(
+                *running.shard.cluster_timeouts().longest(),
+                Timeouts::default(),
+                "P6: the timeouts of {id} stay long"
+            );
         }
     }
 }

@@ -23,5 +23,6 @@ pub use roster::Roster;
 pub use rules::{Locks, Rules};
 pub use settings::{Keep, Settings};
 pub(crate) use stagger::{INDEXING_TIME, Stagger};
+pub(crate) use timeouts::ClusterTimeouts;
 pub use timeouts::Timeouts;
 pub use topology::Topology;

@@ -1,8 +1,11 @@
 //! Timeouts of the protocol.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+use crate::base::types::ShardId;
 
 /// Timeouts of the protocol. They decide how fast failures are noticed, but never whether money is
 /// safe, so servers and clients may have different ones.
@@ -134,5 +137,57 @@ impl Timeouts {
             }
         }
         Ok(())
+    }
+}
+
+/// The timeouts for waiting on each cluster of a bank. A slow cluster stretches only its own (P6).
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct ClusterTimeouts {
+    usual: Timeouts,
+    /// The clusters that need longer timeouts than the usual ones, the slowest first.
+    slow: Vec<(ShardId, Timeouts)>,
+}
+
+impl ClusterTimeouts {
+    /// Returns the same timeouts for all clusters.
+    pub(crate) fn new(usual: Timeouts) -> ClusterTimeouts {
+        ClusterTimeouts { usual, slow: Vec::new() }
+    }
+
+    /// Stretches all timeouts for the stall `least`, and those of some clusters for their `stalls`.
+    pub(crate) fn stretched(
+        configured: &Timeouts,
+        least: Duration,
+        stalls: impl Iterator<Item = (ShardId, Duration)>,
+    ) -> ClusterTimeouts {
+        let usual = configured.stretched(least);
+        let mut stalls = Vec::from_iter(stalls.filter(|(_, stall)| usual.is_stretched_by(*stall)));
+        stalls.sort_by_key(|(_, stall)| Reverse(*stall));
+
+        let slow = stalls.into_iter().map(|(shard, stall)| (shard, usual.stretched(stall))).collect();
+        ClusterTimeouts { usual, slow }
+    }
+
+    /// The timeouts for a wait that depends on no slow cluster.
+    pub(crate) fn usual(&self) -> &Timeouts {
+        &self.usual
+    }
+
+    pub(crate) fn of(&self, shard: ShardId) -> &Timeouts {
+        self.of_slowest(|other| other == shard)
+    }
+
+    pub(crate) fn of_all(&self, shards: &[ShardId]) -> &Timeouts {
+        self.of_slowest(|shard| shards.contains(&shard))
+    }
+
+    /// The timeouts for a wait that may depend on any cluster.
+    pub(crate) fn longest(&self) -> &Timeouts {
+        self.of_slowest(|_| true)
+    }
+
+    /// The timeouts of the slowest cluster that `is_awaited`. Only slow clusters are tested.
+    pub(crate) fn of_slowest(&self, is_awaited: impl Fn(ShardId) -> bool) -> &Timeouts {
+        self.slow.iter().find(|(shard, _)| is_awaited(*shard)).map_or(&self.usual, |(_, timeouts)| timeouts)
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 
-use crate::base::config::{Limits, Timeouts};
+use crate::base::config::{ClusterTimeouts, Limits};
 use crate::base::types::{ShardId, Time};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::payload::{Machine, TxnGroup};
@@ -28,7 +28,7 @@ pub(crate) fn deferred_groups(
     now: Time,
     machine: &Machine,
     links: &ShardLinks,
-    timeouts: &Timeouts,
+    timeouts: &ClusterTimeouts,
     limits: &Limits,
 ) -> BTreeSet<u64> {
     let voting_groups =
@@ -67,7 +67,7 @@ pub(crate) fn deferred_groups(
         }
         deferred.insert(id);
         // Q3: other shards do not wait for one that has stalled.
-        let is_moving = |index: usize| !links[index].has_stalled(now, timeouts);
+        let is_moving = |index: usize| !links[index].has_stalled(now, timeouts.of(links[index].shard));
         let holds_others = shards().all(is_moving);
         for index in shards() {
             loads[index].is_reserved |= holds_others || !is_moving(index);

@@ -13,7 +13,7 @@
 
 use std::slice;
 
-use crate::base::config::Timeouts;
+use crate::base::config::ClusterTimeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time};
 use crate::calls::ShardReach;
@@ -88,10 +88,10 @@ pub(crate) fn awaits_preferred_feature(
     now: Time,
     unsent: &Unsent,
     links: &ShardLinks,
-    timeouts: &Timeouts,
+    timeouts: &ClusterTimeouts,
 ) -> bool {
     unsent.work.txn().is_some()
-        && now.since(unsent.since) < timeouts.election()
+        && now.since(unsent.since) < unsent.timeouts(timeouts).election()
         && unsent.check.is_none()
         && requirement(unsent, links).is_some_and(|needed| needed.is_optional)
 }
@@ -122,13 +122,13 @@ pub(crate) fn await_level(
     now: Time,
     unsent: &Unsent,
     links: &mut ShardLinks,
-    timeouts: &Timeouts,
+    timeouts: &ClusterTimeouts,
     out: &mut Output,
 ) -> Result<(), NotAdmitted> {
     let Some(Requirement { feature, is_optional, is_everywhere, .. }) = requirement(unsent, links) else {
         return Ok(());
     };
-    let is_overdue = now.since(unsent.since) >= timeouts.read();
+    let is_overdue = now.since(unsent.since) >= unsent.timeouts(timeouts).read();
     if is_overdue && is_everywhere {
         // Mark the silent shards as unreachable. The search for a leader may need longer to show
         // that a shard has no majority, and it would start over with each operation.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use smallvec::SmallVec;
 
-use crate::base::config::Timeouts;
+use crate::base::config::{ClusterTimeouts, Timeouts};
 use crate::base::hash::DenseMap;
 use crate::base::types::{AccountId, Incidental, Reason, Session, ShardId, Time, Transfer};
 use crate::base::vec_map::VecMap;
@@ -69,6 +69,12 @@ impl Unsent {
     /// The transaction, once its accounts are known to exist.
     pub(crate) fn txn_on_known_accounts(&self) -> Option<&AnyTxn> {
         self.work.txn().filter(|_| self.check.is_none())
+    }
+
+    /// Chooses the timeouts of the transaction's participants (P6). Any other operation may depend
+    /// on any shard.
+    pub(crate) fn timeouts<'a>(&self, all: &'a ClusterTimeouts) -> &'a Timeouts {
+        self.txn_on_known_accounts().map_or(all.longest(), |txn| all.of_all(txn.participants()))
     }
 
     pub(crate) fn needs_session(&self) -> bool {
@@ -225,7 +231,7 @@ impl AdmissionQueue {
 
     /// The next time at which a waiting operation needs a turn: a backoff ends, a leader is probed
     /// again, or a transaction times out.
-    pub(crate) fn next_deadline(&self, links: &ShardLinks, timeouts: &Timeouts) -> Option<Time> {
+    pub(crate) fn next_deadline(&self, links: &ShardLinks, timeouts: &ClusterTimeouts) -> Option<Time> {
         let due = |unsent: &Unsent| {
             let next_request = match level_gate::links_below_level(unsent, links).next() {
                 Some(_) => level_gate::next_level_request(unsent, links),
@@ -235,7 +241,7 @@ impl AdmissionQueue {
             // for any other.
             let is_live = |shard: &ShardId| links.are_reported_live(&[*shard]);
             let txn = unsent.txn_on_known_accounts().filter(|txn| !txn.participants().iter().any(is_live));
-            let give_up = txn.map(|_| unsent.since + timeouts.read());
+            let give_up = txn.map(|_| unsent.since + unsent.timeouts(timeouts).read());
             Some(give_up.map_or(next_request, |give_up| next_request.min(give_up)))
         };
         self.queue

@@ -2,7 +2,7 @@
 //! transactions need nothing, and use the default methods.
 
 use crate::base::config::rules::Feature;
-use crate::base::config::{BucketMap, Limits, Timeouts};
+use crate::base::config::{BucketMap, ClusterTimeouts, Limits};
 use crate::base::types::{Reason, Time};
 use crate::calls::outcome::Outcome;
 use crate::coordinator::io::Output;
@@ -58,7 +58,7 @@ pub(crate) trait TxnReadiness {
         _now: Time,
         _since: Time,
         _links: &mut ShardLinks,
-        _timeouts: &Timeouts,
+        _timeouts: &ClusterTimeouts,
         _limits: &Limits,
         _out: &mut Output,
     ) -> Result<(), NotAdmitted> {

@@ -11,7 +11,7 @@ mod send;
 use std::time::Duration;
 
 use crate::bank::BlockResult;
-use crate::base::config::{AccountMap, Limits, Roster, Timeouts, Topology};
+use crate::base::config::{AccountMap, ClusterTimeouts, Limits, Roster, Timeouts, Topology};
 use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::coordinator::io::{CoordinatorEvent, Output};
 use crate::coordinator::links::link::{ShardLink, TaskKind};
@@ -75,7 +75,7 @@ pub(crate) struct Driver {
     pub links: ShardLinks,
     pub topology: Topology,
     pub account_map: AccountMap,
-    pub timeouts: Timeouts,
+    pub timeouts: ClusterTimeouts,
     pub limits: Limits,
     /// Whether nothing is in progress, so that a turn without input has nothing to do. The flag
     /// could be computed from the other fields, but that visits every link. In a large bank, a
@@ -93,7 +93,7 @@ impl Driver {
             links: ShardLinks::new(topology.roster(), topology.placement().founding_map(), now),
             topology,
             account_map,
-            timeouts,
+            timeouts: ClusterTimeouts::new(timeouts),
             limits: Limits::default(),
             dormant: false,
             seeks_children: false,
@@ -109,6 +109,21 @@ impl Driver {
     pub(super) fn with_roster(self, roster: Roster, now: Time) -> Driver {
         let links = ShardLinks::new(roster, self.topology.placement().founding_map(), now);
         Driver { links: if self.links.is_lazy() { links.into_lazy() } else { links }, ..self }
+    }
+
+    /// Changes the timeouts, which the hosting server stretches while disks are slow (P6).
+    pub(super) fn set_timeouts(&mut self, timeouts: &ClusterTimeouts) {
+        if self.timeouts != *timeouts {
+            self.timeouts = timeouts.clone();
+            for link in self.links.iter_mut() {
+                link.is_slow = timeouts.of(link.shard) != timeouts.usual();
+            }
+        }
+    }
+
+    /// The timeouts for the shard of the link at `index`.
+    fn timeouts_of(&self, index: usize) -> &Timeouts {
+        self.timeouts.of(self.links[index].shard)
     }
 
     /// Hands a group to the machine, and queues its requests for votes.
@@ -209,7 +224,7 @@ impl Driver {
                 // nothing about the shard.
                 self.links.search(now, index);
             }
-            if self.links[index].servers.has_search_failed(now, &self.timeouts) {
+            if self.links[index].servers.has_search_failed(now, self.timeouts_of(index)) {
                 self.enter_no_quorum(now, index, clients, out);
             }
         }
@@ -250,7 +265,7 @@ impl Driver {
         let wanted = clients.wanted_leaders();
         self.links
             .iter()
-            .filter_map(|link| link.next_deadline(self.is_idle(link, wanted), &self.timeouts))
+            .filter_map(|link| link.next_deadline(self.is_idle(link, wanted), self.timeouts.of(link.shard)))
             .min()
     }
 

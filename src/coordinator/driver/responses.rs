@@ -150,7 +150,8 @@ impl Driver {
         if let Some(read) = self.links.of_server(sent.to).read_of(sent)
             && clients.on_read(now, read, response, self, out)
         {
-            self.links.of_server(sent.to).complete_read(now, sent, &self.timeouts);
+            let link = self.links.of_server(sent.to);
+            link.complete_read(now, sent, self.timeouts.of(link.shard));
         }
     }
 
@@ -216,7 +217,7 @@ impl Driver {
                 let what = format!("it calls a request malformed: {what}");
                 out.events.push(CoordinatorEvent::Protocol { from: sent.to, what });
                 self.requeue(now, sent, Delivery::Refused, clients, out);
-                self.links[index].backoff_until = now + self.timeouts.unreachable();
+                self.links[index].backoff_until = now + self.timeouts.usual().unreachable();
             }
             ServerRefusal::NotLeader(_) | ServerRefusal::NoQuorum => {
                 self.requeue(now, sent, Delivery::Refused, clients, out);
@@ -391,7 +392,8 @@ impl Driver {
         if !self.links[index].has_requests_in_flight() {
             return;
         }
-        if self.links[index].silent_since().is_some_and(|since| since + self.timeouts.unreachable() <= now) {
+        let timeout = self.timeouts_of(index).unreachable();
+        if self.links[index].silent_since().is_some_and(|since| since + timeout <= now) {
             self.links.search(now, index);
         }
         if self.links[index].next_timeout().is_none_or(|timeout| timeout > now) {

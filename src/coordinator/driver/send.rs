@@ -199,7 +199,7 @@ impl Driver {
         }
         let request = self.links.take_request_number();
         out.send.push((to, ShardRequest::Submit { request, blocks: Value::from_slice(&blocks) }));
-        let deadline = now + self.timeouts.unreachable();
+        let deadline = now + self.timeouts_of(index).unreachable();
         let sent = SentRequest { to, deadline, sent_at: now, tasks, marks, blocks: counts };
         self.links[index].record_sent(request, sent);
     }
@@ -222,20 +222,23 @@ impl Driver {
         link.record_sent_read(request, sent);
     }
 
+    /// A read may wait for a lock that its shard shares with any other. A leader that hangs is
+    /// noticed much sooner, by its silence.
     pub(super) fn read_deadline(&self, sent: Time) -> Time {
-        sent + self.timeouts.read() + self.timeouts.unreachable()
+        let timeouts = self.timeouts.longest();
+        sent + timeouts.read() + timeouts.unreachable()
     }
 
     fn probe_for_leader(&mut self, now: Time, index: usize, out: &mut Output) {
         let link = &self.links[index];
-        if link.servers.next_probe(link.doubts_leader_from(&self.timeouts)).is_none_or(|due| due > now) {
+        let timeouts = self.timeouts.of(link.shard);
+        if link.servers.next_probe(link.doubts_leader_from(timeouts)).is_none_or(|due| due > now) {
             return;
         }
         let is_searching = link.leader().is_none();
-        for (server, connected) in self.links[index].servers.take_due_probes(now, &self.timeouts) {
+        for (server, connected) in self.links[index].servers.take_due_probes(now, timeouts) {
             if connected {
-                let campaign =
-                    is_searching && self.links[index].servers.may_campaign(now, server, &self.timeouts);
+                let campaign = is_searching && self.links[index].servers.may_campaign(now, server, timeouts);
                 let request = self.links.take_request_number();
                 out.send.push((server, ShardRequest::Probe { request, campaign }));
             } else if self.links.has_address(server) {

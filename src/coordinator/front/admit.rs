@@ -222,7 +222,7 @@ impl Front {
             });
             let session_obstacle = self
                 .session
-                .obstacle(now, driver.timeouts.read(), txn.participants(), &driver.links)
+                .obstacle(now, driver.timeouts.usual().read(), txn.participants(), &driver.links)
                 .filter(|_| needs_session);
             if let Some(why) = obstacle.or(session_obstacle) {
                 return Err(NotAdmitted::Refused(why));
@@ -312,7 +312,8 @@ impl Front {
             let obstacle =
                 links.obstacle(now, participants).filter(|why| !uses_reserve || *why != Reason::StorageFull);
             let obstacle = obstacle.or(session.lacks_issuer(participants, links).then_some(Reason::NoQuorum));
-            if let Some(why) = obstacle.or(session.obstacle(now, driver.timeouts.read(), participants, links))
+            if let Some(why) =
+                obstacle.or(session.obstacle(now, driver.timeouts.usual().read(), participants, links))
             {
                 refused.extend(batch.take_all(participants).into_iter().map(|(tag, txn)| (tag, txn, why)));
             } else if session.is_accepted(participants, links) {

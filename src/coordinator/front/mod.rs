@@ -111,7 +111,7 @@ impl Front {
             return Some(Time::default());
         }
         let session = match self.admission.wants_session() {
-            true => self.session.next_deadline(&driver.links, driver.timeouts.read()),
+            true => self.session.next_deadline(&driver.links, driver.timeouts.usual().read()),
             false => None,
         };
         session.into_iter().chain(self.admission.next_deadline(&driver.links, &driver.timeouts)).min()
@@ -161,7 +161,9 @@ impl Clients for Front {
                 own.opened(session);
                 out.events.push(CoordinatorEvent::SessionOpened(session));
             }
-            (TaskKind::Open, TaskEnd::Done(_)) => own.note_no_capacity(now, driver.timeouts.election()),
+            (TaskKind::Open, TaskEnd::Done(_)) => {
+                own.note_no_capacity(now, driver.timeouts.usual().election())
+            }
             (TaskKind::Open, TaskEnd::Refused) => own.refused(),
             (TaskKind::Open, TaskEnd::Unreachable) => own.shard_lost(shard),
             (TaskKind::OpenFor { tag }, TaskEnd::Done(BlockResult::Opened(session))) => {

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use crate::bank::{KeyAnswer, TxnStatus};
-use crate::base::config::Timeouts;
+use crate::base::config::ClusterTimeouts;
 use crate::base::types::{ShardId, Time};
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
@@ -47,28 +47,33 @@ pub(crate) fn probe_full_shard(now: Time, shard: ShardId, links: &mut ShardLinks
 
 /// Whether a shard that owns buckets and is in use has no leader, and may have a child that is not
 /// known yet.
-pub(crate) fn may_have_unknown_child(now: Time, links: &ShardLinks, timeouts: &Timeouts) -> bool {
+pub(crate) fn may_have_unknown_child(now: Time, links: &ShardLinks, timeouts: &ClusterTimeouts) -> bool {
     let is_unreachable_owner = |link: &ShardLink| {
         link.is_owner
             && !link.was_idle
             && link.leader().is_none()
-            && now.since(link.servers.search_since) >= timeouts.heartbeat()
+            && now.since(link.servers.search_since) >= timeouts.usual().heartbeat()
     };
     may_lack_cuts(links) && links.iter().any(is_unreachable_owner)
 }
 
 /// Probes the known leaders of the added clusters that are not known to own buckets.
-pub(crate) fn probe_added_clusters(now: Time, links: &mut ShardLinks, timeouts: &Timeouts, out: &mut Output) {
+pub(crate) fn probe_added_clusters(
+    now: Time,
+    links: &mut ShardLinks,
+    timeouts: &ClusterTimeouts,
+    out: &mut Output,
+) {
     for shard in links.shards() {
         let link = &links[shard.index()];
         if link.is_owner || link.leader().is_none() {
             continue;
         }
         // The leader may hang, and another server may lead by now.
-        if now.since(link.servers.search_since) >= timeouts.unreachable() {
+        if now.since(link.servers.search_since) >= timeouts.of(shard).unreachable() {
             links.search(now, shard.index());
         }
-        probe_leader(now, shard, timeouts.heartbeat(), links, out);
+        probe_leader(now, shard, timeouts.usual().heartbeat(), links, out);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tracks and probes a shard's *level*, the version of the rules by which it applies its log.
 
-use crate::base::config::Timeouts;
+use crate::base::config::ClusterTimeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
 use crate::coordinator::io::Output;
@@ -76,7 +76,7 @@ pub(crate) fn ask_for_level(
     shard: ShardId,
     feature: Feature,
     links: &mut ShardLinks,
-    timeouts: &Timeouts,
+    timeouts: &ClusterTimeouts,
     out: &mut Output,
 ) {
     let link = &mut links[shard.index()];
@@ -84,6 +84,7 @@ pub(crate) fn ask_for_level(
         return;
     }
     let Some(leader) = link.leader() else { return };
+    let timeouts = timeouts.of(shard);
     // The leader may hang, and another server may lead by now.
     if *link.level.waiting_since.get_or_insert(now) + timeouts.unreachable() <= now {
         return links.search(now, shard.index());

@@ -143,6 +143,8 @@ pub(crate) struct ShardLink {
     voted_stamp: Incidental<u64>,
     /// Whether the shard is known to own buckets.
     pub is_owner: bool,
+    /// Whether the shard needs longer timeouts than others (P6). It is the last choice for a session.
+    pub is_slow: bool,
     /// The earliest time at which the shard's leader may be probed for cuts again.
     pub(super) next_cut_probe: Time,
     /// The number of connections to servers of this shard that have been lost.
@@ -189,6 +191,7 @@ impl ShardLink {
             latest_stamp: Incidental(0),
             voted_stamp: Incidental(0),
             is_owner: true,
+            is_slow: false,
             next_cut_probe: Time::default(),
             lost_connections: 0,
             tasks: BTreeMap::new(),

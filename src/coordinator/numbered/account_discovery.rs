@@ -9,7 +9,7 @@
 //! account (T6). It may be stale, but accounts never disappear, so only a negative answer needs a
 //! linearizable read to confirm it (P5).
 
-use crate::base::config::{AccountMap, Limits, Timeouts};
+use crate::base::config::{AccountMap, ClusterTimeouts, Limits};
 use crate::base::types::{AccountId, Reason, ShardId, Time};
 use crate::base::vec_map::VecMap;
 use crate::calls::outcome::{Outcome, WriteOutcome};
@@ -141,7 +141,7 @@ impl KnownAccounts {
         unsent: &Unsent,
         check: AccountCheck,
         links: &mut ShardLinks,
-        timeouts: &Timeouts,
+        timeouts: &ClusterTimeouts,
         out: &mut Output,
     ) -> Result<(), NotAdmitted> {
         if links.lacks_quorum(check.shard) {

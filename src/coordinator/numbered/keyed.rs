@@ -19,7 +19,7 @@ use std::time::Duration;
 use crate::bank::command::{AttemptKey, Deadline, Intent, LOOKUP_ONLY, ShardTime, hash_contents};
 use crate::bank::numbered::keys::hash_key;
 use crate::bank::numbered::transaction;
-use crate::base::config::{AccountMap, Limits, Timeouts};
+use crate::base::config::{AccountMap, ClusterTimeouts, Limits};
 use crate::base::types::{AccountId, KeyText, ShardId, Time, Transfer};
 use crate::calls::outcome::{Outcome, WriteOutcome};
 use crate::coordinator::admission::readiness::NotAdmitted;
@@ -29,6 +29,7 @@ use crate::coordinator::links::clock::{ClockAges, KnownClock};
 use crate::coordinator::links::link::ShardLink;
 use crate::coordinator::message::ShardRequest;
 use crate::coordinator::numbered::transaction::{NumberedBody, NumberedTxn};
+use crate::coordinator::transaction::Transaction;
 
 /// The parts of a request that depend on the time of its key's shard. All attempts have the same
 /// time limit. The deadline of a reservation changes only while the request waits in a pipeline.
@@ -198,11 +199,13 @@ pub(crate) fn await_clock(
     txn: &mut NumberedTxn,
     since: Time,
     links: &mut ShardLinks,
-    timeouts: &Timeouts,
+    timeouts: &ClusterTimeouts,
     limits: &Limits,
     out: &mut Output,
 ) -> Result<(), NotAdmitted> {
+    let patience = timeouts.of_all(txn.participants()).read();
     let Some((key, body)) = txn.key_mut().filter(|(key, _)| key.needs_clock()) else { return Ok(()) };
+    let timeouts = timeouts.of(key.home);
     let ages = ClockAges::new(limits);
     let home = key.home.index();
     let link = &mut links[home];
@@ -232,7 +235,7 @@ pub(crate) fn await_clock(
         link.clock.forget(|_, at| at + timeouts.read() <= now);
         links.search(now, home);
     }
-    let is_overdue = now.since(since) >= timeouts.read() && !links[home].servers.is_reported_live;
+    let is_overdue = now.since(since) >= patience && !links[home].servers.is_reported_live;
     let readiness = match known {
         Some(clock) => key.prepare_attempt(now, body, clock, limits.attempt_ms),
         None if is_old || is_overdue => Err(TOO_LATE),

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::bank::command::{self, Deadline, Fingerprint, Intent, ShardTime, Ttl, TxnRange};
 use crate::bank::numbered::transaction::{self, validate};
 use crate::base::config::rules::Feature;
-use crate::base::config::{AccountMap, Limits, Timeouts};
+use crate::base::config::{AccountMap, ClusterTimeouts, Limits};
 use crate::base::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer, Transfers, TxnId};
 use crate::coordinator::admission::readiness::{Needs, NotAdmitted, TxnReadiness};
 use crate::coordinator::io::Output;
@@ -280,7 +280,7 @@ impl TxnReadiness for NumberedTxn {
         now: Time,
         since: Time,
         links: &mut ShardLinks,
-        timeouts: &Timeouts,
+        timeouts: &ClusterTimeouts,
         limits: &Limits,
         out: &mut Output,
     ) -> Result<(), NotAdmitted> {

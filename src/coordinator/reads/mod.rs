@@ -9,7 +9,7 @@ pub(crate) mod waiters;
 
 use std::collections::BTreeMap;
 
-use crate::base::config::Timeouts;
+use crate::base::config::ClusterTimeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
 use crate::calls::outcome::{Outcome, ReadOutcome, Unserved, WriteOutcome};
@@ -144,13 +144,17 @@ impl PendingReads {
         &mut self,
         now: Time,
         links: &mut ShardLinks,
-        timeouts: &Timeouts,
+        timeouts: &ClusterTimeouts,
         out: &mut Output,
     ) {
         while let Some((tag, refused, since)) = self.key_checks.pop_waiting() {
             let txn = &refused.txn;
             let home = match txn.identity().key_home() {
-                Some(home) if now.since(since) < timeouts.read() || links.are_reported_live(&[home]) => home,
+                Some(home)
+                    if now.since(since) < timeouts.of(home).read() || links.are_reported_live(&[home]) =>
+                {
+                    home
+                }
                 _ => {
                     out.answer(tag, WriteOutcome::Unknown);
                     continue;
@@ -279,7 +283,7 @@ impl PendingReads {
     pub(super) fn refuse_hopeless(
         &mut self,
         now: Time,
-        timeouts: &Timeouts,
+        timeouts: &ClusterTimeouts,
         links: &mut ShardLinks,
         out: &mut Output,
     ) {
@@ -287,7 +291,7 @@ impl PendingReads {
             return;
         }
         let select = |reads: &PendingReads, link: &ShardLink| {
-            let mut hopeless = link.hopeless_queries(timeouts);
+            let mut hopeless = link.hopeless_queries(timeouts.of(link.shard));
             hopeless.retain(
                 |id| !matches!(link.tasks()[id], TaskKind::Read { tag, .. } if reads.named.is_stream(tag)),
             );

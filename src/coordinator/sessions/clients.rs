@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::{BlockResult, TxnStatus};
-use crate::base::config::Timeouts;
+use crate::base::config::ClusterTimeouts;
 use crate::base::types::{Reason, Session, ShardId, Time};
 use crate::calls::ShardReach;
 use crate::calls::outcome::{ControlOutcome, Unserved, WriteOutcome};
@@ -44,8 +44,8 @@ impl ClientSessions {
         self.known.contains_key(&session)
     }
 
-    /// Asks a shard to open a session for a client. Prefers a shard with a known leader, and skips
-    /// those that were asked before. If no shard is left, answers the client with an abort.
+    /// Asks a shard to open a session for a client. Prefers a quick shard with a known leader, and
+    /// skips those that were asked before. If no shard is left, answers the client with an abort.
     pub(crate) fn open(&mut self, now: Time, tag: u64, links: &mut ShardLinks, out: &mut Output) {
         let tried = self.opening.entry(tag).or_default();
         let untried = || links.founders().iter().filter(|link| !tried.contains(&link.shard));
@@ -54,8 +54,8 @@ impl ClientSessions {
             (link.servers.reach != ShardReach::NoQuorum || is_searched_again) && link.full_until <= now
         };
         let shard = untried()
-            .find(|link| link.leader().is_some() && usable(link))
-            .or_else(|| untried().find(usable))
+            .filter(usable)
+            .min_by_key(|link| (link.is_slow, link.leader().is_none()))
             .map(|link| link.shard);
         let Some(shard) = shard else {
             let was_any_tried = self.end_opening(tag);
@@ -113,10 +113,10 @@ impl ClientSessions {
         session: Session,
         admission: &mut AdmissionQueue,
         links: &mut ShardLinks,
-        timeouts: &Timeouts,
+        timeouts: &ClusterTimeouts,
         out: &mut Output,
     ) {
-        let interval = timeouts.session_idle().map(|idle| idle / TOUCHES_PER_IDLE_TIMEOUT);
+        let interval = timeouts.usual().session_idle().map(|idle| idle / TOUCHES_PER_IDLE_TIMEOUT);
         let is_due = |touched: &Time| interval.is_some_and(|interval| now.since(*touched) >= interval);
         if self.known.get(&session).is_none_or(is_due) && !self.touching.contains(&session) {
             self.touch(now, session, admission, links, out);

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::bank::command::TxnRange;
-use crate::base::config::Timeouts;
+use crate::base::config::ClusterTimeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, Session, ShardId, Time, TxnId};
 use crate::calls::ShardReach;
@@ -80,7 +80,13 @@ impl OwnSession {
         // A full shard can still open a session, in the reserved space of its log.
         let rank = |link: &&ShardLink| {
             let refusal = self.refusers.iter().position(|shard| *shard == link.shard);
-            (refusal, links.is_added(link.shard), link.full_until > now, link.leader().is_none())
+            (
+                refusal,
+                links.is_added(link.shard),
+                link.full_until > now,
+                link.is_slow,
+                link.leader().is_none(),
+            )
         };
         let best = self.issuers(links).min_by_key(rank).map(|link| link.shard);
         if let Some(shard) = best.filter(|shard| self.may_ask_from(*shard) <= now) {
@@ -182,7 +188,7 @@ impl OwnSession {
         &self,
         now: Time,
         links: &mut ShardLinks,
-        timeouts: &Timeouts,
+        timeouts: &ClusterTimeouts,
         out: &mut Output,
     ) {
         let needs_added_issuer = || {
@@ -236,7 +242,7 @@ impl OwnSession {
     pub(crate) fn is_window_stuck(&self, now: Time, driver: &Driver) -> bool {
         let Driver { machine, links, timeouts, limits, .. } = driver;
         let Some(TxnId { session, seq: next_seq }) = self.next_id() else { return false };
-        let has_stalled = |shard: &ShardId| links[shard.index()].has_stalled(now, timeouts);
+        let has_stalled = |shard: &ShardId| links[shard.index()].has_stalled(now, timeouts.of(*shard));
         links.iter().any(|link| {
             let Some((first, id)) = machine.marks().oldest_needed(link.shard, session) else { return false };
             first + limits.session_window <= next_seq

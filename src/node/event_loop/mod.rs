@@ -459,7 +459,8 @@ impl<D: SharedDisk> Node<D> {
         for token in finished {
             self.conns.drain(token, "the client asked for that", received);
         }
-        self.conns.close_silent_peers(now, &self.peers, state.shard.timeouts().election(), received);
+        let election = |peer| state.shard.timeouts_for_peer(now, peer).election();
+        self.conns.close_silent_peers(now, &self.peers, election, received);
     }
 
     fn send_output(&mut self, state: &mut NodeState<D>, now: Time, received: &mut Vec<ReceivedItem>) {
@@ -528,6 +529,10 @@ impl<D: SharedDisk> Node<D> {
         self.conns.dial_resolved(now);
         for peer in &self.peers {
             self.conns.dial(now, *peer, self.opener);
+            // P6: a firewall may refuse connections in one direction only.
+            if self.conns.take_refusal(*peer) && !self.handshake.is_connected(*peer) {
+                inputs.push(Input::Stopped(*peer));
+            }
         }
         for request in self.gateway_links.own_requests.drain(..) {
             self.statement_requests.track(OWN_GATEWAY, &request);

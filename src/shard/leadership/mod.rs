@@ -9,12 +9,11 @@
 pub(super) mod direction;
 pub(crate) mod lag;
 pub(crate) mod learners;
+mod pace;
 pub(crate) mod peer_timeouts;
 pub(crate) mod rule_upgrade;
 pub(crate) mod slow_leader;
 pub(crate) mod stalls;
-
-use std::time::Duration;
 
 use crate::bank::command::TxnRange;
 use crate::base::types::{NodeId, Time};
@@ -97,32 +96,6 @@ impl Shard {
         let follows_leader = matches!(self.replica.standing(now), Standing::Following(_));
         let is_idle = self.requests.is_empty() && !self.requests.has_open_slots();
         self.leaving && (follows_leader || (alone && is_idle) || self.rollback.is_suspended())
-    }
-
-    /// Records how long the turn that has just ended took, and one of its syncs (P6).
-    pub(crate) fn record_turn(&mut self, now: Time, took: Duration, sync: Option<Duration>) {
-        self.stalls.0.record_turn(now, took, sync);
-        let stall = self.stalls.0.own();
-        let is_slow = self.settings.configured_timeouts.is_stretched_by(stall);
-        if let Some(witness) = self.witness_mut() {
-            witness.set_stall(stall, is_slow);
-        }
-        self.adapt_to_stall(now, stall);
-    }
-
-    /// Stretches or shrinks the timeouts after `stall` was measured or reported (P6).
-    pub(super) fn adapt_to_stall(&mut self, now: Time, stall: Duration) {
-        let before = self.settings.timeouts;
-        if before == self.settings.configured_timeouts && !before.is_stretched_by(stall) {
-            return;
-        }
-        let timeouts = self.stalls.0.timeouts(now, self.replica.promised().leader(), &self.settings);
-        self.settings.timeouts = timeouts;
-        self.replica.set_timeouts(timeouts);
-        self.recoverer.set_timeouts(timeouts);
-        if timeouts.read() > before.read() {
-            self.reads.extend_deadlines(timeouts.read());
-        }
     }
 
     /// Starts to transfer leadership if this leader is too slow, and a quicker server could take
@@ -234,7 +207,13 @@ impl Shard {
             self.session_expiry =
                 SessionExpiry::begin(now, self.settings.shared_timeouts.session_idle, &self.bank);
             for (id, _) in self.bank.locks().iter() {
-                self.recovery_timers.watch(now, TxnRange::one(id), &self.settings, &mut self.jitter);
+                self.recovery_timers.watch(
+                    now,
+                    TxnRange::one(id),
+                    &self.bank,
+                    &self.settings,
+                    &mut self.jitter,
+                );
             }
         }
     }

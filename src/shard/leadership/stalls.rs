@@ -3,9 +3,10 @@
 //! A server is silent while it waits for its disk. With fixed timeouts, a slow disk therefore looks
 //! like a crash, and an election that needs several syncs times out again and again. So each server
 //! estimates its *stall*: the time for which one of its next turns may keep it silent. It reports
-//! the stall to its witnesses, and all of them [stretch](Timeouts::stretched) their timeouts.
+//! the stall to its witnesses. The stall of a cluster is that of its quickest live majority, and
+//! whoever waits for a cluster [stretches](Timeouts::stretched) its timeouts for that stall.
 //!
-//! The stall is the larger of two estimates:
+//! A server's stall is the larger of two estimates:
 //!
 //! * The time of the last sync, times the syncs of a long turn. This follows the disk at once, in
 //!   both directions. A server measures its disk when it starts, and again whenever a slow result
@@ -17,13 +18,16 @@
 
 use std::time::Duration;
 
-use crate::base::config::Timeouts;
+use smallvec::SmallVec;
+
+use crate::base::config::{ClusterTimeouts, Timeouts};
 use crate::base::types::{NodeId, ShardId, Time};
+use crate::paxos::ElectionPace;
 use crate::shard::io::CoreSettings;
 
 /// The syncs of a long turn: two for a promise, and two for a new file.
 const SYNCS_PER_TURN: u32 = 4;
-/// A turn counts as recent for one to two of these periods.
+/// A turn or a sync counts as recent for one to two of these periods.
 const PERIOD: Duration = Duration::from_secs(10);
 /// The age at which a slow sync is measured again.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
@@ -31,16 +35,54 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
 const REPORT_HEARTBEATS: u32 = 40;
 /// A report must outlast the longest election timer that it causes.
 const REPORT_STALLS: u32 = 6;
+/// A server is *much* slower than another if it stalls this many times as long.
+const MUCH_SLOWER: u32 = 4;
+/// A search for a leader allows for a stall of its own duration divided by this number. Each
+/// attempt then lasts at most twice as long as all earlier ones together.
+const SEARCH_STALLS: u32 = 9;
+
+/// The two longest of the recent durations.
+#[derive(Clone, Default, Debug)]
+struct RecentLongest {
+    /// Those of the current period and of the previous one, the longest first.
+    periods: [[Duration; 2]; 2],
+    period_start: Time,
+}
+
+impl RecentLongest {
+    fn record(&mut self, now: Time, took: Duration) {
+        if now.since(self.period_start) >= PERIOD {
+            self.period_start = now;
+            self.periods = [Default::default(), self.periods[0]];
+        }
+
+        let [longest, second] = self.periods[0];
+        self.periods[0] = [longest.max(took), second.max(took.min(longest))];
+    }
+
+    fn longest(&self) -> Duration {
+        let [current, previous] = self.periods;
+        current[0].max(previous[0])
+    }
+
+    fn second_longest(&self) -> Duration {
+        let [current, previous] = self.periods;
+        current[0].min(previous[0]).max(current[1]).max(previous[1])
+    }
+}
 
 /// The stalls of this server and of its witnesses.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Stalls {
-    /// The duration of the last sync, and the end of its turn.
-    last_sync: Option<(Duration, Time)>,
-    /// The two longest turns of the current period and of the previous one, the longest first.
-    longest_turns: [[Duration; 2]; 2],
-    period_start: Time,
+    /// The durations of the last two syncs, the last one first.
+    last_syncs: [Duration; 2],
+    /// The end of the last turn that had a sync.
+    synced_at: Option<Time>,
+    turns: RecentLongest,
+    syncs: RecentLongest,
     reports: Vec<StallReport>,
+    /// Whether any known stall may stretch a timeout. Otherwise a turn has nothing to compute.
+    pub has_slow_server: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -54,14 +96,11 @@ impl Stalls {
     /// Records a turn that has just ended. `sync` is the duration of a sync in that turn.
     pub(crate) fn record_turn(&mut self, now: Time, took: Duration, sync: Option<Duration>) {
         if let Some(sync) = sync {
-            self.last_sync = Some((sync, now));
+            self.last_syncs = [sync, self.last_syncs[0]];
+            self.synced_at = Some(now);
         }
-        if now.since(self.period_start) >= PERIOD {
-            self.period_start = now;
-            self.longest_turns = [Default::default(), self.longest_turns[0]];
-        }
-        let [longest, second] = self.longest_turns[0];
-        self.longest_turns[0] = [longest.max(took), second.max(took.min(longest))];
+        self.turns.record(now, took);
+        self.syncs.record(now, sync.unwrap_or_default());
     }
 
     pub(crate) fn record_report(&mut self, now: Time, server: NodeId, stall: Duration, timeouts: &Timeouts) {
@@ -71,18 +110,31 @@ impl Stalls {
         self.reports.push(StallReport { server, stall, expires });
     }
 
+    /// Stops counting `server` as live until it reports again.
+    pub(crate) fn record_stop(&mut self, server: NodeId) {
+        if let Some(report) = self.reports.iter_mut().find(|report| report.server == server) {
+            report.expires = Time::default();
+        }
+    }
+
     /// This server's stall.
     pub(crate) fn own(&self) -> Duration {
-        let [current, previous] = self.longest_turns;
-        let second_longest = current[0].min(previous[0]).max(current[1]).max(previous[1]);
-        let sync = self.last_sync.map_or(Duration::ZERO, |(sync, _)| sync);
-        limited(second_longest.max(sync * SYNCS_PER_TURN))
+        limited(self.turns.second_longest().max(self.last_sync() * SYNCS_PER_TURN))
+    }
+
+    /// The highest stall that this server has recently had.
+    pub(crate) fn own_peak(&self) -> Duration {
+        self.own().max(limited(self.syncs.longest() * SYNCS_PER_TURN))
+    }
+
+    pub(crate) fn last_sync(&self) -> Duration {
+        self.last_syncs[0]
     }
 
     /// Whether this server should sync only to find out how long that takes.
     pub(crate) fn is_measurement_due(&self, now: Time, configured: &Timeouts) -> bool {
-        self.last_sync.is_none_or(|(sync, at)| {
-            now.since(at) >= MEASURE_INTERVAL && configured.is_stretched_by(sync * SYNCS_PER_TURN)
+        self.synced_at.is_none_or(|at| {
+            now.since(at) >= MEASURE_INTERVAL && configured.is_stretched_by(self.last_sync() * SYNCS_PER_TURN)
         })
     }
 
@@ -93,49 +145,101 @@ impl Stalls {
         report.is_none_or(|report| report.stall < delay && now < report.expires)
     }
 
-    /// Returns the timeouts that suit the known stalls.
-    ///
-    /// A transaction waits for the quickest majority of each of its clusters, so one slow follower
-    /// stretches none of its timeouts. Elections allow for one more server, which the majority
-    /// needs after the next failure. Followers that form a majority do not allow for their
-    /// `leader`: a disk that slows down often dies, and they can do without it.
-    pub(crate) fn timeouts(&self, now: Time, leader: Option<NodeId>, settings: &CoreSettings) -> Timeouts {
+    /// Whether this server's disk is *sick*: its last two syncs each took an election timeout, and
+    /// a majority of its cluster is much quicker.
+    pub(crate) fn is_disk_sick(&self, now: Time, settings: &CoreSettings) -> bool {
+        let sync = self.last_syncs[0].min(self.last_syncs[1]);
+        self.has_slow_server
+            && sync >= settings.configured_timeouts.election()
+            && self.of_cluster(now, settings.shard, settings).0 * MUCH_SLOWER
+                <= limited(sync * SYNCS_PER_TURN)
+    }
+
+    /// The stall that another server has reported, or zero if it is not live.
+    pub(crate) fn of_server(&self, now: Time, server: NodeId) -> Duration {
+        self.live_reports(now)
+            .find(|report| report.server == server)
+            .map_or(Duration::ZERO, |report| report.stall)
+    }
+
+    /// The longest stall of any live server, of any cluster.
+    pub(crate) fn longest(&self, now: Time) -> Duration {
+        self.live_reports(now).map(|report| report.stall).fold(self.own(), Duration::max)
+    }
+
+    /// Returns the timeouts for waiting on each cluster. All of them allow for this server's own
+    /// stall too, because it reads no answer while it syncs.
+    pub(crate) fn timeouts(&self, now: Time, settings: &CoreSettings) -> ClusterTimeouts {
+        let configured = &settings.configured_timeouts;
+        let slow = self.live_reports(now).filter(|report| configured.is_stretched_by(report.stall));
+        let mut shards = Vec::from_iter(slow.map(|report| settings.roster.shard_of(report.server)));
+        shards.sort_unstable();
+        shards.dedup();
+
+        let stalls = shards.into_iter().map(|shard| (shard, self.of_cluster(now, shard, settings).0));
+        ClusterTimeouts::stretched(configured, self.own(), stalls)
+    }
+
+    /// Returns the pace of elections, for a server that has `searched` for a leader for so long.
+    pub(crate) fn election_pace(
+        &self,
+        now: Time,
+        searched: Duration,
+        settings: &CoreSettings,
+    ) -> ElectionPace {
+        let configured = &settings.configured_timeouts;
+        let live = self.live_servers(now, settings.shard, settings);
+        let among_quickest = |count: usize| live[count.min(live.len()) - 1].0;
         let majority = settings.roster.majority();
-        let mut in_bank = self.own();
-        for report in &self.reports {
-            let stalls = self.of_cluster(now, settings.roster.shard_of(report.server), None, settings);
-            in_bank = stalls.into_iter().take(majority).fold(in_bank, Duration::max);
-        }
-        let mut stalls = self.of_cluster(now, settings.shard, leader, settings);
-        if stalls.len() < majority {
-            stalls = self.of_cluster(now, settings.shard, None, settings);
-        }
-        let in_cluster = stalls.into_iter().take(majority + 1).fold(self.own(), Duration::max);
-        Timeouts {
-            election_timeout_ms: settings.configured_timeouts.stretched(in_cluster).election_timeout_ms,
-            ..settings.configured_timeouts.stretched(in_bank)
+        let own = self.own();
+
+        // A quick server may be unable to vote, so a search that goes on waits for slower ones too.
+        let stall = (searched / SEARCH_STALLS).clamp(among_quickest(majority), among_quickest(live.len()));
+        // No request waits for the check-quorum, so it can allow for the next failure.
+        let quorum_stall = among_quickest(majority + 1).max(own);
+        let is_outpaced = own >= configured.election() && among_quickest(1) * MUCH_SLOWER <= own;
+
+        ElectionPace {
+            timeout: configured.stretched(stall).election(),
+            quorum_timeout: configured.stretched(quorum_stall).election(),
+            defers: is_outpaced && searched < configured.stretched(own).election(),
         }
     }
 
-    /// The stalls of a cluster's live servers, `except` one other server, in ascending order.
-    fn of_cluster(
+    /// Returns the stall of a cluster, and the server that has it. That is the slowest server of
+    /// the quickest live majority, or of all live servers if they are no majority.
+    pub(crate) fn of_cluster(
         &self,
         now: Time,
         shard: ShardId,
-        except: Option<NodeId>,
         settings: &CoreSettings,
-    ) -> Vec<Duration> {
-        let mut stalls = Vec::new();
+    ) -> (Duration, NodeId) {
+        let quickest = self.live_servers(now, shard, settings).into_iter().take(settings.roster.majority());
+        quickest.max().unwrap_or((Duration::ZERO, settings.me))
+    }
+
+    /// The live servers of a cluster with their stalls, the quickest first.
+    fn live_servers(
+        &self,
+        now: Time,
+        shard: ShardId,
+        settings: &CoreSettings,
+    ) -> SmallVec<[(Duration, NodeId); 8]> {
+        let mut stalls = SmallVec::new();
         if shard == settings.shard {
-            stalls.push(self.own());
+            stalls.push((self.own(), settings.me));
         }
-        for report in self.reports.iter().filter(|report| Some(report.server) != except) {
-            if now < report.expires && settings.roster.shard_of(report.server) == shard {
-                stalls.push(report.stall);
+        for report in self.live_reports(now) {
+            if settings.roster.shard_of(report.server) == shard {
+                stalls.push((report.stall, report.server));
             }
         }
         stalls.sort_unstable();
         stalls
+    }
+
+    fn live_reports(&self, now: Time) -> impl Iterator<Item = &StallReport> {
+        self.reports.iter().filter(move |report| now < report.expires)
     }
 }
 

@@ -263,6 +263,7 @@ mod tests {
             roster: topology.roster().with_clusters(2),
             limits: Limits::default(),
             configured_timeouts: timeouts,
+            cluster_timeouts: crate::base::config::ClusterTimeouts::new(timeouts),
             timeouts,
             shared_timeouts: SharedTimeouts::new(&timeouts, &[]),
         };

@@ -10,7 +10,6 @@ pub(crate) mod drain;
 pub(crate) mod lock_barrier;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use crate::bank::command::{Command, ShardTime};
 use crate::bank::{Bank, SlotEffects, TxnStatus};
@@ -314,11 +313,25 @@ impl WaitingReads {
         Ok(())
     }
 
-    /// Gives the waiting reads a longer timeout (P6). A query of the history may have chosen an
-    /// earlier deadline, and keeps it.
-    pub(super) fn extend_deadlines(&mut self, timeout: Duration) {
-        for read in self.pending.iter_mut().filter(|read| !matches!(read.query, LeaderQuery::Books { .. })) {
-            read.deadline = read.deadline.max(read.arrived + timeout);
+    /// Gives the reads that are about to time out as much time as this cluster and the participants
+    /// of its locks need (P6). A query of the history may have chosen an earlier deadline, and
+    /// keeps it.
+    fn extend_deadlines(&mut self, now: Time, bank: &Bank, settings: &CoreSettings) {
+        let configured = settings.configured_timeouts.read();
+        let longest = settings.cluster_timeouts.longest().read();
+        let may_extend = |read: &&mut PendingLeaderQuery| {
+            read.deadline <= now && (configured..longest).contains(&read.deadline.since(read.arrived))
+        };
+        let is_awaited = |shard| {
+            shard == settings.shard
+                || bank.locks().iter().any(|(_, lock)| lock.participants().contains(&shard))
+        };
+
+        let mut needed = None;
+        for read in self.pending.iter_mut().filter(may_extend) {
+            let needed =
+                needed.get_or_insert_with(|| settings.cluster_timeouts.of_slowest(is_awaited).read());
+            read.deadline = read.arrived + *needed;
         }
     }
 
@@ -359,6 +372,7 @@ impl WaitingReads {
         if self.pending.is_empty() && !self.drain.is_active() {
             return None;
         }
+        self.extend_deadlines(now, bank, settings);
         self.limit_stuck_reads(now, replica, settings);
         Some(ReadPass {
             remaining: std::mem::take(&mut self.pending).into_iter(),

@@ -47,11 +47,12 @@ impl RecoveryTimers {
         now: Time,
         effects: &SlotEffects,
         undisturbed: Time,
+        bank: &Bank,
         settings: &CoreSettings,
         jitter: &mut Jitter,
     ) {
         for range in &effects.tally.prepared {
-            self.watch(now, *range, settings, jitter);
+            self.watch(now, *range, bank, settings, jitter);
         }
         // This comes second, because one slot may hold both a prepare and its outcome.
         for range in &effects.tally.resolved {
@@ -68,20 +69,27 @@ impl RecoveryTimers {
     /// Starts timers for transactions that were prepared together. A single transaction gets a
     /// randomized deadline. A group gets one deadline, and its transactions that are still
     /// in doubt then get randomized deadlines of their own.
-    pub(crate) fn watch(&mut self, now: Time, range: TxnRange, settings: &CoreSettings, jitter: &mut Jitter) {
-        let timeout = settings.timeouts.in_doubt();
+    pub(crate) fn watch(
+        &mut self,
+        now: Time,
+        range: TxnRange,
+        bank: &Bank,
+        settings: &CoreSettings,
+        jitter: &mut Jitter,
+    ) {
+        let timeout = timeout_of(range, bank, settings);
         match range.count {
-            1 => self.arm(now, now + timeout, range, settings, jitter),
+            1 => self.arm(now, now + timeout, range, timeout, jitter),
             _ => self.in_doubt.add(now, range, now + timeout),
         }
     }
 
-    fn arm(&mut self, now: Time, from: Time, range: TxnRange, settings: &CoreSettings, jitter: &mut Jitter) {
+    fn arm(&mut self, now: Time, from: Time, range: TxnRange, spread: Duration, jitter: &mut Jitter) {
         // Jitter keeps the leaders of the participants from starting at the same time. Two
         // concurrent recoverers are safe, but wasteful.
         jitter.mix(range.first);
         let fraction = jitter.fraction();
-        self.in_doubt.add(now, range, from + settings.timeouts.in_doubt().mul_f64(fraction));
+        self.in_doubt.add(now, range, from + spread.mul_f64(fraction));
     }
 
     /// Restarts an expired timer. A group is split into one timer for each transaction in doubt.
@@ -97,7 +105,7 @@ impl RecoveryTimers {
         out: &mut Output,
     ) -> Option<RecoveryInput> {
         if self.is_paused {
-            self.watch(now, range, settings, jitter);
+            self.watch(now, range, bank, settings, jitter);
             return None;
         }
         let one = |seq| TxnRange { first: seq, count: 1, ..range };
@@ -105,7 +113,7 @@ impl RecoveryTimers {
             let is_locked = |seq: &u64| bank.locks().get(&range.id(*seq)).is_some();
             let locked: Vec<u64> = range.seqs().filter(is_locked).collect();
             for seq in locked {
-                self.arm(now, now, one(seq), settings, jitter);
+                self.arm(now, now, one(seq), timeout_of(one(seq), bank, settings), jitter);
             }
             return None;
         }
@@ -114,7 +122,15 @@ impl RecoveryTimers {
         let participants = lock.participants().to_vec();
         let fingerprint = lock.fingerprint();
         out.events.push(Event::Recovering { id });
-        self.watch(now, range, settings, jitter);
+        self.watch(now, range, bank, settings, jitter);
         Some(RecoveryInput::Recover(InDoubtTxn { id, fingerprint, participants, home: settings.shard }))
     }
+}
+
+/// Returns the time for which these transactions may stay in doubt. Only their own participants
+/// stretch it (P6).
+fn timeout_of(range: TxnRange, bank: &Bank, settings: &CoreSettings) -> Duration {
+    let locks = || range.seqs().filter_map(|seq| bank.locks().get(&range.id(seq)));
+    let takes_part = |shard| locks().any(|lock| lock.participants().contains(&shard));
+    settings.cluster_timeouts.of_slowest(takes_part).in_doubt()
 }

@@ -250,7 +250,7 @@ fn reads_are_answered_once_when_the_turn_ends() {
 fn a_cluster_is_led_as_long_as_its_leader_is_heard() {
     let (mut shard, now) = leader_of_three();
     let timeout = Timeouts::default().election();
-    assert_eq!(shard.replica().led_until(now), None, "promises confirm no leader");
+    assert_eq!(shard.replica().led_until(now, timeout), None, "promises confirm no leader");
     let echo = |ballot| {
         let round = 1;
         let position = Slot::ZERO;
@@ -262,15 +262,15 @@ fn a_cluster_is_led_as_long_as_its_leader_is_heard() {
     let heard = now + Duration::from_millis(7);
     turn(&mut shard, heard, echo(Ballot::new(1, S1)));
     let later = now + Duration::from_millis(20);
-    assert_eq!(shard.replica().led_until(later), Some(heard + timeout), "S2 and S1 are a majority");
+    assert_eq!(shard.replica().led_until(later, timeout), Some(heard + timeout), "S2 and S1 are a majority");
     let decided = Slot::ZERO;
     let phase1_end = Slot::ZERO;
     let ballot = Ballot::new(2, S2);
     turn(&mut shard, later, from_s2(Message::Heartbeat(Heartbeat { ballot, round: 1, decided, phase1_end })));
     let even_later = later + timeout;
-    assert_eq!(shard.replica().led_until(even_later), Some(later + timeout), "it follows S2");
+    assert_eq!(shard.replica().led_until(even_later, timeout), Some(later + timeout), "it follows S2");
     turn(&mut shard, even_later, Input::Resume);
-    assert_eq!(shard.replica().led_until(even_later), None, "it knows no leader");
+    assert_eq!(shard.replica().led_until(even_later, timeout), None, "it knows no leader");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::rollback_detection::testimony;
 use super::*;
-use crate::paxos::message::{ForgottenVotes, Prepare};
+use crate::paxos::message::{ForgottenVotes, PreVoteReply, Prepare};
 use crate::shard::witness::Testimony;
 
 pub(super) fn transfer(request: u64) -> Input {
@@ -116,17 +116,48 @@ fn a_quick_leader_waits_for_its_only_follower_while_that_is_slow() {
 }
 
 #[test]
-fn another_cluster_stretches_timeouts_only_while_its_majority_is_slow() {
+fn another_cluster_stretches_only_its_own_timeouts_and_only_while_its_majority_is_slow() {
     let (mut shard, now) = leader_of_three();
     let usual = Timeouts::default();
     for (server, ms) in [(4, 1), (5, 1), (6, 4000)] {
         turn(&mut shard, now, stall_of(NodeId(server), ms));
     }
-    assert_eq!(*shard.timeouts(), usual);
+    assert_eq!(*shard.cluster_timeouts().longest(), usual);
+
     turn(&mut shard, now, stall_of(NodeId(5), 4000));
-    assert_eq!((shard.timeouts().in_doubt().as_secs(), shard.timeouts().election()), (16, usual.election()));
+    let in_doubt_s = [1, 2, 3].map(|of| shard.cluster_timeouts().of(ShardId(of)).in_doubt().as_secs());
+    assert_eq!((in_doubt_s, *shard.timeouts()), ([1, 16, 1], usual));
+
     shard.record_turn(now + Duration::from_secs(30), Duration::ZERO, None);
-    assert_eq!(*shard.timeouts(), usual, "the reports have expired");
+    assert_eq!(*shard.cluster_timeouts().longest(), usual, "the reports have expired");
+}
+
+/// Counts the campaigns of S1 in a minute without any promise. S3 is quick, and S2, which grants
+/// all pre-votes, has the stall `stall_ms`.
+fn count_campaigns(stall_ms: u64) -> usize {
+    let (mut shard, mut now) = leader_of_three();
+    turn(&mut shard, now, Input::Resume);
+    let mut campaigns = 0;
+    for _ in 0..600 {
+        now = now + Duration::from_millis(100);
+        turn(&mut shard, now, stall_of(S2, stall_ms));
+        turn(&mut shard, now, stall_of(NodeId(3), 1));
+        for (_, message) in turn(&mut shard, now, Input::Timer { random: now.0 }).paxos.now {
+            let Message::PreVote(ask) = message else { continue };
+            let promised = shard.replica().promised();
+            let grant = PreVoteReply { attempt: ask.attempt, granted: true, promised, voter: true };
+            turn(&mut shard, now, from_s2(Message::PreVoteReply(grant)));
+            campaigns += usize::from(shard.replica().promised() > promised);
+        }
+    }
+    campaigns
+}
+
+/// The quick S3 may be unable to vote, and then the slow S2 needs time for its promise.
+#[test]
+fn campaigns_that_fail_become_patient_enough_for_the_slowest_server() {
+    let [beside_quick, beside_slow] = [1, 6000].map(count_campaigns);
+    assert!(beside_quick > 80 && (3..16).contains(&beside_slow), "{beside_quick}, {beside_slow}");
 }
 
 #[test]

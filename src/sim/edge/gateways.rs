@@ -34,6 +34,8 @@ struct Host {
 
 pub(super) struct Gateways {
     hosts: Vec<Host>,
+    /// The servers on which gateways start. If it is empty, they start on any.
+    places: Vec<NodeId>,
     pub wires: Wires,
     rng: SplitMix64,
     budget: Budget,
@@ -67,6 +69,7 @@ impl Gateways {
         let small = Budget { in_flight: few(), guaranteed: few(), nonblocking_queries: few() };
         Gateways {
             hosts: Vec::new(),
+            places: Vec::new(),
             wires: Wires::new(rng.next_u64(), [0, 20, 60, 150][rng.below(4) as usize]),
             rng: SplitMix64::new(rng.next_u64()),
             budget: if rng.one_in(2) { small } else { Budget::default() },
@@ -108,7 +111,10 @@ impl Gateways {
 
     /// Starts one gateway on a random server, if a gateway is missing and that server is up.
     fn start_missing(&mut self, world: &mut World) {
-        let server = NodeId(1 + self.rng.below(world.servers.len() as u64) as u16);
+        let server = match self.places.len() {
+            0 => NodeId(1 + self.rng.below(world.servers.len() as u64) as u16),
+            count => self.places[self.rng.below(count as u64) as usize],
+        };
         if self.hosts.len() == GATEWAYS || !world.servers[&server].is_up() {
             return;
         }
@@ -159,10 +165,16 @@ impl Gateways {
         self.fault_rate = 0;
     }
 
-    pub(super) fn stop(mut self, world: &mut World) {
+    /// Kills all gateways. Their successors start on the servers `places`.
+    pub(super) fn move_to(&mut self, world: &mut World, places: Vec<NodeId>) {
         while !self.hosts.is_empty() {
             self.kill(world, 0);
         }
+        self.places = places;
+    }
+
+    pub(super) fn stop(mut self, world: &mut World) {
+        self.move_to(world, Vec::new());
         world.coverage.merge(&self.wires.coverage);
     }
 }

@@ -8,7 +8,7 @@
 //! The [`copy`] then imports an export of the original, under faults of its own, and must give the
 //! same answers as the original.
 //!
-//! Other seeds simulate a bank with gateways under a [`steady`] load.
+//! Other seeds simulate a bank with gateways under a [`steady`] load, or with [`sick`] servers.
 //!
 //! Deliberately absent: logins, and the library's relay and lanes, which choose among sockets.
 
@@ -21,6 +21,7 @@ mod library;
 mod program;
 mod resp;
 mod shop;
+pub(super) mod sick;
 pub(super) mod steady;
 mod steps;
 mod wires;

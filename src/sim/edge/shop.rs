@@ -32,8 +32,9 @@ pub(super) struct Attempt {
     pub served: Option<Time>,
 }
 
-#[derive(Default)]
 pub(super) struct Shop {
+    /// The payer and the payee.
+    accounts: [Account; 2],
     /// For each regular job, its interval in microseconds and the time of its next request.
     schedule: Vec<(Job, u64, Time)>,
     pub attempts: Vec<Attempt>,
@@ -43,13 +44,19 @@ pub(super) struct Shop {
     holds: VecDeque<usize>,
 }
 
-fn accounts() -> [Account; 2] {
-    ["buyer/EUR", "shop/EUR"].map(|name| name.parse().expect("a valid name"))
-}
-
 impl Shop {
-    pub(super) fn openings() -> [Request; 2] {
-        accounts().map(|account| Request::open(&account, Limit::NONE))
+    pub(super) fn between(accounts: [Account; 2]) -> Shop {
+        Shop {
+            accounts,
+            schedule: Vec::new(),
+            attempts: Vec::new(),
+            open: Vec::new(),
+            holds: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn openings(&self) -> [Request; 2] {
+        self.accounts.each_ref().map(|account| Request::open(account, Limit::NONE))
     }
 
     pub(super) fn repeat(&mut self, now: Time, job: Job, interval_us: u64) {
@@ -62,7 +69,7 @@ impl Shop {
     }
 
     pub(super) fn send(&mut self, job: Job, wires: &mut Wires) {
-        let [buyer, shop] = accounts();
+        let [buyer, shop] = self.accounts.clone();
         let key = self.attempts.len().to_string();
         let write = match job {
             Job::Payment => Some(Request::transfer(&key, &buyer, &shop, Amount(1))),

@@ -94,14 +94,15 @@ impl LoadedBank {
         run.world.note(|| format!("a bank under steady load begins: {:?}", run.plan));
         let client = run.world.add_client();
         run.pass_time(PERIOD_US);
-        for request in Shop::openings() {
+        let shop = Shop::between(["buyer/EUR", "shop/EUR"].map(|name| name.parse().expect("a valid name")));
+        for request in shop.openings() {
             run.submit_and_wait(client, Op::ledger(request));
         }
         let far_us = [70_000, 150_000, 200_000, 300_000][rng.below(4) as usize];
         let mut bank = LoadedBank {
             run,
             gateways: Gateways::healthy(rng),
-            shop: Shop::default(),
+            shop,
             round_trips_us: if has_regions { [0, rng.below(10_000), far_us] } else { [0; 3] },
             undisturbed: Vec::new(),
         };

@@ -20,6 +20,7 @@
 //! In half of the runs, a minority of each cluster stays down after the faults have ended.
 
 pub(crate) mod damage;
+mod hearsay;
 pub(crate) mod helix;
 pub(crate) mod images;
 pub(crate) mod journal_files;
@@ -50,6 +51,7 @@ impl Simulation {
         self.upgrade();
         self.harm_journals();
         self.harm_cut();
+        self.spread_hearsay();
     }
 
     /// Sometimes restarts a server whose release is outdated. Otherwise, few upgrades would finish

@@ -165,6 +165,20 @@ impl World {
         }
         self.drop_clients(id);
         self.drop_connections(Endpoint::Server(id));
+        if self.refuses_connections && !loses_power {
+            self.refuse_peers(id);
+        }
+    }
+
+    /// Lets the peers that reach the host of `id` find that nothing listens there.
+    fn refuse_peers(&mut self, id: NodeId) {
+        for peer in self.options.roster().peers_of(id) {
+            let is_up = self.servers.get(&peer).is_some_and(SimServer::is_up);
+            if is_up && !self.network.drops(Endpoint::Server(id), Endpoint::Server(peer)) {
+                self.coverage.see(Seen::PeerStopped);
+                self.push(peer, Input::Stopped(id));
+            }
+        }
     }
 
     /// Closes the connections to server `id`, and lets their owners notice after a delay.
@@ -292,8 +306,9 @@ impl World {
         if self.options.releases.new_timeouts().is_none() {
             return;
         }
-        let of =
-            |(id, server): (&NodeId, &SimServer)| Some((*id, *server.running.as_ref()?.shard.timeouts()));
+        let of = |(id, server): (&NodeId, &SimServer)| {
+            Some((*id, *server.running.as_ref()?.shard.configured_timeouts()))
+        };
         let (ids, all): (Vec<NodeId>, Vec<_>) = self.servers.iter().filter_map(of).unzip();
         for id in ids {
             self.server(id).inbox.push(Input::Timeouts(all.clone()));

@@ -65,7 +65,7 @@ impl World {
         self.checker.wall_clock_shows(id, self.now, wall);
         let server = &self.servers[&id];
         if let Some(running) = &server.running {
-            let election = running.shard.timeouts().election();
+            let election = running.shard.configured_timeouts().election();
             self.checker.timer_shows(id, self.now, server.clock.local(self.now), election);
         }
         Some(Input::WallTime(wall))

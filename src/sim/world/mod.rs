@@ -118,6 +118,8 @@ pub struct World {
     pub(crate) thread_lag_us: u64,
     /// The time that a disk takes for a read that does not continue the previous one.
     pub seek_us: u64,
+    /// See [`Plan::refuses_connections`](crate::sim::Plan::refuses_connections).
+    pub(crate) refuses_connections: bool,
     /// How often a reader of reports has read its disk for one.
     pub(crate) executed_reports: usize,
     /// The bytes that a coordinator can send to one server in a turn.
@@ -157,6 +159,7 @@ impl World {
             max_pieces: 0,
             thread_lag_us: 0,
             seek_us: 0,
+            refuses_connections: false,
             executed_reports: 0,
             buffer_bytes: CLIENT_BUFFER_BYTES,
             reads_back: false,

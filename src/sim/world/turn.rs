@@ -202,6 +202,7 @@ impl World {
     fn record_speed(&mut self, id: NodeId, sync_us: u64, outbox: &mut Outbox) -> io::Result<()> {
         outbox.charge_reads();
         let took = outbox.at.since(self.now);
+        self.checker.turn_took(id, took, Duration::from_micros(sync_us));
         let server = self.server(id);
         let end = server.clock.local(outbox.at);
         let Some(running) = &mut server.running else { return Ok(()) };

@@ -1,6 +1,7 @@
 //! The outgoing connections: this end *dials* them, and dials again when they fail.
 
 use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use crate::base::codec::{Opener, kind};
@@ -31,6 +32,8 @@ pub(super) struct Dial {
     /// The id of the server's last process that has requested a witness's report.
     pub(super) process: Option<u64>,
     pub(super) reach: Reachability,
+    /// See [`Conns::take_refusal`].
+    pub(super) was_refused: bool,
 }
 
 impl Dial {
@@ -68,7 +71,10 @@ impl Conns {
             },
         };
         let connected = dial.redial.dial(now, server, opener, &self.context, &mut self.resolver, limits)?;
-        let failed = |e: &std::io::Error| dial.reach.record_end(now, false, &e.to_string());
+        let failed = |e: &io::Error| {
+            dial.was_refused |= e.kind() == ErrorKind::ConnectionRefused;
+            dial.reach.record_end(now, false, &e.to_string());
+        };
         let (connection, found) = connected.inspect_err(failed).ok()?;
         let token = self.insert(connection, ConnectionRole::Dialled(server), found, Audience::Anybody)?;
         let dial = self.dials.entry(server).or_default();
@@ -86,6 +92,20 @@ impl Conns {
         Some(token)
     }
 
+    /// Closes a connection after an error of its socket.
+    pub(super) fn close_failed(&mut self, token: usize, error: &io::Error, received: &mut Vec<ReceivedItem>) {
+        if let Some(ConnectionRole::Dialled(server)) = self.role(token) {
+            self.dials.entry(server).or_default().was_refused |= error.kind() == ErrorKind::ConnectionRefused;
+        }
+        self.close(token, &error.to_string(), received);
+    }
+
+    /// Returns whether a dial has found nothing listening at the address of `server` since the last
+    /// call.
+    pub(crate) fn take_refusal(&mut self, server: NodeId) -> bool {
+        self.dials.get_mut(&server).is_some_and(|dial| std::mem::take(&mut dial.was_refused))
+    }
+
     /// Closes connections to peers that no longer deliver data, so that they are dialled again.
     ///
     /// TCP retransmits by itself, but it doubles the interval each time (RFC 6298, section 5.5),
@@ -96,13 +116,18 @@ impl Conns {
         &mut self,
         now: Time,
         peers: &[NodeId],
-        election: Duration,
+        election_timeout: impl Fn(NodeId) -> Duration,
         received: &mut Vec<ReceivedItem>,
     ) {
         for peer in peers {
             let Some(dial) = self.dials.get(peer) else { continue };
             let Some(token) = dial.token else { continue };
             let Some(conn) = self.conns.get(&token) else { continue };
+            if conn.established && dial.sent_without_reply.is_none() {
+                continue;
+            }
+
+            let election = election_timeout(*peer);
             let why = if !conn.established && now.since(dial.redial.retry_at) > election {
                 "the other end does not answer"
             } else if dial.is_silent(now, 1, election)

@@ -518,6 +518,7 @@ impl Conns {
             }
             Ok(_) => {}
             Err(why) if conn.role.is_client() => self.drain(token, &why.to_string(), received),
+            Err(read::ReadError::Io(error)) => self.close_failed(token, &error, received),
             Err(why) => self.close(token, &why.to_string(), received),
         }
         self.account_input(token, summary, received);
@@ -555,7 +556,7 @@ impl Conns {
     pub(crate) fn flush(&mut self, received: &mut Vec<ReceivedItem>) {
         self.flush_quietly();
         for (token, error) in std::mem::take(&mut self.broken) {
-            self.close(token, &error.to_string(), received);
+            self.close_failed(token, &error, received);
         }
         self.limit_output(received);
         received.append(&mut self.unreported);

@@ -4,6 +4,9 @@
 //! set back meanwhile. The check therefore credits each clock with the greatest lead over the true
 //! time that it has ever had. A leader whose timer gains also overestimates the elapsed time, by
 //! that gain or the lifetime of a reading, whichever is less.
+//!
+//! Slow disks prolong that lifetime (P6). The check derives it from the configured timeout and from
+//! the times that the world has charged, by the figures of the manual, and asks no server.
 
 use std::time::Duration;
 
@@ -16,6 +19,11 @@ use crate::sim::faults::wall_clocks::YEAR_NANOS;
 
 /// The number of election timeouts for which a reading of a clock is valid.
 const READING_LIFETIME: u32 = 5;
+/// The length of a stretched election timeout, in syncs or in turns.
+const ELECTION_SYNCS: u32 = 12;
+const ELECTION_TURNS: u32 = 3;
+/// No slowness stretches an election timeout beyond this.
+const LONGEST_ELECTION: Duration = Duration::from_secs(24);
 
 /// The last reading of a server's wall clock and its greatest lead, in nanoseconds.
 #[derive(Clone, Copy, Default)]
@@ -24,7 +32,8 @@ struct ClockReadings {
     greatest_lead: u64,
 }
 
-/// The faults that a server's timer has shown, and the longest election timeout that it has had.
+/// The faults that a server's timer has shown, and the longest election timeout that its
+/// configuration or its slowness justifies.
 #[derive(Clone, Copy, Default)]
 struct Timer {
     /// The timer's smallest lead over the true time, in microseconds.
@@ -35,9 +44,10 @@ struct Timer {
 }
 
 impl Timer {
-    /// The nanoseconds by which the server may overestimate the age of a reading.
-    fn allowance(&self) -> u64 {
-        self.greatest_gain.min(self.longest_election * READING_LIFETIME).as_nanos() as u64
+    /// The nanoseconds by which the server may overestimate the age of a reading, if its cluster
+    /// justifies the timeout `election`.
+    fn allowance(&self, election: Duration) -> u64 {
+        self.greatest_gain.min(election * READING_LIFETIME).as_nanos() as u64
     }
 }
 
@@ -60,8 +70,8 @@ impl Checker {
         *shown = ClockReadings { last: wall, greatest_lead: shown.greatest_lead.max(wall - self.walls.now) };
     }
 
-    /// Records the time `local` on a server's timer at the true time `now`, and its election
-    /// timeout, which slow disks stretch (P6).
+    /// Records the time `local` on a server's timer at the true time `now`, and its configured
+    /// election timeout.
     pub(crate) fn timer_shows(&mut self, server: NodeId, now: Time, local: Time, election: Duration) {
         let lead_us = local.0 as i64 - now.0 as i64;
         let timer =
@@ -72,13 +82,22 @@ impl Checker {
         timer.longest_election = timer.longest_election.max(election);
     }
 
+    /// Records the length of a server's turn, and that of a sync on its disk.
+    pub(crate) fn turn_took(&mut self, server: NodeId, turn: Duration, sync: Duration) {
+        let election = (turn * ELECTION_TURNS).max(sync * ELECTION_SYNCS).min(LONGEST_ELECTION);
+        if let Some(timer) = self.walls.timers.get_mut(&server) {
+            timer.longest_election = timer.longest_election.max(election);
+        }
+    }
+
     /// Whether a majority of the clocks of the shard's cluster may have shown the time `wall`.
     pub(super) fn clocks_have_reached(&self, shard: ShardId, wall: u64) -> bool {
         let roster = self.roster;
         let WallTimes { shown, now, timers, .. } = &self.walls;
         let clocks = roster.servers_of(shard).filter_map(|server| shown.get(&server));
-        let timers = roster.servers_of(shard).filter_map(|server| timers.get(&server));
-        let allowance = timers.map(Timer::allowance).max().unwrap_or_default();
+        let timers = || roster.servers_of(shard).filter_map(|server| timers.get(&server));
+        let election = timers().map(|timer| timer.longest_election).max().unwrap_or_default();
+        let allowance = timers().map(|timer| timer.allowance(election)).max().unwrap_or_default();
         clocks.filter(|clock| now + clock.greatest_lead + allowance >= wall).count() >= roster.majority()
     }
 

@@ -341,7 +341,7 @@ fn a_peer_that_sends_nothing_is_dialled_anew_and_dead_ends_are_found_by_the_syst
         end.conns.receive(now, &mut received);
         assert!(end.conns.send(to_silent, kind::PEER, &message));
         assert!(end.conns.send(to_talking, kind::PEER, &message));
-        end.conns.close_silent_peers(now, &[S2, S3], Timeouts::default().election(), &mut received);
+        end.conns.close_silent_peers(now, &[S2, S3], |_| Timeouts::default().election(), &mut received);
         if end.conns.dialled(S2) != Some(to_silent) {
             assert!(round > 40, "only after a while: {round}");
             assert_eq!(end.conns.dialled(S3), Some(to_talking));
@@ -393,12 +393,12 @@ fn a_peer_that_nothing_reaches_is_dialled_anew_after_an_election_time_out() {
             assert!(start.elapsed() < TEST_TIMEOUT, "what nobody answers is sent once");
             std::thread::yield_now();
         }
-        end.conns.close_silent_peers(START + election, &[S2], election, &mut received);
+        end.conns.close_silent_peers(START + election, &[S2], |_| election, &mut received);
         assert_eq!(end.conns.dialled(S2), Some(dialled), "too early");
         end.conns.close_silent_peers(
             START + election + 2 * redial::REDIAL_BACKOFF,
             &[S2],
-            election,
+            |_| election,
             &mut received,
         );
         end.conns.dialled(S2).is_none()

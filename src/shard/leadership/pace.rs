@@ -1,0 +1,68 @@
+//! Applies the known [stalls](super::stalls) to a server's timeouts, and reports the result (P6).
+
+use std::time::Duration;
+
+use crate::base::config::{ClusterTimeouts, Timeouts};
+use crate::base::types::{NodeId, Time};
+use crate::shard::Shard;
+
+impl Shard {
+    /// Records how long the turn that has just ended took, and one of its syncs.
+    pub(crate) fn record_turn(&mut self, now: Time, took: Duration, sync: Option<Duration>) {
+        self.stalls.0.record_turn(now, took, sync);
+        let stall = self.stalls.0.own();
+        let is_slow = self.settings.configured_timeouts.is_stretched_by(stall);
+        if let Some(witness) = self.witness_mut() {
+            witness.set_stall(stall, is_slow);
+        }
+        self.adapt_to_stall(now, stall);
+    }
+
+    /// Stops waiting for a peer whose process has ended, however slow it was.
+    pub(in crate::shard) fn note_stopped(&mut self, now: Time, peer: NodeId) {
+        self.stalls.0.record_stop(peer);
+        self.adapt_to_stall(now, Duration::ZERO);
+        self.replica.note_stopped(now, peer);
+    }
+
+    /// Stretches or shrinks the timeouts after `stall` was measured or reported.
+    pub(in crate::shard) fn adapt_to_stall(&mut self, now: Time, stall: Duration) {
+        let configured = self.settings.configured_timeouts;
+        let stalls = &mut self.stalls.0;
+        if !stalls.has_slow_server && !configured.is_stretched_by(stall) {
+            return;
+        }
+        stalls.has_slow_server = configured.is_stretched_by(stalls.longest(now));
+
+        let pace = stalls.election_pace(now, self.replica.searched_for(now), &self.settings);
+        self.replica.set_pace(pace);
+
+        let timeouts = stalls.timeouts(now, &self.settings);
+        self.recoverer.set_timeouts(&timeouts);
+        self.settings.timeouts = *timeouts.of(self.settings.shard);
+        self.settings.cluster_timeouts = timeouts;
+    }
+
+    pub(crate) fn configured_timeouts(&self) -> &Timeouts {
+        &self.settings.configured_timeouts
+    }
+
+    pub(crate) fn cluster_timeouts(&self) -> &ClusterTimeouts {
+        &self.settings.cluster_timeouts
+    }
+
+    /// The timeouts for waiting on `peer` alone.
+    pub(crate) fn timeouts_for_peer(&self, now: Time, peer: NodeId) -> Timeouts {
+        self.settings.timeouts.stretched(self.stalls.0.of_server(now, peer))
+    }
+
+    /// The duration of this server's last sync.
+    pub(crate) fn last_sync(&self) -> Duration {
+        self.stalls.0.last_sync()
+    }
+
+    /// See [`Stalls::is_disk_sick`](super::stalls::Stalls::is_disk_sick).
+    pub(crate) fn is_disk_sick(&self, now: Time) -> bool {
+        self.stalls.0.is_disk_sick(now, &self.settings)
+    }
+}
