@@ -17,7 +17,7 @@ use crate::base::types::NodeId;
 /// The first bytes of the first frame on every connection.
 pub(crate) const MAGIC: u64 = u64::from_le_bytes(*b"SHPXBANK");
 /// The newest version of the wire format that this release speaks.
-pub(crate) const VERSION: u32 = 17;
+pub(crate) const VERSION: u32 = 18;
 /// The oldest version that this release speaks. A connection begins in this version, so that
 /// servers of both releases of a rolling upgrade understand it.
 pub(crate) const OLDEST_VERSION: u32 = 11;
@@ -74,6 +74,10 @@ pub(crate) enum WireFeature {
     HeldLevels,
     /// The child of a split reports whether it hears from its parent.
     ParentContact,
+    /// A status includes the server's timeouts and round trips, and peers answer pings.
+    Pace,
+    /// A gateway with a sick disk tells programs to use another one.
+    SickGateways,
 }
 
 impl WireFeature {
@@ -86,6 +90,7 @@ impl WireFeature {
             Sequences | Labels | Searches | VersionInStatus | FullLog | LocksInAudit | OpenedLogs => 14,
             Replays | Ballots | HandOver | Locks | WalRecords | Verify => 15,
             RequestKeys | HeldLevels | ParentContact => 16,
+            Pace | SickGateways => 18,
         }
     }
 
@@ -367,12 +372,12 @@ mod tests {
     fn programs_without_a_common_version_are_refused_with_a_remedy() {
         let old = refusal(8);
         assert!(
-            old.starts_with("it speaks wire version 8, this is 17; release 0.1.0 cannot work with"),
+            old.starts_with("it speaks wire version 8, this is 18; release 0.1.0 cannot work with"),
             "{old}"
         );
         assert!(old.contains("stop all servers and clients"), "{old}");
         let later = refusal(99);
-        assert!(later.starts_with("it speaks wire version 99, this is 17; this is release"), "{later}");
+        assert!(later.starts_with("it speaks wire version 99, this is 18; this is release"), "{later}");
 
         let explained = |reason: &str| {
             let mut payload = Vec::new();

@@ -8,12 +8,13 @@ use serde_json::{Value, json};
 
 use crate::base::types::{NodeId, Slot};
 use crate::base::vec_map::VecMap;
+use crate::node::health::lag_of;
 use crate::node::health::poll::{StatusResult, look, poll_while_settling};
 use crate::node::health::text::BankHealth;
 use crate::node::http;
 use crate::operate::configuration::{self, advise_start};
 use crate::terminal::exit::{CommandError, Exit, after_output, deliver};
-use crate::terminal::print::layout::{Grid, GridCell, Tone, fold, joined};
+use crate::terminal::print::layout::{Grid, GridCell, NONE, Tone, duration, fold, joined};
 use crate::terminal::{print, signals};
 use crate::transport::admin::connection::AskError;
 use crate::transport::admin::status::{ServerRole, Status};
@@ -113,13 +114,6 @@ fn to_json(statuses: &VecMap<NodeId, StatusResult>, health: &BankHealth, context
 }
 
 fn to_table(statuses: &VecMap<NodeId, StatusResult>, cluster: impl Fn(NodeId) -> u16) -> String {
-    let mut newest: VecMap<u16, Slot> = VecMap::new();
-    for (server, status) in
-        statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref().ok()?)))
-    {
-        let known = newest.entry(cluster(server)).or_default();
-        *known = status.decided.max(*known);
-    }
     let header = ["server", "role", "leader", "ballot", "lag", "in doubt", "log", "up"];
     let mut states = Grid::new(header).right(4..8);
     let mut logs = Grid::new(["server", "decided", "applied", "digest"]).right(1..3);
@@ -127,7 +121,8 @@ fn to_table(statuses: &VecMap<NodeId, StatusResult>, cluster: impl Fn(NodeId) ->
     for (server, status) in statuses {
         match status {
             Ok(status) => {
-                let lag = newest[&cluster(*server)].0 - status.applied.0;
+                let is_peer = |other: &&Status| cluster(other.server) == cluster(*server);
+                let lag = lag_of(status, &Vec::from_iter(statuses.values().flatten().filter(is_peer)));
                 let tone = match status.role {
                     _ if status.failed || status.stopped.is_some() => Tone::Down,
                     ServerRole::Leader => Tone::Leader,
@@ -151,7 +146,30 @@ fn to_table(statuses: &VecMap<NodeId, StatusResult>, cluster: impl Fn(NodeId) ->
             }
         }
     }
-    [vec![states.to_string(), logs.to_string()], notes].concat().join("\n")
+    [vec![states.to_string(), logs.to_string()], Vec::from_iter(pace_table(statuses)), notes]
+        .concat()
+        .join("\n")
+}
+
+/// Returns a table of the servers' disks, timeouts and links, if any server reports them.
+fn pace_table(statuses: &VecMap<NodeId, StatusResult>) -> Option<String> {
+    let paces = statuses.values().flatten().filter_map(|status| Some((status.server, status.pace.as_ref()?)));
+    let paces = Vec::from_iter(paces);
+
+    let mut table = Grid::new(["server", "last sync", "election timeout", "round trips"]).right([1]);
+    for (server, pace) in &paces {
+        let timeout = duration(pace.election_timeout);
+        let timeout = match pace.stretched_by {
+            Some(slow) => GridCell::new(format!("{timeout}, as {slow} is slow"), Tone::Unsure),
+            None => timeout.into(),
+        };
+        let round_trips = match &pace.round_trips[..] {
+            [] => NONE.into(),
+            all => joined(all.iter().map(|(peer, took)| format!("{peer} {}", duration(*took)))),
+        };
+        table.add([GridCell::from(server), duration(pace.last_sync).into(), timeout, round_trips.into()]);
+    }
+    (!paces.is_empty()).then(|| table.to_string())
 }
 
 /// Returns the cells of a server's row in the table of states.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::bank::command::{Intent, Ttl};
-use crate::base::codec::VERSION;
+use crate::base::codec::{VERSION, WireFeature};
 use crate::base::types::{MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Time, Transfer};
 use crate::coordinator::{ControlOutcome, Input, Op, Outcome, WriteOutcome};
 use crate::gateway::{Gateway, OutcomeRecipient, ReplyShape, Sockets};
@@ -113,7 +113,10 @@ impl Gateway {
         }
         let accepts_calls = !self.is_stopping && !conns.is_user_unconfirmed(token);
         Some(match call {
-            Call::Ping => CallResult::Version(VERSION, self.coordinator.timeouts()),
+            Call::Ping if self.is_disk_sick && conns.supports(token, WireFeature::SickGateways) => {
+                CallResult::Sick(VERSION, self.coordinator.timeouts())
+            }
+            Call::Ping => CallResult::Version(VERSION, self.timeouts_for_programs),
             Call::Role if accepts_calls => {
                 CallResult::Leads(self.leads, self.coordinator.map().cuts().to_vec())
             }

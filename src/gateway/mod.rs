@@ -13,7 +13,7 @@ use mio::Waker;
 
 use crate::bank::command::Intent;
 use crate::base::clock::uptime;
-use crate::base::config::Settings;
+use crate::base::config::{Settings, Timeouts};
 use crate::base::hash::DenseMap;
 use crate::base::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::base::types::{AccountId, Reason, Time};
@@ -175,6 +175,9 @@ pub(crate) struct Gateway {
     is_stopping: bool,
     /// Whether this server led its shard in the last turn.
     leads: bool,
+    /// Whether the server's disk is sick, so that programs do better at another gateway (P6).
+    is_disk_sick: bool,
+    timeouts_for_programs: Timeouts,
     served: Served,
     errors: ErrorCounts,
     /// Counts the failures of this gateway's clients, and those that programs report to this
@@ -205,6 +208,8 @@ impl Gateway {
             budget: Budget::default(),
             is_stopping: false,
             leads: false,
+            is_disk_sick: false,
+            timeouts_for_programs: settings.timeouts,
             programs: Programs::default(),
             sequences: Sequences::default(),
             stamps: StampBatch::default(),
@@ -577,6 +582,8 @@ impl Gateway {
         shard: &Shard,
     ) -> Vec<usize> {
         self.leads = shard.replica().is_leader();
+        self.is_disk_sick = shard.is_disk_sick(now);
+        self.timeouts_for_programs = shard.timeouts_for_programs(now);
         self.coordinator.set_timeouts(shard.cluster_timeouts());
         self.coordinator.add_cuts(shard.bank().ledger().map().cuts());
         self.finish_logins(now, conns);

@@ -21,7 +21,7 @@ use crate::transport::admin::failures::Failures;
 use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::transport::admin::growth::GrowthStatus;
 use crate::transport::admin::status::{
-    ClockDifferences, JournalStatus, ServerRole, Status, VolumeStatus, Won, awaited_servers_message,
+    ClockDifferences, JournalStatus, Pace, ServerRole, Status, VolumeStatus, Won, awaited_servers_message,
 };
 use crate::wal::{Disk, Wal};
 
@@ -248,6 +248,10 @@ impl StatusPublisher {
 
     pub(crate) fn publish_growth(&self, growth: GrowthStatus) {
         self.status.lock().growth = Some(growth);
+    }
+
+    pub(crate) fn publish_pace(&self, pace: Pace) {
+        self.status.lock().pace = Some(pace);
     }
 
     pub(crate) fn publish_volumes(&self, volumes: VolumeStatus) {

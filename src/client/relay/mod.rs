@@ -9,12 +9,13 @@
 //! of the next request that needs the same accounts (T3). All calls of one *turn* (iteration) of
 //! the loop are sent in one write, without waiting for earlier answers. A [lane](super::lanes)
 //! leaves a gateway that leads its cluster. Apart from that, a relay switches to another server in
-//! four cases:
+//! five cases:
 //!
 //! * The connection breaks.
 //! * The server does not answer a ping. A new connection carries no call before its first ping is
 //!   answered, so a server that hangs or rejects the program leaves no outcome unknown.
 //! * The server is stopping.
+//! * The server reports a sick disk (P6), unless all other servers have just failed.
 //! * The server cannot reach a shard, and the next server can. The relay finds that out by sending
 //!   a *probe*, a copy of the failed call, to the next server. It does not switch without this
 //!   evidence, because the current gateway may be the only one that knows that the program's
@@ -61,6 +62,12 @@ const BUSY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The interval at which a lane that has calls checks whether its gateway is a leader.
 const ROLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The interval at which a relay asks a slow gateway whether it is still slow.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time for which a relay stays at a sick gateway after all others have failed.
+const LAST_RESORT_TIME: Duration = Duration::from_secs(60);
 
 /// How often each server is tried before the waiting operations fail. The second attempt may be
 /// unencrypted.
@@ -141,6 +148,11 @@ impl GatewayInfo {
     }
 }
 
+/// The time for which a program with these timeouts lets a quick gateway be silent.
+fn usual_patience(timeouts: &Timeouts) -> Duration {
+    timeouts.unreachable().max(timeouts.election())
+}
+
 /// All servers of the bank in random order.
 pub(crate) fn shuffled_servers(context: &Context) -> Vec<NodeId> {
     let mut servers: Vec<NodeId> = context.roster().servers().collect();
@@ -189,7 +201,7 @@ fn first_version(op: &Op) -> u32 {
 /// Returns the wire version of a gateway, given its answer to a ping.
 fn version_in(answer: &CallResult) -> u32 {
     match answer {
-        CallResult::Version(version, _) => *version,
+        CallResult::Version(version, _) | CallResult::Sick(version, _) => *version,
         CallResult::Done(..) => OLDEST_VERSION,
         _ => VERSION,
     }
@@ -233,6 +245,8 @@ struct GatewayState {
     /// Set when the relay has decided to switch. The gateway gets no more calls, and has until this
     /// time to answer the transactions in progress.
     leave_by: Option<Time>,
+    /// Until this time, the relay stays although the gateway is sick.
+    stay_until: Time,
     /// When a lane next queries the gateway's role.
     role_due: Time,
     /// Whether the gateway of a lane leads a cluster of several servers. The lane leaves such a
@@ -247,6 +261,10 @@ struct RelayLoop {
     servers: Vec<NodeId>,
     gateway: GatewayState,
     gateway_info: Arc<Mutex<GatewayInfo>>,
+    /// The time for which a gateway may be silent. A slow one asks for more than the program's own
+    /// timeouts allow (P6).
+    patience: Duration,
+    last_ping: Time,
     file: Option<Arc<ReloadedConfig>>,
     /// Whether the relay is a [lane](super::lanes), and therefore checks whether its gateway is a
     /// leader.
@@ -289,6 +307,8 @@ impl RelayLoop {
     fn new(conns: Links, servers: Vec<NodeId>) -> RelayLoop {
         RelayLoop {
             gateway_info: GatewayInfo::shared(&conns.context),
+            patience: usual_patience(&conns.context.timeouts),
+            last_ping: Time::default(),
             file: None,
             is_lane: false,
             is_lent: false,
@@ -330,6 +350,7 @@ impl RelayLoop {
         if self.is_idle() {
             self.gateway.silent_since = now;
             self.failures = 0;
+            self.forget_old_slowness(now);
         }
         if self.must_leave(now) || self.gateway.leads && self.is_idle() {
             self.change_gateway(now);
@@ -352,6 +373,21 @@ impl RelayLoop {
         self.deliver();
         poller.flush(&mut self.conns);
         Some(())
+    }
+
+    /// Whether the last gateway has asked for more patience than usual.
+    fn is_gateway_slow(&self) -> bool {
+        self.patience > usual_patience(&self.conns.context.timeouts)
+    }
+
+    /// Treats a gateway that was slow long ago like a new one. Its disk may have recovered since,
+    /// and if it has not, no call is lost with it.
+    fn forget_old_slowness(&mut self, now: Time) {
+        if self.is_gateway_slow() && now.since(self.last_ping) >= self.patience {
+            self.patience = usual_patience(&self.conns.context.timeouts);
+            self.gateway.is_ready = false;
+            self.gateway.is_pinged = false;
+        }
     }
 
     fn deliver(&mut self) {
@@ -396,19 +432,7 @@ impl RelayLoop {
         self.gateway.silent_since = now;
         self.gateway.is_pinged = false;
         if call == CallId::Ping {
-            self.gateway.is_ready = true;
-            self.failures = 0;
-            self.gateway.version = version_in(&result);
-            self.rejections.remove(&self.servers[0]);
-            let timeouts = match result {
-                CallResult::Version(_, timeouts) => timeouts,
-                // Release 0.2.0 reports no timeouts, but serves only programs whose timeouts equal
-                // its own.
-                _ => self.conns.context.timeouts,
-            };
-            let mut gateway_info = self.gateway_info.lock();
-            gateway_info.timeouts = timeouts;
-            gateway_info.is_outdated = false;
+            self.on_ping_answer(now, &result);
         } else if let CallResult::Leads(leads, ref cuts) = result {
             let roster = self.conns.context.roster();
             self.gateway_info.lock().cuts =
@@ -430,7 +454,9 @@ impl RelayLoop {
                 self.reply(pending, outcome, obstacle, None);
             }
             CallResult::Denied(why) => self.fail(pending, Unserved::NoAnswer, Some(why)),
-            CallResult::Version(..) | CallResult::Leads(..) => self.fail(pending, Unserved::NoAnswer, None),
+            CallResult::Version(..) | CallResult::Sick(..) | CallResult::Leads(..) => {
+                self.fail(pending, Unserved::NoAnswer, None)
+            }
             CallResult::Busy => {
                 self.busy_limit = (now + BUSY_BACKOFF, self.sent.len());
                 self.unsent.push_front(pending);
@@ -440,6 +466,34 @@ impl RelayLoop {
                 }
             }
         }
+    }
+
+    fn on_ping_answer(&mut self, now: Time, answer: &CallResult) {
+        let own = self.conns.context.timeouts;
+        self.gateway.is_ready = true;
+        self.gateway.version = version_in(answer);
+        self.rejections.remove(&self.servers[0]);
+
+        if matches!(answer, CallResult::Sick(..)) && now >= self.gateway.stay_until {
+            // Leaving counts as a failure, so the relay does not go round among sick servers.
+            if self.failures + 1 < self.servers.len() {
+                self.gateway.leave_by.get_or_insert(now + own.unreachable());
+                return;
+            }
+            self.gateway.stay_until = now + LAST_RESORT_TIME;
+        }
+
+        let timeouts = match answer {
+            CallResult::Version(_, timeouts) | CallResult::Sick(_, timeouts) => *timeouts,
+            // Release 0.2.0 reports no timeouts, but serves only programs whose timeouts equal its
+            // own.
+            _ => own,
+        };
+        self.failures = 0;
+        self.patience = own.unreachable().max(timeouts.election());
+        let mut gateway_info = self.gateway_info.lock();
+        gateway_info.timeouts = timeouts;
+        gateway_info.is_outdated = false;
     }
 
     /// Adds a transaction to `decided` if its locks may still be held. Only outcomes for which the
@@ -529,10 +583,7 @@ impl RelayLoop {
 
     fn must_leave(&self, now: Time) -> bool {
         let GatewayState { silent_since, is_pinged, is_ready, leave_by, .. } = self.gateway;
-        // P6: a gateway with a slow disk gets as much time as its peers give it.
-        let silence = now.since(silent_since);
-        let is_silent = silence >= self.conns.context.timeouts.unreachable()
-            && silence >= self.gateway_info.lock().timeouts.election();
+        let is_silent = now.since(silent_since) >= self.patience;
         let has_transactions = || self.sent.iter().any(|pending| pending.op.is_transaction());
         is_silent && (is_pinged || !is_ready) || leave_by.is_some_and(|by| now >= by || !has_transactions())
     }
@@ -612,10 +663,12 @@ impl RelayLoop {
             self.conns.update_addresses(&file.addresses(&self.conns.context));
         }
         let Some(token) = self.conns.dial(now, self.servers[0]) else { return };
+        let is_ping_due = self.is_gateway_slow() && now.since(self.last_ping) >= PING_INTERVAL;
         let gateway = &mut self.gateway;
         let is_quiet = now.since(gateway.silent_since) >= self.conns.context.timeouts.election();
-        if !gateway.is_pinged && (is_quiet || !gateway.is_ready) {
+        if !gateway.is_pinged && (is_quiet || is_ping_due || !gateway.is_ready) {
             self.conns.send(token, kind::CALL, &<Call>::Ping);
+            self.last_ping = now;
             gateway.is_pinged = true;
             gateway.silent_since = now;
         }

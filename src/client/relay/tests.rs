@@ -399,3 +399,45 @@ fn a_request_that_may_have_met_the_lock_of_its_own_lane_is_repeated() {
     let [alone, repeated] = calls.join().expect("results");
     assert!(alone.is_err() && repeated.is_ok(), "{alone:?}, {repeated:?}");
 }
+
+fn slow_timeouts() -> Timeouts {
+    Timeouts::default().stretched(Duration::from_secs(6))
+}
+
+#[test]
+fn a_program_leaves_a_sick_gateway_unless_all_others_fail() {
+    let sick = || CallResult::Sick(VERSION, slow_timeouts());
+    let program = Program::start();
+    program.submit(&[READ]);
+    for server in 1..=2 {
+        let mut gateway = program.accept(server);
+        gateway.serve_call(Call::Ping, sick());
+        assert_eq!(gateway.call(), None, "P6");
+    }
+
+    let mut last = program.accept(3);
+    last.serve_call(Call::Ping, sick());
+    last.expect(READ);
+}
+
+#[test]
+fn patience_with_a_gateway_ends_with_its_slowness() {
+    let second = |n| Time::default() + Duration::from_secs(n);
+    let answer = |timeouts| CallAnswer { call: CallId::Ping, result: CallResult::Version(VERSION, timeouts) };
+    let leaves_at = |relay: &mut RelayLoop| {
+        relay.gateway.silent_since = second(0);
+        relay.gateway.is_pinged = true;
+        (0..).find(|n| relay.must_leave(second(*n)))
+    };
+    let mut relay = unconnected();
+
+    relay.on_answer(second(0), answer(slow_timeouts()));
+    assert_eq!(leaves_at(&mut relay), Some(18));
+    relay.on_answer(second(0), answer(Timeouts::default()));
+    assert_eq!(leaves_at(&mut relay), Some(2), "the disk has recovered");
+
+    relay.on_answer(second(0), answer(slow_timeouts()));
+    relay.forget_old_slowness(second(3600));
+    assert!(!relay.gateway.is_ready);
+    assert_eq!(leaves_at(&mut relay), Some(2), "the program has been idle");
+}

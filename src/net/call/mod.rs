@@ -85,6 +85,9 @@ pub(crate) enum CallResult {
     /// The answer to [`Call::Role`]: whether the server leads, and the cuts of the splits that its
     /// gateway knows.
     Leads(bool, Vec<Cut>),
+    /// Like `Version`, from a gateway whose disk is sick (P6). It still serves a program that
+    /// reaches no other gateway, and the timeouts allow for its disk.
+    Sick(u32, Timeouts),
 }
 
 impl CallResult {

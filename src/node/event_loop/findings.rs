@@ -16,8 +16,10 @@ use crate::node::event_loop::{Node, levels};
 use crate::node::health::list;
 use crate::paxos::Standing;
 use crate::shard::DetectedRollback;
+use crate::terminal::print::layout;
 use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::transport::admin::growth::GrowthStatus;
+use crate::transport::admin::status::Pace;
 use crate::transport::connections::reach::DialFailure;
 use crate::transport::connections::{Conns, Context, Received, ReceivedItem};
 use crate::wal::{MissingFiles, SharedDisk};
@@ -85,6 +87,7 @@ impl<D: SharedDisk> Node<D> {
         if is_due {
             self.inspect_at = now + INSPECT_INTERVAL;
             self.redial(now);
+            self.ping_peers_when_due();
             self.inspect(state, now);
             self.hand_over_if_unreachable(state, now);
             self.offer_to_lead(&state.shard, now);
@@ -116,8 +119,8 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Publishes the current findings, the differences between clocks, and the state of splits and
-    /// volumes. Logs new cuts.
+    /// Publishes the current findings, the differences between clocks, the pace, and the state of
+    /// splits and volumes. Logs new cuts.
     pub(super) fn inspect(&mut self, state: &NodeState<D>, now: Time) {
         let (clocks, wrong_clock) = self.clocks.compare(now, &state.shard);
         let mut findings = self.findings(state, now);
@@ -136,6 +139,12 @@ impl<D: SharedDisk> Node<D> {
         self.publisher.publish_growth(growth);
         findings.extend(self.volumes.inspect(now));
         self.publisher.publish_volumes(self.volumes.status());
+        self.publisher.publish_pace(Pace {
+            last_sync: state.shard.last_sync(),
+            election_timeout: state.shard.timeouts().election(),
+            stretched_by: state.shard.stretched_by(now),
+            round_trips: self.round_trips.current(now),
+        });
         self.publisher.publish_inspection(findings, clocks);
     }
 
@@ -188,6 +197,14 @@ impl<D: SharedDisk> Node<D> {
                 Finding::new(FindingKind::ShardFromThePast, rollback.to_string())
             }
         }));
+        if state.shard.is_disk_sick(now) {
+            let text = format!(
+                "its disk takes {} for a sync, and a majority of its cluster is far quicker; send clients to other \
+                 servers, and repair or replace the disk",
+                layout::duration(state.shard.last_sync())
+            );
+            findings.push(Finding::new(FindingKind::DiskSlow, text).unready());
+        }
         if state.shard.is_behind() {
             let text = "it is too far behind its leader to stand in for another server, and is catching up; if this \
                         lasts, check its disk and the bandwidth of its link";

@@ -46,6 +46,7 @@ mod outputs;
 pub(crate) mod placement;
 mod preferred_leaders;
 mod reachability;
+mod round_trips;
 mod settings;
 mod state;
 mod statements;
@@ -66,7 +67,7 @@ use mio::{Events, Poll, Token, Waker};
 use parking_lot::Mutex;
 
 use crate::base::clock::{Clock, until, uptime};
-use crate::base::codec::{Capabilities, Hello, Opener, kind};
+use crate::base::codec::{Capabilities, Hello, Opener, WireFeature, kind};
 use crate::base::config::Settings;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ClientId, NodeId, Slot, Time};
@@ -104,6 +105,7 @@ use journal::{JournalThreads, JournalWorkers};
 use outputs::NodePorts;
 use preferred_leaders::LeaderPreference;
 use reachability::UnreachableReports;
+use round_trips::RoundTrips;
 use settings::OtherTimeouts;
 pub use state::NodeState;
 pub(crate) use state::{StateReadError, StateReader};
@@ -207,6 +209,7 @@ struct Node<D: SharedDisk> {
     probes: Option<Probes>,
     unreachable: UnreachableReports,
     preference: LeaderPreference,
+    round_trips: RoundTrips,
     clocks: Clocks,
     other_timeouts: OtherTimeouts,
     latest_config: Option<Arc<ConfigState>>,
@@ -329,6 +332,7 @@ impl<D: SharedDisk> Node<D> {
             opener,
             gateway: Gateway::of_server(&conns.context, settings, gateway_waker, now),
             gateway_links: GatewayLinks::new(me, gateway_conns),
+            round_trips: RoundTrips::default(),
             clocks: Clocks::default(),
             other_timeouts: OtherTimeouts::default(),
             latest_config: None,
@@ -695,6 +699,10 @@ impl<D: SharedDisk> Node<D> {
                 let ConnectionRole::Peer(from) = role else { return };
                 return self.preference.record(now, from, note);
             }
+            Received::PeerPing(ping) => {
+                let ConnectionRole::Peer(from) = role else { return };
+                return self.handle_peer_ping(now, from, ping);
+            }
             Received::UsersNote(note) => return self.handle_users_note(state, now, token, note),
             Received::Users(request) => return self.answer_about_users(state, now, token, request),
             Received::Admin(command) => {
@@ -763,6 +771,7 @@ impl<D: SharedDisk> Node<D> {
             }
             ConnectionRole::Peer(server) => {
                 self.record_timeouts(server, token);
+                self.round_trips.set_support(server, WireFeature::Pace.is_in(theirs.newest_version));
                 inputs.push(Input::Supports { server, level: theirs.highest_level });
             }
             _ => {}

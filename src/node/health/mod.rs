@@ -106,7 +106,6 @@ impl ClusterHealth {
             findings.extend(connected.iter().map(|status| (status.server, missing_cut_finding(shard, cut))));
         }
         let highest = |of: fn(&Status) -> u64| connected.iter().copied().map(of).max().unwrap_or(0);
-        let slowest = connected.iter().map(|status| status.applied.0).min().unwrap_or(0);
         let newest =
             connected.iter().filter(|status| status.ledger.is_some()).max_by_key(|status| status.applied);
         let has_joined =
@@ -131,7 +130,7 @@ impl ClusterHealth {
             has_been_given_buckets: cuts.iter().any(|cut| cut.child == shard),
             shard,
             leader,
-            lag: highest(|status| status.decided.0).saturating_sub(slowest),
+            lag: connected.iter().map(|status| lag_of(status, &connected)).max().unwrap_or(0),
             in_doubt: highest(|status| status.in_doubt),
             later_accounts: topology.placement().later_accounts(shard, highest(|status| status.accounts)),
             down,
@@ -218,6 +217,16 @@ impl ClusterHealth {
             format!("{name} has exclusive locks, no keys and no MULTI until all of its servers have been up")
         })
     }
+}
+
+/// Returns the number of decided slots that a server of `cluster` has not applied. The statuses
+/// are from different moments, and a slow follower that answers last seems to be ahead of all
+/// others. So only the leader's status counts as a measure, if there is one.
+pub(crate) fn lag_of(status: &Status, cluster: &[&Status]) -> u64 {
+    let leads = |other: &Status| other.role == ServerRole::Leader && !other.failed && other.stopped.is_none();
+    let has_leader = cluster.iter().any(|other| leads(other));
+    let measures = cluster.iter().filter(|other| leads(other) || !has_leader);
+    measures.map(|other| other.decided.0.saturating_sub(status.applied.0)).fold(status.lag, u64::max)
 }
 
 /// Returns the cuts in the states of all servers that own account names and do not report

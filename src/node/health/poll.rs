@@ -21,6 +21,9 @@ const READY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time between two polls of a bank that is not ready yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A status that takes longer than this is compared with a new one of its leader.
+const SLOW_ANSWER: Duration = Duration::from_millis(250);
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Calls `look` and returns its result. While the bank [is settling](BankHealth::is_settling), for
@@ -75,16 +78,32 @@ fn with_accounts(context: &Context, status: Status) -> Status {
 /// is down.
 pub(crate) fn ask_all(context: &Context) -> VecMap<NodeId, StatusResult> {
     std::thread::scope(|scope| {
-        let ask = |server| match connection::ask(context, server, &AdminCommand::Status) {
-            Ok(AdminReport::Status(status)) => Ok(with_accounts(context, *status)),
-            Ok(_) => Err(AskError::Refused(format!("{server} sent an unexpected answer"))),
-            Err(e) => Err(e),
-        };
+        let ask = |server| ask_with_lag(context, server).map(|status| with_accounts(context, status));
         let asked: Vec<_> =
             context.roster().servers().map(|server| (server, scope.spawn(move || ask(server)))).collect();
         let gone = |_| Err(AskError::Unreachable("the request panicked".into()));
         asked.into_iter().map(|(server, asked)| (server, asked.join().unwrap_or_else(gone))).collect()
     })
+}
+
+fn ask_one(context: &Context, server: NodeId) -> StatusResult {
+    match connection::ask(context, server, &AdminCommand::Status)? {
+        AdminReport::Status(status) => Ok(*status),
+        _ => Err(AskError::Refused(format!("{server} sent an unexpected answer"))),
+    }
+}
+
+/// Queries one server. If a follower answers late, its leader has gone on since the other servers
+/// answered, and is asked again for the follower's lag.
+fn ask_with_lag(context: &Context, server: NodeId) -> StatusResult {
+    let begun = Instant::now();
+    let mut status = ask_one(context, server)?;
+
+    let leader = status.leader.filter(|leader| *leader != server && begun.elapsed() > SLOW_ANSWER);
+    if let Some(Ok(leader)) = leader.map(|leader| ask_one(context, leader)) {
+        status.lag = status.lag.max(leader.decided.0.saturating_sub(status.applied.0));
+    }
+    Ok(status)
 }
 
 /// Whether no server of the first cluster accepts a connection, as before the bank is started.

@@ -312,6 +312,16 @@ mod tests {
     }
 
     #[test]
+    fn a_follower_that_answers_late_puts_nobody_behind() {
+        let late = |status: &mut Status| {
+            status.decided = Slot(60);
+            status.applied = Slot(60);
+            status.lag = 7;
+        };
+        assert_eq!(health(late, &[3]).clusters[0].lag, 7);
+    }
+
+    #[test]
     fn the_slowest_server_and_open_transfers_show() {
         let behind = health(
             |status| {

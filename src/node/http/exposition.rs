@@ -113,6 +113,7 @@ impl Collector for ServerCollector {
         self.growth(&mut page)?;
         self.served(&mut page)?;
         self.cluster(&mut page)?;
+        self.pace(&mut page)?;
         self.disk(&mut page)?;
         self.volumes(&mut page)?;
         self.network(&mut page)
@@ -187,6 +188,35 @@ impl ServerCollector {
             "digest_mismatches",
             "Slots at which other servers reported a different state; stopping for one counts once more",
             counts.digest_mismatches,
+        )
+    }
+
+    fn pace(&self, page: &mut MetricsWriter<'_>) -> fmt::Result {
+        let Some(pace) = &self.status.pace else { return Ok(()) };
+        let help = "The election timeout for this cluster, which slow servers stretch";
+        page.gauge("election_timeout_seconds", help, pace.election_timeout.as_secs_f64())?;
+
+        let is_cause = |server| ConstGauge::new(u64::from(pace.stretched_by == Some(server)));
+        page.labelled(
+            "timeouts_stretched",
+            "1 for the slow server of this cluster that makes timeouts longer than configured",
+            "by",
+            self.context
+                .roster
+                .cluster_of(self.status.server)
+                .map(|server| (server.to_string(), is_cause(server))),
+        )?;
+
+        if pace.round_trips.is_empty() {
+            return Ok(());
+        }
+        page.labelled(
+            "peer_round_trip_seconds",
+            "The round trip to each peer that answers, as the shortest of the last three",
+            "peer",
+            pace.round_trips
+                .iter()
+                .map(|(peer, took)| (peer.to_string(), ConstGauge::new(took.as_secs_f64()))),
         )
     }
 

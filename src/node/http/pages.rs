@@ -21,7 +21,7 @@ use crate::node::http::readyz::{FAILED, LEADS, LEARNER, REPAIRING};
 use crate::transport::admin::config_changes::SharedConfigState;
 use crate::transport::admin::findings::Finding;
 use crate::transport::admin::growth::share;
-use crate::transport::admin::status::{LedgerStatus, ServerRole, Status, awaited_servers_message};
+use crate::transport::admin::status::{LedgerStatus, Pace, ServerRole, Status, awaited_servers_message};
 use crate::transport::connections::Context;
 use crate::transport::connections::login::Login;
 
@@ -251,6 +251,7 @@ pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value 
         "listed_clusters": status.growth.as_ref().map(|growth| growth.listed_clusters),
         "journal": status.ledger.as_ref().map(describe_journal),
         "clock_difference_s": status.ledger.as_ref().map(describe_clocks),
+        "pace": status.pace.as_ref().map(describe_pace),
         "disputed": status.disputed,
         "in_doubt": status.in_doubt,
         "queued": status.queued,
@@ -280,6 +281,17 @@ pub(super) fn describe_split(status: &SplitStatus, shard: ShardId) -> Value {
         "from": status.map.cut_for(shard).map(|cut| cut.parent.to_string()),
         "copy": copy,
         "counted_clusters": status.clusters,
+    })
+}
+
+fn describe_pace(pace: &Pace) -> Value {
+    let round_trips =
+        pace.round_trips.iter().map(|(peer, took)| (peer.to_string(), json!(took.as_secs_f64())));
+    json!({
+        "last_sync_s": pace.last_sync.as_secs_f64(),
+        "election_timeout_s": pace.election_timeout.as_secs_f64(),
+        "stretched_by": pace.stretched_by.map(|server| server.to_string()),
+        "round_trips_s": Value::Object(round_trips.collect()),
     })
 }
 

@@ -56,6 +56,25 @@ impl Shard {
         self.settings.timeouts.stretched(self.stalls.0.of_server(now, peer))
     }
 
+    /// The timeouts with which programs should wait for this server. They allow for its slowness
+    /// only as far as its cluster has no quicker majority.
+    pub(crate) fn timeouts_for_programs(&self, now: Time) -> Timeouts {
+        let configured = self.settings.configured_timeouts;
+        let stalls = &self.stalls.0;
+        if !stalls.has_slow_server {
+            return configured;
+        }
+        let (of_cluster, _) = stalls.of_cluster(now, self.settings.shard, &self.settings);
+        configured.stretched(stalls.own().min(of_cluster))
+    }
+
+    /// The server that stretches the timeouts for this server's own cluster, if any does.
+    pub(crate) fn stretched_by(&self, now: Time) -> Option<NodeId> {
+        let own = (self.stalls.0.own(), self.settings.me);
+        let (_, slowest) = own.max(self.stalls.0.of_cluster(now, self.settings.shard, &self.settings));
+        (self.settings.timeouts != self.settings.configured_timeouts).then_some(slowest)
+    }
+
     /// The duration of this server's last sync.
     pub(crate) fn last_sync(&self) -> Duration {
         self.stalls.0.last_sync()

@@ -93,6 +93,8 @@ named_enum! {
         LevelHeld => "level-held",
         /// This server is too far behind its leader to stand in for another one (Q11).
         Behind => "behind",
+        /// This server's disk is far slower than those of a majority of its cluster (P6).
+        DiskSlow => "disk-slow",
     }
 }
 

@@ -101,9 +101,24 @@ pub struct Status {
     /// Sent separately from the status. Servers up to release 0.3.0 send none.
     #[serde(skip)]
     pub growth: Option<GrowthStatus>,
+    /// Sent separately from the status. Servers up to release 0.7.0 send none.
+    #[serde(skip)]
+    pub pace: Option<Pace>,
     /// The newest wire version of the server, if the status came over the wire.
     #[serde(skip)]
     pub wire_version: Option<u32>,
+}
+
+/// How quick a server, its cluster and its links are (P6).
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Pace {
+    pub last_sync: Duration,
+    /// The election timeout with which the server waits for its own cluster.
+    pub election_timeout: Duration,
+    /// The slow server, possibly this one, for which timeouts are longer than configured.
+    pub stretched_by: Option<NodeId>,
+    /// The round trip to each peer that has recently answered.
+    pub round_trips: Vec<(NodeId, Duration)>,
 }
 
 /// The named accounts of a server's shard, and the clocks that date their transactions.
@@ -196,6 +211,7 @@ impl Status {
             Some(14) => "0.4.0",
             Some(15) => "0.5.0",
             Some(16) => "0.6.0",
+            Some(17) => "0.7.0",
             Some(_) => concat!("later than ", env!("CARGO_PKG_VERSION")),
         }
     }
@@ -228,6 +244,7 @@ impl Status {
             stopped,
             findings: self.findings.clone(),
             growth: self.growth.clone(),
+            pace: self.pace.clone(),
             ..*self
         }
     }

@@ -71,8 +71,7 @@ impl UsersConnection {
     pub(crate) fn open(context: &Context, server: NodeId, timeout: Duration) -> Result<Self, AskError> {
         let mut connection = AdminConnection::open_as(context, server, Opener::Client, timeout)?;
         let CallAnswer { result, .. } = connection.exchange(kind::CALL, &<Call>::Ping, kind::CALL_ANSWER)?;
-        let is_of_older_release =
-            !matches!(result, CallResult::Version(version, _) if WireFeature::Users.is_in(version));
+        let is_of_older_release = !matches!(result, CallResult::Version(version, _) | CallResult::Sick(version, _) if WireFeature::Users.is_in(version));
         Ok(UsersConnection { connection, is_of_older_release })
     }
 

@@ -10,9 +10,9 @@ use crate::base::types::{NodeId, Time};
 use crate::net::BufferLimits;
 use crate::net::redial::Redial;
 use crate::transport::connections::reach::Reachability;
-use crate::transport::connections::read::{SERVER_TAG, UNREACHABLE_TAG};
+use crate::transport::connections::read::{PING_TAG, SERVER_TAG, UNREACHABLE_TAG};
 use crate::transport::connections::{
-    Audience, Conn, ConnectionRole, Conns, Endpoints, GREETING, LeaderNote, ReceivedItem,
+    Audience, Conn, ConnectionRole, Conns, Endpoints, GREETING, LeaderNote, PeerPing, ReceivedItem,
 };
 
 /// A peer is dialled again if it stays silent for `SILENT_ELECTIONS` election timeouts while at
@@ -174,6 +174,12 @@ impl Conns {
     pub(crate) fn send_leader_note(&mut self, peer: NodeId, note: LeaderNote) {
         if let Some(token) = self.dialled(peer) {
             self.send(token, kind::CAPABILITIES, &(self.capabilities, note as u8));
+        }
+    }
+
+    pub(crate) fn send_peer_ping(&mut self, peer: NodeId, ping: PeerPing) {
+        if let Some(token) = self.dialled(peer) {
+            self.send(token, kind::CAPABILITIES, &(self.capabilities, PING_TAG, ping));
         }
     }
 

@@ -29,7 +29,7 @@ use mio::net::TcpStream;
 use mio::{Registry, Token, Waker};
 use serde::Serialize;
 
-use crate::base::codec::{self, Capabilities, kind};
+use crate::base::codec::{self, Capabilities, OLDEST_VERSION, WireFeature, kind};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Timeouts, limits};
 use crate::base::hash::DenseMap;
@@ -49,7 +49,7 @@ use crate::transport::connections::token_list::TokenList;
 
 pub use crate::net::context::{Context, Endpoints};
 pub use read::ConnectionRole;
-pub(crate) use read::{LeaderNote, Received, ReceivedItem};
+pub(crate) use read::{LeaderNote, PeerPing, Received, ReceivedItem};
 
 /// The delivery timeout for clients. It is longer because a client that reads nothing for a while,
 /// and so acknowledges nothing, may be healthy.
@@ -95,6 +95,8 @@ struct Conn {
     is_stall_logged: bool,
     /// The timeouts in the hello of the other end.
     timeouts: Option<Timeouts>,
+    /// The newest wire version that the other end has announced.
+    version: u32,
     allowance: Allowance,
     /// Whether the last decoding stopped because it needs more bytes.
     awaits_bytes: bool,
@@ -264,6 +266,11 @@ impl Conns {
         self.conns.get(&token)?.timeouts
     }
 
+    /// Whether the other end of an accepted connection has announced `feature`.
+    pub(crate) fn supports(&self, token: usize, feature: WireFeature) -> bool {
+        self.conns.get(&token).is_some_and(|conn| feature.is_in(conn.version))
+    }
+
     /// The audience of the listener that accepted a connection.
     pub(crate) fn audience(&self, token: usize) -> Option<Audience> {
         self.conns.get(&token).map(|c| c.audience)
@@ -314,6 +321,7 @@ impl Conns {
             blocked: Blocked::default(),
             is_stall_logged: false,
             timeouts: None,
+            version: OLDEST_VERSION,
             allowance: Allowance::Unlimited,
             awaits_bytes: false,
             http: http::IncomingHttpRequest::default(),

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::base::codec::{self, Capabilities, DecodeError, Hello, kind};
@@ -28,6 +29,8 @@ pub(super) const SERVER_TAG: u8 = 3;
 /// Like [`SERVER_TAG`], for the servers whose client addresses the sender cannot reach. The next
 /// tags are those of [`LeaderNote`].
 pub(super) const UNREACHABLE_TAG: u8 = 4;
+/// Like [`SERVER_TAG`], for a [`PeerPing`].
+pub(super) const PING_TAG: u8 = 9;
 
 /// Why nothing more can be read from a connection.
 #[derive(Debug, Error)]
@@ -185,8 +188,10 @@ fn take(
                 return Err(e);
             }
         };
-        if let Received::Hello(hello) = &message {
-            conn.timeouts = Some(hello.timeouts);
+        match &message {
+            Received::Hello(hello) => conn.timeouts = Some(hello.timeouts),
+            Received::Capabilities(capabilities) => conn.version = capabilities.newest_version,
+            _ => {}
         }
         quota.spend(message.requests(), pending - conn.connection.pending().len());
         if conn.role == ConnectionRole::Admin {
@@ -277,6 +282,7 @@ fn decode_frame(role: ConnectionRole, Frame { kind, payload }: Frame<'_>) -> Res
                 _ if let [UNREACHABLE_TAG, names @ ..] = rest => {
                     Received::Unreachable(codec::decode_prefix(names)?.0)
                 }
+                _ if let [PING_TAG, ping @ ..] = rest => Received::PeerPing(codec::decode_prefix(ping)?.0),
                 _ if let Some(note) = LeaderNote::decode(rest) => Received::LeaderNote(note),
                 _ => Received::Capabilities(capabilities),
             }
@@ -352,6 +358,14 @@ impl LeaderNote {
     }
 }
 
+/// A message that measures the round trip to a peer. The reply repeats the number of the request,
+/// which is the sender's time in microseconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum PeerPing {
+    Request(u64),
+    Reply(u64),
+}
+
 /// One decoded message, or a change of the connection.
 #[derive(Debug)]
 pub(crate) enum Received {
@@ -363,6 +377,7 @@ pub(crate) enum Received {
     /// A peer cannot reach the client addresses of these servers (Q9).
     Unreachable(Vec<NodeId>),
     LeaderNote(LeaderNote),
+    PeerPing(PeerPing),
     /// A witness's report (W4), with the sender's wall time unless its release sends none.
     Testimony(Box<Testimony>, Option<u64>),
     /// A program reports the transactions that its own coordinator could not commit.

@@ -17,7 +17,7 @@ use crate::transport::admin::command::{AdminCommand, AdminReport, CommittedLogRe
 use crate::transport::admin::findings::Finding;
 use crate::transport::admin::growth::{GrowthStatus, SplitReport};
 use crate::transport::admin::held_locks::HeldLocks;
-use crate::transport::admin::status::{LedgerStatus, Status};
+use crate::transport::admin::status::{LedgerStatus, Pace, Status};
 use crate::wal::{Ballots, StoredRecord};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -138,6 +138,7 @@ pub(super) enum FrozenReport {
     Wal(Vec<StoredRecord>),
     /// With [`SplitReport::hears_parent`].
     SplitWithContact(SplitReport, bool),
+    StatusWithPace(Box<Status>, Vec<Finding>, Option<LedgerStatus>, u32, Option<Box<GrowthStatus>>, Pace),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -187,7 +188,10 @@ fn status_for(version: u32, mut status: Box<Status>) -> FrozenReport {
     if WireFeature::VersionInStatus.is_in(version) {
         let growth = status.growth.take().map(Box::new);
         let own_version = status.wire_version.unwrap_or(VERSION);
-        FrozenReport::StatusWithVersion(status, findings, ledger, own_version, growth)
+        match status.pace.take().filter(|_| WireFeature::Pace.is_in(version)) {
+            Some(pace) => FrozenReport::StatusWithPace(status, findings, ledger, own_version, growth, pace),
+            None => FrozenReport::StatusWithVersion(status, findings, ledger, own_version, growth),
+        }
     } else if WireFeature::LedgerFigures.is_in(version) {
         FrozenReport::StatusWithLedger(status, findings, ledger)
     } else if WireFeature::Findings.is_in(version) {
@@ -240,6 +244,11 @@ impl From<FrozenReport> for AdminReport {
             }
             FrozenReport::StatusWithVersion(mut status, findings, ledger, version, growth) => {
                 status.growth = growth.map(|growth| *growth);
+                status_report(status, findings, ledger, version)
+            }
+            FrozenReport::StatusWithPace(mut status, findings, ledger, version, growth, pace) => {
+                status.growth = growth.map(|growth| *growth);
+                status.pace = Some(pace);
                 status_report(status, findings, ledger, version)
             }
             FrozenReport::Log(listing) => {

@@ -35,6 +35,8 @@
 //! * **16:** the admin commands that steer a cluster. Request keys and `QueryRound::CheckedRead`
 //!   need level 8.
 //! * **17:** the stall after a testimony, and a peer's `LeaderNote`.
+//! * **18:** the pace in a status, a peer's `PeerPing`, the `LeaderNote` of a restart, and a
+//!   gateway's answer `Sick`.
 //!
 //! # Splits
 //!
@@ -56,7 +58,9 @@
 //! 3. After the byte 2, a `UsersNote`. From level 5, a secured server sends the digest of its users
 //!    to its witnesses every second, and all records to one whose digest differs. The note needs
 //!    TLS, and a certificate that names the sender.
-//! 4. From version 17, a peer's `LeaderNote`, which is one of the bytes 5 to 7.
+//! 4. From version 17, a peer's `LeaderNote`, which is one of the bytes 5 to 7. Version 18 adds
+//!    the byte 8.
+//! 5. From version 18, a `PeerPing` after the byte 9.
 
 mod admin;
 mod peers;
