@@ -111,6 +111,8 @@ pub struct Shard {
     /// Whether this server is about to stop.
     leaving: bool,
     handover: Option<LeadershipHandover>,
+    /// The preferred leaders among the peers that offer to lead (Q9).
+    volunteers: Vec<NodeId>,
 
     /// The ballot in which this server leads, if it does. The fields below hold the state of that
     /// leadership, which ends with the ballot.
@@ -177,6 +179,7 @@ impl Shard {
             stalls: Incidental::default(),
             leaving: false,
             handover: None,
+            volunteers: Vec::new(),
             leading: None,
             requests: ProposalQueue::default(),
             reads: WaitingReads::default(),

@@ -11,6 +11,8 @@ mod prometheus;
 mod requests;
 mod secrets;
 mod settings;
+#[cfg(linux_calls)]
+mod sick;
 mod steering;
 mod storage;
 
@@ -430,7 +432,7 @@ fn findings_keep_their_severity_and_all_but_notes_have_a_runbook() {
         let name = kind.name();
         let expected = match name {
             "journal-unchecked" | "short-history" | "timeouts-differ" => Severity::Note,
-            "level-held" | "users-file-behind" | "users-unconfirmed" => Severity::Note,
+            "handover-pending" | "level-held" | "users-file-behind" | "users-unconfirmed" => Severity::Note,
             "behind" | "certificate-expires" | "clock-differs" | "cold-slow" => Severity::Warning,
             "disk-filling" | "inodes-low" | "restart-needed" | "users-file-ignored" => Severity::Warning,
             _ => Severity::Fault,

@@ -213,6 +213,7 @@ impl<D: SharedDisk> Node<D> {
         findings.extend(self.storage_findings(state));
         findings.extend(self.sent_rejections.findings(now));
         findings.extend(levels::finding(state));
+        findings.extend(self.pending_handovers(&state.shard, now));
         let counted = state.shard.bank().ledger().joined_clusters();
         findings.extend(self.latest_config.iter().flat_map(|config| config.findings(counted)));
         findings.extend(self.other_timeouts.finding(&self.conns.context.timeouts));

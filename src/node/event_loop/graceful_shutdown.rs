@@ -36,6 +36,7 @@ impl<D: SharedDisk> Node<D> {
         log::info!("{} is told to stop", self.me);
         self.listeners.close();
         state.wal.hasten_census();
+        self.announce_stop(&state.shard);
         inputs.push(Input::Leave);
         let transfer_deadline = now + self.conns.context.timeouts.election() * LEADERSHIP_TRANSFER;
         self.shutdown = Some(ShutdownState { deadline: now + GRACE, transfer_deadline, closing: false });

@@ -8,6 +8,7 @@
 //!
 //! * Each server reads only its own preference, so files that differ cannot form a cycle.
 //! * Each attempt doubles the next probation, because some faults show only while a server leads.
+//!   A leader that an operator stops has shown no fault, so that ends the doubling.
 //! * A leader that an operator has chosen stays until the next election.
 
 use std::time::Duration;
@@ -18,6 +19,7 @@ use crate::base::types::{Ballot, NodeId, Slot, Time};
 use crate::base::vec_map::VecMap;
 use crate::node::http::readiness;
 use crate::shard::Shard;
+use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::transport::connections::LeaderNote;
 use crate::wal::SharedDisk;
 
@@ -30,7 +32,6 @@ const FORGET_PROBATIONS: u32 = 200;
 /// A peer on probation.
 struct Candidate {
     since: Time,
-    last_offer: Time,
     /// The slot that it must have by this time, an election timeout after the leader decided it.
     goal: (Slot, Time),
 }
@@ -42,6 +43,8 @@ pub(super) struct LeaderPreference {
     /// The configured election timeout.
     election: Duration,
     is_offering: bool,
+    /// The time of each peer's last offer.
+    offers: VecMap<NodeId, Time>,
     candidates: VecMap<NodeId, Candidate>,
     doublings: u32,
     last_attempt: Time,
@@ -60,13 +63,21 @@ impl LeaderPreference {
         self.election * PROBATION_ELECTIONS
     }
 
+    fn probation(&self) -> Duration {
+        self.first_probation() * (1 << self.doublings)
+    }
+
     pub(super) fn record(&mut self, now: Time, from: NodeId, note: LeaderNote) {
         match note {
             LeaderNote::Offer => {
-                let new = Candidate { since: now, last_offer: now, goal: (Slot::ZERO, now) };
-                self.candidates.entry(from).or_insert(new).last_offer = now;
+                self.offers.insert(from, now);
+                self.candidates.entry(from).or_insert(Candidate { since: now, goal: (Slot::ZERO, now) });
             }
-            LeaderNote::Withdrawal => _ = self.candidates.remove(&from),
+            LeaderNote::Withdrawal => {
+                self.offers.remove(&from);
+                self.candidates.remove(&from);
+            }
+            LeaderNote::Stopping => self.doublings = 0,
             LeaderNote::Chosen => self.chosen_until = Some(now + self.first_probation()),
         }
     }
@@ -81,6 +92,7 @@ impl LeaderPreference {
         is_fit: impl Fn(NodeId) -> bool,
         has_slot: impl Fn(NodeId, Slot) -> bool,
     ) {
+        self.offers.retain(|_, at| now.since(*at) < REPORT_LIFETIME);
         if leading.is_some() && self.chosen_until.take().is_some_and(|until| now < until) {
             self.chosen_in = leading;
         }
@@ -93,9 +105,7 @@ impl LeaderPreference {
             if has_reached_goal {
                 candidate.goal = (decided, now + self.election);
             }
-            now.since(candidate.last_offer) < REPORT_LIFETIME
-                && is_fit(*peer)
-                && (has_reached_goal || now < due)
+            self.offers.contains_key(peer) && is_fit(*peer) && (has_reached_goal || now < due)
         });
     }
 
@@ -104,7 +114,7 @@ impl LeaderPreference {
         if now.since(self.last_attempt) >= self.first_probation() * FORGET_PROBATIONS {
             self.doublings = 0;
         }
-        let probation = self.first_probation() * (1 << self.doublings);
+        let probation = self.probation();
         let passed = self.candidates.iter().filter(|(_, candidate)| now.since(candidate.since) >= probation);
         let successor = passed.map(|(peer, _)| *peer).find(|peer| can_take_over(*peer))?;
         self.doublings = MAX_DOUBLINGS.min(self.doublings + 1);
@@ -140,12 +150,65 @@ impl<D: SharedDisk> Node<D> {
         let is_fit = |peer| shard.could_yield_to(now, peer) && self.unreachable.is_reached_by_all(now, peer);
         let has_slot = |peer, slot| replica.has_replicated_to(peer, slot);
         self.preference.review(now, leading, replica.decided(), is_fit, has_slot);
+        shard.set_volunteers(self.preference.offers.keys().copied().collect());
+
         // A healthy index often lags for a moment, which delays the handover but ends no probation.
         if let Some(successor) =
             self.preference.choose_successor(now, |peer| shard.is_fit_successor(now, peer))
         {
             log::info!("{} hands over to {successor}, which is a preferred leader", self.me);
             shard.begin_handover(now, successor);
+        }
+    }
+
+    /// Returns a note for each preferred peer of a leader that is not preferred itself. It says
+    /// when that peer takes over, or why it does not.
+    pub(super) fn pending_handovers(&self, shard: &Shard, now: Time) -> Vec<Finding> {
+        if !shard.replica().is_leader() || self.preference.is_preferred {
+            return Vec::new();
+        }
+        let is_preferred = |peer: &&NodeId| match &self.latest_config {
+            Some(config) => config.is_preferred_leader(**peer),
+            None => self.conns.context.is_preferred_leader(**peer),
+        };
+
+        let note = |peer: &NodeId| {
+            let text = match self.handover_obstacle(shard, now, *peer) {
+                Some(why) => format!("it does not hand over to the preferred leader {peer}, because {why}"),
+                None => {
+                    let since = self.preference.candidates.get(peer).map_or(now, |candidate| candidate.since);
+                    let left = self.preference.probation().saturating_sub(now.since(since));
+                    let seconds = left.as_secs() + 1;
+                    format!(
+                        "it hands over to the preferred leader {peer} if that stays healthy for {seconds} s more"
+                    )
+                }
+            };
+            Finding::new(FindingKind::HandoverPending, text)
+        };
+        self.peers.iter().filter(is_preferred).map(note).collect()
+    }
+
+    fn handover_obstacle(&self, shard: &Shard, now: Time, peer: NodeId) -> Option<String> {
+        if self.preference.chosen_in == Some(shard.replica().promised()) {
+            Some("an operator has chosen this leader; `bank lead` chooses another".into())
+        } else if !self.preference.offers.contains_key(&peer) {
+            Some(format!("{peer} is down, is not ready, or has just proved too slow to lead"))
+        } else if !self.unreachable.is_reached_by_all(now, peer) {
+            Some(format!("some servers cannot reach the client address of {peer}"))
+        } else if !shard.could_yield_to(now, peer) {
+            Some(format!("the disk of {peer} is full, damaged, or much slower than its own"))
+        } else {
+            None
+        }
+    }
+
+    /// Tells the peers that this server stops on purpose, if it leads.
+    pub(super) fn announce_stop(&mut self, shard: &Shard) {
+        if shard.replica().is_leader() {
+            for peer in &self.peers {
+                self.conns.send_leader_note(*peer, LeaderNote::Stopping);
+            }
         }
     }
 
@@ -224,6 +287,16 @@ mod tests {
         assert_eq!(attempts(false, 6000, |_| healthy()), [30, 91, 212, 453, 934, 1895, 3816, 5737], "Q9");
         let facts_at = |second| Facts { is_fit: !(100..7000).contains(&second), ..healthy() };
         assert_eq!(attempts(false, 7050, facts_at), [30, 91, 7030]);
+    }
+
+    #[test]
+    fn a_graceful_restart_doubles_no_probation() {
+        let facts_at = |second| match second % 50 {
+            31..49 => Facts { note: None, leading: None, ..healthy() },
+            49 => Facts { note: Some(LeaderNote::Stopping), leading: None, ..healthy() },
+            _ => healthy(),
+        };
+        assert_eq!(attempts(false, 150, facts_at), [30, 80, 130], "Q9");
     }
 
     #[test]

@@ -137,21 +137,33 @@ impl Shard {
         if !self.requests.is_empty() {
             return;
         }
-        let is_quick_enough = |peer| {
-            why != STEP_DOWN_FOR_SLOWNESS
-                || self.stalls.0.is_quicker(now, peer, self.slow_leader.last_delay())
-        };
-        let is_preferred = |peer| is_quick_enough(peer) && self.prefers_successor(now, peer);
         let successor = match self.handover {
             Some(handover) if !self.leaving => self.replica.successor(now, |peer| peer == handover.to),
-            _ => self
-                .replica
-                .successor(now, is_preferred)
-                .or_else(|| self.replica.successor(now, is_quick_enough)),
+            _ => self.best_successor(now, why == STEP_DOWN_FOR_SLOWNESS),
         };
         if self.leaving || successor.is_some() {
             self.replica.resign(now, successor, why, &mut out.paxos);
         }
+    }
+
+    /// Chooses among the peers that are able to lead. A quick disk counts most, then a complete
+    /// index, and then the configuration's preference.
+    fn best_successor(&self, now: Time, must_be_quicker: bool) -> Option<NodeId> {
+        let is_able = |peer: &NodeId| {
+            self.replica.successor(now, |other| other == *peer).is_some()
+                && (!must_be_quicker || self.stalls.0.is_quicker(now, *peer, self.slow_leader.last_delay()))
+        };
+        let rank = |peer| {
+            (self.keeps_pace(now, peer), self.prefers_successor(now, peer), self.volunteers.contains(&peer))
+        };
+
+        let able = Vec::from_iter(self.settings.roster.peers_of(self.settings.me).filter(is_able));
+        let best = able.iter().copied().map(rank).max()?;
+        self.replica.successor(now, |peer| able.contains(&peer) && rank(peer) == best)
+    }
+
+    pub(crate) fn set_volunteers(&mut self, peers: Vec<NodeId>) {
+        self.volunteers = peers;
     }
 
     /// Whether `peer` could take over from this leader, and no other server is preferable.
@@ -172,11 +184,17 @@ impl Shard {
 
     /// Whether this leader is not stepping down, and `peer` is able to lead and not much slower.
     pub(crate) fn could_yield_to(&self, now: Time, peer: NodeId) -> bool {
-        // A third of the election timeout is the longest stall that does not stretch it (P6).
-        let tolerated = (self.settings.configured_timeouts.election() / 3).max(self.stalls.0.own() * 2);
         self.step_down_reason(now).is_none()
             && self.replica.successor(now, |other| other == peer).is_some()
-            && self.stalls.0.is_quicker(now, peer, tolerated)
+            && self.keeps_pace(now, peer)
+    }
+
+    /// Whether `peer` is quick, or not much slower than this server has recently been. A stall
+    /// changes with each sync, and the two servers have their slow syncs at different times.
+    fn keeps_pace(&self, now: Time, peer: NodeId) -> bool {
+        // A third of the election timeout is the longest stall that does not stretch it (P6).
+        let tolerated = (self.settings.configured_timeouts.election() / 3).max(self.stalls.0.own_peak() * 2);
+        self.stalls.0.is_quicker(now, peer, tolerated)
     }
 
     /// Handles a change of leadership, if there was one: answers all requests that waited for this

@@ -194,6 +194,35 @@ fn a_leader_yields_to_no_peer_with_a_slow_or_full_disk() {
 }
 
 #[test]
+fn a_leader_yields_to_a_peer_whose_rare_slow_syncs_are_like_its_own() {
+    let (mut shard, now) = leader_of_three();
+    for sync in [40, 1].map(Duration::from_millis) {
+        shard.record_turn(now, sync, Some(sync));
+    }
+    turn(&mut shard, now, heartbeat_reply(None));
+    turn(&mut shard, now, stall_of(S2, 160));
+    assert!(shard.could_yield_to(now, S2), "Q9");
+}
+
+#[test]
+fn a_leader_that_stops_chooses_a_quick_peer_and_then_a_preferred_one() {
+    let s3 = NodeId(3);
+    for (volunteer, sick, chosen) in [(S2, None, S2), (s3, None, s3), (S2, Some(S2), s3), (s3, Some(s3), S2)]
+    {
+        let (mut shard, now) = leader_of_three();
+        let Input::Peer { message, .. } = heartbeat_reply(None) else { unreachable!() };
+        for from in [S2, s3] {
+            turn(&mut shard, now, Input::Peer { from, message: message.clone() });
+            turn(&mut shard, now, stall_of(from, if sick == Some(from) { 6000 } else { 1 }));
+        }
+        shard.set_volunteers(vec![volunteer]);
+
+        let sent = turn(&mut shard, now, Input::Leave).paxos.now;
+        assert!(sent.contains(&(chosen, Message::Resign { ballot: Ballot::new(1, S1) })), "Q9: {sent:?}");
+    }
+}
+
+#[test]
 fn a_server_that_would_step_down_again_does_not_want_to_lead() {
     let (mut shard, now) = slow_leader();
     turn(&mut shard, now, accepted());

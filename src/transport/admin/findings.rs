@@ -95,6 +95,8 @@ named_enum! {
         Behind => "behind",
         /// This server's disk is far slower than those of a majority of its cluster (P6).
         DiskSlow => "disk-slow",
+        /// This server leads, although a peer is a preferred leader (Q9).
+        HandoverPending => "handover-pending",
     }
 }
 
@@ -125,9 +127,10 @@ impl FindingKind {
             | FindingKind::ColdSlow
             | FindingKind::Behind
             | FindingKind::InodesLow => Severity::Warning,
-            FindingKind::UsersFileBehind | FindingKind::UsersUnconfirmed | FindingKind::LevelHeld => {
-                Severity::Note
-            }
+            FindingKind::UsersFileBehind
+            | FindingKind::UsersUnconfirmed
+            | FindingKind::LevelHeld
+            | FindingKind::HandoverPending => Severity::Note,
             _ => Severity::Fault,
         }
     }

@@ -349,11 +349,13 @@ pub(crate) enum LeaderNote {
     Withdrawal = 6,
     /// An operator has chosen the recipient as the next leader.
     Chosen = 7,
+    /// The sender leads, and stops because an operator wants that.
+    Stopping = 8,
 }
 
 impl LeaderNote {
     pub(super) fn decode(bytes: &[u8]) -> Option<LeaderNote> {
-        let all = [LeaderNote::Offer, LeaderNote::Withdrawal, LeaderNote::Chosen];
+        let all = [LeaderNote::Offer, LeaderNote::Withdrawal, LeaderNote::Chosen, LeaderNote::Stopping];
         all.into_iter().find(|note| bytes.first() == Some(&(*note as u8)))
     }
 }

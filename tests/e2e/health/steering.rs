@@ -63,6 +63,31 @@ fn the_leadership_follows_the_preferred_leaders_in_the_file() {
     bank.is_well();
 }
 
+#[cfg_attr(feature = "full", test)]
+fn status_says_when_a_preferred_leader_takes_over_or_why_not() {
+    let mut bank = Watched::start(1, "preferred_leaders = [\"S2\"]");
+    bank.all.kill(2);
+    bank.status_says(1, "because S2 is down");
+    bank.all.launch_all(&[2]);
+    eventually("a pending handover", || {
+        let ran = run(&["status", &bank.all.path, "--json"]);
+        ran.out.contains("hands over to the preferred leader S2 if").then_some(())
+    });
+}
+
+/// No timer of an election expires during this test.
+#[cfg_attr(feature = "full", test)]
+fn followers_replace_a_leader_whose_host_refuses_connections_at_once() {
+    let mut all = Processes::start_clusters(1, |text| text + "[timeouts]\nelection_timeout_ms = 3600000\n");
+    let leader = all.leader(1..=3);
+    let follows =
+        |server| all.status(server).is_some_and(|status| status.leader == Some(NodeId(leader as u16)));
+    eventually("two followers", || (1..=3).all(follows).then_some(()));
+
+    all.kill(leader);
+    assert_ne!(all.leader(1..=3), leader);
+}
+
 /// Lets an hour and a quarter pass.
 fn later(recording: Recording) -> Recording {
     (0..4).fold(recording.only("level"), |recording, _| recording.goes_on())
