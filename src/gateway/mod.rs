@@ -28,7 +28,7 @@ use crate::ledger::grammar::numbered::Numbered;
 use crate::net::security::Security;
 use crate::protocols::resp::transaction::MultiStep;
 use crate::protocols::resp::{self, Command, Reply};
-use crate::shard::Shard;
+use crate::shard::{DiskSpeed, Shard};
 use crate::support::metrics::Served;
 use crate::transport::admin::failures::Failures;
 use crate::transport::connections::Context;
@@ -582,7 +582,7 @@ impl Gateway {
         shard: &Shard,
     ) -> Vec<usize> {
         self.leads = shard.replica().is_leader();
-        self.is_disk_sick = shard.is_disk_sick(now);
+        self.is_disk_sick = shard.disk_speed(now) != DiskSpeed::Usual;
         self.timeouts_for_programs = shard.timeouts_for_programs(now);
         self.coordinator.set_timeouts(shard.cluster_timeouts());
         self.coordinator.add_cuts(shard.bank().ledger().map().cuts());

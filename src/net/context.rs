@@ -102,6 +102,10 @@ impl Context {
         self.addresses.get(&server).is_some_and(|at| at.peer.is_preferred_leader)
     }
 
+    pub(crate) fn preferred_leaders(&self) -> Vec<NodeId> {
+        self.addresses.keys().copied().filter(|server| self.is_preferred_leader(*server)).collect()
+    }
+
     /// The URL of a server's console; `None` if the server has no HTTP pages.
     pub fn console(&self, server: NodeId) -> Option<String> {
         let scheme = if self.security().is_some() { "https" } else { "http" };

@@ -18,23 +18,14 @@ pub(crate) struct ConfigWatcher {
     _alive: Sender<()>,
 }
 
-impl ConfigState {
-    /// Whether the file names `me`, the server that watches it, as a preferred leader. Comparisons
-    /// of states ignore this.
-    pub(super) fn is_preferred_leader(&self, me: NodeId) -> bool {
-        self.addresses[&me].peer.is_preferred_leader
-    }
-}
-
 impl ReloadedConfig {
     /// Compares the current file with `started`, the configuration with which the server `me` runs.
     /// Returns the addresses to use and the findings to report.
     fn compare_with(&self, me: NodeId, started: &ClusterConfig) -> ConfigState {
         let current = self.current();
         let mut addresses = updated_addresses(&started.context, &current.context);
-        let mut own = started.context.addresses[&me].clone();
-        own.peer.is_preferred_leader = current.context.is_preferred_leader(me);
-        addresses.insert(me, own);
+        addresses.insert(me, started.context.addresses[&me].clone());
+        let preferred_leaders = current.context.preferred_leaders();
         let (refusal, failed_reloads) = self.contents.refusal();
         let mut findings: Vec<Finding> = refusal.into_iter().map(Finding::file_refused).collect();
         let awaiting_restart = needs_restart(me, started, &current);
@@ -49,7 +40,7 @@ impl ReloadedConfig {
             }
             findings.push(Finding::new(FindingKind::RestartNeeded, text));
         }
-        ConfigState { addresses, findings, listed_clusters, failed_reloads }
+        ConfigState { addresses, preferred_leaders, findings, listed_clusters, failed_reloads }
     }
 
     /// Starts a thread that checks the file, the certificates and the users every second, so that
@@ -65,14 +56,19 @@ impl ReloadedConfig {
         let run = move || {
             let addresses = started.context.addresses.clone();
             let listed_clusters = started.context.roster().clusters();
-            let mut reported =
-                Arc::new(ConfigState { addresses, findings: Vec::new(), listed_clusters, failed_reloads: 0 });
+            let mut reported = Arc::new(ConfigState {
+                addresses,
+                preferred_leaders: started.context.preferred_leaders(),
+                findings: Vec::new(),
+                listed_clusters,
+                failed_reloads: 0,
+            });
             while dropped.recv_timeout(RELOAD_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if let Some(security) = started.context.security() {
                     security.refresh();
                 }
                 let news = self.compare_with(me, &started);
-                if news != *reported || news.is_preferred_leader(me) != reported.is_preferred_leader(me) {
+                if news != *reported {
                     log_changes(me, &reported, &news);
                     reported = Arc::new(news);
                     on_change(reported.clone());
@@ -124,7 +120,7 @@ fn log_changes(me: NodeId, before: &ConfigState, news: &ConfigState) {
     for (server, at) in news.addresses.iter().filter(|(server, at)| before.addresses[server] != **at) {
         log::info!("{me} looks for {server} at {} (peers) and {} (clients) from now on", at.peer, at.client);
     }
-    match (before.is_preferred_leader(me), news.is_preferred_leader(me)) {
+    match (before.preferred_leaders.contains(&me), news.preferred_leaders.contains(&me)) {
         (false, true) => log::info!("{me} is a preferred leader from now on"),
         (true, false) => log::info!("{me} is no longer a preferred leader"),
         _ => {}

@@ -232,16 +232,25 @@ impl StatusPublisher {
     pub(crate) fn publish_inspection(&mut self, findings: Vec<Finding>, clocks: ClockDifferences) {
         let repair =
             |all: &[Finding]| all.iter().find(|finding| FindingKind::is_repair(&finding.kind)).cloned();
+        let slow_disk =
+            |all: &[Finding]| all.iter().find(|finding| finding.is(FindingKind::DiskSlow)).cloned();
         let current = repair(&findings);
+        let is_slow = slow_disk(&findings);
         let mut status = self.status.lock();
         let server = status.server;
         let earlier = repair(&status.findings);
+        let was_slow = slow_disk(&status.findings);
         status.findings = findings;
         status.ledger.get_or_insert_default().clocks = clocks;
         drop(status);
         match (earlier, current) {
             (None, Some(finding)) => log::warn!("{server} is not ready: {}", finding.text),
             (Some(_), None) => log::info!("{server}: its journal and its index are complete again"),
+            _ => {}
+        }
+        match (was_slow, is_slow) {
+            (None, Some(finding)) => log::warn!("{server}: {}", finding.text),
+            (Some(_), None) => log::info!("{server}: its disk is no longer far slower than others"),
             _ => {}
         }
     }

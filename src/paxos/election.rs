@@ -22,8 +22,11 @@ const MAX_BACKOFF: u32 = 32;
 pub(crate) struct ElectionPace {
     /// The election timeout.
     pub timeout: Duration,
-    /// The time for which a leader stays without hearing a majority.
+    /// The time without a majority after which a leader steps down, and any other server reports
+    /// that there is none.
     pub quorum_timeout: Duration,
+    /// The length of this server's last turn, during which its leader's messages had to wait.
+    pub last_turn: Duration,
     /// Whether this server leaves the campaigns to quicker ones.
     pub defers: bool,
 }
@@ -196,6 +199,7 @@ impl Replica {
         let before = self.timeouts.election();
         self.timeouts.election_timeout_ms = pace.timeout.as_millis() as u64;
         self.quorum_timeout = pace.quorum_timeout;
+        self.last_turn = pace.last_turn;
         self.defers = pace.defers;
 
         // Pre-votes need no disk, and are repeated at the pace of heartbeats.
@@ -240,13 +244,12 @@ impl Replica {
     }
 
     /// This server if it leads. For a follower, its leader, if it heard from that within an
-    /// election timeout.
+    /// election timeout. Its own last turn does not count as silence (P6).
     pub(super) fn live_leader(&self, now: Time) -> Option<NodeId> {
+        let timeout = self.timeouts.election() + self.last_turn;
         match self.role {
             Role::Leader(_) => Some(self.me),
-            Role::Follower if now.since(self.election.leader_heard) < self.timeouts.election() => {
-                self.election.leader
-            }
+            Role::Follower if now.since(self.election.leader_heard) < timeout => self.election.leader,
             _ => None,
         }
     }

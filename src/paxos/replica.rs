@@ -73,8 +73,9 @@ pub struct Replica {
     /// The time between two heartbeats. It may be shorter than `timeouts` says, if another server
     /// has a shorter election timeout.
     pub(super) heartbeat_interval: Duration,
-    /// See [`ElectionPace`](crate::paxos::ElectionPace) for this field and the next.
+    /// See [`ElectionPace`](crate::paxos::ElectionPace) for this field and the next two.
     pub(super) quorum_timeout: Duration,
+    pub(super) last_turn: Duration,
     pub(super) defers: bool,
     pub(super) limits: Limits,
     pub(super) promised: Ballot,
@@ -143,6 +144,7 @@ impl Replica {
             timeouts,
             heartbeat_interval: timeouts.heartbeat(),
             quorum_timeout: timeouts.election(),
+            last_turn: Duration::ZERO,
             defers: false,
             limits: Limits::default(),
             promised,
@@ -212,7 +214,7 @@ impl Replica {
                 Standing::NoQuorum
             };
         }
-        let timeout = self.timeouts.election();
+        let timeout = self.quorum_timeout.max(self.timeouts.election());
         if let Some(leader) = self.live_leader(now) {
             return Standing::Following(leader);
         }

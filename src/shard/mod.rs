@@ -81,6 +81,7 @@ pub(crate) use crate::shard::snapshots::transfer::ReadPiece;
 pub(crate) use crate::shard::witness::rollback_detection::DetectedRollback;
 pub use digests::{Digests, Divergence};
 pub use io::{Event, Input, NamedMessage, Output, PeerMessage};
+pub(crate) use leadership::stalls::DiskSpeed;
 pub(crate) use named::journal::ListedEvents;
 pub(crate) use named::turn::STEP_DOWN_FOR_INDEX;
 

@@ -46,6 +46,9 @@ impl Timeouts {
     /// The largest `session_idle_timeout_ms`, a thousand days.
     pub(crate) const MAX_SESSION_IDLE_MS: u64 = 86_400_000_000;
 
+    /// A server or a cluster is *much* slower than another if it stalls this many times as long.
+    pub(crate) const MUCH_SLOWER: u32 = 4;
+
     /// The slowest sync for which servers stretch their timeouts (P6).
     pub(crate) const MAX_SYNC: Duration = Duration::from_secs(2);
 
@@ -179,6 +182,11 @@ impl ClusterTimeouts {
 
     pub(crate) fn of_all(&self, shards: &[ShardId]) -> &Timeouts {
         self.of_slowest(|shard| shards.contains(&shard))
+    }
+
+    /// Whether `shard` needs much longer timeouts than the usual ones.
+    pub(crate) fn is_much_slower(&self, shard: ShardId) -> bool {
+        self.of(shard).election() > self.usual.election() * Timeouts::MUCH_SLOWER
     }
 
     /// The timeouts for a wait that may depend on any cluster.

@@ -15,7 +15,8 @@
 //! * The server does not answer a ping. A new connection carries no call before its first ping is
 //!   answered, so a server that hangs or rejects the program leaves no outcome unknown.
 //! * The server is stopping.
-//! * The server reports a sick disk (P6), unless all other servers have just failed.
+//! * The server reports a sick disk (P6), unless the relay has left it before and has found no
+//!   better one.
 //! * The server cannot reach a shard, and the next server can. The relay finds that out by sending
 //!   a *probe*, a copy of the failed call, to the next server. It does not switch without this
 //!   evidence, because the current gateway may be the only one that knows that the program's
@@ -66,8 +67,8 @@ const ROLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which a relay asks a slow gateway whether it is still slow.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time for which a relay stays at a sick gateway after all others have failed.
-const LAST_RESORT_TIME: Duration = Duration::from_secs(60);
+/// The time for which a relay stays at a sick gateway after it has found no better one.
+const LAST_RESORT_TIME: Duration = Duration::from_secs(300);
 
 /// How often each server is tried before the waiting operations fail. The second attempt may be
 /// unencrypted.
@@ -247,6 +248,8 @@ struct GatewayState {
     leave_by: Option<Time>,
     /// Until this time, the relay stays although the gateway is sick.
     stay_until: Time,
+    /// Whether the gateway was slow so long ago that it gets only the usual patience.
+    is_slowness_stale: bool,
     /// When a lane next queries the gateway's role.
     role_due: Time,
     /// Whether the gateway of a lane leads a cluster of several servers. The lane leaves such a
@@ -265,6 +268,8 @@ struct RelayLoop {
     /// timeouts allow (P6).
     patience: Duration,
     last_ping: Time,
+    /// The sick gateways that the relay has left since it last settled at one.
+    left_as_sick: Vec<NodeId>,
     file: Option<Arc<ReloadedConfig>>,
     /// Whether the relay is a [lane](super::lanes), and therefore checks whether its gateway is a
     /// leader.
@@ -309,6 +314,7 @@ impl RelayLoop {
             gateway_info: GatewayInfo::shared(&conns.context),
             patience: usual_patience(&conns.context.timeouts),
             last_ping: Time::default(),
+            left_as_sick: Vec::new(),
             file: None,
             is_lane: false,
             is_lent: false,
@@ -381,10 +387,11 @@ impl RelayLoop {
     }
 
     /// Treats a gateway that was slow long ago like a new one. Its disk may have recovered since,
-    /// and if it has not, no call is lost with it.
+    /// and if it has not, no call is lost with it. The next gateway gets the old patience, because
+    /// all disks may still be slow.
     fn forget_old_slowness(&mut self, now: Time) {
         if self.is_gateway_slow() && now.since(self.last_ping) >= self.patience {
-            self.patience = usual_patience(&self.conns.context.timeouts);
+            self.gateway.is_slowness_stale = true;
             self.gateway.is_ready = false;
             self.gateway.is_pinged = false;
         }
@@ -475,9 +482,11 @@ impl RelayLoop {
         self.rejections.remove(&self.servers[0]);
 
         if matches!(answer, CallResult::Sick(..)) && now >= self.gateway.stay_until {
-            // Leaving counts as a failure, so the relay does not go round among sick servers.
-            if self.failures + 1 < self.servers.len() {
+            if self.servers.len() > 1 && !self.left_as_sick.contains(&self.servers[0]) {
+                self.left_as_sick.push(self.servers[0]);
                 self.gateway.leave_by.get_or_insert(now + own.unreachable());
+            }
+            if self.gateway.leave_by.is_some() {
                 return;
             }
             self.gateway.stay_until = now + LAST_RESORT_TIME;
@@ -490,6 +499,8 @@ impl RelayLoop {
             _ => own,
         };
         self.failures = 0;
+        self.left_as_sick.clear();
+        self.gateway.is_slowness_stale = false;
         self.patience = own.unreachable().max(timeouts.election());
         let mut gateway_info = self.gateway_info.lock();
         gateway_info.timeouts = timeouts;
@@ -583,7 +594,11 @@ impl RelayLoop {
 
     fn must_leave(&self, now: Time) -> bool {
         let GatewayState { silent_since, is_pinged, is_ready, leave_by, .. } = self.gateway;
-        let is_silent = now.since(silent_since) >= self.patience;
+        let patience = match self.gateway.is_slowness_stale {
+            true => usual_patience(&self.conns.context.timeouts),
+            false => self.patience,
+        };
+        let is_silent = now.since(silent_since) >= patience;
         let has_transactions = || self.sent.iter().any(|pending| pending.op.is_transaction());
         is_silent && (is_pinged || !is_ready) || leave_by.is_some_and(|by| now >= by || !has_transactions())
     }

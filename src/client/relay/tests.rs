@@ -405,17 +405,17 @@ fn slow_timeouts() -> Timeouts {
 }
 
 #[test]
-fn a_program_leaves_a_sick_gateway_unless_all_others_fail() {
+fn a_program_leaves_a_sick_gateway_unless_it_finds_no_better_one() {
     let sick = || CallResult::Sick(VERSION, slow_timeouts());
     let program = Program::start();
     program.submit(&[READ]);
-    for server in 1..=2 {
+    for server in 1..=3 {
         let mut gateway = program.accept(server);
         gateway.serve_call(Call::Ping, sick());
         assert_eq!(gateway.call(), None, "P6");
     }
 
-    let mut last = program.accept(3);
+    let mut last = program.accept(1);
     last.serve_call(Call::Ping, sick());
     last.expect(READ);
 }
@@ -440,4 +440,6 @@ fn patience_with_a_gateway_ends_with_its_slowness() {
     relay.forget_old_slowness(second(3600));
     assert!(!relay.gateway.is_ready);
     assert_eq!(leaves_at(&mut relay), Some(2), "the program has been idle");
+    relay.change_gateway(second(0));
+    assert_eq!(leaves_at(&mut relay), Some(18), "all disks may be slow");
 }

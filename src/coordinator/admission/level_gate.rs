@@ -8,8 +8,8 @@
 //!
 //! Operations on named accounts wait until all founding shards have the required level, so that no
 //! account is refused merely because of the shard that its name maps to. A shard without a majority
-//! is not awaited. A request may therefore take effect, and its retry may later find a shard with
-//! older rules. `reads/key_checks.rs` lets such a retry through.
+//! is not awaited, nor is a slow one (P6). A request may therefore take effect, and its retry may
+//! later find a shard with older rules. `reads/key_checks.rs` lets such a retry through.
 
 use std::slice;
 
@@ -35,7 +35,8 @@ struct Requirement<'a> {
     /// Whether the operation continues without the feature once it is certain that the level is
     /// lower.
     is_optional: bool,
-    /// Whether all other founding shards need the level, too, unless they cannot be reached.
+    /// Whether all other founding shards need the level, too, unless they are slow or cannot be
+    /// reached.
     is_everywhere: bool,
 }
 
@@ -110,8 +111,8 @@ fn links_below<'a>(
 ) -> impl Iterator<Item = &'a ShardLink> + Clone {
     let all = if is_everywhere { links.founders() } else { &[] };
     let is_below = move |link: &&ShardLink| !link.level.has(feature);
-    let others =
-        all.iter().filter(is_below).filter(|l| !l.level.was_unreachable() && !shards.contains(&l.shard));
+    let is_awaited = |link: &&ShardLink| !link.level.was_unreachable() && !link.is_slow;
+    let others = all.iter().filter(is_below).filter(is_awaited).filter(|link| !shards.contains(&link.shard));
     shards.iter().map(|shard| &links[shard.index()]).filter(is_below).chain(others)
 }
 

@@ -116,7 +116,7 @@ impl Driver {
         if self.timeouts != *timeouts {
             self.timeouts = timeouts.clone();
             for link in self.links.iter_mut() {
-                link.is_slow = timeouts.of(link.shard) != timeouts.usual();
+                link.is_slow = timeouts.is_much_slower(link.shard);
             }
         }
     }

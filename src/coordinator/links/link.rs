@@ -143,7 +143,8 @@ pub(crate) struct ShardLink {
     voted_stamp: Incidental<u64>,
     /// Whether the shard is known to own buckets.
     pub is_owner: bool,
-    /// Whether the shard needs longer timeouts than others (P6). It is the last choice for a session.
+    /// Whether the shard is much slower than this coordinator (P6). Requests for other shards then
+    /// wait neither for its level nor for a session of it.
     pub is_slow: bool,
     /// The earliest time at which the shard's leader may be probed for cuts again.
     pub(super) next_cut_probe: Time,

@@ -15,7 +15,7 @@ use crate::node::event_loop::state::NodeState;
 use crate::node::event_loop::{Node, levels};
 use crate::node::health::list;
 use crate::paxos::Standing;
-use crate::shard::DetectedRollback;
+use crate::shard::{DetectedRollback, DiskSpeed, Shard};
 use crate::terminal::print::layout;
 use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::transport::admin::growth::GrowthStatus;
@@ -144,6 +144,7 @@ impl<D: SharedDisk> Node<D> {
             election_timeout: state.shard.timeouts().election(),
             stretched_by: state.shard.stretched_by(now),
             round_trips: self.round_trips.current(now),
+            stalls: self.peers.iter().map(|peer| (*peer, state.shard.stall_of(now, *peer))).collect(),
         });
         self.publisher.publish_inspection(findings, clocks);
     }
@@ -197,14 +198,7 @@ impl<D: SharedDisk> Node<D> {
                 Finding::new(FindingKind::ShardFromThePast, rollback.to_string())
             }
         }));
-        if state.shard.is_disk_sick(now) {
-            let text = format!(
-                "its disk takes {} for a sync, and a majority of its cluster is far quicker; send clients to other \
-                 servers, and repair or replace the disk",
-                layout::duration(state.shard.last_sync())
-            );
-            findings.push(Finding::new(FindingKind::DiskSlow, text).unready());
-        }
+        findings.extend(sick_disk(&state.shard, now));
         if state.shard.is_behind() {
             let text = "it is too far behind its leader to stand in for another server, and is catching up; if this \
                         lasts, check its disk and the bandwidth of its link";
@@ -338,6 +332,21 @@ impl<D: SharedDisk> Node<D> {
                 .unready(),
         )
     }
+}
+
+/// Returns a finding if the server's disk is sick (P6). The server stays ready while its cluster
+/// needs it, because stopping it would then stop the shard.
+fn sick_disk(shard: &Shard, now: Time) -> Option<Finding> {
+    let DiskSpeed::Sick { is_needed } = shard.disk_speed(now) else { return None };
+    let sync = layout::duration(shard.last_sync());
+    let effect = match is_needed {
+        true => "its cluster has no quick majority without it; bring up the other servers first, then",
+        false => "other servers are far quicker; send clients to those, and",
+    };
+
+    let text = format!("its disk takes {sync} for a sync, and {effect} repair or replace the disk");
+    let finding = Finding::new(FindingKind::DiskSlow, text);
+    Some(if is_needed { finding } else { finding.unready() })
 }
 
 /// Returns the findings about a server's certificates and security files at `date`, in seconds

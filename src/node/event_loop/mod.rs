@@ -463,7 +463,7 @@ impl<D: SharedDisk> Node<D> {
         for token in finished {
             self.conns.drain(token, "the client asked for that", received);
         }
-        let election = |peer| state.shard.timeouts_for_peer(now, peer).election();
+        let election = |peer| state.shard.timeouts().stretched(state.shard.stall_of(now, peer)).election();
         self.conns.close_silent_peers(now, &self.peers, election, received);
     }
 

@@ -168,7 +168,7 @@ impl<D: SharedDisk> Node<D> {
             return Vec::new();
         }
         let is_preferred = |peer: &&NodeId| match &self.latest_config {
-            Some(config) => config.is_preferred_leader(**peer),
+            Some(config) => config.preferred_leaders.contains(peer),
             None => self.conns.context.is_preferred_leader(**peer),
         };
 
@@ -192,12 +192,16 @@ impl<D: SharedDisk> Node<D> {
     fn handover_obstacle(&self, shard: &Shard, now: Time, peer: NodeId) -> Option<String> {
         if self.preference.chosen_in == Some(shard.replica().promised()) {
             Some("an operator has chosen this leader; `bank lead` chooses another".into())
+        } else if !shard.replica().hears(now, peer) && shard.stall_of(now, peer).is_zero() {
+            Some(format!("{peer} is down"))
+        } else if !shard.keeps_pace(now, peer) {
+            Some(format!("{peer} is much slower"))
         } else if !self.preference.offers.contains_key(&peer) {
-            Some(format!("{peer} is down, is not ready, or has just proved too slow to lead"))
+            Some(format!("{peer} does not offer to lead; check its status and its configuration"))
         } else if !self.unreachable.is_reached_by_all(now, peer) {
             Some(format!("some servers cannot reach the client address of {peer}"))
         } else if !shard.could_yield_to(now, peer) {
-            Some(format!("the disk of {peer} is full, damaged, or much slower than its own"))
+            Some(format!("the disk of {peer} is full or under repair"))
         } else {
             None
         }

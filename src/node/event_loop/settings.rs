@@ -95,7 +95,7 @@ impl<D: SharedDisk> Node<D> {
                 None
             });
         }
-        self.preference.is_preferred = config.is_preferred_leader(self.me);
+        self.preference.is_preferred = config.preferred_leaders.contains(&self.me);
         self.latest_config = Some(config);
     }
 }

@@ -7,7 +7,7 @@ use crate::base::types::{NodeId, ShardId};
 use crate::base::vec_map::VecMap;
 use crate::node::health::text::BankHealth;
 use crate::transport::admin::command::{AdminCommand, AdminReport};
-use crate::transport::admin::connection::{self, AskError};
+use crate::transport::admin::connection::{self, AdminConnection, AskError, STATUS_TIMEOUT};
 use crate::transport::admin::growth::joined_clusters;
 use crate::transport::admin::status::Status;
 use crate::transport::connections::Context;
@@ -23,6 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A status that takes longer than this is compared with a new one of its leader.
 const SLOW_ANSWER: Duration = Duration::from_millis(250);
+
+/// A slow server needs a turn to end, and up to two more to accept a connection and answer it.
+const STALLS_PER_ANSWER: u32 = 3;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -74,20 +77,44 @@ fn with_accounts(context: &Context, status: Status) -> Status {
     Status { accounts, ..status }
 }
 
-/// Queries the status of all servers concurrently, because it takes a while to detect that a server
-/// is down.
+/// Queries the status of all servers. One that does not answer in time gets a second, longer wait
+/// if its peers know it to be that slow (P6).
 pub(crate) fn ask_all(context: &Context) -> VecMap<NodeId, StatusResult> {
+    let mut statuses = ask_each(context, context.roster().servers().map(|server| (server, STATUS_TIMEOUT)));
+
+    let mut slow = VecMap::new();
+    for (peer, stall) in
+        statuses.values().flatten().flat_map(|status| &status.pace).flat_map(|pace| &pace.stalls)
+    {
+        let timeout = *stall * STALLS_PER_ANSWER;
+        if timeout > STATUS_TIMEOUT && matches!(statuses.get(peer), Some(Err(AskError::Unreachable(_)))) {
+            slow.insert(*peer, timeout);
+        }
+    }
+    for (server, status) in ask_each(context, slow.into_iter()) {
+        statuses.insert(server, status);
+    }
+    statuses
+}
+
+/// Queries these servers with their timeouts. It does so concurrently, because it takes a while to
+/// detect that a server is down.
+fn ask_each(
+    context: &Context,
+    servers: impl Iterator<Item = (NodeId, Duration)>,
+) -> VecMap<NodeId, StatusResult> {
+    let ask =
+        |server, timeout| ask_with_lag(context, server, timeout).map(|status| with_accounts(context, status));
     std::thread::scope(|scope| {
-        let ask = |server| ask_with_lag(context, server).map(|status| with_accounts(context, status));
         let asked: Vec<_> =
-            context.roster().servers().map(|server| (server, scope.spawn(move || ask(server)))).collect();
+            servers.map(|(server, timeout)| (server, scope.spawn(move || ask(server, timeout)))).collect();
         let gone = |_| Err(AskError::Unreachable("the request panicked".into()));
         asked.into_iter().map(|(server, asked)| (server, asked.join().unwrap_or_else(gone))).collect()
     })
 }
 
-fn ask_one(context: &Context, server: NodeId) -> StatusResult {
-    match connection::ask(context, server, &AdminCommand::Status)? {
+fn ask_one(context: &Context, server: NodeId, timeout: Duration) -> StatusResult {
+    match AdminConnection::open(context, server, timeout)?.ask(&AdminCommand::Status)? {
         AdminReport::Status(status) => Ok(*status),
         _ => Err(AskError::Refused(format!("{server} sent an unexpected answer"))),
     }
@@ -95,12 +122,12 @@ fn ask_one(context: &Context, server: NodeId) -> StatusResult {
 
 /// Queries one server. If a follower answers late, its leader has gone on since the other servers
 /// answered, and is asked again for the follower's lag.
-fn ask_with_lag(context: &Context, server: NodeId) -> StatusResult {
+fn ask_with_lag(context: &Context, server: NodeId, timeout: Duration) -> StatusResult {
     let begun = Instant::now();
-    let mut status = ask_one(context, server)?;
+    let mut status = ask_one(context, server, timeout)?;
 
     let leader = status.leader.filter(|leader| *leader != server && begun.elapsed() > SLOW_ANSWER);
-    if let Some(Ok(leader)) = leader.map(|leader| ask_one(context, leader)) {
+    if let Some(Ok(leader)) = leader.map(|leader| ask_one(context, leader, STATUS_TIMEOUT)) {
         status.lag = status.lag.max(leader.decided.0.saturating_sub(status.applied.0));
     }
     Ok(status)

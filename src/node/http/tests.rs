@@ -356,6 +356,7 @@ fn the_status_is_json() {
         "server": "S4", "shard": "D2", "version": env!("CARGO_PKG_VERSION"), "uptime_s": 101.5, "turned_ms_ago": 1500,
         "stopped": null, "failed": false, "role": "leader", "ballot": "7.S4", "leader": "S4",
         "decided": 42, "applied": 42, "lag": 3, "digest": "000000000000beef", "level": 1, "disputed": false,
+        "pace": null,
         "accounts": 5000, "named": {"accounts": 31, "keys": 32, "reservations": 33},
         "split": null, "listed_clusters": null,
         "journal": {"bytes": 900, "unwritten_bytes": 34, "unindexed_bytes": 35, "lacking_bytes": 36},

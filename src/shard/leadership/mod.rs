@@ -191,7 +191,7 @@ impl Shard {
 
     /// Whether `peer` is quick, or not much slower than this server has recently been. A stall
     /// changes with each sync, and the two servers have their slow syncs at different times.
-    fn keeps_pace(&self, now: Time, peer: NodeId) -> bool {
+    pub(crate) fn keeps_pace(&self, now: Time, peer: NodeId) -> bool {
         // A third of the election timeout is the longest stall that does not stretch it (P6).
         let tolerated = (self.settings.configured_timeouts.election() / 3).max(self.stalls.0.own_peak() * 2);
         self.stalls.0.is_quicker(now, peer, tolerated)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::base::config::{ClusterTimeouts, Timeouts};
 use crate::base::types::{NodeId, Time};
-use crate::shard::Shard;
+use crate::shard::{DiskSpeed, Shard};
 
 impl Shard {
     /// Records how long the turn that has just ended took, and one of its syncs.
@@ -51,21 +51,20 @@ impl Shard {
         &self.settings.cluster_timeouts
     }
 
-    /// The timeouts for waiting on `peer` alone.
-    pub(crate) fn timeouts_for_peer(&self, now: Time, peer: NodeId) -> Timeouts {
-        self.settings.timeouts.stretched(self.stalls.0.of_server(now, peer))
+    /// See [`Stalls::of_server`](super::stalls::Stalls::of_server).
+    pub(crate) fn stall_of(&self, now: Time, server: NodeId) -> Duration {
+        self.stalls.0.of_server(now, server)
     }
 
     /// The timeouts with which programs should wait for this server. They allow for its slowness
-    /// only as far as its cluster has no quicker majority.
+    /// only if no other server is much quicker.
     pub(crate) fn timeouts_for_programs(&self, now: Time) -> Timeouts {
-        let configured = self.settings.configured_timeouts;
         let stalls = &self.stalls.0;
-        if !stalls.has_slow_server {
-            return configured;
+        if stalls.has_slow_server && !stalls.has_much_quicker(now, &self.settings) {
+            *self.settings.cluster_timeouts.usual()
+        } else {
+            self.settings.configured_timeouts
         }
-        let (of_cluster, _) = stalls.of_cluster(now, self.settings.shard, &self.settings);
-        configured.stretched(stalls.own().min(of_cluster))
     }
 
     /// The server that stretches the timeouts for this server's own cluster, if any does.
@@ -80,8 +79,7 @@ impl Shard {
         self.stalls.0.last_sync()
     }
 
-    /// See [`Stalls::is_disk_sick`](super::stalls::Stalls::is_disk_sick).
-    pub(crate) fn is_disk_sick(&self, now: Time) -> bool {
-        self.stalls.0.is_disk_sick(now, &self.settings)
+    pub(crate) fn disk_speed(&self, now: Time) -> DiskSpeed {
+        self.stalls.0.disk_speed(now, &self.settings)
     }
 }

@@ -35,8 +35,6 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
 const REPORT_HEARTBEATS: u32 = 40;
 /// A report must outlast the longest election timer that it causes.
 const REPORT_STALLS: u32 = 6;
-/// A server is *much* slower than another if it stalls this many times as long.
-const MUCH_SLOWER: u32 = 4;
 /// A search for a leader allows for a stall of its own duration divided by this number. Each
 /// attempt then lasts at most twice as long as all earlier ones together.
 const SEARCH_STALLS: u32 = 9;
@@ -71,6 +69,23 @@ impl RecentLongest {
     }
 }
 
+/// How a server's disk compares with those of other servers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum DiskSpeed {
+    /// It is quick, or no server is much quicker.
+    Usual,
+    /// It is *sick*: its last two syncs each took an election timeout, and some server is much
+    /// quicker. `is_needed` means that no majority of its own cluster is.
+    Sick { is_needed: bool },
+}
+
+/// The numbers of servers that are much quicker than this one.
+#[derive(Default)]
+struct QuickerServers {
+    peers: usize,
+    in_bank: usize,
+}
+
 /// The stalls of this server and of its witnesses.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Stalls {
@@ -78,6 +93,7 @@ pub(crate) struct Stalls {
     last_syncs: [Duration; 2],
     /// The end of the last turn that had a sync.
     synced_at: Option<Time>,
+    last_turn: Duration,
     turns: RecentLongest,
     syncs: RecentLongest,
     reports: Vec<StallReport>,
@@ -89,7 +105,8 @@ pub(crate) struct Stalls {
 struct StallReport {
     server: NodeId,
     stall: Duration,
-    expires: Time,
+    /// `None` if the server is known to have stopped.
+    expires: Option<Time>,
 }
 
 impl Stalls {
@@ -99,6 +116,7 @@ impl Stalls {
             self.last_syncs = [sync, self.last_syncs[0]];
             self.synced_at = Some(now);
         }
+        self.last_turn = took;
         self.turns.record(now, took);
         self.syncs.record(now, sync.unwrap_or_default());
     }
@@ -107,13 +125,13 @@ impl Stalls {
         let stall = limited(stall);
         let expires = now + timeouts.heartbeat() * REPORT_HEARTBEATS + stall * REPORT_STALLS;
         self.reports.retain(|report| report.server != server);
-        self.reports.push(StallReport { server, stall, expires });
+        self.reports.push(StallReport { server, stall, expires: Some(expires) });
     }
 
     /// Stops counting `server` as live until it reports again.
     pub(crate) fn record_stop(&mut self, server: NodeId) {
         if let Some(report) = self.reports.iter_mut().find(|report| report.server == server) {
-            report.expires = Time::default();
+            report.expires = None;
         }
     }
 
@@ -142,17 +160,36 @@ impl Stalls {
     /// quick.
     pub(crate) fn is_quicker(&self, now: Time, peer: NodeId, delay: Duration) -> bool {
         let report = self.reports.iter().find(|report| report.server == peer);
-        report.is_none_or(|report| report.stall < delay && now < report.expires)
+        report.is_none_or(|report| report.stall < delay && Some(now) < report.expires)
     }
 
-    /// Whether this server's disk is *sick*: its last two syncs each took an election timeout, and
-    /// a majority of its cluster is much quicker.
-    pub(crate) fn is_disk_sick(&self, now: Time, settings: &CoreSettings) -> bool {
+    pub(crate) fn disk_speed(&self, now: Time, settings: &CoreSettings) -> DiskSpeed {
         let sync = self.last_syncs[0].min(self.last_syncs[1]);
-        self.has_slow_server
-            && sync >= settings.configured_timeouts.election()
-            && self.of_cluster(now, settings.shard, settings).0 * MUCH_SLOWER
-                <= limited(sync * SYNCS_PER_TURN)
+        if !self.has_slow_server || sync < settings.configured_timeouts.election() {
+            return DiskSpeed::Usual;
+        }
+
+        match self.count_much_quicker(now, limited(sync * SYNCS_PER_TURN), settings) {
+            QuickerServers { in_bank: 0, .. } => DiskSpeed::Usual,
+            QuickerServers { peers, .. } => DiskSpeed::Sick { is_needed: peers < settings.roster.majority() },
+        }
+    }
+
+    /// Whether any live server, of any cluster, is much quicker than this one.
+    pub(crate) fn has_much_quicker(&self, now: Time, settings: &CoreSettings) -> bool {
+        self.count_much_quicker(now, self.own(), settings).in_bank > 0
+    }
+
+    /// A stall of zero shows nothing: it comes from an earlier release, or before a measurement.
+    fn count_much_quicker(&self, now: Time, stall: Duration, settings: &CoreSettings) -> QuickerServers {
+        let mut count = QuickerServers::default();
+        for report in self.live_reports(now) {
+            if !report.stall.is_zero() && report.stall * Timeouts::MUCH_SLOWER <= stall {
+                count.peers += usize::from(settings.roster.same_cluster(report.server, settings.me));
+                count.in_bank += 1;
+            }
+        }
+        count
     }
 
     /// The stall that another server has reported, or zero if it is not live.
@@ -195,13 +232,15 @@ impl Stalls {
 
         // A quick server may be unable to vote, so a search that goes on waits for slower ones too.
         let stall = (searched / SEARCH_STALLS).clamp(among_quickest(majority), among_quickest(live.len()));
-        // No request waits for the check-quorum, so it can allow for the next failure.
+        // Giving up on a majority serves nobody, so it allows for an unnoticed failure.
         let quorum_stall = among_quickest(majority + 1).max(own);
-        let is_outpaced = own >= configured.election() && among_quickest(1) * MUCH_SLOWER <= own;
+        let is_outpaced =
+            own >= configured.election() && self.count_much_quicker(now, own, settings).peers > 0;
 
         ElectionPace {
             timeout: configured.stretched(stall).election(),
             quorum_timeout: configured.stretched(quorum_stall).election(),
+            last_turn: if self.has_slow_server { self.last_turn } else { Duration::ZERO },
             defers: is_outpaced && searched < configured.stretched(own).election(),
         }
     }
@@ -238,8 +277,10 @@ impl Stalls {
         stalls
     }
 
+    /// A report outlasts this server's own stall, during which the next one waits in a socket.
     fn live_reports(&self, now: Time) -> impl Iterator<Item = &StallReport> {
-        self.reports.iter().filter(move |report| now < report.expires)
+        let own = self.own();
+        self.reports.iter().filter(move |report| report.expires.is_some_and(|expires| now < expires + own))
     }
 }
 

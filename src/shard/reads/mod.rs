@@ -351,8 +351,9 @@ impl WaitingReads {
         let excess = self.pending.len().saturating_sub(settings.limits.waiting_reads / 2);
         let confirmed = replica.confirmed_round();
         let is_stuck = |read: &&mut PendingLeaderQuery| {
+            let unextended = read.deadline.min(read.arrived + settings.timeouts.read());
             read.round.is_some_and(|round| round <= confirmed)
-                && read.deadline + settings.timeouts.in_doubt() <= now + settings.timeouts.read()
+                && unextended + settings.timeouts.in_doubt() <= now + settings.timeouts.read()
         };
         for read in self.pending.iter_mut().take(excess).filter(is_stuck) {
             read.deadline = read.deadline.min(now);

@@ -351,3 +351,18 @@ fn a_refusal_hides_no_predecessor_from_a_read() {
         [(5, Err(TxnStatus::Done)), (2, Ok(11))]
     );
 }
+
+/// The lock's participants are the first two shards.
+#[test]
+fn a_read_waits_longer_only_if_a_participant_of_a_lock_is_slow() {
+    for (slow_shard, gives_up) in [(2, false), (3, true)] {
+        let (mut shard, now) = shared();
+        let slow_server = shard.settings.roster.servers_of(ShardId(slow_shard)).next().expect("a server");
+        turn(&mut shard, now, slow::stall_of(slow_server, 6000));
+        turn(&mut shard, now, submit(1, prepare(1, 1)));
+        turn(&mut shard, now, read(2, 1));
+
+        let out = turn(&mut shard, now + Timeouts::default().read(), Input::Timer { random: 1 });
+        assert_eq!(out.replies.iter().any(|(_, reply)| reply.number() == 2), gives_up, "P6");
+    }
+}

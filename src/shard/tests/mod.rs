@@ -61,7 +61,8 @@ fn turn_of_many(shard: &mut Shard, now: Time, inputs: Vec<Input>) -> Output {
         all.replies.extend(done.replies);
         all.events.extend(done.events);
         all.connect.extend(done.connect);
-        // Messages to other servers are lost. S1 receives its own.
+        all.paxos.now.extend(done.paxos.now);
+        // Messages to other servers are not delivered. S1 receives its own.
         let own: Vec<_> = done.paxos.after.into_iter().filter(|(to, _)| *to == S1).collect();
         if own.is_empty() {
             return all;

@@ -2,7 +2,7 @@
 
 use super::rollback_detection::testimony;
 use super::*;
-use crate::paxos::message::{ForgottenVotes, PreVoteReply, Prepare};
+use crate::paxos::message::{ForgottenVotes, Heartbeat, PreVote, PreVoteReply, Prepare};
 use crate::shard::witness::Testimony;
 
 pub(super) fn transfer(request: u64) -> Input {
@@ -132,23 +132,26 @@ fn another_cluster_stretches_only_its_own_timeouts_and_only_while_its_majority_i
     assert_eq!(*shard.cluster_timeouts().longest(), usual, "the reports have expired");
 }
 
-/// Counts the campaigns of S1 in a minute without any promise. S3 is quick, and S2, which grants
-/// all pre-votes, has the stall `stall_ms`.
-fn count_campaigns(stall_ms: u64) -> usize {
-    let (mut shard, mut now) = leader_of_three();
+/// Returns the times at which S1 campaigns in a minute without any promise. Its own syncs take
+/// `sync_ms`. S3 is quick, and S2, which grants all pre-votes, has the stall `stall_ms`.
+fn campaign_times(sync_ms: u64, stall_ms: u64) -> Vec<Duration> {
+    let (mut shard, begun) = leader_of_three();
+    let mut now = begun;
     turn(&mut shard, now, Input::Resume);
-    let mut campaigns = 0;
+    let mut campaigns = Vec::new();
     for _ in 0..600 {
         now = now + Duration::from_millis(100);
         turn(&mut shard, now, stall_of(S2, stall_ms));
         turn(&mut shard, now, stall_of(NodeId(3), 1));
+        shard.record_turn(now, Duration::ZERO, Some(Duration::from_millis(sync_ms)));
+
+        let promised = shard.replica().promised();
         for (_, message) in turn(&mut shard, now, Input::Timer { random: now.0 }).paxos.now {
             let Message::PreVote(ask) = message else { continue };
-            let promised = shard.replica().promised();
             let grant = PreVoteReply { attempt: ask.attempt, granted: true, promised, voter: true };
             turn(&mut shard, now, from_s2(Message::PreVoteReply(grant)));
-            campaigns += usize::from(shard.replica().promised() > promised);
         }
+        campaigns.extend((shard.replica().promised() > promised).then(|| now.since(begun)));
     }
     campaigns
 }
@@ -156,8 +159,67 @@ fn count_campaigns(stall_ms: u64) -> usize {
 /// The quick S3 may be unable to vote, and then the slow S2 needs time for its promise.
 #[test]
 fn campaigns_that_fail_become_patient_enough_for_the_slowest_server() {
-    let [beside_quick, beside_slow] = [1, 6000].map(count_campaigns);
+    let [beside_quick, beside_slow] = [1, 6000].map(|stall_ms| campaign_times(0, stall_ms).len());
     assert!(beside_quick > 80 && (3..16).contains(&beside_slow), "{beside_quick}, {beside_slow}");
+}
+
+#[test]
+fn a_much_slower_server_leaves_the_campaign_to_others_for_a_while() {
+    let [as_quick, much_slower] = [0, 1500].map(|sync_ms| campaign_times(sync_ms, 1)[0].as_secs());
+    assert_eq!((as_quick, much_slower), (0, 18), "P6");
+}
+
+#[test]
+fn a_sick_disk_is_still_reported_at_the_end_of_a_long_turn() {
+    let (mut shard, mut now) = leader_of_three();
+    let sync = Duration::from_millis(1500);
+    let is_sick = [(); 3].map(|()| {
+        turn_of_many(&mut shard, now, vec![stall_of(S2, 1), stall_of(NodeId(3), 1)]);
+        now = now + 3 * sync;
+        shard.record_turn(now, 3 * sync, Some(sync));
+        shard.disk_speed(now) == DiskSpeed::Sick { is_needed: false }
+    });
+    assert_eq!(is_sick, [false, true, true], "P6");
+}
+
+#[test]
+fn a_slow_disk_is_not_sick_beside_servers_that_report_no_stall() {
+    let (mut shard, now) = leader_of_three();
+    turn_of_many(&mut shard, now, vec![stall_of(S2, 0), stall_of(NodeId(3), 0)]);
+    for sync in [Duration::from_secs(1); 2] {
+        shard.record_turn(now, sync, Some(sync));
+    }
+    assert_eq!(shard.disk_speed(now), DiskSpeed::Usual);
+}
+
+/// S2 has just begun to hang, and S3 is in a long sync.
+#[test]
+fn a_majority_is_not_given_up_while_a_slow_peer_may_still_answer() {
+    for (stall_ms, standing) in [(6000, Standing::Searching), (1, Standing::NoQuorum)] {
+        let (mut shard, now) = leader_of_three();
+        turn_of_many(&mut shard, now, vec![Input::Resume, stall_of(S2, 1), stall_of(NodeId(3), stall_ms)]);
+        turn(&mut shard, now + Duration::from_millis(700), Input::Timer { random: 1 });
+        assert_eq!(shard.replica().standing(now + Duration::from_millis(1500)), standing, "P6");
+    }
+}
+
+/// The leader's next heartbeats wait in another socket.
+#[test]
+fn a_follower_grants_no_pre_vote_because_of_its_own_long_turn() {
+    let (mut shard, now) = leader_of_three();
+    let heartbeat =
+        Heartbeat { ballot: Ballot::new(2, S2), round: 1, decided: Slot::ZERO, phase1_end: Slot::ZERO };
+    turn_of_many(
+        &mut shard,
+        now,
+        vec![from_s2(Message::Heartbeat(heartbeat)), stall_of(S2, 1), stall_of(NodeId(3), 1)],
+    );
+    let sync = Duration::from_millis(1500);
+    shard.record_turn(now + sync, sync, Some(sync));
+
+    let message = Message::PreVote(PreVote { attempt: 1, has_space: true, voter: true }).into();
+    let sent = turn(&mut shard, now + sync, Input::Peer { from: NodeId(3), message }).paxos.now;
+    assert!(matches!(&sent[..], [(_, Message::PreVoteReply(reply))] if !reply.granted), "P6: {sent:?}");
 }
 
 #[test]

@@ -10,11 +10,12 @@
 use super::STEP_US;
 use super::gateways::Gateways;
 use super::shop::{Attempt, Job, Shop};
-use crate::base::config::Timeouts;
+use crate::base::config::limits::SEGMENT_BYTES;
+use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{NodeId, ShardId, Time, TxnId};
 use crate::coordinator::Op;
 use crate::ledger::Account;
-use crate::shard::Shard;
+use crate::shard::{DiskSpeed, Shard};
 use crate::sim::chaos::{SeedSummary, Simulation};
 use crate::sim::faults::power::StopCause;
 use crate::sim::faults::wall_clocks::WallFaults;
@@ -30,6 +31,9 @@ const SECOND_US: u64 = 1_000_000;
 const SETTLING_US: u64 = 15 * SECOND_US;
 /// The time after which a gateway has answered or given up every request.
 const ANSWER_US: u64 = 31 * SECOND_US;
+/// The time within which other clusters notice that one has lost its quick majority. Their
+/// recoverers may abort the payments of that time.
+const NOTICE_US: u64 = 2 * SECOND_US + MARGIN_US;
 /// The time that quick servers may take for a request or an election, beside any timeout.
 const MARGIN_US: u64 = 200_000;
 
@@ -122,6 +126,9 @@ fn draw_plan(rng: &mut SplitMix64, servers: u16) -> Plan {
     let mut plan = Plan::with_default_settings(rng, |plan| {
         plan.options.topology.clusters == 3 && plan.options.topology.servers_per_cluster == servers
     });
+    // With the usual tiny segments, a backlog would take a dozen syncs in one turn.
+    plan.options.segment_bytes = SEGMENT_BYTES;
+    plan.options.limits = Limits::default();
     plan.options.weather = Weather::CALM;
     plan.options.sync_us = (400, 500);
     plan.wall_faults = WallFaults::default();
@@ -240,17 +247,16 @@ impl SickBank {
         self.check_payments(5 * SECOND_US, MARGIN_US);
     }
 
-    /// Checks that exactly those servers report a sick disk whose cluster does better without them.
+    /// Checks that exactly the sick servers report that, and know whether their cluster needs them.
     fn check_reports(&self) {
         for shard in [self.payer, self.payee, self.third] {
             for server in self.live_servers(shard) {
                 let local = self.run.world.servers[&server].clock.local(self.now());
-                let expected = self.sick.contains(&server) && self.has_quick_majority(shard);
-                assert_eq!(
-                    self.core(server).is_disk_sick(local),
-                    expected,
-                    "P6: the disk of {server} is sick"
-                );
+                let expected = match self.sick.contains(&server) {
+                    true => DiskSpeed::Sick { is_needed: !self.has_quick_majority(shard) },
+                    false => DiskSpeed::Usual,
+                };
+                assert_eq!(self.core(server).disk_speed(local), expected, "P6: the disk of {server}");
             }
         }
     }
@@ -278,8 +284,11 @@ impl SickBank {
             self.pass_time(STEP_US);
         }
 
-        let limits = [if self.has_quick_majority(self.payer) { limit_us } else { ANSWER_US }, ANSWER_US];
-        for (shop, limit_us) in self.shops.iter().zip(limits) {
+        let first = match self.has_quick_majority(self.payer) {
+            true => (begun, limit_us),
+            false => (Time(begun.0 + NOTICE_US), ANSWER_US),
+        };
+        for (shop, (begun, limit_us)) in self.shops.iter().zip([first, (begun, ANSWER_US)]) {
             let is_late = |one: &&Attempt| one.served.is_none_or(|served| served.0 > one.sent.0 + limit_us);
             let mut attempts = shop.attempts.iter().filter(|one| (begun..=end).contains(&one.sent));
             if let Some(late) = attempts.find(is_late) {
@@ -358,6 +367,11 @@ mod tests {
     #[cfg_attr(feature = "full", test)]
     fn a_leader_stays_when_it_comes_to_need_a_sick_follower() {
         check(3, Sickness::Minority, Failure::FollowerHangs);
+    }
+
+    #[cfg_attr(feature = "full", test)]
+    fn payments_succeed_while_a_sick_follower_helps_to_elect_a_leader() {
+        check(3, Sickness::Minority, Failure::LeaderHangs);
     }
 
     #[cfg_attr(feature = "full", test)]

@@ -14,6 +14,7 @@ use crate::transport::admin::findings::{Finding, FindingKind};
 pub struct ConfigState {
     /// The addresses in effect. The server's own addresses are those with which it started.
     pub(crate) addresses: BTreeMap<NodeId, Endpoints>,
+    pub(crate) preferred_leaders: Vec<NodeId>,
     /// The reasons why the file, or a part of it, is not in effect.
     pub(crate) findings: Vec<Finding>,
     /// The number of clusters in the file.

@@ -21,7 +21,7 @@ use crate::transport::blocking_connection::BlockingConnection;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for `Status` and `Split`, which servers answer without waiting. The caller wants to
 /// know at once whether a server is up.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection is reused only for this long after its last report. If the host has vanished
 /// meanwhile, a new connection detects that much sooner.

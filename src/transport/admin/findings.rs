@@ -93,7 +93,7 @@ named_enum! {
         LevelHeld => "level-held",
         /// This server is too far behind its leader to stand in for another one (Q11).
         Behind => "behind",
-        /// This server's disk is far slower than those of a majority of its cluster (P6).
+        /// This server's disk is far slower than those of other servers (P6).
         DiskSlow => "disk-slow",
         /// This server leads, although a peer is a preferred leader (Q9).
         HandoverPending => "handover-pending",

@@ -119,6 +119,8 @@ pub struct Pace {
     pub stretched_by: Option<NodeId>,
     /// The round trip to each peer that has recently answered.
     pub round_trips: Vec<(NodeId, Duration)>,
+    /// The time for which each peer may be silent while it runs, by its own report.
+    pub stalls: Vec<(NodeId, Duration)>,
 }
 
 /// The named accounts of a server's shard, and the clocks that date their transactions.

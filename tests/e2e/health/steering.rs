@@ -65,8 +65,10 @@ fn the_leadership_follows_the_preferred_leaders_in_the_file() {
 
 #[cfg_attr(feature = "full", test)]
 fn status_says_when_a_preferred_leader_takes_over_or_why_not() {
-    let mut bank = Watched::start(1, "preferred_leaders = [\"S2\"]");
+    let mut bank = Watched::start(1, "preferred_leaders = []");
     bank.all.kill(2);
+    let text = fs::read_to_string(&bank.all.path).expect("the configuration");
+    fs::write(&bank.all.path, text.replace("[]", "[\"S2\"]")).expect("the configuration");
     bank.status_says(1, "because S2 is down");
     bank.all.launch_all(&[2]);
     eventually("a pending handover", || {
