@@ -103,11 +103,20 @@ impl Runner {
             }
         }
         self.look_at_servers()?;
+        if self.old_leaders.iter().any(|old| self.returns_without_majority(old)) {
+            self.announce_absent()?;
+        }
         self.servers.mend_links(&earlier)?;
 
         self.barrier(true)?;
         self.figures.failovers.extend(stopwatch.stop(&mut self.servers)?);
         self.resume_recovery()
+    }
+
+    /// Whether an old leader is no longer cut off, but too many servers are down for an election to
+    /// depose it. It must then step down before its value can reach further servers.
+    fn returns_without_majority(&self, old: &OldLeader) -> bool {
+        self.servers.state(old.server) == ServerState::Live && !self.leaders.contains_key(&old.shard)
     }
 
     fn open_session(&mut self) -> Result<(), CommandError> {

@@ -416,6 +416,16 @@ fn a_value_that_changes_sides_is_decided_without_a_majority() {
     assert_eq!(outcomes.last().expect("outcomes"), "typed | 1 | (1, 2, 3) | intra-shard | committed");
 }
 
+/// The transfer commits if it reaches S3. Most runs would be too quick for that, so this plays the
+/// story many times.
+#[cfg_attr(feature = "full", test)]
+fn an_old_leader_that_returns_without_a_majority_decides_nothing() {
+    let commands = "F(S5); partition [S1, S4] [S2, S3, S5]; (1, 2, 3); partition [S1, S3, S5] [S2] [S4]; \
+                    F(S1); F(S4); heal; R(S5); recover all";
+    let outcomes = Story::typed(5, commands).outcomes(&[Pace::WithoutTimeouts; 16]);
+    assert!(outcomes.iter().any(|line| line.ends_with("aborted: no-quorum")), "{outcomes:?}");
+}
+
 #[test]
 fn a_transfer_to_a_missing_account_goes_to_no_old_leader() {
     let outcomes = Story::typed(3, "partition [S1]; (1, 16, 1)").outcomes(&[Pace::WithoutTimeouts]);
