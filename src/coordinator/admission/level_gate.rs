@@ -55,11 +55,17 @@ impl Requirement<'_> {
                 is_everywhere: false,
             });
         }
-        let (shards, Needs { feature, preferred, is_everywhere }) = match &unsent.work {
-            ValidOp::Txn(txn) => (&txn.participants()[..], txn.needs()?),
-            ValidOp::Read(read) => (read.shards(), read.needs()?),
+        let Needs { feature, preferred, is_everywhere } = match &unsent.work {
+            ValidOp::Txn(txn) => txn.needs()?,
+            ValidOp::Read(read) => read.needs()?,
         };
-        Some(Requirement { shards, feature, preferred, is_optional: false, is_everywhere })
+        Some(Requirement {
+            shards: unsent.work.shards(),
+            feature,
+            preferred,
+            is_optional: false,
+            is_everywhere,
+        })
     }
 }
 

@@ -30,6 +30,13 @@ impl ValidOp {
         if let ValidOp::Txn(txn) = self { Some(txn) } else { None }
     }
 
+    pub(crate) fn shards(&self) -> &[ShardId] {
+        match self {
+            ValidOp::Txn(txn) => txn.participants(),
+            ValidOp::Read(read) => read.shards(),
+        }
+    }
+
     /// The outcome to report if the operation cannot be sent (T8).
     pub(crate) fn outcome_if_unsent(&self, why: Reason) -> Outcome {
         self.txn().map_or(Unserved::Refused(why).into(), |txn| txn.outcome_if_unsent(why).into())
@@ -71,10 +78,9 @@ impl Unsent {
         self.work.txn().filter(|_| self.check.is_none())
     }
 
-    /// Chooses the timeouts of the transaction's participants (P6). Any other operation may depend
-    /// on any shard.
+    /// Chooses the timeouts of the shards that the operation concerns (P6).
     pub(crate) fn timeouts<'a>(&self, all: &'a ClusterTimeouts) -> &'a Timeouts {
-        self.txn_on_known_accounts().map_or(all.longest(), |txn| all.of_all(txn.participants()))
+        all.of_all(self.work.shards())
     }
 
     pub(crate) fn needs_session(&self) -> bool {

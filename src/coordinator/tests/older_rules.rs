@@ -4,6 +4,7 @@ use super::named::{account_in, client, execute, outcomes, stamped, vote};
 use super::queries::tell;
 use super::*;
 use crate::bank::KeyAnswer;
+use crate::base::config::ClusterTimeouts;
 use crate::base::config::rules::{LEVEL_OF_0_3, LEVEL_OF_0_4};
 use crate::coordinator::message::QueryRoundAnswer;
 use crate::ledger::{self, Amount, Entry, EntryKind, Page, Reading, Stamp};
@@ -101,4 +102,24 @@ fn a_pipeline_reads_each_key_and_waits_only_once() {
         assert_eq!(outcomes(&out), [Outcome::Write(WriteOutcome::Repeated(first()))]);
     }
     assert_eq!(outcomes(&look_up(&mut world, &out, &[])), [Outcome::Write(WriteOutcome::Unsupported)]);
+}
+
+#[test]
+fn a_slow_cluster_prolongs_no_wait_for_the_level_of_another() {
+    let configured = Timeouts::default();
+    let slow = [(ShardId(2), Duration::from_millis(1500))];
+
+    for op in [Op::ledger(deposit()), Op::Account(account_in(1))] {
+        let mut world = World::client();
+        world.coordinator.set_timeouts(&ClusterTimeouts::stretched(
+            &configured,
+            Duration::ZERO,
+            slow.into_iter(),
+        ));
+        world.turn([Input::Submit { tag: 7, op: op.clone() }]);
+        world.later(configured.heartbeat(), []);
+
+        let out = world.later(configured.read(), []);
+        assert!(!out.answers.is_empty(), "P6: {op:?} still waits");
+    }
 }
