@@ -15,6 +15,7 @@ use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{NodeId, ShardId, Time, TxnId};
 use crate::coordinator::Op;
 use crate::ledger::Account;
+use crate::net::redial::REDIAL_BACKOFF;
 use crate::shard::{DiskSpeed, Shard};
 use crate::sim::chaos::{SeedSummary, Simulation};
 use crate::sim::faults::power::StopCause;
@@ -276,7 +277,11 @@ impl SickBank {
     /// Lets `length_us` pass, and checks that all payments of that time succeed. Those of the first
     /// shop may take `limit_us`, unless its payer lacks a quick majority.
     fn check_payments(&mut self, length_us: u64, limit_us: u64) {
-        let begun = self.now();
+        self.check_payments_since(self.now(), length_us, limit_us);
+    }
+
+    /// Like [`SickBank::check_payments`], and includes the payments from `begun` on.
+    fn check_payments_since(&mut self, begun: Time, length_us: u64, limit_us: u64) {
         self.pass_time(length_us);
         let end = self.now();
         while self.shops.iter().filter_map(Shop::waits_since).any(|since| since <= end) {
@@ -299,15 +304,19 @@ impl SickBank {
 
     fn check_failover(&mut self) {
         let leader = self.leader(self.payer);
+        let failed_at = self.now();
         let timers_us = if self.case.failure == Failure::LeaderDies {
             self.kill(leader);
+            // The leader's last frames may arrive after the first refusal. Real servers dial again.
+            self.pass_time(REDIAL_BACKOFF.as_micros() as u64);
+            self.run.world.refuse_peers(leader);
             0
         } else {
             self.hang(leader);
             2 * Timeouts::default().election_timeout_ms * 1000
         };
         // A sick server needs that long to come back with a campaign of its own.
-        self.check_payments(8 * SECOND_US, timers_us + MARGIN_US);
+        self.check_payments_since(failed_at, 8 * SECOND_US, timers_us + MARGIN_US);
     }
 
     fn check_leader_stays(&mut self) {
@@ -362,6 +371,13 @@ mod tests {
     #[cfg_attr(feature = "full", test)]
     fn a_refused_connection_starts_an_election_at_once() {
         check(5, Sickness::Minority, Failure::LeaderDies);
+    }
+
+    /// The leader of this seed dies while an `Accept` is on its way.
+    #[cfg_attr(feature = "full", test)]
+    fn the_last_frames_of_a_dead_leader_delay_no_election() {
+        let case = Case { servers: 5, sickness: Sickness::Minority, failure: Failure::LeaderDies };
+        run_case(5393, case, &TraceSink::Off);
     }
 
     #[cfg_attr(feature = "full", test)]

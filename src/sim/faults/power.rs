@@ -171,7 +171,7 @@ impl World {
     }
 
     /// Lets the peers that reach the host of `id` find that nothing listens there.
-    fn refuse_peers(&mut self, id: NodeId) {
+    pub(in crate::sim) fn refuse_peers(&mut self, id: NodeId) {
         for peer in self.options.roster().peers_of(id) {
             let is_up = self.servers.get(&peer).is_some_and(SimServer::is_up);
             if is_up && !self.network.drops(Endpoint::Server(id), Endpoint::Server(peer)) {
