@@ -7,7 +7,7 @@
 //! A *key* is the idempotency key that a client gives a transaction. An *id* is a session and a
 //! sequence number in it.
 
-use std::fmt::{self, Display};
+use std::fmt::Display;
 
 use crate::base::types::{Reason, TxnId, named_enum};
 use crate::ledger::Kind;
@@ -51,8 +51,8 @@ named_enum! {
     }
 }
 
-/// The reason why a request did not succeed, or is not known to have succeeded. `Display` writes
-/// its message, which usually names a remedy.
+/// The reason why a request did not succeed, or is not known to have succeeded. `remedy.rs` has
+/// its message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
     Aborted(Reason),
@@ -61,6 +61,7 @@ pub enum Failure {
     Declined {
         cause: Cause,
         account: Account,
+        request: DeclinedRequest,
     },
     /// The entry was already reversed, by a request that differs from this one in `FORCE` or in its
     /// request key. The account is the owner of the reversal's key.
@@ -124,6 +125,18 @@ pub enum Failure {
     },
 }
 
+/// The kind of request that was declined, where it needs a remedy of its own.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum DeclinedRequest {
+    /// The client has named no account, so it cannot know which one owns the request key.
+    Reversal {
+        key_owner: Account,
+        has_key: bool,
+    },
+    Cancel,
+    Other,
+}
+
 /// Advice on how a client can find out the outcome of a write without moving the money twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Advice {
@@ -141,9 +154,13 @@ impl Failure {
         Failure::Other { code, message: message.to_string() }
     }
 
+    pub(crate) fn declined(cause: Cause, account: Account) -> Failure {
+        Failure::Declined { cause, account, request: DeclinedRequest::Other }
+    }
+
     pub fn code(&self) -> Code {
         match self {
-            Failure::Aborted(reason) => describe_abort(*reason).0,
+            Failure::Aborted(reason) => Code::from(*reason),
             Failure::Declined { cause, .. } => Code::from(*cause),
             Failure::ReversalDiffers(_)
             | Failure::KeyConflict(..)
@@ -171,6 +188,27 @@ impl Failure {
     /// attempt with the same key.
     pub fn is_definite(&self) -> bool {
         !matches!(self, Failure::SessionForgotten | Failure::LookupUnanswered) && self.code() != Code::Unknown
+    }
+
+    /// The named account whose state or key has caused the refusal.
+    pub(crate) fn account(&self) -> Option<&Account> {
+        match self {
+            Failure::Declined { account, .. }
+            | Failure::ReversalDiffers(account)
+            | Failure::KeyConflict(_, account)
+            | Failure::PostedWithoutKey(account)
+            | Failure::QueryRefused(Unread::UnknownAccount(account)) => Some(account),
+            _ => None,
+        }
+    }
+
+    /// The account on which the key of a refused reversal is cancelled and looked up.
+    pub(crate) fn key_owner(&self) -> Option<&Account> {
+        match self {
+            Failure::Declined { request: DeclinedRequest::Reversal { key_owner, .. }, .. }
+            | Failure::ReversalDiffers(key_owner) => Some(key_owner),
+            _ => None,
+        }
     }
 
     /// Whether the cause may be a shard that the gateway could not reach.
@@ -206,137 +244,18 @@ impl Failure {
     }
 }
 
-impl Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Failure::Aborted(reason) => f.write_str(describe_abort(*reason).1),
-            Failure::Declined { cause, account } => f.write_str(&cause.explain(account)),
-            Failure::ReversalDiffers(_) => f.write_str(
-                "this entry is reversed already; nothing was done: a retry gets the stamp only if it agrees on \
-                 KEY and FORCE",
-            ),
-            Failure::KeyConflict(Kind::Cancel, account) => write!(
-                f,
-                "{account} has a request that took effect with this KEY, so CANCEL came too late; nothing was done: \
-                 LOOKUP shows whether it has paid or only reserved; while a reservation is open, VOID ends it"
-            ),
-            Failure::KeyConflict(Kind::Void, account) => write!(
-                f,
-                "{account} has posted this reservation already, or this KEY belongs to no reservation; nothing was \
-                 done: LOOKUP shows what was paid"
-            ),
-            Failure::KeyConflict(_, account) => write!(
-                f,
-                "{account} has posted this reservation already with another request, or this POST does not match \
-                 what its key has reserved; nothing was done: LOOKUP with the reservation's key shows what was \
-                 reserved and paid; while a reservation is open, VOID ends it"
-            ),
-            Failure::AboveHold => f.write_str(
-                "the amount is more than is reserved; nothing was done, and the reservation is still open: post up to \
-                 its amount, or VOID it",
-            ),
-            Failure::PostedWithoutKey(account) => write!(
-                f,
-                "{account} has posted this reservation already, without this KEY; nothing was done: LOOKUP with the \
-                 reservation's key shows that payment"
-            ),
-            Failure::Cancelled => f.write_str("this KEY is cancelled; nothing was done: a new request needs another KEY"),
-            Failure::CancelTooLate => {
-                f.write_str("a request with this KEY has taken effect, so CANCEL came too late; nothing was done")
-            }
-            Failure::KeyMismatch => f.write_str(
-                "this KEY does not match the request: it is for another account or amount, or it was spent or given \
-                 back, or its time is over; nothing was done",
-            ),
-            Failure::NotReserved => f.write_str(
-                "no money is reserved under this KEY: it never was, it was given back, or its time is over; nothing \
-                 was done",
-            ),
-            Failure::KeysFull => f.write_str(
-                "the bank remembers as many keys as [keep] keys in cluster.toml allows; this request was not taken, \
-                 send it again later with the same KEY",
-            ),
-            Failure::Unsupported => f.write_str(
-                "a cluster still follows the rules of an older release, which does not know this request; nothing was \
-                 done, all of its servers must be up and run this release, and a held level needs `bank raise-level`",
-            ),
-            Failure::SessionFull { last } => {
-                write!(f, "a session has the IDs 1 to {last}; nothing was done, open another one with SESSION")
-            }
-            Failure::SessionClosed => {
-                f.write_str("the session is closed; nothing was done, open another one with SESSION")
-            }
-            Failure::SessionForgotten => f.write_str(
-                "the session was never opened, or nobody used it for so long that the bank has forgotten it and what \
-                 became of its transfers, or a reshard has ended it; look at the balances, and open another one with SESSION",
-            ),
-            Failure::Unknown { advice, obstacle: None, .. } => write!(f, "it may or may not take effect; {advice}"),
-            Failure::Unknown { advice, obstacle: Some(reason), .. } => {
-                write!(f, "it may or may not take effect while {}; {advice}", reason.obstacle())
-            }
-            Failure::LookupUnanswered => f.write_str(
-                "too few servers of a shard are up to tell what became of it; ask again later, and never send it \
-                 under another ID before",
-            ),
-            Failure::ReadUnanswered => f.write_str("too few servers of a shard are up to answer; ask again later"),
-            Failure::QueryRefused(why) => why.fmt(f),
-            Failure::Denied(why) => write!(f, "{why}; nothing was done"),
-            Failure::Overloaded(id) => {
-                f.write_str("too many requests are under way; this one was not taken, send it again later")?;
-                match id {
-                    Some(id) => write!(f, ", with ID {id}"),
-                    None => Ok(()),
-                }
-            }
-            Failure::Rejected(message) | Failure::Other { message, .. } => f.write_str(message),
+impl From<Reason> for Code {
+    fn from(reason: Reason) -> Code {
+        match reason {
+            Reason::InvalidAmount | Reason::SameAccount => Code::Invalid,
+            Reason::UnknownAccount => Code::UnknownAccount,
+            Reason::NoQuorum => Code::NoQuorum,
+            Reason::StorageFull => Code::StorageFull,
+            Reason::LockContention => Code::Locked,
+            Reason::InsufficientBalance => Code::Insufficient,
+            Reason::IdReused => Code::IdReused,
+            Reason::NoSession => Code::Busy,
         }
-    }
-}
-
-impl Display for Advice {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Advice::SameKey => f.write_str("send it again with the same KEY"),
-            Advice::SameId(id) => {
-                write!(f, "send it again with ID {id}, or ask with TXN {id}; never send it under another ID")
-            }
-            Advice::SameReversal => f.write_str("send the same REVERSE again"),
-            Advice::CheckAccount => f.write_str("send it again, or look at the account with ACCOUNT"),
-            Advice::CheckBalances => f.write_str("look at the balances before you send it again"),
-        }
-    }
-}
-
-/// Returns the code and the message for an abort. A transfer with an id gets the same abort each
-/// time that it is sent, so a new attempt needs a new id.
-fn describe_abort(reason: Reason) -> (Code, &'static str) {
-    match reason {
-        Reason::InvalidAmount => (Code::Invalid, "the amount must be at least 1"),
-        Reason::SameAccount => (Code::Invalid, "sender and receiver must be two accounts"),
-        Reason::UnknownAccount => (Code::UnknownAccount, "the bank has no such account, choose another one"),
-        Reason::NoQuorum => (
-            Code::NoQuorum,
-            "too few servers of a shard are up; nothing was done, try later: with the same KEY, or a new ID",
-        ),
-        Reason::StorageFull => (
-            Code::StorageFull,
-            "the disks of a shard are full; nothing was done, try when there is space: with the same KEY, or a new ID",
-        ),
-        Reason::LockContention => (
-            Code::Locked,
-            "undecided transfers are in the way; nothing was done, try again: with the same KEY, or a new ID",
-        ),
-        Reason::InsufficientBalance => {
-            (Code::Insufficient, "the sender has less than the amount; nothing was done, choose a lower one")
-        }
-        Reason::IdReused => (
-            Code::IdReused,
-            "this ID or KEY belongs to another transfer; nothing was done, check whether that one made this payment",
-        ),
-        Reason::NoSession => (
-            Code::Busy,
-            "as many sessions are open as the bank keeps; nothing was done, send a new request later",
-        ),
     }
 }
 

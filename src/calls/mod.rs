@@ -6,6 +6,7 @@ pub(crate) mod failure;
 pub(crate) mod intent;
 pub(crate) mod op;
 pub(crate) mod outcome;
+mod remedy;
 pub(crate) mod request;
 pub(crate) mod results;
 pub(crate) mod statement;

@@ -6,13 +6,13 @@
 
 use crate::base::config::Limits;
 use crate::base::types::{Reason, Session};
-use crate::calls::failure::{Advice, Code, Failure};
+use crate::calls::failure::{Advice, Code, DeclinedRequest, Failure};
 use crate::calls::statement::Statement;
 use crate::calls::{
     ControlOutcome, Found, Intent, Op, Outcome, ReadOutcome, Unserved, WriteOutcome, client_id_window,
 };
 use crate::ledger::follow_up::FollowUp;
-use crate::ledger::{AccountInfo, Cause, Decline, Mention, Reading, Request, Stamp};
+use crate::ledger::{AccountInfo, Cause, Decline, Kind, Mention, Reading, Request, Stamp};
 
 /// The result of a write that has taken effect, in this attempt or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,7 +93,7 @@ fn refusal(op: &Op, outcome: WriteOutcome) -> Option<Failure> {
                 Cause::KeyReused if request.entry().kind.refers_to_key() => {
                     Failure::KeyConflict(request.entry().kind, account)
                 }
-                cause => Failure::Declined { cause, account },
+                cause => Failure::Declined { cause, account, request: declined_request(&request.decode()) },
             }
         }
         // A shard refuses no other valid amount.
@@ -127,6 +127,17 @@ fn refusal(op: &Op, outcome: WriteOutcome) -> Option<Failure> {
     })
 }
 
+fn declined_request(request: &Request) -> DeclinedRequest {
+    if request.labels.reverses().is_some() {
+        let has_key = !request.labels.request_key().is_empty();
+        DeclinedRequest::Reversal { key_owner: request.account().clone(), has_key }
+    } else if request.kind == Kind::Cancel {
+        DeclinedRequest::Cancel
+    } else {
+        DeclinedRequest::Other
+    }
+}
+
 /// Returns the safe way to continue after a transaction whose outcome is unknown.
 pub(crate) fn advice(op: &Op) -> Advice {
     match op {
@@ -158,7 +169,7 @@ pub(crate) fn of_read(op: &Op, outcome: Outcome) -> Result<ReadResult, Failure> 
         Outcome::Unserved(Unserved::Refused(Reason::UnknownAccount))
             if let Op::Account(account) | Op::NamedBalance(account) = op =>
         {
-            Err(Failure::Declined { cause: Cause::UnknownAccount, account: account.clone() })
+            Err(Failure::declined(Cause::UnknownAccount, account.clone()))
         }
         _ if matches!(op, Op::Query(_)) => Err(Failure::ReadUnanswered),
         Outcome::Unserved(Unserved::Refused(reason)) => Err(Failure::Aborted(reason)),
@@ -175,10 +186,9 @@ pub(crate) fn next_write(follow_up: &FollowUp, reading: &Reading) -> Result<Requ
     match follow_up {
         FollowUp::Reversal(reversal) => Ok(reversal.request(reading)?),
         FollowUp::Post(posting) => {
-            let request = posting.request(reading).ok_or_else(|| Failure::Declined {
-                cause: Cause::NotReserved,
-                account: posting.request.account().clone(),
-            })?;
+            let request = posting
+                .request(reading)
+                .ok_or_else(|| Failure::declined(Cause::NotReserved, posting.request.account().clone()))?;
             request.check()?;
             Ok(request)
         }

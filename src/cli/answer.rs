@@ -8,7 +8,7 @@ use crate::calls::failure::{Advice, Failure};
 use crate::calls::results::{self, ReadResult, Success, WriteResult};
 use crate::cli::output::tables;
 use crate::coordinator::Op;
-use crate::ledger::{Cause, Reading, Unread};
+use crate::ledger::{Cause, Reading, Unread, Vocabulary};
 use crate::set_file::Letters;
 use crate::terminal::exit::{CommandError, Exit};
 use crate::terminal::print::layout::{Tone, key_text};
@@ -75,7 +75,7 @@ fn error(op: &Op, failure: Failure) -> CommandError {
         Failure::Aborted(reason) => aborted(reason),
         Failure::ReadUnanswered => aborted(Reason::NoQuorum),
         Failure::QueryRefused(Unread::UnknownAccount(account)) => {
-            error(op, Failure::Declined { cause: Cause::UnknownAccount, account })
+            error(op, Failure::declined(Cause::UnknownAccount, account))
         }
         Failure::Denied(why) => CommandError::failure(format!("not allowed: {why}")),
         Failure::NotReserved | Failure::SessionClosed | Failure::SessionFull { .. } => aborted(failure),
@@ -97,6 +97,6 @@ pub(super) fn next_step(op: &Op) -> String {
             with_key(key.as_bytes())
         }
         (Advice::SameReversal | Advice::CheckAccount, _) => "it is safe to send it again".into(),
-        (advice, _) => advice.to_string(),
+        (advice, _) => advice.message(&Vocabulary::COMMANDS),
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::base::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
 use crate::calls::Op;
 use crate::calls::failure::Failure;
-use crate::ledger::{Account, Cause, Invalid, Mention, Unread};
+use crate::ledger::{Account, Cause, Invalid, Mention, Unread, Vocabulary};
 
 /// The reason why a call failed, or why its outcome is unknown. [`Error::is_definite`] says whether
 /// the call has certainly changed nothing.
@@ -75,7 +75,7 @@ pub enum Error {
     /// The state of a named account, or of one of its keys, prevents the request. This call did
     /// nothing. A post of more than is reserved gets [`Cause::Insufficient`], and its reservation
     /// stays open.
-    #[error("{}", .cause.explain(.account))]
+    #[error("{}", .cause.explain(.account, &Vocabulary::COMMANDS))]
     Declined { cause: Cause, account: Account },
     /// A read of the history of named accounts failed.
     #[error(transparent)]
@@ -118,7 +118,7 @@ impl Error {
             (Failure::CancelTooLate | Failure::KeyMismatch, _) => {
                 Error::Aborted { id, reason: Reason::IdReused }
             }
-            (Failure::Declined { cause, account }, _) => Error::Declined { cause, account },
+            (Failure::Declined { cause, account, .. }, _) => Error::Declined { cause, account },
             (
                 Failure::ReversalDiffers(account)
                 | Failure::KeyConflict(_, account)

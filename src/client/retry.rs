@@ -150,7 +150,7 @@ fn is_permanent(op: &Op, failure: &Failure) -> bool {
         // Only the account that owns the key is conclusive. A closed account in another shard
         // proves nothing: an earlier attempt may have paid into it after this attempt checked the
         // key.
-        Failure::Declined { cause: Cause::Closed, account } => {
+        Failure::Declined { cause: Cause::Closed, account, .. } => {
             matches!(op, Op::Ledger { request, .. } if request.entry().account == account.as_bytes())
         }
         _ => false,

@@ -47,12 +47,12 @@ impl AccountCursor {
         let Some(text) = text else { return Ok(AccountCursor { filter: given, next: Bookmark::default() }) };
         let cursor: AccountCursor = text.parse()?;
         check_same(
-            "PREFIX",
+            "prefix",
             Some(&given.prefix).filter(|prefix| !prefix.is_empty()),
             Some(&cursor.filter.prefix),
         )?;
-        check_same("CURRENCY", given.currency.as_ref(), cursor.filter.currency.as_ref())?;
-        check_same("AT", given.at, cursor.filter.at)?;
+        check_same("currency", given.currency.as_ref(), cursor.filter.currency.as_ref())?;
+        check_same("time", given.at, cursor.filter.at)?;
         Ok(cursor)
     }
 
@@ -91,7 +91,7 @@ impl HoldCursor {
     pub(crate) fn resume(text: Option<&str>, payer: Option<Account>) -> Result<HoldCursor, Invalid> {
         let Some(text) = text else { return Ok(HoldCursor { payer, next: Bookmark::default() }) };
         let cursor: HoldCursor = text.parse()?;
-        check_same("ACCOUNT", payer.as_ref(), cursor.payer.as_ref())?;
+        check_same("account", payer.as_ref(), cursor.payer.as_ref())?;
         Ok(cursor)
     }
 
@@ -118,7 +118,7 @@ impl FromStr for AccountCursor {
                 next,
             })
         });
-        parsed.ok_or_else(|| no_cursor(cursor, "ACCOUNTS"))
+        parsed.ok_or_else(|| no_cursor(cursor, "accounts"))
     }
 }
 
@@ -134,7 +134,7 @@ impl FromStr for HoldCursor {
     fn from_str(cursor: &str) -> Result<HoldCursor, Invalid> {
         let parsed =
             decode(cursor).and_then(|(next, [payer])| Some(HoldCursor { payer: optional(&payer)?, next }));
-        parsed.ok_or_else(|| no_cursor(cursor, "HOLDS"))
+        parsed.ok_or_else(|| no_cursor(cursor, "holds"))
     }
 }
 
@@ -142,7 +142,7 @@ impl FromStr for HoldCursor {
 fn check_same<T: PartialEq>(keyword: &str, given: Option<T>, fixed: Option<T>) -> Result<(), Invalid> {
     if given.is_some() && given != fixed {
         return Err(Invalid::Syntax(format!(
-            "this CURSOR continues a list with another {keyword}; leave one of the two out"
+            "this cursor continues a list with another {keyword}; leave one of the two out"
         )));
     }
     Ok(())
@@ -172,9 +172,9 @@ fn optional<T: FromStr>(field: &str) -> Option<Option<T>> {
     (!field.is_empty()).then(|| field.parse()).transpose().ok()
 }
 
-fn no_cursor(text: &str, request: &str) -> Invalid {
+fn no_cursor(text: &str, items: &str) -> Invalid {
     Invalid::Syntax(format!(
-        "'{}' is no cursor of {request}; pass that of the last reply unchanged, or none for the first page",
+        "'{}' is no cursor of a list of {items}; pass that of the last reply unchanged, or none for the first page",
         excerpt(text.as_bytes())
     ))
 }

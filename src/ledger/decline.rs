@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::named_enum;
-use crate::ledger::Account;
+use crate::ledger::{Account, Vocabulary};
 
 named_enum! {
     /// Why the bank did nothing for a request. If several causes apply, the first in this order is
@@ -37,37 +37,54 @@ named_enum! {
 
 impl Cause {
     /// Says what is wrong with the account, and what to do.
-    pub(crate) fn explain(self, account: &Account) -> String {
-        let (_, remedy) = self.fault_and_remedy();
-        self.explain_with(account, remedy)
+    pub(crate) fn explain(self, account: &Account, words: &Vocabulary) -> String {
+        self.explain_with(account, &self.remedy(words))
     }
 
     /// Like [`Cause::explain`], with another remedy.
     pub(crate) fn explain_with(self, account: &Account, remedy: &str) -> String {
-        let (fault, _) = self.fault_and_remedy();
-        format!("{account} {fault}; nothing was done: {remedy}")
+        format!("{account} {}; nothing was done: {remedy}", self.fault())
     }
 
-    fn fault_and_remedy(self) -> (&'static str, &'static str) {
+    fn fault(self) -> &'static str {
         match self {
-            Cause::Cancelled => ("has cancelled this KEY", "a new request needs another KEY"),
-            Cause::KeyReused => (
-                "has another request that took effect under this KEY, or on this reservation",
-                "LOOKUP shows that request, which may have made this payment already; if it says `recovered in \
-                 part`, leave the payment to an operator; while a reservation is open, VOID ends it",
+            Cause::Cancelled => "has cancelled this key",
+            Cause::KeyReused => "has another request that took effect under this key, or on this reservation",
+            Cause::NotReserved => "has no reservation under this key",
+            Cause::UnknownAccount => "was never opened",
+            Cause::Exists => "was opened with another limit",
+            Cause::Closed => "is closed",
+            Cause::Frozen => "is frozen",
+            Cause::NotEmpty => "has a balance or reservations",
+            Cause::Insufficient => "has too little available",
+            Cause::Overflow => "would have a balance beyond 64 bits",
+        }
+    }
+
+    /// An earlier attempt may still arrive, so no remedy pays under another key before the first
+    /// one is cancelled.
+    fn remedy(self, words: &Vocabulary) -> String {
+        let Vocabulary { key, lookup, open, limit, unfreeze, void, cancel, .. } = words;
+        let otherwise = format!("before you pay in another way, cancel the key with {cancel}");
+
+        match self {
+            Cause::Cancelled => format!("a new request needs another {key}"),
+            Cause::KeyReused => format!(
+                "{lookup} shows that request, which may have made this payment already; if it says `recovered in \
+                 part`, leave the payment to an operator; while a reservation is open, {void} ends it"
             ),
-            Cause::NotReserved => {
-                ("has no reservation under this KEY", "it never had one, or that was voided or has ended")
+            Cause::NotReserved => "it never had one, or that was voided or has ended".into(),
+            Cause::UnknownAccount => format!("check the spelling, or open it with {open}"),
+            Cause::Exists => format!("{limit} changes that"),
+            Cause::Closed => otherwise,
+            Cause::Frozen => format!("{unfreeze} lifts that; then retry with the same {key}; {otherwise}"),
+            Cause::NotEmpty => format!("end those with {void}, and bring the balance to 0 first"),
+            Cause::Insufficient => {
+                format!(
+                    "fund it, or allow an overdraft with {limit}; then retry with the same {key}; {otherwise}"
+                )
             }
-            Cause::UnknownAccount => ("was never opened", "check the spelling, or OPEN it"),
-            Cause::Exists => ("was opened with another limit", "LIMIT changes that"),
-            Cause::Closed => ("is closed", "choose another account"),
-            Cause::Frozen => ("is frozen", "UNFREEZE lifts that"),
-            Cause::NotEmpty => {
-                ("has a balance or reservations", "VOID those, and bring the balance to 0 before CLOSE")
-            }
-            Cause::Insufficient => ("has too little available", "choose a lower amount, or raise its LIMIT"),
-            Cause::Overflow => ("would have a balance beyond 64 bits", "choose a lower amount"),
+            Cause::Overflow => format!("retry a lower amount with the same {key}; {otherwise}"),
         }
     }
 }

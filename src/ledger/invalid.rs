@@ -39,9 +39,9 @@ pub enum Invalid {
     Time { text: String, remedy: &'static str },
     #[error("a TTL is 1 to {MAX_RESERVATION_SECONDS} seconds, not '{0}'")]
     Ttl(String),
-    #[error("a KEY has 1 to {MAX_KEY_BYTES} bytes, not {bytes}")]
+    #[error("a key has 1 to {MAX_KEY_BYTES} bytes, not {bytes}")]
     KeyLength { bytes: usize },
-    #[error("a MEMO has at most {} bytes, not {bytes}; shorten it", Request::MAX_MEMO_BYTES)]
+    #[error("a memo has at most {} bytes, not {bytes}; shorten it", Request::MAX_MEMO_BYTES)]
     MemoLength { bytes: usize },
     #[error(
         "this request needs a KEY, so that it is safe to repeat; add KEY and a text such as an order number"
@@ -58,7 +58,7 @@ pub enum Invalid {
     ZeroAmount,
     #[error("{0} is both sender and receiver; name two accounts")]
     SameAccount(Account),
-    #[error("{from} and {to} have different currencies; an exchange is a TRANSACT of two transfers")]
+    #[error("{from} and {to} have different currencies; an exchange is one transaction of two transfers")]
     Currencies { from: Account, to: Account },
     #[error(
         "{numbered} is a numbered account and {named} a named one; money never moves between the two kinds"
@@ -68,7 +68,7 @@ pub enum Invalid {
     World(Account),
     #[error("the key belongs to {0}, which pays in no transfer and gets nothing from world; name a payer")]
     NoPayer(String),
-    #[error("POST spends a reservation of {payer}, but the key belongs to {account}; name {payer} first")]
+    #[error("the post spends a reservation of {payer}, but the key belongs to {account}; name {payer} first")]
     ForeignReservation { account: String, payer: String },
     /// Any other mistake, such as words that do not follow the syntax of their command. The text is
     /// the whole message.

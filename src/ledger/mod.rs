@@ -41,6 +41,7 @@ pub(crate) mod reversal;
 mod scope;
 mod search;
 mod stamp;
+mod vocabulary;
 
 pub use account::{Account, AccountInfo, Direction, State};
 pub(crate) use account::{bucket_of, currency_of, is_world};
@@ -64,3 +65,4 @@ pub(crate) use search::Listed;
 #[doc(hidden)]
 pub use search::{Filter, List, Subject};
 pub use stamp::{Date, Stamp};
+pub(crate) use vocabulary::Vocabulary;

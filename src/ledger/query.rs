@@ -382,14 +382,14 @@ impl Reading {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unread {
-    #[error("{0} was never opened; check the spelling, or OPEN it")]
+    #[error("{0} was never opened; check the spelling, or open it")]
     UnknownAccount(Account),
     #[error(
         "that time is still in the future by the bank's clock; choose an earlier one, or none for the present"
     )]
     Future,
     #[error(
-        "the bank has more than {} currencies; ask for one with BOOKS CURRENCY, or give SUM a longer PREFIX",
+        "the bank has more than {} currencies; ask for the books of one currency, or for the sum of a longer prefix",
         Query::MAX_CURRENCIES
     )]
     TooManyCurrencies,
@@ -405,8 +405,8 @@ pub enum Unread {
     Busy(ShardId),
     /// No entry has the stamp, and imported entries follow it.
     #[error(
-        "this stamp belongs to the bank from which this one was copied; for a payment, LOOKUP of its account and \
-         key returns the new stamp; for a cursor, read the original to its end, and continue here after the last \
+        "this stamp belongs to the bank from which this one was copied; for a payment, look up its account and key \
+         to get the new stamp; for a cursor, read the original to its end, and continue here after the last \
          imported entry"
     )]
     Copied,

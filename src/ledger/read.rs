@@ -83,7 +83,7 @@ impl Read {
         subject.check()?;
         if let Subject::Accounts { count, .. } | Subject::Holds { count, .. } = &mut subject {
             if *count == 0 {
-                return Err(Invalid::Syntax("the COUNT of a list is at least 1".into()));
+                return Err(Invalid::Syntax("the count of a list is at least 1".into()));
             }
             *count = List::MAX_ITEMS.min(*count);
         }

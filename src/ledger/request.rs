@@ -369,7 +369,8 @@ impl Request {
         self.check_fields()?;
         if reversal::misuses_key(self) {
             return Err(Invalid::Syntax(
-                "this KEY belongs to a reversal; choose another one, or use REVERSE".into(),
+                "this key belongs to a reversal; choose another one, or reverse the payment by its stamp"
+                    .into(),
             ));
         }
         Ok(())
@@ -417,7 +418,7 @@ impl Request {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             Err(Invalid::KeyLength { bytes: key.len() })
         } else if reversal::is_reversal_key(key.as_bytes()) {
-            Err(Invalid::Syntax("this KEY belongs to a reversal; choose another one".into()))
+            Err(Invalid::Syntax("this key belongs to a reversal; choose another one".into()))
         } else {
             Ok(())
         }

@@ -50,10 +50,12 @@ pub(crate) struct Reversal {
 /// The reason why an entry cannot be reversed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Irreversible {
-    #[error("no entry has the stamp {0}; nothing was done: FIND and LOOKUP show the stamp of a payment")]
+    #[error(
+        "no entry has the stamp {0}; nothing was done: to get the stamp of a payment, look up its key, or find it by its reference"
+    )]
     NoEntry(Stamp),
     #[error(
-        "an entry of the type {0} has moved no money; nothing was done: REVERSE undoes a transfer or a post, and VOID ends a reservation"
+        "an entry of the type {0} has moved no money; nothing was done: only a transfer or a post can be reversed; to end a reservation, void it"
     )]
     MovesNoMoney(EntryKind),
     #[error("a part of this entry concerns only the accounts of other users; nothing was done")]

@@ -27,7 +27,7 @@ impl Filter {
     fn check(&self) -> Result<(), Invalid> {
         if self.prefix.len() > Account::MAX_BYTES || self.prefix.contains(char::is_control) {
             return Err(Invalid::Syntax(format!(
-                "a PREFIX is the beginning of a name, so it has at most {} bytes and no control characters",
+                "a prefix is the beginning of a name, so it has at most {} bytes and no control characters",
                 Account::MAX_BYTES
             )));
         }

@@ -379,7 +379,7 @@ fn a_refusal_says_what_has_happened_to_the_key() {
     for (request, cause) in [
         (format!("POST {payer} {shop} 40 HOLD card KEY fresh"), "has posted this reservation already"),
         (format!("VOID {payer} HOLD card KEY fresh"), "has posted this reservation already"),
-        (format!("CANCEL {payer} KEY {KEY}"), "CANCEL came too late"),
+        (format!("CANCEL {payer} KEY {KEY}"), "the cancellation came too late"),
         (format!("TRANSFER {payer} {shop} 8 KEY order"), "may have made this payment already"),
     ] {
         let reply = Guest::of(&doors.all, GATEWAY).ask(&request);

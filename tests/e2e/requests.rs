@@ -255,9 +255,9 @@ fn a_request_that_is_somewhat_too_large_keeps_its_connection() {
         format!("OPEN {name} => @"),
         format!("OPEN x{name} => -ERR a name has at most 128 bytes…"),
         format!("DEPOSIT alice/EUR 900 KEY {key} MEMO {memo} => @"),
-        format!("DEPOSIT alice/EUR 1 KEY x{key} => -ERR a KEY has 1 to 128 bytes…"),
-        format!("DEPOSIT alice/EUR 1 KEY k MEMO x{memo} => -ERR a MEMO has at most 256 bytes…"),
-        format!("DEPOSIT alice/EUR 1 KEY k MEMO {} => -ERR a MEMO has at most 256 bytes…", x(4096)),
+        format!("DEPOSIT alice/EUR 1 KEY x{key} => -ERR a key has 1 to 128 bytes…"),
+        format!("DEPOSIT alice/EUR 1 KEY k MEMO x{memo} => -ERR a memo has at most 256 bytes…"),
+        format!("DEPOSIT alice/EUR 1 KEY k MEMO {} => -ERR a memo has at most 256 bytes…", x(4096)),
         format!("TRANSFER 1 2 1 KEY {} => -ERR an argument has at most 256 bytes…", x(4096)),
         "HOLD alice/EUR store/EUR 1 KEY k TTL 31622401 => -ERR a TTL is 1 to 31622400 seconds…".into(),
         format!(

@@ -109,8 +109,8 @@ fn numbered_accounts_have_transact_and_cancel() {
         assert_eq!(ask(line).with_code(0).out.trim_end(), said, "{line}");
     }
     for (line, said) in [
-        ("transfer --key late 2 3 1", "aborted: cancelled\nthis KEY is cancelled"),
-        ("cancel 2 key fee", "aborted: id-reused: a request with this KEY has taken effect"),
+        ("transfer --key late 2 3 1", "aborted: cancelled\nthis key is cancelled"),
+        ("cancel 2 key fee", "aborted: id-reused: a request with this key has taken effect"),
         ("transact 2 key none post 2 3 1", "aborted: no money is reserved"),
         ("transact 2 key much transfer 2 3 89", "aborted: insufficient-balance\naccount 2 has 88"),
     ] {
@@ -157,7 +157,7 @@ fn a_mistake_gets_its_cause_and_a_remedy_before_anything_is_sent() {
         ("balance alice", "'alice' has no currency; write an account as in alice/EUR"),
         ("transfer 7 alice/EUR 5", "7 is a numbered account and alice/EUR a named one"),
         ("transfer alice/EUR  5", "'' has no currency"),
-        ("transfer alice/EUR bob/EUR 5 --key ", "a KEY has 1 to 128 bytes, not 0"),
+        ("transfer alice/EUR bob/EUR 5 --key ", "a key has 1 to 128 bytes, not 0"),
         ("withdraw alice/EUR 5 --key --force", "the value of KEY is missing"),
         ("transfer alice/EUR bob/EUR 5 memo rent for May", "a MEMO with spaces needs quotes"),
         ("transfer alice/EUR bob/EUR 5 --id D1-1:1", "the form is TRANSFER from to amount KEY key"),

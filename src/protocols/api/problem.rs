@@ -5,11 +5,25 @@ use std::fmt::Display;
 use serde_json::{Value, json};
 
 use crate::calls::failure::{Code, Failure};
-use crate::ledger::Invalid;
+use crate::ledger::{Invalid, Vocabulary};
 use crate::protocols::api::response::Status;
 
+/// The routes and fields that remedies name.
+pub(super) const VOCABULARY: Vocabulary = Vocabulary {
+    key: "Idempotency-Key",
+    force: "force",
+    account: "GET /v1/accounts/{name}/{currency}",
+    lookup: "GET /v1/accounts/{name}/{currency}/keys/{key}",
+    open: "PUT /v1/accounts/{name}/{currency}",
+    limit: "POST /v1/accounts/{name}/{currency}/limit",
+    unfreeze: "POST /v1/accounts/{name}/{currency}/unfreeze",
+    void: "POST /v1/accounts/{name}/{currency}/holds/{key}/void",
+    cancel: "POST /v1/accounts/{name}/{currency}/keys/{key}/cancel",
+    has_session_ids: false,
+};
+
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{failure}")]
+#[error("{}", .failure.message(&VOCABULARY))]
 pub(crate) struct Problem {
     status: Status,
     failure: Box<Failure>,
@@ -70,13 +84,21 @@ impl Problem {
     }
 
     pub(super) fn to_json(&self) -> Value {
-        json!({
+        let mut object = json!({
             "status": self.status as u16,
             "title": self.status.name(),
             "code": self.code().name(),
-            "detail": self.failure.to_string(),
+            "detail": self.to_string(),
             "outcome": if self.failure.is_definite() { "not-done" } else { "unknown" },
-        })
+        });
+
+        if let Some(account) = self.failure.account() {
+            object["account"] = account.as_str().into();
+        }
+        if let Some(owner) = self.failure.key_owner() {
+            object["key_owner"] = owner.as_str().into();
+        }
+        object
     }
 }
 

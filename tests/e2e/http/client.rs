@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 use shardpaxosbank::client::ClusterConfig;
+use shardpaxosbank::internal::cli::request::MANUAL;
 use shardpaxosbank::internal::net::BlockingConnection;
 use shardpaxosbank::types::NodeId;
 
@@ -31,6 +32,14 @@ impl Response {
     pub fn assert_refused(&self, status: u16, code: &str) {
         let said = (self.status, self.body["code"].as_str(), self.body["outcome"].as_str());
         assert_eq!(said, (status, Some(code), Some("not-done")), "{self:?}");
+    }
+}
+
+/// Checks that the advice of an error names no request of the Redis protocol.
+fn assert_fits_http(detail: &str) {
+    let commands = MANUAL.iter().map(|page| page.name.to_uppercase()).filter(|name| name != "POST");
+    for word in commands.chain(["KEY", "FORCE", "CURSOR", "COUNT", "MEMO", "AUTH"].map(String::from)) {
+        assert!(!detail.split([' ', ',', ';', ':']).any(|found| found == word), "{detail}");
     }
 }
 
@@ -79,6 +88,7 @@ impl Http {
             let mut body = vec![0; length.parse().expect("a number")];
             self.0.read_exact(&mut body).expect("a body");
             response.body = serde_json::from_slice(&body).expect("JSON");
+            assert_fits_http(response.body["detail"].as_str().unwrap_or_default());
         }
         response
     }

@@ -95,7 +95,7 @@ fn an_event_stream_goes_on_directly_behind_its_last_event() {
 fn only_a_definite_refusal_says_that_nothing_was_done() {
     let outcome_of = |failure: Failure| Problem::from(failure).to_json()["outcome"].clone();
     let account = || "a/EUR".parse().expect("a name");
-    let declines = Cause::ALL.map(|cause| Failure::Declined { cause, account: account() });
+    let declines = Cause::ALL.map(|cause| Failure::declined(cause, account()));
     for failure in declines.into_iter().chain(Reason::ALL.map(Failure::Aborted)) {
         assert_eq!(outcome_of(failure), "not-done");
     }

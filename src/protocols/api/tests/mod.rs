@@ -4,6 +4,7 @@ mod decoder;
 mod description;
 mod exchange;
 mod posting;
+mod remedies;
 mod routes;
 
 use crate::protocols::api::decoder::{Decoded, Decoder, HttpMessage};

@@ -1,0 +1,141 @@
+//! The advice in error responses: it names routes, and never pays under a second key.
+
+use crate::base::types::{Reason, ShardId};
+use crate::calls::failure::{Advice, DeclinedRequest, Failure};
+use crate::ledger::reversal::Irreversible;
+use crate::ledger::{Account, Cause, EntryKind, Invalid, Kind, Stamp, Unread};
+use crate::protocols::api::PREFIX;
+use crate::protocols::api::problem::Problem;
+use crate::protocols::api::response::Status;
+use crate::protocols::api::routes::ROUTES;
+
+fn account(name: &str) -> Account {
+    name.parse().expect("a name")
+}
+
+/// Returns the failures of requests for named accounts, in all their forms.
+fn failures() -> Vec<Failure> {
+    let a = || account("a/EUR");
+    let mut all = vec![
+        Failure::ReversalDiffers(a()),
+        Failure::AboveHold,
+        Failure::PostedWithoutKey(a()),
+        Failure::Unsupported,
+        Failure::ReadUnanswered,
+        Failure::Overloaded(None),
+    ];
+    all.extend(Reason::ALL.map(Failure::Aborted));
+    all.extend([Kind::Cancel, Kind::Void, Kind::Post].map(|kind| Failure::KeyConflict(kind, a())));
+
+    let reversal = |has_key| DeclinedRequest::Reversal { key_owner: account("shop/EUR"), has_key };
+    for request in [reversal(true), reversal(false), DeclinedRequest::Cancel, DeclinedRequest::Other] {
+        all.extend(Cause::ALL.map(|cause| Failure::Declined {
+            cause,
+            account: a(),
+            request: request.clone(),
+        }));
+    }
+    for advice in [Advice::SameKey, Advice::SameReversal, Advice::CheckAccount] {
+        all.push(Failure::Unknown { advice, obstacle: Some(Reason::NoQuorum), detail: None });
+    }
+
+    let unread = [Unread::UnknownAccount(a()), Unread::Future, Unread::TooManyCurrencies, Unread::Copied];
+    all.extend(unread.into_iter().chain([Unread::Busy(ShardId(1))]).map(Failure::QueryRefused));
+    all.extend(
+        [Irreversible::NoEntry(Stamp::ZERO), Irreversible::MovesNoMoney(EntryKind::Hold)].map(Failure::from),
+    );
+    all.extend(
+        [
+            Invalid::KeyLength { bytes: 0 },
+            Invalid::MemoLength { bytes: 999 },
+            Invalid::Currencies { from: a(), to: account("b/USD") },
+            Invalid::ForeignReservation { account: "a/EUR".into(), payer: "b/EUR".into() },
+        ]
+        .map(Failure::from),
+    );
+    all
+}
+
+/// A new variant does not compile until it is listed here, and in [`failures`] if HTTP has it.
+fn is_for_named_accounts(failure: &Failure) -> bool {
+    match failure {
+        Failure::Aborted(_)
+        | Failure::Declined { .. }
+        | Failure::ReversalDiffers(_)
+        | Failure::KeyConflict(..)
+        | Failure::AboveHold
+        | Failure::PostedWithoutKey(_)
+        | Failure::Unsupported
+        | Failure::Unknown { .. }
+        | Failure::ReadUnanswered
+        | Failure::QueryRefused(_)
+        | Failure::Denied(_)
+        | Failure::Overloaded(_)
+        | Failure::Other { .. } => true,
+        Failure::Cancelled
+        | Failure::CancelTooLate
+        | Failure::KeyMismatch
+        | Failure::NotReserved
+        | Failure::KeysFull
+        | Failure::SessionFull { .. }
+        | Failure::SessionClosed
+        | Failure::SessionForgotten
+        | Failure::LookupUnanswered
+        | Failure::Rejected(_) => false,
+    }
+}
+
+#[test]
+fn every_word_in_capitals_begins_a_route() {
+    for failure in failures() {
+        assert!(is_for_named_accounts(&failure), "{failure:?}");
+        let detail = Problem::from(failure).to_string();
+        let words: Vec<&str> = detail.split(' ').map(|word| word.trim_end_matches([';', ',', ':'])).collect();
+
+        for (index, word) in words.iter().enumerate() {
+            if word.len() > 1 && word.bytes().all(|byte| byte.is_ascii_uppercase()) {
+                let path = words.get(index + 1).and_then(|path| path.strip_prefix(PREFIX));
+                assert!(
+                    ROUTES.iter().any(|route| (route.method, Some(route.path)) == (*word, path)),
+                    "{detail}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_write_is_retried_under_its_key_until_that_is_cancelled() {
+    for failure in failures() {
+        let is_cancelled = matches!(failure, Failure::Declined { cause: Cause::Cancelled, .. });
+        let is_write = matches!(failure, Failure::Aborted(_) | Failure::Overloaded(_));
+        let problem = Problem::from(failure);
+        let detail = problem.to_string();
+
+        if is_write && problem.status() == Status::Unavailable {
+            assert!(detail.contains("the same Idempotency-Key"), "{detail}");
+        }
+        assert_eq!(
+            detail.contains("another Idempotency-Key") || detail.contains("a new "),
+            is_cancelled,
+            "{detail}"
+        );
+        if detail.contains("in another way") {
+            assert!(detail.contains("/cancel") || detail.contains("may pay twice"), "{detail}");
+        }
+    }
+}
+
+#[test]
+fn a_refusal_has_its_accounts_as_fields() {
+    let request = DeclinedRequest::Reversal { key_owner: account("shop/EUR"), has_key: true };
+    let reversal = Failure::Declined { cause: Cause::Frozen, account: account("a/EUR"), request };
+    let object = Problem::from(reversal).to_json();
+    assert_eq!([&object["account"], &object["key_owner"]], ["a/EUR", "shop/EUR"]);
+
+    for failure in failures() {
+        let object = Problem::from(failure).to_json();
+        let names_it = object["detail"].as_str().is_some_and(|detail| detail.starts_with("a/EUR "));
+        assert!(!names_it || object["code"] == "INVALID" || object["account"] == "a/EUR", "{object}");
+    }
+}
