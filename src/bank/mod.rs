@@ -33,8 +33,8 @@ pub(crate) use crate::base::prefetch::prefetch;
 pub use crate::calls::op::client_id_window;
 pub use apply::{AccountRef, Bank, Lock, LockTable, Money, SlotEffects, TxnLock};
 pub(crate) use apply::{
-    NewBankError, NewerRules, Resharded, StoppedShards, UserRecords, begin_recovered, begin_resharded,
-    begin_restored,
+    NewBankError, NewerRules, Prolonging, RESTART_ALLOWANCE, Resharded, StoppedShards, UserRecords,
+    begin_recovered, begin_resharded, begin_restored,
 };
 pub use command::Fingerprint;
 pub(crate) use image::ImageError;

@@ -153,7 +153,7 @@ pub(super) fn holds<D: Disk>(
         // The state does not keep the stamp of a reservation, so its entry is read from the
         // journal.
         let mut entry = journal.find_hold(hold.account, hold.key)?.ok_or(ReadFailure::Event(task.head))?;
-        // R5: a recovery may have extended the reservation.
+        // R5: a restore or a recovery may have extended the reservation.
         entry.until = task.holds.deadline_of(key);
         bytes += entry.bytes();
         list.holds.push(entry);

@@ -6,7 +6,7 @@
 //! phases.
 
 use crate::bank::named::Anchor;
-use crate::bank::{Bank, begin_resharded};
+use crate::bank::{Bank, Prolonging, begin_resharded};
 use crate::base::config::{Locks, Move};
 use crate::base::types::{AccountId, NodeId, Origin, ShardId, Value};
 use crate::journal::Files;
@@ -85,7 +85,8 @@ impl Simulation {
         for bank in &mut banks {
             bank.forget_replaced_disks();
         }
-        let resharded = begin_resharded(&mut banks, SECONDS, &moves).expect("B6: the moves are valid");
+        let resharded =
+            begin_resharded(&mut banks, SECONDS, &moves, Prolonging::Never).expect("B6: the moves are valid");
         self.keeping_key_ages(|world| world.checker.follow_reshard(&moves, &banks, &resharded));
         let roster = self.world.options.roster();
         for id in roster.servers() {

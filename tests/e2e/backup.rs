@@ -240,8 +240,10 @@ fn a_restored_bank_has_its_named_accounts_with_their_keys_and_reservations() {
     all.launch_all(&[1, 2, 3, 4, 5, 6]);
     all.begins();
 
-    eventually("the end of the brief reservation", || (accounts(&all) == before).then_some(()));
+    // The restore has extended it, unless it had expired before the backup.
     let mut guest = Guest::of(&all, 4);
+    guest.stamp(&format!("VOID {payer} KEY brief"));
+    assert_eq!(accounts(&all), before);
     for (request, stamp) in requests.iter().zip(stamps).skip(4) {
         assert_eq!(guest.stamp(request), stamp, "{request}");
     }

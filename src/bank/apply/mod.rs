@@ -37,7 +37,9 @@ pub use effects::SlotEffects;
 use kinds::ShardAccounts;
 pub use kinds::{AccountRef, Lock, LockTable, TxnLock};
 pub use money::Money;
-pub(crate) use restored::{NewBankError, Resharded, begin_recovered, begin_resharded, begin_restored};
+pub(crate) use restored::{
+    NewBankError, Prolonging, RESTART_ALLOWANCE, Resharded, begin_recovered, begin_resharded, begin_restored,
+};
 pub(crate) use stopped::StoppedShards;
 pub(crate) use users::UserRecords;
 

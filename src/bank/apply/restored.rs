@@ -14,10 +14,12 @@
 //!   so that no stamp of the copied bank is issued again (L3). An event in each journal records
 //!   this time, and the time up to which the copy was settled (J5).
 //!
-//! A recovery also prolongs the open reservations, so that clients can retry lost `POST`s (R5).
+//! Open reservations are [prolonged](Prolonging), so that clients can retry lost `POST`s (R5).
 //!
 //! A child (an added shard) whose cut has not happened drops its copy of the parent's journal,
 //! because that copy may have events that the restored parent does not have (G10).
+
+use std::time::Duration;
 
 use super::{Bank, SlotEffects, StoppedShards};
 use crate::bank::named::EventBuffer;
@@ -34,8 +36,20 @@ use crate::ledger::Stamp;
 /// in all.
 const MAX_SESSIONS_SINCE_COPY: u64 = 1 << 32;
 
-/// The nanoseconds that a recovery allows for starting the new bank and retrying lost requests.
-const RESTART_NANOS: u64 = 3600 * 1_000_000_000;
+/// The time for starting the new bank and retrying lost requests.
+pub(crate) const RESTART_ALLOWANCE: Duration = Duration::from_secs(3600);
+const RESTART_NANOS: u64 = RESTART_ALLOWANCE.as_nanos() as u64;
+
+/// The shards that add the outage and the [`RESTART_ALLOWANCE`] to their open reservations (R5).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Prolonging {
+    /// No request is lost, as in the reshard of a stopped bank.
+    Never,
+    /// Those with a reservation that would end within the allowance. The others keep the deadlines
+    /// that their backup has.
+    IfEndingSoon,
+    Always,
+}
 
 /// The reason why a set of shards cannot become a new bank.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
@@ -62,7 +76,8 @@ pub(crate) enum NewBankError {
 /// Fails if a shard has too few session numbers left, is missing, or does not have its side of a
 /// cut.
 pub(crate) fn begin_restored(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>>, NewBankError> {
-    begin(banks, seconds, false, |shards| shards.finish_in_doubt()).map(|(events, ())| events)
+    begin(banks, seconds, Prolonging::IfEndingSoon, |shards| shards.finish_in_doubt())
+        .map(|(events, ())| events)
 }
 
 /// The additions of a reshard to the journals and logs of the old bank.
@@ -82,8 +97,9 @@ pub(crate) fn begin_resharded(
     banks: &mut [Bank],
     seconds: u64,
     moves: &[Move],
+    prolonging: Prolonging,
 ) -> Result<Resharded, NewBankError> {
-    let (events, slots) = begin(banks, seconds, false, |shards| {
+    let (events, slots) = begin(banks, seconds, prolonging, |shards| {
         shards.reshard(moves).map(|()| std::mem::take(&mut shards.slots))
     })?;
     Ok(Resharded { events, slots: slots? })
@@ -91,7 +107,6 @@ pub(crate) fn begin_resharded(
 
 /// Like [`begin_restored`], for shards that may be inconsistent with each other. `repair` makes
 /// them consistent and finishes all transactions in doubt. Its result is returned with the events.
-/// From level 7 on, shards prolong their reservations.
 ///
 /// # Errors
 ///
@@ -102,13 +117,13 @@ pub(crate) fn begin_recovered<T>(
     seconds: u64,
     repair: impl FnOnce(&mut StoppedShards<'_>) -> T,
 ) -> Result<(Vec<Vec<u8>>, T), NewBankError> {
-    begin(banks, seconds, true, repair)
+    begin(banks, seconds, Prolonging::Always, repair)
 }
 
 fn begin<T>(
     banks: &mut [Bank],
     seconds: u64,
-    is_recovery: bool,
+    prolonging: Prolonging,
     repair: impl FnOnce(&mut StoppedShards<'_>) -> T,
 ) -> Result<(Vec<Vec<u8>>, T), NewBankError> {
     align_clusters(banks)?;
@@ -134,10 +149,9 @@ fn begin<T>(
     let mut events = vec![Vec::new(); banks.len()];
     let owners = banks.iter().filter(|bank| bank.accounts.named.has_buckets());
     let settled = owners.map(|bank| bank.accounts.named.all_settled()).min().unwrap_or_default();
-    let outage_starts: Vec<Option<u64>> =
-        banks.iter().map(|bank| is_recovery.then(|| bank.accounts.named.all_settled())).collect();
+    let outage_starts: Vec<u64> = banks.iter().map(|bank| bank.accounts.named.all_settled()).collect();
     let repaired = repair(&mut StoppedShards { banks, events: &mut events, slots: Vec::new() });
-    raise_times(banks, seconds, settled, &outage_starts, &mut events);
+    raise_times(banks, seconds, settled, &outage_starts, prolonging, &mut events);
     let issuers: Vec<ShardSessions> = banks.iter().map(|bank| bank.participant.sessions.clone()).collect();
     for Participant { sessions, locks, rules, notes, .. } in
         banks.iter_mut().map(|bank| &mut bank.participant)
@@ -189,13 +203,13 @@ fn align_clusters(banks: &mut [Bank]) -> Result<(), NewBankError> {
 /// were settled up to the time `settled`. A copy without any stamp needs this too, because its bank
 /// may have issued stamps later. Shards whose rules have no named accounts are skipped.
 ///
-/// In a recovery, `outage_starts` has the time from which each shard may have lost requests, and
-/// reservations are prolonged accordingly.
+/// `outage_starts` has the time from which each shard may have lost requests.
 fn raise_times(
     banks: &mut [Bank],
     seconds: u64,
     settled: u64,
-    outage_starts: &[Option<u64>],
+    outage_starts: &[u64],
+    prolonging: Prolonging,
     events: &mut [Vec<u8>],
 ) {
     let latest = banks.iter().map(|bank| bank.accounts.named.time()).max().unwrap_or_default();
@@ -205,7 +219,7 @@ fn raise_times(
         if !bank.participant.rules.has(Feature::NamedAccounts) {
             continue;
         }
-        let prolonged = outage_start.and_then(|outage_start| prolongation(bank, outage_start, clock));
+        let prolonged = prolongation(bank, *outage_start, clock, prolonging);
         let mut restore = EventBuffer::default();
         bank.accounts.named.begin_restored(clock.max(latest + 1), settled, prolonged, &mut restore);
         events.extend_from_slice(restore.bytes());
@@ -213,13 +227,18 @@ fn raise_times(
 }
 
 /// Returns the nanoseconds that a shard adds to its reservations: the length of the outage from
-/// `outage_start` to `clock`, plus [`RESTART_NANOS`]. Returns `None` if no reservation is waiting
-/// for its deadline, or if the shard's rules do not prolong reservations.
-fn prolongation(bank: &Bank, outage_start: u64, clock: u64) -> Option<u64> {
-    if !bank.participant.rules.has(Feature::ProlongedReservations) {
+/// `outage_start` to `clock`, plus [`RESTART_NANOS`]. Returns `None` if it adds nothing.
+fn prolongation(bank: &Bank, outage_start: u64, clock: u64, prolonging: Prolonging) -> Option<u64> {
+    let first_deadline = bank.accounts.named.next_deadline()?;
+    let is_due = match prolonging {
+        Prolonging::Never => false,
+        Prolonging::IfEndingSoon => first_deadline < clock + RESTART_NANOS,
+        Prolonging::Always => true,
+    };
+    if !is_due || !bank.participant.rules.has(Feature::ProlongedReservations) {
         return None;
     }
-    let first_deadline = bank.accounts.named.next_deadline()?;
+
     // A wrong clock may have put the shard's time ahead of its deadlines (L4).
     Some(clock.saturating_sub(outage_start.min(first_deadline)) + RESTART_NANOS)
 }

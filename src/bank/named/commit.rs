@@ -275,8 +275,8 @@ impl Ledger {
     }
 
     /// Begins a restored bank at `time`, which all its shards share. The shards of the copy were
-    /// settled up to the time `backup` (J5). A recovery prolongs the reservations by `prolonged`
-    /// nanoseconds (R5).
+    /// settled up to the time `backup` (J5). The reservations last `prolonged` nanoseconds longer
+    /// (R5).
     pub(in crate::bank) fn begin_restored(
         &mut self,
         time: u64,

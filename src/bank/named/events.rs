@@ -100,7 +100,7 @@ pub struct EventDetails {
     pub terms: Option<(Limit, State)>,
     /// For a restore: the time up to which all shards of the copy were settled.
     pub backup: Option<u64>,
-    /// For a recovery: the nanoseconds that it has added to all open reservations (R5). The
+    /// For a restore: the nanoseconds that it has added to all open reservations (R5). The
     /// encoding stores them in the field for `until`.
     pub prolonged: Option<u64>,
     /// For a `POST` or `VOID` without a reference: the [hash](reference_hash) of the reference of

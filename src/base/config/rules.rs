@@ -77,7 +77,7 @@ pub(crate) enum Feature {
     AddedIssuers,
     /// An import can mark a request as replayed (L9).
     Replays,
-    /// A recovery prolongs reservations (R5).
+    /// A restore or a recovery prolongs reservations (R5).
     ProlongedReservations,
     /// A shard can report the memo and reference of a reservation to other shards.
     HeldTexts,

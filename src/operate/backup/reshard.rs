@@ -6,7 +6,7 @@ use super::copy::{self, BackupStates, ReadOptions};
 use super::restore::{NewBank, key_warnings, seconds_now};
 use super::target::fill;
 use super::{assemble_journal, configures_bank, settings_beside, sources, with_shards};
-use crate::bank::begin_resharded;
+use crate::bank::{Prolonging, begin_resharded};
 use crate::base::config::Move;
 use crate::base::os::dirs;
 use crate::client::config_file;
@@ -31,7 +31,9 @@ pub(crate) fn write_resharded(data: &Path, to: &Path, moves: &[Move]) -> Result<
     }
     check_configurations(data, cluster_id)?;
     let settings = settings_beside(&dirs, cluster_id)?;
-    let events = begin_resharded(&mut banks, seconds_now(), moves).map_err(CommandError::failure)?.events;
+    let events = begin_resharded(&mut banks, seconds_now(), moves, Prolonging::Never)
+        .map_err(CommandError::failure)?
+        .events;
     for warning in key_warnings(&banks, settings.key_limit()).lines() {
         print::note(warning);
     }

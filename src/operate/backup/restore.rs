@@ -10,7 +10,7 @@ use super::journal::{VerifiedJournal, journal_dir};
 use super::settings::OldSettings;
 use super::target::fill;
 use super::{StoredBackup, currencies, describe, find_manifest, finish, read_backup, unusable, with_shards};
-use crate::bank::{self, Bank, NewBankError, StateImage};
+use crate::bank::{self, Bank, NewBankError, Prolonging, StateImage};
 use crate::base::config::{Move, MovedAccounts, Topology, limits};
 use crate::base::types::{Origin, ShardId, Slot, Time};
 use crate::ledger::Stamp;
@@ -77,10 +77,12 @@ fn begin_anew(
     let journals = with_shards(banks).map(verify).collect::<Result<_, _>>()?;
     let events = match moves {
         None => bank::begin_restored(banks, seconds_now()).or_failure(from.display())?,
-        Some(file) => match bank::begin_resharded(banks, seconds_now(), &file.moves) {
-            Err(NewBankError::Move(e)) => return Err(file.locate(e)),
-            begun => begun.or_failure(from.display())?.events,
-        },
+        Some(file) => {
+            match bank::begin_resharded(banks, seconds_now(), &file.moves, Prolonging::IfEndingSoon) {
+                Err(NewBankError::Move(e)) => return Err(file.locate(e)),
+                begun => begun.or_failure(from.display())?.events,
+            }
+        }
     };
     currencies::check(topology, banks).map_err(|e| unusable(from, e))?;
     Ok((journals, events))

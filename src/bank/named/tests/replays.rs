@@ -202,6 +202,22 @@ fn a_recovery_gives_reservations_the_outage_back() {
 }
 
 #[test]
+fn a_restore_prolongs_reservations_only_if_one_would_end_within_its_allowance() {
+    for (ttl, is_prolonged) in [(60, true), (10_000 + 3500, true), (10_000 + 3700, false)] {
+        let d1 = TestShard::after(&[OPEN[0], &format!("HOLD a/E b/E 4 KEY k TTL {ttl}")]);
+        let mut banks = [d1.bank.clone(), d2_after(&[], d1.wall).bank];
+        let deadline = d1.bank.ledger().next_deadline().expect("a reservation");
+
+        crate::bank::begin_restored(&mut banks, d1.wall / SECOND + 10_000).expect("a whole bank");
+        let added = banks[0].ledger().next_deadline().expect("a reservation") - deadline;
+        assert!(
+            if is_prolonged { added >= (10_000 + 3600) * SECOND } else { added == 0 },
+            "R5: {ttl}, {added}"
+        );
+    }
+}
+
+#[test]
 fn prolonged_reservations_follow_from_the_journal() {
     let mut d1 = TestShard::after(&[OPEN[0], "HOLD a/E b/E 4 KEY k TTL 60"]);
     let d2 = d2_after(&[], d1.wall);
