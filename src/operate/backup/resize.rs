@@ -5,34 +5,55 @@ use toml::Spanned;
 
 use super::config_tables::without_table;
 use crate::base::config::Topology;
-use crate::base::types::NodeId;
+use crate::base::types::{NodeId, ShardId};
 use crate::operate::addresses::PortPlan;
 use crate::transport::connections::Context;
 
+/// The values outside `[servers]` that depend on the size of the clusters.
 #[derive(Deserialize)]
-struct ClusterSize {
+struct SizedValues {
     servers_per_cluster: Spanned<u16>,
+    preferred_leaders: Option<Spanned<Vec<String>>>,
 }
 
 /// Returns `text`, the text of the `old` configuration, with the cluster size of `topology`. The
-/// servers of each cluster are assigned round-robin to the hosts of its old servers.
+/// servers of each cluster are assigned round-robin to the hosts of its old servers. The first one
+/// that takes the place of a preferred leader is preferred.
 pub(super) fn resize(text: &str, old: &Context, topology: Topology) -> Result<String, toml::de::Error> {
-    let ClusterSize { servers_per_cluster } = toml::from_str(text)?;
-    let mut text = text.to_string();
-    text.replace_range(servers_per_cluster.span(), &topology.servers_per_cluster.to_string());
-    let mut lines = without_table(&text, "servers");
-    lines += "[servers]\n";
     let roster = topology.roster().with_clusters(old.roster().clusters());
     let mut plan = PortPlan::starting_at(&old.addresses[&NodeId(1)]);
+    let mut servers = String::from("[servers]\n");
+    let mut preferred = Vec::new();
     for shard in roster.shards() {
-        let earlier: Vec<NodeId> = old.roster().servers_of(shard).collect();
-        for (server, earlier) in roster.servers_of(shard).zip(earlier.iter().cycle()) {
-            let hosts: Vec<&str> = old.addresses[earlier].all().map(|address| address.host()).collect();
-            lines += &plan.line(server, &hosts);
-            lines += "\n";
+        let kept = kept_servers(old, shard, roster.cluster_size());
+        for (index, server) in roster.servers_of(shard).enumerate() {
+            let earlier = kept[index % kept.len()];
+            let hosts: Vec<&str> = old.addresses[&earlier].all().map(|address| address.host()).collect();
+            servers += &plan.line(server, &hosts);
+            servers += "\n";
+            if index < kept.len() && old.is_preferred_leader(earlier) {
+                preferred.push(format!("\"{server}\""));
+            }
         }
     }
-    Ok(lines)
+
+    let mut text = text.to_string();
+    if let Some(names) = toml::from_str::<SizedValues>(&text)?.preferred_leaders {
+        text.replace_range(names.span(), &format!("[{}]", preferred.join(", ")));
+    }
+    let size = toml::from_str::<SizedValues>(&text)?.servers_per_cluster;
+    text.replace_range(size.span(), &topology.servers_per_cluster.to_string());
+    Ok(without_table(&text, "servers") + &servers)
+}
+
+/// Returns up to `size` old servers of a cluster, in their order. Preferred leaders are dropped
+/// last.
+fn kept_servers(old: &Context, shard: ShardId, size: usize) -> Vec<NodeId> {
+    let mut kept: Vec<NodeId> = old.roster().servers_of(shard).collect();
+    kept.sort_by_key(|server| !old.is_preferred_leader(*server));
+    kept.truncate(size);
+    kept.sort_unstable();
+    kept
 }
 
 #[cfg(test)]
@@ -56,5 +77,32 @@ mod tests {
         let addresses: Vec<String> = new.context.addresses.values().map(|at| at.client.to_string()).collect();
         assert_eq!(addresses, ["a:7001", "a:7002", "a:7003", "b:7001", "b:7002", "b:7003"]);
         assert_eq!((new.context.topology, new.settings.keep), (topology, old.settings.keep));
+    }
+
+    #[test]
+    fn the_same_hosts_stay_preferred_at_every_size() {
+        let load = |text: &str| config_file::check(Path::new("cluster.toml"), text).expect(text).context;
+        let preferred_hosts = |context: &Context| -> Vec<String> {
+            let host = |server| context.addresses[server].peer.host().to_string();
+            context.preferred_leaders().iter().map(host).collect()
+        };
+
+        for size in [1, 3, 5] {
+            let servers: String = (1..=2 * size).map(|n| format!("S{n} = \"host{n}:7001\"\n")).collect();
+            for first in 1..=size {
+                let text = format!(
+                    "preferred_leaders = [\n  \"n{first}\", # near\n  \"S{}\",\n]\ncluster_id = \"{:032x}\"\nclusters = 2\n\
+                     servers_per_cluster = {size}\naccounts = 9\ninitial_balance = 1\n[servers]\n{servers}",
+                    2 * size,
+                    1
+                );
+                let old = load(&text);
+                for servers_per_cluster in [1, 3, 5, 7] {
+                    let resized = resize(&text, &old, Topology { servers_per_cluster, ..old.topology });
+                    let new = load(&resized.expect("TOML"));
+                    assert_eq!(preferred_hosts(&new), preferred_hosts(&old), "{text}\n{servers_per_cluster}");
+                }
+            }
+        }
     }
 }
