@@ -40,6 +40,8 @@ const REREAD_INTERVAL: Duration = Duration::from_millis(400);
 /// The maximum number of attempts to fetch a journal if servers fail meanwhile. Each attempt keeps
 /// the files that it has fetched.
 const JOURNAL_ATTEMPTS: usize = 3;
+/// Round trips that differ by less than this say nothing about distance.
+const ROUND_TRIP_NOISE: Duration = Duration::from_millis(2);
 const UNREPORTED: &str = "no server could be notified of this backup, so their metrics do not show it";
 
 /// Copies the bank of the configuration at `path` into `to`, which is new, is empty or holds the
@@ -52,7 +54,7 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool, reports: bool) -> R
     let mut settings = OldSettings::read(path)?;
     let (statuses, absent) = usable_servers(&config, path)?;
     let context = &config.context;
-    let servers = remote_servers(&config, &statuses);
+    let servers = nearest_first(remote_servers(&config, &statuses));
     settings.users = fetch_users(&servers)?;
     // Check once before locking, so that no lock file is left in the backup of another bank.
     previous_histories(&config, to)?;
@@ -115,6 +117,24 @@ fn announce(servers: &[Rc<RemoteServer>], age: Duration) -> bool {
 fn remote_servers(config: &ClusterConfig, statuses: &[Status]) -> Vec<Rc<RemoteServer>> {
     let context = Rc::new(config.context.clone());
     statuses.iter().map(|status| Rc::new(RemoteServer::new(context.clone(), status))).collect()
+}
+
+/// Moves the servers that are far away, or slow to answer, behind the others of their cluster. The
+/// backup takes each part from the first server that has it intact.
+fn nearest_first(servers: Vec<Rc<RemoteServer>>) -> Vec<Rc<RemoteServer>> {
+    let mut timed: Vec<_> = servers.into_iter().map(|server| (server.round_trip(), server)).collect();
+    let mut nearest = VecMap::new();
+    for (round_trip, server) in &timed {
+        let least = nearest.get(&server.shard).map_or(*round_trip, |least| *round_trip.min(least));
+        nearest.insert(server.shard, least);
+    }
+
+    // Among near servers, the order stays as it is, so that their leader is spared.
+    timed.sort_by_key(|(round_trip, server)| {
+        let near = nearest[&server.shard].saturating_mul(2).saturating_add(ROUND_TRIP_NOISE);
+        Some(*round_trip).filter(|round_trip| *round_trip > near)
+    });
+    timed.into_iter().map(|(_, server)| server).collect()
 }
 
 /// A server that cannot be read, and the reason.

@@ -42,6 +42,8 @@ const OPENED_BYTES_PER_SECOND: u64 = 20_000_000;
 /// A server whose request takes at least this long to fail is not contacted again. A server that
 /// fails immediately may just be restarting.
 const SLOW_FAILURE: Duration = Duration::from_secs(1);
+/// The first sample includes the connection's handshake, and a busy server delays any of them.
+const ROUND_TRIP_SAMPLES: usize = 4;
 /// The first block of a file is its header, which differs from server to server.
 const HEADER_BYTES: u64 = 4096;
 
@@ -118,6 +120,19 @@ impl RemoteServer {
             AdminReport::Backup(answer) => Ok(answer),
             _ => Err(unexpected_answer()),
         }
+    }
+
+    /// Measures the round trip to the server, which is [`Duration::MAX`] if it does not answer.
+    pub(super) fn round_trip(&self) -> Duration {
+        let mut shortest = Duration::MAX;
+        for _ in 0..ROUND_TRIP_SAMPLES {
+            let begun = Instant::now();
+            if self.ask(BackupRequest::Users).is_err() {
+                break;
+            }
+            shortest = shortest.min(begun.elapsed());
+        }
+        shortest
     }
 
     /// Returns a function that queries the log that the server froze last, or `None` if the
