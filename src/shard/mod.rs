@@ -744,6 +744,11 @@ impl Shard {
         self.snapshots.receives_from()
     }
 
+    /// The received and the total bytes of the snapshot that is arriving, if any.
+    pub(crate) fn snapshot_progress(&self) -> Option<(u64, u64)> {
+        self.snapshots.progress()
+    }
+
     /// Whether a snapshot from another server has arrived completely and is not durable yet.
     pub(crate) fn is_installing(&self) -> bool {
         self.snapshots.is_installing()

@@ -431,7 +431,7 @@ fn findings_keep_their_severity_and_all_but_notes_have_a_runbook() {
     for kind in FindingKind::ALL {
         let name = kind.name();
         let expected = match name {
-            "journal-unchecked" | "short-history" | "timeouts-differ" => Severity::Note,
+            "journal-unchecked" | "rejoining" | "short-history" | "timeouts-differ" => Severity::Note,
             "handover-pending" | "level-held" | "users-file-behind" | "users-unconfirmed" => Severity::Note,
             "behind" | "certificate-expires" | "clock-differs" | "cold-slow" => Severity::Warning,
             "disk-filling" | "inodes-low" | "restart-needed" | "users-file-ignored" => Severity::Warning,

@@ -11,6 +11,7 @@ use crate::base::vec_map::VecMap;
 use crate::net::security::SecurityStatus;
 use crate::node::event_loop::clocks::stamps_ahead;
 use crate::node::event_loop::completeness::JournalFacts;
+use crate::node::event_loop::rejoining::RejoinFacts;
 use crate::node::event_loop::state::NodeState;
 use crate::node::event_loop::{Node, levels};
 use crate::node::health::list;
@@ -128,6 +129,7 @@ impl<D: SharedDisk> Node<D> {
             self.completeness.record_snapshot();
         }
         findings.extend(self.completeness.check(now, JournalFacts::of(&state.shard)));
+        findings.extend(self.rejoining.check(now, self.me, RejoinFacts::of(&state.shard, now)));
         findings.extend(wrong_clock);
         findings.extend(stamps_ahead(now, &state.shard));
         findings.extend(self.gateway.finding());

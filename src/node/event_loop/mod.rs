@@ -46,6 +46,7 @@ mod outputs;
 pub(crate) mod placement;
 mod preferred_leaders;
 mod reachability;
+mod rejoining;
 mod round_trips;
 mod settings;
 mod state;
@@ -105,6 +106,7 @@ use journal::{JournalThreads, JournalWorkers};
 use outputs::NodePorts;
 use preferred_leaders::LeaderPreference;
 use reachability::UnreachableReports;
+use rejoining::Rejoining;
 use round_trips::RoundTrips;
 use settings::OtherTimeouts;
 pub use state::NodeState;
@@ -214,6 +216,7 @@ struct Node<D: SharedDisk> {
     other_timeouts: OtherTimeouts,
     latest_config: Option<Arc<ConfigState>>,
     completeness: Completeness,
+    rejoining: Rejoining,
     volumes: Volumes,
     inspect_at: Time,
     was_behind: bool,
@@ -356,6 +359,7 @@ impl<D: SharedDisk> Node<D> {
             probes,
             unreachable: UnreachableReports::default(),
             completeness: Completeness::default(),
+            rejoining: Rejoining::default(),
             volumes: Volumes::new(me, directories.data, cold),
             inspect_at: now,
             was_behind: false,

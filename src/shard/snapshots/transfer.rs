@@ -115,6 +115,13 @@ impl SnapshotTransfer {
         self.receiving.as_ref().map(|transfer| transfer.from)
     }
 
+    /// The received and the total bytes of the snapshot that is arriving, if any.
+    pub(crate) fn progress(&self) -> Option<(u64, u64)> {
+        let incoming = &self.receiving.as_ref()?.incoming;
+        let info = incoming.info();
+        Some((incoming.wanted().map_or(info.bytes, |next| info.piece(next).0), info.bytes))
+    }
+
     /// Whether a snapshot from another server has arrived completely and is not durable yet.
     pub(crate) fn is_installing(&self) -> bool {
         self.installing.is_some()

@@ -97,6 +97,8 @@ named_enum! {
         DiskSlow => "disk-slow",
         /// This server leads, although a peer is a preferred leader (Q9).
         HandoverPending => "handover-pending",
+        /// This server has a new disk, and is still fetching its shard (W3).
+        Rejoining => "rejoining",
     }
 }
 
@@ -130,7 +132,8 @@ impl FindingKind {
             FindingKind::UsersFileBehind
             | FindingKind::UsersUnconfirmed
             | FindingKind::LevelHeld
-            | FindingKind::HandoverPending => Severity::Note,
+            | FindingKind::HandoverPending
+            | FindingKind::Rejoining => Severity::Note,
             _ => Severity::Fault,
         }
     }
