@@ -1,7 +1,7 @@
 //! Writes CSV cells that are safe to open in a spreadsheet, and reads them back unchanged.
 //!
-//! [`cell`] puts an *escape*, an apostrophe, before a text that a spreadsheet would execute or turn
-//! into another number, and [`RowReader`] removes it. A spreadsheet that expects a separator other
+//! [`cell`] puts an *escape*, an apostrophe, before a text that a spreadsheet would execute or
+//! convert, and [`RowReader`] removes it. A spreadsheet that expects a separator other
 //! than the comma ignores the quotes of a cell, so a formula after a semicolon, tab or line break
 //! gets an escape, too.
 //!
@@ -10,6 +10,7 @@
 
 use std::io::{self, BufRead};
 
+use crate::operate::conversions::may_be_converted;
 use crate::set_file::cell::is_formula_error;
 
 const ESCAPE: char = '\'';
@@ -30,9 +31,7 @@ const MAX_CELLS: usize = 1024;
 /// Escapes a user's text, such as a name, a key or a memo, as a cell. It is not meant for amounts
 /// and times: they need no escaping, and a negative number would become text.
 pub(crate) fn cell(text: &str) -> String {
-    let is_inexact =
-        is_digits(text) && (text.len() > EXACT_DIGITS || text.len() > 1 && text.starts_with('0'));
-    let needs_escape = is_inexact || is_spreadsheet_value(text) || text.starts_with(is_blank);
+    let needs_escape = may_be_converted(text) || is_spreadsheet_value(text) || text.starts_with(is_blank);
     let mut escaped = String::with_capacity(text.len());
     for (index, part) in text.split_inclusive(BREAKS).enumerate() {
         if is_formula_or_escaped(part) || index == 0 && needs_escape {
@@ -98,11 +97,12 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
-    /// Creates a cell from its text in the file, and removes the escapes. An apostrophe before a
-    /// letter is not an escape, so `'s-Hertogenbosch` needs no escaping in a hand-written file.
+    /// Creates a cell from its text in the file, and removes the escapes. An apostrophe before an
+    /// ordinary word is not an escape, so `'s-Hertogenbosch` needs none in a hand-written file.
     fn from_written(written: &str) -> Cell {
-        let is_escaped =
-            written.strip_prefix(ESCAPE).is_some_and(|rest| rest.starts_with(|c: char| !c.is_alphabetic()));
+        let needs_escape =
+            |rest: &str| rest.starts_with(|c: char| !c.is_alphabetic()) || may_be_converted(rest);
+        let is_escaped = written.strip_prefix(ESCAPE).is_some_and(needs_escape);
         let mut parts = written.split_inclusive(BREAKS);
         let first = parts.next().unwrap_or_default();
         let mut text = if is_escaped { &first[ESCAPE.len_utf8()..] } else { first }.to_string();
@@ -391,11 +391,24 @@ mod tests {
 
     #[test]
     fn only_texts_in_danger_get_escapes_and_quotes() {
-        for text in ["", "alice/EUR", "rent for May", "1081327", "0", "12e45678", "it's", "17.1"] {
+        for text in ["", "alice/EUR", "rent for May", "1081327", "0", "it's", "order-17"] {
             assert_eq!(cell(text), text);
         }
-        for text in ["=1+1", "'a", "007", "1234567890123456", "1E+15", "17.0", "1.500", "#REF!", " a"] {
+        for text in [
+            "=1+1",
+            "'a",
+            "007",
+            "1234567890123456",
+            "1E+15",
+            "17.0",
+            "1.500",
+            "#REF!",
+            " a",
+            "true",
+            "May 5",
+        ] {
             assert_eq!(cell(text), format!("'{text}"));
+            assert_eq!(Cell::from_written(&cell(text)).text, text);
         }
         assert_eq!(["\ta", "a ", "a;=\"b\""].map(cell), ["\"'\ta\"", "\"a \"", "\"a;'=\"\"b\"\"\""]);
     }

@@ -8,6 +8,7 @@ mod addresses;
 pub mod audit;
 pub mod backup;
 pub mod configuration;
+mod conversions;
 pub(crate) mod csv;
 pub(crate) mod data_dirs;
 pub mod export;
