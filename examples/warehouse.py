@@ -8,6 +8,11 @@ omits accounts without transfers.
     SELECT account, sum(amount) FROM (
         SELECT payee AS account, amount FROM transfers UNION ALL SELECT payer, -amount FROM transfers
     ) GROUP BY account;
+
+This query finds the payments under a key that your application has sent, including captures and refunds:
+
+    SELECT stamp FROM entries
+    WHERE type IN ('transfer', 'post') AND account = ? AND coalesce(request_key, key) = ?;
 """
 
 import argparse
@@ -27,7 +32,8 @@ TRY_AGAIN = {"BUSY", "NOQUORUM", "UNAVAILABLE"}
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS entries (
-    stamp TEXT PRIMARY KEY, type TEXT NOT NULL, account TEXT, key TEXT, memo TEXT, date TEXT, user TEXT
+    stamp TEXT PRIMARY KEY, type TEXT NOT NULL, account TEXT, key TEXT, memo TEXT, date TEXT, user TEXT,
+    ref TEXT, request_key TEXT, reverses TEXT
 );
 CREATE TABLE IF NOT EXISTS transfers (
     stamp TEXT, place INTEGER, payer TEXT NOT NULL, payee TEXT NOT NULL, amount INTEGER NOT NULL,
@@ -37,6 +43,7 @@ CREATE TABLE IF NOT EXISTS restores (stamp TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS progress (cursor TEXT NOT NULL);
 INSERT INTO progress SELECT '0' WHERE NOT EXISTS (SELECT * FROM progress);
 """
+FIELDS = ("type", "account", "key", "memo", "date", "user", "ref", "request_key", "reverses")
 
 Entry = tuple[str, dict[str, str]]
 
@@ -69,8 +76,8 @@ def store(db: sqlite3.Connection, entries: list[Entry]) -> str:
     for stamp, fields in entries:
         if fields["type"] == "restore" and rewind(db, stamp, fields["backup"]):
             return fields["backup"]
-        columns = [fields.get(name) for name in ("type", "account", "key", "memo", "date", "user")]
-        db.execute("INSERT INTO entries VALUES (?, ?, ?, ?, ?, ?, ?)", [stamp, *columns])
+        columns = [fields.get(name) for name in FIELDS]
+        db.execute("INSERT INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", [stamp, *columns])
         # The transfers of other entries only say what is reserved or released.
         if fields["type"] in ("transfer", "post"):
             for place, one in enumerate(json.loads(fields["transfers"])):
@@ -89,6 +96,21 @@ def rewind(db: sqlite3.Connection, restore: str, backup: str) -> bool:
     return True
 
 
+def add_missing_columns(db: sqlite3.Connection) -> None:
+    """Upgrades a database that lacks some fields. Its rows are copied again, so that they get them too."""
+    present = {row[1] for row in db.execute("PRAGMA table_info(entries)")}
+    missing = [name for name in FIELDS if name not in present]
+    if not missing:
+        return
+    print(f"the copy lacks {', '.join(missing)}; reading the journal again", file=sys.stderr)
+    with db:
+        db.execute("UPDATE progress SET cursor = '0'")
+        db.execute("DELETE FROM entries")
+        db.execute("DELETE FROM transfers")
+        for name in missing:
+            db.execute(f"ALTER TABLE entries ADD COLUMN {name} TEXT")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description="Copies the journal of the bank at $BANK_URLS into SQLite.")
     parser.add_argument("database", help="the file, which is created if it is missing")
@@ -98,6 +120,7 @@ def main() -> None:
     journal = Journal(os.environ.get("BANK_URLS", "redis://127.0.0.1:7101").split(","))
     db = sqlite3.connect(arguments.database)
     db.executescript(SCHEMA)
+    add_missing_columns(db)
     while True:
         (cursor,) = db.execute("SELECT cursor FROM progress").fetchone()
         if entries := journal.after(cursor, wait=arguments.follow):

@@ -12,7 +12,7 @@ use shardpaxosbank::ledger::{Account, Amount, Limit, NamedTransfer, Request, Sel
 
 use crate::import::import_text;
 use crate::requests::three_running_shards;
-use crate::support::processes::{Processes, name_in};
+use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, Ran, Running, bank, put, run};
 
 const NAMES: [&str; 3] = ["=1+1/EUR", "@a,\"b\";-c/EUR", " 'Zoë\u{202e}/EUR"];
@@ -215,7 +215,7 @@ fn expected_tables(bank: &Bank) -> String {
 }
 
 /// Replaces the bank by a copy that has its id and its addresses.
-fn restore(all: &mut Processes, copy: &str) {
+pub(crate) fn restore(all: &mut Processes, copy: &str) {
     for server in 1..=3 {
         all.kill(server);
     }
@@ -268,4 +268,34 @@ fn interop_consumers_outlive_servers_and_notice_a_restore() {
     assert!(ran.err.contains("asking the next server") && ran.err.contains("was restored"), "{ran:?}");
     assert!(tables.contains(" restore 0\n") && tables.ends_with("all transfers 5\n"), "{tables}");
     assert_eq!(tables, expected_tables(&bank));
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_the_warehouse_joins_captures_and_refunds_by_their_own_keys() {
+    let all = three_running_shards();
+    let mut guest = Guest::of(&all, 1);
+    for request in ["OPEN a/EUR LIMIT 9", "OPEN b/EUR", "HOLD a/EUR b/EUR 5 KEY card TTL 3600 REF order-1"] {
+        guest.stamp(request);
+    }
+    let captured = guest.stamp("POST a/EUR b/EUR 5 HOLD card KEY capture");
+    let refunded = guest.stamp(&format!("REVERSE {captured} KEY refund"));
+    let sql = |statement: &str| {
+        let script = "import sqlite3, sys\nwith sqlite3.connect(sys.argv[1]) as db:\n    \
+                      for row in db.execute(sys.argv[2]): print(*row)";
+        let mut python = Command::new("python3");
+        python.args(["-c", script]).arg(all.dir.path().join("books.db")).arg(statement);
+        Running::start(python).finish().with_code(0).out
+    };
+
+    // The second run finds a copy that an earlier version of the example has made.
+    for _ in 0..2 {
+        warehouse(&all, &[format!("redis://{}", all.client_address(1))]);
+        let paid = sql(
+            "SELECT stamp, account, coalesce(request_key, key), ref FROM entries WHERE type IN ('transfer', 'post')",
+        );
+        assert_eq!(paid, format!("{captured} a/EUR capture order-1\n{refunded} b/EUR refund order-1\n"));
+        for column in ["ref", "request_key", "reverses"] {
+            sql(&format!("ALTER TABLE entries DROP COLUMN {column}"));
+        }
+    }
 }
