@@ -2,6 +2,7 @@
 //! before the request nor the requests of `ledger::grammar`.
 
 use std::ffi::OsString;
+use std::ops::Range;
 
 use clap::Subcommand;
 use shardpaxosbank::internal::cli::request::{ManualPage, TypedRequest};
@@ -16,7 +17,8 @@ const KEYWORDS: [&str; 3] = ["key", "ttl", "id"];
 /// Removes the request of `bank client` from `arguments` and returns it, if the grammar parses it.
 ///
 /// Also rewrites the remaining arguments for clap: a bank's directory gets `--config` before it,
-/// and the [`KEYWORDS`] of a request for numbered accounts get dashes.
+/// a `--config` within the request moves before the request, and the [`KEYWORDS`] of a request for
+/// numbered accounts get dashes.
 pub fn take_request(arguments: &mut Vec<OsString>) -> Result<Option<TypedRequest>, CommandError> {
     if arguments.get(1).is_none_or(|command| command != "client") {
         return Ok(None);
@@ -34,7 +36,16 @@ pub fn take_request(arguments: &mut Vec<OsString>) -> Result<Option<TypedRequest
     }
     arguments[start].make_ascii_lowercase();
     let words: Vec<String> = arguments[start..].iter().map(|word| word.to_string_lossy().into()).collect();
-    match TypedRequest::parse(&words) {
+    let parsed = TypedRequest::parse(&words);
+    // In a valid request, the flag would be a key or a memo.
+    if !matches!(parsed, Some(Ok(_)))
+        && let Some(flag) = config_flag(&words)
+    {
+        arguments[2..start + flag.end].rotate_right(flag.len());
+        return take_request(arguments);
+    }
+
+    match parsed {
         None => add_dashes(&mut arguments[start..]),
         // The request is invalid, so the word asks for help. In a valid one it would be a key or a
         // memo.
@@ -50,6 +61,15 @@ pub fn take_request(arguments: &mut Vec<OsString>) -> Result<Option<TypedRequest
         }
     }
     Ok(None)
+}
+
+/// Returns the positions of `--config` and its value among the words of a request.
+fn config_flag(words: &[String]) -> Option<Range<usize>> {
+    let flags = words.iter().take_while(|word| *word != "--");
+    flags.enumerate().find_map(|(at, word)| match word.strip_prefix("--config")? {
+        "" if at + 1 < words.len() => Some(at..at + 2),
+        value => value.starts_with('=').then_some(at..at + 1),
+    })
 }
 
 fn is_request(word: &OsString) -> bool {

@@ -6,7 +6,7 @@ use clap::Args;
 use shardpaxosbank::internal::operate::import::{
     CsvLayout, DateOrder, Decimals, ImportArgs, Renamed, SkippedRows, parse_currency,
 };
-use shardpaxosbank::ledger::Limit;
+use shardpaxosbank::ledger::{Limit, Moment};
 
 use crate::ConfigFlag;
 
@@ -49,6 +49,13 @@ pub struct Import {
     /// none.
     #[arg(long, value_name = "LIMIT", conflicts_with = "accounts")]
     open_missing: Option<Limit>,
+    /// Book rows although an import with other flags seems to have booked them.
+    #[arg(long, conflicts_with = "accounts")]
+    allow_similar_rows: bool,
+    /// Leave out the entries of a JSON export that follow this stamp or time. With '(' before it,
+    /// leave out that stamp too.
+    #[arg(long, value_name = "TIME", conflicts_with = "accounts")]
+    until: Option<Moment>,
     #[command(flatten)]
     config: ConfigFlag,
     /// Read a column under another name, as in from=Payer. Payer#2 is the second column of that
@@ -116,6 +123,8 @@ impl Import {
             open_missing: self.open_missing,
             keeps_going: self.keep_going,
             is_dry_run: self.dry_run,
+            allows_similar_rows: self.allow_similar_rows,
+            until: self.until.map(Moment::end),
         }
     }
 }

@@ -111,7 +111,7 @@ fn the_advice_for_a_refused_row_books_no_equal_row_twice() {
     });
     assert_eq!(stopped, continued);
 
-    let cancel: Vec<&str> = ["client", "--config", &all.path].into_iter().chain(stopped.split(' ')).collect();
+    let cancel: Vec<&str> = ["client"].into_iter().chain(stopped.split(' ')).collect();
     run(&cancel).with_code(0);
     let report = import(&["--keep-going"]);
     assert!(report.contains("0 new, 2 already there, 1 refused"), "{report}");

@@ -75,7 +75,7 @@ fn open(bank: &Bank, needed: &[Needed], limit: Limit, args: &ImportArgs) -> Resu
                 // The account may exist even though this user may not open it.
                 Err(error @ Error::Denied(_)) => _ = denial.get_or_insert(error),
                 Err(error) => {
-                    let (exit, cause, remedy) = explain(&error);
+                    let (exit, cause, remedy) = explain(&error, args);
                     let what = format!(
                         "line {line}: opening {account}: {cause}\nthis run has moved no money; {remedy}, run the same command again"
                     );

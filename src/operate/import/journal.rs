@@ -38,6 +38,8 @@ use crate::set_file::cell::excerpt;
 use crate::terminal::print::progress::counter;
 
 const USE_EXPORT: &str = "use the unchanged output of `bank export --json`, with one entry on each line";
+const CUT_OFF: &str = "this is not a complete entry, and the file ends here; copy the file again, or delete this \
+                       line if the export was killed while it wrote it";
 /// The maximum length of a line. The largest transaction needs less than half of it.
 const MAX_LINE_BYTES: u64 = 2 << 20;
 
@@ -97,7 +99,12 @@ pub(super) fn is_json(source: &InputFile) -> io::Result<bool> {
     Ok(start.chars().filter(|c| !is_blank(*c)).skip_while(|c| *c == '[').take(2).eq(['{', '"']))
 }
 
-pub(super) fn plan(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan, Mistakes> {
+/// Returns the plan for the entries up to the stamp `until`, or for all of them.
+pub(super) fn plan(
+    source: &InputFile,
+    layout: &CsvLayout,
+    until: Option<Stamp>,
+) -> Result<ImportPlan, Mistakes> {
     if *layout != CsvLayout::default() {
         let what = "is JSON; leave out --accounts and the flags for the layout of a CSV file";
         return Err(ImportMistake::File(what.into()).into());
@@ -106,7 +113,7 @@ pub(super) fn plan(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan,
         return Err(ImportMistake::at(line, format!("the text is not UTF-8; {USE_EXPORT}")).into());
     }
     let mut plan = ImportPlan::new(FileKind::Journal)?;
-    let mut exported = ExportedState::default();
+    let mut exported = ExportedState { last_stamp: until, ..ExportedState::default() };
     let mut mistakes = Mistakes::default();
     let bar = counter("checking line");
     let mut input = source.bytes()?;
@@ -125,6 +132,9 @@ pub(super) fn plan(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan,
         let added = match parsed {
             Ok(Some(entry)) => exported.add(&mut plan, line, entry),
             Ok(None) => Ok(()),
+            Err(_) if !bytes.ends_with(b"\n") && !plan.stamps.is_empty() && input.fill_buf()?.is_empty() => {
+                Err(ImportMistake::at(line, CUT_OFF))
+            }
             Err(invalid) => Err(ImportMistake::at(line, invalid)),
         };
         mistakes.record(added);
@@ -227,6 +237,9 @@ struct ExportedState {
     hashes: Vec<u64>,
     hasher: RandomState,
     repeated_lines: Occurrences,
+    /// The value of `--until`. Later lines are only checked, and get no steps.
+    last_stamp: Option<Stamp>,
+    later_lines: Occurrences,
 }
 
 impl ExportedState {
@@ -246,6 +259,10 @@ impl ExportedState {
         }
         plan.stamps.push((stamp, line));
         self.hashes.push(hash);
+        if self.last_stamp.is_some_and(|last| stamp > last) {
+            self.later_lines.add(|| format!("line {line} is after --until, and is left out"));
+            return Ok(());
+        }
 
         let key = || (request.account.clone(), request.key.clone());
         if let Some(until) = until {
@@ -275,7 +292,15 @@ impl ExportedState {
 
     fn finish(self, mut plan: ImportPlan) -> io::Result<ImportPlan> {
         plan.expiries = self.reservations.into_values().map(|open| (open.line, open.until)).collect();
-        plan.notes.extend(self.repeated_lines.note());
+        plan.notes.extend([self.repeated_lines, self.later_lines].into_iter().filter_map(Occurrences::note));
+        if let Some((until, (end, _))) = self.last_stamp.zip(plan.stamps.last())
+            && *end < until
+        {
+            plan.warnings.push(format!(
+                "the last entry is from {}, which is before --until; if the export stopped then, later ones are missing",
+                end.to_rfc3339()
+            ));
+        }
         plan.finish(Vec::new())
     }
 }

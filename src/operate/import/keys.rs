@@ -3,16 +3,19 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 
-use base64::Engine;
+use base64::display::Base64Display;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use smol_str::SmolStr;
+use smallvec::SmallVec;
+use smol_str::{SmolStr, format_smolstr};
 
 use super::plan::ImportStep;
 use crate::base::hash::sha256;
 use crate::ledger::{Date, NamedTransfer};
+use crate::operate::csv::is_digits;
 
 /// The number of bytes of a row's hash that go into its key.
 const DIGEST_BYTES: usize = 15;
+const STEM_BYTES: usize = 1 + DIGEST_BYTES / 3 * 4;
 
 /// Derives keys from the contents of rows, so that a row has the same key in every file. Equal rows
 /// within one file are numbered.
@@ -23,8 +26,6 @@ const DIGEST_BYTES: usize = 15;
 pub(super) struct DerivedKeys {
     /// For each digest: the first line that has it, and the number of rows with it so far.
     seen: HashMap<[u8; DIGEST_BYTES], (usize, u32)>,
-    /// A reusable buffer for the input of the hash.
-    hashed: Vec<u8>,
 }
 
 impl DerivedKeys {
@@ -32,32 +33,63 @@ impl DerivedKeys {
     /// `cells` are the extra cells that go into the key.
     pub(super) fn derive<'a>(
         &mut self,
-        step: &'a ImportStep,
+        ImportStep { line, request }: &'a ImportStep,
         cells: impl Iterator<Item = &'a str>,
     ) -> (SmolStr, usize) {
-        let NamedTransfer { from, to, amount } = &step.request.transfers[0];
-        self.hashed.clear();
-        self.hashed.extend(amount.0.to_le_bytes());
-        self.hashed.extend(step.request.date.map_or(0, Date::code).to_le_bytes());
-        self.hashed.extend(stable_letters(&step.request.memo));
-        for text in [from.as_str(), to.as_str()].into_iter().chain(cells) {
-            // This byte never occurs in UTF-8, so it separates the texts.
-            self.hashed.push(0xff);
-            self.hashed.extend_from_slice(text.as_bytes());
-        }
-        let digest = *sha256::of(&[&self.hashed]).first_chunk().expect("a hash is longer than a digest");
-        let (first, count) = self.seen.entry(digest).or_insert((step.line, 0));
+        let digest = digest(&request.transfers[0], request.date, stable_letters(&request.memo), cells);
+        let (first, count) = self.seen.entry(digest).or_insert((*line, 0));
         *count += 1;
-        // The leading letter keeps spreadsheets from treating the key as a formula.
-        let key = ["r", &URL_SAFE_NO_PAD.encode(digest), ":", itoa::Buffer::new().format(*count)].concat();
-        (key.into(), *first)
+        (format_smolstr!("{}:{count}", stem_of_digest(digest)), *first)
+    }
+}
+
+fn digest<'a>(
+    NamedTransfer { from, to, amount }: &'a NamedTransfer,
+    date: Option<Date>,
+    memo: impl Iterator<Item = u8>,
+    cells: impl Iterator<Item = &'a str>,
+) -> [u8; DIGEST_BYTES] {
+    let mut hashed = SmallVec::<[u8; 256]>::new();
+    hashed.extend_from_slice(&amount.0.to_le_bytes());
+    hashed.extend_from_slice(&date.map_or(0, Date::code).to_le_bytes());
+    hashed.extend(memo);
+    for text in [from.as_str(), to.as_str()].into_iter().chain(cells) {
+        // This byte never occurs in UTF-8, so it separates the texts.
+        hashed.push(0xff);
+        hashed.extend_from_slice(text.as_bytes());
+    }
+    *sha256::of(&[&hashed]).first_chunk().expect("a hash is longer than a digest")
+}
+
+/// The leading letter keeps spreadsheets from treating the key as a formula.
+fn stem_of_digest(digest: [u8; DIGEST_BYTES]) -> SmolStr {
+    format_smolstr!("r{}", Base64Display::new(&digest, &URL_SAFE_NO_PAD))
+}
+
+/// Returns the [`stem`] of the keys that equal rows derive. `memo` has only [`stable_letters`].
+pub(super) fn derived_stem(
+    transfer: &NamedTransfer,
+    date: Option<Date>,
+    memo: &[u8],
+    cells: &[&str],
+) -> SmolStr {
+    stem_of_digest(digest(transfer, date, memo.iter().copied(), cells.iter().copied()))
+}
+
+/// Returns a derived key without the number of its row, and any other key unchanged.
+pub(super) fn stem(key: &str) -> &str {
+    match key.split_once(':') {
+        Some((stem, number)) if stem.starts_with('r') && stem.len() == STEM_BYTES && is_digits(number) => {
+            stem
+        }
+        _ => key,
     }
 }
 
 /// Returns the ASCII digits and letters of a memo, in lower case. Everything else is left out,
 /// because it may change when the file is saved again. That includes a letter with an accent, even
 /// if the accent is a separate character.
-fn stable_letters(memo: &str) -> impl Iterator<Item = u8> {
+pub(super) fn stable_letters(memo: &str) -> impl Iterator<Item = u8> {
     let has_combining_accent =
         |offset: usize| memo[offset + 1..].starts_with(|c| matches!(c, '\u{300}'..='\u{36f}'));
     let stable = memo

@@ -155,6 +155,11 @@ impl CsvLayout {
         self.counter_account.is_some()
     }
 
+    /// Whether other flags could give a row another key, or give its key another owner.
+    pub(super) fn may_change_keys(&self) -> bool {
+        self.key_columns.is_some() || self.name_of(Column::Key).is_some() || self.is_one_sided()
+    }
+
     /// The columns that the file must have. A column of debits or credits may replace the amount.
     pub(super) fn required(&self) -> Vec<Column> {
         let is_required = |column: &Column| match column {

@@ -33,6 +33,8 @@ pub(super) enum ImportMistake {
 pub(super) enum Culprit {
     Cell(Column),
     NoOp,
+    /// The ids of the file are too long to be keys.
+    LongKey,
     /// The column with this name.
     UnreadFee(String),
     /// The rows that this flag leaves out.

@@ -10,11 +10,14 @@
 //!   columns that may matter. After a mistake, `proposal` searches for flags that fit the file.
 //! * For JSON lines, `journal` turns each entry into the request that created it.
 //!
-//! Then `dry_run` prints the plan, or the plan is sent to the bank: `accounts` looks for missing
-//! accounts, `replays` looks for payments that an earlier import has booked in another form, `send`
-//! executes the requests, `reversals` fills in the new stamps of the entries that they reverse, and
-//! `repetitions` compares the duplicates with the entries that the bank already had. `out_of_order`
-//! reports the rows that were booked after later rows, and `totals` sums the booked money.
+//! Then `dry_run` prints the plan, or the plan is prepared for the bank. `other_flags` and
+//! `replays` look for payments that an earlier import has booked in another form, `point_in_time`
+//! adapts a journal that continues a backup, and `accounts` looks for missing accounts.
+//!
+//! Finally, `send` executes the requests, `reversals` fills in the new stamps of the entries that
+//! they reverse, and `repetitions` compares the duplicates with the entries that the bank already
+//! had. `out_of_order` reports the rows that were booked after later rows, and `totals` sums the
+//! booked money.
 
 mod accounts;
 mod amount;
@@ -27,8 +30,10 @@ mod journal;
 mod keys;
 mod layout;
 mod mistake;
+mod other_flags;
 mod out_of_order;
 mod plan;
+mod point_in_time;
 mod proposal;
 mod reading;
 mod repetitions;
@@ -50,7 +55,7 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, never};
 
 use crate::client::Bank;
-use crate::ledger::Limit;
+use crate::ledger::{Limit, Stamp};
 use crate::node::health::poll::is_down;
 use crate::operate::configuration::{self, advise_start};
 use crate::terminal::exit::{CommandError, Exit, ResultExt};
@@ -59,7 +64,7 @@ use crate::terminal::print::layout::Tone;
 use crate::terminal::signals::interrupt_or_exit;
 pub use date::DateOrder;
 pub use layout::{CsvLayout, Decimals, Renamed, SkippedRows, parse_currency};
-use mistake::Mistakes;
+use mistake::{ImportMistake, Mistakes};
 use out_of_order::OutOfOrder;
 use plan::{FileKind, ImportPlan, ImportStep};
 use repetitions::DuplicateChecker;
@@ -85,9 +90,22 @@ pub struct ImportArgs {
     pub keeps_going: bool,
     /// Whether to print the requests instead of sending them.
     pub is_dry_run: bool,
+    /// Whether to book rows that look like payments of an import with other flags.
+    pub allows_similar_rows: bool,
+    /// The last stamp of a journal that is imported.
+    pub until: Option<Stamp>,
 }
 
 impl ImportArgs {
+    fn last_stamp(&self) -> Stamp {
+        self.until.unwrap_or(Stamp::MAX)
+    }
+
+    /// Returns the start of another command for the same bank.
+    fn command(&self, name: &str) -> String {
+        format!("bank {name} --config {}", configuration::argument(&self.config))
+    }
+
     fn note(&self, text: &str) {
         print::note(format_args!("note: {}: {text}", self.file.display()));
     }
@@ -108,7 +126,8 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     let name = args.file.display();
     args.layout.check().map_err(CommandError::usage)?;
     let config = if args.is_dry_run { None } else { Some(configuration::load(&args.config)?) };
-    let mut plan = plan_of(&InputFile::open(&args.file).or_usage(&name)?, &args.layout).or_usage(&name)?;
+    let source = InputFile::open(&args.file).or_usage(&name)?;
+    let mut plan = plan_of(&source, &args.layout, args.until).or_usage(&name)?;
     for note in &plan.notes {
         args.note(note);
     }
@@ -128,15 +147,22 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
         return Err(CommandError::usage(advise_start(&config.context, &args.config)));
     }
     let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
+    other_flags::check(&bank, &source, &plan, args).map_err(|e| e.about(&name))?;
+    drop(source);
+
     let tally = execute(&bank, &mut plan, args, interrupt_or_exit).map_err(|e| e.about(&name))?;
     let total = plan.contents.format_count(plan.total());
     print::remark(Tone::Good.paint(format!("the bank has the {total} of {name}: {tally}")));
     Ok(Exit::Success)
 }
 
-fn plan_of(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan, Mistakes> {
+fn plan_of(source: &InputFile, layout: &CsvLayout, until: Option<Stamp>) -> Result<ImportPlan, Mistakes> {
     if journal::is_json(source)? {
-        return journal::plan(source, layout);
+        return journal::plan(source, layout, until);
+    }
+    if until.is_some() {
+        let what = "is not the output of `bank export --json`, which --until needs";
+        return Err(ImportMistake::File(what.into()).into());
     }
     requests::plan(source, layout).map_err(|mistakes| {
         let advice = proposal::advice(source, layout, &mistakes);
@@ -148,7 +174,7 @@ fn plan_of(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan, Mistake
 pub(crate) fn import_text(bank: &Bank, text: &str) -> Result<(), CommandError> {
     let args = ImportArgs { file: "text".into(), ..ImportArgs::default() };
     let source = InputFile::copy(text.as_bytes()).map_err(CommandError::usage)?;
-    let mut plan = plan_of(&source, &args.layout).map_err(CommandError::usage)?;
+    let mut plan = plan_of(&source, &args.layout, None).map_err(CommandError::usage)?;
     execute(bank, &mut plan, &args, || Ok(never())).map(drop)
 }
 
@@ -160,7 +186,10 @@ fn execute(
     args: &ImportArgs,
     watch: fn() -> Result<Receiver<()>, CommandError>,
 ) -> Result<ImportTally, CommandError> {
-    plan.skip_known(repetitions::lines_from_this_bank(bank, plan)?);
+    let known = repetitions::lines_from_this_bank(bank, plan)?;
+    point_in_time::check_end(plan, &known, args)?;
+    point_in_time::continue_backup(bank, plan, args)?;
+    plan.skip_known(known);
     let mut replays = Replays::prepare(bank, plan, args).or_usage(UNREADABLE)?;
     accounts::prepare(bank, &plan.needed_accounts(), args)?;
     let mut duplicate_check = DuplicateChecker::new(bank.with_timeout(CHECK_TIMEOUT));
@@ -170,7 +199,7 @@ fn execute(
     let tally = send::send(
         || bank.wall_time(),
         plan,
-        args.keeps_going,
+        args,
         &watch()?,
         |steps: &[ImportStep]| {
             let results = originals.execute(

@@ -27,7 +27,7 @@ const OTHER_DECIMALS: [(&str, u8); 2] =
 const KEY_ADVICE: &str = "a key must name one payment in all files; if this one does not, or if earlier \
                           imports had --derive-keys, use that flag instead";
 const DERIVED_KEY_ADVICE: &str = "if this file overlaps one that you have imported, use the flags of that import \
-                                  instead; other flags derive other keys, and book the rows again";
+                                  instead, because other flags derive other keys";
 
 /// Returns advice to append to the mistakes of a file, if further flags may help. If they do, they
 /// are its last line.
@@ -57,7 +57,8 @@ pub(super) fn advice(source: &InputFile, layout: &CsvLayout, mistakes: &Mistakes
                 let mut lines =
                     vec![format!("further flags read {}", plan.contents.format_count(plan.total()))];
                 lines.extend(totals.iter().map(|line| format!("  {line}")).chain(plan.warnings));
-                lines.extend(proposal.layout.name_of(Column::Key).map(|_| KEY_ADVICE.into()));
+                let key_column = proposal.layout.name_of(Column::Key).filter(|name| !name.is_empty());
+                lines.extend(key_column.map(|_| KEY_ADVICE.into()));
                 lines.extend(proposal.layout.key_columns.map(|_| DERIVED_KEY_ADVICE.into()));
                 lines.push(format!("if that is right, fill in any <value>, and add them:\n  {flags}"));
                 return Some(lines.join("\n"));
@@ -171,15 +172,22 @@ impl Proposal<'_> {
         let file = self.file;
         self.read_guessed(&[Column::Date, Column::Memo]);
         match file.find(Column::Key) {
+            Some(index)
+                if self.culprits.contains(&Culprit::LongKey)
+                    && self.layout.name_of(Column::Key).is_none() =>
+            {
+                self.read(Column::Key, None);
+                self.add_derived_keys(vec![index]);
+            }
             _ if self.layout.key_columns.is_some() || file.header.has(Column::Key) => {}
             index @ Some(_) if !self.culprits.contains(&Cell(Column::Key)) => self.read(Column::Key, index),
-            _ => self.add_derived_keys(),
+            _ => self.add_derived_keys(file.indexes_of_times()),
         }
     }
 
-    fn add_derived_keys(&mut self) {
+    fn add_derived_keys(&mut self, indexes: Vec<usize>) {
         let mut names = Vec::new();
-        for index in self.file.indexes_of_times() {
+        for index in indexes {
             let label = self.file.header.label(index);
             // The flag splits its value at commas.
             names.push(if label.contains(',') { format!("#{}", index + 1) } else { label });

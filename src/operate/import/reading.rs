@@ -11,7 +11,9 @@ use super::mistake::{Culprit, ImportMistake};
 use super::source::{InputFile, SAVE_AS_UTF8};
 use super::survey::{CsvSurvey, inexact_digits, sign_of_direction};
 use super::table::CsvHeader;
+use crate::base::types::MAX_KEY_BYTES;
 use crate::ledger::{Account, Amount, Date, Invalid, Limit, NamedTransfer};
+use crate::operate::configuration::shell_word;
 use crate::operate::csv::{CsvRow, is_digits, is_spreadsheet_value};
 use crate::set_file::cell::excerpt;
 use crate::terminal::print::layout::joined;
@@ -105,6 +107,16 @@ impl<'s> RowParser<'s> {
     /// key that differs from the one in an earlier import would move the money again.
     pub(super) fn key<'a>(&self, row: &'a CsvRow, column: Column) -> Result<&'a str, ImportMistake> {
         let key = self.required(row, column)?;
+        if column == Column::Key && key.len() > MAX_KEY_BYTES {
+            let name = self.header.index_of(column).map(|index| self.header.label(index)).unwrap_or_default();
+            let what = format!(
+                "a key has at most {MAX_KEY_BYTES} bytes, not {}; derive the keys from this column instead, with \
+                 --column key= --derive-keys={}",
+                key.len(),
+                shell_word(name)
+            );
+            return Err(ImportMistake::blaming(Culprit::LongKey, row.line, what));
+        }
         let may_be_rounded = !inexact_digits(key).is_empty() && !self.survey.has_exact_long_key;
         if (may_be_rounded || is_spreadsheet_value(key)) && !self.header.cell(row, column).is_escaped {
             let what = "looks as if a spreadsheet has changed it; load the original with this column as text, \

@@ -246,9 +246,8 @@ impl PlanBuilder<'_> {
         row: &CsvRow,
         header_line: usize,
     ) -> Result<(), ImportMistake> {
-        let cell = |index: &usize| row.cells.get(*index).map_or("", |cell| cell.text.as_str());
         self.plan.derives_keys = true;
-        let (key, first) = self.derived_keys.derive(step, self.parser.header.key_indexes.iter().map(cell));
+        let (key, first) = self.derived_keys.derive(step, self.parser.header.key_cells(row));
         step.request.key = Some(key);
         if first < header_line && !self.parser.layout.allows_equal_rows {
             return Err(ImportMistake::at(

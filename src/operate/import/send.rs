@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use crossbeam::channel::Receiver;
 
+use super::ImportArgs;
 use super::plan::{FileKind, ImportPlan, ImportStep};
 use crate::client::window::BatchWindow;
 use crate::client::{Error, Executed};
@@ -62,20 +63,21 @@ impl fmt::Display for ImportTally {
 }
 
 /// Passes the steps to `execute` in chunks, until all are done, or an interrupt or an error occurs.
-/// With `keeps_going`, a refusal is listed and the import goes on. Refused rows, and rows that were
-/// booked out of order, still make the result an error at the end. `now` reads the wall clock.
+/// With `--keep-going`, a refusal is listed and the import goes on. Refused rows, and rows that
+/// were booked out of order, still make the result an error at the end. `now` reads the wall clock.
 pub(super) fn send(
     now: impl Fn() -> SystemTime,
     plan: &ImportPlan,
-    keeps_going: bool,
+    args: &ImportArgs,
     interrupt: &Receiver<()>,
     mut execute: impl FnMut(&[ImportStep]) -> Vec<Result<Executed, Error>>,
 ) -> Result<ImportTally, CommandError> {
+    let keeps_going = args.keeps_going;
     let total = plan.contents.format_count(plan.total());
     let template = "importing {wide_bar} {human_pos}/{human_len}, {per_sec:0}, {eta} left";
     let bar = bar(plan.total() > FEW_REQUESTS, plan.total(), template);
     let run_again = retry_advice(plan, keeps_going);
-    let stop = |line: usize, tally: ImportTally, later_rows: &str, explanation: (Exit, String, &str)| {
+    let stop = |line: usize, tally: ImportTally, later_rows: &str, explanation: (Exit, String, String)| {
         let (exit, cause, remedy) = explanation;
         let state = format!("done before line {line}: {} of {total} ({tally})", tally.new + tally.repeated);
         CommandError::new(exit, format!("line {line}: {cause}\n{state}; {later_rows}\n{remedy}, {run_again}"))
@@ -89,7 +91,7 @@ pub(super) fn send(
     let mut may_advise = !keeps_going;
     while let chunk @ [first, ..] = steps.next_chunk(window.size(), now()).map_err(CommandError::failure)? {
         if !interrupt.is_empty() {
-            let interrupted = (Exit::Interrupted, "interrupted".into(), "to continue");
+            let interrupted = (Exit::Interrupted, "interrupted".into(), "to continue".into());
             return Err(stop(first.line, tally, "this run has sent nothing from that line on", interrupted));
         }
         let sent = now();
@@ -109,7 +111,7 @@ pub(super) fn send(
                 }
                 Err(error) if keeps_going && may_continue(plan, &error) => {
                     tally.refused += 1;
-                    let (_, cause, _) = explain_step(plan, step, &error);
+                    let (_, cause, _) = explain_step(plan, step, &error, args);
                     remarks.push(format!("refused: line {}: {cause}", step.line));
                 }
                 Err(error) => {
@@ -132,7 +134,7 @@ pub(super) fn send(
                 }
                 _ => "this run has booked no later row, but an earlier run may have".into(),
             };
-            return Err(stop(step.line, before, &later_rows, explain_step(plan, step, &error)));
+            return Err(stop(step.line, before, &later_rows, explain_step(plan, step, &error, args)));
         }
         let done = tally.new + tally.repeated + tally.refused;
         bar.set_position(done);
@@ -152,7 +154,8 @@ pub(super) fn send(
     }
     if tally.late > 0 {
         return Err(CommandError::failure(format!(
-            "{total}: {tally}\n`bank client reverse STAMP` takes back a payment that should have been refused"
+            "{total}: {tally}\n`{} reverse STAMP` takes back a payment that should have been refused",
+            args.command("client")
         )));
     }
     Ok(tally)
@@ -178,15 +181,21 @@ fn retry_advice(plan: &ImportPlan, keeps_going: bool) -> String {
 
 /// Like [`explain`], but a refused row with a derived key gets a remedy that leaves the file as it
 /// is, and the command that cancels the row.
-fn explain_step(plan: &ImportPlan, step: &ImportStep, error: &Error) -> (Exit, String, &'static str) {
-    let (exit, usual, condition) = explain(error);
+fn explain_step(
+    plan: &ImportPlan,
+    step: &ImportStep,
+    error: &Error,
+    args: &ImportArgs,
+) -> (Exit, String, String) {
+    let (exit, usual, condition) = explain(error, args);
     let (cause, account) = match error {
         Error::Declined { cause, account } if plan.derives_keys => (cause, account),
         _ => return (exit, usual, condition),
     };
     // The key belongs to the request's account, which need not be the one that has refused.
     let cancel = format!(
-        "cancel the row with `bank client cancel {} KEY {}`",
+        "cancel the row with `{} cancel {} KEY {}`",
+        args.command("client"),
         shell_word(step.request.account.as_str()),
         step.request.key.as_deref().unwrap_or_default()
     );
@@ -211,12 +220,16 @@ pub(super) fn may_continue(plan: &ImportPlan, error: &Error) -> bool {
 
 /// Returns (exit code, cause, condition for running the import again) for an error.
 /// [`Error::UnknownKey`] means that the outcome of a request with a key is unknown.
-pub(super) fn explain(error: &Error) -> (Exit, String, &'static str) {
+pub(super) fn explain(error: &Error, args: &ImportArgs) -> (Exit, String, String) {
     let cause = match error {
         Error::UnknownKey { refusal, .. } => {
             let why = refusal.as_deref().unwrap_or("the bank did not answer in time");
             let cause = format!("unknown: it may or may not take effect ({why})");
-            return (Exit::Unknown, cause, "once `bank status` shows no cluster that is down");
+            return (
+                Exit::Unknown,
+                cause,
+                format!("once `{}` shows no cluster that is down", args.command("status")),
+            );
         }
         Error::Declined { cause: Cause::KeyReused, account } => {
             format!(
@@ -229,14 +242,25 @@ pub(super) fn explain(error: &Error) -> (Exit, String, &'static str) {
         }
         Error::Declined { cause: Cause::Exists, account } => {
             format!(
-                "{account} was opened with another limit; nothing was done: delete the row, and use `bank client limit`"
+                "{account} was opened with another limit; nothing was done: delete the row, and use `{} limit`",
+                args.command("client")
             )
         }
         Error::Declined { cause: Cause::NotReserved, account } => format!(
             "{account} has no reservation under this key; nothing was done: import an export that includes its hold; \
              if that has ended here, the import needs the right treasury and servers of this release"
         ),
+        // The usual remedies are for a single request.
+        Error::Declined { cause: cause @ Cause::Insufficient, account } => {
+            cause.explain_with(account, "fund it, or raise its LIMIT")
+        }
+        Error::Declined { cause: cause @ Cause::Frozen, account } => {
+            cause.explain_with(account, "UNFREEZE lifts that")
+        }
+        Error::Declined { cause: cause @ (Cause::Closed | Cause::Overflow), account } => {
+            cause.explain_with(account, "correct the row, and keep its key")
+        }
         other => other.to_string(),
     };
-    (Exit::Failure, cause, "once the cause is removed")
+    (Exit::Failure, cause, "once the cause is removed".into())
 }

@@ -318,6 +318,11 @@ impl CsvHeader {
         self.index_of(column).and_then(|index| row.cells.get(index)).unwrap_or(&EMPTY)
     }
 
+    /// Returns the extra cells of `row` from which its key is derived.
+    pub(super) fn key_cells<'a>(&'a self, row: &'a CsvRow) -> impl Iterator<Item = &'a str> {
+        self.key_indexes.iter().map(|index| row.cells.get(*index).map_or("", |cell| cell.text.as_str()))
+    }
+
     /// Returns the names of the columns that are not used at all.
     pub(super) fn unused_columns(&self) -> impl Iterator<Item = &str> {
         let skips = |index: &usize| self.skipped_values.iter().any(|(indexes, _)| indexes.contains(index));

@@ -15,7 +15,7 @@ use crate::ledger::{Account, Amount, Cause, Request, Stamp};
 const SAMPLE: &str = include_str!("../../../../data/import/transfers.csv");
 
 fn planned(file: impl AsRef<[u8]>, layout: &CsvLayout) -> Result<ImportPlan, Mistakes> {
-    plan_of(&InputFile::copy(file.as_ref())?, layout)
+    plan_of(&InputFile::copy(file.as_ref())?, layout, None)
 }
 
 fn valid(file: impl AsRef<[u8]>, layout: &CsvLayout) -> ImportPlan {
@@ -46,6 +46,10 @@ fn assert_refused(file: impl AsRef<[u8]>, contents: FileKind, start: &str) {
 #[track_caller]
 fn assert_starts(message: &str, start: &str) {
     assert!(message.starts_with(start), "{message}");
+}
+
+fn args(keeps_going: bool) -> ImportArgs {
+    ImportArgs { config: "mybank/cluster.toml".into(), keeps_going, ..ImportArgs::default() }
 }
 
 fn account(name: &str) -> Account {
@@ -301,10 +305,13 @@ fn send_sample(keeps_going: bool, third: &Error) -> (CommandError, Vec<usize>) {
         if step.line == 4 { Err(third.clone()) } else { Ok(Executed::new(Stamp::ZERO, step.line == 2)) }
     };
     let plan = valid(SAMPLE, &CsvLayout::default());
-    let sent =
-        send::send(std::time::SystemTime::now, &plan, keeps_going, &crossbeam::channel::never(), |steps| {
-            steps.iter().map(&mut answer).collect()
-        });
+    let sent = send::send(
+        std::time::SystemTime::now,
+        &plan,
+        &args(keeps_going),
+        &crossbeam::channel::never(),
+        |steps| steps.iter().map(&mut answer).collect(),
+    );
     (sent.expect_err("it fails"), lines)
 }
 
@@ -335,7 +342,7 @@ fn every_stop_with_derived_keys_warns_against_edits_and_a_refusal_names_the_owne
             signal.send(()).expect("the import listens");
         }
         let execute = |_: &[ImportStep]| vec![Err(error.clone())];
-        let sent = send::send(std::time::SystemTime::now, &plan, keeps_going, &interrupt, execute);
+        let sent = send::send(std::time::SystemTime::now, &plan, &args(keeps_going), &interrupt, execute);
         sent.expect_err("it stops").message
     };
     let refusal = |cause| Error::Declined { cause, account: account("shop/E") };
@@ -348,7 +355,10 @@ fn every_stop_with_derived_keys_warns_against_edits_and_a_refusal_names_the_owne
     let key = requests_of(&plan).remove(0).key.expect("a key");
     for cause in [Cause::Insufficient, Cause::Frozen, Cause::Closed, Cause::Overflow] {
         let advice = advice(false, false, &refusal(cause));
-        assert!(advice.contains(&format!("`bank client cancel 'ann b/E' KEY {key}`")), "{advice}");
+        assert!(
+            advice.contains(&format!("`bank client --config mybank cancel 'ann b/E' KEY {key}`")),
+            "{advice}"
+        );
         assert!(!advice.contains("choose"), "{advice}");
     }
 }
@@ -358,9 +368,10 @@ fn a_row_that_was_booked_out_of_its_turn_fails_the_import() {
     let answer =
         |step: &ImportStep| Ok(Executed { is_late: step.line == 3, ..Executed::new(Stamp::ZERO, false) });
     let plan = valid(SAMPLE, &CsvLayout::default());
-    let sent = send::send(std::time::SystemTime::now, &plan, true, &crossbeam::channel::never(), |steps| {
-        steps.iter().map(answer).collect()
-    });
+    let sent =
+        send::send(std::time::SystemTime::now, &plan, &args(true), &crossbeam::channel::never(), |steps| {
+            steps.iter().map(answer).collect()
+        });
     let stop = sent.expect_err("it fails");
     assert!(stop.exit == Exit::Failure && stop.message.contains("1 of the booked out of order"), "{stop}");
 }
@@ -375,7 +386,7 @@ fn an_interrupted_import_says_how_far_it_has_got() {
     let stop = send::send(
         std::time::SystemTime::now,
         &valid(SAMPLE, &CsvLayout::default()),
-        false,
+        &args(false),
         &interrupt,
         execute,
     )

@@ -1,0 +1,64 @@
+//! The import of a bank's journal into a bank that was restored from its backup, which continues
+//! that backup up to a point in time.
+
+use std::time::UNIX_EPOCH;
+
+use super::plan::ImportPlan;
+use super::{ImportArgs, UNREADABLE};
+use crate::bank::RESTART_ALLOWANCE;
+use crate::client::{Bank, Error};
+use crate::ledger::{Selection, Stamp};
+use crate::terminal::exit::{CommandError, ResultExt};
+
+/// Fails if the bank already has a line from after `--until`. `known` are the lines that it has.
+pub(super) fn check_end(plan: &ImportPlan, known: &[usize], args: &ImportArgs) -> Result<(), CommandError> {
+    let is_too_late =
+        |(stamp, line): &&(Stamp, usize)| *stamp > args.last_stamp() && known.binary_search(line).is_ok();
+    match plan.stamps.iter().find(is_too_late) {
+        Some((stamp, line)) => Err(CommandError::usage(format!(
+            "line {line}: the bank already has this entry of {}, which is after --until, and an import removes \
+             nothing; restore a backup from before that time",
+            stamp.to_rfc3339()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// If a restore has lost the end of the plan's journal, prolongs the reservations that the plan
+/// leaves open, as a recovery does (R5). Otherwise they would have expired during the outage, and
+/// their captures could not be retried.
+pub(super) fn continue_backup(
+    bank: &Bank,
+    plan: &mut ImportPlan,
+    args: &ImportArgs,
+) -> Result<(), CommandError> {
+    let imported = &plan.stamps[..plan.stamps.partition_point(|(stamp, _)| *stamp <= args.last_stamp())];
+    let Some((&(first, _), &(last, _))) = imported.first().zip(imported.last()) else { return Ok(()) };
+    let Some(backup) = backup_before(bank, last).or_usage(UNREADABLE)? else { return Ok(()) };
+
+    if first > backup {
+        args.warn(&format!(
+            "the backup of this bank ends at {}, and the file begins only at {}; entries in between are missing, \
+             unless you have imported them from another file",
+            backup.to_rfc3339(),
+            first.to_rfc3339()
+        ));
+    }
+
+    let outage = bank.wall_time().duration_since(UNIX_EPOCH + last.unix_time()).unwrap_or_default();
+    for deadline in plan.expiries.values_mut() {
+        *deadline += outage + RESTART_ALLOWANCE;
+    }
+    Ok(())
+}
+
+/// Returns the end of the backup from which the bank was restored, if that has lost the entry with
+/// the stamp `lost`. The stream then continues this stamp with the entry of the restore (J5).
+fn backup_before(bank: &Bank, lost: Stamp) -> Result<Option<Stamp>, Error> {
+    match bank.journal(Selection::ALL.after(lost).count(1)) {
+        Ok(entries) => Ok(entries.first().and_then(|entry| entry.backup).filter(|backup| *backup < lost)),
+        Err(Error::Unread(why)) if !why.is_temporary() => Ok(None),
+        Err(Error::Denied(_)) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
