@@ -59,6 +59,7 @@ mod reading;
 mod recover;
 #[cfg(linux_calls)]
 mod refused_calls;
+mod remedies;
 mod requests;
 mod resp;
 mod restart;

@@ -1,0 +1,208 @@
+//! The remedies of `bank import` and `bank export`.
+
+use super::{balance, paste};
+use crate::import::{export, import_text};
+use crate::requests::three_patient_shards;
+use crate::support::processes::{Guest, Processes};
+use crate::support::{Ran, run};
+
+/// Imports a statement in euros. The flags are separated by spaces.
+fn import_statement(all: &Processes, file: &str, account: &str, flags: &str) -> Ran {
+    let flags = format!("--open-missing none --decimals 2 --statement-of {account} {flags}");
+    import_text(all, file, &Vec::from_iter(flags.split_whitespace()))
+}
+
+/// Returns the flag that a message advises with these words.
+#[track_caller]
+fn advised<'a>(ran: &'a Ran, words: &str) -> &'a str {
+    let (_, rest) = ran.err.split_once(words).unwrap_or_else(|| panic!("{ran:?}"));
+    rest.split([' ', ';', ',', '\n']).next().expect("a value")
+}
+
+const PLAIN: &str = "--counter-account world --column memo=Description --derive-keys";
+
+#[test]
+fn flags_that_a_warning_advises_book_no_row_again() {
+    let all = three_patient_shards();
+    let fees = "Date,Description,Amount,Fee\n2026-11-02,Sale,40.00,1.00\n2026-11-03,Gift,5.00,0.00\n\
+                2026-11-05,Sale,60.00,2.00\n";
+    let card = "Date,Description,Amount\n2026-11-03,Bakery,14.20\n2026-11-15,Repayment,-60.00\n";
+
+    for (file, column, before, after) in [(fees, "fee", 10_500, 10_200), (card, "debit", -4580, 4580)] {
+        let account = format!("{column}/EUR");
+        let first = import_statement(&all, file, &account, PLAIN).with_code(0);
+        let flags =
+            format!("{PLAIN} --column {column}={}", advised(&first, &format!("add --column {column}=")));
+
+        let refusal = import_statement(&all, file, &account, &flags).with_code(2);
+        assert!(refusal.err.contains("line 2: an earlier import with other flags has booked"), "{refusal:?}");
+        import_statement(&all, file, &account, PLAIN).with_code(0);
+        assert_eq!(balance(&all, &account), before);
+
+        for _ in 0..2 {
+            paste(&refusal.out).with_code(0);
+            import_statement(&all, file, &account, &flags).with_code(0);
+            assert_eq!(balance(&all, &account), after);
+        }
+
+        let back = import_statement(&all, file, &account, PLAIN).with_code(2);
+        assert!(back.err.contains("line 2 was booked and then reversed"), "{back:?}");
+    }
+}
+
+/// Each set of flags follows the first one, and the first one follows it.
+#[cfg_attr(feature = "full", test)]
+fn no_change_of_flags_books_a_row_again() {
+    let all = three_patient_shards();
+    let file = "Id,Day,Cleared,Time,Description,Note,Gross,Fee,Net\n\
+                a7,03/04/2026,05/04/2026,10:15,Lunch,card,-1200,100,-1300\n\
+                a8,03/04/2026,05/04/2026,11:40,Lunch,card,-1200,100,-1300\n\
+                a9,06/04/2026,07/04/2026,09:00,Refund,wire,5000,200,4800\n";
+    let first = "--counter-account world --column amount=Gross --column date=Day --day-first \
+                 --column memo=Description --derive-keys";
+    let changes = [
+        ("amount=Gross", "amount=Gross --column fee=Fee"),
+        ("amount=Gross", "amount=Net"),
+        ("amount=Gross", "debit=Gross"),
+        ("amount=Gross", "debit=Net --decimal-mark ,"),
+        ("date=Day", "date=Cleared"),
+        ("date=Day --day-first", "date="),
+        ("--day-first", "--month-first"),
+        ("memo=Description", "memo=Note"),
+        ("memo=Description", "memo="),
+        ("world", "bank"),
+        ("--derive-keys", "--derive-keys=Time"),
+        ("--derive-keys", "--derive-keys=Cleared,Time"),
+        ("--derive-keys", "--column key=Id"),
+    ];
+
+    for (number, (from, to)) in changes.into_iter().enumerate() {
+        let other = first.replace(from, to);
+        for (order, [earlier, later]) in [[first, &other], [&other, first]].into_iter().enumerate() {
+            let [account, clean] = ["changed", "clean"].map(|name| format!("{name}{number}-{order}/EUR"));
+            import_statement(&all, file, &clean, later).with_code(0);
+            import_statement(&all, file, &account, earlier).with_code(0);
+
+            let refusal = import_statement(&all, file, &account, later);
+            assert_eq!(
+                (refusal.code, refusal.out.lines().count()),
+                (Some(2), 3),
+                "{earlier}\n{later}\n{refusal:?}"
+            );
+            paste(&refusal.out).with_code(0);
+            import_statement(&all, file, &account, later).with_code(0);
+            assert_eq!(balance(&all, &account), balance(&all, &clean), "{earlier}\n{later}");
+        }
+    }
+}
+
+#[test]
+fn other_decimals_are_noticed_in_a_list_of_transfers() {
+    let all = three_patient_shards();
+    let rows = (0..120).map(|n| format!("world/EUR,user{n}/EUR,25,2026-11-02\n"));
+    let file = format!("from,to,amount,date\n{}", rows.collect::<String>());
+    let flags = ["--derive-keys", "--open-missing", "0", "--keep-going"];
+    import_text(&all, &file, &flags).with_code(0);
+
+    let refusal = import_text(&all, &file, &[&flags[..], &["--decimals", "2"]].concat()).with_code(2);
+    assert_eq!((refusal.out.lines().count(), balance(&all, "world/EUR")), (120, -3000));
+}
+
+#[test]
+fn further_payments_of_the_same_day_are_booked() {
+    let all = three_patient_shards();
+    let file = |row: &str| format!("Date,Description,Amount\n2026-11-02,{row}\n");
+    for row in ["Coffee,-3.50", "Coffee,-4.00", "Tea,-3.50"] {
+        import_statement(&all, &file(row), "me/EUR", PLAIN).with_code(0);
+    }
+    import_statement(&all, &file("Coffee,-3.50"), "you/EUR", PLAIN).with_code(0);
+
+    // A refund looks like its charge with the other sign.
+    let refusal = import_statement(&all, &file("Tea,3.50"), "me/EUR", PLAIN).with_code(2);
+    let flags = format!("{PLAIN} --{}", advised(&refusal, "further payments, add --"));
+    for flags in [&flags, &flags, PLAIN] {
+        import_statement(&all, &file("Tea,3.50"), "me/EUR", flags).with_code(0);
+    }
+    assert_eq!([balance(&all, "me/EUR"), balance(&all, "you/EUR")], [-750, -350]);
+}
+
+#[test]
+fn a_pending_row_that_was_booked_can_be_taken_back() {
+    let all = three_patient_shards();
+    let file =
+        "Date,Description,Amount,Status\n2026-11-02,Rent,-9.00,Completed\n2026-11-03,Hotel,-5.00,Pending\n";
+    let first = import_statement(&all, file, "me/EUR", PLAIN).with_code(0);
+    let flags = format!("{PLAIN} --skip-rows {}", advised(&first, "add --skip-rows "));
+
+    let second = import_statement(&all, file, "me/EUR", &flags).with_code(0);
+    let (_, warning) =
+        second.err.split_once("line 3 is left out now").unwrap_or_else(|| panic!("{second:?}"));
+    paste(warning.split('`').nth(1).expect("a command")).with_code(0);
+    assert_eq!(balance(&all, "me/EUR"), -900);
+}
+
+#[test]
+fn a_statement_with_long_ids_gets_flags_that_work() {
+    let all = three_patient_shards();
+    let [one, two, three] = ["a", "b", "c"].map(|end| format!("{}{end}", "X7".repeat(117)));
+    let file = |name: &str, ids: [&String; 2]| {
+        let rows = ids.map(|id| format!("{id},2026-11-02,Coffee,-3.50\n"));
+        format!("{name},Date,Description,Amount\n{}", rows.concat())
+    };
+
+    for name in ["TransactionId", "key"] {
+        let account = format!("{name}/EUR");
+        let asked = import_statement(&all, &file(name, [&one, &two]), &account, "--counter-account world");
+        let asked = asked.with_code(2);
+        let flags = match asked.err.split_once("and add them:") {
+            Some((_, proposal)) => proposal.replace("''", ""),
+            None => {
+                format!("--column key= --derive-keys={}", advised(&asked, "--column key= --derive-keys="))
+            }
+        };
+        for ids in [[&one, &two], [&two, &three]] {
+            import_statement(&all, &file(name, ids), &account, &format!("--counter-account world {flags}"))
+                .with_code(0);
+        }
+        assert_eq!(balance(&all, &account), -1050, "{flags}");
+    }
+}
+
+#[test]
+fn the_bank_may_be_named_after_a_request() {
+    let all = three_patient_shards();
+    let client = |words: &str| run(&Vec::from_iter(format!("client {words}").split(' ')));
+    let config = &all.path;
+
+    client(&format!("open a/EUR --config {config}")).with_code(0);
+    client(&format!("deposit a/EUR --config={config} 5 KEY one MEMO text")).with_code(0);
+    client(&format!("transfer 1 2 3 key two --config {config}")).with_code(0);
+    client(&format!("{config} deposit a/EUR 5 KEY --config MEMO text")).with_code(0);
+    client(&format!("{config} deposit a/EUR 5 KEY three --config {config}")).with_code(2);
+    assert_eq!([balance(&all, "a/EUR"), balance(&all, "1")], [10, 97]);
+}
+
+/// Does to a cell what a spreadsheet does, for the keys of the test.
+fn resaved(cell: &str) -> String {
+    match cell {
+        "true" => "TRUE".into(),
+        "MARCH1" | "3-1" => "01-Mar".into(),
+        _ => cell.parse::<f64>().map_or(cell.into(), |number| number.to_string()),
+    }
+}
+
+#[test]
+fn an_export_pays_nothing_after_a_spreadsheet_has_saved_it() {
+    let all = three_patient_shards();
+    let keys = ["2026.10", "1.50", "401237e2", "007", "17", "true", "MARCH1", "3-1", "order-1"];
+    let mut guest = Guest::of(&all, 1);
+    guest.stamp("OPEN a/EUR");
+    for key in keys {
+        guest.stamp(&format!("DEPOSIT a/EUR 1 KEY {key}"));
+    }
+
+    let exported = export(&all, &[]);
+    let rows = exported.lines().map(|row| Vec::from_iter(row.split(',').map(resaved)).join(",") + "\n");
+    let ran = import_text(&all, &rows.collect::<String>(), &[]).with_code(0);
+    assert!(ran.out.contains("0 new") && balance(&all, "a/EUR") == keys.len() as i64, "{ran:?}");
+}
