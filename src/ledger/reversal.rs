@@ -51,7 +51,7 @@ pub(crate) struct Reversal {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Irreversible {
     #[error(
-        "no entry has the stamp {0}; nothing was done: to get the stamp of a payment, look up its key, or find it by its reference"
+        "no entry has the stamp {0}; nothing was done: look up the key of the payment to get its stamp, which a restore may have changed, and reverse that"
     )]
     NoEntry(Stamp),
     #[error(

@@ -31,7 +31,18 @@ const MAX_CELLS: usize = 1024;
 /// Escapes a user's text, such as a name, a key or a memo, as a cell. It is not meant for amounts
 /// and times: they need no escaping, and a negative number would become text.
 pub(crate) fn cell(text: &str) -> String {
-    let needs_escape = may_be_converted(text) || is_spreadsheet_value(text) || text.starts_with(is_blank);
+    let is_converted = may_be_converted(text) && !text.starts_with(char::is_alphabetic);
+    escaped_cell(text, is_converted)
+}
+
+/// Like [`cell`], but also escapes words that a spreadsheet converts, such as `true` and `MARCH1`.
+/// [`Cell::unescape_word`] reverts that.
+pub(crate) fn export_cell(text: &str) -> String {
+    escaped_cell(text, may_be_converted(text))
+}
+
+fn escaped_cell(text: &str, is_converted: bool) -> String {
+    let needs_escape = is_converted || is_spreadsheet_value(text) || text.starts_with(is_blank);
     let mut escaped = String::with_capacity(text.len());
     for (index, part) in text.split_inclusive(BREAKS).enumerate() {
         if is_formula_or_escaped(part) || index == 0 && needs_escape {
@@ -97,12 +108,11 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
-    /// Creates a cell from its text in the file, and removes the escapes. An apostrophe before an
-    /// ordinary word is not an escape, so `'s-Hertogenbosch` needs none in a hand-written file.
+    /// Creates a cell from its text in the file, and removes the escapes. An apostrophe before a
+    /// letter is not an escape, so `'s-Hertogenbosch` needs no escaping in a hand-written file.
     fn from_written(written: &str) -> Cell {
-        let needs_escape =
-            |rest: &str| rest.starts_with(|c: char| !c.is_alphabetic()) || may_be_converted(rest);
-        let is_escaped = written.strip_prefix(ESCAPE).is_some_and(needs_escape);
+        let is_escaped =
+            written.strip_prefix(ESCAPE).is_some_and(|rest| rest.starts_with(|c: char| !c.is_alphabetic()));
         let mut parts = written.split_inclusive(BREAKS);
         let first = parts.next().unwrap_or_default();
         let mut text = if is_escaped { &first[ESCAPE.len_utf8()..] } else { first }.to_string();
@@ -113,6 +123,15 @@ impl Cell {
             }
         }
         Cell { text, is_escaped }
+    }
+
+    /// Removes the escape that [`export_cell`] puts before a word. In other files, that apostrophe
+    /// is a part of the text, and of the keys that are derived from it.
+    pub(crate) fn unescape_word(&mut self) {
+        if !self.is_escaped && self.text.strip_prefix(ESCAPE).is_some_and(may_be_converted) {
+            self.text.remove(0);
+            self.is_escaped = true;
+        }
     }
 }
 
@@ -394,23 +413,26 @@ mod tests {
         for text in ["", "alice/EUR", "rent for May", "1081327", "0", "it's", "order-17"] {
             assert_eq!(cell(text), text);
         }
-        for text in [
-            "=1+1",
-            "'a",
-            "007",
-            "1234567890123456",
-            "1E+15",
-            "17.0",
-            "1.500",
-            "#REF!",
-            " a",
-            "true",
-            "May 5",
-        ] {
+        for text in ["=1+1", "'a", "007", "1234567890123456", "1E+15", "17.0", "1.500", "#REF!", " a"] {
             assert_eq!(cell(text), format!("'{text}"));
             assert_eq!(Cell::from_written(&cell(text)).text, text);
         }
         assert_eq!(["\ta", "a ", "a;=\"b\""].map(cell), ["\"'\ta\"", "\"a \"", "\"a;'=\"\"b\"\"\""]);
+    }
+
+    #[test]
+    fn only_exports_escape_words() {
+        for word in ["true", "MARCH1", "May 5"] {
+            let escaped = format!("'{word}");
+            assert_eq!([cell(word), export_cell(word)], [word, &escaped]);
+            assert_eq!(Cell::from_written(&escaped).text, escaped);
+
+            for text in [word, &escaped] {
+                let mut read = Cell::from_written(&export_cell(text));
+                read.unescape_word();
+                assert_eq!(read.text, text);
+            }
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::ExportSubject;
 use crate::base::types::text;
 use crate::ledger::{Account, Entry, ListedAccount, NamedTransfer};
-use crate::operate::csv::cell;
+use crate::operate::csv::{cell, export_cell};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExportFormat {
@@ -61,7 +61,8 @@ fn transfer_rows(entry: &Entry) -> String {
     let kind = entry.kind;
     let account = entry.account.as_ref().map_or("", Account::as_str);
     let [account, key, memo, user, reference, request_key] =
-        [account, &entry.key, &entry.memo, &entry.user, entry.reference(), entry.request_key()].map(cell);
+        [account, &entry.key, &entry.memo, &entry.user, entry.reference(), entry.request_key()]
+            .map(export_cell);
     let date = entry.date.map(|date| date.to_string()).unwrap_or_default();
     let row = |(NamedTransfer { from, to, amount }, leg): (&NamedTransfer, usize)| {
         let [from, to] = [from, to].map(|account| cell(account.as_str()));

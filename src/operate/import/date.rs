@@ -97,6 +97,12 @@ impl DateParser {
         }
     }
 
+    /// Returns the orders that no observed date rules out.
+    pub(super) fn possible_orders(&self) -> impl Iterator<Item = DateOrder> {
+        let day_first = self.month_first.is_none().then_some(DateOrder::DayFirst);
+        day_first.into_iter().chain(self.day_first.is_none().then_some(DateOrder::MonthFirst))
+    }
+
     fn order(&self) -> Result<DateOrder, DateError> {
         match (self.given, self.day_first, self.month_first) {
             (Some(order), ..) => Ok(order),

@@ -40,6 +40,9 @@ use crate::terminal::print::progress::counter;
 const USE_EXPORT: &str = "use the unchanged output of `bank export --json`, with one entry on each line";
 const CUT_OFF: &str = "this is not a complete entry, and the file ends here; copy the file again, or delete this \
                        line if the export was killed while it wrote it";
+/// The number of requests after `--until` that are looked up in the bank. An import books its lines
+/// in order, so one that has gone further has booked the first of them.
+const MAX_LEFT_OUT: usize = 100;
 /// The maximum length of a line. The largest transaction needs less than half of it.
 const MAX_LINE_BYTES: u64 = 2 << 20;
 
@@ -261,6 +264,10 @@ impl ExportedState {
         self.hashes.push(hash);
         if self.last_stamp.is_some_and(|last| stamp > last) {
             self.later_lines.add(|| format!("line {line} is after --until, and is left out"));
+            if plan.left_out.len() < MAX_LEFT_OUT {
+                request.key = request.key.or_else(|| Some(key_of(stamp)));
+                plan.left_out.push(ImportStep { line, request });
+            }
             return Ok(());
         }
 

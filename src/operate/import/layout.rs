@@ -160,6 +160,14 @@ impl CsvLayout {
         self.key_columns.is_some() || self.name_of(Column::Key).is_some() || self.is_one_sided()
     }
 
+    /// Says how to derive the keys from the file's column of ids, instead of using these as keys.
+    pub(super) fn flags_to_derive_from_ids(&self) -> String {
+        match self.name_of(Column::Key).map(shell_word) {
+            Some(name) => format!("with --column key= --derive-keys={name} in place of --column key={name}"),
+            None => "with --column key= --derive-keys=key".into(),
+        }
+    }
+
     /// The columns that the file must have. A column of debits or credits may replace the amount.
     pub(super) fn required(&self) -> Vec<Column> {
         let is_required = |column: &Column| match column {

@@ -55,9 +55,9 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, never};
 
 use crate::client::Bank;
-use crate::ledger::{Limit, Stamp};
+use crate::ledger::{Limit, Request, Stamp};
 use crate::node::health::poll::is_down;
-use crate::operate::configuration::{self, advise_start};
+use crate::operate::configuration::{self, advise_start, shell_word};
 use crate::terminal::exit::{CommandError, Exit, ResultExt};
 use crate::terminal::print;
 use crate::terminal::print::layout::Tone;
@@ -104,6 +104,17 @@ impl ImportArgs {
     /// Returns the start of another command for the same bank.
     fn command(&self, name: &str) -> String {
         format!("bank {name} --config {}", configuration::argument(&self.config))
+    }
+
+    fn reverse_command(&self, stamp: Stamp) -> String {
+        format!("{} reverse {stamp}", self.command("client"))
+    }
+
+    /// The key belongs to the request's account, which need not be the one that has refused it.
+    fn cancel_command(&self, request: &Request) -> String {
+        let [account, key] =
+            [request.account.as_str(), request.key.as_deref().unwrap_or_default()].map(shell_word);
+        format!("{} cancel {account} KEY {key}", self.command("client"))
     }
 
     fn note(&self, text: &str) {
@@ -187,7 +198,7 @@ fn execute(
     watch: fn() -> Result<Receiver<()>, CommandError>,
 ) -> Result<ImportTally, CommandError> {
     let known = repetitions::lines_from_this_bank(bank, plan)?;
-    point_in_time::check_end(plan, &known, args)?;
+    point_in_time::check_end(bank, plan, &known)?;
     point_in_time::continue_backup(bank, plan, args)?;
     plan.skip_known(known);
     let mut replays = Replays::prepare(bank, plan, args).or_usage(UNREADABLE)?;

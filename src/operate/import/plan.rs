@@ -64,6 +64,8 @@ pub(super) struct ImportPlan {
     pub first_replayed: Option<Account>,
     /// For a journal: its reversals, each with the stamp of its original.
     pub reversals: Vec<(Stamp, Request)>,
+    /// For a journal: the first requests after `--until`, which are no steps.
+    pub left_out: Vec<ImportStep>,
     pub has_references: bool,
     pub has_request_keys: bool,
     /// Whether the keys come from the contents of the rows.
@@ -91,6 +93,7 @@ impl ImportPlan {
             posts: Vec::new(),
             first_replayed: None,
             reversals: Vec::new(),
+            left_out: Vec::new(),
             has_references: false,
             has_request_keys: false,
             derives_keys: false,

@@ -7,20 +7,33 @@ use super::plan::ImportPlan;
 use super::{ImportArgs, UNREADABLE};
 use crate::bank::RESTART_ALLOWANCE;
 use crate::client::{Bank, Error};
-use crate::ledger::{Selection, Stamp};
+use crate::ledger::{Request, Selection, Stamp};
 use crate::terminal::exit::{CommandError, ResultExt};
 
-/// Fails if the bank already has a line from after `--until`. `known` are the lines that it has.
-pub(super) fn check_end(plan: &ImportPlan, known: &[usize], args: &ImportArgs) -> Result<(), CommandError> {
-    let is_too_late =
-        |(stamp, line): &&(Stamp, usize)| *stamp > args.last_stamp() && known.binary_search(line).is_ok();
-    match plan.stamps.iter().find(is_too_late) {
-        Some((stamp, line)) => Err(CommandError::usage(format!(
-            "line {line}: the bank already has this entry of {}, which is after --until, and an import removes \
-             nothing; restore a backup from before that time",
-            stamp.to_rfc3339()
-        ))),
-        None => Ok(()),
+/// Fails if the bank already has a line from after `--until`. `known` are the lines that it has
+/// with their original stamps.
+pub(super) fn check_end(bank: &Bank, plan: &ImportPlan, known: &[usize]) -> Result<(), CommandError> {
+    for step in &plan.left_out {
+        if known.binary_search(&step.line).is_ok() || has_booked(bank, &step.request).or_usage(UNREADABLE)? {
+            return Err(CommandError::usage(format!(
+                "line {}: the bank already has this entry of {}, which is after --until, and an import removes \
+                 nothing; restore a backup from before that time, and import the file there",
+                step.line,
+                plan.stamp_of(step).to_rfc3339()
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn has_booked(bank: &Bank, request: &Request) -> Result<bool, Error> {
+    let key = request.key.as_deref().unwrap_or_default();
+    match bank.lookup_key(&request.account, key) {
+        Ok(entries) => {
+            Ok(entries.iter().any(|entry| entry.key == key && entry.kind.name() == request.kind.name()))
+        }
+        Err(Error::Declined { .. } | Error::Denied(_)) => Ok(false),
+        Err(error) => Err(error),
     }
 }
 

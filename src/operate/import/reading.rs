@@ -13,7 +13,6 @@ use super::survey::{CsvSurvey, inexact_digits, sign_of_direction};
 use super::table::CsvHeader;
 use crate::base::types::MAX_KEY_BYTES;
 use crate::ledger::{Account, Amount, Date, Invalid, Limit, NamedTransfer};
-use crate::operate::configuration::shell_word;
 use crate::operate::csv::{CsvRow, is_digits, is_spreadsheet_value};
 use crate::set_file::cell::excerpt;
 use crate::terminal::print::layout::joined;
@@ -108,12 +107,10 @@ impl<'s> RowParser<'s> {
     pub(super) fn key<'a>(&self, row: &'a CsvRow, column: Column) -> Result<&'a str, ImportMistake> {
         let key = self.required(row, column)?;
         if column == Column::Key && key.len() > MAX_KEY_BYTES {
-            let name = self.header.index_of(column).map(|index| self.header.label(index)).unwrap_or_default();
             let what = format!(
-                "a key has at most {MAX_KEY_BYTES} bytes, not {}; derive the keys from this column instead, with \
-                 --column key= --derive-keys={}",
+                "a key has at most {MAX_KEY_BYTES} bytes, not {}; derive the keys from this column, {}",
                 key.len(),
-                shell_word(name)
+                self.layout.flags_to_derive_from_ids()
             );
             return Err(ImportMistake::blaming(Culprit::LongKey, row.line, what));
         }

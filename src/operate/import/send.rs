@@ -10,7 +10,6 @@ use super::plan::{FileKind, ImportPlan, ImportStep};
 use crate::client::window::BatchWindow;
 use crate::client::{Error, Executed};
 use crate::ledger::Cause;
-use crate::operate::configuration::shell_word;
 use crate::terminal::exit::{CommandError, Exit};
 use crate::terminal::print;
 use crate::terminal::print::progress::bar;
@@ -192,13 +191,7 @@ fn explain_step(
         Error::Declined { cause, account } if plan.derives_keys => (cause, account),
         _ => return (exit, usual, condition),
     };
-    // The key belongs to the request's account, which need not be the one that has refused.
-    let cancel = format!(
-        "cancel the row with `{} cancel {} KEY {}`",
-        args.command("client"),
-        shell_word(step.request.account.as_str()),
-        step.request.key.as_deref().unwrap_or_default()
-    );
+    let cancel = format!("cancel the row with `{}`", args.cancel_command(&step.request));
     let remedy = match cause {
         Cause::Insufficient => format!("fund it, raise its LIMIT, or {cancel}"),
         Cause::Frozen => format!("UNFREEZE it, or {cancel}"),
@@ -230,6 +223,15 @@ pub(super) fn explain(error: &Error, args: &ImportArgs) -> (Exit, String, String
                 cause,
                 format!("once `{}` shows no cluster that is down", args.command("status")),
             );
+        }
+        Error::Declined { cause: Cause::KeyReused, account }
+            if args.layout.is_one_sided() && args.layout.key_columns.is_none() =>
+        {
+            format!(
+                "{account} has used this key for another request; nothing was done: an import with other flags may have \
+                 booked this row; if they were wrong, import it under new keys, {}, and follow the advice of that run",
+                args.layout.flags_to_derive_from_ids()
+            )
         }
         Error::Declined { cause: Cause::KeyReused, account } => {
             format!(

@@ -399,6 +399,9 @@ impl DataRowReader<'_> {
                 "the file may be cut off here, so copy it again, or complete the row"
             } else {
                 self.full_width = self.full_width.max(row.cells.len().min(width));
+                if self.header.is_export() {
+                    row.cells.iter_mut().for_each(Cell::unescape_word);
+                }
                 return Ok(true);
             };
             let what = format!("the header has {width} cells, and this row {}; {what}", row.cells.len());

@@ -134,6 +134,18 @@ fn a_backup_and_its_journal_give_the_balances_of_any_later_stamp() {
         guest.stamp(request);
     }
     assert_eq!(balance(&all, &shop), before + 100);
+
+    let too_late = import_text(&all, &journal, &["--until", &held.to_string()]).with_code(2);
+    assert!(too_late.err.contains("restore a backup from before that time"), "{too_late:?}");
+
+    // The last payment has a new stamp.
+    let refusal = guest.ask(&format!("REVERSE {last}"));
+    assert!(refusal.contains("look up the key of the payment"), "{refusal}");
+    let key = format!("{}-paid", capture.split(' ').nth(5).expect("the key of the hold"));
+    let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
+    let found = bank.lookup_key(&ann.parse().expect("a name"), &key).expect("an entry");
+    guest.stamp(&format!("REVERSE {}", found[0].stamp));
+    assert_eq!(balance(&all, &shop), before + 96);
     run(&["audit", "--config", &all.path]).with_code(0);
 }
 

@@ -19,6 +19,13 @@ fn advised<'a>(ran: &'a Ran, words: &str) -> &'a str {
     rest.split([' ', ';', ',', '\n']).next().expect("a value")
 }
 
+/// Expects a refusal, runs the commands that it prints, and repeats the import.
+#[track_caller]
+fn correct(all: &Processes, file: &str, account: &str, flags: &str) {
+    paste(&import_statement(all, file, account, flags).with_code(2).out).with_code(0);
+    import_statement(all, file, account, flags).with_code(0);
+}
+
 const PLAIN: &str = "--counter-account world --column memo=Description --derive-keys";
 
 #[test]
@@ -45,9 +52,68 @@ fn flags_that_a_warning_advises_book_no_row_again() {
             assert_eq!(balance(&all, &account), after);
         }
 
-        let back = import_statement(&all, file, &account, PLAIN).with_code(2);
-        assert!(back.err.contains("line 2 was booked and then reversed"), "{back:?}");
+        for (flags, expected) in [(PLAIN, before), (&flags, after), (PLAIN, before)] {
+            correct(&all, file, &account, flags);
+            assert_eq!(balance(&all, &account), expected, "{flags}");
+        }
     }
+}
+
+/// With the fee taken off, the first row gets the key that the second one had.
+#[test]
+fn a_row_may_get_the_key_of_another_one() {
+    let all = three_patient_shards();
+    for (number, (fee, expected)) in [(0, 19_400), (3, 19_100)].into_iter().enumerate() {
+        let file = format!("Date,Description,Amount,Fee\n2026-11-02,Sale,100,3\n2026-11-02,Sale,97,{fee}\n");
+        let account = format!("shop{number}/EUR");
+        import_statement(&all, &file, &account, PLAIN).with_code(0);
+        correct(&all, &file, &account, &format!("{PLAIN} --column fee=Fee"));
+        assert_eq!(balance(&all, &account), expected);
+    }
+}
+
+#[test]
+fn a_statement_with_ids_is_corrected_under_derived_keys() {
+    let all = three_patient_shards();
+    let file = "Id,Date,Amount,Fee\na7,2026-11-02,40.00,1.00\na8,2026-11-03,5.00,0.00\n";
+    let flags = "--counter-account world --column key=Id";
+    import_statement(&all, file, "me/EUR", flags).with_code(0);
+
+    let with_fee = format!("{flags} --column fee=Fee");
+    let refusal = import_statement(&all, file, "me/EUR", &with_fee);
+    let advice = "with --column key= --derive-keys=Id in place of --column key=Id";
+    assert!(refusal.err.contains(advice), "{refusal:?}");
+    correct(&all, file, "me/EUR", &with_fee.replace("key=Id", "key= --derive-keys=Id"));
+    assert_eq!(balance(&all, "me/EUR"), 4400);
+}
+
+#[test]
+fn a_cancelled_row_stays_cancelled_under_other_flags() {
+    let all = three_patient_shards();
+    let file = "Date,Description,Amount,Fee\n2026-11-02,Rent,-40.00,1.00\n";
+    let mut guest = Guest::of(&all, 1);
+    guest.stamp("OPEN me/EUR");
+    let refusal = import_statement(&all, file, "me/EUR", PLAIN);
+    let (_, advice) =
+        refusal.err.split_once("cancel the row with `").unwrap_or_else(|| panic!("{refusal:?}"));
+    paste(advice.split('`').next().expect("a command")).with_code(0);
+    guest.stamp("LIMIT me/EUR NONE");
+
+    let flags = format!("{PLAIN} --column fee=Fee");
+    paste(&import_statement(&all, file, "me/EUR", &flags).with_code(2).out).with_code(0);
+    import_statement(&all, file, "me/EUR", &flags);
+    assert_eq!(balance(&all, "me/EUR"), 0);
+}
+
+#[test]
+fn a_swapped_date_is_another_day_if_the_file_shows_its_order() {
+    let all = three_patient_shards();
+    for rows in [["04/03/2026", "25/03/2026"], ["03/04/2026", "25/04/2026"]] {
+        let file =
+            format!("Date,Description,Amount\n{}", rows.map(|day| format!("{day},Gym,-9.00\n")).concat());
+        import_statement(&all, &file, "me/EUR", PLAIN).with_code(0);
+    }
+    assert_eq!(balance(&all, "me/EUR"), -3600);
 }
 
 /// Each set of flags follows the first one, and the first one follows it.
@@ -104,8 +170,24 @@ fn other_decimals_are_noticed_in_a_list_of_transfers() {
     let flags = ["--derive-keys", "--open-missing", "0", "--keep-going"];
     import_text(&all, &file, &flags).with_code(0);
 
-    let refusal = import_text(&all, &file, &[&flags[..], &["--decimals", "2"]].concat()).with_code(2);
-    assert_eq!((refusal.out.lines().count(), balance(&all, "world/EUR")), (120, -3000));
+    for decimals in ["1", "2"] {
+        let refusal =
+            import_text(&all, &file, &[&flags[..], &["--decimals", decimals]].concat()).with_code(2);
+        assert_eq!((refusal.out.lines().count(), balance(&all, "world/EUR")), (120, -3000));
+    }
+}
+
+#[test]
+fn another_column_of_receivers_is_noticed() {
+    let all = three_patient_shards();
+    let file = "from,to,agent,amount,date\nshop/EUR,ann/EUR,bob/EUR,25,2026-11-02\n";
+    let flags = ["--derive-keys", "--open-missing", "none"];
+    import_text(&all, file, &flags).with_code(0);
+
+    let flags = [&flags[..], &["--column", "to=agent"]].concat();
+    paste(&import_text(&all, file, &flags).with_code(2).out).with_code(0);
+    import_text(&all, file, &flags).with_code(0);
+    assert_eq!([balance(&all, "ann/EUR"), balance(&all, "bob/EUR")], [0, 25]);
 }
 
 #[test]
