@@ -134,6 +134,10 @@ pub enum DeclinedRequest {
         has_key: bool,
     },
     Cancel,
+    /// Any other request with a key. Its owner need not be the account that has declined it.
+    Keyed {
+        key_owner: Account,
+    },
     Other,
 }
 
@@ -202,10 +206,13 @@ impl Failure {
         }
     }
 
-    /// The account on which the key of a refused reversal is cancelled and looked up.
+    /// The account on which the key of a refused request is cancelled and looked up.
     pub(crate) fn key_owner(&self) -> Option<&Account> {
         match self {
-            Failure::Declined { request: DeclinedRequest::Reversal { key_owner, .. }, .. }
+            Failure::Declined {
+                request: DeclinedRequest::Reversal { key_owner, .. } | DeclinedRequest::Keyed { key_owner },
+                ..
+            }
             | Failure::ReversalDiffers(key_owner) => Some(key_owner),
             _ => None,
         }

@@ -138,22 +138,23 @@ fn abort_message(reason: Reason, words: &Vocabulary) -> String {
 
 fn decline_message(cause: Cause, account: &Account, request: &DeclinedRequest, words: &Vocabulary) -> String {
     let Vocabulary { key, open, cancel, .. } = words;
+    let retry = cause.retry_advice(words);
     let remedy = match (request, cause) {
         (DeclinedRequest::Cancel, Cause::UnknownAccount) => format!(
             "the key is not cancelled, and its request can still pay once the account is opened; check the spelling, \
              or open the account with {open} and then cancel the key again"
         ),
-        (DeclinedRequest::Reversal { .. }, Cause::Cancelled)
-        | (DeclinedRequest::Cancel | DeclinedRequest::Other, _) => {
-            return cause.explain(account, words);
+        (DeclinedRequest::Cancel | DeclinedRequest::Other, _) | (_, Cause::Cancelled) => {
+            cause.remedy(None, words)
         }
+        (DeclinedRequest::Keyed { key_owner }, _) => cause.remedy(Some(key_owner), words),
         (DeclinedRequest::Reversal { key_owner, has_key: true }, _) => format!(
-            "the key of this reversal belongs to {key_owner}; retry with the same {key}, or cancel it on that account \
-             with {cancel} before you refund in another way"
+            "{retry}the key of this reversal belongs to {key_owner}, so cancel it there with {cancel} before you \
+             refund in another way"
         ),
         (DeclinedRequest::Reversal { has_key: false, .. }, _) => format!(
-            "retry once the cause is removed; without its own {key}, an earlier attempt of this reversal cannot be \
-             cancelled, so a refund in another way may pay twice"
+            "{retry}without its own {key}, an earlier attempt of this reversal cannot be cancelled, so a refund in \
+             another way may pay twice"
         ),
     };
     cause.explain_with(account, &remedy)

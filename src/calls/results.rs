@@ -133,6 +133,8 @@ fn declined_request(request: &Request) -> DeclinedRequest {
         DeclinedRequest::Reversal { key_owner: request.account().clone(), has_key }
     } else if request.kind == Kind::Cancel {
         DeclinedRequest::Cancel
+    } else if request.key.is_some() {
+        DeclinedRequest::Keyed { key_owner: request.account().clone() }
     } else {
         DeclinedRequest::Other
     }

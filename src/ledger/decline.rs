@@ -38,7 +38,7 @@ named_enum! {
 impl Cause {
     /// Says what is wrong with the account, and what to do.
     pub(crate) fn explain(self, account: &Account, words: &Vocabulary) -> String {
-        self.explain_with(account, &self.remedy(words))
+        self.explain_with(account, &self.remedy(None, words))
     }
 
     /// Like [`Cause::explain`], with another remedy.
@@ -62,10 +62,9 @@ impl Cause {
     }
 
     /// An earlier attempt may still arrive, so no remedy pays under another key before the first
-    /// one is cancelled.
-    fn remedy(self, words: &Vocabulary) -> String {
-        let Vocabulary { key, lookup, open, limit, unfreeze, void, cancel, .. } = words;
-        let otherwise = format!("before you pay in another way, cancel the key with {cancel}");
+    /// one is cancelled. A cancellation on any account but the `key_owner` would stop nothing.
+    pub(crate) fn remedy(self, key_owner: Option<&Account>, words: &Vocabulary) -> String {
+        let Vocabulary { key, lookup, open, limit, void, cancel, .. } = words;
 
         match self {
             Cause::Cancelled => format!("a new request needs another {key}"),
@@ -76,16 +75,28 @@ impl Cause {
             Cause::NotReserved => "it never had one, or that was voided or has ended".into(),
             Cause::UnknownAccount => format!("check the spelling, or open it with {open}"),
             Cause::Exists => format!("{limit} changes that"),
-            Cause::Closed => otherwise,
-            Cause::Frozen => format!("{unfreeze} lifts that; then retry with the same {key}; {otherwise}"),
             Cause::NotEmpty => format!("end those with {void}, and bring the balance to 0 first"),
-            Cause::Insufficient => {
+            Cause::Closed | Cause::Frozen | Cause::Insufficient | Cause::Overflow => {
+                let owner = key_owner.map_or("the request's own account", Account::as_str);
                 format!(
-                    "fund it, or allow an overdraft with {limit}; then retry with the same {key}; {otherwise}"
+                    "{}the key belongs to {owner}, so cancel it there with {cancel} before you pay in another way",
+                    self.retry_advice(words)
                 )
             }
-            Cause::Overflow => format!("retry a lower amount with the same {key}; {otherwise}"),
         }
+    }
+
+    /// Says how the same request can succeed, as the start of a remedy. It is empty if the cause is
+    /// permanent.
+    pub(crate) fn retry_advice(self, Vocabulary { key, open, limit, unfreeze, .. }: &Vocabulary) -> String {
+        let cure = match self {
+            Cause::Frozen => format!("{unfreeze} lifts that"),
+            Cause::Insufficient => format!("fund it, or allow an overdraft with {limit}"),
+            Cause::Overflow => "move money out of it".into(),
+            Cause::UnknownAccount => format!("open it with {open}"),
+            _ => return String::new(),
+        };
+        format!("{cure}; then retry with the same {key}; ")
     }
 }
 

@@ -91,8 +91,10 @@ fn a_refused_payment_is_retried_or_replaced() {
             run_all(&all, &[named(cure)]);
 
             if is_replaced {
+                let owner = refusal.body["key_owner"].as_str().expect("an owner");
+                assert!(refusal.body["detail"].to_string().contains(&format!("belongs to {owner}")));
                 client.replace(
-                    &advised(&refusal, "POST", "/cancel", &ann, "k"),
+                    &advised(&refusal, "POST", "/cancel", owner, "k"),
                     &payment("world/EUR", &shop, 100),
                 );
             } else {

@@ -28,7 +28,8 @@ fn failures() -> Vec<Failure> {
     all.extend([Kind::Cancel, Kind::Void, Kind::Post].map(|kind| Failure::KeyConflict(kind, a())));
 
     let reversal = |has_key| DeclinedRequest::Reversal { key_owner: account("shop/EUR"), has_key };
-    for request in [reversal(true), reversal(false), DeclinedRequest::Cancel, DeclinedRequest::Other] {
+    let keyed = DeclinedRequest::Keyed { key_owner: account("shop/EUR") };
+    for request in [reversal(true), reversal(false), keyed, DeclinedRequest::Cancel, DeclinedRequest::Other] {
         all.extend(Cause::ALL.map(|cause| Failure::Declined {
             cause,
             account: a(),
