@@ -19,6 +19,8 @@ use super::wires::{ToClient, ToGateway, Wires};
 use crate::base::config::Timeouts;
 use crate::base::types::{Reason, Time};
 use crate::base::vec_map::VecMap;
+use crate::calls::failure::Failure;
+use crate::calls::outcome::ReadOutcome;
 use crate::client::Bank;
 use crate::client::relay::{RelayReply, ReplySender};
 use crate::client::transport::Transport;
@@ -207,6 +209,11 @@ impl<T> Program<T> {
                     (Some(pending), CallResult::Done(outcome, trouble)) => {
                         let outcome = outcome.into_outcome_of(&pending.op);
                         self.reply(now, pending, outcome, trouble)
+                    }
+                    (Some(pending), CallResult::Denied(why))
+                        if let Failure::QueryRefused(why) = CallResult::failure_of_denial(why.clone()) =>
+                    {
+                        self.reply(now, pending, Outcome::Read(ReadOutcome::Query(Box::new(Err(why)))), None)
                     }
                     (Some(pending), CallResult::Busy) => {
                         self.unsent.push_back(pending);

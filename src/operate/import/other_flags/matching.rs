@@ -88,7 +88,7 @@ impl EarlierImports {
         })
     }
 
-    /// Removes a payment that matches the row. Returns its transfer, and the stamp that reverses it.
+    /// Removes a payment that matches the row. Returns its transfer and the stamp that reverses it.
     pub(super) fn take_match(&mut self, parser: &RowParser, row: &CsvRow) -> Option<(NamedTransfer, Stamp)> {
         let mut dates = dates_in(parser, row);
         dates.retain(|date| self.dates.contains(date));
