@@ -257,7 +257,7 @@ impl From<grammar::Command> for Op {
 pub(crate) fn reads_everything(op: &Op) -> bool {
     match op {
         Op::Account(account) | Op::NamedBalance(account) => account.is_world(),
-        Op::Query(query) => query.accounts().is_none_or(|accounts| accounts.iter().any(Account::is_world)),
+        Op::Query(query) => query.reads_everything(),
         _ => false,
     }
 }

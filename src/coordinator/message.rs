@@ -153,6 +153,12 @@ pub enum ShardResponse {
 }
 
 impl ShardResponse {
+    /// The shard's part of the answer to a query, if the response has one.
+    pub(crate) fn reading(&self) -> Option<&Reading> {
+        let ShardResponse::Books { told, .. } = self else { return None };
+        if let Ok(QueryRoundAnswer::Reading(reading)) = &**told { Some(reading) } else { None }
+    }
+
     pub fn number(&self) -> u64 {
         match self {
             ShardResponse::Done { request, .. }

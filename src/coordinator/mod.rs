@@ -257,11 +257,6 @@ impl Coordinator {
         self.front.pipelines.0.reserve(pipeline, op)
     }
 
-    /// Stops the pipeline of a reserved position: its operations that have not started are skipped.
-    pub(crate) fn stop_pipeline(&mut self, position: PipelinePosition) {
-        self.front.pipelines.0.stop(position);
-    }
-
     /// Releases a reserved position, so that later operations of its pipeline may start.
     pub(crate) fn release(&mut self, position: PipelinePosition) {
         self.driver.dormant = false;

@@ -9,10 +9,11 @@ use std::net::SocketAddr;
 
 use crate::base::types::Time;
 use crate::gateway::access::LoggingIn;
+use crate::gateway::follow_ups::{HeldRequest, HeldRequests};
 use crate::gateway::http::HttpState;
 use crate::gateway::info::REDIS_ROLE;
 use crate::gateway::reads::ReadQueue;
-use crate::gateway::{GUARANTEED_REQUESTS, Sockets};
+use crate::gateway::{GUARANTEED_REQUESTS, OutcomeRecipient, RequestId, Sockets};
 use crate::net::memory::Charge;
 use crate::net::security::Security;
 use crate::protocols::resp::{self, Command, MultiState, Protocol, Reply};
@@ -93,11 +94,13 @@ pub(super) struct ClientState {
     statement_lines: u32,
     /// The unanswered ledger reads.
     pub reads: ReadQueue,
+    pub held: HeldRequests,
     /// The unsent parts of the oldest reply, if that reply is already encoded.
     parts: VecDeque<Vec<u8>>,
     /// Whether the oldest reply will get further parts.
     awaits_parts: bool,
-    /// The number of requests that the coordinator is executing, not including ledger reads.
+    /// The number of requests that are held or that the coordinator is executing, without ledger
+    /// reads.
     pub in_progress: usize,
     /// Whether the connection closes after its last reply.
     pub is_closing: bool,
@@ -117,7 +120,8 @@ impl ClientState {
     #[inline]
     pub(crate) fn update_charge(&mut self) {
         let queues = self.replies.capacity() * size_of::<ReplyEntry>() + self.reads.queued_bytes();
-        self.charge.set(self.reply_bytes + queues + self.collected_bytes());
+        let held = self.held.capacity() * size_of::<HeldRequest>();
+        self.charge.set(self.reply_bytes + queues + held + self.collected_bytes());
     }
 
     /// Checks that there is room for `bytes` that are not charged yet.
@@ -148,6 +152,15 @@ impl ClientState {
     /// Whether the client is receiving an event stream that has begun.
     pub(crate) fn is_streaming(&self) -> bool {
         self.http.as_ref().is_some_and(|http| http.exchange.is_streaming())
+    }
+
+    #[inline]
+    pub(super) fn recipient(&self, from: RequestId) -> OutcomeRecipient {
+        if self.http.is_some() { OutcomeRecipient::Http(from) } else { OutcomeRecipient::Resp(from) }
+    }
+
+    pub(crate) fn replies_sent(&self) -> u64 {
+        self.answered
     }
 
     /// The number of the next request.
@@ -268,6 +281,7 @@ impl ClientState {
         }
         if self.replies.is_empty() && self.replies.capacity() > MAX_IDLE_CAPACITY {
             self.replies.shrink_to_fit();
+            self.held.shrink_to_fit();
         }
         self.update_charge();
         count

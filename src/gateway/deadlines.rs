@@ -37,6 +37,10 @@ impl Gateway {
             return;
         }
         self.progress.next_check = now + CHECK_INTERVAL;
+        for (from, op, form) in self.take_overdue_held(now) {
+            self.deliver(now, conns, from, &op, form, timeout_outcome(&op));
+        }
+
         let limit = self.settings.timeouts.answer();
         let mut overdue = Vec::new();
         let mut tags = BTreeSet::new();

@@ -18,6 +18,7 @@ use crate::base::hash::DenseMap;
 use crate::base::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::base::types::{AccountId, Reason, Time};
 use crate::calls::failure::{Code, ErrorCounts, Failure};
+use crate::calls::op::reads_everything;
 use crate::calls::results;
 use crate::coordinator::{
     Coordinator, Detail, Input, Op, OpAnswer, Outcome, Output, PipelineId, PipelineMode, WriteOutcome,
@@ -40,6 +41,8 @@ mod budget;
 mod calls;
 mod client;
 mod deadlines;
+mod early_reads;
+mod follow_ups;
 mod http;
 mod info;
 mod own_failures;
@@ -55,6 +58,7 @@ pub(crate) use budget::Budget;
 use calls::StampBatch;
 use client::{ClientState, NoRoom};
 use deadlines::GatewayProgress;
+use follow_ups::HeldRequest;
 use info::GatewayCounters;
 use program_quotas::Programs;
 use reads::QueryQuotas;
@@ -85,6 +89,11 @@ fn names_bytes(op: &Op) -> usize {
     }
 }
 
+/// Whether `op` may join operations whose names take `used` bytes.
+fn has_room_for_names(used: usize, op: &Op) -> bool {
+    used < MAX_NAMES_BYTES || names_bytes(op) <= SMALL_NAMES_BYTES
+}
+
 /// Identifies a request by its connection and its sequence number on that connection.
 #[derive(Clone, Copy)]
 struct RequestId {
@@ -103,8 +112,7 @@ impl RequestId {
 enum OutcomeRecipient {
     Resp(RequestId),
     Http(RequestId),
-    /// A ledger read, which waits for one of its queries or for the write that follows them; see
-    /// [`reads`].
+    /// A ledger read, which waits for one of its queries; see [`reads`].
     Reader(RequestId),
     /// A program that sent a [call](crate::net::call::Call) with this tag.
     Program {
@@ -147,9 +155,11 @@ pub(crate) struct Gateway {
     clients: DenseMap<usize, ClientState>,
     /// The requests that the coordinator is executing, by tag.
     pending: Tagged<PendingRequest>,
-    /// The number of pending statement requests.
+    /// The number of operations that [wait for a reversal](follow_ups) before they become pending.
+    held_ops: usize,
+    /// The number of pending and held statement requests.
     statements: usize,
-    /// The total size of the account names in the pending requests.
+    /// The total size of the account names in the pending and held requests.
     names_bytes: usize,
     /// The numbers of pending queries, by kind.
     queries: QueryQuotas,
@@ -218,6 +228,7 @@ impl Gateway {
             settings,
             clients: DenseMap::default(),
             pending: Tagged::new(),
+            held_ops: 0,
             statements: 0,
             names_bytes: 0,
             queries: QueryQuotas::within(Budget::default()),
@@ -239,7 +250,7 @@ impl Gateway {
     pub(crate) fn served(&self) -> Served {
         Served {
             connections: self.clients.len() as u64,
-            under_way: self.pending.len() as u64,
+            under_way: (self.pending.len() + self.held_ops) as u64,
             repeated: self.coordinator.retry_count(),
             ..self.served
         }
@@ -298,7 +309,7 @@ impl Gateway {
     /// Forgets a connection that has closed. Its requests continue to execute.
     pub(crate) fn disconnected(&mut self, token: usize) {
         if let Some(client) = self.clients.remove(&token) {
-            client.reads.abandon(&mut self.coordinator);
+            self.abandon(client);
         }
         self.programs.disconnected(token);
     }
@@ -307,7 +318,7 @@ impl Gateway {
     /// requests stay unanswered.
     pub(crate) fn drop_clients(&mut self) {
         for client in std::mem::take(&mut self.clients).into_values() {
-            client.reads.abandon(&mut self.coordinator);
+            self.abandon(client);
         }
     }
 
@@ -457,15 +468,22 @@ impl Gateway {
         }
         let has_room = self.has_room_for_names(&op);
         let client = self.clients.entry(from.token).or_default();
-        if self.budget.refuses(client.in_progress, self.pending.len()) || !has_room {
+        if self.budget.refuses(client.in_progress, self.pending.len() + self.held_ops) || !has_room {
             self.served.refused += 1;
             return Some(Failure::Overloaded(op.id()));
         }
         client.in_progress += 1;
         client.login.attach_user(&mut op);
-        let from =
-            if client.http.is_some() { OutcomeRecipient::Http(from) } else { OutcomeRecipient::Resp(from) };
-        self.begin(now, from, op, form);
+        if op.is_transaction() || reads_everything(&op) {
+            client.reads.follow(from.number);
+        }
+
+        if client.held.is_empty() {
+            let recipient = client.recipient(from);
+            self.begin(now, recipient, op, form);
+        } else {
+            self.hold(from, HeldRequest::Op(op, form, now));
+        }
         None
     }
 
@@ -487,15 +505,26 @@ impl Gateway {
     }
 
     fn has_room_for_names(&self, op: &Op) -> bool {
-        self.names_bytes < MAX_NAMES_BYTES || names_bytes(op) <= SMALL_NAMES_BYTES
+        has_room_for_names(self.names_bytes, op)
+    }
+
+    /// Counts an operation against the limits on statements and names.
+    #[inline(always)]
+    fn count_begun(&mut self, op: &Op) {
+        self.statements += usize::from(matches!(op, Op::History(..)));
+        self.names_bytes += names_bytes(op);
+    }
+
+    #[inline(always)]
+    fn count_ended(&mut self, op: &Op) {
+        self.statements -= usize::from(matches!(op, Op::History(..)));
+        self.names_bytes -= names_bytes(op);
     }
 
     /// Passes an accepted operation to the coordinator, and records it as pending.
     #[inline(always)]
     fn begin(&mut self, now: Time, from: OutcomeRecipient, op: Op, form: ReplyShape) {
-        self.statements += usize::from(matches!(op, Op::History(..)));
-
-        self.names_bytes += names_bytes(&op);
+        self.count_begun(&op);
         if let Some(count) = self.queries.counter_for(&op) {
             *count += 1;
         }
@@ -602,7 +631,7 @@ impl Gateway {
         self.stamps.send(conns);
 
         self.send_replies(now, conns);
-        conns.set_pipeline(self.budget.allowance(self.pending.len()));
+        conns.set_pipeline(self.budget.allowance(self.pending.len() + self.held_ops));
         self.has_input = false;
         // A client that finished in `reply_early` has stayed until now, because its connection was
         // read once more. Its further requests would have seemed to come from a new client.
@@ -636,8 +665,7 @@ impl Gateway {
             if let Some(timing) = timing {
                 timing.durations(&mut self.served).record(now.since(since));
             }
-            self.statements -= usize::from(matches!(op, Op::History(..)));
-            self.names_bytes -= names_bytes(&op);
+            self.count_ended(&op);
             if let Some(count) = self.queries.counter_for(&op) {
                 *count -= 1;
             }

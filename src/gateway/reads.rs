@@ -1,14 +1,13 @@
 //! Runs *ledger reads*: the RESP and HTTP requests that read named accounts or their history
 //! through one or more queries ([`Op::Query`]), such as one for each page.
 //!
-//! A read begins once all earlier replies of its connection have been sent. So it sees the writes
-//! before it in the pipeline, and a connection has at most one query and one long reply at a time.
-//! The read reserves its position in the pipeline, so that it does not see the writes after it
-//! (O1). A blocking `XREAD` is a series of short waits, between which the gateway checks whether
-//! its client is still there.
+//! A read has its *turn* once all earlier replies of its connection have been sent. So it sees the
+//! writes before it in the pipeline, and a connection has at most one long reply at a time. Only
+//! its first query [may run earlier](super::early_reads). The read reserves its position in the
+//! pipeline, so that it does not see the writes after it (O1). A blocking `XREAD` is a series of
+//! short waits, between which the gateway checks whether its client is still there.
 //!
-//! A read may end with a [write](FollowUp), as `REVERSE` does. It then keeps its position until
-//! that write is answered.
+//! A read may [end with a write](super::follow_ups), as `REVERSE` does.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,12 +18,13 @@ use crate::calls::failure::{Code, Failure};
 use crate::calls::results::{self, ReadResult};
 use crate::coordinator::{Coordinator, Op, Outcome, PipelinePosition};
 use crate::gateway::client::ClientState;
+use crate::gateway::early_reads::EarlyQuery;
+use crate::gateway::follow_ups::HeldRequest;
 use crate::gateway::{Budget, Gateway, OutcomeRecipient, ReplyShape, RequestId, Sockets, own_failures};
 use crate::ledger::cost::QueryCost;
 use crate::ledger::follow_up::FollowUp;
 use crate::ledger::read::Read;
-use crate::ledger::{Query, Reading, Request, Unread};
-use crate::net::refusals;
+use crate::ledger::{Query, Reading, Unread};
 use crate::protocols::api::exchange::ExchangeStep;
 use crate::protocols::resp::Reply;
 use crate::protocols::resp::reading::{self, EncodedEntries};
@@ -76,13 +76,23 @@ impl QueryQuotas {
     }
 
     pub(super) fn have_room_for(&self, op: &Op) -> bool {
-        match op {
-            Op::Query(query) if query.cost() == QueryCost::Lookup => self.lookups < QueryQuotas::MAX_LOOKUPS,
-            Op::Query(query) if query.accounts().is_some() => self.of_accounts < QueryQuotas::MAX_OF_ACCOUNTS,
-            Op::Query(_) if is_blocking(op) => self.blocking < QueryQuotas::MAX_BLOCKING,
-            Op::Query(_) => self.nonblocking < self.max_nonblocking,
-            _ => true,
-        }
+        self.usage(op).is_none_or(|(used, max)| used < max)
+    }
+
+    /// Whether a query may start before its turn. Half of each quota is kept for the others.
+    pub(super) fn have_spare_room_for(&self, op: &Op) -> bool {
+        self.usage(op).is_none_or(|(used, max)| used < max / 2)
+    }
+
+    /// Returns the count and the quota for the kind of `op`, or `None` if it is not a query.
+    fn usage(&self, op: &Op) -> Option<(usize, usize)> {
+        let Op::Query(query) = op else { return None };
+        Some(match query.cost() {
+            QueryCost::Lookup => (self.lookups, QueryQuotas::MAX_LOOKUPS),
+            _ if query.accounts().is_some() => (self.of_accounts, QueryQuotas::MAX_OF_ACCOUNTS),
+            _ if is_blocking(op) => (self.blocking, QueryQuotas::MAX_BLOCKING),
+            _ => (self.nonblocking, self.max_nonblocking),
+        })
     }
 }
 
@@ -94,7 +104,11 @@ pub(super) fn is_blocking(op: &Op) -> bool {
 /// The unanswered reads of one connection, oldest first.
 #[derive(Default)]
 pub(super) struct ReadQueue {
-    jobs: VecDeque<QueuedRead>,
+    pub jobs: VecDeque<QueuedRead>,
+    /// The number of replies up to that of the latest write, blocking read or barrier.
+    awaited_replies: u64,
+    /// The size of the answers to early queries.
+    pub early_bytes: usize,
     /// The number of the latest request that may block for a new entry.
     last_blocking: Option<u64>,
     /// The number of accounts that the queued reads name.
@@ -104,22 +118,39 @@ pub(super) struct ReadQueue {
 }
 
 /// One unanswered read.
-struct QueuedRead {
-    number: u64,
-    read: Read,
+pub(super) struct QueuedRead {
+    pub number: u64,
+    pub read: Read,
     /// The login under which the read was accepted.
-    login: Login,
+    pub login: Login,
+    /// The number of replies that the connection must have had before the read may start.
+    pub awaited_replies: u64,
+    pub early: EarlyQuery,
     /// The time at which the read sent its first query.
     began: Option<Time>,
-    /// Whether the coordinator is executing a query of this read, or its final write.
-    is_executing: bool,
+    /// Whether the coordinator is executing a query of this read.
+    pub is_executing: bool,
     /// The reserved position in the connection's pipeline. It is `None` if this read or an earlier
     /// one may block, because the blocking read might wait for a later write of the same
-    /// connection. A read that ends with a write always has a position.
+    /// connection. A read that ends with a write needs none, because it holds the later requests.
     position: Option<PipelinePosition>,
 }
 
 impl QueuedRead {
+    fn new(number: u64, read: Read, login: Login, awaited_replies: u64) -> QueuedRead {
+        let early = EarlyQuery::Unsent;
+        QueuedRead {
+            number,
+            read,
+            login,
+            awaited_replies,
+            early,
+            began: None,
+            is_executing: false,
+            position: None,
+        }
+    }
+
     fn accounts(&self) -> usize {
         self.read.query().accounts().map_or(0, <[_]>::len)
     }
@@ -128,7 +159,7 @@ impl QueuedRead {
 impl ReadQueue {
     #[inline]
     pub(super) fn queued_bytes(&self) -> usize {
-        self.jobs.len() * QUEUED_READ_BYTES + self.accounts * QUEUED_ACCOUNT_BYTES
+        self.jobs.len() * QUEUED_READ_BYTES + self.accounts * QUEUED_ACCOUNT_BYTES + self.early_bytes
     }
 
     #[inline]
@@ -141,12 +172,23 @@ impl ReadQueue {
         self.jobs.front().is_some_and(|job| job.number == number && !job.is_executing)
     }
 
-    /// Releases the pipeline positions of a connection that has closed. A write that would have
-    /// followed a read is dropped, so the requests after it must not run either.
+    /// Makes later reads wait for the reply to request `number`.
+    #[inline]
+    pub(super) fn follow(&mut self, number: u64) {
+        self.awaited_replies = number + 1;
+    }
+
+    pub(super) fn find(&mut self, number: u64) -> Option<&mut QueuedRead> {
+        let index = self.index_of(number)?;
+        self.jobs.get_mut(index)
+    }
+
+    fn index_of(&self, number: u64) -> Option<usize> {
+        self.jobs.binary_search_by_key(&number, |job| job.number).ok()
+    }
+
+    /// Releases the pipeline positions of a connection that has closed.
     pub(super) fn abandon(self, coordinator: &mut Coordinator) {
-        if let Some(position) = self.jobs.iter().find_map(|job| job.read.follow_up().and(job.position)) {
-            coordinator.stop_pipeline(position);
-        }
         for position in self.jobs.into_iter().filter_map(|job| job.position) {
             coordinator.release(position);
         }
@@ -164,12 +206,18 @@ impl ReadQueue {
 
     /// Removes the oldest read, and returns it with its entries.
     fn pop(&mut self) -> Option<(QueuedRead, EncodedEntries)> {
-        let job = self.jobs.pop_front()?;
+        let job = self.remove(self.jobs.front()?.number)?;
+        Some((job, std::mem::take(&mut self.listing)))
+    }
+
+    pub(super) fn remove(&mut self, number: u64) -> Option<QueuedRead> {
+        let job = self.jobs.remove(self.index_of(number)?)?;
         self.accounts -= job.accounts();
+        self.early_bytes -= job.early.bytes();
         if self.jobs.is_empty() {
             self.jobs.shrink_to_fit();
         }
-        Some((job, std::mem::take(&mut self.listing)))
+        Some(job)
     }
 }
 
@@ -194,117 +242,164 @@ impl Gateway {
     /// Like [`Gateway::queue_read`], but runs the read under `login` and does not check
     /// permissions.
     pub(super) fn queue_read_as(&mut self, from: RequestId, read: Read, login: Login) -> Option<Failure> {
-        let op = Op::Query(Arc::new(read.query().clone()));
-        let client = self.clients.entry(from.token).or_default();
-        let job =
-            QueuedRead { number: from.number, read, login, began: None, is_executing: false, position: None };
-        if !client.reads.push(job) {
+        let ClientState { reads, held, .. } = self.clients.entry(from.token).or_default();
+        let may_block = read.may_block();
+        let writes = read.follow_up().is_some();
+        let is_barrier = read.query().reads_everything();
+        if !reads.push(QueuedRead::new(from.number, read, login, reads.awaited_replies)) {
             self.served.refused += 1;
             return Some(Failure::Overloaded(None));
         }
-        let ReadQueue { jobs, last_blocking, .. } = &mut client.reads;
-        if jobs.back().is_some_and(|job| job.read.may_block()) {
-            *last_blocking = Some(from.number);
+        if may_block {
+            reads.last_blocking = Some(from.number);
         }
+        if may_block || writes || is_barrier {
+            reads.follow(from.number);
+        }
+
         // `None` is less than any `Some`, so this also holds if no read has ever blocked.
-        let none_may_block = *last_blocking < jobs.front().map(|job| job.number);
-        if let Some(job) = jobs.back_mut()
-            && (none_may_block || job.read.follow_up().is_some())
-        {
-            job.position = Some(self.coordinator.reserve(from.pipeline(), &op));
+        let none_may_block = reads.last_blocking < reads.jobs.front().map(|job| job.number);
+        if writes {
+            self.hold(from, HeldRequest::UnknownWrite);
+        } else if none_may_block && held.is_empty() {
+            self.reserve_position(from);
+        } else if none_may_block {
+            self.hold(from, HeldRequest::Read);
         }
         self.due_reads.push(from.token);
         None
     }
 
-    /// Passes the next query of each ready read to the coordinator. A read that has not begun fails
-    /// with `BUSY` if its quota is used up.
+    /// Gives a queued read the next position in its connection's pipeline.
+    pub(super) fn reserve_position(&mut self, from: RequestId) {
+        let Some(client) = self.clients.get_mut(&from.token) else { return };
+        let Some(job) = client.reads.find(from.number) else { return };
+        let op = Op::Query(Arc::new(job.read.query().clone()));
+        job.position = Some(self.coordinator.reserve(from.pipeline(), &op));
+    }
+
+    /// Passes the queries that are ready to the coordinator.
     pub(super) fn send_queries(&mut self, now: Time, conns: &dyn Sockets) {
-        for token in std::mem::take(&mut self.due_reads) {
-            let Some(client) = self.clients.get_mut(&token).filter(|client| client.has_due_read()) else {
-                continue;
-            };
-            let Some(job) = client.reads.jobs.front_mut() else { continue };
-            let is_first = job.began.is_none();
-            let waited = now.since(*job.began.get_or_insert(now));
-            // A read does not block for a client that is closing its connection or has hung up.
-            let is_leaving = client.is_closing || conns.has_hung_up(token);
-            let mut op =
-                Op::Query(Arc::new(job.read.next_query(if is_leaving { Duration::MAX } else { waited })));
-            job.login.attach_user(&mut op);
-            job.is_executing = true;
-            let from = OutcomeRecipient::Reader(RequestId { token, number: job.number });
-            // A later query reuses the quota of the previous one, so new reads cannot make a
-            // running read fail. Event streams have their own limit.
-            let has_place = !is_first || client.wants_events();
-            if has_place || self.queries.have_room_for(&op) && self.has_room_for_names(&op) {
-                self.begin(now, from, op, ReplyShape::Single);
-            } else {
-                self.served.refused += 1;
-                self.end_read(token, Err(Failure::Overloaded(None)));
-            }
+        let mut tokens = std::mem::take(&mut self.due_reads);
+        tokens.dedup();
+        for token in tokens {
+            self.take_turn(now, conns, token);
+            self.send_early_queries(now, token);
         }
     }
 
-    /// Handles the outcome of a query of a read, or of the write that follows the read.
+    /// Continues the oldest read of a connection if it is ready. A read that has not begun fails
+    /// with `BUSY` if its quota is used up.
+    fn take_turn(&mut self, now: Time, conns: &dyn Sockets, token: usize) {
+        let Some(client) = self.clients.get_mut(&token).filter(|client| client.has_due_read()) else {
+            return;
+        };
+        let Some(job) = client.reads.jobs.front_mut() else { return };
+        let from = RequestId { token, number: job.number };
+        let is_first = job.began.is_none();
+        let waited = now.since(*job.began.get_or_insert(now));
+
+        if let EarlyQuery::Answered(answer, bytes) = std::mem::replace(&mut job.early, EarlyQuery::Over) {
+            client.reads.early_bytes -= bytes;
+            client.update_charge();
+            let (op, outcome) = *answer;
+            return self.handle_read_outcome(now, conns, from, &op, outcome);
+        }
+
+        // A read does not block for a client that is closing its connection or has hung up.
+        let is_leaving = client.is_closing || conns.has_hung_up(token);
+        let mut op =
+            Op::Query(Arc::new(job.read.next_query(if is_leaving { Duration::MAX } else { waited })));
+        job.login.attach_user(&mut op);
+        job.is_executing = true;
+        // A later query reuses the quota of the previous one, so new reads cannot make a running
+        // read fail. Event streams have their own limit.
+        let has_place = !is_first || client.wants_events();
+        if has_place || self.queries.have_room_for(&op) && self.has_room_for_names(&op) {
+            self.begin(now, OutcomeRecipient::Reader(from), op, ReplyShape::Single);
+        } else {
+            self.served.refused += 1;
+            self.end_read(token, Err(Failure::Overloaded(None)));
+            self.release_held(now, token);
+        }
+    }
+
+    /// Handles the outcome of a query of a read.
     pub(super) fn handle_read_outcome(
         &mut self,
         now: Time,
         conns: &dyn Sockets,
         from @ RequestId { token, number }: RequestId,
         op: &Op,
-        mut outcome: Outcome,
+        outcome: Outcome,
     ) {
         let Some(client) = self.clients.get_mut(&token) else { return };
-        let wants_events = client.wants_events();
-        let Some(job) = client.reads.jobs.front_mut().filter(|job| job.number == number) else { return };
+        let Some(job) = client.reads.find(number) else { return };
         job.is_executing = false;
-        if op.is_transaction() {
-            self.pop_read(token);
-            return self.conclude(now, from, op, ReplyShape::Single, outcome);
+        if matches!(job.early, EarlyQuery::Sent) {
+            return self.handle_early_outcome(now, from, op, outcome);
         }
+
         let users = self.security.as_ref().and_then(|security| security.users().ok());
-        if users.is_some_and(|users| job.login.is_outdated(&users)) {
+        let result = if users.is_some_and(|users| job.login.is_outdated(&users)) {
             client.begin_closing();
             let code = if client.http.is_some() { Code::NoPerm } else { Code::Err };
-            return self.end_read(token, Err(Failure::new(code, LoginError::Outdated)));
+            Err(Failure::new(code, LoginError::Outdated))
+        } else if job.read.follow_up().is_some() {
+            self.due_reads.push(token);
+            self.follow_up(now, from, op, outcome)
+        } else {
+            self.continue_read(now, conns, from, op, outcome)
+        };
+        if let Err(failure) = result {
+            self.end_read(token, Err(failure));
+            self.release_held(now, token);
         }
+    }
+
+    /// Adds the outcome of a query to the reply of the oldest read of a connection.
+    fn continue_read(
+        &mut self,
+        now: Time,
+        conns: &dyn Sockets,
+        from @ RequestId { token, .. }: RequestId,
+        op: &Op,
+        mut outcome: Outcome,
+    ) -> Result<(), Failure> {
+        let client = self.clients.entry(token).or_default();
+        let wants_events = client.wants_events();
+        let Some(job) = client.reads.jobs.front_mut() else { return Ok(()) };
         job.login.redact(&mut outcome);
         let is_leaving = client.is_closing || conns.has_hung_up(token);
         let is_consumer = job.read.may_block() || wants_events;
         let reading = match results::of_read(op, outcome).and_then(ReadResult::into_reading) {
-            Ok(reading) => reading,
             // One new entry wakes all consumers of the journal, which may be more than a shard's
             // reader can queue. They retry.
             Err(Failure::QueryRefused(Unread::Busy(_))) if is_consumer && !is_leaving => {
-                return self.due_reads.push(token);
+                self.due_reads.push(token);
+                return Ok(());
             }
-            Err(failure) => return self.end_read(token, Err(failure)),
+            result => result?,
         };
-        if let Some(follow_up) = job.read.follow_up() {
-            let login = job.login.clone();
-            let request = results::next_write(follow_up, &reading);
-            if let Err(failure) = request.and_then(|request| self.begin_follow_up(now, from, &login, request))
-            {
-                self.end_read(token, Err(failure));
-            }
-        } else if let Some(http) = &mut client.http {
-            let earlier_bytes = http.exchange.bytes();
-            let step = match http.exchange.handle_reading(&mut job.read, reading) {
-                Some(ExchangeStep::Stream(piece, _)) if is_leaving => Some(http.exchange.end_stream(piece)),
-                step => step,
-            };
-            match step {
-                Some(step) => {
-                    self.pop_read(token);
-                    self.run_step(now, from, step);
-                }
-                None if self.keep_page(token, earlier_bytes) => self.due_reads.push(token),
-                None => {}
-            }
-        } else {
+
+        let Some(http) = &mut client.http else {
             self.continue_reply(token, reading);
+            return Ok(());
+        };
+        let earlier_bytes = http.exchange.bytes();
+        let step = match http.exchange.handle_reading(&mut job.read, reading) {
+            Some(ExchangeStep::Stream(piece, _)) if is_leaving => Some(http.exchange.end_stream(piece)),
+            step => step,
+        };
+        match step {
+            Some(step) => {
+                self.pop_read(token);
+                self.run_step(now, from, step);
+            }
+            None if self.keep_page(token, earlier_bytes) => self.due_reads.push(token),
+            None => {}
         }
+        Ok(())
     }
 
     /// Completes a RESP read with `answer`, or schedules its next query.
@@ -350,36 +445,6 @@ impl Gateway {
         has_room
     }
 
-    /// Submits the write that follows a read, under the login with which the read was accepted.
-    fn begin_follow_up(
-        &mut self,
-        now: Time,
-        from: RequestId,
-        login: &Login,
-        request: Request,
-    ) -> Result<(), Failure> {
-        let request = Arc::new(request);
-        let client = self.clients.entry(from.token).or_default();
-        if let Some(http) = &mut client.http {
-            http.exchange.record_follow_up(&request);
-        }
-        if let Some(job) = client.reads.jobs.front_mut() {
-            job.is_executing = true;
-        }
-        let mut op = Op::ledger(request);
-        if let Err(denied) = login.check(&op) {
-            refusals::LOGINS.log(format_args!("refused {}: {denied}", login.name()));
-            return Err(Failure::Denied(denied.to_string()));
-        }
-        if !self.has_room_for_names(&op) {
-            self.served.refused += 1;
-            return Err(Failure::Overloaded(None));
-        }
-        login.attach_user(&mut op);
-        self.begin(now, OutcomeRecipient::Reader(from), op, ReplyShape::Single);
-        Ok(())
-    }
-
     /// Fails all blocking reads that have begun, because the server is stopping.
     pub(super) fn end_blocking_reads(&mut self) {
         let is_blocked = |job: &QueuedRead| job.began.is_some() && job.read.may_block();
@@ -421,13 +486,7 @@ impl Gateway {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::config::{Settings, Timeouts, Topology};
-    use crate::coordinator::{Input, Output, WriteOutcome};
-    use crate::ledger::Amount;
     use crate::ledger::grammar::{self, Command};
-
-    const TOPOLOGY: Topology =
-        Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
 
     fn read(line: &str) -> Read {
         match grammar::parse(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()) {
@@ -461,64 +520,9 @@ mod tests {
     fn a_connection_queues_a_limited_number_of_names() {
         let long = read(&format!("BALANCES{}", " a/EUR".repeat(1000)));
         let mut reads = ReadQueue::default();
-        let job = |number| QueuedRead {
-            number,
-            read: long.clone(),
-            login: Login::Open,
-            began: None,
-            is_executing: false,
-            position: None,
-        };
+        let job = |number| QueuedRead::new(number, long.clone(), Login::Open, 0);
         assert_eq!((0..20).filter(|number| reads.push(job(*number))).count(), 16);
         assert!(reads.is_due(0) && !reads.is_due(1));
         assert!(reads.pop().is_some() && reads.is_due(1) && reads.push(job(20)));
-    }
-
-    #[test]
-    fn later_requests_wait_for_the_write_of_a_reversal() {
-        let now = Time::default();
-        let coordinator = Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), now);
-        let mut gateway = Gateway::new(coordinator, Settings::default());
-        let account = "a/EUR".parse().expect("a name");
-        let reversal = RequestId { token: 1, number: 0 };
-        let read = read("REVERSE 1798236286123-145600000001");
-        assert!(gateway.queue_read_as(reversal, read, Login::Open).is_none());
-        let close = gateway.pending.next_tag();
-        let next = OutcomeRecipient::Resp(RequestId { number: 1, ..reversal });
-        gateway.begin(now, next, Op::ledger(Request::close(&account)), ReplyShape::Single);
-
-        let write = Request::withdraw("undo", &account, Amount(1));
-        assert!(gateway.begin_follow_up(now, reversal, &Login::Open, write).is_ok());
-        assert!(gateway.coordinator.has_unanswered_predecessors(close), "O1");
-        gateway.pop_read(reversal.token);
-        assert!(!gateway.coordinator.has_unanswered_predecessors(close));
-    }
-
-    #[test]
-    fn no_write_runs_behind_a_dropped_reversal() {
-        let now = Time::default();
-        let mut coordinator = Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), now);
-        let pipeline = RequestId { token: 1, number: 0 }.pipeline();
-        let read = read("REVERSE 1798236286123-145600000001");
-        let position = Some(coordinator.reserve(pipeline, &Op::Query(Arc::new(read.query().clone()))));
-        let mut reads = ReadQueue::default();
-        reads.push(QueuedRead {
-            number: 0,
-            read,
-            login: Login::Open,
-            began: None,
-            is_executing: false,
-            position,
-        });
-        let op = Op::ledger(Request::close(&"a/EUR".parse().expect("a name")));
-        let mut out = Output::default();
-        coordinator.step(now, Input::Enqueue { pipeline, tag: 1, op }, &mut out);
-        reads.abandon(&mut coordinator);
-        coordinator.step(now, Input::TurnEnd, &mut out);
-        assert_eq!(
-            out.answers.pop().map(|answer| answer.outcome),
-            Some(Outcome::Write(WriteOutcome::Skipped)),
-            "O1"
-        );
     }
 }

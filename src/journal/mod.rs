@@ -32,6 +32,7 @@
 //!   three parts waits for that directory, and its absence is not a gap in the journal.
 //! * **J10** The names and sizes of all files are checked before a server is ready, and then every
 //!   few seconds. Only their contents are checked slowly.
+//! * **J11** An index of accounts or reservations finds what a scan finds, in the same order.
 //!
 //! Deliberately absent: clocks and threads, except to time the cold directory.
 
@@ -46,12 +47,14 @@ mod files;
 mod index;
 mod keeper;
 mod lookup;
+mod name_order;
 mod order;
 mod ownership;
 mod pace;
 mod piles;
 mod reader;
 mod recent;
+mod recent_index;
 mod run;
 mod scans;
 mod search;
@@ -95,7 +98,7 @@ use search::KeySearcher;
 use view::{JournalView, ReadFailure};
 
 /// The number of queries that may wait for the reader. Further ones are answered *busy*.
-const MAX_QUEUED_TASKS: usize = 256;
+const MAX_QUEUED_TASKS: usize = 4096;
 
 /// The number of requests for journal bytes that may wait for the reader. They come from the child
 /// shard of a split, which sends a window of them (Q7).
@@ -226,7 +229,7 @@ impl<D: Disk> Journal<D> {
         let reader = if task.query.cost() == QueryCost::Lookup { &self.urgent } else { &self.reports };
         let interest = Arc::new(());
         let queued = QueuedTask { task, view: self.view.clone(), interest: Arc::downgrade(&interest) };
-        let is_queued = reader.tasks.try_send(queued).is_ok();
+        let is_queued = reader.offer(queued);
         if is_queued {
             self.awaited.insert(request, interest);
         }

@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::recent_index::RecentIndex;
 use super::run::{self, FilterProbe, Neighbours, PageCache};
 use super::view::{EventSource, JournalView, ReadFailure};
 use crate::bank::named::{EventLine, IndexRecord, JournalEvent, LATE_NANOS, Topic, index_hash};
@@ -62,14 +63,22 @@ impl EventFilter<'_> {
     }
 }
 
+/// Records that the shard's time was below `time` at all events before `position`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct TimeMark {
+    time: u64,
+    position: u64,
+}
+
 /// Reads a journal up to the end that one state has, with an index that covers all of it.
 pub(super) struct OrderedReader<'a, D: Disk> {
     pub source: EventSource<'a, D>,
     view: &'a JournalView<D::File>,
-    /// The sorted index records of the events after the last sorted run.
-    recent: &'a [IndexRecord],
+    recent: &'a RecentIndex,
     /// The position at which the journal ends in that state.
     pub head: u64,
+    /// The last result of [`OrderedReader::start_of`].
+    pub time_mark: TimeMark,
     cache: PageCache,
 }
 
@@ -77,10 +86,11 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
     pub(super) fn new(
         source: EventSource<'a, D>,
         view: &'a JournalView<D::File>,
-        recent: &'a [IndexRecord],
+        recent: &'a RecentIndex,
         head: u64,
+        time_mark: TimeMark,
     ) -> Self {
-        OrderedReader { source, view, recent, head, cache: PageCache::default() }
+        OrderedReader { source, view, recent, head, time_mark, cache: PageCache::default() }
     }
 
     /// Returns the position of the first event with `topic` at or after `from`.
@@ -94,7 +104,8 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
                 break;
             }
         }
-        Ok(found.or_else(|| under(run::around(self.recent, record))).filter(|position| *position < self.head))
+        let in_memory = || self.recent.lists().into_iter().find_map(|list| under(run::around(list, record)));
+        Ok(found.or_else(in_memory).filter(|position| *position < self.head))
     }
 
     /// Returns the position of the last event with `topic` before `end`.
@@ -112,7 +123,8 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
     ) -> Result<Option<u64>, ReadFailure> {
         let within =
             |neighbours: Neighbours| neighbours.below.filter(|last| *last >= low).map(IndexRecord::position);
-        let mut found = within(run::around(self.recent, high));
+        let mut found =
+            self.recent.lists().into_iter().rev().find_map(|list| within(run::around(list, high)));
         let key = low.key().map(FilterProbe::new);
         for run in self.view.runs.iter().rev().filter(|run| run.summary.start.position < end) {
             if found.is_none() && key.as_ref().is_none_or(|key| run.may_have(key)) {
@@ -125,9 +137,15 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
     /// Returns the position of the first event at which the shard's time had reached `time`. All
     /// earlier events have lower stamps.
     pub(super) fn start_of(&mut self, time: u64) -> Result<u64, ReadFailure> {
-        let low = IndexRecord::new(Topic::Time(0), 0);
-        let high = IndexRecord::new(Topic::Time(time), 0);
-        let mut position = self.last_between(low, high, self.head)?.unwrap_or(0).min(self.head);
+        let mark = self.time_mark;
+        let mut position = if mark.time <= time { mark.position } else { 0 };
+        if mark.time != time {
+            let low = IndexRecord::new(Topic::Time(0), 0);
+            let high = IndexRecord::new(Topic::Time(time), 0);
+            position = position.max(self.last_between(low, high, self.head)?.unwrap_or(0));
+        }
+
+        position = position.min(self.head);
         while position < self.head {
             let event = self.source.event(position)?;
             if event.shard_time >= time {
@@ -135,6 +153,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
             }
             position += event.bytes.len() as u64;
         }
+        self.time_mark = TimeMark { time, position };
         Ok(position)
     }
 

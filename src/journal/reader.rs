@@ -17,12 +17,15 @@ use crossbeam::channel::{Receiver, Select, Sender, bounded, unbounded};
 use super::cold::ColdForwarder;
 use super::keeper::{JournalOutput, KeeperJob};
 use super::lookup::{self, KeyLookup, LookupResult};
-use super::order::{EventFilter, OrderedReader};
+use super::name_order::NameOrder;
+use super::order::{EventFilter, OrderedReader, TimeMark};
 use super::ownership::Ownership;
-use super::view::{EventSource, JournalView, ReadFailure};
+use super::recent_index::RecentIndex;
+use super::scans::Candidates;
+use super::view::{EventSource, JournalView, OpenFiles, ReadFailure};
 use super::{MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS, excerpt, scans};
 use crate::bank::command::{KeyFinding, LedgerEntry};
-use crate::bank::named::{IndexRecord, Topic, index_hash, reference_hash, usage_index_hash};
+use crate::bank::named::{Topic, index_hash, reference_hash, usage_index_hash};
 use crate::base::types::ShardId;
 use crate::coordinator::message::{QueryRoundAnswer, ServerRefusal, ShardResponse};
 use crate::ledger::cost::QueryCost;
@@ -43,6 +46,13 @@ const MAX_SHARING_REQUESTS: usize = 20;
 /// The number of breaks that a sum takes for each file that it reads.
 const BREAKS_PER_FILE: u64 = 64;
 
+/// While queries wait, this many answers share a turn of the event loop and its messages. A loop
+/// that has other work, or a heartbeat, takes them sooner.
+const ANSWERS_PER_WAKE: usize = 16;
+
+/// The number of long sums whose results are kept for retries.
+const MAX_CACHED_SUMS: usize = 256;
+
 /// A query, with the view of the journal in which it is answered.
 pub(super) struct QueuedTask<F> {
     pub task: JournalReadTask,
@@ -57,10 +67,17 @@ const LOOKUPS_BEFORE_QUERY: usize = 4;
 
 /// The sending ends of a reader's queues.
 pub(super) struct ReaderQueues<F> {
-    pub tasks: Sender<QueuedTask<F>>,
+    tasks: Sender<QueuedTask<F>>,
     pub excerpts: Sender<(ExcerptRequest, Arc<JournalView<F>>)>,
     /// The [search](super::search) limits the number of lookups.
     pub lookups: Sender<KeyLookup<F>>,
+}
+
+impl<F> ReaderQueues<F> {
+    /// Queues a query. Returns `false` if too many wait.
+    pub(super) fn offer(&self, queued: QueuedTask<F>) -> bool {
+        self.tasks.len() < MAX_QUEUED_TASKS && self.tasks.send(queued).is_ok()
+    }
 }
 
 /// The receiving ends of a reader's queues.
@@ -71,63 +88,14 @@ pub(super) struct ReaderInbox<F> {
 }
 
 pub(super) fn reader_queues<F>() -> (ReaderQueues<F>, ReaderInbox<F>) {
-    let (tasks, queued_tasks) = bounded(MAX_QUEUED_TASKS);
+    let (tasks, queued_tasks) = unbounded();
     let (excerpts, queued_excerpts) = bounded(MAX_QUEUED_EXCERPTS);
     let (lookups, queued_lookups) = unbounded();
     let inbox = ReaderInbox { tasks: queued_tasks, excerpts: queued_excerpts, lookups: queued_lookups };
     (ReaderQueues { tasks, excerpts, lookups }, inbox)
 }
 
-/// An in-memory index of the events after the last sorted run. It is built when a query needs it,
-/// so a bank without readers pays nothing for it.
-#[derive(Default)]
-struct RecentIndex {
-    start: u64,
-    end: u64,
-    /// Copied on write: a sum keeps its version while the queries in its breaks extend the index.
-    records: Arc<Vec<IndexRecord>>,
-}
-
-impl RecentIndex {
-    /// Extends the index to cover the events from `start` to `end`. It may cover later ones too.
-    fn cover<D: Disk>(
-        &mut self,
-        start: u64,
-        end: u64,
-        source: &mut EventSource<'_, D>,
-    ) -> Result<(), ReadFailure> {
-        if !(self.start..=self.end).contains(&start) {
-            *self = RecentIndex { start, end: start, records: Arc::default() };
-        } else if start > self.start {
-            self.start = start;
-            Arc::make_mut(&mut self.records).retain(|record| record.position() >= start);
-        }
-        if self.end >= end {
-            return Ok(());
-        }
-        let records = Arc::make_mut(&mut self.records);
-        let known = records.len();
-        let mut read = Ok(());
-        while self.end < end {
-            match source.event(self.end) {
-                Ok(event) => {
-                    event.list(self.end, records);
-                    self.end += event.bytes.len() as u64;
-                }
-                Err(failure) => {
-                    read = Err(failure);
-                    break;
-                }
-            }
-        }
-        if records.len() > known {
-            // The second sort finds two sorted parts, and only merges them.
-            records[known..].sort_unstable();
-            records.sort();
-        }
-        read
-    }
-}
+type FilesOfView<F> = (Arc<JournalView<F>>, OpenFiles<F>);
 
 /// Answers a server's queries from its journal, one after the other.
 pub struct JournalReader<D: Disk> {
@@ -139,6 +107,14 @@ pub struct JournalReader<D: Disk> {
     updates: Sender<JournalOutput<D::File>>,
     jobs: Sender<KeeperJob>,
     recent: RecentIndex,
+    names: NameOrder,
+    /// The last time that a query has searched for. The next one most likely needs it too.
+    time_mark: TimeMark,
+    /// The files that the last query has read, with its view. They are closed when the reader gets
+    /// another view or has no work, because the keeper may have replaced them.
+    open_files: Option<FilesOfView<D::File>>,
+    /// The number of answers for which the event loop has not been woken.
+    unannounced: usize,
     /// The number of bytes that a sum reads between two breaks.
     break_bytes: u64,
     pub(super) forwarder: Option<ColdForwarder<D::File>>,
@@ -165,6 +141,10 @@ impl<D: Disk + Clone> JournalReader<D> {
             updates,
             jobs,
             recent: RecentIndex::default(),
+            names: NameOrder::default(),
+            time_mark: TimeMark::default(),
+            open_files: None,
+            unannounced: 0,
             break_bytes: file_bytes / BREAKS_PER_FILE,
             forwarder: None,
             postponed: VecDeque::new(),
@@ -197,7 +177,7 @@ impl<D: Disk + Clone> JournalReader<D> {
         self.work_and_wake(&|| {})
     }
 
-    /// Like [`JournalReader::work`], and calls `wake` after each answer.
+    /// Like [`JournalReader::work`], and calls `wake` when answers are ready.
     pub(crate) fn work_and_wake(&mut self, wake: &dyn Fn()) -> bool {
         if !self.has_work() {
             let mut either = Select::new();
@@ -208,12 +188,21 @@ impl<D: Disk + Clone> JournalReader<D> {
         }
         self.look_up_keys(wake);
         self.send_excerpt(wake);
-        if let Some(queued) = self.postponed.pop_front() {
-            return self.serve(&queued, wake);
-        }
-        match self.inbox.tasks.try_recv() {
+        let is_running = match self.postponed.pop_front().map_or_else(|| self.inbox.tasks.try_recv(), Ok) {
             Ok(queued) => self.serve(&queued, wake),
             Err(error) => error.is_empty(),
+        };
+
+        if self.postponed.is_empty() && self.inbox.tasks.is_empty() {
+            self.announce(wake);
+            self.open_files = None;
+        }
+        is_running
+    }
+
+    fn announce(&mut self, wake: &dyn Fn()) {
+        if std::mem::take(&mut self.unannounced) > 0 {
+            wake();
         }
     }
 
@@ -232,12 +221,20 @@ impl<D: Disk + Clone> JournalReader<D> {
     }
 
     /// Sends `answer` to the event loop. Returns `false` if the server has stopped.
-    fn send_answer(&self, task: &JournalReadTask, answer: Result<Reading, Unread>, wake: &dyn Fn()) -> bool {
+    fn send_answer(
+        &mut self,
+        task: &JournalReadTask,
+        answer: Result<Reading, Unread>,
+        wake: &dyn Fn(),
+    ) -> bool {
         let told = Box::new(answer.map(QueryRoundAnswer::Reading));
         let sent = self
             .updates
             .send(JournalOutput::Answer(task.client, ShardResponse::Books { request: task.request, told }));
-        wake();
+        self.unannounced += 1;
+        if self.unannounced == ANSWERS_PER_WAKE {
+            self.announce(wake);
+        }
         sent.is_ok()
     }
 
@@ -312,17 +309,28 @@ impl<D: Disk + Clone> JournalReader<D> {
                 self.send_answer(task, Err(Unread::Busy(self.shard)), wake);
             }
         }
-        let (cheaper, others) = std::mem::take(&mut self.postponed)
-            .into_iter()
-            .partition(|queued| queued.task.query.cost() < cost);
-        self.postponed = others;
-        for queued in cheaper {
-            self.serve(&queued, wake);
+        let is_cheaper = |queued: &QueuedTask<D::File>| queued.task.query.cost() < cost;
+        if self.postponed.iter().any(is_cheaper) {
+            let (cheaper, others) = std::mem::take(&mut self.postponed).into_iter().partition(is_cheaper);
+            self.postponed = others;
+            for queued in cheaper {
+                self.serve(&queued, wake);
+            }
         }
     }
 
     fn count_postponed(&self, cost: QueryCost) -> usize {
         self.postponed.iter().filter(|queued| queued.task.query.cost() == cost).count()
+    }
+
+    /// Returns the positions of the accounts with the query's prefix, unless it needs a scan.
+    fn find_by_prefix(&mut self, task: &JournalReadTask, wake: &dyn Fn()) -> Option<Vec<u32>> {
+        let prefix = task.query.prefix()?;
+        // The break of a list serves only queries that have no prefix.
+        let mut names = std::mem::take(&mut self.names);
+        names.extend(&task.rows, &mut || self.take_break(QueryCost::List, wake));
+        self.names = names;
+        self.names.matches(&task.rows, prefix)
     }
 
     /// Computes the answer to `task`. Returns `None` if the reader of the cold directory will
@@ -342,12 +350,17 @@ impl<D: Disk + Clone> JournalReader<D> {
         let disk = self.disk.clone();
         let indexed = view.progress.indexed;
         let mut source = EventSource::new(&disk, view, &task.tail);
+        if let Some((_, files)) = self.open_files.take().filter(|(earlier, _)| Arc::ptr_eq(earlier, view)) {
+            source.files = files;
+        }
         if task.head.saturating_sub(indexed) > MAX_UNINDEXED_BYTES {
             return Some(Err(Unread::Incomplete(self.shard)));
         }
+        let found = self.find_by_prefix(task, wake);
+        let candidates = found.as_deref().map_or(Candidates::All, Candidates::Found);
         let covered = self.recent.cover(indexed, task.head, &mut source);
-        let recent = Arc::clone(&self.recent.records);
-        let mut journal = OrderedReader::new(source, view, &recent, task.head);
+        let recent = self.recent.clone();
+        let mut journal = OrderedReader::new(source, view, &recent, task.head, self.time_mark);
         let shard = self.shard;
         let mut since_break = 0;
         let mut is_long = false;
@@ -357,12 +370,15 @@ impl<D: Disk + Clone> JournalReader<D> {
                 since_break = 0;
                 is_long = true;
                 self.take_break(task.query.cost(), wake);
+                self.announce(wake);
             }
         };
         let reading = covered.and_then(|()| match task.checked_stamp {
             Some(stamp) if journal.precedes_import(stamp)? => Ok(Err(Unread::Copied)),
-            _ => read(&mut journal, task, shard, &mut progress).map(Ok),
+            _ => read(&mut journal, task, shard, candidates, &mut progress).map(Ok),
         });
+        self.time_mark = journal.time_mark;
+        self.open_files = reading.is_ok().then(|| (view.clone(), std::mem::take(&mut journal.source.files)));
         drop(journal);
         let answer = match reading {
             Ok(Ok(Reading::Books(books))) if books.currencies.len() > Query::MAX_CURRENCIES => {
@@ -381,7 +397,7 @@ impl<D: Disk + Clone> JournalReader<D> {
             }
         };
         if is_long {
-            self.sums.truncate(MAX_QUEUED_TASKS);
+            self.sums.truncate(MAX_CACHED_SUMS);
             self.sums.push_front((task.query.clone(), task.at, answer.clone()));
         }
         Some(answer)
@@ -392,6 +408,7 @@ fn read<D: Disk>(
     journal: &mut OrderedReader<'_, D>,
     task: &JournalReadTask,
     shard: ShardId,
+    candidates: Candidates<'_>,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Reading, ReadFailure> {
     let at = task.at;
@@ -427,16 +444,27 @@ fn read<D: Disk>(
                 balances: task.positions.iter().zip(accounts).map(balance).collect::<Result<_, _>>()?,
             })
         }
-        (Query::Books, _) => Reading::Books(scans::add_up(journal, task, shard, progress, |_| true)?),
+        (Query::Books, _) => {
+            Reading::Books(scans::add_up(journal, task, shard, progress, candidates, |_| true)?)
+        }
         (Query::Accounts { first, .. }, _) => {
-            let List { accounts, next, .. } =
-                scans::accounts(journal, task, shard, first.position, Query::MAX_ACCOUNTS, |_| true)?;
+            let List { accounts, next, .. } = scans::accounts(
+                journal,
+                task,
+                shard,
+                first.position,
+                Query::MAX_ACCOUNTS,
+                candidates,
+                |_| true,
+            )?;
             let next = next
                 .and_then(|next| next.item)
                 .map(|position| ListCursor { shard, position: position as u32 });
             Reading::Accounts { at, accounts, next }
         }
-        (Query::Search(subject, scope), _) => search(journal, task, shard, subject, scope, progress)?,
+        (Query::Search(subject, scope), _) => {
+            search(journal, task, shard, subject, scope, candidates, progress)?
+        }
     })
 }
 
@@ -446,23 +474,26 @@ fn search<D: Disk>(
     shard: ShardId,
     subject: &Subject,
     scope: &Scope,
+    candidates: Candidates<'_>,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Reading, ReadFailure> {
     Ok(match subject {
         Subject::Accounts { cursor, count } => {
             let first = cursor.next.item.unwrap_or(0).try_into().unwrap_or(u32::MAX);
             let selects = |name: &Account| cursor.filter.selects(name) && scope.covers(name);
-            Reading::List(scans::accounts(journal, task, shard, first, *count, selects)?)
+            Reading::List(scans::accounts(journal, task, shard, first, *count, candidates, selects)?)
         }
         Subject::Holds { cursor, count } => {
             Reading::List(scans::holds(journal, task, shard, cursor.next.item.unwrap_or(0), *count, scope)?)
         }
         Subject::Books(filter) => {
-            Reading::Books(scans::add_up(journal, task, shard, progress, |name| filter.selects(name))?)
+            Reading::Books(scans::add_up(journal, task, shard, progress, candidates, |name| {
+                filter.selects(name)
+            })?)
         }
         Subject::Sum(filter) => {
             let selects = |name: &Account| filter.selects(name) && !name.is_world() && scope.covers(name);
-            Reading::Books(scans::add_up(journal, task, shard, progress, selects)?)
+            Reading::Books(scans::add_up(journal, task, shard, progress, candidates, selects)?)
         }
         Subject::Reference { text, selection } => {
             let hash = reference_hash(text.as_bytes()).unwrap_or_default();

@@ -1,11 +1,12 @@
-//! The queries that scan the accounts or the reservations of a state.
+//! The queries that list or add up the accounts or the reservations of a state.
 
 use std::collections::BTreeMap;
 
 use super::order::OrderedReader;
 use super::ownership::Ownership;
 use super::view::ReadFailure;
-use crate::bank::named::Topic;
+use crate::bank::named::{AccountRow, AccountRows, Topic};
+use crate::base::hash::DenseMap;
 use crate::base::types::ShardId;
 use crate::ledger::{
     Account, Bookmark, Books, Limit, List, ListedAccount, Page, Scope, Stamp, State, Totals,
@@ -18,6 +19,31 @@ const BYTES_PER_BALANCE: u64 = 8 * 1024;
 /// Adding one account to a sum takes about as long as reading this many bytes.
 const BYTES_PER_ROW: u64 = 32;
 
+/// The rows that a query has to look at.
+#[derive(Clone, Copy)]
+pub(super) enum Candidates<'a> {
+    All,
+    /// The positions that the [index of names](super::name_order) has found, in ascending order.
+    Found(&'a [u32]),
+}
+
+impl<'a> Candidates<'a> {
+    /// Returns the candidates from the position `first` on, each with its position.
+    fn iter_from(
+        self,
+        rows: &'a AccountRows,
+        first: u32,
+    ) -> Box<dyn Iterator<Item = (&'a AccountRow, u32)> + 'a> {
+        match self {
+            Candidates::All => Box::new(rows.iter_from(first).zip(first..u32::MAX)),
+            Candidates::Found(positions) => {
+                let rest = &positions[positions.partition_point(|position| *position < first)..];
+                Box::new(rest.iter().map(|position| (rows.get(*position), *position)))
+            }
+        }
+    }
+}
+
 /// Computes the totals of the accounts that `selects` accepts, as of the stamp of the query.
 ///
 /// It adds up the current balances, and undoes the events after that stamp. If reading these events
@@ -29,13 +55,15 @@ pub(super) fn add_up<D: Disk>(
     task: &JournalReadTask,
     shard: ShardId,
     progress: &mut dyn FnMut(u64),
+    candidates: Candidates<'_>,
     selects: impl Fn(&Account) -> bool,
 ) -> Result<Books, ReadFailure> {
     let owned = Ownership::of(task, shard);
     let at = task.at;
     let start = journal.start_of(task.at.nanos())?;
-    let selected =
-        || task.rows.iter_from(0).zip(0..).filter(|(row, _)| selects(&row.name) && owned.includes(&row.name));
+    let selected = || {
+        candidates.iter_from(&task.rows, 0).filter(|(row, _)| selects(&row.name) && owned.includes(&row.name))
+    };
     // The totals of each currency, and whether the currency had an account at that stamp.
     let mut sums: BTreeMap<&str, (Totals, bool)> = BTreeMap::new();
     let mut add = |account: u32, amount: i128| {
@@ -56,21 +84,19 @@ pub(super) fn add_up<D: Disk>(
             progress(BYTES_PER_BALANCE);
         }
     } else {
-        // The later changes, by the index of the account. This list fits in the CPU cache, while
-        // `task.rows` would not.
-        let mut later: Vec<i128> = Vec::new();
+        // The later changes, by the position of the account.
+        let mut later: DenseMap<u32, i128> = DenseMap::default();
         let mut position = start;
         while position < journal.head {
             let event = journal.source.event(position)?;
             for line in event.lines().filter(|_| event.stamp > at) {
-                later.resize(later.len().max(line.position as usize + 1), 0);
-                later[line.position as usize] += line.change;
+                *later.entry(line.position).or_default() += line.change;
             }
             position += event.bytes.len() as u64;
             progress(event.bytes.len() as u64);
         }
         for (row, account) in selected() {
-            add(account, row.balance - later.get(account as usize).unwrap_or(&0));
+            add(account, row.balance - later.get(&account).unwrap_or(&0));
             progress(BYTES_PER_ROW);
         }
     }
@@ -86,13 +112,13 @@ pub(super) fn accounts<D: Disk>(
     shard: ShardId,
     first: u32,
     count: usize,
+    candidates: Candidates<'_>,
     selects: impl Fn(&Account) -> bool,
 ) -> Result<List, ReadFailure> {
     let owned = Ownership::of(task, shard);
     let at = task.at;
     let start = journal.start_of(task.at.nanos())?;
-    let opened =
-        task.rows.iter_from(first).zip(first..u32::MAX).take_while(|(row, _)| owned.had_been_opened(row));
+    let opened = candidates.iter_from(&task.rows, first).take_while(|(row, _)| owned.had_been_opened(row));
     let mut rows =
         opened.filter(|(row, _)| selects(&row.name) && owned.includes(&row.name) && !row.name.is_world());
     let mut list = List::empty(at);
@@ -145,8 +171,8 @@ pub(super) fn holds<D: Disk>(
     };
     let mut list = List::empty(task.at);
     let mut bytes = 0;
-    for (key, hold) in task.holds.iter_from(first, selects) {
-        if list.holds.len() == count || bytes >= Page::MAX_BYTES {
+    for (key, hold, until) in task.holds.iter_from(first, selects) {
+        if list.holds.len() == count.min(List::MAX_ITEMS) || bytes >= Page::MAX_BYTES {
             list.next = Some(Bookmark { shard, item: Some(key) });
             break;
         }
@@ -154,7 +180,7 @@ pub(super) fn holds<D: Disk>(
         // journal.
         let mut entry = journal.find_hold(hold.account, hold.key)?.ok_or(ReadFailure::Event(task.head))?;
         // R5: a restore or a recovery may have extended the reservation.
-        entry.until = task.holds.deadline_of(key);
+        entry.until = Some(until);
         bytes += entry.bytes();
         list.holds.push(entry);
     }

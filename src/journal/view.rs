@@ -12,8 +12,12 @@ use crate::wal::{Disk, DiskFile};
 
 /// The size of a read for a single event.
 const SMALL_READ: u64 = 1024;
-/// The size of a read that continues the previous one.
+/// A read that continues the previous one is this many times as large, up to [`LARGE_READ`].
+const READ_GROWTH: u64 = 4;
 const LARGE_READ: u64 = 64 * 1024;
+
+/// The lines of one account lie in many files, and opening one takes longer than reading a line.
+const MAX_OPEN_FILES: usize = 16;
 
 /// An immutable list of the files and index runs that the keeper has made available.
 pub(super) struct JournalView<F> {
@@ -69,13 +73,15 @@ impl From<DamagedRun> for ReadFailure {
     }
 }
 
+/// Files of one view, each with the journal position at which it begins.
+pub(super) type OpenFiles<F> = Vec<(u64, F)>;
+
 /// Reads events from the files of a view, and the newest ones from memory.
 pub(super) struct EventSource<'a, D: Disk> {
     disk: &'a D,
     view: &'a JournalView<D::File>,
     tail: &'a [EventChunk],
-    /// The open file, with the journal position at which it begins.
-    file: Option<(u64, D::File)>,
+    pub files: OpenFiles<D::File>,
     /// The bytes that were read last. They begin at the journal position `window_at`.
     window: Vec<u8>,
     window_at: u64,
@@ -87,7 +93,7 @@ impl<'a, D: Disk> EventSource<'a, D> {
         view: &'a JournalView<D::File>,
         tail: &'a [EventChunk],
     ) -> EventSource<'a, D> {
-        EventSource { disk, view, tail, file: None, window: Vec::new(), window_at: 0 }
+        EventSource { disk, view, tail, files: Vec::new(), window: Vec::new(), window_at: 0 }
     }
 
     /// Returns the event that begins at `position`, if its checksum is valid.
@@ -119,11 +125,12 @@ impl<'a, D: Disk> EventSource<'a, D> {
         let end = position + length as u64;
         let window_end = self.window_at + self.window.len() as u64;
         if position < self.window_at || end > window_end {
+            let further = (READ_GROWTH * self.window.len() as u64).clamp(SMALL_READ, LARGE_READ);
             let (from, to) = match position {
                 _ if self.window.is_empty() => (position, position + SMALL_READ),
-                _ if (self.window_at..=window_end).contains(&position) => (position, position + LARGE_READ),
+                _ if (self.window_at..=window_end).contains(&position) => (position, position + further),
                 _ if position < self.window_at && end + SMALL_READ > self.window_at => {
-                    (position.saturating_sub(LARGE_READ), end + SMALL_READ)
+                    (position.saturating_sub(further), end + SMALL_READ)
                 }
                 _ => (position, position + SMALL_READ),
             };
@@ -138,15 +145,15 @@ impl<'a, D: Disk> EventSource<'a, D> {
     fn fill(&mut self, position: u64, from: u64, to: u64) -> Option<()> {
         let span = self.view.span_at(position)?;
         let start = span.start.position;
-        let file = match self.file.take().filter(|(at, _)| *at == start) {
-            Some((_, file)) => file,
-            None => self.disk.open(&span.file_name()).ok()?,
-        };
-        let (_, file) = self.file.insert((start, file));
+        if self.files.iter().all(|(at, _)| *at != start) {
+            self.files.truncate(MAX_OPEN_FILES - 1);
+            self.files.push((start, self.disk.open(&span.file_name()).ok()?));
+        }
+        let (_, file) = self.files.iter().find(|(at, _)| *at == start)?;
         self.window_at = from.max(start);
         self.window.resize((to.min(span.end.position) - self.window_at) as usize, 0);
         if let Some(volume) = &self.view.cold
-            && let Some(cold) = JournalFileHeader::of(&*file, start).cold_file()
+            && let Some(cold) = JournalFileHeader::of(file, start).cold_file()
         {
             let length = self.window.len();
             let read = volume.read(cold, self.window_at - start, length as u64, ReadCheck::Seal);

@@ -10,23 +10,26 @@ pub(crate) enum QueryCost {
     Lookup,
     /// One page of events, which the index finds.
     Page,
-    /// The names of all accounts or reservations, and the history of a few.
+    /// The names of all accounts, and the history of a few.
     List,
+    /// All reservations, and the history of a few.
+    Reservations,
     /// The history of all accounts.
     Sum,
 }
 
 impl QueryCost {
-    pub(crate) const ALL: [QueryCost; 4] =
-        [QueryCost::Lookup, QueryCost::Page, QueryCost::List, QueryCost::Sum];
+    pub(crate) const ALL: [QueryCost; 5] =
+        [QueryCost::Lookup, QueryCost::Page, QueryCost::List, QueryCost::Reservations, QueryCost::Sum];
 }
 
 impl Query {
     pub(crate) fn cost(&self) -> QueryCost {
         match self {
             Query::Books | Query::Search(Subject::Books(_) | Subject::Sum(_), _) => QueryCost::Sum,
-            Query::Accounts { .. } | Query::Search(Subject::Accounts { .. } | Subject::Holds { .. }, _) => {
-                QueryCost::List
+            Query::Accounts { .. } | Query::Search(Subject::Accounts { .. }, _) => QueryCost::List,
+            Query::Search(Subject::Holds { cursor, .. }, _) if cursor.indexed_payer().is_none() => {
+                QueryCost::Reservations
             }
             Query::Lookup { .. } | Query::Search(Subject::Original(_), _) => QueryCost::Lookup,
             _ => QueryCost::Page,

@@ -95,6 +95,11 @@ impl HoldCursor {
         Ok(cursor)
     }
 
+    /// The payer, unless the list needs a scan of all reservations (J11).
+    pub(crate) fn indexed_payer(&self) -> Option<&Account> {
+        self.payer.as_ref().filter(|payer| !payer.is_world())
+    }
+
     /// Starts a list of the reservations that `payer` would pay.
     pub fn of(payer: &Account) -> HoldCursor {
         HoldCursor { payer: Some(payer.clone()), next: Bookmark::default() }

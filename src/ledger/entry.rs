@@ -1,6 +1,8 @@
 //! An entry of the bank's journal, as its readers see it.
 
-use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::base::types::named_enum;
 use crate::ledger::labels::Annex;
@@ -74,6 +76,26 @@ pub struct Entry {
     pub balance: Option<i128>,
 }
 
+/// Transfers as users get them. Amounts are strings, because JavaScript rounds large numbers.
+struct TransfersAsJson<'a>(&'a [NamedTransfer]);
+
+impl Serialize for TransfersAsJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Object<'a> {
+            from: &'a Account,
+            to: &'a Account,
+            amount: String,
+        }
+        let objects = self.0.iter().map(|NamedTransfer { from, to, amount }| Object {
+            from,
+            to,
+            amount: amount.to_string(),
+        });
+        serializer.collect_seq(objects)
+    }
+}
+
 impl Entry {
     /// Returns an entry whose other fields are all empty.
     pub(crate) fn new(stamp: Stamp, kind: EntryKind) -> Entry {
@@ -116,23 +138,29 @@ impl Entry {
     /// The names and texts of the fields that are not empty, as `XRANGE` and `STATEMENT` list them
     /// after the stamp. The transfers are JSON, and `until` is a time in RFC 3339.
     pub fn fields(&self) -> Vec<(&'static str, String)> {
-        fn text(value: Option<impl ToString>) -> String {
-            value.map(|value| value.to_string()).unwrap_or_default()
+        self.field_texts().map(|(name, text)| (name, text.into_owned())).collect()
+    }
+
+    /// Like [`Entry::fields`], without copying the texts that the entry has.
+    pub(crate) fn field_texts(&self) -> impl Iterator<Item = (&'static str, Cow<'_, str>)> {
+        fn text(value: Option<impl ToString>) -> Cow<'static, str> {
+            value.map(|value| value.to_string().into()).unwrap_or_default()
         }
+        let transfers = || serde_json::to_string(&TransfersAsJson(&self.transfers)).expect("they are texts");
         let all = [
-            ("type", self.kind.to_string()),
-            ("account", text(self.account.as_ref())),
-            ("key", self.key.clone()),
+            ("type", self.kind.name().into()),
+            ("account", self.account.as_ref().map_or("", Account::as_str).into()),
+            ("key", self.key.as_str().into()),
             ("request_key", self.request_key().into()),
-            ("transfers", text((!self.transfers.is_empty()).then(|| self.transfers_as_json()))),
-            ("memo", self.memo.clone()),
+            ("transfers", (!self.transfers.is_empty()).then(transfers).unwrap_or_default().into()),
+            ("memo", self.memo.as_str().into()),
             ("ref", self.reference().into()),
             ("reverses", text(self.reverses())),
             ("date", text(self.date)),
-            ("user", self.user.clone()),
+            ("user", self.user.as_str().into()),
             ("forced", text(self.is_forced.then_some(true))),
             ("replayed", text(self.annex.is_replayed.then_some(true))),
-            ("until", text(self.until.map(|nanos| Stamp::last_of(nanos).to_rfc3339()))),
+            ("until", self.until.map(|nanos| Stamp::last_of(nanos).to_rfc3339()).unwrap_or_default().into()),
             ("limit", text(self.limit)),
             ("state", text(self.state)),
             ("direction", text(self.annex.direction)),
@@ -140,7 +168,7 @@ impl Entry {
             ("change", text(self.change)),
             ("balance", text(self.balance)),
         ];
-        all.into_iter().filter(|(_, text)| !text.is_empty()).collect()
+        all.into_iter().filter(|(_, text)| !text.is_empty())
     }
 
     /// The object that the commands print with `--json`: the stamp, its time, and the fields.
@@ -154,10 +182,8 @@ impl Entry {
         times.into_iter().chain(self.fields()).map(field).collect()
     }
 
-    /// Returns the transfers as JSON. Amounts are strings, because JavaScript rounds large numbers.
     pub(crate) fn transfers_as_json(&self) -> serde_json::Value {
-        let object = |NamedTransfer { from, to, amount }: &NamedTransfer| serde_json::json!({ "from": from, "to": to, "amount": amount.to_string() });
-        self.transfers.iter().map(object).collect()
+        serde_json::to_value(TransfersAsJson(&self.transfers)).expect("they are texts")
     }
 
     /// An upper bound for the size of the entry in a message.

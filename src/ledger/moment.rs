@@ -183,8 +183,8 @@ impl Stamp {
     pub fn to_rfc3339(self) -> String {
         let days = i128::from(self.nanos()) / DAY;
         let millis = i128::from(self.nanos()) % DAY / MILLISECOND;
-        // No month has more than 31 days, so the search begins early enough.
-        let mut month = 1970 * 12 + days / 31;
+        // No year has more than 366 days, so the search begins early enough.
+        let mut month = 1970 * 12 + days * 12 / 366 - 1;
         while days_before(month + 1) <= days {
             month += 1;
         }

@@ -203,6 +203,11 @@ impl Query {
         }
     }
 
+    /// Whether the query reads `world` or the whole bank.
+    pub(crate) fn reads_everything(&self) -> bool {
+        self.accounts().is_none_or(|accounts| accounts.iter().any(Account::is_world))
+    }
+
     /// Returns the start of an open-ended stream if it is a cursor, which is the stamp of an entry
     /// or the one directly after it. A start that was given as a time has the shard 0, and yields
     /// `None`.
@@ -233,6 +238,12 @@ impl Query {
             Query::Search(subject, _) => subject.filter()?.at,
             _ => None,
         }
+    }
+
+    /// The prefix of the names that the query selects, unless it is empty.
+    pub(crate) fn prefix(&self) -> Option<&str> {
+        let Query::Search(subject, _) = self else { return None };
+        Some(subject.filter()?.prefix.as_str()).filter(|prefix| !prefix.is_empty())
     }
 
     /// The feature that a shard needs to answer the query.
@@ -374,6 +385,24 @@ impl Reading {
             | Reading::Accounts { at, .. }
             | Reading::List(List { at, .. }) => *at,
             Reading::Hidden => Stamp::ZERO,
+        }
+    }
+
+    /// An upper bound for the size of the answer's items in a message.
+    pub(crate) fn bytes(&self) -> usize {
+        const ITEM: usize = 48;
+        let of_entries = |entries: &[Entry]| entries.iter().map(Entry::bytes).sum::<usize>();
+        let of_accounts = |accounts: &[ListedAccount]| {
+            accounts.iter().map(|listed| ITEM + listed.account.as_bytes().len()).sum::<usize>()
+        };
+
+        match self {
+            Reading::Page(page) | Reading::Partial(page, _) => of_entries(&page.entries),
+            Reading::Balances(all) => ITEM * all.balances.len(),
+            Reading::Books(books) => (ITEM + Account::MAX_CURRENCY_BYTES) * books.currencies.len(),
+            Reading::Accounts { accounts, .. } => of_accounts(accounts),
+            Reading::List(list) => of_accounts(&list.accounts) + of_entries(&list.holds),
+            Reading::Hidden => 0,
         }
     }
 }

@@ -14,6 +14,7 @@
 mod audit;
 mod backup;
 mod bad_input;
+mod batching;
 mod bench;
 mod catch_up;
 mod console;

@@ -1,10 +1,11 @@
 //! The named accounts of a shard, in the order of their opening, and an index by name.
 //!
-//! The rows are stored in chunks that a snapshot shares with the live state until they change. The
-//! index is derived from the rows, so no snapshot shares it, and opening an account copies at most
-//! one chunk.
+//! The rows are stored in chunks, and the chunks in groups. Snapshots and queries share both with
+//! the live state until they change. The index is derived from the rows, so no snapshot shares it,
+//! and opening an account copies at most one chunk and one group.
 
 use serde::{Deserialize, Serialize};
+use std::hash::{Hash, Hasher};
 // Unlike the standard one, this `Arc` needs no atomic write to change a chunk that is not shared.
 use triomphe::Arc;
 
@@ -17,9 +18,12 @@ use crate::base::hash::seeded_hash;
 use crate::base::prefetch::prefetch_all;
 use crate::ledger::{Account, Limit, State};
 
-/// The number of rows in a chunk. A snapshot increments one reference count for each chunk, and the
-/// first change afterwards copies 10 KiB.
+/// The number of rows in a chunk. The first change after a clone copies 10 KiB.
 const CHUNK: usize = 128;
+/// The number of chunks in a group. A clone increments one reference count for each group.
+const GROUP: usize = 128;
+
+type Chunk = Arc<Vec<AccountRow>>;
 
 /// An account, or a shard's part of `world`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -148,22 +152,17 @@ impl AccountTable {
 
     #[inline(always)]
     fn get_mut(&mut self, position: u32) -> &mut AccountRow {
-        &mut Arc::make_mut(&mut self.rows.chunks[position as usize / CHUNK])[position as usize % CHUNK]
+        let [group, chunk, row] = indexes_of(position);
+        let group = Arc::make_mut(&mut self.rows.groups[group]);
+        &mut Arc::make_mut(&mut group[chunk])[row]
     }
 
     /// Adds an account whose name is not taken, and returns its position.
     pub(super) fn push(&mut self, row: AccountRow) -> u32 {
         let position = self.rows.len;
-        let rows = &mut self.rows;
         self.index.insert(seeded_hash(row.name.as_bytes()), position);
         self.worlds += u32::from(row.name.is_world());
-        rows.digest_sum.add(row.contribution(position));
-        rows.name_bytes += row.name.as_bytes().len() as u64;
-        rows.len += 1;
-        match rows.chunks.last_mut().filter(|last| last.len() < CHUNK) {
-            Some(last) => Arc::make_mut(last).push(row),
-            None => rows.chunks.push(Arc::new(vec![row])),
-        }
+        self.rows.push(row);
         position
     }
 
@@ -199,28 +198,79 @@ impl AccountTable {
     }
 }
 
-/// All rows of a shard. Only the last chunk may be shorter than [`CHUNK`].
+/// Returns the indexes of a row's group, of its chunk in that group, and of the row in that chunk.
+#[inline(always)]
+fn indexes_of(position: u32) -> [usize; 3] {
+    let position = position as usize;
+    [position / (GROUP * CHUNK), position / CHUNK % GROUP, position % CHUNK]
+}
+
+/// Identifies a table of rows and its clones. It is no part of the state, so all lineages are
+/// equal.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Lineage(Arc<()>);
+
+impl Lineage {
+    pub(crate) fn is_shared_with(&self, other: &Lineage) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Hash for Lineage {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+/// All rows of a shard. Only the last chunk and the last group may be short.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct AccountRows {
-    chunks: Vec<Arc<Vec<AccountRow>>>,
+    groups: Vec<Arc<Vec<Chunk>>>,
     len: u32,
     name_bytes: u64,
     digest_sum: DigestSum,
-    /// The number of rows that an image has removed from the front of its clone. The other chunks
-    /// are then in reverse order.
+    /// The number of rows that an image has removed from the front of its clone.
     taken: u32,
+    lineage: Lineage,
 }
 
 impl AccountRows {
+    pub(crate) fn len(&self) -> u32 {
+        self.len
+    }
+
+    pub(crate) fn lineage(&self) -> &Lineage {
+        &self.lineage
+    }
+
     #[inline(always)]
     pub(crate) fn get(&self, position: u32) -> &AccountRow {
-        &self.chunks[position as usize / CHUNK][position as usize % CHUNK]
+        let [group, chunk, row] = indexes_of(position);
+        &self.groups[group][chunk][row]
     }
 
     /// Returns the rows from `position` on.
     pub fn iter_from(&self, position: u32) -> impl Iterator<Item = &AccountRow> {
-        let chunks = self.chunks.iter().skip(position as usize / CHUNK);
-        chunks.flat_map(|chunk| chunk.iter()).skip(position as usize % CHUNK)
+        let [group, chunk, row] = indexes_of(position);
+        let chunks = self.groups.iter().skip(group).flat_map(|group| group.iter()).skip(chunk);
+        chunks.flat_map(|chunk| chunk.iter()).skip(row)
+    }
+
+    fn push(&mut self, row: AccountRow) {
+        let [group, chunk, _] = indexes_of(self.len);
+        self.digest_sum.add(row.contribution(self.len));
+        self.name_bytes += row.name.as_bytes().len() as u64;
+        self.len += 1;
+
+        self.groups.resize_with(group + 1, Arc::default);
+        let group = Arc::make_mut(&mut self.groups[group]);
+        group.resize_with(chunk + 1, Arc::default);
+        Arc::make_mut(&mut group[chunk]).push(row);
+    }
+}
+
+#[cfg(test)]
+impl AccountRows {
+    pub(crate) fn push_named(&mut self, name: &str) {
+        self.push(AccountRow::new(name.parse().expect("a name"), Limit::ZERO, 1));
     }
 }
 
@@ -232,32 +282,63 @@ impl StateTable for AccountRows {
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
-        let Some(first) = self.chunks.first().map(|chunk| &chunk[0]) else { return 0 };
+        let Some(first) = self.iter_from(0).next() else { return 0 };
         let part = |rows: Vec<AccountRow>| part_bytes(&(0_u32, rows));
         let row = part(vec![first.clone()]) - part(Vec::new()) - first.name.as_bytes().len() as u64;
-        self.chunks.len() as u64 * part(Vec::new()) + u64::from(self.len) * row + self.name_bytes
+        let chunks = self.groups.iter().map(|group| group.len() as u64).sum::<u64>();
+        chunks * part(Vec::new()) + u64::from(self.len) * row + self.name_bytes
     }
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
         let first = self.taken;
-        if first == 0 {
-            // The first chunk comes off first.
-            self.chunks.reverse();
+        let group = Arc::make_mut(self.groups.first_mut()?);
+        let rows = group.remove(0);
+        if group.is_empty() {
+            self.groups.remove(0);
         }
-        let rows = self.chunks.pop()?;
         self.taken += rows.len() as u32;
         write((first, Arc::unwrap_or_clone(rows)));
         Some(())
     }
 
     fn free_some(&mut self) -> Option<()> {
-        self.chunks.pop().map(drop)
+        let group = Arc::make_mut(self.groups.last_mut()?);
+        group.pop();
+        if group.is_empty() {
+            self.groups.pop();
+        }
+        Some(())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_clone_keeps_its_rows_in_all_groups() {
+        let count = (GROUP * CHUNK + CHUNK + 1) as u32;
+        let mut table = AccountTable::default();
+        for n in 0..count {
+            table.push(AccountRow::new(format!("a{n}/EUR").parse().expect("a name"), Limit::ZERO, n.into()));
+        }
+        let mut clone = table.rows().clone();
+        table.add_to_balance(count - 2, 5);
+
+        for first in [0, count - 130, count - 2, count, count + 200] {
+            assert!(clone.iter_from(first).map(|row| row.opened as u32).eq(first..count));
+        }
+        assert_eq!([clone.get(count - 2).balance, table.get(count - 2).balance], [0, 5]);
+
+        let mut restored = AccountTable::default();
+        let mut restore =
+            |(first, rows): (u32, Vec<_>)| restored.restore(first, &rows).expect("the next rows");
+        while clone.pop_parts(0, &mut restore).is_some() {}
+        restored.add_to_balance(count - 2, 5);
+        assert!(
+            restored.rows() == table.rows() && !restored.rows().lineage().is_shared_with(clone.lineage())
+        );
+    }
 
     #[test]
     fn a_name_with_the_hash_of_another_one_is_not_that_account() {

@@ -48,6 +48,7 @@ mod votes;
 
 use std::collections::BTreeMap;
 
+pub(crate) use accounts::Lineage;
 pub(super) use accounts::rows_contribution;
 pub use accounts::{AccountRow, AccountRows};
 pub(crate) use events::reference_hash;
@@ -161,6 +162,12 @@ impl Ledger {
     /// Returns a snapshot of the open reservations.
     pub(crate) fn open_holds(&self) -> OpenHolds {
         self.reservations.snapshot()
+    }
+
+    /// Returns the first `count` open reservations, from the key hash `first` on, that the account
+    /// at `payer` would pay. That account is not `world`.
+    pub(crate) fn open_holds_of(&self, payer: u32, first: u128, count: usize) -> OpenHolds {
+        self.reservations.of_payer(payer, first, count)
     }
 
     /// The earliest wall time at which a reservation expires. Reservations that a transaction in

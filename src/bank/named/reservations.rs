@@ -77,6 +77,34 @@ pub(super) struct NamedReservationTable {
     table: HashTable<NamedReservation>,
     /// The deadline and the key hash of each reservation that no transaction in doubt spends.
     deadlines: BTreeSet<(u64, u128)>,
+    /// The reservations that `world` does not pay (J11).
+    by_payer: BTreeSet<PayerEntry>,
+}
+
+/// Sorts the reservations of each payer as the table does (J8).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+struct PayerEntry {
+    payer: u32,
+    bucket: u32,
+    /// The halves of the key's hash. The alignment of a `u128` would make the entry a third larger.
+    high: u64,
+    low: u64,
+}
+
+impl PayerEntry {
+    fn new(payer: u32, key: u128) -> PayerEntry {
+        let bucket = bucket_of::<NamedReservation>(key) as u32;
+        PayerEntry { payer, bucket, high: (key >> u64::BITS) as u64, low: key as u64 }
+    }
+
+    fn of(reservation: &NamedReservation) -> Option<PayerEntry> {
+        let NamedReservation { payer, owner, key, .. } = *reservation;
+        (payer == owner).then(|| PayerEntry::new(payer, key))
+    }
+
+    fn key(self) -> u128 {
+        u128::from(self.high) << u64::BITS | u128::from(self.low)
+    }
 }
 
 impl NamedReservationTable {
@@ -85,7 +113,15 @@ impl NamedReservationTable {
     }
 
     pub(super) fn snapshot(&self) -> OpenHolds {
-        OpenHolds(self.table.clone())
+        OpenHolds::All(self.table.clone())
+    }
+
+    pub(super) fn of_payer(&self, payer: u32, first: u128, count: usize) -> OpenHolds {
+        let entries = self.by_payer.range(PayerEntry::new(payer, first)..);
+        let own = entries.take_while(|entry| entry.payer == payer).take(count);
+        let reservation =
+            |entry: &PayerEntry| self.get(entry.key()).expect("J11: the index is current").clone();
+        OpenHolds::Page(own.map(reservation).collect())
     }
 
     pub(super) fn get(&self, key: u128) -> Option<&NamedReservation> {
@@ -102,12 +138,16 @@ impl NamedReservationTable {
         if !reservation.is_posting {
             self.deadlines.insert((reservation.until, reservation.key));
         }
+        self.by_payer.extend(PayerEntry::of(&reservation));
         self.table.insert(reservation);
     }
 
     pub(super) fn remove(&mut self, key: u128) -> NamedReservation {
         let reservation = self.table.remove(key).expect("L2: reserved money leaves once");
         self.deadlines.remove(&(reservation.until, key));
+        if let Some(entry) = PayerEntry::of(&reservation) {
+            self.by_payer.remove(&entry);
+        }
         reservation
     }
 
@@ -128,9 +168,20 @@ impl NamedReservationTable {
     }
 }
 
-/// A snapshot of the reservations, for a reader. It shares its memory with the live state.
-#[derive(Clone, Default, Debug)]
-pub(crate) struct OpenHolds(HashTable<NamedReservation>);
+/// The reservations from which a reader builds a list.
+#[derive(Clone, Debug)]
+pub(crate) enum OpenHolds {
+    /// A snapshot, which shares its memory with the live state.
+    All(HashTable<NamedReservation>),
+    /// The next reservations of the list, in its order.
+    Page(Vec<NamedReservation>),
+}
+
+impl Default for OpenHolds {
+    fn default() -> OpenHolds {
+        OpenHolds::Page(Vec::new())
+    }
+}
 
 impl OpenHolds {
     /// Returns the hash of a reservation's key.
@@ -144,22 +195,20 @@ impl OpenHolds {
         (bucket_of::<NamedReservation>(hash), hash)
     }
 
-    /// Returns the wall time at which the reservation with the key hash `key` ends.
-    pub(crate) fn deadline_of(&self, key: u128) -> Option<u64> {
-        self.0.get(key).map(|reservation| reservation.until)
-    }
-
-    /// Returns the key hash and the `HOLD` of each reservation, from the hash `key` on, in an order
-    /// that depends only on the hashes (J8). The filter `selects` gets the row positions of the
-    /// owner and the payer.
-    pub(crate) fn iter_from(
-        &self,
+    /// Returns the key hash, the `HOLD` and the deadline of each reservation, from the hash `key`
+    /// on, in an order that depends only on the hashes (J8). In a snapshot, the filter `selects`
+    /// gets the row positions of the owner and the payer.
+    pub(crate) fn iter_from<'a>(
+        &'a self,
         key: u128,
-        selects: impl Fn(u32, u32) -> bool,
-    ) -> impl Iterator<Item = (u128, LedgerEntry<'_>)> {
-        self.0
-            .iter_from(key)
-            .filter(move |one| selects(one.owner, one.payer))
-            .map(|one| (one.key, one.entry()))
+        selects: impl Fn(u32, u32) -> bool + 'a,
+    ) -> impl Iterator<Item = (u128, LedgerEntry<'a>, u64)> {
+        let selected: Box<dyn Iterator<Item = &NamedReservation>> = match self {
+            OpenHolds::All(table) => {
+                Box::new(table.iter_from(key).filter(move |one| selects(one.owner, one.payer)))
+            }
+            OpenHolds::Page(page) => Box::new(page.iter()),
+        };
+        selected.map(|one| (one.key, one.entry(), one.until))
     }
 }

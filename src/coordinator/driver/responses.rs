@@ -147,11 +147,12 @@ impl Driver {
         clients: &mut dyn Clients,
         out: &mut Output,
     ) {
+        let bytes = response.reading().map_or(0, |reading| reading.bytes());
         if let Some(read) = self.links.of_server(sent.to).read_of(sent)
             && clients.on_read(now, read, response, self, out)
         {
             let link = self.links.of_server(sent.to);
-            link.complete_read(now, sent, self.timeouts.of(link.shard));
+            link.complete_read(now, sent, bytes, self.timeouts.of(link.shard));
         }
     }
 
@@ -371,8 +372,9 @@ impl Driver {
         let deadline = self.read_deadline(now);
         let link = &mut self.links[index];
         let sent = link.sent_read(request)?;
-        let read =
-            link.read_of(sent).filter(|read| matches!(read.read_kind, ReadKind::Books { cost: Some(_) }))?;
+        let read = link
+            .read_of(sent)
+            .filter(|read| matches!(read.read_kind, ReadKind::Books { cost: Some(_), .. }))?;
         out.send.push((sent.to, clients.read_request(now, read, request, link)));
         let repeated = SentRequest { deadline, ..sent.clone() };
         link.record_sent_read(request, repeated);

@@ -68,7 +68,9 @@ impl Driver {
             blocks: Vec::with_capacity(SMALL_BLOCK_BYTES + bytes),
             ..SubmitFrame::default()
         };
-        if !is_assumed {
+        // A mark takes a slot of the log, for which reads alone are no reason.
+        let has_write = due.iter().any(|(kind, _)| !matches!(kind, TaskKind::Read { .. }));
+        if has_write && !is_assumed {
             self.put_marks(now, index, clients.next_id(), &mut frame);
         }
         for (kind, id) in due {

@@ -40,9 +40,9 @@ pub(crate) enum TaskKind {
 }
 
 impl TaskKind {
-    /// The [weight](ReadKind::weight) of a read, and 0 for all other tasks.
-    pub(crate) fn weight(self) -> usize {
-        if let TaskKind::Read { question, .. } = self { question.weight() } else { 0 }
+    /// Whether the task reads the history of a numbered account.
+    fn is_history(self) -> bool {
+        matches!(self, TaskKind::Read { question: ReadKind::History(..), .. })
     }
 
     /// See [`ReadKind::backlog`].
@@ -153,8 +153,8 @@ pub(crate) struct ShardLink {
     tasks: BTreeMap<TaskId, TaskKind>,
     /// Tasks that wait to be sent, ordered by kind and then by age.
     ready: BTreeSet<(TaskKind, TaskId)>,
-    /// The total [weight](ReadKind::weight) of all tasks.
-    weight: usize,
+    /// The number of tasks that read the history of a numbered account.
+    histories: usize,
     /// The queries among the tasks, by their cost.
     backlogs: Incidental<[QueryBacklog; ReadKind::BACKLOGS]>,
     /// The requests in flight, by number. Those in `sent` time out in order. Reads may wait for a
@@ -197,7 +197,7 @@ impl ShardLink {
             lost_connections: 0,
             tasks: BTreeMap::new(),
             ready: BTreeSet::new(),
-            weight: 0,
+            histories: 0,
             backlogs: Incidental::default(),
             sent: BTreeMap::new(),
             sent_reads: BTreeMap::new(),
@@ -213,7 +213,7 @@ impl ShardLink {
     pub(crate) fn add(&mut self, id: TaskId, kind: TaskKind) {
         self.tasks.insert(id, kind);
         self.ready.insert((kind, id));
-        self.weight += kind.weight();
+        self.histories += usize::from(kind.is_history());
         if let Some(index) = kind.backlog() {
             self.backlogs.0[index].add();
         }
@@ -297,7 +297,7 @@ impl ShardLink {
     /// Removes a task that was answered or that nobody waits for.
     pub(crate) fn remove(&mut self, id: TaskId) -> Option<TaskKind> {
         let kind = self.tasks.remove(&id)?;
-        self.weight -= kind.weight();
+        self.histories -= usize::from(kind.is_history());
         if let Some(index) = kind.backlog() {
             self.backlogs.0[index].remove();
         }
@@ -391,31 +391,32 @@ impl ShardLink {
         self.sent_reads.values().filter_map(|sent| Some(self.read_of(sent)?.read_kind))
     }
 
-    /// Whether a weighted read may wait for locks at the leader. Half of the maximum weight is kept
-    /// for reads that have already waited for locks in an earlier, weightless round (Q3).
-    pub(crate) fn has_spare_weight(&self) -> bool {
-        self.weight < ReadKind::MAX_WEIGHT / 2
-    }
-
-    /// Like [`ShardLink::has_spare_weight`], also for a lookup, which has no weight.
-    pub(crate) fn has_spare_room(&self, read: ReadKind) -> bool {
-        match read.backlog() {
-            Some(index) if read.weight() == 0 => self.backlogs.0[index].len() < ReadKind::MAX_LOOKUPS / 2,
-            _ => self.has_spare_weight(),
+    /// The number of reads of this class that may be in flight. `read` needs the leader's disk.
+    pub(crate) fn window(&self, read: ReadKind) -> usize {
+        match read {
+            ReadKind::Books { cost: Some(cost), .. } => self.backlogs.0[cost as usize].window(cost),
+            _ => ReadKind::MAX_HISTORIES,
         }
     }
 
-    /// Removes the task of a read that was answered.
-    pub(crate) fn complete_read(&mut self, now: Time, sent: &SentRequest, timeouts: &Timeouts) {
+    /// Whether a read that needs the leader's disk may wait for locks there. Half of its window is
+    /// kept for reads that have already waited for locks in an earlier round (Q3).
+    pub(crate) fn has_spare_room(&self, read: ReadKind) -> bool {
+        let tasks = read.backlog().map_or(self.histories, |index| self.backlogs.0[index].len());
+        tasks < self.window(read) / 2
+    }
+
+    /// Removes the task of a read that has got an answer of this size.
+    pub(crate) fn complete_read(&mut self, now: Time, sent: &SentRequest, bytes: usize, timeouts: &Timeouts) {
         if let Some(index) = self.tasks.get(&sent.tasks[0]).and_then(|kind| kind.backlog()) {
-            self.backlogs.0[index].record_answer(now, sent.sent_at, timeouts);
+            self.backlogs.0[index].record_answer(now, sent.sent_at, bytes, timeouts);
         }
         self.remove(sent.tasks[0]);
     }
 
     /// Returns the reads of a shard's disk that wait to be sent, the newest first.
     pub(crate) fn unsent_queries(&self) -> impl Iterator<Item = (TaskKind, TaskId)> {
-        self.ready.iter().rev().copied().filter(|(kind, _)| kind.backlog().is_some() || kind.weight() > 0)
+        self.ready.iter().rev().copied().filter(|(kind, _)| kind.backlog().is_some() || kind.is_history())
     }
 
     pub(crate) fn has_queries(&self) -> bool {

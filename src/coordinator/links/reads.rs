@@ -1,5 +1,9 @@
 //! The reads that wait for one shard: their kinds, and the limits on them (Q3).
 //!
+//! Each class of reads that needs the leader's disk has a *window*: the number that may be in
+//! flight. A narrow window keeps slow reads and long answers from piling up at the leader. It
+//! widens while the answers are short and quick, so that many reads share one heartbeat round.
+//!
 //! A query that the shard cannot answer in time is refused at once (Q10). The time between a
 //! shard's last answers predicts how long its queue takes. Only answers that were slow count, so a
 //! burst of cheap queries is never refused.
@@ -7,10 +11,17 @@
 use std::time::Duration;
 
 use crate::base::config::Timeouts;
+use crate::base::config::limits::CLIENT_BUFFER_BYTES;
 use crate::base::types::{AccountId, ShardId, Time, TxnId};
 use crate::coordinator::Detail;
 use crate::coordinator::links::link::{ShardLink, TaskKind};
 use crate::ledger::cost::QueryCost;
+
+/// The widest window.
+const MAX_WINDOW: usize = 64;
+/// The size of the longest answer that widens a window. A window of these fits into half of a
+/// connection's buffer.
+const SHORT_ANSWER_BYTES: usize = CLIENT_BUFFER_BYTES / 2 / MAX_WINDOW;
 
 /// The queries of one [cost](crate::ledger::cost::QueryCost) that await one shard.
 #[derive(Clone, Default, Debug)]
@@ -19,6 +30,8 @@ pub(crate) struct QueryBacklog {
     last_answer: Time,
     /// The times that the latest answers have taken, without their wait for earlier ones.
     intervals: [Duration; 8],
+    /// The number of short and quick answers in a row. Each widens the window by one.
+    light_answers: usize,
 }
 
 impl QueryBacklog {
@@ -33,13 +46,30 @@ impl QueryBacklog {
     pub(crate) fn remove(&mut self) {
         self.len -= 1;
         if self.len == 0 {
-            *self = QueryBacklog::default();
+            *self = QueryBacklog { light_answers: self.light_answers, ..QueryBacklog::default() };
         }
     }
 
-    /// Records the answer to a query that was sent at `sent`.
-    pub(crate) fn record_answer(&mut self, now: Time, sent: Time, timeouts: &Timeouts) {
+    /// The number of queries with this cost that may be in flight.
+    pub(crate) fn window(&self, cost: QueryCost) -> usize {
+        let narrowest = match cost {
+            QueryCost::Lookup => 16,
+            QueryCost::Page => 12,
+            QueryCost::List => 3,
+            // Each takes a snapshot on the event loop, however short its answer is.
+            QueryCost::Reservations => return 3,
+            QueryCost::Sum => 6,
+        };
+        MAX_WINDOW.min(narrowest + self.light_answers)
+    }
+
+    /// Records an answer of this size to a query that was sent at `sent`.
+    pub(crate) fn record_answer(&mut self, now: Time, sent: Time, bytes: usize, timeouts: &Timeouts) {
         let is_slow = now.since(sent) > timeouts.unreachable();
+        let is_quick = now.since(sent) <= timeouts.unreachable() / 4;
+        let is_light = is_quick && bytes <= SHORT_ANSWER_BYTES;
+        self.light_answers = if is_light { MAX_WINDOW.min(self.light_answers + 1) } else { 0 };
+
         self.intervals.rotate_right(1);
         self.intervals[0] = if is_slow { now.since(sent.max(self.last_answer)) } else { Duration::ZERO };
         self.last_answer = now;
@@ -79,40 +109,26 @@ pub(crate) enum ReadKind {
         /// The work for the shard's journal reader, if there is any. The answer may then fill a
         /// frame.
         cost: Option<QueryCost>,
+        /// Whether no earlier round has waited for the locks that this one may meet.
+        may_wait: bool,
     },
 }
 
 impl ReadKind {
-    /// The maximum total [weight](Self::weight) of the reads that a coordinator has in flight to
-    /// one leader. The leader produces one answer after the other, and all of them have to fit into
-    /// the connection's buffer.
-    pub(crate) const MAX_WEIGHT: usize = 12;
-
-    /// The maximum numbers of lists and of sums among those reads. The remaining weight is kept for
-    /// statements, which would otherwise wait for every earlier sum (Q3).
-    pub(crate) const MAX_LISTS: usize = 3;
-    pub(crate) const MAX_SUMS: usize = 6;
-
-    /// The maximum number of lookups in flight to one leader. Payments wait for them, so they
-    /// take no weight (Q10). An answer is short unless it holds a large batch.
-    pub(crate) const MAX_LOOKUPS: usize = 16;
+    /// The window for the histories of numbered accounts.
+    pub(crate) const MAX_HISTORIES: usize = 4;
 
     /// The number of [backlogs](QueryBacklog) for one shard, one for each cost of a query.
     pub(crate) const BACKLOGS: usize = QueryCost::ALL.len();
 
     /// The index of the read's backlog, if it needs the shard's journal reader.
     pub(crate) fn backlog(self) -> Option<usize> {
-        if let ReadKind::Books { cost: Some(cost) } = self { Some(cost as usize) } else { None }
+        if let ReadKind::Books { cost: Some(cost), .. } = self { Some(cost as usize) } else { None }
     }
 
-    /// The load that the read puts on the leader. It is 0 for a read that the shard's core answers
-    /// from memory.
-    pub(crate) fn weight(self) -> usize {
-        match self {
-            ReadKind::History(..) => 3,
-            ReadKind::Books { cost } => (cost > Some(QueryCost::Lookup)).into(),
-            _ => 0,
-        }
+    /// The index of the read's window, unless the shard's core answers it from memory.
+    fn class(self) -> Option<usize> {
+        if let ReadKind::History(..) = self { Some(ReadKind::BACKLOGS) } else { self.backlog() }
     }
 }
 
@@ -125,42 +141,31 @@ pub(crate) struct ShardRead {
     pub read_kind: ReadKind,
 }
 
-/// Counts the reads for one leader against the limits in [`ReadKind`] (Q3). Each count is `None`
-/// until a read needs it, and then starts with the reads in flight.
+/// Counts the reads for one leader against their windows (Q3). Each class has its own, so that no
+/// statement waits for sums, and no payment for statements (Q10). The counts are `None` until a
+/// read needs them, and then start with the reads in flight.
 #[derive(Default)]
-pub(crate) struct Quota {
-    weight: Option<usize>,
-    lookups: Option<usize>,
-    lists: Option<usize>,
-    sums: Option<usize>,
-}
+pub(crate) struct Quota(Option<[usize; ReadKind::BACKLOGS + 1]>);
 
 impl Quota {
     /// Counts a task, and returns whether it may be sent.
     pub(crate) fn admits(&mut self, kind: TaskKind, link: &ShardLink) -> bool {
         let TaskKind::Read { question: read_kind, .. } = kind else { return true };
-        let limited = match read_kind {
-            ReadKind::Books { cost: Some(QueryCost::Lookup) } => {
-                Some((&mut self.lookups, ReadKind::MAX_LOOKUPS))
+        let Some(class) = read_kind.class() else { return true };
+        let counts = self.0.get_or_insert_with(|| {
+            let mut counts = [0; ReadKind::BACKLOGS + 1];
+            let mut waiting = counts;
+            for (read, class) in link.reads_in_flight().filter_map(|read| Some((read, read.class()?))) {
+                // Reads that wait for locks take only half of a window that has narrowed meanwhile.
+                let may_wait = matches!(read, ReadKind::Books { may_wait: true, .. });
+                waiting[class] += usize::from(may_wait);
+                counts[class] += usize::from(!may_wait || waiting[class] <= link.window(read) / 2);
             }
-            ReadKind::Books { cost: Some(QueryCost::List) } => Some((&mut self.lists, ReadKind::MAX_LISTS)),
-            ReadKind::Books { cost: Some(QueryCost::Sum) } => Some((&mut self.sums, ReadKind::MAX_SUMS)),
-            _ => None,
-        };
-        if let Some((count, limit)) = limited {
-            let count =
-                count.get_or_insert_with(|| link.reads_in_flight().filter(|sent| *sent == read_kind).count());
-            *count += 1;
-            if *count > limit {
-                return false;
-            }
-        }
-        if read_kind.weight() == 0 {
-            return true;
-        }
-        let weight = self.weight.get_or_insert_with(|| link.reads_in_flight().map(ReadKind::weight).sum());
-        *weight += read_kind.weight();
-        *weight <= ReadKind::MAX_WEIGHT
+            counts
+        });
+
+        counts[class] += 1;
+        counts[class] <= link.window(read_kind)
     }
 }
 
@@ -172,9 +177,24 @@ mod tests {
     fn excess(answers_ms: impl Iterator<Item = u64>) -> usize {
         let mut backlog = QueryBacklog { len: 100, ..QueryBacklog::default() };
         for ms in answers_ms {
-            backlog.record_answer(Time(1000 * ms), Time(0), &Timeouts::default());
+            backlog.record_answer(Time(1000 * ms), Time(0), 0, &Timeouts::default());
         }
         backlog.excess(&Timeouts::default())
+    }
+
+    #[test]
+    fn a_window_widens_until_an_answer_is_long_or_slow() {
+        for (ms, bytes) in [(1, SHORT_ANSWER_BYTES + 1), (500, 0)] {
+            let mut backlog = QueryBacklog::default();
+            let mut answer = |ms: u64, bytes| {
+                backlog.add();
+                backlog.record_answer(Time(1000 * ms), Time(0), bytes, &Timeouts::default());
+                backlog.remove();
+                [QueryCost::Page, QueryCost::Reservations].map(|cost| backlog.window(cost))
+            };
+            assert_eq!((0..100).map(|_| answer(1, 100)).collect::<Vec<_>>()[99], [MAX_WINDOW, 3]);
+            assert_eq!(answer(ms, bytes), [12, 3], "Q3");
+        }
     }
 
     #[test]

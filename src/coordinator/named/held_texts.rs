@@ -91,7 +91,12 @@ impl HeldTexts {
                     leader,
                     ShardRequest::Probe { request: links.take_request_number(), campaign: false },
                 ));
-            } else if links.add_read(now, tag, shard, ReadKind::Books { cost: Some(QueryCost::Page) }) {
+            } else if links.add_read(
+                now,
+                tag,
+                shard,
+                ReadKind::Books { cost: Some(QueryCost::Page), may_wait: false },
+            ) {
                 queried.insert(shard, keys);
             }
         }

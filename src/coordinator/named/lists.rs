@@ -18,7 +18,7 @@ fn listed_shard(query: &Query) -> Option<ShardId> {
         Query::Accounts { first, .. } => Some(first.shard),
         Query::Search(Subject::Accounts { cursor, .. }, _) => Some(cursor.next.shard),
         Query::Search(Subject::Holds { cursor, .. }, _) => {
-            cursor.payer.as_ref().is_none_or(|payer| payer.is_world()).then_some(cursor.next.shard)
+            cursor.indexed_payer().is_none().then_some(cursor.next.shard)
         }
         _ => None,
     }

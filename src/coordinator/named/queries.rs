@@ -1,7 +1,7 @@
 //! Queries about the history of named accounts, which may concern several shards (J4).
 //!
-//! A statement or a lookup needs one shard, which chooses the point in time itself. While many
-//! queries are in progress, such a query first waits for locks in a separate round (Q3).
+//! If a query concerns one shard and names no point in time, that shard chooses one itself. While
+//! many queries are in progress, such a query first waits for locks in a separate round (Q3).
 //!
 //! All other queries take at least two rounds. First, each shard reports its time. Then each shard
 //! answers as of the highest of these times, and the coordinator joins the answers. A single round
@@ -55,6 +55,14 @@ enum StampCheck {
 }
 
 impl PendingQuery {
+    /// Whether the only shard of the query can choose its stamp. A stream needs one for its cursor.
+    fn needs_one_round(&self) -> bool {
+        let PendingQuery { query, map, shards, .. } = self;
+        matches!(shards[..], [only] if !lists::skips(query, map, only))
+            && query.at().is_none()
+            && !matches!(**query, Query::Stream { .. })
+    }
+
     /// Returns the round that reads the answer, with the checks that all `shards` support.
     fn read_round(&self, at: Option<Stamp>, shards: &[ShardId], links: &ShardLinks) -> QueryRound {
         let have = |feature| shards.iter().all(|shard| links[shard.index()].level.has(feature));
@@ -118,8 +126,9 @@ impl Queries {
             wall: 0,
             parts: Vec::new(),
         };
-        if is_statement_or_lookup(&pending.query)
-            && links[shards[0].index()].has_spare_room(ReadKind::Books { cost: Some(pending.query.cost()) })
+        if pending.needs_one_round()
+            && links[shards[0].index()]
+                .has_spare_room(ReadKind::Books { cost: Some(pending.query.cost()), may_wait: true })
         {
             pending.round = pending.read_round(None, &shards, links);
         } else if let Query::Stream { selection, wait_ms: wait_ms @ 1.. } = *pending.query {
@@ -158,10 +167,11 @@ impl Queries {
         if shards.is_empty() {
             return Some(join(pending));
         }
+        let may_wait = pending.queried == 0;
         pending.queried = shards.len();
         pending.missing = shards.len();
         let reads = !matches!(pending.round, QueryRound::Watch { .. } | QueryRound::Time(_));
-        let read_kind = ReadKind::Books { cost: reads.then(|| pending.query.cost()) };
+        let read_kind = ReadKind::Books { cost: reads.then(|| pending.query.cost()), may_wait };
         self.0.insert(tag, pending);
         for shard in shards {
             if !links.add_read(now, tag, *shard, read_kind) {
@@ -213,7 +223,7 @@ impl Queries {
                 let shards = pending.shards.clone();
                 self.begin_round(now, tag, PendingQuery { round, ..pending }, &shards, links)
             }
-            QueryRound::Time(_) if is_statement_or_lookup(&pending.query) => {
+            QueryRound::Time(_) if pending.needs_one_round() => {
                 let round = pending.read_round(None, &pending.shards, links);
                 let shards = pending.shards.clone();
                 self.begin_round(now, tag, PendingQuery { round, ..pending }, &shards, links)
@@ -299,10 +309,6 @@ fn restrict(query: &Query, mut page: Page) -> Reading {
         _ => {}
     }
     Reading::Page(page)
-}
-
-fn is_statement_or_lookup(query: &Query) -> bool {
-    matches!(query, Query::Statement { .. } | Query::Lookup { .. })
 }
 
 /// Joins the parts that the shards have returned.

@@ -124,10 +124,6 @@ impl Pipelines {
         self.all.entry(id.number).or_insert_with(|| Box::new(Pipeline::new(id, self.salt))).push(0, op, 0)
     }
 
-    pub(super) fn stop(&mut self, position: PipelinePosition) {
-        pipeline_at(&mut self.all, position).stop(&mut self.agenda);
-    }
-
     /// Ends a reserved operation.
     pub(super) fn release(&mut self, position: PipelinePosition) {
         self.reserved -= 1;

@@ -328,7 +328,7 @@ impl Pipeline {
     }
 
     /// Stops the pipeline, so that all operations that have not started are skipped.
-    pub(super) fn stop(&mut self, agenda: &mut Agenda) {
+    fn stop(&mut self, agenda: &mut Agenda) {
         self.is_stopped = true;
         for number in self.numbers() {
             self.wake(number, agenda);

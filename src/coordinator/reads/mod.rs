@@ -103,8 +103,8 @@ impl PendingReads {
         out: &mut Output,
     ) {
         match read {
-            ReadOp::Numbered { shard, read_kind: ReadKind::History(account, count), .. }
-                if !links[shard.index()].has_spare_weight() =>
+            ReadOp::Numbered { shard, read_kind: history @ ReadKind::History(account, count), .. }
+                if !links[shard.index()].has_spare_room(history) =>
             {
                 begin_numbered(now, tag, shard, ReadKind::Unlocked(account, count), links, out);
             }

@@ -160,12 +160,11 @@ fn outcomes_go_a_millisecond_after_the_answer() {
 }
 
 #[test]
-fn a_mark_goes_ahead_of_a_read_too() {
+fn a_read_takes_no_mark_along() {
     let mut world = World::client();
     let out = world.turn([ask(1, Op::Read(AccountId(1), Detail::Balance))]);
-    assert_eq!(kinds(&out.send, S1), ["mark"]);
     let request = read_number(&out.send, S1);
-    assert!(matches!(out.send[..], [(_, ShardRequest::Submit { .. }), (_, ShardRequest::Read { .. })]));
+    assert!(matches!(out.send[..], [(_, ShardRequest::Read { .. })]), "{out:?}");
     let response = ShardResponse::Balance { request, balance: Ok(7), reserved: None };
     let out = world.turn([LinkEvent::Response { from: S1, response }.into()]);
     assert_eq!(outcomes(&out), [(1, Outcome::Read(ReadOutcome::Balance(7)))]);

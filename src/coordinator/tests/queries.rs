@@ -9,7 +9,8 @@ use crate::coordinator::message::{QueryRound, QueryRoundAnswer};
 use crate::ledger::cost::QueryCost;
 use crate::ledger::labels::Annex;
 use crate::ledger::{
-    Amount, Entry, EntryKind, ListCursor, NamedTransfer, Page, Query, Reading, Selection, Stamp, Unread,
+    Amount, Entry, EntryKind, HoldCursor, ListCursor, NamedTransfer, Page, Query, Reading, Selection, Stamp,
+    Subject, Unread,
 };
 
 fn ask(query: Query) -> Input {
@@ -27,7 +28,7 @@ pub(super) fn time(time: u64) -> QueryRoundAnswer {
     QueryRoundAnswer::Time { time, wall: 0 }
 }
 
-/// The query rounds of a turn, without the marks that precede them.
+/// The query rounds of a turn.
 fn asks(out: &Output) -> impl Iterator<Item = (NodeId, u64, &QueryRound)> {
     out.send.iter().filter_map(|(to, request)| match request {
         ShardRequest::Books { request, ask, .. } => Some((*to, *request, ask)),
@@ -163,7 +164,7 @@ fn an_original_is_whole_only_if_its_parts_give_the_hash_of_its_request() {
         for link in world.coordinator.driver.links.iter_mut() {
             link.level.reported(0, LEVEL_OF_0_4);
         }
-        let out = world.turn([ask(crate::ledger::Subject::Original(stamp).into())]);
+        let out = world.turn([ask(Subject::Original(stamp).into())]);
         let out = tell(&mut world, &out, [time(9), time(9)]);
         let joined = result(&tell(&mut world, &out, [part(1), part(count)]));
         assert_eq!(matches!(joined, Ok(Reading::Partial(..))), count == 1, "L8");
@@ -258,4 +259,53 @@ fn the_lookup_of_a_capture_waits_for_no_statement() {
     burst(&mut world);
     let out = world.turn([ask(Query::Lookup { account: account_in(1), key: "card".into() })]);
     assert!(matches!(asks(&out).next(), Some((S1, _, QueryRound::Read { .. }))), "Q10: {out:?}");
+}
+
+#[test]
+fn a_query_for_one_shard_takes_one_round() {
+    let holds = Subject::Holds { cursor: HoldCursor::of(&account_in(1)), count: 1 };
+    for input in [balances(&[1], None), ask(holds.into())] {
+        let mut world = client();
+        world.coordinator.driver.links[0].level.reported(0, LEVEL_OF_0_4);
+        world.coordinator.driver.links[1].level.reported(0, LEVEL_OF_0_4);
+        let out = world.turn([input]);
+        assert!(asks(&out).map(|(_, _, ask)| matches!(ask, QueryRound::Read { at: None, .. })).eq([true]));
+    }
+}
+
+fn statement(tag: u64) -> Input {
+    let query = Query::Statement { account: account_in(1), selection: Selection::ALL };
+    Input::Submit { tag, op: Op::Query(Arc::new(query)) }
+}
+
+fn page_of(entries: Vec<Entry>) -> QueryRoundAnswer {
+    QueryRoundAnswer::Reading(Reading::Page(Page { entries, settled: Stamp::ZERO, is_truncated: false }))
+}
+
+fn widen(world: &mut World) {
+    for tag in 0..60 {
+        let out = world.turn([statement(tag)]);
+        tell(world, &out, [page_of(Vec::new())]);
+    }
+}
+
+#[test]
+fn more_statements_share_a_round_after_short_answers() {
+    let mut world = client();
+    widen(&mut world);
+    let out = world.turn((100..120).map(statement));
+    assert_eq!(asks(&out).filter(|(.., ask)| matches!(ask, QueryRound::Read { .. })).count(), 20);
+}
+
+#[test]
+fn statements_that_wait_for_a_lock_leave_room_in_a_window_that_narrows() {
+    let mut world = client();
+    widen(&mut world);
+    let out = world.turn((100..125).map(statement));
+    let long = Entry { memo: "m".repeat(100_000), ..Entry::new(Stamp::ZERO, EntryKind::Open) };
+    tell(&mut world, &out, [page_of(vec![long])]);
+
+    let out = world.turn([statement(200)]);
+    let out = tell(&mut world, &out, [time(5)]);
+    assert!(matches!(asks(&out).next(), Some((S1, _, QueryRound::Read { .. }))), "Q3: {out:?}");
 }

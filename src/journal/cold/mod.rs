@@ -97,7 +97,7 @@ impl<F> ColdForwarder<F> {
     ) -> Option<bool> {
         let view = self.view(disk, view, failure)?;
         let queued = QueuedTask { task: task.clone(), view, interest: interest.clone() };
-        Some(self.queues.tasks.try_send(queued).is_ok())
+        Some(self.queues.offer(queued))
     }
 
     /// Like [`ColdForwarder::forward_task`], for the request of a child shard.

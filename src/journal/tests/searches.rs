@@ -159,6 +159,45 @@ fn all_pages_of_accounts_and_a_sum_show_one_moment() {
 }
 
 #[test]
+fn a_prefix_selects_the_accounts_of_a_scan_also_after_a_restart() {
+    let mut server = Server::new(30, limits());
+    server.fill(3);
+    let list = |server: &mut Server, prefix: &str| {
+        let mut listed = Vec::new();
+        let mut next = Some(AccountCursor::default().prefix(prefix));
+        while let Some(cursor) = next.take().filter(|cursor| cursor.next.shard == BOTH[0]) {
+            let Listed::Accounts(page, rest) = server.list(Subject::Accounts { cursor, count: 4 }) else {
+                panic!("holds")
+            };
+            listed.extend(page);
+            next = rest;
+        }
+        listed
+    };
+
+    for round in 0..3 {
+        let all = list(&mut server, "");
+        for prefix in ["a", "a1", "a2", "a33", "b", own(1).as_str()] {
+            let scanned =
+                Vec::from_iter(all.iter().filter(|one| one.account.as_str().starts_with(prefix)).cloned());
+            assert_eq!(list(&mut server, prefix), scanned, "J11");
+
+            let sum = Subject::Sum(Filter { prefix: prefix.into(), ..Filter::default() });
+            let Some(Ok(Reading::Books(books))) = server.read(sum.into(), None) else { panic!("no sum") };
+            let held = books.currencies.get("EUR").map_or(0, |totals| totals.held);
+            assert_eq!(held, scanned.iter().map(|one| one.balance).sum::<i128>(), "J11");
+        }
+
+        if round == 1 {
+            server = server.restart(|_| {});
+        }
+        for number in 0..11 {
+            server.done(&ledger::Request::open(&own(30 + 11 * round + number), Limit::NONE));
+        }
+    }
+}
+
+#[test]
 fn a_statement_overtakes_lists_and_sums_however_short_they_are() {
     let limits = Limits { journal_file_bytes: 1 << 20, ..limits() };
     let mut server = Server::new(2, limits);

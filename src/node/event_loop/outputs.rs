@@ -4,6 +4,7 @@ use super::gateway_links::OWN_GATEWAY;
 use crate::base::clock::{Clock, uptime};
 use crate::base::codec::{Opener, kind};
 use crate::base::config::Rules;
+use crate::base::config::limits::CLIENT_BUFFER_BYTES;
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::coordinator::{LinkEvent, message};
 use crate::gateway::Gateway;
@@ -34,6 +35,19 @@ pub(super) struct NodePorts<'a> {
     pub flushed: Time,
 }
 
+/// Answers to queries may fill this much of a send buffer. That is a narrow window of full pages.
+const MAX_READING_BYTES: usize = CLIENT_BUFFER_BYTES / 8 * 5;
+
+/// Replaces the answer to a query with a refusal if the connection has too many `queued_bytes`. A
+/// wide window of long answers would otherwise leave no space for votes (Q3). Those that are queued
+/// narrow the coordinator's window before it asks again.
+fn fit(response: message::ShardResponse, queued_bytes: usize) -> message::ShardResponse {
+    if queued_bytes < MAX_READING_BYTES || response.reading().is_none() {
+        return response;
+    }
+    message::ShardResponse::Refused { request: response.number(), why: message::ServerRefusal::Busy }
+}
+
 /// Passes a response of the core to its client. Returns `false` if it had to be dropped.
 pub(super) fn respond(
     now: Time,
@@ -44,7 +58,8 @@ pub(super) fn respond(
     gateway: &mut Gateway,
 ) -> bool {
     if to != OWN_GATEWAY {
-        return conns.send(to.0 as usize, kind::RESPONSE, &response);
+        let token = to.0 as usize;
+        return conns.send(token, kind::RESPONSE, &fit(response, conns.queued_bytes(token)));
     }
     gateway.receive(now, LinkEvent::Response { from: me, response }.into());
     true
@@ -193,5 +208,24 @@ impl Ports for NodePorts<'_> {
             Malformed { client, what } => log::warn!("{me}: {client} sent a malformed request: {what}"),
             _ => log::debug!("{me}: {event:?}"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinator::message::{QueryRoundAnswer, ShardResponse};
+    use crate::ledger::Reading;
+
+    #[test]
+    fn answers_to_queries_leave_space_for_other_responses() {
+        let is_refused = |answer, queued_bytes| {
+            let response = ShardResponse::Books { request: 7, told: Box::new(Ok(answer)) };
+            matches!(fit(response, queued_bytes), ShardResponse::Refused { request: 7, .. })
+        };
+        let reading = || QueryRoundAnswer::Reading(Reading::Hidden);
+        assert!(is_refused(reading(), CLIENT_BUFFER_BYTES * 3 / 4), "Q3");
+        assert!(!is_refused(reading(), CLIENT_BUFFER_BYTES / 2));
+        assert!(!is_refused(QueryRoundAnswer::Time { time: 1, wall: 1 }, CLIENT_BUFFER_BYTES * 3 / 4));
     }
 }

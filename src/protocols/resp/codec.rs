@@ -272,11 +272,7 @@ impl Reply {
             Reply::Simple(text) => put_line(b'+', text, out),
             Reply::Error(text) => put_line(b'-', text, out),
             Reply::Integer(number) => put_line(b':', &number.to_string(), out),
-            Reply::Bulk(bytes) => {
-                put_length(b'$', bytes.len(), out);
-                out.extend_from_slice(bytes);
-                out.extend_from_slice(CRLF);
-            }
+            Reply::Bulk(bytes) => put_bulk(bytes, out),
             Reply::Null => match protocol {
                 Protocol::Resp2 => put_line(b'$', "-1", out),
                 Protocol::Resp3 => put_line(b'_', "", out),
@@ -300,6 +296,12 @@ impl Reply {
             }
         }
     }
+}
+
+pub(super) fn put_bulk(bytes: &[u8], out: &mut Vec<u8>) {
+    put_length(b'$', bytes.len(), out);
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(CRLF);
 }
 
 pub(super) fn put_length(kind: u8, length: usize, out: &mut Vec<u8>) {

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use crate::ledger::read::JOURNAL;
 use crate::ledger::{Account, Balances, Books, Entry, Listed};
-use crate::protocols::resp::codec::{Protocol, Reply, put_length};
+use crate::protocols::resp::codec::{Protocol, Reply, put_bulk, put_length};
 
 fn bulk(text: impl ToString) -> Reply {
     Reply::Bulk(text.to_string().into_bytes())
@@ -60,10 +60,18 @@ pub(crate) struct EncodedEntries {
 
 impl EncodedEntries {
     pub(crate) fn add(&mut self, entries: &[Entry]) {
-        let mut part = Vec::new();
+        let mut part = Vec::with_capacity(2 * entries.iter().map(Entry::bytes).sum::<usize>());
+        let mut fields = Vec::new();
+        // These are the bytes of `stream_entry` in RESP2 and RESP3, without its allocations.
         for entry in entries {
-            // RESP2 and RESP3 encode an entry in the same way.
-            stream_entry(entry).encode(Protocol::Resp2, &mut part);
+            fields.extend(entry.field_texts());
+            put_length(b'*', 2, &mut part);
+            put_bulk(entry.stamp.to_text().as_bytes(), &mut part);
+            put_length(b'*', 2 * fields.len(), &mut part);
+            for (name, text) in fields.drain(..) {
+                put_bulk(name.as_bytes(), &mut part);
+                put_bulk(text.as_bytes(), &mut part);
+            }
         }
         part.shrink_to_fit();
         self.bytes += part.len();

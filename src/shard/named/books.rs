@@ -13,7 +13,7 @@ use crate::bank::named::{AccountRows, Ledger, OpenHolds};
 use crate::base::config::BucketMap;
 use crate::base::types::{ClientId, Time};
 use crate::coordinator::message::{QueryRound, QueryRoundAnswer};
-use crate::ledger::{Account, Query, Stamp, Subject, Unread};
+use crate::ledger::{Account, List, Query, Stamp, Subject, Unread};
 use crate::shard::EventChunk;
 use crate::shard::named::journal::JournalState;
 use crate::shard::proposing::requests::ProposalQueue;
@@ -38,7 +38,7 @@ pub(crate) struct JournalReadTask {
     /// The index of each account of the query in the ledger's table of accounts, or `None` if this
     /// shard does not have the account. These are not positions in the journal.
     pub positions: Vec<Option<u32>>,
-    /// All accounts, if the query scans them or their reservations. Otherwise empty.
+    /// All accounts, if the query searches them or scans their reservations. Otherwise empty.
     pub rows: AccountRows,
     /// The open reservations, if the query searches them. Otherwise empty.
     pub holds: OpenHolds,
@@ -148,15 +148,7 @@ impl HistoryQuery {
             _ => return HistoryQueryStep::Respond(Ok(QueryRoundAnswer::Time { time, wall })),
         };
         let positions = std::mem::take(positions);
-        let (rows, holds) = match *query {
-            Query::Search(Subject::Holds { .. }, _) => (ledger.rows().clone(), ledger.open_holds()),
-            Query::Books
-            | Query::Accounts { .. }
-            | Query::Search(Subject::Accounts { .. } | Subject::Books(_) | Subject::Sum(_), _) => {
-                (ledger.rows().clone(), OpenHolds::default())
-            }
-            _ => Default::default(),
-        };
+        let (rows, holds) = tables_for(&query, &positions, ledger);
         let map = ledger.map().clone();
         let head = ledger.head().position;
         let tail = journal.unwritten_events().cloned().collect();
@@ -175,6 +167,28 @@ impl HistoryQuery {
             tail,
         });
         HistoryQueryStep::Reading
+    }
+}
+
+/// Returns the parts of the state from which the reader answers `query`, beside the journal.
+fn tables_for(query: &Query, positions: &[Option<u32>], ledger: &Ledger) -> (AccountRows, OpenHolds) {
+    match query {
+        Query::Search(Subject::Holds { cursor, count }, scope) => match (cursor.indexed_payer(), positions) {
+            (None, _) => (ledger.rows().clone(), ledger.open_holds()),
+            (Some(payer), [Some(position)]) if scope.covers(payer) => {
+                // One more than a page shows where the next page begins.
+                let count = List::MAX_ITEMS.min(*count) + 1;
+                let first = cursor.next.item.unwrap_or(0);
+                (AccountRows::default(), ledger.open_holds_of(*position, first, count))
+            }
+            _ => Default::default(),
+        },
+        Query::Books
+        | Query::Accounts { .. }
+        | Query::Search(Subject::Accounts { .. } | Subject::Books(_) | Subject::Sum(_), _) => {
+            (ledger.rows().clone(), OpenHolds::default())
+        }
+        _ => Default::default(),
     }
 }
 

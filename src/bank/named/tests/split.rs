@@ -267,3 +267,54 @@ fn a_count_that_has_begun_is_finished_although_the_child_lags() {
     let shards = [d1, TestShard::added(D2), d3].map(|shard| shard.bank.split_status());
     assert_eq!(split_plan::next(&shards, D1, TOKEN, true), Ok(NextStep::Propose(D2, SplitStep::Count(3))));
 }
+
+impl TestShard {
+    /// Checks each page of each payer against a scan of all reservations.
+    fn check_index_of_holds(&self) {
+        let ledger = self.bank.ledger();
+        let all = ledger.open_holds();
+        let firsts = Vec::from_iter(all.iter_from(0, |_, _| true).map(|(key, ..)| key).chain([0]));
+        for (_, payer) in ledger.rows().iter_from(0).zip(0..).filter(|(row, _)| !row.name.is_world()) {
+            for &first in &firsts {
+                let scanned = all.iter_from(first, move |_, other| other == payer).take(3);
+                let page = ledger.open_holds_of(payer, first, 3);
+                let found = page.iter_from(first, |_, _| true);
+                assert!(found.map(|(key, ..)| key).eq(scanned.map(|(key, ..)| key)), "J11");
+            }
+        }
+    }
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::prelude::ProptestConfig::with_cases(8))]
+
+    /// `apply` also checks that a state equals the one that its image restores, with its indexes.
+    #[test]
+    fn the_index_of_holds_finds_what_a_scan_finds(
+        steps in proptest::collection::vec((0..8, 0..3_usize, 0..6), 30),
+        split_at in 0..30_usize,
+    ) {
+        let mut shards = vec![TestShard::parent()];
+        for (index, (kind, holder, key)) in steps.into_iter().enumerate() {
+            if index == split_at {
+                let child = shards[0].split(D3);
+                shards.push(child);
+            }
+            let account = ["x", "y", "z"][holder];
+            let home = if holder == 0 { 0 } else { shards.len() - 1 };
+            let shard = &mut shards[home];
+            let line = match kind {
+                0..4 => format!("HOLD {account} world/EUR 1 KEY k{key} TTL {}", 1 + 20 * kind),
+                4 => format!("HOLD world/EUR {account} 1 KEY k{key} TTL 60"),
+                5 => format!("POST {account} world/EUR 1 KEY k{key}"),
+                _ => format!("VOID {account} KEY k{key}"),
+            };
+
+            shard.wall += SECOND;
+            shard.across(&[shard.id()], &line);
+            for shard in &shards {
+                shard.check_index_of_holds();
+            }
+        }
+    }
+}
