@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use crate::{BadValue, LOCKS_HELP, config_file};
 use shardpaxosbank::config::{Locks, Topology};
 use shardpaxosbank::internal::bench::{
-    BenchArgs, Deployment, EndCondition, Interface, Load, MAX_BATCH, Mix, SMALL_BANK_READS,
+    Application, BenchArgs, Deployment, EndCondition, Interface, Load, MAX_BATCH, Mix, SMALL_BANK_READS,
+    UserLoad,
 };
 
 #[derive(Args)]
@@ -83,6 +84,21 @@ pub struct Bench {
     /// request at a time, so use many clients with --batch 1.
     #[arg(long, requires = "named", conflicts_with_all = ["tls", "resp"])]
     http: bool,
+    /// Measure reads of named accounts instead of transfers, through RESP or with --http. The
+    /// loads in the list run one after the other, and without a list all of them do.
+    #[arg(
+        long,
+        value_enum,
+        value_name = "LIST",
+        value_delimiter = ',',
+        num_args = 0..=1,
+        requires = "named",
+        conflicts_with_all = ["tls", "accounts", "balance", "batch", "in_flight", "cross", "skew", "rate", "transfers", "floor", "report"]
+    )]
+    queries: Option<Vec<UserLoad>>,
+    /// Users in the bank of --queries, each with two accounts, a reservation and twenty payments.
+    #[arg(long, default_value_t = 100_000, requires = "queries", value_parser = clap::value_parser!(u64).range(2..=10_000_000))]
+    users: u64,
     /// Operations per second, submitted regardless of answers. Latency is measured from the time at
     /// which each was due.
     #[arg(long, value_parser = positive)]
@@ -130,7 +146,7 @@ pub struct Bench {
     json: bool,
 }
 
-#[derive(Clone, Copy, clap::ValueEnum)]
+#[derive(Clone, Copy, ValueEnum)]
 enum Kind {
     Transfers,
     Smallbank,
@@ -192,6 +208,10 @@ impl Bench {
                 (_, true) => Interface::Http,
                 _ => Interface::Library,
             },
+            application: self.queries.map(|loads| Application {
+                loads: if loads.is_empty() { UserLoad::value_variants().to_vec() } else { loads },
+                users: self.users,
+            }),
             skew: self.skew,
             seed: self.seed,
             floor: self.floor.then_some(span),

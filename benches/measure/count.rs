@@ -1,4 +1,4 @@
-//! Counts the instructions and allocations of a transfer on all servers together, under callgrind.
+//! Counts the instructions and allocations of a request on all servers together, under callgrind.
 //!
 //! A clock that varies by a third cannot show a gain of 2 %, but a count can. It misses the kernel
 //! and the caches, so confirm a gain with `bank bench`.
@@ -10,26 +10,60 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use shardpaxosbank::internal::bench::Interface;
 use shardpaxosbank::internal::bench::stepped::SteppedBank;
+use shardpaxosbank::internal::bench::{Interface, UserLoad};
 
 const ACCOUNTS: u64 = 10_000;
+const USERS: u64 = 5_000;
 const SHA: &str = "SHA-256";
 
 struct CountedLoad {
     name: &'static str,
     interface: Interface,
     shards: u16,
-    transfers: usize,
+    requests: usize,
+    /// `None` for transfers.
+    reads: Option<UserLoad>,
 }
 
-const LOADS: [CountedLoad; 6] = [
-    CountedLoad { name: "library-1", interface: Interface::Library, shards: 1, transfers: 32_760 },
-    CountedLoad { name: "library-3", interface: Interface::Library, shards: 3, transfers: 16_380 },
-    CountedLoad { name: "resp-1", interface: Interface::Resp, shards: 1, transfers: 32_760 },
-    CountedLoad { name: "resp-3", interface: Interface::Resp, shards: 3, transfers: 16_380 },
-    CountedLoad { name: "http-1", interface: Interface::Http, shards: 1, transfers: 6_000 },
-    CountedLoad { name: "http-3", interface: Interface::Http, shards: 3, transfers: 3_000 },
+impl CountedLoad {
+    const fn transfers(
+        name: &'static str,
+        interface: Interface,
+        shards: u16,
+        requests: usize,
+    ) -> CountedLoad {
+        CountedLoad { name, interface, shards, requests, reads: None }
+    }
+
+    const fn reads(name: &'static str, interface: Interface, load: UserLoad) -> CountedLoad {
+        CountedLoad { name, interface, shards: 1, requests: 2_000, reads: Some(load) }
+    }
+
+    fn send(&self, bank: &mut SteppedBank, requests: usize) {
+        let sent = match self.reads {
+            Some(load) => bank.ask(load, requests),
+            None => bank.pay(requests),
+        };
+        sent.expect("all requests succeed");
+    }
+}
+
+const LOADS: [CountedLoad; 14] = [
+    CountedLoad::transfers("library-1", Interface::Library, 1, 32_760),
+    CountedLoad::transfers("library-3", Interface::Library, 3, 16_380),
+    CountedLoad::transfers("resp-1", Interface::Resp, 1, 32_760),
+    CountedLoad::transfers("resp-3", Interface::Resp, 3, 16_380),
+    CountedLoad::transfers("http-1", Interface::Http, 1, 6_000),
+    CountedLoad::transfers("http-3", Interface::Http, 3, 3_000),
+    CountedLoad::reads("balance", Interface::Resp, UserLoad::Balance),
+    CountedLoad::reads("statement", Interface::Resp, UserLoad::Statement),
+    CountedLoad::reads("find", Interface::Resp, UserLoad::Find),
+    CountedLoad::reads("holds", Interface::Resp, UserLoad::Holds),
+    CountedLoad::reads("accounts", Interface::Resp, UserLoad::Accounts),
+    CountedLoad::reads("sum", Interface::Resp, UserLoad::Sum),
+    CountedLoad::reads("mix-resp", Interface::Resp, UserLoad::Mix),
+    CountedLoad::reads("mix-http", Interface::Http, UserLoad::Mix),
 ];
 
 /// The totals of one load, by layer.
@@ -57,8 +91,13 @@ pub fn run(only: &str) {
 /// Runs one load. Callgrind begins to count after the warm-up, which it would slow down tenfold.
 pub fn run_counted(name: &str) {
     let load = LOADS.iter().find(|load| load.name == name).expect("the name of a load");
-    let mut bank = SteppedBank::start(load.shards, ACCOUNTS, load.interface).expect("a bank");
-    bank.pay(load.transfers / 2).expect("the warm-up commits");
+    let bank = match load.reads {
+        Some(_) => SteppedBank::with_users(load.shards, USERS, load.interface),
+        None => SteppedBank::start(load.shards, ACCOUNTS, load.interface),
+    };
+    let mut bank = bank.expect("a bank");
+    load.send(&mut bank, load.requests / 2);
+
     let mut switch = Command::new("vgdb");
     switch.arg(format!("--pid={}", std::process::id())).args(["--max-invoke-ms=0", "instrumentation", "on"]);
     let mut switch = switch.stderr(Stdio::null()).spawn().expect("vgdb comes with valgrind");
@@ -67,7 +106,7 @@ pub fn run_counted(name: &str) {
         std::thread::yield_now();
     }
     assert!(switch.wait().is_ok_and(|status| status.success()), "this must run under callgrind");
-    bank.pay(load.transfers).expect("all transfers commit");
+    load.send(&mut bank, load.requests);
 }
 
 fn record(load: &CountedLoad, dir: &Path) -> PathBuf {
@@ -149,12 +188,12 @@ fn print_table(title: &str, decimals: usize, loads: &[&CountedLoad], columns: &[
         print!("{name:<28}");
         for (load, column) in loads.iter().zip(columns) {
             let sum: u64 = column.iter().filter(|(layer, _)| is_counted(layer)).map(|(_, count)| count).sum();
-            print!("{:>11.decimals$}", sum as f64 / load.transfers as f64);
+            print!("{:>11.decimals$}", sum as f64 / load.requests as f64);
         }
         println!();
     };
     let header = String::from_iter(loads.iter().map(|load| format!("{:>11}", load.name)));
-    println!("{:<28}{header}", format!("{title} per transfer"));
+    println!("{:<28}{header}", format!("{title} per request"));
     let layers = BTreeMap::from_iter(columns.iter().copied().flatten().filter(|(_, count)| **count > 0));
     for name in layers.into_keys().filter(|name| *name != SHA) {
         print_row(name, &|layer| layer == name);

@@ -1,4 +1,4 @@
-"""Compares this project's bank with PostgreSQL, etcd and TigerBeetle: the same transfers on the same machine and disk.
+"""Compares this project's bank with PostgreSQL, etcd and TigerBeetle: the same requests on the same machine and disk.
 
 The variable TIGERBEETLE names TigerBeetle's executable, and BANK an executable of the bank to use instead of a new
 build. A system that is missing is left out, and the output says so. The script needs Python 3.9, and TigerBeetle needs
@@ -21,6 +21,7 @@ from functools import partial
 import bank
 import etcd
 import postgres
+import reading
 import tigerbeetle
 from common import BATCH, IN_FLIGHT, Broken, Row, Unable, output_of
 from report import Results
@@ -36,6 +37,10 @@ SYSTEMS = {
     "tigerbeetle": "TigerBeetle with ids that are ordered by time (*)",
     "resp": "the bank with named accounts, pipelined through RESP (*)",
     "tigerbeetle-random": "TigerBeetle with random ids (*)",
+    "reads": "the reads of an application on the bank, through RESP (*)",
+    "reads-http": "the same over HTTP (*)",
+    "postgresql-reads": "the same on PostgreSQL (*)",
+    "tigerbeetle-reads": "the statements of TigerBeetle (*)",
 }
 
 
@@ -48,10 +53,21 @@ def arguments() -> argparse.Namespace:
     )
     add = parser.add_argument
     add("--only", type=systems, default=list(SYSTEMS), metavar="SYSTEMS", help="these systems, separated by commas")
-    add("--seconds", type=positive, default=5, help="duration of each measurement without (*) (default: 5)")
+    add("--seconds", type=positive, default=5, help="duration of each measurement, except batches (default: 5)")
     add("--warm-up", type=positive, default=2, help="seconds before each of these measurements (default: 2)")
-    add("--clients", type=numbers, default=[1, 16, 64], help="numbers of clients (default: 1,16,64)")
-    add("--transfers", type=positive, default=1_000_000, help="transfers in each run with (*) (default: 1000000)")
+    add(
+        "--clients",
+        type=numbers,
+        default=[1, 16, 64],
+        help="numbers of clients (default: 1,16,64); reads use the highest",
+    )
+    add(
+        "--transfers",
+        type=positive,
+        default=1_000_000,
+        help="batched transfers in each run with (*) (default: 1000000)",
+    )
+    add("--users", type=positive, default=100_000, help="users whose data is read (default: 100000)")
     add("--pairs", type=positive, default=1, help="rounds in which the systems with (*) alternate (default: 1)")
     add(
         "--tigerbeetle-clients",
@@ -106,7 +122,8 @@ class Comparison:
 
     def __init__(self, args: argparse.Namespace, place: str) -> None:
         self.args, self.place = args, place
-        self.results = Results(check_disk(place), args.seconds, args.transfers)
+        self.readers = max(args.clients)
+        self.results = Results(check_disk(place), args.seconds, args.transfers, args.users, self.readers)
         self.bank = bank.Bank(bank.executable(), place)
 
     def available(self) -> list[str]:
@@ -114,12 +131,14 @@ class Comparison:
         checks: dict[str, Callable[[], object]] = {
             "postgresql": partial(postgres.check, self.place),
             "postgresql-history": partial(postgres.check, self.place),
+            "postgresql-reads": partial(postgres.check, self.place),
             "etcd": etcd.check,
+            "tigerbeetle-reads": tigerbeetle.version,
             "tigerbeetle": tigerbeetle.version,
             "tigerbeetle-random": tigerbeetle.version,
         }
         flags = {"bank": "--processes", "named": "--named", "named-batches": "--named", "resp": "--resp"}
-        flags["http"] = "--http"
+        flags |= {"http": "--http", "reads": "--users", "reads-http": "--users"}
         checks |= {name: partial(self.bank.check, flag) for name, flag in flags.items()}
         for name in self.args.only:
             try:
@@ -146,6 +165,10 @@ class Comparison:
             "tigerbeetle": partial(self.tigerbeetle, random_ids=False),
             "resp": partial(self.named_batches, resp=True),
             "tigerbeetle-random": partial(self.tigerbeetle, random_ids=True),
+            "reads": partial(self.bank_reads, "bank", http=False),
+            "reads-http": partial(self.bank_reads, "bank, HTTP", http=True),
+            "postgresql-reads": self.postgresql_reads,
+            "tigerbeetle-reads": self.tigerbeetle_reads,
         }
         for steps in [once, *[alternating] * self.args.pairs]:
             for name, step in steps.items():
@@ -192,6 +215,27 @@ class Comparison:
         self.results.versions["TigerBeetle"] = tigerbeetle.version()
         for clients in self.args.tigerbeetle_clients:
             self.add(tigerbeetle.measure(self.place, clients, self.args.transfers, random_ids))
+
+    def add_reads(self, system: str, rates: reading.Rates) -> None:
+        self.results.reads.setdefault(system, []).append(rates)
+        tell(f"{system}, reads/s: " + ", ".join(f"{load} {rate:,.0f}" for load, rate in rates.items()))
+
+    def bank_reads(self, system: str, http: bool) -> None:
+        args = self.args
+        self.add_reads(system, reading.of_bank(self.bank, args.users, self.readers, args.seconds, args.warm_up, http))
+
+    def postgresql_reads(self) -> None:
+        args = self.args
+        with ExitStack() as stack:
+            servers = postgres.Postgres(self.place, stack, history=True, users=args.users)
+            self.results.versions["PostgreSQL"] = servers.version
+            rates = reading.of_postgres(servers, args.users, self.readers, args.seconds, args.warm_up)
+        self.add_reads("PostgreSQL", rates)
+
+    def tigerbeetle_reads(self) -> None:
+        self.results.versions["TigerBeetle"] = tigerbeetle.version()
+        clients = max(self.args.tigerbeetle_clients)
+        self.add_reads("TigerBeetle", reading.of_tigerbeetle(self.place, self.args.users, clients))
 
 
 def run() -> None:

@@ -55,18 +55,21 @@ class Bank:
         return self.measure("bank, named, RESP" if resp else "bank, named, batches", 1, BATCH, flags, in_flight)
 
     def measure(self, system: str, clients: int, batch: int, flags: list[str], in_flight: int = IN_FLIGHT) -> Row:
-        settle()
-        command = [self.executable, "bench", "--processes", "--json", "--data-dir", self.place, *flags]
-        command += [f"--accounts={ACCOUNTS}", f"--balance={BALANCE}", f"--clients={clients}", f"--batch={batch}"]
-        command += [f"--in-flight={in_flight if batch > 1 else 1}"]
-        bench = Child("bank bench", command, f"{self.place}/bank.log")
-        try:
-            bench.wait()
-        finally:
-            bench.stop()
-        figures = json.loads(next(line for line in bench.output().splitlines() if line.startswith("{")))
+        load = [f"--accounts={ACCOUNTS}", f"--balance={BALANCE}", f"--clients={clients}", f"--batch={batch}"]
+        figures = json.loads(self.run([*flags, *load, f"--in-flight={in_flight if batch > 1 else 1}"]))
         processor = {name: ns / 1000 for name, ns in figures["cpu_ns_per_transfer_by"].items()}
         client_us = processor.pop("clients")
         rate, latency = figures["throughput_tps"], figures["latency_us"]["batch"]
         p50, p99 = latency["p50"], latency["p99"]
         return Row(system, clients, rate, p50, p99, sum(processor.values()), client_us, batch, "--named" in flags)
+
+    def run(self, flags: list[str]) -> str:
+        """Runs `bank bench`, and returns its JSON."""
+        settle()
+        command = [self.executable, "bench", "--processes", "--json", "--data-dir", self.place, *flags]
+        bench = Child("bank bench", command, f"{self.place}/bank.log")
+        try:
+            bench.wait()
+        finally:
+            bench.stop()
+        return next(line for line in bench.output().splitlines() if line.startswith("{"))

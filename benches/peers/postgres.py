@@ -7,6 +7,7 @@ import os
 import pwd
 import shutil
 import subprocess
+import tempfile
 from contextlib import ExitStack
 from functools import partial
 
@@ -72,13 +73,13 @@ def check(place: str) -> None:
 class Postgres:
     """Three servers with a bank, which keeps either balances alone, or keys and a history too."""
 
-    def __init__(self, place: str, stack: ExitStack, history: bool) -> None:
+    def __init__(self, place: str, stack: ExitStack, history: bool, users: int = 0) -> None:
+        """With `users`, the servers get the data for reads instead."""
         self.history = history
         self.committed = 0
         self.bin = directory_of_programs()
         self.version = output_of([f"{self.bin}/postgres", "--version"]).split()[2]
-        self.place = f"{place}/postgres-history" if history else f"{place}/postgres"
-        os.mkdir(self.place)
+        self.place = tempfile.mkdtemp(prefix="postgres-", dir=place)
         if USER:
             shutil.chown(self.place, USER, USER)
         self.ports = free_ports(3)
@@ -96,7 +97,8 @@ class Postgres:
         in_quorum = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND sync_state = 'quorum'"
         self.servers[0].wait_until("two synchronous standbys", lambda: self.ask(in_quorum) == "2")
         schema = ["psql", "-q", "-v", "ON_ERROR_STOP=1", "-v", f"accounts={ACCOUNTS}", "-v", f"balance={BALANCE}"]
-        file = "history.sql" if history else "schema.sql"
+        schema += ["-v", f"users={users}"]
+        file = "reads/schema.sql" if users else "history.sql" if history else "schema.sql"
         self.run(schema + ["-f", f"{HERE}/{file}", "postgres"] + self.address(self.ports[0]), user=None)
 
     def address(self, port: int) -> list[str]:

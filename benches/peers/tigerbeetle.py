@@ -15,6 +15,7 @@ REPLICAS = 3
 CLUSTER = "--cluster=0"
 # A query returns at most 8,189 objects.
 PAGE = 8000
+QUERIES = 10_000
 
 
 def executable() -> str:
@@ -33,7 +34,7 @@ def version() -> str:
 def measure(place: str, clients: int, transfers: int, random_ids: bool) -> Row:
     """Makes the transfers on new replicas, and checks them."""
     with ExitStack() as stack:
-        cluster = Cluster(stack.enter_context(tempfile.TemporaryDirectory(prefix="tigerbeetle-", dir=place)), stack)
+        cluster = Cluster(place, stack)
         row = cluster.measure(clients, transfers, random_ids)
         cluster.check()
         return row
@@ -43,9 +44,11 @@ class Cluster:
     """Three replicas. Without --development, they refuse to start where direct I/O is not available."""
 
     def __init__(self, place: str, stack: ExitStack) -> None:
-        self.place, self.program = place, executable()
+        # The files stay until all runs have ended. Syncs would stall while the disk discards them.
+        self.place = tempfile.mkdtemp(prefix="tigerbeetle-", dir=place)
+        self.program = executable()
         self.addresses = "--addresses=" + ",".join(f"{HOST}:{port}" for port in free_ports(REPLICAS))
-        files = [f"{place}/{n}.tigerbeetle" for n in range(REPLICAS)]
+        files = [f"{self.place}/{n}.tigerbeetle" for n in range(REPLICAS)]
         for n, file in enumerate(files):
             output_of([self.program, "format", CLUSTER, f"--replica={n}", f"--replica-count={REPLICAS}", file])
         self.servers: list[Child] = []
@@ -68,6 +71,15 @@ class Cluster:
         p50, p99 = (figure(output, f"batch latency {share}") * 1000 for share in ("p50", "p99"))
         system = "TigerBeetle, random ids" if random_ids else "TigerBeetle"
         return Row(system, clients, rate, p50, p99, servers / transfers, client / transfers, batch, history=True)
+
+    def measure_queries(self, accounts: int, transfers: int, clients: int) -> float:
+        """Makes the transfers, and returns the rate at which the transfers of random accounts are then read."""
+        flags = [f"--clients={clients}", f"--transfer-count={transfers}", f"--account-count={accounts}"]
+        output = self.run("benchmark", [*flags, "--account-distribution=uniform", f"--query-count={QUERIES}"])
+        found = re.search(r"^(\d+) queries in ([\d.]+) s", output, re.MULTILINE)
+        if not found:
+            raise Broken(f"`tigerbeetle benchmark` did not print the duration of its queries:\n{output}")
+        return int(found[1]) / float(found[2])
 
     def processor_us(self) -> float:
         return sum(server.processor_us() for server in self.servers)

@@ -161,8 +161,8 @@ fn post(stream: &mut BufReader<TcpStream>, payment: &KeyedTransfer) -> io::Resul
     read_response(stream, &mut bytes)
 }
 
-/// Reads the HTTP response to a transfer, with `bytes` as a buffer.
-pub(super) fn read_response(stream: &mut dyn BufRead, bytes: &mut Vec<u8>) -> io::Result<WriteOutcome> {
+/// Reads the status and the body of an HTTP response, with `bytes` as a buffer.
+pub(super) fn read_http(stream: &mut dyn BufRead, bytes: &mut Vec<u8>) -> io::Result<(u16, Vec<u8>)> {
     bytes.clear();
     while !bytes.ends_with(b"\r\n\r\n") {
         if stream.read_until(b'\n', bytes)? == 0 {
@@ -175,7 +175,13 @@ pub(super) fn read_response(stream: &mut dyn BufRead, bytes: &mut Vec<u8>) -> io
     let length = response.headers.iter().find(|header| header.name == "Content-Length");
     let mut body = vec![0; length.and_then(|header| number(header.value)).unwrap_or_default() as usize];
     stream.read_exact(&mut body)?;
-    if response.code == Some(201) {
+    Ok((response.code.unwrap_or_default(), body))
+}
+
+/// Reads the HTTP response to a transfer, with `bytes` as a buffer.
+pub(super) fn read_response(stream: &mut dyn BufRead, bytes: &mut Vec<u8>) -> io::Result<WriteOutcome> {
+    let (status, body) = read_http(stream, bytes)?;
+    if status == 201 {
         return Ok(WriteOutcome::Committed);
     }
     let problem: serde_json::Value = serde_json::from_slice(&body)?;

@@ -9,6 +9,7 @@
 //! The benchmark knows nothing about how a server works. It measures what any client could see, and
 //! adds only figures from the kernel and the servers' own counters.
 
+mod application;
 mod callers;
 mod check;
 mod describe;
@@ -31,6 +32,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+pub use application::Application;
+pub use application::users::UserLoad;
 pub use callers::Interface;
 pub use draw::{Mix, SMALL_BANK_READS};
 pub use drive::{EndCondition, Load, MAX_BATCH};
@@ -90,6 +93,8 @@ pub struct BenchArgs {
     pub named: bool,
     /// The interface through which transfers of named accounts reach the bank.
     pub interface: Interface,
+    /// The reads that are measured instead of transfers.
+    pub application: Option<Application>,
     /// The skew of the choice of accounts, from 0 to 1; see [`draw`].
     pub skew: f64,
     pub seed: u64,
@@ -109,7 +114,10 @@ pub fn run(args: &BenchArgs) -> Result<Exit, CommandError> {
         args.work_dir()?;
         return Err(CommandError::usage(NO_FORECAST));
     }
-    if args.named && args.load.clients * args.load.in_flight > named::MAX_THREADS {
+    if args.named
+        && args.application.is_none()
+        && args.load.clients * args.load.in_flight > named::MAX_THREADS
+    {
         return Err(CommandError::usage(format!(
             "--named needs a thread for each batch in flight; --clients times --in-flight may be at most {}",
             named::MAX_THREADS
@@ -121,24 +129,32 @@ pub fn run(args: &BenchArgs) -> Result<Exit, CommandError> {
     let stop = Arc::new(AtomicBool::new(false));
     let signalled = stop.clone();
     signals::on_termination(move || signalled.store(true, Ordering::Relaxed))?;
-    let figures = match &args.report {
-        Some(dir) => {
-            durable::create_dirs(dir).or_usage(cannot_be("created", dir))?;
-            report::write(args, dir, &stop)
-        }
-        None => measure(args, BankUnderTest::start(args).map_err(CommandError::usage)?, &stop),
+    let output = match &args.application {
+        Some(application) => application::measure(args, application, &stop)?,
+        None => measure_transfers(args, &stop)?,
     };
-    let figures = figures.map_err(CommandError::failure)?;
     if !build::IS_FAST_BUILD {
         print::note(format_args!("warning: {}", build::SLOW_BUILD));
     }
-    let exit = if stop.load(Ordering::Relaxed) { Exit::Interrupted } else { Exit::Success };
+    Ok(deliver(output, if stop.load(Ordering::Relaxed) { Exit::Interrupted } else { Exit::Success }))
+}
+
+/// Makes one run or a report, and returns the text or the JSON of the results.
+fn measure_transfers(args: &BenchArgs, stop: &AtomicBool) -> Result<String, CommandError> {
+    let figures = match &args.report {
+        Some(dir) => {
+            durable::create_dirs(dir).or_usage(cannot_be("created", dir))?;
+            report::write(args, dir, stop)
+        }
+        None => measure(args, BankUnderTest::start(args).map_err(CommandError::usage)?, stop),
+    };
+    let figures = figures.map_err(CommandError::failure)?;
     if args.json {
-        return Ok(deliver(figures.json(), exit));
+        return Ok(figures.json().to_string());
     }
     let description = fold(&figures.description);
     let checked = fold(&figures.checked);
-    Ok(deliver(format!("{description}\n\n{}\n{}\n{checked}", figures.headline(), figures.table()), exit))
+    Ok(format!("{description}\n\n{}\n{}\n{checked}", figures.headline(), figures.table()))
 }
 
 /// Reads the configuration file of a bank.

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
+use super::application::users::{Expected, UserLoad, Users};
 use super::callers::{Interface, KeyedTransfer, outcome_of, read_response};
 use super::named::names;
 use crate::base::clock::Clock;
@@ -49,6 +50,7 @@ pub struct SteppedBank {
     context: Context,
     elapsed_us: &'static AtomicU64,
     accounts: Vec<Account>,
+    users: Users,
     clients: Vec<SteppedClient>,
     rng: SplitMix64,
     _data: TempDir,
@@ -58,10 +60,7 @@ impl SteppedBank {
     /// Starts the servers, opens and funds the accounts, and connects the clients.
     pub fn start(clusters: u16, accounts: u64, interface: Interface) -> io::Result<SteppedBank> {
         let topology = Topology { clusters, servers_per_cluster: 3, accounts, initial_balance: 1_000_000 };
-        let mut bank = SteppedBank::without_accounts(topology)?;
-        bank.idle(4000)?;
-        bank.servers.sort_by_key(|server| (topology.roster().shard_of(server.id()), !server.leads()));
-        bank.connect(Interface::Library, 1)?;
+        let mut bank = SteppedBank::elected(topology)?;
         for accounts in bank.accounts.clone().chunks(BATCH) {
             bank.clients[0].call(&Vec::from_iter(accounts.iter().map(|one| Request::open(one, Limit::ZERO))));
             bank.pay(0)?;
@@ -74,6 +73,31 @@ impl SteppedBank {
             Interface::Resp => bank.connect(interface, 2)?,
             Interface::Http => bank.connect(interface, 64)?,
         }
+        Ok(bank)
+    }
+
+    /// Starts the servers, creates the data of `users`, and connects 64 clients for
+    /// [`SteppedBank::ask`].
+    pub fn with_users(clusters: u16, users: u64, interface: Interface) -> io::Result<SteppedBank> {
+        let topology =
+            Topology { clusters, servers_per_cluster: 3, accounts: clusters.into(), initial_balance: 1 };
+        let mut bank = SteppedBank { users: Users(users), ..SteppedBank::elected(topology)? };
+        for stage in bank.users.stages() {
+            for batch in Vec::from_iter(stage).chunks(BATCH) {
+                bank.clients[0].call(batch);
+                bank.pay(0)?;
+            }
+        }
+        bank.connect(interface, 64)?;
+        Ok(bank)
+    }
+
+    /// Starts the servers, waits for their leaders, and connects one client of the library.
+    fn elected(topology: Topology) -> io::Result<SteppedBank> {
+        let mut bank = SteppedBank::without_accounts(topology)?;
+        bank.idle(4000)?;
+        bank.servers.sort_by_key(|server| (topology.roster().shard_of(server.id()), !server.leads()));
+        bank.connect(Interface::Library, 1)?;
         Ok(bank)
     }
 
@@ -112,6 +136,7 @@ impl SteppedBank {
             context,
             elapsed_us,
             accounts,
+            users: Users(0),
             clients: Vec::new(),
             rng: SplitMix64::new(1),
             _data: data,
@@ -143,15 +168,41 @@ impl SteppedBank {
     /// # Errors
     ///
     /// Fails unless every transfer commits.
-    pub fn pay(&mut self, mut count: usize) -> io::Result<()> {
+    pub fn pay(&mut self, count: usize) -> io::Result<()> {
         let batch = if self.clients[0].interface == Interface::Http { 1 } else { BATCH / self.clients.len() };
+        let accounts = self.accounts.clone();
+        self.exchange(count, |client, rng, left| {
+            client.send(&Vec::from_iter((0..batch.min(left)).map(|_| draw(rng, &accounts))));
+        })
+    }
+
+    /// Sends `count` requests of `load`, one at a time from each client.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless every reply is right.
+    pub fn ask(&mut self, load: UserLoad, count: usize) -> io::Result<()> {
+        let users = self.users;
+        self.exchange(count, |client, rng, _| {
+            client.expected = Some(users.ask(load, client.interface, rng, &mut client.unsent));
+            client.unanswered += 1;
+        })
+    }
+
+    /// Runs rounds until `count` requests are answered. `send` gives work to an idle client, and
+    /// gets the number of requests that are left.
+    fn exchange(
+        &mut self,
+        mut count: usize,
+        send: impl Fn(&mut SteppedClient, &mut SplitMix64, usize),
+    ) -> io::Result<()> {
         let mut silent_rounds = 0;
         while count > 0 || self.clients.iter().any(|client| client.unanswered > 0) {
             for client in self.clients.iter_mut().filter(|client| client.unanswered == 0).take(SENDERS) {
-                let transfers =
-                    Vec::from_iter((0..batch.min(count)).map(|_| draw(&mut self.rng, &self.accounts)));
-                count -= transfers.len();
-                client.send(&transfers);
+                if count > 0 {
+                    send(client, &mut self.rng, count);
+                    count -= client.unanswered;
+                }
             }
             silent_rounds += 1;
             for client in &mut self.clients {
@@ -184,6 +235,8 @@ struct SteppedClient {
     unsent: Vec<u8>,
     received: FrameReader,
     unanswered: usize,
+    /// The check of the next reply, unless the client sends only transfers.
+    expected: Option<Expected>,
 }
 
 impl SteppedClient {
@@ -198,7 +251,14 @@ impl SteppedClient {
             });
             frame::encode(kind::CAPABILITIES, &mut unsent, |out| codec::encode(&capabilities, out));
         }
-        Ok(SteppedClient { interface, stream, unsent, received: FrameReader::new(), unanswered: 0 })
+        Ok(SteppedClient {
+            interface,
+            stream,
+            unsent,
+            received: FrameReader::new(),
+            unanswered: 0,
+            expected: None,
+        })
     }
 
     /// Queues the frames that the library sends for `requests`.
@@ -258,6 +318,14 @@ impl SteppedClient {
             };
         }
         let pending = self.received.pending();
+        if let Some(expected) = &self.expected {
+            let length = expected.check(self.interface, pending)?;
+            return Ok(length.map(|length| {
+                self.received.consume(length);
+                1
+            }));
+        }
+
         let mut rest = pending;
         let outcome = match self.interface {
             Interface::Http => read_response(&mut rest, &mut Vec::new()).map(Some),
@@ -276,6 +344,16 @@ impl SteppedClient {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg_attr(feature = "full", test)]
+    fn the_reads_of_users_get_their_answers() {
+        for interface in [Interface::Resp, Interface::Http] {
+            let mut bank = SteppedBank::with_users(2, 20, interface).expect("a bank");
+            bank.ask(UserLoad::Mix, 300).expect("all replies are right");
+            bank.users = Users(1_000_000);
+            bank.ask(UserLoad::Accounts, 10).expect_err("these users do not exist");
+        }
+    }
 
     /// Refusals are cheap, so a benchmark that took them for commits would report a gain.
     #[cfg_attr(feature = "full", test)]

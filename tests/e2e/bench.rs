@@ -242,3 +242,19 @@ fn processes_report_more_balances_than_fit_into_a_frame() {
     run(&["bench", "--processes", "--accounts", "40000", "--transfers", "100", "--warm-up", "0"])
         .with_code(0);
 }
+
+#[test]
+fn every_read_of_an_application_is_measured() {
+    let flags =
+        "bench --named --users 30 --clients 4 --seconds 0.1 --warm-up 0 --clusters 2 --servers 1 --queries";
+    let flags = Vec::from_iter(flags.split(' '));
+    let said = object(run(&[&flags[..], &["--http", "--json"]].concat()));
+    let loads = said["loads"].as_array().expect("a list");
+    assert!(
+        loads.len() == 7 && loads.iter().all(|load| number(load, "/requests_per_second") > 0.0),
+        "{said}"
+    );
+
+    let text = run(&[&flags[..], &["holds,mix"]].concat()).with_code(0).out;
+    assert!(text.contains("holds") && text.contains("mix") && !text.contains("statement"), "{text}");
+}
