@@ -114,7 +114,8 @@ impl ImportArgs {
     fn cancel_command(&self, request: &Request) -> String {
         let [account, key] =
             [request.account.as_str(), request.key.as_deref().unwrap_or_default()].map(shell_word);
-        format!("{} cancel {account} KEY {key}", self.command("client"))
+        // Scripts for earlier releases look for `bank client cancel`.
+        self.command(&format!("client cancel {account} KEY {key}"))
     }
 
     fn note(&self, text: &str) {

@@ -140,8 +140,9 @@ const FALSIFICATIONS: [(&str, Falsification); 14] = [
     // The books of a past moment answer a question that began after everything else.
     ("J4", |run| {
         let last = run.events.iter().map(|event| event.stamp).max()?;
-        let is_early =
-            |one: &&mut AnsweredQuery| matches!(&one.answer, Ok(Reading::Books(books)) if books.at < last);
+        let is_early = |one: &&mut AnsweredQuery| {
+            one.query == Query::Books && matches!(&one.answer, Ok(Reading::Books(books)) if books.at < last)
+        };
         run.queries.iter_mut().find(is_early).map(|question| question.invoked = u64::MAX)
     }),
     ("J4", |run| {

@@ -356,7 +356,7 @@ fn every_stop_with_derived_keys_warns_against_edits_and_a_refusal_names_the_owne
     for cause in [Cause::Insufficient, Cause::Frozen, Cause::Closed, Cause::Overflow] {
         let advice = advice(false, false, &refusal(cause));
         assert!(
-            advice.contains(&format!("`bank client --config mybank cancel 'ann b/E' KEY {key}`")),
+            advice.contains(&format!("`bank client cancel 'ann b/E' KEY {key} --config mybank`")),
             "{advice}"
         );
         assert!(!advice.contains("choose"), "{advice}");
