@@ -95,8 +95,8 @@ fn merge<'a>(
     take_break: &mut dyn FnMut(),
 ) -> Vec<u32> {
     let mut merged = Vec::with_capacity(one.len() + other.len());
-    while let (Some(first), Some(second)) = (one.first(), other.first()) {
-        let lower = if name(rows, *first) < name(rows, *second) { &mut one } else { &mut other };
+    while !one.is_empty() && !other.is_empty() {
+        let lower = if name(rows, one[0]) < name(rows, other[0]) { &mut one } else { &mut other };
         merged.extend(lower.split_off_first());
         if merged.len().is_multiple_of(ROWS_PER_BREAK as usize) {
             take_break();

@@ -400,7 +400,9 @@ impl DataRowReader<'_> {
             } else {
                 self.full_width = self.full_width.max(row.cells.len().min(width));
                 if self.header.is_export() {
-                    row.cells.iter_mut().for_each(Cell::unescape_word);
+                    for cell in &mut row.cells {
+                        cell.unescape_word();
+                    }
                 }
                 return Ok(true);
             };
