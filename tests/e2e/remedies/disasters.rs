@@ -85,7 +85,7 @@ fn await_entry(file: &Path, stamp: Stamp) {
 }
 
 #[cfg_attr(linux_calls, test)]
-fn a_backup_and_its_journal_give_the_balances_of_any_later_stamp() {
+fn interop_a_backup_and_its_journal_give_the_balances_of_any_later_stamp() {
     let (mut all, ann, shop) = customer_and_shop();
     let file = all.dir.path().join("journal.jsonl");
     let mut guest = Guest::of(&all, 1);
