@@ -8,6 +8,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::Deserialize;
 
@@ -47,6 +48,7 @@ struct File {
     /// The directory of certificates and keys.
     certificates: Option<PathBuf>,
     preferred_leaders: Option<toml::Value>,
+    max_clock_offset_ms: Option<toml::Value>,
     #[serde(default)]
     timeouts: Timeouts,
     #[serde(default)]
@@ -216,9 +218,6 @@ fn addresses(
     servers: &BTreeMap<String, toml::Value>,
     topology: &Topology,
 ) -> Result<BTreeMap<NodeId, Endpoints>, Fault> {
-    if servers.contains_key("preferred_leaders") {
-        return Err(Fault::new("has preferred_leaders; move that line above the first table"));
-    }
     let listed = servers.len().div_ceil(topology.servers_per_cluster.into());
     let roster = topology.roster().with_clusters(listed.min(Topology::MAX_CLUSTERS.into()) as u16);
     let mut addresses = BTreeMap::new();
@@ -257,6 +256,31 @@ fn prefer_leaders(context: &mut Context, names: &toml::Value) -> Result<(), Faul
     Ok(())
 }
 
+fn clock_offset(value: &toml::Value, timeouts: &Timeouts) -> Result<Duration, Fault> {
+    let most = limits::MAX_CLOCK_OFFSET_MS;
+    match value.as_integer().and_then(|ms| u64::try_from(ms).ok()) {
+        // A vote and its outcome may each wait twice for the offset.
+        Some(ms) if ms <= most && 4 * ms > timeouts.in_doubt_timeout_ms => Err(Fault::new(format!(
+            "needs an in_doubt_timeout_ms of at least {}; raise that timeout",
+            4 * ms
+        ))),
+        Some(ms) if ms <= most => Ok(Duration::from_millis(ms)),
+        _ => Err(Fault::new(format!("must be a whole number from 0 to {most}, without quotes"))),
+    }
+}
+
+/// Refuses an optional top-level key that has ended up in a table, as it does at the end of a file.
+fn check_placement(text: &str) -> Result<(), Fault> {
+    let Ok(file) = toml::from_str::<toml::Table>(text) else { return Ok(()) };
+    for (name, table) in &file {
+        let mut keys = ["preferred_leaders", "max_clock_offset_ms"].into_iter();
+        if let Some(key) = keys.find(|key| table.get(key).is_some()) {
+            return Err(Fault::new(format!("[{name}] has {key}; move that line above the first table")));
+        }
+    }
+    Ok(())
+}
+
 fn account_map(moved: &BTreeMap<String, Vec<u64>>, topology: &Topology) -> Result<AccountMap, Fault> {
     let ranges = topology.unmoved();
     let mut moves = Vec::new();
@@ -271,6 +295,7 @@ fn account_map(moved: &BTreeMap<String, Vec<u64>>, topology: &Topology) -> Resul
 }
 
 fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
+    check_placement(text)?;
     let file: File = toml::from_str(text).map_err(|e| {
         let line = e.span().map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);
         Fault { line, message: e.message().replace('\n', " ") }
@@ -327,6 +352,10 @@ fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
     context.set_moved_accounts(map.moved());
     if let Some(names) = &file.preferred_leaders {
         prefer_leaders(&mut context, names).map_err(|e| Fault::within("preferred_leaders:", e))?;
+    }
+    if let Some(value) = &file.max_clock_offset_ms {
+        let offset = clock_offset(value, &timeouts).map_err(|e| Fault::within("max_clock_offset_ms:", e))?;
+        context.set_clock_offset(offset);
     }
     let config = ClusterConfig {
         context,
@@ -418,6 +447,27 @@ mod tests {
         ] {
             let (_, what) = error_with(before, &format!("preferred_leaders = {value}\n{before}"));
             assert!(what.contains(part), "{what}");
+        }
+    }
+
+    #[test]
+    fn the_clock_offset_is_a_top_level_number_of_milliseconds() {
+        let offset = |text: &str| parse(text).expect("a sound file").0.context.clock_offset();
+        assert_eq!(offset(GOOD), Duration::ZERO);
+        assert_eq!(offset(&format!("max_clock_offset_ms = 250\n{GOOD}")), Duration::from_millis(250));
+
+        for value in ["251", "-1", "2.5", "\"5\"", "\"5ms\""] {
+            let (_, what) = error_with("[servers]", &format!("max_clock_offset_ms = {value}\n[servers]"));
+            assert!(what.starts_with("max_clock_offset_ms: must be a whole number from 0 to 250"), "{what}");
+        }
+        let hasty = "max_clock_offset_ms = 25\n[timeouts]\nin_doubt_timeout_ms = 99\n[servers]";
+        assert!(error_with("[servers]", hasty).1.contains("in_doubt_timeout_ms of at least 100"));
+        for table in ["[timeouts]\n", "[limits]\n", "[clients]\n", "[keep]\n"] {
+            let (_, what) = error_with("[servers]", &format!("{table}max_clock_offset_ms = 5\n[servers]"));
+            assert!(
+                what.ends_with("has max_clock_offset_ms; move that line above the first table"),
+                "{what}"
+            );
         }
     }
 

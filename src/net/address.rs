@@ -21,14 +21,15 @@ use crate::net::security::Security;
 
 /// A `host:port` address, where the host is a name, an IPv4 address, or an IPv6 address in
 /// brackets. It also carries settings for which the released `Context`
-/// has no field: TLS, the other names under which clients reach it, its bank's moved accounts,
-/// and whether its server is a preferred leader. Comparisons and hashes ignore them.
+/// has no field: TLS, the other names under which clients reach it, its bank's moved accounts and
+/// clock offset, and whether its server is a preferred leader. Comparisons and hashes ignore them.
 #[derive(Clone)]
 pub struct Address {
     text: String,
     security: Option<Arc<Security>>,
     aliases: Vec<String>,
     pub(super) moved_accounts: MovedAccounts,
+    pub(super) clock_offset: Duration,
     pub(crate) is_preferred_leader: bool,
 }
 
@@ -101,6 +102,7 @@ impl Address {
             security: None,
             aliases: Vec::new(),
             moved_accounts: MovedAccounts::default(),
+            clock_offset: Duration::ZERO,
             is_preferred_leader: false,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::base::codec::{Hello, Opener};
 use crate::base::config::{AccountMap, MovedAccounts, Placement, Roster, Timeouts, Topology};
@@ -94,6 +95,17 @@ impl Context {
     pub(crate) fn set_moved_accounts(&mut self, moved: &MovedAccounts) {
         for endpoints in self.addresses.values_mut() {
             endpoints.client.moved_accounts = moved.clone();
+        }
+    }
+
+    /// The value of `max_clock_offset_ms`.
+    pub(crate) fn clock_offset(&self) -> Duration {
+        self.addresses.values().next().map_or(Duration::ZERO, |at| at.peer.clock_offset)
+    }
+
+    pub(crate) fn set_clock_offset(&mut self, offset: Duration) {
+        for endpoints in self.addresses.values_mut() {
+            endpoints.peer.clock_offset = offset;
         }
     }
 

@@ -97,6 +97,7 @@ fn needs_restart(me: NodeId, started: &ClusterConfig, current: &ClusterConfig) -
         ("the list of clusters", started.context.roster() != current.context.roster()),
         ("allow_admin", started.allow_admin != current.allow_admin),
         ("locks", old.locks != new.locks),
+        ("max_clock_offset_ms", started.context.clock_offset() != current.context.clock_offset()),
         ("tls", old_tls.map(|tls| tls.is_required()) != new_tls.map(|tls| tls.is_required())),
         ("certificates", old_dir.zip(new_dir).is_some_and(|(old, new)| old != new)),
         ("[timeouts]", old.timeouts != new.timeouts),

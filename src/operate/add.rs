@@ -21,7 +21,7 @@ use crate::node::health::list;
 use crate::operate::access::certify_added;
 use crate::operate::addresses::PortPlan;
 use crate::operate::configuration::{self, argument, quoted};
-use crate::operate::init::{format_founders, is_local};
+use crate::operate::init::{format_founders, has_several_clocks, is_local};
 use crate::runner::cluster::server_dir;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::terminal::print::layout::{cluster, count};
@@ -62,6 +62,13 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
             .about(path.display())
     })?;
     let config = config_file::check(path, &text).map_err(CommandError::usage)?;
+    let hosts = config.context.addresses.values().map(|at| at.peer.host().to_string());
+    let advice = match context.clock_offset().is_zero() && has_several_clocks(&Vec::from_iter(hosts)) {
+        true => {
+            "The bank spans several hosts, so set max_clock_offset_ms; see docs/reference/consistency.md.\n"
+        }
+        false => "",
+    };
     let data = args.data_dir.as_deref().or(path.parent()).unwrap_or(Path::new(""));
     let mut dirs = servers.iter().map(|server| server_dir(data, *server));
     if let Some(dir) = dirs.find(|dir| dir.exists()) {
@@ -82,7 +89,7 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     let first = file_before(ShardId(context.topology.clusters + 1));
     let first = if first.exists() { format!(", {}", first.display()) } else { String::new() };
     Ok(format!(
-        "Added {} with {} to {}.\nPrograms of earlier releases need the file without added clusters{first}.\n{}",
+        "Added {} with {} to {}.\nPrograms of earlier releases need the file without added clusters{first}.\n{advice}{}",
         cluster(args.cluster),
         list(&servers),
         path.display(),

@@ -77,6 +77,11 @@ pub(super) fn is_local(host: &str) -> bool {
     matches!(host, "127.0.0.1" | "localhost" | "::1" | "[::1]")
 }
 
+/// Whether `hosts` may name different machines.
+pub(super) fn has_several_clocks(hosts: &[String]) -> bool {
+    hosts.windows(2).any(|pair| pair[0] != pair[1] && !pair.iter().all(|host| is_local(host)))
+}
+
 /// Formats a directory in `data` for each of `servers`, as the first members of their clusters,
 /// which may vote from the start. Their clusters may be founding or added ones.
 pub(super) fn format_founders(
@@ -128,6 +133,10 @@ pub(crate) fn config_text(args: &InitArgs, cluster_id: u128) -> Result<String, C
             "initial_balance" => initial_balance.to_string(),
             "locks" => format!("\"{}\"", args.locks),
             "tls" => format!("\"{}\"", if args.tls { Tls::Required } else { Tls::Off }),
+            "# max_clock_offset_ms" if has_several_clocks(&args.hosts) => {
+                lines.push(format!("max_clock_offset_ms = {rest}"));
+                continue;
+            }
             _ => {
                 lines.push(line.to_string());
                 continue;

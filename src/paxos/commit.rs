@@ -14,12 +14,29 @@ impl Replica {
         let majority = self.majority();
         while let Role::Leader(leader) = &self.role
             && leader.majority_position(majority) > self.decided
+            && leader.delayed.front().is_none_or(|(slot, _)| self.decided.next() < *slot)
             && self.missing_founders().is_empty()
         {
             self.leading().restart_notify_delays();
             self.decide_next(now, out);
         }
         self.repair_log(out);
+    }
+
+    /// Keeps this leader from deciding `slot`, and so all later ones, before `until`. Replication
+    /// goes on meanwhile. To the other servers, this looks like slow acknowledgements.
+    pub(crate) fn delay_decision(&mut self, slot: Slot, until: Time) {
+        self.leading().delayed.push_back((slot, until));
+    }
+
+    /// Decides the accepted slots whose delays are over.
+    pub(super) fn end_delays(&mut self, now: Time, out: &mut Output) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let over = leader.delayed.iter().take_while(|(_, until)| *until <= now).count();
+        if over > 0 {
+            leader.delayed.drain(..over);
+            self.decide_accepted(now, out);
+        }
     }
 
     /// Follows the leader's decided slot, as far as this server has accepted the slots in the same

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::base::config::limits::RECORD_BYTES;
-use crate::base::types::{Ballot, NodeId, Record, Slot, Time, Value};
+use crate::base::types::{Ballot, Incidental, NodeId, Record, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
 use crate::paxos::disk_space::record_bytes;
 use crate::paxos::leader::{Leader, Progress};
@@ -369,10 +369,13 @@ impl Replica {
 
     pub(super) fn on_promise(&mut self, now: Time, from: NodeId, m: Promise, out: &mut Output) {
         let ballot = self.promised;
-        let Role::Candidate { promises, fetching } = &mut self.role else { return };
         if m.ballot != ballot {
             return;
         }
+        if let Role::Leader(leader) = &mut self.role {
+            leader.progress_of(from).last_old_vote.0 = m.last_vote();
+        }
+        let Role::Candidate { promises, fetching } = &mut self.role else { return };
         if m.loss.is_some() {
             self.reported_decided = self.reported_decided.max(m.known_decided());
         }
@@ -510,7 +513,8 @@ impl Replica {
         let mut progress: VecMap<_, _> =
             self.servers.iter().map(|s| (*s, Progress::new(now, None))).collect();
         for (server, promise) in promises {
-            progress.insert(*server, Progress::new(now, Some(promise.decided)));
+            let last_old_vote = Incidental(promise.last_vote());
+            progress.insert(*server, Progress { last_old_vote, ..Progress::new(now, Some(promise.decided)) });
         }
         // The leader's own acknowledgement follows as a message to itself, once it is durable.
         progress.insert(self.me, Progress::new(now, None));
@@ -528,6 +532,7 @@ impl Replica {
             heartbeat_due: now + self.heartbeat_interval,
             race: (Slot::ZERO, now),
             race_due: true,
+            delayed: Default::default(),
         });
         self.election.leader = Some(self.me);
         self.election.end_search();

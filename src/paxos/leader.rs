@@ -9,6 +9,7 @@
 //! value.
 
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -58,6 +59,9 @@ pub(crate) struct Progress {
     /// Whether it may have forgotten votes (W2). `None` until it has reported this in the current
     /// ballot.
     pub forgotten_votes: Option<ForgottenVotes>,
+    /// The last slot for which it had voted when it promised this ballot, if that is known. Paxos
+    /// itself does not need it.
+    pub last_old_vote: Incidental<Option<Slot>>,
 }
 
 impl Progress {
@@ -79,6 +83,7 @@ impl Progress {
             space: None,
             replaced: false,
             forgotten_votes: None,
+            last_old_vote: Incidental(None),
         }
     }
 }
@@ -97,6 +102,8 @@ pub(crate) struct Leader {
     pub race: (Slot, Time),
     /// Whether the next proposal goes to all followers at once.
     pub race_due: bool,
+    /// Slots that may not be decided yet, in order, each with the end of its wait.
+    pub delayed: VecDeque<(Slot, Time)>,
 }
 
 impl Leader {
@@ -193,6 +200,7 @@ mod tests {
             heartbeat_due: now,
             race: Default::default(),
             race_due: false,
+            delayed: VecDeque::new(),
         }
     }
 

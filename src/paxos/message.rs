@@ -143,6 +143,13 @@ pub struct Promise {
     pub voter: bool,
 }
 
+impl Promise {
+    /// The last slot for which the acceptor has voted, unless its disk was damaged.
+    pub(super) fn last_vote(&self) -> Option<Slot> {
+        self.loss.is_none().then_some(Slot(self.decided.0 + self.votes.len() as u64))
+    }
+}
+
 /// "I have promised a higher ballot than that of your message."
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Refuse {

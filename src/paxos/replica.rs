@@ -231,7 +231,10 @@ impl Replica {
     /// When the next turn is due, with calls of [`Replica::timer`] and [`Replica::turn_end`].
     pub fn next_deadline(&self) -> Time {
         let role = match &self.role {
-            Role::Leader(leader) => self.notify_deadlines(leader).fold(leader.heartbeat_due, Time::min),
+            Role::Leader(leader) => {
+                let delay = leader.delayed.front().map(|(_, until)| *until);
+                self.notify_deadlines(leader).chain(delay).fold(leader.heartbeat_due, Time::min)
+            }
             _ => self.election.deadline(),
         };
         let salvage_due = self.repair.as_ref().and_then(|repair| repair.due);
@@ -338,6 +341,7 @@ impl Replica {
             }
             self.save_due = None;
         }
+        self.end_delays(now, out);
         match &self.role {
             Role::Leader(leader) if leader.heartbeat_due <= now => self.heartbeat(now, out),
             Role::Leader(_) => {}
@@ -442,6 +446,20 @@ impl Replica {
     /// Whether every slot that phase 1 found is decided (P5).
     pub(crate) fn phase1_decided(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.phase1_end <= self.decided)
+    }
+
+    /// Whether some server may hold a vote of an earlier ballot for a slot that is not decided yet.
+    /// Phase 1 has not found that value, but the next leader may (P2). An earlier leader cannot
+    /// have proposed more than a window beyond the slots that phase 1 has found.
+    pub(crate) fn may_have_unseen_votes(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let window_end = Slot(leader.phase1_end.0 + self.limits.window_slots);
+        let mut peers = leader.progress.iter().filter(|(server, _)| **server != self.me);
+        let end = self.decided.max(leader.phase1_end);
+
+        // Before the first decision of a bank, nothing but its founding is proposed.
+        leader.phase1_end > Slot::ZERO
+            && peers.any(|(_, peer)| peer.last_old_vote.0.unwrap_or(window_end) > end)
     }
 
     /// Drops decided entries from memory. They are on disk, and other servers are unlikely to need

@@ -585,9 +585,9 @@ impl Shard {
                 Err(why) => return refuse(why),
             },
         };
-        let decided = self.replica.decided();
+        let freshness = self.freshness_for(&query);
         self.reads
-            .accept(now, from, number, query, decided, self.bank.account_map(), &self.settings)
+            .accept(now, from, number, query, freshness, self.bank.account_map(), &self.settings)
             .err()
             .and_then(refuse)
     }

@@ -1,12 +1,16 @@
-//! A further bank for some seeds, whose few named accounts are always locked (L11).
+//! A further bank for some seeds, whose few named accounts are always locked (L11, L12).
 //!
 //! A read can show a balance that the books never had only while several transactions of its
 //! account are in doubt, and end in another order than that of their stamps. The usual load is too
 //! thin for that. Here, clients at unequal distances pay and read without waiting for their
-//! answers.
+//! answers. The same load shows stamps that contradict real time. Every other bank therefore has
+//! uneven disks, and clocks that differ by up to the configured offset.
 
+use std::time::Duration;
+
+use crate::base::types::ShardId;
 use crate::coordinator::Op;
-use crate::ledger::{Account, Amount, Limit, Request};
+use crate::ledger::{Account, Amount, Limit, Query, Request};
 use crate::sim::chaos::{SeedSummary, Simulation};
 use crate::sim::faults::wall_clocks::WallFaults;
 use crate::sim::plan::Plan;
@@ -22,15 +26,21 @@ const PAYMENTS: u64 = 300;
 const ELECTION_US: u64 = 2_000_000;
 const MAX_DELAY_US: u64 = 3_000;
 const MAX_PAUSE_US: u64 = 1_000;
+/// The factor by which the syncs of one cluster are slower, in an uneven bank.
+const SLOWNESS: u64 = 20;
 
 pub(super) fn is_due(seed: u64) -> bool {
     seed % SEEDS_PER_RUN == 13
 }
 
+fn is_uneven(seed: u64) -> bool {
+    seed / SEEDS_PER_RUN % 2 == 1
+}
+
 /// Simulates the bank. Panics with the number of a violated rule.
 pub(super) fn run(seed: u64, trace: &TraceSink) -> SeedSummary {
     let rng = &mut SplitMix64::new(seed ^ 0xb057);
-    let mut run = Simulation::new(draw_plan(rng), trace.clone(), None);
+    let mut run = Simulation::new(draw_plan(seed, rng), trace.clone(), None);
     run.world.note(|| format!("a bank with busy accounts begins: {:?}", run.plan));
     let clients: Vec<u32> = (0..CLIENTS).map(|_| run.world.add_client()).collect();
     run.pass_time(ELECTION_US);
@@ -40,6 +50,14 @@ pub(super) fn run(seed: u64, trace: &TraceSink) -> SeedSummary {
     }
     for client in &clients {
         run.world.network.slow_down(Endpoint::Client(*client), rng.below(MAX_DELAY_US));
+    }
+    let mut max_pause_us = MAX_PAUSE_US;
+    if is_uneven(seed) {
+        for server in run.world.options.roster().servers_of(ShardId(1)) {
+            run.world.server(server).disk_slowness = SLOWNESS;
+        }
+        // Payments take longer, and many have to be answered before others are sent.
+        max_pause_us *= 8;
     }
     for key in 0..PAYMENTS {
         let client = clients[rng.below(CLIENTS) as usize];
@@ -55,7 +73,11 @@ pub(super) fn run(seed: u64, trace: &TraceSink) -> SeedSummary {
         ));
         run.world.submit(client, payment);
         run.world.submit(client, Op::NamedBalance(account(rng.below(ACCOUNTS))));
-        run.pass_time(rng.below(MAX_PAUSE_US));
+        if key % 4 == 0 {
+            let accounts = [payer, payee].map(account).into();
+            run.world.submit(client, Op::Query(Query::Balances { accounts, at: None }.into()));
+        }
+        run.pass_time(rng.below(max_pause_us));
     }
     let quiescence_us = run.await_quiescence();
     let is_search_complete = run.world.check_transcripts();
@@ -66,10 +88,13 @@ fn account(n: u64) -> Account {
     format!("h{n}/EUR").parse().expect("a valid name")
 }
 
-fn draw_plan(rng: &mut SplitMix64) -> Plan {
+fn draw_plan(seed: u64, rng: &mut SplitMix64) -> Plan {
     let mut plan = Plan::with_default_settings(rng, |plan| plan.options.roster().clusters() == 3);
     plan.options.weather = Weather::CALM;
     plan.options.sync_us = (50, 1_000);
-    plan.wall_faults = WallFaults::default();
+    if is_uneven(seed) {
+        plan.options.limits.clock_offset = Duration::from_millis([0, 5, 25][rng.below(3) as usize]);
+    }
+    plan.wall_faults = WallFaults::within(plan.options.limits.clock_offset);
     plan
 }

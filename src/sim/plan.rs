@@ -210,7 +210,26 @@ impl Plan {
         }
         plan.refuses_connections = rng.one_in(2);
         plan.swarm.hearsay = if rng.one_in(6) { 1 + rng.below(40) } else { 0 };
+        if plan.swarm.ledger > 0 {
+            plan.choose_clock_offset(rng);
+        }
         plan
+    }
+
+    /// In some runs, keeps all clocks within the configured offset, so that the stamps have to
+    /// follow real time (L12). A few other runs have an offset that their clocks exceed.
+    fn choose_clock_offset(&mut self, rng: &mut SplitMix64) {
+        let offset = Duration::from_millis([0, 0, 5, 25][rng.below(4) as usize]);
+        match rng.below(6) {
+            0 | 1 => {
+                self.options.limits.clock_offset = offset;
+                self.wall_faults = WallFaults::within(offset);
+                self.swarm.skew = 0;
+                self.swarm.jump = 0;
+            }
+            2 => self.options.limits.clock_offset = offset,
+            _ => {}
+        }
     }
 
     /// Draws a usual plan for numbered accounts that `is_wanted`, and gives it the default

@@ -2,7 +2,7 @@
 //! them. This file has those of servers and connections.
 
 mod backups;
-mod clocks;
+pub mod clocks;
 mod cold;
 mod journal;
 mod lost_files;
@@ -433,6 +433,7 @@ fn findings_keep_their_severity_and_all_but_notes_have_a_runbook() {
         let expected = match name {
             "journal-unchecked" | "rejoining" | "short-history" | "timeouts-differ" => Severity::Note,
             "handover-pending" | "level-held" | "users-file-behind" | "users-unconfirmed" => Severity::Note,
+            "clock-offset" => Severity::Note,
             "behind" | "certificate-expires" | "clock-differs" | "cold-slow" => Severity::Warning,
             "disk-filling" | "inodes-low" | "restart-needed" | "users-file-ignored" => Severity::Warning,
             _ => Severity::Fault,

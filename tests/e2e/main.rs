@@ -57,6 +57,8 @@ mod printing;
 mod process;
 mod proposals;
 mod reading;
+#[cfg(linux_calls)]
+mod real_time;
 mod recover;
 #[cfg(linux_calls)]
 mod refused_calls;

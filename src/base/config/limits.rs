@@ -1,5 +1,7 @@
 //! Limits on everything that grows in a server, and on the sizes into which it divides its work.
 
+use std::time::Duration;
+
 use super::Keep;
 use super::rules::{HIGHEST_LEVEL, Locks};
 
@@ -79,6 +81,8 @@ pub(crate) const SPARE_CONNECTIONS: usize = 32;
 pub(crate) const MIN_CONNECTIONS: u32 = 16;
 /// Largest configurable number of connections.
 pub(crate) const MAX_CONNECTIONS: u32 = 1_000_000;
+/// The largest `max_clock_offset_ms`.
+pub(crate) const MAX_CLOCK_OFFSET_MS: u64 = 250;
 /// Number of slots between two comparisons of digests. It equals the window of a leader, so
 /// comparisons cost almost nothing under load.
 pub(crate) const DIGEST_SLOTS: u64 = 64;
@@ -103,8 +107,8 @@ pub(crate) const UNWRITTEN_BYTES: u64 = 64 * 1024 * 1024;
 /// The limits that a server runs with. Most of them only change how work is divided.
 ///
 /// A server takes `snapshot_bytes`, `keys`, `key_ms`, `highest_level` and `locks` from its
-/// [`Settings`](super::Settings), and uses the defaults for the rest. The simulator also uses tiny
-/// limits, so that ordinary work reaches them.
+/// [`Settings`](super::Settings), and `clock_offset` from its configuration. It uses the defaults
+/// for the rest. The simulator also uses tiny limits, so that ordinary work reaches them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Limits {
     /// Slots that a leader keeps in flight above its decided one, at most [`WINDOW_SLOTS`].
@@ -159,6 +163,8 @@ pub struct Limits {
     /// The kind of locks that a leader proposes, together with the highest level that all servers
     /// of its cluster support. Level 0 has exclusive locks only.
     pub locks: Locks,
+    /// The most by which the wall clocks of two servers are assumed to differ (L12).
+    pub clock_offset: Duration,
 }
 
 impl Default for Limits {
@@ -189,6 +195,7 @@ impl Default for Limits {
             attempt_ms: ATTEMPT_MS,
             highest_level: HIGHEST_LEVEL,
             locks: Locks::default(),
+            clock_offset: Duration::ZERO,
         }
     }
 }

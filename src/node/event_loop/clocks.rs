@@ -1,4 +1,4 @@
-//! Compares a server's wall clock with those of other servers (L4).
+//! Compares a server's wall clock with those of other servers (L4, L12).
 //!
 //! The shard tracks the clocks of its own cluster. Readings from other clusters arrive with the
 //! messages of witnesses (servers that watch each other for stale disks). They reveal a cluster
@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::base::config::Roster;
+use crate::base::config::{Roster, limits};
 use crate::base::types::{NodeId, ShardId, Time};
 use crate::base::vec_map::VecMap;
 use crate::node::health::list;
@@ -19,6 +19,10 @@ use crate::transport::admin::status::ClockDifferences;
 
 /// Two clocks agree if they differ by at most this much. NTP keeps them within milliseconds.
 const TOLERANCE: Duration = Duration::from_secs(1);
+/// A lead of another clock counts against the configured offset only beyond this margin.
+const MARGIN: Duration = Duration::from_millis(1);
+/// The offsets that a finding proposes, in milliseconds. A few steps keep its text steady.
+const PROPOSED_OFFSETS_MS: [u64; 6] = [5, 10, 25, 50, 100, limits::MAX_CLOCK_OFFSET_MS];
 /// The time for which a reading from another cluster is valid, in election timeouts.
 const READING_LIFETIME: u32 = 10;
 /// The time for which a clock has to differ before it is reported, in election timeouts. A reading
@@ -37,8 +41,21 @@ pub(super) struct Clocks {
     /// The last wall time from each server of another cluster, and the local time at which it
     /// arrived.
     remote: VecMap<NodeId, (u64, Time)>,
-    /// The time since which this server's clock has disagreed with the others.
-    differs_since: Option<Time>,
+    differs: Lasting,
+    exceeds_offset: Lasting,
+    puts_off_holds: Lasting,
+}
+
+/// The time since which a check has had a finding without interruption.
+#[derive(Default)]
+struct Lasting(Option<Time>);
+
+impl Lasting {
+    /// Returns `finding` once there has been one for `duration`.
+    fn filter(&mut self, now: Time, duration: Duration, finding: Option<Finding>) -> Option<Finding> {
+        self.0 = finding.as_ref().map(|_| self.0.unwrap_or(now));
+        finding.filter(|_| self.0.is_some_and(|since| now.since(since) >= duration))
+    }
 }
 
 impl Clocks {
@@ -59,25 +76,35 @@ impl Clocks {
             within_cluster: has_two_clocks.then(|| shard.clock_difference(now)),
             between_clusters: between_clusters(shard.topology().roster(), shard.shard(), &clocks),
         };
-        let finding = check_own_clock(shard.id(), &clocks);
-        if finding.is_some() {
-            self.differs_since.get_or_insert(now);
-        } else {
-            self.differs_since = None;
-        }
-        let persists = self
-            .differs_since
-            .is_some_and(|since| now.since(since) >= shard.timeouts().election() * PERSISTENCE);
-        (differences, if persists { finding } else { None })
+
+        let duration = shard.timeouts().election() * PERSISTENCE;
+        let differs = self.differs.filter(now, duration, check_own_clock(shard.id(), &clocks));
+        let matters = shard.is_ordered_by_clocks() && shard.bank().ledger().time() > 0;
+        let excess = check_offset(shard.id(), &clocks, shard.limits().clock_offset).filter(|_| matters);
+        (differences, differs.or(self.exceeds_offset.filter(now, duration, excess)))
+    }
+
+    /// Returns a finding if this leader has accepted no reservations for a while.
+    pub(super) fn check_holds(&mut self, now: Time, shard: &Shard) -> Option<Finding> {
+        let finding = shard.puts_off_holds().then(|| {
+            let heard = Vec::from_iter(shard.wall_clocks(now).map(|(server, _)| server));
+            let text = format!(
+                "it accepts no new reservations of named accounts, because the clocks of {} disagree, and no other \
+                 server of its cluster reports one; synchronise the clocks with NTP, or start the missing server",
+                list(&heard)
+            );
+            Finding::new(FindingKind::ClockDiffers, text)
+        });
+        self.puts_off_holds.filter(now, shard.timeouts().election() * PERSISTENCE, finding)
     }
 }
 
 /// Returns a finding if the shard's time is far ahead of its clocks. Stamps never decrease, so the
-/// finding outlasts the wrong clock that caused it.
+/// finding outlasts the wrong clock that caused it. A slow clock beside a missing one is no proof.
 pub(super) fn stamps_ahead(now: Time, shard: &Shard) -> Option<Finding> {
     let lead =
         Duration::from_nanos(shard.bank().ledger().time().saturating_sub(shard.agreed_wall_time(now)?));
-    (lead > MAX_LEAD).then(|| {
+    (lead > MAX_LEAD && !shard.is_time_in_doubt(now)).then(|| {
         let text = format!(
             "new stamps are {} ahead of the clocks, so transactions get wrong dates; if the clocks are right and the \
              bank was just restored or recovered, repeat that on a machine with the right time",
@@ -108,15 +135,42 @@ fn check_own_clock(me: NodeId, clocks: &BTreeMap<NodeId, u64>) -> Option<Finding
     }
     let (others, side) = if earlier.len() > later.len() { (earlier, "ahead of") } else { (later, "behind") };
     let by = roughly(Duration::from_nanos(median(others.values().copied())?.abs_diff(own)));
-    let whom = match others.len() {
-        ..=MAX_LISTED_SERVERS => list(&others.into_keys().collect::<Vec<_>>()),
-        many => format!("{many} other servers"),
-    };
+    let whom = name_or_count(&Vec::from_iter(others.into_keys()));
     let text = format!(
         "its clock is {by} {side} {whom}; synchronise the clocks with NTP, because they date transactions and end \
          reservations"
     );
     Some(Finding::new(FindingKind::ClockDiffers, text))
+}
+
+/// Returns a finding if other clocks are ahead of that of `me` by more than `offset`. A reading
+/// only ages on its way, so such a lead is certain, while the delay of a link hides as much of it.
+/// Clocks that are grossly wrong report themselves.
+fn check_offset(me: NodeId, clocks: &BTreeMap<NodeId, u64>, offset: Duration) -> Option<Finding> {
+    let own = *clocks.get(&me)?;
+    let leads = clocks.iter().map(|(server, wall)| (*server, Duration::from_nanos(wall.saturating_sub(own))));
+    let (ahead, leads): (Vec<NodeId>, Vec<Duration>) =
+        leads.filter(|(_, lead)| offset + MARGIN < *lead && *lead <= TOLERANCE).unzip();
+    let lead = leads.into_iter().max()?;
+
+    let mut text = format!(
+        "its clock is behind {} by more than max_clock_offset_ms ({}), so payments of named accounts can appear \
+         out of order; synchronise the clocks",
+        name_or_count(&ahead),
+        offset.as_millis()
+    );
+    if let Some(ms) = PROPOSED_OFFSETS_MS.into_iter().find(|ms| lead <= Duration::from_millis(*ms)) {
+        text += &format!(", or set max_clock_offset_ms = {ms} and restart the servers one by one");
+    }
+    Some(Finding::new(FindingKind::ClockOffset, text))
+}
+
+/// Lists the names of a few servers, or counts many.
+pub(super) fn name_or_count(servers: &[NodeId]) -> String {
+    match servers.len() {
+        ..=MAX_LISTED_SERVERS => list(servers),
+        many => format!("{many} other servers"),
+    }
 }
 
 /// Formats a duration coarsely, so that servers with the same wrong time report identical findings.
@@ -208,6 +262,22 @@ mod tests {
         assert_eq!(Watcher::new().lasting(&[0, 0, 0, HOUR, HOUR, HOUR, 0, 0, 0]), (apart, None));
         let (_, tie) = Watcher::new().lasting(&[0, 0, 0, HOUR, HOUR, HOUR]);
         assert_eq!(tie.as_deref(), Some("its clock is 60 min behind S4, S5 and S6"));
+    }
+
+    #[test]
+    fn a_clock_beyond_the_offset_is_named_by_those_behind_it() {
+        let check = |offset_ms, leads_ms: [u64; 3]| {
+            let clocks = (1..).map(NodeId).zip(leads_ms.map(|ms| ms * 1_000_000)).collect();
+            check_offset(NodeId(1), &clocks, Duration::from_millis(offset_ms)).map(|finding| finding.text)
+        };
+        let text = check(5, [0, 20, 6]).expect("a finding");
+        assert!(text.starts_with("its clock is behind S2 by more than max_clock_offset_ms (5)"), "{text}");
+        assert!(text.contains("set max_clock_offset_ms = 25 "), "{text}");
+        assert!(check(0, [0, 900, 0]).expect("a finding").ends_with("synchronise the clocks"));
+
+        assert_eq!(check(25, [0, 20, 20]), None);
+        assert_eq!(check(0, [20, 0, 0]), None, "the readings may have been slow");
+        assert_eq!(check(0, [0, 5000, 0]), None, "S2 reports itself");
     }
 
     #[test]

@@ -131,6 +131,7 @@ impl<D: SharedDisk> Node<D> {
         findings.extend(self.completeness.check(now, JournalFacts::of(&state.shard)));
         findings.extend(self.rejoining.check(now, self.me, RejoinFacts::of(&state.shard, now)));
         findings.extend(wrong_clock);
+        findings.extend(self.clocks.check_holds(now, &state.shard));
         findings.extend(stamps_ahead(now, &state.shard));
         findings.extend(self.gateway.finding());
         findings.extend(self.conns.finding(now));

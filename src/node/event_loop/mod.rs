@@ -488,15 +488,17 @@ impl<D: SharedDisk> Node<D> {
         inputs: &mut Vec<Input>,
     ) -> (Time, Time) {
         let mut intake = self.conns.begin_intake(polled, received);
+        // L12: the wall clock comes first, so that a pause between the two readings cannot shorten
+        // a commit wait.
+        let mut wall = self.clock.wall_time();
         let begun = self.clock.now();
         let mut now = begun;
-        let mut wall = self.clock.wall_time();
         self.handle_items(state, now, received, inputs);
         while self.conns.read_slice(&mut intake, self.clock.now(), received) {
             // L4: read the clock again, because after a pause of the process a request may be newer
             // than the start of the slice.
-            now = self.clock.now();
             wall = self.clock.wall_time();
+            now = self.clock.now();
             self.handle_items(state, now, received, inputs);
         }
         inputs.insert(0, Input::WallTime(wall));

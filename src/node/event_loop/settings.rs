@@ -6,17 +6,14 @@ use std::sync::Arc;
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
+use crate::node::event_loop::clocks::name_or_count;
 use crate::node::event_loop::findings::Probes;
 use crate::node::event_loop::state::NodeState;
 use crate::node::event_loop::{FIRST_PROBE, Node};
-use crate::node::health::list;
 use crate::shard::Input;
 use crate::transport::admin::config_changes::ConfigState;
 use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::wal::SharedDisk;
-
-/// The maximum number of servers that a finding lists by name.
-const MAX_LISTED_SERVERS: usize = 6;
 
 /// The timeouts of the servers that are connected to this one: its peers, and its witnesses in
 /// other clusters.
@@ -53,10 +50,7 @@ impl OtherTimeouts {
             .filter(|(_, difference)| *difference == Some(first))
             .map(|(server, _)| server)
             .collect();
-        let whom = match servers.len() {
-            ..=MAX_LISTED_SERVERS => list(&servers),
-            many => format!("{many} other servers"),
-        };
+        let whom = name_or_count(&servers);
         let (name, ours, theirs) = first;
         let text = format!("[timeouts] {name} is {ours} here, and {theirs} at {whom}");
         Some(Finding::new(FindingKind::TimeoutsDiffer, text))

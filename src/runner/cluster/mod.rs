@@ -649,7 +649,9 @@ pub fn prepare<D: SharedDisk>(
     let snapshot_bytes = keep.snapshot_bytes();
     let keys = keep.keys as usize;
     let key_ms = keep.key_ms();
-    let limits = Limits { snapshot_bytes, keys, key_ms, highest_level, locks, ..Limits::default() };
+    let clock_offset = context.clock_offset();
+    let limits =
+        Limits { snapshot_bytes, keys, key_ms, highest_level, locks, clock_offset, ..Limits::default() };
     let journal_stored = journal::contiguous_end(wal.disk()).or_usage(server)?;
     let config = ServerConfig { server, topology: context.topology, timeouts, limits, journal_stored };
     let shard = drive::restore(config, clock.now(), rand::random(), &mut wal, recovered).or_usage(server)?;

@@ -222,6 +222,8 @@ impl Shard {
         self.session_expiry = SessionExpiry::default();
         self.recovery_step(now, RecoveryInput::Abandon, out);
         if leading.is_some() {
+            // L12: the last leader may have proposed the inherited slots a moment ago.
+            self.begin_commit_wait(now, self.replica.decided().next());
             self.session_expiry =
                 SessionExpiry::begin(now, self.settings.shared_timeouts.session_idle, &self.bank);
             for (id, _) in self.bank.locks().iter() {

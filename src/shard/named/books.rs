@@ -81,6 +81,16 @@ impl HistoryQuery {
         HistoryQuery { ask, arrived: now, goal: None, positions: None }
     }
 
+    /// The query, if this round has to find out what the present is without the help of all shards.
+    /// The highest time of all shards already covers every stamp that a client has seen (L12).
+    pub(crate) fn of_present(&self) -> Option<&Query> {
+        match &self.ask {
+            QueryRound::Time(query) if query.accounts().is_some() => Some(query),
+            QueryRound::Read { query, at: None } | QueryRound::CheckedRead { query, at: None } => Some(query),
+            _ => None,
+        }
+    }
+
     /// Advances the query as far as the state allows. The heartbeat round of the query must be
     /// confirmed (P5).
     pub(crate) fn advance(

@@ -6,6 +6,7 @@ pub(crate) mod books;
 pub(crate) mod copying;
 pub(crate) mod final_reads;
 pub(crate) mod journal;
+pub(crate) mod real_time;
 mod status;
 pub(super) mod turn;
 pub(crate) mod wall_clock;

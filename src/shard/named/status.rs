@@ -17,6 +17,17 @@ impl Shard {
         self.services.wall_clocks.majority_time(now, &self.settings)
     }
 
+    /// Whether the clocks that are missing could move [`Shard::agreed_wall_time`] far ahead.
+    pub(crate) fn is_time_in_doubt(&self, now: Time) -> bool {
+        let clocks = &self.services.wall_clocks;
+        self.agreed_wall_time(now).is_some_and(|wall| clocks.may_be_outvoted(wall, now, &self.settings))
+    }
+
+    /// Whether this server leads, and begins no reservations because it cannot tell the time (L4).
+    pub(crate) fn puts_off_holds(&self) -> bool {
+        self.services.wall_clocks.may_leap()
+    }
+
     /// The largest difference between two wall clocks of the cluster.
     pub fn clock_difference(&self, now: Time) -> Duration {
         let times = || self.wall_clocks(now).map(|(_, wall)| wall);

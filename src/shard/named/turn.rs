@@ -4,6 +4,7 @@
 //! more: a wall clock, the files of their journal, and a copy of these files when a shard splits.
 
 use super::journal::{ExcerptRequest, IndexReport, JournalProgress, JournalWork, needs_confirmation};
+use super::wall_clock::put_off_holds;
 use crate::bank::command::{self, MAX_COPY_BYTES, SplitStep, ValueStats};
 use crate::bank::named::Anchor;
 use crate::bank::{Bank, SlotEffects};
@@ -14,7 +15,7 @@ use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::shard::leadership::LeaderStatus;
 use crate::shard::proposing::admission::space_for_own_blocks;
-use crate::shard::proposing::requests::{KeySearch, ProposalQueue, ResponseTarget};
+use crate::shard::proposing::requests::{KeySearch, ProposalQueue, QueuedRequest, ResponseTarget};
 use crate::shard::{NamedMessage, Output, Shard};
 
 /// The reason for stepping down when a leader cannot look up old idempotency keys or statements.
@@ -101,6 +102,13 @@ impl Shard {
     /// The wall time for the slots of this turn, if this server leads and knows it (L4).
     pub(in crate::shard) fn wall_time(&self) -> Option<u64> {
         self.services.wall_clocks.agreed()
+    }
+
+    /// Called when a leader takes a request from its queue for the next slot.
+    pub(in crate::shard) fn before_batching(&self, queued: &mut QueuedRequest) {
+        if self.puts_off_holds() {
+            put_off_holds(queued);
+        }
     }
 
     /// Returns the reason why another server would be a better leader, if there is one.

@@ -5,6 +5,10 @@
 //! other their clock readings, and a leader uses the latest time that a majority of the clocks has
 //! reached. Nothing protects a cluster in which most clocks are wrong.
 //!
+//! That time lags, because readings take a while to arrive, and a stamp must not lag behind its
+//! request (L12). A leader therefore prefers its own clock while the majority has recently
+//! *vouched* for it, by being only a little behind.
+//!
 //! A reading that has waited in a socket, for example while the leader was stalled, looks like a
 //! clock that was set back. A reading that lags behind the peer's previous reading, or behind this
 //! server's clock if there is no previous one, is therefore used only after a later reading
@@ -17,22 +21,26 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use crate::bank::{Bank, command};
+use crate::bank::Bank;
+use crate::bank::command::{self, Command, KeyFinding};
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
-use crate::ledger::Stamp;
+use crate::ledger::{Kind, Stamp};
 use crate::shard::NamedMessage;
 use crate::shard::io::CoreSettings;
 use crate::shard::leadership::LeaderStatus;
-use crate::shard::proposing::requests::ProposalQueue;
+use crate::shard::proposing::requests::{KeySearch, ProposalQueue, QueuedRequest};
 
 /// The number of the receiver's election timeouts for which a reading stays valid. Servers send a
 /// reading once per shortest election timeout.
 const READING_LIFETIME_IN_ELECTIONS: u32 = 5;
+/// The number of configured election timeouts for which a majority vouches for a clock. A clock
+/// hardly drifts in that time, and the readings of a congested network have time to recover.
+const VOUCH_LIFETIME_IN_ELECTIONS: u32 = 100;
 /// Two readings agree if they differ by at most this duration or two heartbeat intervals, whichever
 /// is longer.
-const MIN_TOLERANCE: Duration = Duration::from_millis(100);
+const MIN_JITTER: Duration = Duration::from_millis(100);
 
 /// The time that a clock showed, in nanoseconds since 1970, and the monotonic time at which this
 /// server received it.
@@ -65,12 +73,22 @@ pub(crate) struct WallClocks {
     readings: VecMap<NodeId, ClockReading>,
     /// Readings that may be stale, and wait for a confirmation.
     unconfirmed: VecMap<NodeId, ClockReading>,
+    /// The last reading of this server's clock for which a majority has vouched.
+    vouched: Option<ClockReading>,
     /// The time at which this server next sends its reading to its peers.
     report_due: Time,
     /// The earliest time at which this leader may next propose to end expired reservations.
     tick_due: Time,
     /// The time for the slots of this turn, if this server leads and knows it.
     agreed: Option<u64>,
+    /// Whether `agreed` would leap forward if the missing readings arrived.
+    may_leap: bool,
+}
+
+/// The difference, in nanoseconds, that right clocks may seem to have. A cluster whose messages
+/// take longer than an election timeout cannot elect a leader.
+fn tolerance(settings: &CoreSettings) -> u64 {
+    (settings.timeouts.election() + settings.limits.clock_offset).as_nanos() as u64
 }
 
 impl WallClocks {
@@ -83,6 +101,13 @@ impl WallClocks {
     /// The wall time for the slots of this turn, if this server leads and knows it.
     pub(crate) fn agreed(&self) -> Option<u64> {
         self.agreed
+    }
+
+    /// Whether this turn's wall time may be far too early, because the clocks that this leader
+    /// hears of disagree, and the others are missing. A reservation that began now could end at
+    /// once.
+    pub(crate) fn may_leap(&self) -> bool {
+        self.may_leap
     }
 
     /// Records a reading of this server's clock. If the clock has jumped forward, the machine may
@@ -106,15 +131,15 @@ impl WallClocks {
         wall: u64,
         settings: &CoreSettings,
     ) {
-        let tolerance = MIN_TOLERANCE.max(2 * settings.timeouts.heartbeat()).as_nanos() as u64;
+        let jitter = MIN_JITTER.max(2 * settings.timeouts.heartbeat()).as_nanos() as u64;
         let WallClocks { readings, unconfirmed, .. } = self;
         let expected = readings.get(&peer).or(readings.get(&settings.me)).map(|last| last.estimate_at(now));
         let reading = ClockReading::new(wall, now, settings);
-        if expected.is_some_and(|expected| wall.saturating_add(tolerance) < expected) {
+        if expected.is_some_and(|expected| wall.saturating_add(jitter) < expected) {
             let first = unconfirmed
                 .get(&peer)
                 .filter(|first| now <= first.expires)
-                .filter(|first| first.estimate_at(now).abs_diff(wall) <= tolerance);
+                .filter(|first| first.estimate_at(now).abs_diff(wall) <= jitter);
             match first {
                 None => {
                     unconfirmed.insert(peer, reading);
@@ -127,6 +152,33 @@ impl WallClocks {
         }
         unconfirmed.remove(&peer);
         readings.insert(peer, reading);
+        self.vouch_for_own_clock(now, settings);
+    }
+
+    fn vouch_for_own_clock(&mut self, now: Time, settings: &CoreSettings) {
+        let Some(wall) = self.own_time(now, settings) else { return };
+        if self.majority_time(now, settings).is_some_and(|majority| wall <= majority + tolerance(settings)) {
+            let lifetime = settings.configured_timeouts.election() * VOUCH_LIFETIME_IN_ELECTIONS;
+            self.vouched = Some(ClockReading { wall, at: now, expires: now + lifetime });
+        }
+    }
+
+    fn own_time(&self, now: Time, settings: &CoreSettings) -> Option<u64> {
+        self.readings.get(&settings.me).map(|own| own.estimate_at(now))
+    }
+
+    /// The time on this server's clock, if a majority has vouched for it, and it has not been set
+    /// forward since.
+    fn vouched_time(&self, now: Time, settings: &CoreSettings) -> Option<u64> {
+        let vouched = self.vouched.filter(|vouched| now <= vouched.expires)?;
+        let latest = vouched.estimate_at(now) + settings.configured_timeouts.election().as_nanos() as u64;
+        self.own_time(now, settings).filter(|own| *own <= latest)
+    }
+
+    /// Whether a majority of the clocks may be far ahead of `wall`, counting the missing ones.
+    pub(crate) fn may_be_outvoted(&self, wall: u64, now: Time, settings: &CoreSettings) -> bool {
+        let near = self.times(now, settings).filter(|(_, time)| *time <= wall + tolerance(settings)).count();
+        near < settings.topology.roster().majority()
     }
 
     /// Estimates the current wall time of each server of the cluster from recent readings.
@@ -176,16 +228,42 @@ impl WallClocks {
         settings: &CoreSettings,
         queue: &mut ProposalQueue,
     ) {
-        self.agreed = if role.leads { self.majority_time(now, settings) } else { None };
+        let majority = if role.leads { self.majority_time(now, settings) } else { None };
+        self.agreed = majority.map(|majority| majority.max(self.vouched_time(now, settings).unwrap_or(0)));
+        self.may_leap = self.agreed.is_some_and(|wall| self.may_be_outvoted(wall, now, settings));
+
         let is_overdue = match (bank.ledger().next_deadline(), self.agreed) {
-            (Some(deadline), Some(wall)) => deadline <= wall,
+            (Some(deadline), Some(wall)) => {
+                deadline <= wall && queue.stamping_slots().all(|(_, proposed)| proposed < deadline)
+            }
             _ => false,
         };
         if is_overdue && self.tick_due <= now && !role.is_stepping_down {
             self.tick_due = now + settings.timeouts.heartbeat();
             let mut block = Vec::new();
             command::put_wall_time(&mut block);
-            queue.push_own(block);
+            queue.push_upkeep(block);
+        }
+    }
+}
+
+/// Makes the shard vote on each new `HOLD` in `queued` as if the search for its key had failed. Its
+/// coordinator then retries it for a while, and the other entries go ahead.
+pub(super) fn put_off_holds(queued: &mut QueuedRequest) {
+    let blocks = command::blocks(&queued.blocks.0).filter_map(|block| match block {
+        Ok(Command::Ledger(block)) => Some(block),
+        _ => None,
+    });
+    for (index, entry) in blocks.flat_map(|block| block.entries()).enumerate() {
+        if !matches!(entry.kind, Kind::Hold { .. }) {
+            continue;
+        }
+        let KeySearch { indexed_to, findings, .. } = queued.search.get_or_insert_default();
+        indexed_to.get_or_insert(0);
+        match findings.binary_search_by_key(&index, |(other, _)| *other) {
+            Ok(place) if findings[place].1 != KeyFinding::nothing() => {}
+            Ok(place) => findings[place].1 = KeyFinding::uncertain(),
+            Err(place) => findings.insert(place, (index, KeyFinding::uncertain())),
         }
     }
 }

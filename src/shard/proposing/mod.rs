@@ -49,6 +49,9 @@ impl Shard {
         while self.may_propose() {
             let Some((batch, value)) = self.next_batch(now, &mut free_sessions, out) else { continue };
             let slot = self.replica.propose(value, &mut out.paxos);
+            if batch.wall_time.is_some() {
+                self.begin_commit_wait(now, slot);
+            }
             self.requests.proposed(slot, batch);
         }
     }
@@ -63,7 +66,7 @@ impl Shard {
     ) -> Option<(ProposedBatch, Value)> {
         let mut batch = BatchBuilder::new(now, &self.requests, &self.settings.limits);
         while self.next_request().is_some_and(|next| batch.reserve(next, &self.settings.limits)) {
-            let next = self.requests.pop().expect("the front was just read");
+            let mut next = self.requests.pop().expect("the front was just read");
             let opens = next.size.opens;
             if opens > 0 {
                 let free =
@@ -78,6 +81,7 @@ impl Shard {
                 }
                 *free = free.saturating_sub(opens);
             }
+            self.before_batching(&mut next);
             batch.add(next, self.wall_time(), &self.requests, &self.bank, &self.settings.limits);
         }
         batch.finish(self.reads.drain().needs_outcomes())

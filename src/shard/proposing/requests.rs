@@ -108,6 +108,8 @@ pub(crate) struct ProposedRequest {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ProposedBatch {
     pub proposed_at: Time,
+    /// The wall time in the slot, if one of its blocks needs it. Only such a slot issues stamps.
+    pub wall_time: Option<u64>,
     /// The requests, in the order of their blocks.
     pub requests: Vec<ProposedRequest>,
     /// The number of sessions that the slot opens for clients.
@@ -150,6 +152,11 @@ impl ProposalQueue {
     /// Whether this leader has an *open slot*: one that is proposed and not applied yet.
     pub(crate) fn has_open_slots(&self) -> bool {
         !self.batches.is_empty()
+    }
+
+    /// The open slots that may issue stamps, in order, with their wall times.
+    pub(crate) fn stamping_slots(&self) -> impl DoubleEndedIterator<Item = (Slot, u64)> {
+        self.batches.iter().filter_map(|(slot, batch)| Some((*slot, batch.wall_time?)))
     }
 
     /// The number of sessions for clients that open slots will create.
@@ -279,16 +286,15 @@ pub(crate) struct BatchBuilder {
     /// The blocks of the request that was added last.
     last: Option<Value>,
     sequences: u64,
-    /// The wall time to write into the blocks, if one of them needs it.
-    wall_time: Option<u64>,
 }
 
 impl BatchBuilder {
     /// Begins a batch with memory for as much of `queue` as a slot can hold.
     pub(crate) fn new(now: Time, queue: &ProposalQueue, limits: &Limits) -> BatchBuilder {
         let bytes = Vec::with_capacity(queue.bytes().min(limits.batch_bytes));
-        let batch = ProposedBatch { proposed_at: now, requests: Vec::new(), opens: 0, new_keys: 0 };
-        BatchBuilder { batch, bytes, last: None, sequences: 0, wall_time: None }
+        let batch =
+            ProposedBatch { proposed_at: now, wall_time: None, requests: Vec::new(), opens: 0, new_keys: 0 };
+        BatchBuilder { batch, bytes, last: None, sequences: 0 }
     }
 
     /// Counts `next` towards the slot's limits, and returns whether it fits. The first request
@@ -319,7 +325,7 @@ impl BatchBuilder {
             batch.new_keys += admit_keys(&mut blocks, size.new_keys, capacity);
         }
         if size.needs_wall_time {
-            self.wall_time = self.wall_time.or(wall_time);
+            batch.wall_time = batch.wall_time.or(wall_time);
         }
         batch.requests.push(ProposedRequest { requester, request, blocks: size.blocks });
         let start = self.bytes.len();
@@ -336,12 +342,14 @@ impl BatchBuilder {
         if needs_outcomes {
             command::require_outcomes(&mut self.bytes);
         }
-        if let Some(wall_time) = self.wall_time {
+        if let Some(wall_time) = self.batch.wall_time {
             command::set_wall_time(&mut self.bytes, wall_time);
         }
         let value = match self.last? {
             // A single request needs no copy.
-            blocks if self.batch.requests.len() == 1 && self.wall_time.is_none() && !needs_outcomes => blocks,
+            blocks if self.batch.requests.len() == 1 && self.batch.wall_time.is_none() && !needs_outcomes => {
+                blocks
+            }
             _ => Value::from_slice(&self.bytes),
         };
         Some((self.batch, value))

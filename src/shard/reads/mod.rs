@@ -26,6 +26,7 @@ use crate::shard::leadership::direction::is_lock_stuck;
 use crate::shard::named::books::{HistoryQuery, HistoryQueryStep, TimeRaises};
 use crate::shard::named::final_reads::{FinalRead, FinalReads};
 use crate::shard::named::journal::JournalState;
+use crate::shard::named::real_time::{Freshness, TimeNeeded};
 use crate::shard::numbered::key_clock::KeyClock;
 use crate::shard::numbered::key_limit::keys_in_use;
 use crate::shard::proposing::admission::malformed;
@@ -77,8 +78,8 @@ struct PendingLeaderQuery {
     /// The heartbeat round that must be confirmed. `None` until the end of the turn in which the
     /// query arrived.
     round: Option<u64>,
-    /// The last decided slot when the query arrived. That slot must be applied first.
-    slot: Slot,
+    /// It covers at least the last decided slot when the query arrived.
+    freshness: Freshness,
     arrived: Time,
     deadline: Time,
     /// Whether [`Event::ReadWaits`] has been emitted for this query.
@@ -150,7 +151,8 @@ impl ReadPass {
     /// Whether the state includes everything that was decided when `read` arrived, provided that
     /// its round will be confirmed.
     fn is_current_for(&self, read: &PendingLeaderQuery) -> bool {
-        self.is_phase1_decided && read.slot <= self.applied
+        let Freshness { slot, time } = read.freshness;
+        self.is_phase1_decided && slot <= self.applied && time == TimeNeeded::Any
     }
 
     /// Whether `read` may be answered (P5).
@@ -268,7 +270,7 @@ impl WaitingReads {
         requester: ResponseTarget,
         request: u64,
         query: LeaderQuery,
-        decided: Slot,
+        freshness: Freshness,
         map: &AccountMap,
         settings: &CoreSettings,
     ) -> Result<(), ServerRefusal> {
@@ -305,7 +307,7 @@ impl WaitingReads {
             request,
             query,
             round: None,
-            slot: decided,
+            freshness,
             arrived: now,
             deadline,
             is_wait_reported: false,
@@ -398,6 +400,9 @@ impl WaitingReads {
         out: &mut Output,
     ) -> Option<(ResponseTarget, ShardResponse)> {
         while let Some(mut read) = pass.remaining.next() {
+            if let Some(time) = read.freshness.time.advance(view) {
+                self.time_raises.propose(now, time, view, queue);
+            }
             if pass.is_current_for(&read) {
                 self.advance_named_read(&mut read.query, view.bank);
             }

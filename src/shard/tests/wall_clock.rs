@@ -290,3 +290,162 @@ fn a_slow_clock_of_the_leader_vouches_for_no_reading() {
     shard.services.wall_clocks.record_peer_reading(now, S2, TODAY + 1, &shard.settings);
     assert_eq!(shard.agreed_wall_time(now), None, "L4");
 }
+
+const MILLI: u64 = 1_000_000;
+
+/// Returns the stamp that an opening gets at `now`, if the leader's clock shows `own`.
+fn time_of_opening(mut shard: Shard, now: Time, own: u64, peers: Vec<Input>) -> u64 {
+    turn_of_many(&mut shard, now, [clock(S1, own)].into_iter().chain(peers).chain([open()]).collect());
+    decide(&mut shard, now, 1);
+    shard.bank().ledger().time()
+}
+
+#[test]
+fn a_leader_uses_its_own_clock_unless_it_is_far_ahead_of_the_majority() {
+    for (lead, expected) in [(20 * MILLI, TODAY + 20 * MILLI), (SECOND, TODAY)] {
+        let (mut shard, now) = leader_of_three();
+        turn_of_many(&mut shard, now, vec![clock(S2, TODAY), clock(S3, TODAY)]);
+        assert_eq!(time_of_opening(shard, now, TODAY + lead, vec![clock(S2, TODAY)]), expected, "L12");
+    }
+}
+
+#[test]
+fn a_leader_keeps_to_its_own_clock_while_readings_lag() {
+    let (mut shard, now) = leader_of_three();
+    turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY)]);
+    let lagging = (1..=9).map(|n| clock(S2, TODAY - n * 100 * MILLI));
+    assert_eq!(time_of_opening(shard, now, TODAY, lagging.collect()), TODAY, "L12");
+}
+
+#[test]
+fn a_clock_that_is_set_forward_loses_the_trust_of_its_leader() {
+    let (mut shard, now) = leader_of_three();
+    turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY)]);
+    turn_of_many(&mut shard, now, vec![clock(S1, TODAY + YEAR), clock(S2, TODAY)]);
+
+    let passed = 150 * MILLI;
+    let later = now + Duration::from_nanos(passed);
+    let time = time_of_opening(shard, later, TODAY + YEAR + passed, vec![clock(S2, TODAY + passed)]);
+    assert_eq!(time, TODAY + passed, "L4");
+}
+
+#[test]
+fn a_slot_with_stamps_is_decided_when_the_offset_has_passed_whatever_the_clocks_show() {
+    let offset = Duration::from_millis(25);
+    let (mut shard, now) = leader_of_three();
+    shard.settings.limits.clock_offset = offset;
+    turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY), open()]);
+    assert!(decide(&mut shard, now, 1).replies.is_empty(), "L12");
+    assert!(shard.next_deadline() <= now + offset);
+
+    let timer = || vec![clock(S1, TODAY - YEAR), Input::Timer { random: 0 }];
+    assert!(turn_of_many(&mut shard, now + offset / 2, timer()).replies.is_empty(), "L12");
+    assert_eq!(turn_of_many(&mut shard, now + offset, timer()).replies.len(), 1);
+}
+
+#[test]
+fn a_new_leader_waits_for_the_offset_before_its_first_decision() {
+    let (mut shard, now) = leader_of_three();
+    shard.settings.limits.clock_offset = Duration::from_millis(25);
+    shard.leading = None;
+    shard.handle_leadership_change(now, &mut Output::default());
+    shard.replica.propose(Value::noop(), &mut Default::default());
+    turn(&mut shard, now, clock(S1, TODAY));
+
+    decide(&mut shard, now, 1);
+    assert_eq!(shard.replica().decided(), Slot(0), "L12");
+    turn(&mut shard, now + Duration::from_millis(25), Input::Timer { random: 0 });
+    assert_eq!(shard.replica().decided(), Slot(1));
+}
+
+#[test]
+fn a_read_waits_for_the_open_slots_that_may_change_its_account() {
+    let own = account_in(BOTH[0]);
+    let other: Account = own.to_string().replace("EUR", "USD").parse().expect("a name");
+    let local = |seq, request: ledger::Request| execute(seq, &BOTH[..1], &request);
+    let hold = ledger::Request::hold("h", &own, &own.world(), Amount(5), Duration::from_secs(9));
+    for (request, seconds, must_wait) in [
+        (ledger::Request::deposit("d", &own, Amount(1)), 0, true),
+        (ledger::Request::void("h", &own), 0, true),
+        (ledger::Request::open(&other, Limit::NONE), 0, false),
+        (ledger::Request::open(&other, Limit::NONE), 9, true),
+    ] {
+        let (mut shard, now) = leader_of_three();
+        turn_of_many(
+            &mut shard,
+            now,
+            vec![clock(S1, TODAY), clock(S2, TODAY), open(), local(2, hold.clone())],
+        );
+        decide(&mut shard, now, 1);
+        let wall = TODAY + seconds * SECOND;
+        turn_of_many(&mut shard, now, vec![clock(S1, wall), clock(S2, wall), local(3, request.clone())]);
+
+        let read = ShardRequest::Account { request: 9, account: own.clone(), settled: None, range_code: 0 };
+        turn(&mut shard, now, Input::Request { client: ClientId(1), request: read });
+        let has_answer = |out: Output| out.replies.iter().any(|(_, reply)| reply.number() == 9);
+        assert_eq!(has_answer(confirm(&mut shard, now, 99, 1)), !must_wait, "L12: {request}");
+        assert_eq!(has_answer(decide(&mut shard, now, 2)), must_wait, "{request}");
+    }
+}
+
+#[test]
+fn a_hold_waits_while_a_missing_clock_could_end_it() {
+    let slow = TODAY - 900 * SECOND;
+    let [from, to] = BOTH.map(account_in);
+    let ttl = Duration::from_secs(600);
+    let hold = |seq| execute(seq, &BOTH[..1], &ledger::Request::hold("k", &from, &to, Amount(5), ttl));
+    let deposit = execute(3, &BOTH[..1], &ledger::Request::deposit("d", &from, Amount(7)));
+    let (mut shard, now) = leader_of_three();
+
+    turn_of_many(&mut shard, now, vec![clock(S1, slow), clock(S2, TODAY), open(), hold(2), deposit]);
+    decide(&mut shard, now, 1);
+    let info = shard.bank().ledger().account(&from).expect("it is open");
+    assert_eq!((info.balance, info.reserved), (7, 0), "L4: only the hold waits");
+
+    turn_of_many(&mut shard, now, vec![clock(S3, TODAY), hold(4)]);
+    decide(&mut shard, now, 2);
+    assert_eq!(shard.bank().ledger().next_deadline(), Some(TODAY + 600 * SECOND));
+}
+
+#[test]
+fn a_read_raises_the_time_while_a_server_may_hold_votes_that_the_election_has_not_seen() {
+    let old_votes = |count| vec![(Ballot::new(0, S3), Value::noop()); count];
+    for (votes_of_s3, must_raise) in [(None, true), (Some(3), true), (Some(2), false)] {
+        let (mut shard, now) = leader_with(old_votes(1));
+        if let Some(votes) = votes_of_s3.map(old_votes) {
+            let ballot = shard.replica().promised();
+            let late =
+                Promise { ballot, decided: Slot::ZERO, votes, loss: None, incarnation: DISK, voter: true };
+            turn(&mut shard, now, Input::Peer { from: S3, message: Message::Promise(late).into() });
+        }
+        turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY), open()]);
+        decide(&mut shard, now, 2);
+
+        let wall = TODAY + 50 * MILLI;
+        let account = account_in(BOTH[0]);
+        let request = ShardRequest::Account { request: 9, account, settled: None, range_code: 0 };
+        let read = Input::Request { client: ClientId(1), request };
+        turn_of_many(&mut shard, now, vec![clock(S1, wall), clock(S2, wall), read]);
+        assert_eq!(confirm(&mut shard, now, 99, 2).replies.is_empty(), must_raise, "L12: {votes_of_s3:?}");
+        if must_raise {
+            assert_eq!(decide(&mut shard, now, 3).replies.len(), 1);
+            assert_eq!(shard.bank().ledger().time(), wall, "a vote that returns gets a later stamp");
+        }
+    }
+}
+
+#[test]
+fn the_end_of_a_reservation_holds_up_no_request() {
+    let (mut shard, now) = leader_of_three();
+    let [from, to] = BOTH.map(account_in);
+    let local = |seq, request: ledger::Request| execute(seq, &BOTH[..1], &request);
+    let deposit = |seq: u64| local(seq, ledger::Request::deposit(&seq.to_string(), &from, Amount(1)));
+    let hold = local(2, ledger::Request::hold("k", &from, &to, Amount(5), Duration::from_secs(1)));
+    turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY), open(), hold]);
+    decide(&mut shard, now, 1);
+    turn(&mut shard, now, deposit(3));
+
+    turn_of_many(&mut shard, now, vec![clock(S1, TODAY + SECOND), clock(S2, TODAY + SECOND)]);
+    turn(&mut shard, now, deposit(4));
+    assert_eq!((shard.queue().0, shard.replica().position()), (0, Slot(4)));
+}

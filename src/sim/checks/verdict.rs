@@ -160,7 +160,12 @@ fn answered_query(submitted: &SubmittedOp) -> Option<AnsweredQuery> {
     else {
         return None;
     };
-    Some(AnsweredQuery { query: (**query).clone(), invoked: submitted.invoked, answer: (**answer).clone() })
+    Some(AnsweredQuery {
+        query: (**query).clone(),
+        invoked: submitted.invoked,
+        answered: submitted.answered?,
+        answer: (**answer).clone(),
+    })
 }
 
 impl World {
@@ -190,6 +195,7 @@ impl World {
             queries: self.all_submissions().filter_map(|(_, submitted)| answered_query(submitted)).collect(),
             events: self.checker.events.clone(),
             accounts: self.checker.named_accounts(),
+            has_good_clocks: self.checker.has_good_clocks(),
         }
     }
 

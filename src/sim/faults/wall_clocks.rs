@@ -2,6 +2,8 @@
 //! reservations (L4). They differ, drift, and are set forward and back. One of them may be wrong by
 //! years, and so may all clocks of one cluster.
 
+use std::time::Duration;
+
 use crate::base::config::Roster;
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId, Time};
@@ -30,6 +32,11 @@ pub struct WallFaults {
 }
 
 impl WallFaults {
+    /// Returns steady clocks that differ by at most `offset`.
+    pub(crate) fn within(offset: Duration) -> WallFaults {
+        WallFaults { spread_us: offset.as_micros() as u64, ..WallFaults::default() }
+    }
+
     pub(crate) fn draw(rng: &mut SplitMix64, roster: Roster) -> WallFaults {
         let servers: Vec<NodeId> = roster.servers().collect();
         let stray = servers[rng.below(servers.len() as u64) as usize];

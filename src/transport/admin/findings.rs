@@ -74,6 +74,8 @@ named_enum! {
         ShardFromThePast => "shard-from-the-past",
         /// This server's wall clock differs from those of at least half of the servers (L4).
         ClockDiffers => "clock-differs",
+        /// This server's wall clock is behind others by more than the configured offset (L12).
+        ClockOffset => "clock-offset",
         /// The stamps of this server's shard are far ahead of the clocks of its cluster (L4).
         StampsAhead => "stamps-ahead",
         /// This server's gateway has requests, and has completed none for a long time (Q2).
@@ -132,6 +134,7 @@ impl FindingKind {
             FindingKind::UsersFileBehind
             | FindingKind::UsersUnconfirmed
             | FindingKind::LevelHeld
+            | FindingKind::ClockOffset
             | FindingKind::HandoverPending
             | FindingKind::Rejoining => Severity::Note,
             _ => Severity::Fault,

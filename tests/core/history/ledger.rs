@@ -42,8 +42,8 @@ fn verdict(requests: &[Request]) -> String {
         });
     }
     let (reads, queries, accounts) = Default::default();
-    let transcript =
-        Transcript { map: topology.placement().founding_map(), writes, reads, queries, events, accounts };
+    let map = topology.placement().founding_map();
+    let transcript = Transcript { map, writes, reads, queries, events, accounts, has_good_clocks: true };
     transcript.check().expect_err("the last request must not take effect").to_string()
 }
 
@@ -103,7 +103,7 @@ fn statement(run: &mut Transcript) -> Option<&mut Page> {
 /// Falsifies a run. Returns `None` if the run has nothing of the kind.
 type Falsification = fn(&mut Transcript) -> Option<()>;
 
-const FALSIFICATIONS: [(&str, Falsification); 14] = [
+const FALSIFICATIONS: [(&str, Falsification); 15] = [
     ("T2", |run| across(run).map(|at| drop(run.events.remove(at)))),
     ("L3", |run| across(run).map(|at| run.events[at].stamp = run.events[at].vote.stamp)),
     ("L3", |run| answer(run, WriteReply::Stamped(Stamp::ZERO))),
@@ -148,7 +148,18 @@ const FALSIFICATIONS: [(&str, Falsification); 14] = [
     ("J4", |run| {
         let AppliedEvent { stamp, request, .. } = run.events.first()?;
         let query = Query::Balances { accounts: vec![request.account().clone()], at: Some(*stamp) };
-        run.queries.push(AnsweredQuery { query, invoked: u64::MAX, answer: Err(Unread::Future) });
+        run.queries.push(AnsweredQuery {
+            query,
+            invoked: u64::MAX,
+            answered: u64::MAX,
+            answer: Err(Unread::Future),
+        });
+        Some(())
+    }),
+    // The first transaction was sent after all answers.
+    ("L12", |run| {
+        let at = acknowledged(run).filter(|_| run.has_good_clocks)?;
+        run.writes[at].invoked = u64::MAX;
         Some(())
     }),
 ];

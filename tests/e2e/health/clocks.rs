@@ -12,11 +12,15 @@ use crate::support::run;
 
 const HOUR: u64 = 3600;
 
-/// Lets a program see a wall clock that is five hours ahead.
-fn ahead(mut command: Command) -> Command {
+/// Lets a program see a wall clock that is off by `error`, such as `-15m`.
+pub fn with_clock(error: &str, mut command: Command) -> Command {
     command.env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1");
-    command.env("FAKETIME", "+5h").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    command.env("FAKETIME", error).env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
     command
+}
+
+fn ahead(command: Command) -> Command {
+    with_clock("+5h", command)
 }
 
 fn hours_ahead(seconds: u64) -> u64 {

@@ -221,6 +221,7 @@ impl Checker {
         });
         let ended: Vec<(TxnId, InDoubtYes)> = ended.collect();
         let before: u64 = expected.time;
+        let earlier_events = self.events.len();
         done.extend(ended.iter().map(|(id, _)| *id));
         for event in effects.events.iter() {
             if let Some(cut) = event.cut() {
@@ -261,6 +262,9 @@ impl Checker {
         }
         if log.bank.ledger().has_buckets() {
             expected.follow_state(&log.bank, wall, before);
+        }
+        if self.events[earlier_events..].iter().any(|event| event.until.is_some()) {
+            self.check_start_of_reservation(shard, wall);
         }
         done
     }

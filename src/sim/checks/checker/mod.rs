@@ -172,7 +172,7 @@ impl Checker {
             sent_votes: SentVotes::default(),
             in_transit: 0,
             stopped: VecMap::new(),
-            walls: WallTimes::default(),
+            walls: WallTimes::new(limits.clock_offset),
             events: Vec::new(),
             raises: 0,
             logical_time: 0,

@@ -13,9 +13,8 @@ use crate::ledger::{Account, AccountInfo, Cause, Decline, Kind, NamedTransfer, R
 struct AnswerChecker<'a> {
     map: &'a BucketMap,
     transactions: &'a Transactions<'a>,
-    /// The states in the order of application, and in that of the stamps.
+    /// The states in the order of application.
     states: &'a States,
-    books: &'a States,
     /// For each transaction, the first logical time at which a client had received its stamp or a
     /// shard had applied it.
     known: &'a BTreeMap<Stamp, u64>,
@@ -28,12 +27,12 @@ pub(super) fn check(
     books: &States,
     known: &BTreeMap<Stamp, u64>,
 ) -> Result<(), Broken> {
-    let checker = AnswerChecker { map: &transcript.map, transactions, states, books, known };
+    let checker = AnswerChecker { map: &transcript.map, transactions, states, known };
     for write in &transcript.writes {
         checker.check_write(write)?;
     }
     for read in &transcript.reads {
-        checker.check_read(read)?;
+        check_read(read, &transcript.map, books, known)?;
     }
     Ok(())
 }
@@ -179,32 +178,36 @@ impl AnswerChecker<'_> {
         let window = self.states.window(&(home, account.clone()), |time, _| time <= invoked, answered);
         window.iter().any(|state| state.as_ref().map_or(decline.cause == Cause::UnknownAccount, holds))
     }
+}
 
-    /// Checks that a read shows the books at some stamp (L11), including every transaction that
-    /// was known when the read began. Each shard's part of `world` may be read at a different time.
-    fn check_read(&self, read: &AnsweredRead) -> Result<(), Broken> {
-        let AnsweredRead { account, invoked, answered, info } = read;
-        let window = |part| self.books.window(part, |_, stamp| self.known[&stamp] <= *invoked, *answered);
-        if let Some(home) = account.home_in(self.map) {
-            let part = (home, account.clone());
-            let states = window(&part);
-            ensure!(
-                states.iter().any(|state| info.fits(state.as_ref())),
-                "L11",
-                "{account} was read as {info:?}, but the books had one of {states:?}"
-            );
-            return Ok(());
-        }
-        let mut sums = BTreeSet::from([(0, 0)]);
-        for part in self.states.parts_of(account) {
-            let states = window(part).into_iter().flatten();
-            let add = |state: AccountInfo| {
-                sums.iter().map(move |sum| (sum.0 + state.balance, sum.1 + state.reserved))
-            };
-            sums = states.flat_map(add).collect();
-        }
-        let fits = matches!(info, ReadAnswer::Account(info) if sums.contains(&(info.balance, info.reserved)));
-        ensure!(fits, "T6", "{account} was read as {info:?}, but its parts added up to one of {sums:?}");
-        Ok(())
+/// Checks that a read shows the books at some stamp (L11), including every transaction that was
+/// `known` when the read began. Each shard's part of `world` may be read at a different time.
+pub(super) fn check_read(
+    read: &AnsweredRead,
+    map: &BucketMap,
+    books: &States,
+    known: &BTreeMap<Stamp, u64>,
+) -> Result<(), Broken> {
+    let AnsweredRead { account, invoked, answered, info } = read;
+    let window = |part| books.window(part, |_, stamp| known[&stamp] <= *invoked, *answered);
+    if let Some(home) = account.home_in(map) {
+        let part = (home, account.clone());
+        let states = window(&part);
+        ensure!(
+            states.iter().any(|state| info.fits(state.as_ref())),
+            "L11",
+            "{account} was read as {info:?}, but the books had one of {states:?}"
+        );
+        return Ok(());
     }
+    let mut sums = BTreeSet::from([(0, 0)]);
+    for part in books.parts_of(account) {
+        let states = window(part).into_iter().flatten();
+        let add =
+            |state: AccountInfo| sums.iter().map(move |sum| (sum.0 + state.balance, sum.1 + state.reserved));
+        sums = states.flat_map(add).collect();
+    }
+    let fits = matches!(info, ReadAnswer::Account(info) if sums.contains(&(info.balance, info.reserved)));
+    ensure!(fits, "T6", "{account} was read as {info:?}, but its parts added up to one of {sums:?}");
+    Ok(())
 }

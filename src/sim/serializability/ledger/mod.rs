@@ -11,6 +11,8 @@
 //!    must match the lines of the events, and in the end the accounts of the shards.
 //! 4. [`answers`] compares refusals with those states, and reads with the states in stamp order.
 //! 5. [`readings`] compares statements, past balances and the stream with the model's changes.
+//! 6. [`real_time`] compares the order of the stamps with that of the clients' requests and
+//!    answers.
 //!
 //! Every submission has a unique memo, which distinguishes it from other submissions with its
 //! idempotency key.
@@ -28,6 +30,7 @@ macro_rules! ensure {
 mod answers;
 mod model;
 mod readings;
+mod real_time;
 mod states;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,6 +176,7 @@ impl ReadAnswer {
 pub struct AnsweredQuery {
     pub query: Query,
     pub invoked: u64,
+    pub answered: u64,
     pub answer: Result<Reading, Unread>,
 }
 
@@ -189,6 +193,8 @@ pub struct Transcript {
     pub events: Vec<AppliedEvent>,
     /// The accounts of all shards at the end.
     pub accounts: BTreeMap<AccountPart, AccountInfo>,
+    /// Whether the clocks have met the condition under which stamps follow real time (L12).
+    pub has_good_clocks: bool,
 }
 
 /// A submission that took effect, or the expiry of its reservation.
@@ -235,6 +241,9 @@ impl Transcript {
         let past = Past { map: &self.map, transactions: &transactions, changes: &changes, known: &known };
         for query in &self.queries {
             past.check(query)?;
+        }
+        if self.has_good_clocks {
+            real_time::check(self, &books, &past)?;
         }
         Ok(())
     }

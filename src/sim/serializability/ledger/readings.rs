@@ -24,6 +24,14 @@ pub(super) struct Past<'a> {
     pub known: &'a BTreeMap<Stamp, u64>,
 }
 
+impl AnsweredQuery {
+    /// Returns the answer if it shows the books at one stamp. A list of reservations does not, so
+    /// its reader checks it instead.
+    fn snapshot(&self) -> Option<&Reading> {
+        self.answer.as_ref().ok().filter(|reading| !matches!(reading, Reading::List(_)))
+    }
+}
+
 impl AppliedTransaction<'_> {
     fn entry_kind(&self) -> EntryKind {
         if self.is_expiry { EntryKind::Expire } else { expected_kind(self.request.kind) }
@@ -60,31 +68,49 @@ fn select<T>(all: impl Iterator<Item = (Stamp, T)>, selection: Selection, settle
 
 impl Past<'_> {
     pub(super) fn check(&self, answered: &AnsweredQuery) -> Result<(), Broken> {
-        let AnsweredQuery { query, invoked, answer } = answered;
-        let reading = match answer {
-            // A list of reservations is not a consistent snapshot, so its reader checks it instead.
-            Ok(Reading::List(_)) => return Ok(()),
-            Ok(reading) => reading,
-            Err(why) => return self.check_refusal(query, *invoked, why),
-        };
+        self.check_freshness(answered)?;
+        let Some(reading) = answered.snapshot() else { return Ok(()) };
+
+        let query = &answered.query;
         let at = reading.at();
         ensure!(query.at().is_none_or(|requested| requested == at), "J4", "{query:?} is answered for {at}");
-        let concerns = |stamp: &Stamp| {
-            let mut changed = self.changes[stamp].keys().map(|(_, account)| account);
-            // A reservation has no line on `world`.
-            let pays = self.transactions[stamp].entry_kind().moves_money();
-            query.accounts().is_none_or(|requested| {
-                changed.any(|one| requested.contains(one) && (pays || !one.is_world()))
-            })
-        };
+        self.check_contents(query, reading, at)
+    }
+
+    /// Checks that an answer or a refusal takes account of all that was known before its query.
+    pub(super) fn check_freshness(&self, answered: &AnsweredQuery) -> Result<(), Broken> {
+        let AnsweredQuery { query, invoked, answer, .. } = answered;
+        if let Err(why) = answer {
+            return self.check_refusal(query, *invoked, why);
+        }
+        let Some(at) = answered.snapshot().map(Reading::at) else { return Ok(()) };
+
         let later = self.known.range(at..).filter(|(stamp, _)| at < **stamp && **stamp <= query.end());
-        let missed = later.filter(|(_, time)| *time <= invoked).map(|(stamp, _)| stamp).find(|s| concerns(s));
+        let mut known = later.filter(|(_, time)| *time <= invoked).map(|(stamp, _)| *stamp);
+        let missed = known.find(|stamp| self.concerns(*stamp, query));
         ensure!(
             missed.is_none(),
             "J4",
             "{query:?} is answered for {at}, although {missed:?} was known before"
         );
-        self.check_contents(query, reading, at)
+        Ok(())
+    }
+
+    /// Returns the last transaction that an answer includes.
+    pub(super) fn last_included(&self, answered: &AnsweredQuery) -> Option<Stamp> {
+        let end = answered.snapshot()?.at().min(answered.query.end());
+        let earlier = self.transactions.range(..=end).rev();
+        earlier.map(|(stamp, _)| *stamp).find(|stamp| self.concerns(*stamp, &answered.query))
+    }
+
+    /// Whether the transaction with `stamp` changes an account that `query` reads.
+    fn concerns(&self, stamp: Stamp, query: &Query) -> bool {
+        let mut changed = self.changes[&stamp].keys().map(|(_, account)| account);
+        // A reservation has no line on `world`.
+        let pays = self.transactions[&stamp].entry_kind().moves_money();
+        query
+            .accounts()
+            .is_none_or(|requested| changed.any(|one| requested.contains(one) && (pays || !one.is_world())))
     }
 
     fn check_refusal(&self, query: &Query, invoked: u64, why: &Unread) -> Result<(), Broken> {

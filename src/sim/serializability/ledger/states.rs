@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::model::{AccountChange, AccountChanges};
-use super::{AccountPart, AppliedEvent, Broken, Transactions, owner_at};
+use super::{AccountPart, AppliedEvent, Broken, ReadAnswer, Transactions, owner_at};
 use crate::base::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Kind, Stamp};
 
@@ -132,6 +132,11 @@ impl States {
         let reached = states[first.unwrap_or(0)..].iter().take_while(|after| after.decided_at <= end);
         let before = first.is_none().then(|| at_first(&part.1));
         before.into_iter().chain(reached.map(|after| Some(after.info.clone()))).collect()
+    }
+
+    /// Returns the stamp after which an account first gives `answer`.
+    pub(super) fn first_fit(&self, part: &AccountPart, answer: &ReadAnswer) -> Option<Stamp> {
+        self.parts.get(part)?.iter().find(|after| answer.fits(Some(&after.info))).map(|after| after.stamp)
     }
 
     /// The parts of `world` through which money has passed.
