@@ -217,7 +217,7 @@ impl<D: Disk> Wal<D> {
             }
             NeededFile::Snapshot(slot) if self.snapshots.contains(slot) => {
                 let opened = snapshot::open(disk, slot, &self.identity, false)?;
-                check(&snapshot::name(slot), &|file| opened.has_last_piece(file))
+                check(&snapshot::name(slot), &|file| opened.has_outer_pieces(file))
             }
             NeededFile::Segment(number) if self.needed_segments().contains(&number) => {
                 check_segment(disk, number, self.identity, self.segment_bytes)?;

@@ -175,11 +175,13 @@ impl Snapshot {
         })
     }
 
-    /// Whether the last piece has a header. An interrupted copy has zeros there (W5).
-    pub(super) fn has_last_piece(&self, file: &impl DiskFile) -> bool {
-        let mut header = [0; PIECE_HEADER as usize];
-        let offset = self.piece_offset(self.info.pieces().saturating_sub(1));
-        file.read_at(&mut header, offset).is_ok() && header.iter().any(|byte| *byte != 0)
+    /// Whether the first and the last piece have headers (W5). A file that was emptied while it was
+    /// written has zeros at its start, and an interrupted copy at its end.
+    pub(super) fn has_outer_pieces(&self, file: &impl DiskFile) -> bool {
+        [0, self.info.pieces().saturating_sub(1)].into_iter().all(|n| {
+            let mut header = [0; PIECE_HEADER as usize];
+            file.read_at(&mut header, self.piece_offset(n)).is_ok() && header.iter().any(|byte| *byte != 0)
+        })
     }
 
     fn piece_offset(&self, n: u64) -> u64 {
@@ -342,5 +344,56 @@ impl<F: DiskFile> SnapshotWriter<F> {
     /// Cancels the snapshot and removes its unfinished file.
     pub(crate) fn abandon<D: Disk<File = F>>(self, disk: &D) -> io::Result<()> {
         if self.file.is_some() { remove_if_present(disk, &name_new(self.slot())) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::config::Topology;
+    use crate::base::types::{NodeId, Origin};
+    use crate::wal::memdisk::MemDisk;
+
+    #[derive(Debug)]
+    struct ThreePieces;
+
+    impl Pieces for ThreePieces {
+        fn info(&self) -> SnapshotInfo {
+            SnapshotInfo { slot: Slot(7), digest: 0, bytes: 24, piece_bytes: 8 }
+        }
+
+        fn piece(&mut self, _: u64) -> io::Result<Vec<u8>> {
+            Ok(vec![1; 8])
+        }
+    }
+
+    #[test]
+    fn the_census_notices_a_snapshot_that_was_emptied_while_it_was_written() {
+        let topology = Topology::default();
+        let identity = DirectoryIdentity {
+            cluster_id: 1,
+            topology,
+            server: NodeId(1),
+            incarnation: 1,
+            origin: Origin::Founder,
+        };
+        let start =
+            RecoveryStart { group: 0, at: Position { segment: 1, offset: 0 }, high_water: Slot::ZERO };
+
+        for emptied_after in [None, Some(0), Some(1), Some(2)] {
+            let disk = MemDisk::new();
+            let mut writer = SnapshotWriter::new(Box::new(ThreePieces), start, false);
+            let written = (0..).find_map(|step| {
+                let written = writer.step(&disk, &identity, Ballot::ZERO).expect("a sound disk");
+                if emptied_after == Some(step) {
+                    disk.overwrite(&name_new(Slot(7)), Vec::new());
+                }
+                written
+            });
+
+            let file = disk.open(&name(Slot(7))).expect("a snapshot");
+            let is_intact = written.expect("an end").has_outer_pieces(&file);
+            assert_eq!(is_intact, emptied_after.is_none(), "W5: {emptied_after:?}");
+        }
     }
 }

@@ -22,8 +22,9 @@ use crate::sim::world::{SPIN_LIMIT, World};
 
 /// The number of consecutive turns without input in which a server may read its log.
 const READING_LIMIT: u32 = 10_000;
-/// The number of reads with which the census checks one file.
-const CENSUS_READS: u64 = 2;
+/// The reads with which the census checks one file. A snapshot takes the most: its header, and
+/// those of its first and last piece.
+const CENSUS_READS: u64 = 3;
 
 impl SimServer {
     /// Takes the inputs of a turn, including a timer that is due. If there is nothing to do, breaks
