@@ -2,9 +2,8 @@
 //! grammar.
 
 use clap::Subcommand;
-use shardpaxosbank::internal::bank::command::Intent;
 use shardpaxosbank::internal::cli::client::ClientRequest;
-use shardpaxosbank::internal::coordinator::Op;
+use shardpaxosbank::internal::coordinator::{NumberedRequest, Op};
 use shardpaxosbank::internal::grammar::{DEFAULT_HISTORY_COUNT, Numbered, parse_key};
 use shardpaxosbank::testset;
 use shardpaxosbank::types::{AccountId, KeyText, MAX_HISTORY, MAX_RESERVATION_SECONDS, Transfer, TxnId};
@@ -126,7 +125,7 @@ impl Request {
                 Numbered::Transfer { transfer: transfer(from, to, amount), id, key }.into()
             }
             Request::Transaction { transfers, key: Some(key), .. } => {
-                Op::Keyed { owner: None, key, transfers: transfers.into(), intent: Intent::Pay }
+                Op::Keyed { owner: None, key, request: NumberedRequest::pay(transfers.into()) }
             }
             Request::Transaction { transfers, id, .. } => Op::Transaction { id, transfers: transfers.into() },
             Request::Hold { from, to, amount, key, ttl } => {

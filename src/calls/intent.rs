@@ -63,11 +63,29 @@ impl Intent<Deadline> {
     }
 }
 
+impl Intent {
+    /// Turns the TTL of a reservation into a deadline. `now` is the time of the payer's shard.
+    pub(crate) fn starting_at(self, now: ShardTime) -> Intent<Deadline> {
+        match self {
+            Intent::Pay => Intent::Pay,
+            Intent::Hold(ttl) => Intent::Hold(Deadline(now + ttl.0)),
+            Intent::Post => Intent::Post,
+            Intent::Void => Intent::Void,
+            Intent::Cancel => Intent::Cancel,
+        }
+    }
+}
+
 impl<End> Intent<End> {
     /// Whether the operation needs an unused key. The other operations need an existing reservation
     /// under the key.
     pub(crate) fn takes_key(self) -> bool {
         matches!(self, Intent::Pay | Intent::Hold(_) | Intent::Cancel)
+    }
+
+    /// Whether the operation executes or reserves transfers. The others concern only their key.
+    pub(crate) fn has_transfers(self) -> bool {
+        !matches!(self, Intent::Void | Intent::Cancel)
     }
 
     /// Whether only the payer's shard takes part, wherever the receiver is.

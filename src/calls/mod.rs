@@ -4,6 +4,7 @@
 pub(crate) mod entry;
 pub(crate) mod failure;
 pub(crate) mod intent;
+pub(crate) mod numbered;
 pub(crate) mod op;
 pub(crate) mod outcome;
 mod remedy;
@@ -13,6 +14,7 @@ pub(crate) mod statement;
 
 pub(crate) use entry::{LedgerEntry, StampRecord};
 pub(crate) use intent::{Intent, Ttl};
+pub(crate) use numbered::NumberedRequest;
 pub(crate) use op::{Detail, Op, client_id_window};
 pub(crate) use outcome::{ControlOutcome, Found, Outcome, ReadOutcome, ShardReach, Unserved, WriteOutcome};
 pub(crate) use request::{EncodedRequest, RequestPacker};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use crate::calls::{EncodedRequest, Intent, Ttl};
+use crate::calls::{EncodedRequest, Intent, NumberedRequest, Ttl};
 
 use crate::base::hash::crc32c::crc32c;
 use crate::base::types::{AccountId, KeyText, Reason, Transfer, Transfers, TxnId, Value};
@@ -35,25 +35,14 @@ pub enum Op {
         id: Option<TxnId>,
         transfers: Transfers,
     },
-    /// A transaction of numbered accounts with an idempotency key of 1 to 128 bytes. The transfers
-    /// take effect at most once under this key, no matter who submits them or how often.
+    /// A request of numbered accounts with an idempotency key of 1 to 128 bytes. It takes effect at
+    /// most once under this key, no matter who submits it or how often.
     Keyed {
-        /// The account to which the key belongs. `None` means the payer with the lowest number.
+        /// The payer to which the key belongs, if the client names one for a payment or a post.
+        /// Otherwise it is the payer with the lowest number, or the only account.
         owner: Option<AccountId>,
         key: KeyText,
-        transfers: Transfers,
-        /// `Pay`, `Hold` or `Post`.
-        intent: Intent,
-    },
-    /// Releases the money that is reserved under a key of a numbered account.
-    Void {
-        account: AccountId,
-        key: KeyText,
-    },
-    /// Cancels an unused key of a numbered account, so that no later request with it takes effect.
-    Cancel {
-        account: AccountId,
-        key: KeyText,
+        request: NumberedRequest,
     },
     /// Lists the latest transfers of a numbered account, up to the given count.
     History(AccountId, u32),
@@ -119,32 +108,25 @@ impl Op {
         EncodedRequest::new(request.borrow()).into()
     }
 
+    /// The operation for a request of numbered accounts, whose key belongs to its default owner.
+    pub fn keyed(key: &[u8], request: NumberedRequest) -> Op {
+        Op::Keyed { owner: None, key: key.into(), request }
+    }
+
     /// Returns the intent of an operation that has a key of a numbered account.
     pub(crate) fn intent(&self) -> Option<Intent> {
-        match self {
-            Op::Keyed { intent, .. } => Some(*intent),
-            Op::Void { .. } => Some(Intent::Void),
-            Op::Cancel { .. } => Some(Intent::Cancel),
-            _ => None,
-        }
+        if let Op::Keyed { request, .. } = self { Some(request.intent()) } else { None }
     }
 
     /// The idempotency key, if it belongs to a numbered account.
     pub(crate) fn numbered_key(&self) -> Option<&KeyText> {
-        match self {
-            Op::Keyed { key, .. } | Op::Void { key, .. } | Op::Cancel { key, .. } => Some(key),
-            _ => None,
-        }
+        if let Op::Keyed { key, .. } = self { Some(key) } else { None }
     }
 
     /// The numbered accounts of a transaction. Some may be repeated.
     pub(crate) fn numbered_accounts(&self) -> impl Iterator<Item = AccountId> {
-        let owner = if let Op::Void { account, .. } | Op::Cancel { account, .. } = self {
-            Some(*account)
-        } else {
-            None
-        };
-        self.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to]).chain(owner)
+        let lone = if let Op::Keyed { request, .. } = self { request.lone_account() } else { None };
+        self.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to]).chain(lone)
     }
 
     /// Whether the client has given the operation an idempotency key.
@@ -155,7 +137,7 @@ impl Op {
 
     /// Whether the operation may change an account or a key.
     pub(crate) fn is_transaction(&self) -> bool {
-        matches!(self, Op::Ledger { .. } | Op::Sequence { .. } | Op::Void { .. } | Op::Cancel { .. })
+        matches!(self, Op::Ledger { .. } | Op::Sequence { .. } | Op::Keyed { .. })
             || !self.transfers().is_empty()
     }
 
@@ -194,7 +176,8 @@ impl Op {
     pub fn transfers(&self) -> &[Transfer] {
         match self {
             Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => std::slice::from_ref(transfer),
-            Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => transfers,
+            Op::Transaction { transfers, .. } => transfers,
+            Op::Keyed { request, .. } => request.transfers(),
             _ => &[],
         }
     }
@@ -206,21 +189,18 @@ impl Op {
 impl From<Numbered> for Op {
     #[inline]
     fn from(request: Numbered) -> Op {
-        let keyed = |key, transfer: Transfer, intent| Op::Keyed {
-            owner: None,
-            key,
-            transfers: [transfer].into(),
-            intent,
-        };
+        let keyed = |key, request| Op::Keyed { owner: None, key, request };
         match request {
-            Numbered::Transfer { transfer, key: Some(key), .. } => keyed(key, transfer, Intent::Pay),
+            Numbered::Transfer { transfer, key: Some(key), .. } => {
+                keyed(key, NumberedRequest::Transfer(transfer))
+            }
             Numbered::Transfer { transfer, id: Some(id), .. } => Op::WithClientId { id, transfer },
             Numbered::Transfer { transfer, .. } => Op::Transfer(transfer),
             Numbered::Hold { transfer, key, seconds } => {
-                keyed(key, transfer, Intent::Hold(Ttl(seconds * 1000)))
+                keyed(key, NumberedRequest::Hold { transfer, ttl: Ttl(seconds * 1000) })
             }
-            Numbered::Post { transfer, key } => keyed(key, transfer, Intent::Post),
-            Numbered::Void { account, key } => Op::Void { account, key },
+            Numbered::Post { transfer, key } => keyed(key, NumberedRequest::Post([transfer].into())),
+            Numbered::Void { account, key } => keyed(key, NumberedRequest::Void(account)),
             Numbered::FullBalance(account) => Op::Read(account, Detail::WithReserved),
             Numbered::Balance { account, .. } => Op::Read(account, Detail::Balance),
             Numbered::History { account, count } => Op::History(account, count),
@@ -245,10 +225,15 @@ impl From<grammar::Command> for Op {
             grammar::Command::Transact { account, key, transfers, posts } => Op::Keyed {
                 owner: Some(account),
                 key,
-                transfers,
-                intent: if posts { Intent::Post } else { Intent::Pay },
+                request: if posts {
+                    NumberedRequest::Post(transfers)
+                } else {
+                    NumberedRequest::pay(transfers)
+                },
             },
-            grammar::Command::Cancel { account, key } => Op::Cancel { account, key },
+            grammar::Command::Cancel { account, key } => {
+                Op::Keyed { owner: None, key, request: NumberedRequest::Cancel(account) }
+            }
         }
     }
 }
@@ -287,7 +272,7 @@ pub(crate) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
             }
         }
         Op::Read(account, _) | Op::History(account, _) => visit(account.0, true),
-        Op::Void { account, .. } | Op::Cancel { account, .. } => visit(account.0, true),
+        Op::Keyed { request, .. } if let Some(account) = request.lone_account() => visit(account.0, true),
         Op::Lookup(id) => visit(of_id(*id), true),
         _ => {
             let pays = op.intent().is_none_or(|intent| !intent.is_local());

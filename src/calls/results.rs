@@ -9,7 +9,8 @@ use crate::base::types::{Reason, Session};
 use crate::calls::failure::{Advice, Code, DeclinedRequest, Failure};
 use crate::calls::statement::Statement;
 use crate::calls::{
-    ControlOutcome, Found, Intent, Op, Outcome, ReadOutcome, Unserved, WriteOutcome, client_id_window,
+    ControlOutcome, Found, Intent, NumberedRequest, Op, Outcome, ReadOutcome, Unserved, WriteOutcome,
+    client_id_window,
 };
 use crate::ledger::follow_up::FollowUp;
 use crate::ledger::{AccountInfo, Cause, Decline, Kind, Mention, Reading, Request, Stamp};
@@ -98,7 +99,7 @@ fn refusal(op: &Op, outcome: WriteOutcome) -> Option<Failure> {
         }
         // A shard refuses no other valid amount.
         WriteOutcome::Aborted(Reason::InvalidAmount)
-            if let Op::Keyed { intent: Intent::Post, transfers, .. } = op
+            if let Op::Keyed { request: NumberedRequest::Post(transfers), .. } = op
                 && transfers.iter().all(|transfer| transfer.amount > 0) =>
         {
             Failure::AboveHold

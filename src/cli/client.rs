@@ -113,8 +113,7 @@ fn ask<T>(
 fn explain(config: &ClusterConfig, op: &Op, failure: &Failure) -> Option<String> {
     let transfer = match op {
         Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => Some(transfer),
-        Op::Keyed { transfers, .. } if transfers.len() == 1 => Some(&transfers[0]),
-        Op::Void { .. } | Op::Cancel { .. } => None,
+        Op::Keyed { request, .. } if request.transfers().len() <= 1 => request.transfers().first(),
         _ => return None,
     };
     match failure {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::base::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
-use crate::calls::{Intent, Op, Ttl, results};
+use crate::calls::{NumberedRequest, Op, Ttl, results};
 use crate::client::call::{Expiry, check_size};
 use crate::client::{Bank, Error};
 use crate::ledger::grammar::check_numbered;
@@ -46,7 +46,7 @@ impl Bank {
     /// [`Error::TransactionSize`]; [`Error::KeyLength`]; [`Error::KeyRefused`]; [`Error::Broken`].
     pub fn transact(&self, key: impl AsRef<[u8]>, transfers: &[Transfer]) -> Result<(), Error> {
         check_size(transfers)?;
-        self.write_with_key(key.as_ref(), transfers, Intent::Pay)
+        self.execute_keyed(None, key.as_ref(), NumberedRequest::pay(transfers.into()))
     }
 
     /// Reserves the money of `transfer` for the duration `time`, which is capped at the longest
@@ -60,7 +60,7 @@ impl Bank {
     pub fn hold(&self, key: impl AsRef<[u8]>, transfer: Transfer, time: Duration) -> Result<(), Error> {
         let most = Duration::from_secs(MAX_RESERVATION_SECONDS);
         let ms = time.min(most).as_millis().max(1) as u64;
-        self.write_with_key(key.as_ref(), &[transfer], Intent::Hold(Ttl(ms)))
+        self.execute_keyed(None, key.as_ref(), NumberedRequest::Hold { transfer, ttl: Ttl(ms) })
     }
 
     /// Executes a transfer with the money that [`Bank::hold`] reserved under `key`. If the amount
@@ -70,7 +70,7 @@ impl Bank {
     ///
     /// The same as for [`Bank::transact`], and [`Error::NotReserved`].
     pub fn post(&self, key: impl AsRef<[u8]>, transfer: Transfer) -> Result<(), Error> {
-        self.write_with_key(key.as_ref(), &[transfer], Intent::Post)
+        self.execute_keyed(None, key.as_ref(), NumberedRequest::Post([transfer].into()))
     }
 
     /// Releases the money that [`Bank::hold`] reserved under `key` in the account `from`.
@@ -79,7 +79,7 @@ impl Bank {
     ///
     /// The same as for [`Bank::post`].
     pub fn void(&self, key: impl AsRef<[u8]>, from: AccountId) -> Result<(), Error> {
-        self.execute_keyed(key.as_ref(), &Op::Void { account: from, key: key.as_ref().into() })
+        self.execute_keyed(None, key.as_ref(), NumberedRequest::Void(from))
     }
 
     /// Cancels an unused key of the account `from`, for as long as the bank remembers keys. Every
@@ -91,7 +91,7 @@ impl Bank {
     /// [`Reason::IdReused`](crate::base::types::Reason) means that a request with the key has
     /// already taken effect.
     pub fn cancel(&self, key: impl AsRef<[u8]>, from: AccountId) -> Result<(), Error> {
-        self.execute_keyed(key.as_ref(), &Op::Cancel { account: from, key: key.as_ref().into() })
+        self.execute_keyed(None, key.as_ref(), NumberedRequest::Cancel(from))
     }
 
     /// Like [`Bank::transact`], but the key belongs to the payer `account` instead of the payer
@@ -108,7 +108,9 @@ impl Bank {
         key: impl AsRef<[u8]>,
         transfers: &[Transfer],
     ) -> Result<(), Error> {
-        self.write_for_owner(account, key.as_ref(), transfers, Intent::Pay)
+        check_size(transfers)?;
+        check_numbered(account, transfers, false)?;
+        self.execute_keyed(Some(account), key.as_ref(), NumberedRequest::pay(transfers.into()))
     }
 
     /// Like [`Bank::post`] for the first transfer. The other transfers, such as a fee, are executed
@@ -119,34 +121,18 @@ impl Bank {
     /// The same as for [`Bank::post`].
     pub fn post_all(&self, key: impl AsRef<[u8]>, transfers: &[Transfer]) -> Result<(), Error> {
         check_size(transfers)?;
-        self.write_for_owner(transfers[0].from, key.as_ref(), transfers, Intent::Post)
+        let account = transfers[0].from;
+        check_numbered(account, transfers, true)?;
+        self.execute_keyed(Some(account), key.as_ref(), NumberedRequest::Post(transfers.into()))
     }
 
-    /// Executes a request whose key belongs to `account`.
-    fn write_for_owner(
+    /// Executes a request whose key belongs to `owner`, or else to the default owner.
+    fn execute_keyed(
         &self,
-        account: AccountId,
+        owner: Option<AccountId>,
         key: &[u8],
-        transfers: &[Transfer],
-        intent: Intent,
+        request: NumberedRequest,
     ) -> Result<(), Error> {
-        check_size(transfers)?;
-        check_numbered(account, transfers, intent == Intent::Post)?;
-        self.execute_keyed(
-            key,
-            &Op::Keyed { owner: Some(account), key: key.into(), transfers: transfers.into(), intent },
-        )
-    }
-
-    /// Executes a request whose key belongs to the payer with the lowest number.
-    fn write_with_key(&self, key: &[u8], transfers: &[Transfer], intent: Intent) -> Result<(), Error> {
-        self.execute_keyed(
-            key,
-            &Op::Keyed { owner: None, key: key.into(), transfers: transfers.into(), intent },
-        )
-    }
-
-    fn execute_keyed(&self, key: &[u8], op: &Op) -> Result<(), Error> {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Error::KeyLength { bytes: key.len() });
         }
@@ -156,6 +142,7 @@ impl Bank {
         let last_attempt = self.wall_time() + self.shared.key_lifetime.min(self.timeout + MAX_CLOCK_JUMP);
         let expiry = Expiry { deadline: self.deadline(), last_attempt: Some(last_attempt) };
         let interpret = |op: &Op, outcome, obstacle| results::of_write(op, &outcome, obstacle).map(drop);
-        self.call(&[op], expiry, interpret).remove(0)
+        let op = Op::Keyed { owner, key: key.into(), request };
+        self.call(&[&op], expiry, interpret).remove(0)
     }
 }

@@ -162,8 +162,7 @@ mod tests {
     use super::*;
     use crate::base::types::{AccountId, Transfer};
     use crate::calls::results;
-    use crate::calls::{Detail, Outcome, Unserved, WriteOutcome};
-    use crate::calls::{Intent, Ttl};
+    use crate::calls::{Detail, NumberedRequest, Outcome, Unserved, WriteOutcome};
     use crate::ledger::{Account, Amount, Decline, Mention, Request};
 
     const CALLERS: [CallerKind; 3] = [CallerKind::Independent, CallerKind::Ordered, CallerKind::Command];
@@ -175,11 +174,11 @@ mod tests {
     }
 
     fn keyed() -> Op {
-        with_intent(Intent::Pay)
+        Op::keyed(b"k", NumberedRequest::Transfer(TRANSFER))
     }
 
-    fn with_intent(intent: Intent<Ttl>) -> Op {
-        Op::Keyed { owner: None, key: b"k"[..].into(), transfers: [TRANSFER].into(), intent }
+    fn post() -> Op {
+        Op::keyed(b"k", NumberedRequest::Post([TRANSFER].into()))
     }
 
     fn declined(cause: Cause, mention: Mention) -> Outcome {
@@ -214,10 +213,10 @@ mod tests {
             (payment(), Outcome::Write(WriteOutcome::Unsupported), false),
             (keyed(), Outcome::Write(WriteOutcome::NotReserved), true),
             (keyed(), Outcome::Write(WriteOutcome::Aborted(Reason::IdReused)), true),
-            (with_intent(Intent::Post), Outcome::Write(WriteOutcome::Aborted(Reason::IdReused)), true),
-            (with_intent(Intent::Post), Outcome::Write(WriteOutcome::Aborted(Reason::InvalidAmount)), true),
+            (post(), Outcome::Write(WriteOutcome::Aborted(Reason::IdReused)), true),
+            (post(), Outcome::Write(WriteOutcome::Aborted(Reason::InvalidAmount)), true),
             (
-                Op::Cancel { account: TRANSFER.from, key: b"k"[..].into() },
+                Op::keyed(b"k", NumberedRequest::Cancel(TRANSFER.from)),
                 Outcome::Write(WriteOutcome::Aborted(Reason::IdReused)),
                 true,
             ),

@@ -52,6 +52,7 @@ use crate::bank::command::{EncodedRequest, TxnRange};
 use crate::base::config::{AccountMap, BucketMap, ClusterTimeouts, Cut, Limits, Roster, Timeouts, Topology};
 use crate::base::types::{NodeId, Reason, Session, Time, Transfer};
 pub(crate) use crate::calls::ShardReach;
+pub use crate::calls::numbered::NumberedRequest;
 pub use crate::calls::op::Op;
 pub use crate::calls::outcome::{ControlOutcome, Found, Outcome, ReadOutcome, Unserved, WriteOutcome};
 pub use crate::two_phase::CommitEvent;

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::bank::command::{Intent, Ttl};
 use crate::base::codec::{VERSION, WireFeature};
-use crate::base::types::{MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Time, Transfer};
-use crate::coordinator::{ControlOutcome, Input, Op, Outcome, WriteOutcome};
+use crate::base::types::{AccountId, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Time, Transfer};
+use crate::coordinator::{ControlOutcome, Input, NumberedRequest, Op, Outcome, WriteOutcome};
 use crate::gateway::{Gateway, OutcomeRecipient, ReplyShape, Sockets};
 use crate::ledger::read::MAX_WAIT_MS;
 use crate::ledger::{Query, grammar};
@@ -186,23 +185,9 @@ fn shorten_wait(op: &mut Op) {
 fn is_well_formed(op: &Op) -> bool {
     match op {
         Op::Transaction { transfers, .. } => (1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()),
-        Op::Keyed { owner: None, key, transfers, intent } => {
-            let max_transfers = if *intent == Intent::Pay { Transfer::MAX_PER_TRANSACTION } else { 1 };
-            let has_valid_intent = match intent {
-                Intent::Void | Intent::Cancel => false,
-                Intent::Hold(Ttl(ms)) => (1..=MAX_RESERVATION_SECONDS * 1000).contains(ms),
-                _ => true,
-            };
-            has_valid_intent
-                && (1..=MAX_KEY_BYTES).contains(&key.len())
-                && (1..=max_transfers).contains(&transfers.len())
+        Op::Keyed { owner, key, request } => {
+            (1..=MAX_KEY_BYTES).contains(&key.len()) && is_well_formed_request(*owner, request)
         }
-        Op::Keyed { owner: Some(account), key, transfers, intent } => {
-            matches!(intent, Intent::Pay | Intent::Post)
-                && (1..=MAX_KEY_BYTES).contains(&key.len())
-                && grammar::check_numbered(*account, transfers, *intent == Intent::Post).is_ok()
-        }
-        Op::Void { key, .. } | Op::Cancel { key, .. } => (1..=MAX_KEY_BYTES).contains(&key.len()),
         // The decoder has checked the request.
         Op::Ledger { .. } => true,
         Op::Query(query) => query.is_valid(),
@@ -211,10 +196,24 @@ fn is_well_formed(op: &Op) -> bool {
     }
 }
 
+/// Only a payment or a post may name the owner of its key, and a post of several transfers must.
+fn is_well_formed_request(owner: Option<AccountId>, request: &NumberedRequest) -> bool {
+    match (owner, request) {
+        (Some(owner), NumberedRequest::Transfer(_) | NumberedRequest::Transfers(_)) => {
+            grammar::check_numbered(owner, request.transfers(), false).is_ok()
+        }
+        (Some(owner), NumberedRequest::Post(all)) => grammar::check_numbered(owner, all, true).is_ok(),
+        (Some(_), _) => false,
+        (None, NumberedRequest::Post(all)) => all.len() == 1,
+        (None, NumberedRequest::Hold { ttl, .. }) => (1..=MAX_RESERVATION_SECONDS * 1000).contains(&ttl.0),
+        (None, _) => request.has_valid_size(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::AccountId;
+    use crate::calls::Ttl;
 
     /// A program that is not the library could send anything, and the coordinator would panic.
     #[test]
@@ -222,26 +221,25 @@ mod tests {
         let transfers =
             |count: usize| vec![Transfer { from: AccountId(1), to: AccountId(2), amount: 1 }; count];
         let transaction = |count| Op::Transaction { id: None, transfers: transfers(count).into() };
-        let keyed = |bytes: usize, count, intent| Op::Keyed {
-            owner: None,
-            key: vec![b'k'; bytes].into(),
-            transfers: transfers(count).into(),
-            intent,
-        };
-        let hold = |ms| Intent::Hold(Ttl(ms));
-        for op in [transaction(1), transaction(1000), keyed(128, 1000, Intent::Pay), keyed(1, 1, hold(5))] {
+        let keyed = |bytes: usize, request| Op::keyed(&vec![b'k'; bytes], request);
+        let pay = |count| NumberedRequest::pay(transfers(count).into());
+        let hold = |ms| NumberedRequest::Hold { transfer: transfers(1)[0], ttl: Ttl(ms) };
+        let void = NumberedRequest::Void(AccountId(1));
+        for op in [transaction(1), transaction(1000), keyed(128, pay(1000)), keyed(1, hold(5))] {
             assert!(is_well_formed(&op), "{op:?}");
         }
         for op in [
             transaction(0),
             transaction(1001),
-            keyed(0, 1, Intent::Pay),
-            keyed(129, 1, Intent::Pay),
-            keyed(1, 1, Intent::Void),
-            Op::Void { account: AccountId(1), key: b""[..].into() },
-            keyed(1, 2, Intent::Post),
-            keyed(1, 1, hold(0)),
-            keyed(1, 1, hold(u64::MAX)),
+            keyed(0, pay(1)),
+            keyed(129, pay(1)),
+            keyed(1, pay(0)),
+            keyed(1, pay(1001)),
+            Op::Keyed { owner: Some(AccountId(1)), key: b"k"[..].into(), request: void.clone() },
+            keyed(0, void),
+            keyed(1, NumberedRequest::Post(transfers(2).into())),
+            keyed(1, hold(0)),
+            keyed(1, hold(u64::MAX)),
             Op::History(AccountId(1), MAX_HISTORY + 1),
         ] {
             assert!(!is_well_formed(&op), "{op:?}");

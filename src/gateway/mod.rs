@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use mio::Waker;
 
-use crate::bank::command::Intent;
 use crate::base::clock::uptime;
 use crate::base::config::{Settings, Timeouts};
 use crate::base::hash::DenseMap;
 use crate::base::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::base::types::{AccountId, Reason, Time};
+use crate::calls::NumberedRequest;
 use crate::calls::failure::{Code, ErrorCounts, Failure};
 use crate::calls::op::reads_everything;
 use crate::calls::results;
@@ -395,7 +395,7 @@ impl Gateway {
             (MultiStep::Transaction { id, key, transfers }, _) => {
                 let transfers = transfers.into();
                 let op = match key {
-                    Some(key) => Op::Keyed { owner: None, key, transfers, intent: Intent::Pay },
+                    Some(key) => Op::Keyed { owner: None, key, request: NumberedRequest::pay(transfers) },
                     None => Op::Transaction { id, transfers },
                 };
                 self.submit(now, from, op, ReplyShape::Array).map(Err)

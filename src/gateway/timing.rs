@@ -25,12 +25,13 @@ impl Timing {
     ) -> Option<Timing> {
         let is_intra_shard = match op {
             Op::Ledger { request, .. } if !request.pays() => return None,
-            Op::Void { .. } | Op::Cancel { .. } => return None,
+            Op::Keyed { request, .. } if request.transfers().is_empty() => return None,
             _ if let Some(scope) = scope => scope == Scope::IntraShard,
             Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => {
                 accounts.scope_of(transfer)? == Scope::IntraShard
             }
-            Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => {
+            Op::Transaction { .. } | Op::Keyed { .. } => {
+                let transfers = op.transfers();
                 let home = accounts.home_of(transfers.first()?.from)?;
                 let mut is_intra_shard = true;
                 for transfer in transfers {

@@ -30,10 +30,11 @@ use std::time::Duration;
 
 use crossbeam::channel::{Receiver, never};
 
-use crate::bank::command::{Intent, Ttl};
+use crate::bank::command::Ttl;
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Ballot, NodeId, ShardId, Time, Transfer, TxnId};
 use crate::base::vec_map::VecMap;
+use crate::calls::NumberedRequest;
 use crate::calls::failure::Failure;
 use crate::calls::statement::Statement;
 use crate::coordinator::{
@@ -724,18 +725,15 @@ fn for_coordinator(row: &RowReport, tag: u64) -> TaggedOp {
 /// Returns the operation that a row requests.
 fn op_of(row: &RowReport) -> Op {
     if let (Some(RowKey { key, action }), Some(transfers)) = (&row.keyed, row.transfers()) {
-        let intent = match action {
-            Action::Pay => Intent::Pay,
-            Action::Hold { seconds } => Intent::Hold(Ttl(seconds * 1000)),
-            Action::Post => Intent::Post,
-            Action::Void => return Op::Void { account: transfers[0].from, key: key.as_bytes().into() },
+        let request = match action {
+            Action::Pay => NumberedRequest::pay(transfers[..].into()),
+            Action::Hold { seconds } => {
+                NumberedRequest::Hold { transfer: transfers[0], ttl: Ttl(seconds * 1000) }
+            }
+            Action::Post => NumberedRequest::Post(transfers[..].into()),
+            Action::Void => NumberedRequest::Void(transfers[0].from),
         };
-        return Op::Keyed {
-            owner: None,
-            key: key.as_bytes().into(),
-            transfers: transfers[..].into(),
-            intent,
-        };
+        return Op::keyed(key.as_bytes(), request);
     }
     match (&row.transaction, row.command) {
         (Some(transfers), _) => Op::Transaction { id: None, transfers: transfers[..].into() },

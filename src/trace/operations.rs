@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::recorder::{TraceEventKind, TraceRecording};
 use super::story::RowSubject;
-use crate::bank::command::Intent;
 use crate::base::config::{Scope, Topology};
 use crate::base::types::{ShardId, Time, Transfer};
+use crate::calls::NumberedRequest;
 use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
 
 /// Returns all transactions and balance reads of numbered accounts in the order in which they
@@ -58,7 +58,7 @@ fn described(topology: &Topology, op: &Op) -> Option<Value> {
     let transfers = op.transfers();
     let key = match op {
         Op::Transfer(_) | Op::WithClientId { .. } | Op::Transaction { .. } => None,
-        Op::Keyed { key, .. } | Op::Void { key, .. } | Op::Cancel { key, .. } => Some(key),
+        Op::Keyed { key, .. } => Some(key),
         Op::Read(account, _) => {
             return Some(json!({"kind": "balance", "account": account.0}));
         }
@@ -71,11 +71,12 @@ fn described(topology: &Topology, op: &Op) -> Option<Value> {
         Op::Ledger { .. } | Op::Account(_) | Op::NamedBalance(_) | Op::Query(_) => return None,
     };
     let fields = |t: &Transfer| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount});
-    let (kind, mut row) = match (op, transfers) {
-        (Op::Void { account, .. }, _) => ("void", json!({"from": account.0})),
-        (Op::Cancel { account, .. }, _) => ("cancel", json!({"from": account.0})),
-        (Op::Keyed { intent: Intent::Hold(_), .. }, [one, ..]) => ("hold", fields(one)),
-        (Op::Keyed { intent: Intent::Post, .. }, [one, ..]) => ("post", fields(one)),
+    let request = if let Op::Keyed { request, .. } = op { Some(request) } else { None };
+    let (kind, mut row) = match (request, transfers) {
+        (Some(NumberedRequest::Void(account)), _) => ("void", json!({"from": account.0})),
+        (Some(NumberedRequest::Cancel(account)), _) => ("cancel", json!({"from": account.0})),
+        (Some(NumberedRequest::Hold { transfer, .. }), _) => ("hold", fields(transfer)),
+        (Some(NumberedRequest::Post(_)), [one, ..]) => ("post", fields(one)),
         (_, [one]) => ("transfer", fields(one)),
         _ => ("transaction", json!({"transfers": transfers.iter().map(fields).collect::<Vec<_>>()})),
     };

@@ -239,7 +239,7 @@ impl ShardReplay {
                     _ => single_block(&command, i, id),
                 };
                 let alone = [take_guards(&mut guards, id), alone].concat();
-                let effect = self.apply_one(&alone, purpose, &transfers, has_key)?;
+                let effect = self.apply_one(&alone, purpose, net_changes(&command, &transfers), has_key)?;
                 all.push(ReplayedTxn { id, purpose, effect: Some(effect) });
             }
         }
@@ -258,16 +258,9 @@ impl ShardReplay {
         &mut self,
         block: &[u8],
         purpose: Purpose,
-        transfers: &[Transfer],
+        accounts: Vec<(AccountId, i64)>,
         has_key: bool,
     ) -> Option<TxnEffect> {
-        let mut accounts: Vec<(AccountId, i64)> = Vec::new();
-        for (account, amount) in transfers.iter().flat_map(|t| [(t.from, -t.amount), (t.to, t.amount)]) {
-            match accounts.iter_mut().find(|(known, _)| *known == account) {
-                Some((_, sum)) => *sum = sum.saturating_add(amount),
-                None => accounts.push((account, amount)),
-            }
-        }
         let mut in_this_shard = Vec::new();
         for (account, amount) in accounts {
             let known = self.balances.get(&account).copied();
@@ -305,6 +298,22 @@ impl ShardReplay {
         let is_duplicate = !is_new && purpose != Purpose::Fence;
         Some(TxnEffect { status, is_duplicate, changes })
     }
+}
+
+/// Returns the accounts of a transaction, each with the sum of its `transfers`. A void or a
+/// cancellation concerns only the account of its key.
+fn net_changes(command: &Command<'_>, transfers: &[Transfer]) -> Vec<(AccountId, i64)> {
+    let mut accounts: Vec<(AccountId, i64)> = Vec::new();
+    for (account, amount) in transfers.iter().flat_map(|t| [(t.from, -t.amount), (t.to, t.amount)]) {
+        match accounts.iter_mut().find(|(known, _)| *known == account) {
+            Some((_, sum)) => *sum = sum.saturating_add(amount),
+            None => accounts.push((account, amount)),
+        }
+    }
+    if accounts.is_empty() {
+        accounts.extend(command.attempt().map(|key| (key.account, 0)));
+    }
+    accounts
 }
 
 /// Whether a block has outcomes that apply only after a YES of its shard (O7).

@@ -12,10 +12,11 @@ use super::story::{self, RowStory, RowSubject, Story};
 use super::{
     Actor, MAX_EVENTS, Recorder, TraceEvent, TraceEventKind, TracePacket, TraceRecording, operations,
 };
-use crate::bank::command::{Intent, Ttl};
+use crate::bank::command::Ttl;
 use crate::bank::{KeyAnswer, TxnStatus};
 use crate::base::config::{Limits, Locks, Timeouts, Topology};
 use crate::base::types::{AccountId, ClientId, NodeId, Reason, ShardId, Time, Transfer};
+use crate::calls::NumberedRequest;
 use crate::coordinator::message::{self, ShardResponse};
 use crate::coordinator::{Detail, Op, Outcome, WriteOutcome};
 use crate::ledger::{Account, Amount, Limit, Request};
@@ -200,21 +201,22 @@ fn transactions_that_share_messages_share_the_steps_and_have_their_own_effects()
 fn balances_follow_reserved_money_until_its_time_is_over() {
     let (mut world, client) = world(TOPOLOGY);
     let recorder = record(&mut world);
-    let keyed = |key: &str, (from, to, amount), intent| {
-        let transfers = [Transfer { from: AccountId(from), to: AccountId(to), amount }].into();
-        Op::Keyed { owner: None, key: key.as_bytes().into(), transfers, intent }
+    let of = |(from, to, amount)| Transfer { from: AccountId(from), to: AccountId(to), amount };
+    let hold_for = |key: &str, transfer, ms| {
+        Op::keyed(key.as_bytes(), NumberedRequest::Hold { transfer: of(transfer), ttl: Ttl(ms) })
     };
-    let hold = |key, transfer| keyed(key, transfer, Intent::Hold(Ttl(60_000)));
+    let hold = |key, transfer| hold_for(key, transfer, 60_000);
+    let post = |key: &str, transfer| Op::keyed(key.as_bytes(), NumberedRequest::Post([of(transfer)].into()));
     let ops = [
         hold("a", (1, 2, 5)),
         transfer(1, 3, 7),
         hold("a", (1, 2, 5)),
-        keyed("a", (1, 2, 3), Intent::Post),
+        post("a", (1, 2, 3)),
         hold("b", (1, 5, 6)),
-        keyed("b", (1, 5, 4), Intent::Post),
+        post("b", (1, 5, 4)),
         hold("c", (1, 2, 2)),
-        Op::Void { account: AccountId(1), key: b"c"[..].into() },
-        keyed("d", (1, 2, 1), Intent::Hold(Ttl(1000))),
+        Op::keyed(b"c", NumberedRequest::Void(AccountId(1))),
+        hold_for("d", (1, 2, 1), 1000),
     ];
     let mut tags: Vec<u64> =
         ops.iter().flat_map(|op| run(&mut world, client, std::slice::from_ref(op))).collect();

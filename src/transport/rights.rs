@@ -53,9 +53,9 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), MissingRight> {
         Op::Query(query) => check_query(user, query),
         Op::Ledger { request, .. } => check_named(user, &request.entry()),
         Op::Read(_, _) | Op::History(..) | Op::Lookup(_) | Op::Open => check_numbered(user),
-        Op::Void { account, .. } | Op::Cancel { account, .. } => {
+        Op::Keyed { request, .. } if let Some(account) = request.lone_account() => {
             check_numbered(user)?;
-            require(user.has_treasury() || user.may_debit(*account), || MissingRight::Debit(*account))
+            require(user.has_treasury() || user.may_debit(account), || MissingRight::Debit(account))
         }
         // The account that owns an idempotency key is one of the payers, so this covers the right
         // to use the key.
@@ -144,11 +144,11 @@ fn act_of_treasury(request: &LedgerEntry<'_>) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use crate::calls::NumberedRequest;
     use crate::coordinator::Detail;
     use std::time::Duration;
 
     use super::*;
-    use crate::bank::command::Intent;
     use crate::base::types::Transfer;
     use crate::ledger::Request;
     use crate::ledger::{Amount, Direction, ListCursor, Query, Selection};
@@ -292,7 +292,9 @@ mod tests {
             assert_eq!(check(&treasurer(None, Some("bob/*")), &op), Ok(()));
         }
         let account = AccountId(5);
-        for op in [Op::Void { account, key: b"k"[..].into() }, Op::Cancel { account, key: b"k"[..].into() }] {
+        for op in [NumberedRequest::Void(account), NumberedRequest::Cancel(account)]
+            .map(|request| Op::keyed(b"k", request))
+        {
             assert_eq!(check(&user(Some("1-4"), None), &op), Err(MissingRight::Debit(AccountId(5))));
             assert_eq!(check(&user(Some("5"), None), &op), Ok(()));
             assert_eq!(check(&treasurer(Some("1-4"), None), &op), Ok(()));
@@ -315,8 +317,8 @@ mod tests {
             Op::Transfer(transfer),
             Op::WithClientId { id, transfer },
             Op::Transaction { id: None, transfers: [transfer].into() },
-            Op::Keyed { owner: None, key: key(), transfers: [transfer].into(), intent: Intent::Post },
-            Op::Keyed { owner: Some(account), key: key(), transfers: [transfer].into(), intent: Intent::Pay },
+            Op::Keyed { owner: None, key: key(), request: NumberedRequest::Post([transfer].into()) },
+            Op::Keyed { owner: Some(account), key: key(), request: NumberedRequest::Transfer(transfer) },
         ] {
             assert_eq!(check(&treasurer(None, Some("*")), &op), Err(MissingRight::Numbered), "{op:?}");
             assert_eq!(check(&user(Some("5"), Some("a/EUR")), &op), Ok(()), "{op:?}");

@@ -45,8 +45,8 @@ use std::str::FromStr;
 use goldenscript::{ArgumentConsumer, Command, Context};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
-use shardpaxosbank::internal::bank::command::{Intent, Ttl};
-use shardpaxosbank::internal::coordinator::{Detail, Op};
+use shardpaxosbank::internal::bank::command::Ttl;
+use shardpaxosbank::internal::coordinator::{Detail, NumberedRequest, Op};
 use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::sim::releases::Releases;
 use shardpaxosbank::internal::sim::{Endpoint, Harm, Options, TraceSink, Weather, World};
@@ -251,26 +251,31 @@ fn ledger_operation(request: &str) -> Result<Op, Box<dyn Error>> {
 }
 
 fn operation(name: &str, args: &mut Arguments) -> Result<Op, Box<dyn Error>> {
-    let keyed = |transfer, key: &str, intent| Op::Keyed {
-        owner: None,
-        key: key.as_bytes().into(),
-        transfers: [transfer].into(),
-        intent,
-    };
     Ok(match name {
         "transfer" => {
             let transfer = args.transfer()?;
             if let Some(key) = args.0.take_key("key") {
-                keyed(transfer, key, Intent::Pay)
+                Op::keyed(key.as_bytes(), NumberedRequest::Transfer(transfer))
             } else if let Some(id) = args.0.take_key("id") {
                 Op::WithClientId { id: txn(id)?, transfer }
             } else {
                 Op::Transfer(transfer)
             }
         }
-        "reserve" => keyed(args.transfer()?, args.word()?, Intent::Hold(Ttl(args.micros()? / 1000))),
-        "post" => keyed(args.transfer()?, args.word()?, Intent::Post),
-        "void" => Op::Void { account: args.account()?, key: args.word()?.as_bytes().into() },
+        "reserve" => {
+            let transfer = args.transfer()?;
+            let key = args.word()?;
+            let ttl = Ttl(args.micros()? / 1000);
+            Op::keyed(key.as_bytes(), NumberedRequest::Hold { transfer, ttl })
+        }
+        "post" => {
+            let request = NumberedRequest::Post([args.transfer()?].into());
+            Op::keyed(args.word()?.as_bytes(), request)
+        }
+        "void" => {
+            let request = NumberedRequest::Void(args.account()?);
+            Op::keyed(args.word()?.as_bytes(), request)
+        }
         "ask" => ledger_operation(args.word()?)?,
         "read" => Op::Read(args.account()?, Detail::Balance),
         "reserved" => Op::Read(args.account()?, Detail::WithReserved),

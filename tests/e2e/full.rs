@@ -17,9 +17,10 @@ use parking_lot::Mutex;
 use shardpaxosbank::config::{Timeouts, Topology};
 use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::status::{ServerRole, Status};
-use shardpaxosbank::internal::bank::command::Intent;
 use shardpaxosbank::internal::clock::Clock;
-use shardpaxosbank::internal::coordinator::{Detail, Op, Outcome, ReadOutcome, WriteOutcome};
+use shardpaxosbank::internal::coordinator::{
+    Detail, NumberedRequest, Op, Outcome, ReadOutcome, WriteOutcome,
+};
 use shardpaxosbank::internal::net::connections::{Audience, Context};
 use shardpaxosbank::internal::net::{Address, listen};
 use shardpaxosbank::internal::node::event_loop::{self, Control, poll_and_waker};
@@ -369,10 +370,10 @@ fn full_disks_give_keys_a_definite_answer_and_allow_books_and_freezing() {
     let account: Account = "ann/EUR".parse().expect("a name");
     let named = |request: Request| Op::Ledger { request: request.into(), user: Default::default() };
     let payments = |key: &str| {
-        let transfers = [Transfer { from: AccountId(1), to: AccountId(2), amount: 1 }].into();
+        let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
         vec![
             named(Request::deposit(key, &account, Amount(5))),
-            Op::Keyed { owner: None, key: key.as_bytes().into(), transfers, intent: Intent::Pay },
+            Op::keyed(key.as_bytes(), NumberedRequest::Transfer(transfer)),
         ]
     };
     bank.recovers();

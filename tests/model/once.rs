@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use shardpaxosbank::internal::bank::command::{Intent, Ttl};
+use shardpaxosbank::internal::bank::command::Ttl;
 use shardpaxosbank::internal::coordinator::WriteOutcome::{Aborted, Committed, NotReserved};
-use shardpaxosbank::internal::coordinator::{ControlOutcome, Op, Outcome, WriteOutcome};
+use shardpaxosbank::internal::coordinator::{ControlOutcome, NumberedRequest, Op, Outcome, WriteOutcome};
 use shardpaxosbank::types::Reason::IdReused;
-use shardpaxosbank::types::{AccountId, Time, Transfer, TxnId};
+use shardpaxosbank::types::{AccountId, Time, TxnId};
 use stateright::{Model, Property};
 
 use super::check::{explore_all, is_full};
@@ -112,34 +112,30 @@ fn race(title: &str, mut start: Pair, ops: [Op; 2], endings: Vec<Ending>) {
     explore_all(title, Race { start, endings, early_repeats: u8::from(is_full()) });
 }
 
-fn keyed(key: &str, intent: Intent, transfer: Transfer) -> Op {
-    Op::Keyed { owner: None, key: key.as_bytes().into(), transfers: [transfer].into(), intent }
-}
-
 /// Both clients have sessions and know the leaders and their clocks, and both accounts have 10.
 fn ready() -> Pair {
     let mut pair = Pair::new();
     for client in [0, 1] {
-        let too_much = keyed("first", Intent::Pay, transfer(11));
+        let too_much = Op::keyed(b"first", NumberedRequest::Transfer(transfer(11)));
         assert!(matches!(pair.complete(client, too_much).of_write(), Aborted(_)));
     }
     pair
 }
 
 fn pay(amount: i64) -> Op {
-    keyed("order", Intent::Pay, transfer(amount))
+    Op::keyed(b"order", NumberedRequest::Transfer(transfer(amount)))
 }
 
 fn reserve(amount: i64) -> Op {
-    keyed("order", Intent::Hold(Ttl(60_000)), transfer(amount))
+    Op::keyed(b"order", NumberedRequest::Hold { transfer: transfer(amount), ttl: Ttl(60_000) })
 }
 
 fn post(amount: i64) -> Op {
-    keyed("order", Intent::Post, transfer(amount))
+    Op::keyed(b"order", NumberedRequest::Post([transfer(amount)].into()))
 }
 
 fn void() -> Op {
-    Op::Void { account: AccountId(1), key: b"order"[..].into() }
+    Op::keyed(b"order", NumberedRequest::Void(AccountId(1)))
 }
 
 #[test]

@@ -110,7 +110,8 @@ pub fn put_transfers(out: &mut Vec<u8>, range: TxnRange, transfers: &[Transfer])
 /// Returns an upper bound for the size in bytes of a block for one transaction with `count`
 /// transfers.
 pub(crate) const fn transaction_bytes(participants: usize, count: usize) -> usize {
-    transfers_bytes(count + 1) + participants * size_of::<U16>() + size_of::<KeyRecord>() + MAX_KEY_BYTES
+    let records = if count == 0 { 1 } else { count };
+    transfers_bytes(records + 1) + participants * size_of::<U16>() + size_of::<KeyRecord>() + MAX_KEY_BYTES
 }
 
 /// Appends the block of one transaction. `participants` are in ascending order, and `transfers` are
@@ -124,10 +125,16 @@ pub fn put_transaction(
     fingerprint: Option<Fingerprint>,
     key: Option<AttemptKey<'_>>,
 ) {
+    // A void or a cancellation fills the place of its transfers, and of their hash.
+    let filler = key
+        .filter(|key| !key.intent.has_transfers())
+        .map(|key| [Transfer { from: key.account, to: key.account, amount: 0 }]);
+    let transfers = filler.as_ref().map_or(transfers, |filler| filler);
+
     let key_record = key.map(|key| KeyRecord {
         account: U64::new(key.account.0),
         until: U64::new(key.until),
-        contents: U128::new(key.contents),
+        contents: U128::new(filler.map_or(key.contents, |filler| hash_contents(&filler))),
         intent: key.intent.encode().map(U64::new),
     });
     let text = key.map_or(&[][..], |key| key.text);

@@ -34,7 +34,8 @@
 //!   accounts add a stamp for each: nanoseconds u64, shard u16.
 //! * Other numbered transactions take a block each. It lists the participants as u16, with their
 //!   number in the header. A record-sized hash of all transfers follows if a client chose the id.
-//!   Then come the key, if this shard stores it, and this shard's records.
+//!   Then come the key, if this shard stores it, and this shard's records. A block has at least
+//!   one record, so a void or a cancellation stores a transfer of 0 from its account to itself.
 //! * Named transactions (`named/block.rs`) each have 11 bytes for the result of the key search, and
 //!   an entry (`calls/entry.rs`).
 //! * Guards (`guards.rs`) and the steps of a split (`named/split.rs`) exist from level 6.
@@ -268,7 +269,15 @@ impl<'a> NumberedTransaction<'a> {
         self.key.map_or(Feature::Transactions, |key| key.intent.feature(self.records.len()))
     }
 
+    /// The transfers that concern the shard. A void and a cancellation have none.
     pub fn transfers(&self) -> impl ExactSizeIterator<Item = Transfer> + 'a {
+        let has_transfers = self.key.is_none_or(|key| key.intent.has_transfers());
+        let records = if has_transfers { self.records } else { &[] };
+        records.iter().map(TransferRecord::get)
+    }
+
+    /// The records as the log stores them, for listings of the log.
+    pub(crate) fn stored_records(&self) -> impl Iterator<Item = Transfer> + 'a {
         self.records.iter().map(TransferRecord::get)
     }
 }

@@ -202,7 +202,7 @@ impl NumberedAccounts {
             return Ok(None);
         };
         attempt.check_decided()?;
-        let transfer = transaction.transfers().next().expect("a transaction has a transfer");
+        let first = || transaction.transfers().next().expect("a hold or a post has a transfer");
         let change = match attempt.intent() {
             Intent::Pay => {
                 let entry = attempt.check_unused()?;
@@ -210,12 +210,14 @@ impl NumberedAccounts {
                 KeyChange::Pay(entry)
             }
             Intent::Hold(Deadline(until)) => {
+                let transfer = first();
                 let reservation = attempt.check_hold(transfer, until)?;
                 check_form(&transfer)?;
                 legs.push(self.leg(transfer.from, -transfer.amount).ok_or(Reason::UnknownAccount)?);
                 KeyChange::Reserve(reservation)
             }
             Intent::Post => {
+                let transfer = first();
                 let reservation = attempt.check_post(&transfer)?;
                 self.post_legs(&reservation, transaction.transfers(), takes_part, legs)?;
                 KeyChange::Post(reservation, transfer, attempt.hash_if_several(transfer))
@@ -225,7 +227,7 @@ impl NumberedAccounts {
             Intent::Void => KeyChange::Void(attempt.check_void()?),
             Intent::Cancel => {
                 let entry = attempt.check_unused()?;
-                self.leg(transfer.from, 0).ok_or(Reason::UnknownAccount)?;
+                self.balances.index(attempt.account()).ok_or(Reason::UnknownAccount)?;
                 KeyChange::Cancel(entry.key)
             }
         };

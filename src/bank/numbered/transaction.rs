@@ -6,7 +6,7 @@
 //! the same time: money that one transfer brings in can pay for another.
 
 use crate::base::config::AccountMap;
-use crate::base::types::{AccountId, Reason, ShardId, Transfer};
+use crate::base::types::{Reason, ShardId, Transfer};
 
 /// Checks the transfers of a transaction without looking at any state, and returns the shards of
 /// all accounts in ascending order.
@@ -27,12 +27,6 @@ pub(crate) fn participants(map: &AccountMap, transfers: &[Transfer]) -> Result<V
     shards.sort_unstable();
     shards.dedup();
     refusal.map_or(Ok(shards), Err)
-}
-
-/// Returns the account to which the idempotency key of these transfers belongs unless the client
-/// names one: the paying account with the lowest number.
-pub(crate) fn payer(transfers: &[Transfer]) -> AccountId {
-    transfers.iter().map(|transfer| transfer.from).min().expect("at least one transfer")
 }
 
 /// Checks a transfer without looking at the state, in order of precedence, and returns the shards
@@ -61,6 +55,7 @@ pub(crate) fn check_form(transfer: &Transfer) -> Result<(), Reason> {
 mod tests {
     use super::*;
     use crate::base::config::Topology;
+    use crate::base::types::AccountId;
 
     fn t(from: u64, to: u64, amount: i64) -> Transfer {
         Transfer { from: AccountId(from), to: AccountId(to), amount }

@@ -50,7 +50,7 @@ pub(crate) fn blocks(value: &[u8], letters: Letters) -> Vec<String> {
                 Some(Intent::Cancel) => "cancel".to_string(),
                 Some(Intent::Pay) | None => transfers,
             };
-            let listed = joined(transaction.transfers().map(|one| letters.transfer(&one)));
+            let listed = joined(transaction.stored_records().map(|one| letters.transfer(&one)));
             let colon = if listed.is_empty() { "" } else { ": " };
             format!("{what} of {id} for {}{colon}{listed}", shards.join(" "))
         }

@@ -43,7 +43,7 @@ use crate::base::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::base::types::{NodeId, Reason, Time};
 use crate::base::vec_map::VecMap;
 use crate::calls::failure::Failure;
-use crate::calls::{LedgerEntry, Op, Outcome, Unserved, WriteOutcome};
+use crate::calls::{LedgerEntry, NumberedRequest, Op, Outcome, Unserved, WriteOutcome};
 use crate::client::config_reload::ReloadedConfig;
 use crate::client::relay::links::{Links, Received, ReceivedItem};
 use crate::ledger::Query;
@@ -194,7 +194,9 @@ fn first_version(op: &Op) -> u32 {
         Op::Ledger { request, .. } => version_of(request.entry()),
         Op::Query(query) if matches!(**query, Query::Search(..)) => WireFeature::Searches.version(),
         Op::Account(_) | Op::NamedBalance(_) | Op::Query(_) => WireFeature::NamedAccounts.version(),
-        Op::Keyed { owner: Some(_), .. } | Op::Cancel { .. } => WireFeature::KeyOperations.version(),
+        Op::Keyed { owner: Some(_), .. } | Op::Keyed { request: NumberedRequest::Cancel(_), .. } => {
+            WireFeature::KeyOperations.version()
+        }
         _ => OLDEST_VERSION,
     }
 }

@@ -9,7 +9,7 @@ use super::*;
 use crate::base::codec;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{AccountId, ShardId, Transfer};
-use crate::calls::{ControlOutcome, Detail, Intent, ReadOutcome};
+use crate::calls::{ControlOutcome, Detail, NumberedRequest, ReadOutcome};
 use crate::client::{Bank, ClusterConfig};
 use crate::ledger::{Account, Request, Stamp};
 use crate::net::{Address, FrameReader, encode};
@@ -24,7 +24,7 @@ fn with_client_id(seq: u64) -> Op {
 }
 
 fn keyed() -> Op {
-    Op::Keyed { owner: None, key: b"rent"[..].into(), transfers: [PAYMENT].into(), intent: Intent::Pay }
+    Op::keyed(b"rent", NumberedRequest::Transfer(PAYMENT))
 }
 
 /// A relay and the listeners of its servers. No timeout passes during a test.

@@ -150,11 +150,7 @@ impl Front {
             Op::Transfer(transfer) => NumberedTxn::transfer(map, None, transfer).map(numbered),
             Op::WithClientId { id, transfer } => NumberedTxn::transfer(map, Some(id), transfer).map(numbered),
             Op::Transaction { id, transfers } => NumberedTxn::transfers(map, id, transfers).map(numbered),
-            Op::Keyed { owner, key, transfers, intent } => {
-                NumberedTxn::keyed(map, owner, key, transfers, intent).map(numbered)
-            }
-            Op::Void { account, key } => NumberedTxn::void(map, account, key).map(numbered),
-            Op::Cancel { account, key } => NumberedTxn::cancel(map, account, key).map(numbered),
+            Op::Keyed { owner, key, request } => NumberedTxn::keyed(map, owner, key, request).map(numbered),
             Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, driver, out),
             Op::Account(account) | Op::NamedBalance(account) => named(NamedRead::Account(account, None)),
             Op::Query(query) => named(NamedRead::Query(query)),

@@ -18,9 +18,10 @@ use std::time::Duration;
 
 use crate::bank::command::{AttemptKey, Deadline, Intent, LOOKUP_ONLY, ShardTime, hash_contents};
 use crate::bank::numbered::keys::hash_key;
-use crate::bank::numbered::transaction;
+use crate::calls::NumberedRequest;
+
 use crate::base::config::{AccountMap, ClusterTimeouts, Limits};
-use crate::base::types::{AccountId, KeyText, ShardId, Time, Transfer};
+use crate::base::types::{AccountId, KeyText, ShardId, Time};
 use crate::calls::outcome::{Outcome, WriteOutcome};
 use crate::coordinator::admission::readiness::NotAdmitted;
 use crate::coordinator::io::Output;
@@ -28,7 +29,7 @@ use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::clock::{ClockAges, KnownClock};
 use crate::coordinator::links::link::ShardLink;
 use crate::coordinator::message::ShardRequest;
-use crate::coordinator::numbered::transaction::{NumberedBody, NumberedTxn};
+use crate::coordinator::numbered::transaction::NumberedTxn;
 use crate::coordinator::transaction::Transaction;
 
 /// The parts of a request that depend on the time of its key's shard. All attempts have the same
@@ -61,17 +62,17 @@ pub(crate) struct IdempotencyKey {
 }
 
 impl IdempotencyKey {
-    /// Creates the key for `transfers`, which must be valid. The key belongs to `owner`, or else to
-    /// the payer with the lowest number.
+    /// Creates the key for `request`, which must be valid. The key belongs to `owner`, or else to
+    /// the default owner.
     pub(crate) fn new(
         map: &AccountMap,
         owner: Option<AccountId>,
         text: KeyText,
-        transfers: &[Transfer],
+        request: &NumberedRequest,
     ) -> IdempotencyKey {
-        let account = owner.unwrap_or_else(|| transaction::payer(transfers));
-        let contents = hash_contents(transfers);
-        let home = map.home_of(account).expect("the transfers are valid");
+        let account = owner.unwrap_or_else(|| request.default_owner());
+        let contents = hash_contents(request.transfers());
+        let home = map.home_of(account).expect("the request is valid");
         IdempotencyKey {
             account,
             home,
@@ -116,9 +117,9 @@ impl IdempotencyKey {
 
     /// Restarts the TTL of a reservation at `shard_time`. The time limit of its attempts stays
     /// (B4).
-    fn set_deadline(&mut self, body: &NumberedBody, shard_time: ShardTime) {
+    fn set_deadline(&mut self, body: &NumberedRequest, shard_time: ShardTime) {
         if let Some(terms) = &mut self.terms {
-            terms.intent = body.intent(shard_time);
+            terms.intent = body.intent().starting_at(shard_time);
         }
         self.has_stale_deadline = false;
     }
@@ -128,7 +129,7 @@ impl IdempotencyKey {
     fn prepare_attempt(
         &mut self,
         now: Time,
-        body: &NumberedBody,
+        body: &NumberedRequest,
         clock: KnownClock,
         attempt_ms: u64,
     ) -> Result<(), NotAdmitted> {
@@ -137,7 +138,7 @@ impl IdempotencyKey {
             return Ok(());
         }
         let Some(AttemptTerms { until, intent }) = self.terms else {
-            let intent = body.intent(clock.estimate(now));
+            let intent = body.intent().starting_at(clock.estimate(now));
             let has_capacity = !clock.is_full || !intent.takes_key();
             self.terms = Some(AttemptTerms {
                 until: if has_capacity { clock.now + attempt_ms } else { LOOKUP_ONLY },
@@ -217,7 +218,7 @@ pub(crate) fn await_clock(
     // A reservation's TTL starts now, so it needs a recent reading from the current leader. A
     // shard's time stands still while it stores no keys, and a new leader's time may be behind the
     // old leader's.
-    let is_hold = matches!(body, NumberedBody::Hold { .. });
+    let is_hold = matches!(body, NumberedRequest::Hold { .. });
     let is_new = |clock: &KnownClock| clock.at >= since;
     let is_exact =
         |clock: &KnownClock| link.leader() == Some(clock.from) && (is_new(clock) || age < ages.exact);

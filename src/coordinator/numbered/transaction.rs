@@ -1,12 +1,11 @@
 //! A transaction of numbered accounts: its effect on the accounts, and its identity.
 
-use std::borrow::Cow;
-
-use crate::bank::command::{self, Deadline, Fingerprint, Intent, ShardTime, Ttl, TxnRange};
+use crate::bank::command::{self, Fingerprint, TxnRange};
 use crate::bank::numbered::transaction::{self, validate};
 use crate::base::config::rules::Feature;
 use crate::base::config::{AccountMap, ClusterTimeouts, Limits};
 use crate::base::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer, Transfers, TxnId};
+use crate::calls::NumberedRequest;
 use crate::coordinator::admission::readiness::{Needs, NotAdmitted, TxnReadiness};
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
@@ -14,80 +13,18 @@ use crate::coordinator::message;
 use crate::coordinator::numbered::keyed::{self, IdempotencyKey};
 use crate::coordinator::transaction::{Participants, RetryIdentity, RetryReason, Transaction};
 
-/// The effect of a transaction on the accounts.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum NumberedBody {
-    Transfer(Transfer),
-    /// Two or more transfers that take effect atomically.
-    Transfers(Transfers),
-    /// Reserves the money of a transfer for a limited time.
-    Hold {
-        transfer: Transfer,
-        ttl: Ttl,
-    },
-    /// Executes one or more transfers. The first is paid with reserved money, and the rest of that
-    /// reservation is released.
-    Post(Transfers),
-    /// Releases money that is reserved in the account.
-    Void(AccountId),
-    /// Cancels an idempotency key of the account.
-    Cancel(AccountId),
-}
-
-impl NumberedBody {
-    fn new(transfers: Transfers, intent: Intent) -> NumberedBody {
-        match (intent, &transfers[..]) {
-            (Intent::Pay, &[transfer]) => NumberedBody::Transfer(transfer),
-            (Intent::Pay, all) if (2..=Transfer::MAX_PER_TRANSACTION).contains(&all.len()) => {
-                NumberedBody::Transfers(transfers)
-            }
-            (Intent::Hold(ttl), &[transfer]) => NumberedBody::Hold { transfer, ttl },
-            (Intent::Post, all) if (1..=Transfer::MAX_PER_TRANSACTION).contains(&all.len()) => {
-                NumberedBody::Post(transfers)
-            }
-            (Intent::Void | Intent::Cancel, _) => panic!("{intent:?} is an operation of its own"),
-            (_, all) => panic!("callers limit the number of transfers, but {intent:?} has {}", all.len()),
+/// Checks a request without looking at any state, and returns the shards that take part.
+fn route(map: &AccountMap, request: &NumberedRequest) -> Result<Participants, Reason> {
+    assert!(request.has_valid_size(), "callers limit the number of transfers");
+    let alone = |shard| Participants::of(&[shard]);
+    match request {
+        NumberedRequest::Transfer(one) => validate(map, one).map(|(from, to)| Participants::pair(from, to)),
+        NumberedRequest::Transfers(all) | NumberedRequest::Post(all) => {
+            Ok(Participants::of(&transaction::participants(map, all)?))
         }
-    }
-
-    /// The transfers as the log stores them. Its layout has no other place for an account, so a
-    /// void or a cancellation gets a transfer of 0 from the account to itself.
-    fn logged_transfers(&self) -> Cow<'_, [Transfer]> {
-        match self {
-            NumberedBody::Transfer(one) | NumberedBody::Hold { transfer: one, .. } => {
-                std::slice::from_ref(one).into()
-            }
-            NumberedBody::Transfers(all) | NumberedBody::Post(all) => all[..].into(),
-            &(NumberedBody::Void(from) | NumberedBody::Cancel(from)) => {
-                vec![Transfer { from, to: from, amount: 0 }].into()
-            }
-        }
-    }
-
-    /// Returns the intent as the log stores it. A reservation's TTL becomes a deadline, starting at
-    /// `now`, the time of the payer's shard.
-    pub(crate) fn intent(&self, now: ShardTime) -> Intent<Deadline> {
-        match self {
-            NumberedBody::Transfer(_) | NumberedBody::Transfers(_) => Intent::Pay,
-            NumberedBody::Hold { ttl, .. } => Intent::Hold(Deadline(now + ttl.0)),
-            NumberedBody::Post(_) => Intent::Post,
-            NumberedBody::Void(_) => Intent::Void,
-            NumberedBody::Cancel(_) => Intent::Cancel,
-        }
-    }
-
-    /// Checks the body without looking at any state, and returns the shards that take part.
-    fn route(&self, map: &AccountMap) -> Result<Participants, Reason> {
-        let alone = |shard| Participants::of(&[shard]);
-        match self {
-            NumberedBody::Transfer(one) => validate(map, one).map(|(from, to)| Participants::pair(from, to)),
-            NumberedBody::Transfers(all) | NumberedBody::Post(all) => {
-                Ok(Participants::of(&transaction::participants(map, all)?))
-            }
-            NumberedBody::Hold { transfer, .. } => validate(map, transfer).map(|(payer, _)| alone(payer)),
-            NumberedBody::Void(account) | NumberedBody::Cancel(account) => {
-                map.home_of(*account).map(alone).ok_or(Reason::UnknownAccount)
-            }
+        NumberedRequest::Hold { transfer, .. } => validate(map, transfer).map(|(payer, _)| alone(payer)),
+        NumberedRequest::Void(account) | NumberedRequest::Cancel(account) => {
+            map.home_of(*account).map(alone).ok_or(Reason::UnknownAccount)
         }
     }
 }
@@ -103,7 +40,7 @@ enum ClientIdentity {
 /// A valid transaction of numbered accounts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NumberedTxn {
-    body: NumberedBody,
+    body: NumberedRequest,
     client_identity: ClientIdentity,
     participants: Participants,
 }
@@ -115,13 +52,13 @@ impl NumberedTxn {
         id: Option<TxnId>,
         transfer: Transfer,
     ) -> Result<NumberedTxn, Reason> {
-        NumberedTxn::without_key(map, id, NumberedBody::Transfer(transfer))
+        NumberedTxn::without_key(map, id, NumberedRequest::Transfer(transfer))
     }
 
     /// Wraps a valid transfer that has neither a client-chosen id nor a key. Nothing is checked.
     pub(crate) fn plain(transfer: Transfer, participants: Participants) -> NumberedTxn {
         NumberedTxn {
-            body: NumberedBody::Transfer(transfer),
+            body: NumberedRequest::Transfer(transfer),
             client_identity: ClientIdentity::Nothing,
             participants,
         }
@@ -134,11 +71,15 @@ impl NumberedTxn {
         id: Option<TxnId>,
         all: Transfers,
     ) -> Result<NumberedTxn, Reason> {
-        NumberedTxn::without_key(map, id, NumberedBody::new(all, Intent::Pay))
+        NumberedTxn::without_key(map, id, NumberedRequest::pay(all))
     }
 
-    fn without_key(map: &AccountMap, id: Option<TxnId>, body: NumberedBody) -> Result<NumberedTxn, Reason> {
-        let participants = body.route(map)?;
+    fn without_key(
+        map: &AccountMap,
+        id: Option<TxnId>,
+        body: NumberedRequest,
+    ) -> Result<NumberedTxn, Reason> {
+        let participants = route(map, &body)?;
         Ok(NumberedTxn {
             body,
             client_identity: id.map_or(ClientIdentity::Nothing, ClientIdentity::Id),
@@ -153,47 +94,28 @@ impl NumberedTxn {
         map: &AccountMap,
         owner: Option<AccountId>,
         key: KeyText,
-        transfers: Transfers,
-        intent: Intent,
+        body: NumberedRequest,
     ) -> Result<NumberedTxn, Reason> {
-        NumberedTxn::with_key(map, owner, key, NumberedBody::new(transfers, intent))
-    }
-
-    pub(crate) fn void(map: &AccountMap, account: AccountId, key: KeyText) -> Result<NumberedTxn, Reason> {
-        NumberedTxn::with_key(map, Some(account), key, NumberedBody::Void(account))
-    }
-
-    pub(crate) fn cancel(map: &AccountMap, account: AccountId, key: KeyText) -> Result<NumberedTxn, Reason> {
-        NumberedTxn::with_key(map, Some(account), key, NumberedBody::Cancel(account))
-    }
-
-    fn with_key(
-        map: &AccountMap,
-        owner: Option<AccountId>,
-        key: KeyText,
-        body: NumberedBody,
-    ) -> Result<NumberedTxn, Reason> {
-        let participants = body.route(map)?;
-        let key = IdempotencyKey::new(map, owner, key, &body.logged_transfers());
+        let participants = route(map, &body)?;
+        let key = IdempotencyKey::new(map, owner, key, &body);
         Ok(NumberedTxn { body, client_identity: ClientIdentity::Key(Box::new(key)), participants })
     }
 
     /// Builds the request that asks whether the transaction's key is used. Returns `None` if it has
     /// no key.
     pub(crate) fn key_request(&self, request: u64) -> Option<message::ShardRequest> {
-        let ends_reservation = matches!(self.body, NumberedBody::Post(_) | NumberedBody::Void(_));
+        let ends_reservation = matches!(self.body, NumberedRequest::Post(_) | NumberedRequest::Void(_));
         Some(message::ShardRequest::Key { request, key: self.key()?.hashed(), ends_reservation })
     }
 
     /// The numbered accounts that have to exist.
     pub(crate) fn accounts(&self) -> impl Iterator<Item = AccountId> + '_ {
-        let transfers = self.body.logged_transfers();
-        (0..transfers.len()).flat_map(move |i| [transfers[i].from, transfers[i].to])
+        self.body.accounts()
     }
 
     /// The fingerprint of the transfers, if the client chose the id (T1).
     pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
-        self.client_id().map(|_| Fingerprint::of(&self.body.logged_transfers()))
+        self.client_id().map(|_| Fingerprint::of(self.body.transfers()))
     }
 
     pub(crate) fn key(&self) -> Option<&IdempotencyKey> {
@@ -201,7 +123,7 @@ impl NumberedTxn {
     }
 
     /// The key, whose state changes from attempt to attempt, and the body of the transaction.
-    pub(crate) fn key_mut(&mut self) -> Option<(&mut IdempotencyKey, &NumberedBody)> {
+    pub(crate) fn key_mut(&mut self) -> Option<(&mut IdempotencyKey, &NumberedRequest)> {
         if let ClientIdentity::Key(key) = &mut self.client_identity { Some((key, &self.body)) } else { None }
     }
 
@@ -209,7 +131,7 @@ impl NumberedTxn {
     /// id nor an idempotency key.
     pub(crate) fn as_plain(&self) -> Option<Transfer> {
         match (&self.body, &self.client_identity) {
-            (NumberedBody::Transfer(transfer), ClientIdentity::Nothing) => Some(*transfer),
+            (NumberedRequest::Transfer(transfer), ClientIdentity::Nothing) => Some(*transfer),
             _ => None,
         }
     }
@@ -220,20 +142,18 @@ impl NumberedTxn {
         let fingerprint = self.fingerprint();
         let key = self.key().filter(|key| key.home() == shard).map(IdempotencyKey::encoded);
         match (&self.body, fingerprint, shards) {
-            (NumberedBody::Transfer(one), Some(_), &[a, b]) => {
+            (NumberedRequest::Transfer(one), Some(_), &[a, b]) => {
                 command::with_client_id::put_prepare(out, TxnRange::one(id), [a, b], &[*one]);
             }
-            (NumberedBody::Transfer(one), Some(_), _) => {
+            (NumberedRequest::Transfer(one), Some(_), _) => {
                 command::with_client_id::put_transfers(out, TxnRange::one(id), &[*one])
             }
-            (NumberedBody::Transfers(all) | NumberedBody::Post(all), ..) => {
+            (NumberedRequest::Transfers(all) | NumberedRequest::Post(all), ..) => {
                 let is_own = |account| map.home_of(account) == Some(shard);
                 let own: Vec<_> = all.iter().copied().filter(|t| is_own(t.from) || is_own(t.to)).collect();
                 command::put_transaction(out, id, shards, &own, fingerprint, key);
             }
-            (single, ..) => {
-                command::put_transaction(out, id, shards, &single.logged_transfers(), fingerprint, key)
-            }
+            (single, ..) => command::put_transaction(out, id, shards, single.transfers(), fingerprint, key),
         }
     }
 }
@@ -252,15 +172,15 @@ impl Transaction for NumberedTxn {
     }
 
     fn block_bytes(&self) -> usize {
-        command::transaction_bytes(self.participants.len(), self.body.logged_transfers().len())
+        command::transaction_bytes(self.participants.len(), self.body.transfers().len())
     }
 }
 
 impl TxnReadiness for NumberedTxn {
     fn needs(&self) -> Option<Needs> {
         Some(Needs::only(match (&self.body, &self.client_identity) {
-            (body, ClientIdentity::Key(_)) => body.intent(0).feature(body.logged_transfers().len()),
-            (NumberedBody::Transfer(_), _) => return None,
+            (body, ClientIdentity::Key(_)) => body.intent().feature(body.transfers().len()),
+            (NumberedRequest::Transfer(_), _) => return None,
             _ => Feature::Transactions,
         }))
     }

@@ -3,9 +3,10 @@
 
 use super::*;
 use crate::bank::SlotEffects;
-use crate::bank::command::{Intent, Ttl};
+use crate::bank::command::Ttl;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Locks, Rules};
+use crate::calls::NumberedRequest;
 
 struct Banks([Bank; 2]);
 
@@ -107,15 +108,7 @@ fn transfer(from: u64, to: u64, amount: i64) -> Transfer {
 }
 
 fn with_key(tag: u64, transfers: &[Transfer]) -> Input {
-    Input::Submit {
-        tag,
-        op: Op::Keyed {
-            owner: None,
-            key: b"order-1"[..].into(),
-            transfers: transfers.into(),
-            intent: Intent::Pay,
-        },
-    }
+    Input::Submit { tag, op: Op::keyed(b"order-1", NumberedRequest::pay(transfers.into())) }
 }
 
 /// Banks in which the first copy of an order has committed, through a gateway of its own.
@@ -276,9 +269,10 @@ fn each_shard_speaks_for_its_own_accounts() {
     let read = Input::Submit { tag: 1, op: Op::Read(theirs, Detail::Balance) };
     assert_eq!(banks.run(&mut world, vec![read]), [(1, Outcome::Read(ReadOutcome::Balance(0)))]);
     let refused = |tag| vec![(tag, Outcome::Write(WriteOutcome::Aborted(Reason::UnknownAccount)))];
-    for (tag, intent) in [(2, Intent::Pay), (3, Intent::Hold(Ttl(1000)))] {
-        let transfers = [Transfer { from: AccountId(3), to: ours, amount: 1 }].into();
-        let op = Op::Keyed { owner: None, key: b"order-1"[..].into(), transfers, intent };
+    let inward = Transfer { from: AccountId(3), to: ours, amount: 1 };
+    let hold = NumberedRequest::Hold { transfer: inward, ttl: Ttl(1000) };
+    for (tag, request) in [(2, NumberedRequest::Transfer(inward)), (3, hold)] {
+        let op = Op::keyed(b"order-1", request);
         assert_eq!(banks.run(&mut world, vec![Input::Submit { tag, op }]), refused(tag));
     }
     banks.grow(4096);

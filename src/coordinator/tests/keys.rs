@@ -4,18 +4,11 @@ use super::*;
 use crate::bank::KeyAnswer;
 use crate::bank::command::{Deadline, Intent, Ttl};
 use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::calls::NumberedRequest;
 
 fn keyed(tag: u64) -> Input {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
-    Input::Submit {
-        tag,
-        op: Op::Keyed {
-            owner: None,
-            key: b"order-1"[..].into(),
-            transfers: [transfer].into(),
-            intent: Intent::Pay,
-        },
-    }
+    Input::Submit { tag, op: Op::keyed(b"order-1", NumberedRequest::Transfer(transfer)) }
 }
 
 /// The leaders report rules with keys, and S1 its time.
@@ -84,9 +77,11 @@ fn all_attempts_have_the_limit_of_the_first() {
 
 /// A transfer under a key of its own.
 fn order(tag: u64, to: u64) -> Input {
-    let transfers = [Transfer { from: AccountId(1), to: AccountId(to), amount: 1 }].into();
-    let key = format!("order-{tag}").into_bytes().into();
-    Input::Submit { tag, op: Op::Keyed { owner: None, key, transfers, intent: Intent::Pay } }
+    let transfer = Transfer { from: AccountId(1), to: AccountId(to), amount: 1 };
+    Input::Submit {
+        tag,
+        op: Op::keyed(format!("order-{tag}").as_bytes(), NumberedRequest::Transfer(transfer)),
+    }
 }
 
 /// A server answers the transactions in its only frame with these statuses, in order.
@@ -260,9 +255,7 @@ fn a_reservation_is_counted_from_the_time_of_the_present_leader() {
 
 fn hold(tag: u64, ms: u64) -> Input {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
-    let key = b"table"[..].into();
-    let intent = Intent::Hold(Ttl(ms));
-    Input::Submit { tag, op: Op::Keyed { owner: None, key, transfers: [transfer].into(), intent } }
+    Input::Submit { tag, op: Op::keyed(b"table", NumberedRequest::Hold { transfer, ttl: Ttl(ms) }) }
 }
 
 /// The intent of the first attempt in the only frame for S1.

@@ -8,6 +8,7 @@ use super::*;
 use crate::bank::command::{Deadline, Intent, Ttl};
 use crate::base::config::rules::LEVEL_OF_0_3;
 use crate::base::config::{Locks, Rules};
+use crate::calls::NumberedRequest;
 use crate::ledger::{self, Account, Amount, Limit, Stamp};
 
 const THREE: Topology = Topology { clusters: 3, servers_per_cluster: 1, accounts: 9, initial_balance: 1000 };
@@ -46,12 +47,7 @@ fn random_op(rng: &mut SmallRng) -> Op {
     match rng.random_range(0..15) {
         0 | 12.. => Op::Read(one.from, Detail::Balance),
         1 => Op::Transaction { id: None, transfers: [one, other][..].into() },
-        2..4 => Op::Keyed {
-            owner: None,
-            key: [rng.random_range(b'a'..=b'c')][..].into(),
-            transfers: [one].into(),
-            intent: Intent::Pay,
-        },
+        2..4 => Op::keyed(&[rng.random_range(b'a'..=b'c')], NumberedRequest::Transfer(one)),
         _ => Op::Transfer(one),
     }
 }
@@ -338,9 +334,8 @@ fn the_ttl_of_a_reservation_begins_when_it_leaves_its_pipeline() {
     const TTL_MS: u64 = 1000;
     for mode in [PipelineMode::Overlapping, PipelineMode::LocalOverlap] {
         let mut shards = Shards::new(SHIPPED);
-        let transfers = [transfer(1, 2, 1)].into();
         let hold =
-            Op::Keyed { owner: None, key: b"table"[..].into(), transfers, intent: Intent::Hold(Ttl(TTL_MS)) };
+            Op::keyed(b"table", NumberedRequest::Hold { transfer: transfer(1, 2, 1), ttl: Ttl(TTL_MS) });
         shards.silent = Some(S2);
         shards.enqueue(mode, pay(4, 1, 1));
         shards.enqueue(mode, hold);

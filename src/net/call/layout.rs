@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::base::codec::encode_as;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers, TxnId, Value, decode_small};
-use crate::calls::{Detail, Intent, Op};
+use crate::calls::{Detail, Intent, NumberedRequest, Op};
 use crate::ledger::{Account, Query, Request};
 use crate::net::call::{Call, CallId};
 
@@ -121,21 +121,18 @@ impl<'de> Deserialize<'de> for Call {
 
 impl<'a> From<&'a Op> for FrozenOp<'a> {
     fn from(message: &'a Op) -> FrozenOp<'a> {
-        let on_key = |from, key: &KeyText, intent| {
-            let transfers = [Transfer { from, to: from, amount: 0 }].into();
-            FrozenOp::Keyed { key: key.clone(), transfers, intent }
-        };
         match message {
-            Op::Void { account, key } => on_key(*account, key, Intent::Void),
-            Op::Cancel { account, key } => on_key(*account, key, Intent::Cancel),
             Op::Read(account, Detail::Balance) => FrozenOp::Read(*account),
             Op::Read(account, Detail::WithReserved) => FrozenOp::ReadFull(*account),
-            &Op::Keyed { owner, ref key, ref transfers, intent } => match owner {
-                None => FrozenOp::Keyed { key: key.clone(), transfers: transfers.clone(), intent },
-                Some(account) => {
-                    FrozenOp::KeyedBy { account, key: key.clone(), transfers: transfers.clone(), intent }
+            Op::Keyed { owner, key, request } => {
+                let key = key.clone();
+                let transfers = frozen_transfers(request);
+                let intent = request.intent();
+                match *owner {
+                    None => FrozenOp::Keyed { key, transfers, intent },
+                    Some(account) => FrozenOp::KeyedBy { account, key, transfers, intent },
                 }
-            },
+            }
             Op::Ledger { request, .. } => FrozenOp::Ledger { request: Box::new(request.decode()) },
             Op::Transfer(transfer) => FrozenOp::Transfer(*transfer),
             Op::Open => FrozenOp::Open,
@@ -156,19 +153,36 @@ impl<'a> From<&'a Op> for FrozenOp<'a> {
     }
 }
 
+fn frozen_transfers(request: &NumberedRequest) -> Transfers {
+    match request.lone_account() {
+        Some(from) => [Transfer { from, to: from, amount: 0 }].into(),
+        None => request.transfers().into(),
+    }
+}
+
+/// Returns `None` if the intent does not allow that many transfers.
+fn numbered_request(intent: Intent, transfers: Transfers) -> Option<NumberedRequest> {
+    Some(match (intent, &transfers[..]) {
+        (Intent::Pay, _) => NumberedRequest::pay(transfers),
+        (Intent::Post, _) => NumberedRequest::Post(transfers),
+        (Intent::Hold(ttl), &[transfer]) => NumberedRequest::Hold { transfer, ttl },
+        (Intent::Void, [only]) => NumberedRequest::Void(only.from),
+        (Intent::Cancel, [only]) => NumberedRequest::Cancel(only.from),
+        (Intent::Hold(_) | Intent::Void | Intent::Cancel, _) => return None,
+    })
+}
+
 impl FrozenOp<'_> {
-    /// Returns `None` for an invalid request of named accounts.
+    /// Returns `None` for an invalid request.
     fn into_op(self) -> Option<Op> {
         Some(match self {
             FrozenOp::Read(account) => Op::Read(account, Detail::Balance),
             FrozenOp::ReadFull(account) => Op::Read(account, Detail::WithReserved),
-            FrozenOp::Keyed { key, transfers, intent } => match (intent, &transfers[..]) {
-                (Intent::Void, [only]) => Op::Void { account: only.from, key },
-                (Intent::Cancel, [only]) => Op::Cancel { account: only.from, key },
-                _ => Op::Keyed { owner: None, key, transfers, intent },
-            },
+            FrozenOp::Keyed { key, transfers, intent } => {
+                Op::Keyed { owner: None, key, request: numbered_request(intent, transfers)? }
+            }
             FrozenOp::KeyedBy { account, key, transfers, intent } => {
-                Op::Keyed { owner: Some(account), key, transfers, intent }
+                Op::Keyed { owner: Some(account), key, request: numbered_request(intent, transfers)? }
             }
             FrozenOp::Ledger { request } if request.check().is_ok() => Op::ledger(request),
             FrozenOp::Ledger { .. } => return None,

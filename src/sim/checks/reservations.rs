@@ -16,6 +16,7 @@ use crate::bank::command::Intent;
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, KeyText, Transfer};
 use crate::base::vec_map::VecMap;
+use crate::calls::NumberedRequest;
 use crate::coordinator::Op;
 use crate::sim::serializability::{Call, Operation, Reply};
 use crate::sim::world::clients::{SubmittedOp, WithKey, accounts_of};
@@ -49,12 +50,12 @@ impl ReservationAccounts {
         let sink = AccountId(later.last().map_or(topology.accounts, |last| last.0) + 1);
         let mut all: VecMap<(AccountId, KeyText), Reserved> = VecMap::new();
         for submitted in submitted {
-            let Op::Keyed { owner: None, key, transfers, intent: Intent::Hold(_) } = &submitted.op else {
+            let Op::Keyed { key, request: NumberedRequest::Hold { transfer, .. }, .. } = &submitted.op else {
                 continue;
             };
             let account = AccountId(sink.0 + 1 + all.len() as u64);
-            let new = Reserved { account, transfer: transfers[0], invoked: submitted.invoked };
-            let known = all.entry((transfers[0].from, key.clone())).or_insert(new);
+            let new = Reserved { account, transfer: *transfer, invoked: submitted.invoked };
+            let known = all.entry((transfer.from, key.clone())).or_insert(new);
             known.invoked = known.invoked.min(submitted.invoked);
         }
         ReservationAccounts { topology, later, sink, all }
@@ -92,7 +93,7 @@ impl ReservationAccounts {
     /// returned. The reservation may have expired before the client's request, and the bank gives
     /// the same answer in that case.
     pub(crate) fn released_since(&self, op: &Op) -> Option<u64> {
-        let Op::Void { account, key } = op else { return None };
+        let Op::Keyed { key, request: NumberedRequest::Void(account), .. } = op else { return None };
         self.all.get(&(*account, key.clone())).map(|reserved| reserved.invoked)
     }
 

@@ -36,11 +36,7 @@ fn operation(client: u32, submitted: &SubmittedOp, reservations: &ReservationAcc
         // handles the other requests with keys.
         op if submitted.was_refused() => reservations.call(WithKey::of(op)?)?,
         // `joint_operation` handles the transactions with client-chosen ids or with keys.
-        Op::WithClientId { .. }
-        | Op::Transaction { .. }
-        | Op::Keyed { .. }
-        | Op::Void { .. }
-        | Op::Cancel { .. } => {
+        Op::WithClientId { .. } | Op::Transaction { .. } | Op::Keyed { .. } => {
             return None;
         }
         Op::Ledger { .. } | Op::Account(_) | Op::NamedBalance(_) | Op::Query(_) => return None,

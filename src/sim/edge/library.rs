@@ -65,7 +65,8 @@ fn run_one(bank: &Bank, step: &CustomerStep) -> CustomerAnswer {
                 CustomerAnswer::Outcome(Outcome::Read(ReadOutcome::Balance(balance)))
             })
         }
-        CustomerStep::Numbered(Op::Keyed { owner, key, transfers, .. }) => {
+        CustomerStep::Numbered(Op::Keyed { owner, key, request }) => {
+            let transfers = request.transfers();
             let result = match owner {
                 Some(owner) => bank.transact_for(*owner, key, transfers),
                 None => bank.transact(key, transfers),

@@ -53,10 +53,10 @@ fn words(step: &CustomerStep) -> String {
     match step {
         CustomerStep::Write(request) => format!("{} MEMO {}", write_words(request), request.memo),
         CustomerStep::Numbered(Op::Read(account, _)) => format!("BALANCE {account}"),
-        CustomerStep::Numbered(Op::Keyed { owner, key, transfers, .. }) => {
+        CustomerStep::Numbered(Op::Keyed { owner, key, request }) => {
             let key = String::from_utf8_lossy(key);
             let one = |Transfer { from, to, amount }: &Transfer| format!("TRANSFER {from} {to} {amount} ");
-            let transfers: String = transfers.iter().map(one).collect();
+            let transfers: String = request.transfers().iter().map(one).collect();
             match owner {
                 Some(owner) => format!("TRANSACT {owner} KEY {key} {transfers}"),
                 None => format!("{transfers} KEY {key}"),

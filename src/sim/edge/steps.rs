@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::customer::{MAX_CUSTOMERS, NUMBERED_ACCOUNTS};
-use crate::bank::command::Intent;
 use crate::base::types::{AccountId, Transfer};
+use crate::calls::NumberedRequest;
 use crate::coordinator::{Detail, Op};
 use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Request, Stamp};
 use crate::sim::checks::predictor::Predictor;
@@ -144,8 +144,7 @@ impl StepGenerator {
                 CustomerStep::Numbered(Op::Keyed {
                     owner,
                     key,
-                    transfers: transfers.into(),
-                    intent: Intent::Pay,
+                    request: NumberedRequest::pay(transfers.into()),
                 })
             }
         };

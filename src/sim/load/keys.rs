@@ -4,9 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::bank::command::{Intent, ShardTime, Ttl};
-use crate::bank::numbered::transaction;
+use crate::bank::command::{ShardTime, Ttl};
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers};
+use crate::calls::NumberedRequest;
+use crate::calls::numbered::lowest_payer;
 use crate::coordinator::Op;
 use crate::sim::chaos::Simulation;
 use crate::sim::world::World;
@@ -27,12 +28,10 @@ pub(crate) struct KeyedOp {
     ttl_ms: Option<u64>,
 }
 
-/// Returns the operation for `transfers` under a key that belongs to `account`.
-fn with_key(account: AccountId, key: KeyText, transfers: Transfers, intent: Intent) -> Op {
-    match account == transaction::payer(&transfers) {
-        true => Op::Keyed { owner: None, key, transfers, intent },
-        false => Op::Keyed { owner: Some(account), key, transfers, intent },
-    }
+/// Returns the operation for `request` under a key that belongs to `account`.
+fn with_key(account: AccountId, key: KeyText, request: NumberedRequest) -> Op {
+    let owner = (account != request.default_owner()).then_some(account);
+    Op::Keyed { owner, key, request }
 }
 
 impl Simulation {
@@ -80,7 +79,7 @@ impl Simulation {
         let key = key.clone();
         let mut other = transfers.to_vec();
         if self.world.rng.one_in(15) {
-            return Some(Op::Cancel { account, key });
+            return Some(with_key(account, key, NumberedRequest::Cancel(account)));
         }
         if let Some(ttl_ms) = *ttl_ms {
             return Some(self.continue_reservation(client, key, &other, ttl_ms));
@@ -88,7 +87,7 @@ impl Simulation {
         if self.world.rng.one_in(10) {
             other[0].amount += self.plan.unit as i64 * 13;
         }
-        Some(with_key(account, key, other.into(), Intent::Pay))
+        Some(with_key(account, key, NumberedRequest::pay(other.into())))
     }
 
     /// Draws the next request for a reservation: it reserves the money again, posts all or a part
@@ -97,14 +96,14 @@ impl Simulation {
         let transfer = transfers[0];
         let part = Transfer { amount: 1 + transfer.amount / 2, ..transfer };
         let mut is_new = || self.used_transfers.insert((client, part.from.0, part.to.0, part.amount));
-        let (intent, transfer) = match self.world.rng.below(100) {
-            0..25 => (Intent::Hold(Ttl(ttl_ms)), transfer),
-            25..40 if part.amount < transfer.amount && is_new() => (Intent::Post, part),
-            25..80 => (Intent::Post, transfer),
-            _ => return Op::Void { account: transfer.from, key },
+        let posted = match self.world.rng.below(100) {
+            0..25 => return Op::keyed(&key, NumberedRequest::Hold { transfer, ttl: Ttl(ttl_ms) }),
+            25..40 if part.amount < transfer.amount && is_new() => part,
+            25..80 => transfer,
+            _ => return Op::keyed(&key, NumberedRequest::Void(transfer.from)),
         };
-        let further = if intent == Intent::Post && !self.world.rng.one_in(8) { &transfers[1..] } else { &[] };
-        with_key(transfer.from, key, [transfer].iter().chain(further).copied().collect(), intent)
+        let further = if self.world.rng.one_in(8) { &[] } else { &transfers[1..] };
+        with_key(posted.from, key, NumberedRequest::Post([posted].iter().chain(further).copied().collect()))
     }
 
     fn new_keyed(&mut self, client: u32) -> Option<Op> {
@@ -116,7 +115,7 @@ impl Simulation {
         let is_reservation = self.world.rng.one_in(if transfers.len() == 1 { 2 } else { 4 });
         let account = match is_reservation || self.world.rng.one_in(2) {
             true => transfers[0].from,
-            false => transaction::payer(&transfers),
+            false => lowest_payer(&transfers),
         };
         let since = self.world.checker.shard_time(account);
         let key: KeyText = format!("order-{}", self.keyed.len()).into_bytes().into();
@@ -131,10 +130,11 @@ impl Simulation {
             clients,
             ttl_ms,
         });
-        Some(match ttl_ms {
-            _ if self.world.rng.one_in(15) => Op::Cancel { account, key },
-            Some(ttl_ms) => with_key(account, key, [transfers[0]].into(), Intent::Hold(Ttl(ttl_ms))),
-            None => with_key(account, key, transfers, Intent::Pay),
-        })
+        let request = match ttl_ms {
+            _ if self.world.rng.one_in(15) => NumberedRequest::Cancel(account),
+            Some(ttl_ms) => NumberedRequest::Hold { transfer: transfers[0], ttl: Ttl(ttl_ms) },
+            None => NumberedRequest::pay(transfers),
+        };
+        Some(with_key(account, key, request))
     }
 }

@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use crate::bank::Fingerprint;
 use crate::bank::command::Intent;
-use crate::bank::numbered::transaction;
 use crate::base::types::{AccountId, KeyText, NodeId, Reason, Slot, Time, Transfer, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardRequest;
@@ -56,12 +55,9 @@ pub(crate) struct WithKey<'a> {
 
 impl WithKey<'_> {
     pub(crate) fn of(op: &Op) -> Option<WithKey<'_>> {
-        let account = match op {
-            Op::Keyed { owner, transfers, .. } => owner.unwrap_or_else(|| transaction::payer(transfers)),
-            Op::Void { account, .. } | Op::Cancel { account, .. } => *account,
-            _ => return None,
-        };
-        Some(WithKey { account, key: op.numbered_key()?, transfers: op.transfers(), intent: op.intent()? })
+        let Op::Keyed { owner, key, request } = op else { return None };
+        let account = owner.unwrap_or_else(|| request.default_owner());
+        Some(WithKey { account, key, transfers: request.transfers(), intent: request.intent() })
     }
 }
 
@@ -69,9 +65,7 @@ impl WithKey<'_> {
 pub(crate) fn fingerprint_of(op: &Op) -> Option<Fingerprint> {
     match op {
         Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => Some((*transfer).into()),
-        Op::Transaction { .. } | Op::Keyed { .. } | Op::Void { .. } | Op::Cancel { .. } => {
-            Some(Fingerprint::of(op.transfers()))
-        }
+        Op::Transaction { .. } | Op::Keyed { .. } => Some(Fingerprint::of(op.transfers())),
         Op::Ledger { .. }
         | Op::Account(_)
         | Op::NamedBalance(_)
@@ -476,18 +470,14 @@ impl World {
             Op::Account(account) | Op::NamedBalance(account) => {
                 format!("K{id} ({account}) {}", outcome_text(&outcome))
             }
-            Op::Keyed { key, transfers, intent, .. } => {
+            Op::Keyed { key, request, .. } => {
                 let key = String::from_utf8_lossy(key);
-                format!("K{id} {intent:?} {key} {transfers:?} {}", outcome_text(&outcome))
+                let subject = match request.lone_account() {
+                    Some(account) => format!("({account})"),
+                    None => format!("{:?}", request.transfers()),
+                };
+                format!("K{id} {:?} {key} {subject} {}", request.intent(), outcome_text(&outcome))
             }
-            Op::Void { account, key } => {
-                format!("K{id} Void {} ({account}) {}", String::from_utf8_lossy(key), outcome_text(&outcome))
-            }
-            Op::Cancel { account, key } => format!(
-                "K{id} Cancel {} ({account}) {}",
-                String::from_utf8_lossy(key),
-                outcome_text(&outcome)
-            ),
             Op::Query(query) => format!("K{id} {query:?} {}", outcome_text(&outcome)),
             Op::Read(a, Detail::Balance) => format!("K{id} ({a}) {}", outcome_text(&outcome)),
             Op::WithClientId { id: txn, transfer } => {

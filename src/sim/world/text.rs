@@ -36,7 +36,8 @@ fn block(command: Command<'_>) -> String {
         Command::Transfers { range, records, .. } => format!("transfer {}", list(range, records)),
         Command::Prepare { range, records, .. } => format!("prepare {}", list(range, records)),
         Command::Transaction { id, transaction, .. } => {
-            let all: Vec<String> = transaction.transfers().map(|transfer| transfer.to_string()).collect();
+            let all: Vec<String> =
+                transaction.stored_records().map(|transfer| transfer.to_string()).collect();
             let key = transaction.key.map_or(String::new(), |key| {
                 format!(" {:?} key {} until {}", key.intent, String::from_utf8_lossy(key.text), key.until)
             });

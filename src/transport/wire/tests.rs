@@ -12,6 +12,7 @@ use super::report_for;
 use super::requests::{FrozenRequest, FrozenResponse};
 use crate::base::codec::{self, Capabilities, Hello, WireFeature};
 use crate::base::types::{AccountId, NodeId, Transfers};
+use crate::calls::NumberedRequest;
 use crate::coordinator::Op;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::net::call::layout::FrozenCall;
@@ -188,7 +189,7 @@ fn twins_become_the_variants_that_they_stand_for() {
 fn calls_and_their_answers_keep_their_bytes() {
     assert_compatible::<FrozenCall<'_>, Call>(recorded("call"));
     assert_compatible::<CallAnswer, CallAnswer>(recorded("answer"));
-    let write = Op::Void { account: AccountId(1), key: b"k"[..].into() };
+    let write = Op::keyed(b"k", NumberedRequest::Void(AccountId(1)));
     for message in recorded("answer") {
         let CallAnswer { result: CallResult::Done(frozen, _), .. } = message.decode() else { continue };
         let ops: &[&Op] = match frozen {

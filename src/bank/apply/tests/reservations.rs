@@ -10,7 +10,6 @@ const DONE: TxnStatus = TxnStatus::Keyed(KeyAnswer::Done);
 const TAKEN: TxnStatus = TxnStatus::Keyed(KeyAnswer::Taken);
 const GONE: TxnStatus = TxnStatus::Keyed(KeyAnswer::Gone);
 const HOLD: Intent<Deadline> = Intent::Hold(Deadline(1000));
-const BACK: Transfer = Transfer { from: AccountId(1), to: AccountId(1), amount: 0 };
 
 struct Reserver {
     log: Log,
@@ -31,9 +30,14 @@ impl Reserver {
         self.attempt_all(intent, &[transfer])
     }
 
+    /// Applies a void or a cancellation.
+    fn attempt_on_key(&mut self, intent: Intent<Deadline>) -> TxnStatus {
+        self.attempt_all(intent, &[])
+    }
+
     fn attempt_all(&mut self, intent: Intent<Deadline>, all: &[Transfer]) -> TxnStatus {
         self.seq += 1;
-        let account = all[0].from;
+        let account = all.first().map_or(AccountId(1), |first| first.from);
         let contents = hash_contents(all);
         let key = AttemptKey { account, text: b"a", contents, until: self.until, intent };
         let shards =
@@ -77,15 +81,15 @@ fn reserved_money_goes_to_the_receiver_or_comes_back() {
     );
     assert_eq!(bank.attempt(Intent::Post, t(1, 2, 5)), TxnStatus::Committed);
     assert_eq!((bank.money(), bank.log.committed[0].transfer), ((5, 15, 0, 40), t(1, 2, 5)));
-    assert_eq!((bank.attempt(Intent::Post, t(1, 2, 5)), bank.attempt(Intent::Void, BACK)), (DONE, TAKEN));
+    assert_eq!((bank.attempt(Intent::Post, t(1, 2, 5)), bank.attempt_on_key(Intent::Void)), (DONE, TAKEN));
     assert_eq!(bank.attempt(HOLD, t(1, 2, 5)), TAKEN, "nothing is reserved");
     assert_eq!(bank.money(), (5, 15, 0, 40));
 
     let mut bank = Reserver::new();
-    assert_eq!((bank.attempt(Intent::Void, BACK), bank.attempt(Intent::Post, t(1, 2, 7))), (GONE, GONE));
+    assert_eq!((bank.attempt_on_key(Intent::Void), bank.attempt(Intent::Post, t(1, 2, 7))), (GONE, GONE));
     assert_eq!(bank.attempt(HOLD, t(1, 2, 11)), TxnStatus::Aborted(Reason::InsufficientBalance));
-    assert_eq!((bank.attempt(HOLD, t(1, 2, 10)), bank.attempt(Intent::Void, BACK)), (DONE, DONE));
-    assert_eq!((bank.attempt(Intent::Void, BACK), bank.attempt(Intent::Post, t(1, 2, 7))), (DONE, GONE));
+    assert_eq!((bank.attempt(HOLD, t(1, 2, 10)), bank.attempt_on_key(Intent::Void)), (DONE, DONE));
+    assert_eq!((bank.attempt_on_key(Intent::Void), bank.attempt(Intent::Post, t(1, 2, 7))), (DONE, GONE));
     assert_eq!(bank.attempt(HOLD, t(1, 2, 10)), TAKEN, "a late copy");
     assert_eq!(bank.money(), (10, 10, 0, 40));
 }
@@ -97,8 +101,8 @@ fn late_requests_leave_a_new_reservation_alone() {
     assert_eq!(bank.attempt(HOLD, t(1, 2, 7)), DONE);
     bank.clock(500);
     bank.until = 500;
-    for (intent, transfer) in [(Intent::Void, BACK), (Intent::Post, t(1, 2, 7))] {
-        assert_eq!(bank.attempt(intent, transfer), TxnStatus::Keyed(KeyAnswer::Late));
+    for (intent, all) in [(Intent::Void, &[][..]), (Intent::Post, &[t(1, 2, 7)])] {
+        assert_eq!(bank.attempt_all(intent, all), TxnStatus::Keyed(KeyAnswer::Late));
     }
     assert_eq!(bank.money(), (3, 10, 7, 40));
 }
@@ -111,7 +115,7 @@ fn late_requests_learn_nothing() {
     bank.until = 500;
     let newer = |bank: &mut Reserver, level| {
         bank.log.put(|out| command::put_level(out, Rules { level, locks: Locks::Shared }, ""));
-        [(Intent::Void, BACK), (Intent::Post, t(1, 2, 7))].map(|(intent, t)| bank.attempt(intent, t))
+        [bank.attempt_on_key(Intent::Void), bank.attempt(Intent::Post, t(1, 2, 7))]
     };
     // Servers with older rules decide as they always did.
     assert_eq!(newer(&mut bank, 2), [GONE; 2]);
@@ -139,8 +143,8 @@ fn an_in_doubt_transaction_keeps_what_it_spends() {
             (DONE, TxnStatus::Yes)
         );
         let post = bank.seq;
-        for (intent, transfer) in [(Intent::Void, BACK), (Intent::Post, t(1, 5, 6))] {
-            assert_eq!(bank.attempt(intent, transfer), TxnStatus::Keyed(KeyAnswer::Pending));
+        for (intent, all) in [(Intent::Void, &[][..]), (Intent::Post, &[t(1, 5, 6)])] {
+            assert_eq!(bank.attempt_all(intent, all), TxnStatus::Keyed(KeyAnswer::Pending));
         }
         bank.clock(5000);
         assert_eq!((bank.money(), bank.log.bank.is_locked(AccountId(1))), ((3, 10, 7, 40), true));
@@ -178,16 +182,16 @@ fn every_request_waits_while_a_transaction_spends_the_reservation() {
 #[test]
 fn a_cancelled_key_is_not_used_and_a_used_one_not_cancelled() {
     let mut bank = Reserver::new();
-    assert_eq!(bank.attempt(Intent::Cancel, BACK), TxnStatus::Invalid, "these rules do not know it");
+    assert_eq!(bank.attempt_on_key(Intent::Cancel), TxnStatus::Invalid, "these rules do not know it");
     bank.upgrade();
-    assert_eq!([0; 2].map(|_| bank.attempt(Intent::Cancel, BACK)), [DONE; 2]);
+    assert_eq!([0; 2].map(|_| bank.attempt_on_key(Intent::Cancel)), [DONE; 2]);
     assert_eq!([Intent::Pay, HOLD, Intent::Post].map(|intent| bank.attempt(intent, t(1, 2, 1))), [GONE; 3]);
     assert_eq!(bank.money(), (10, 10, 0, 40));
     for intent in [Intent::Pay, HOLD] {
         let mut bank = Reserver::new();
         bank.upgrade();
         bank.attempt(intent, t(1, 2, 1));
-        assert_eq!(bank.attempt(Intent::Cancel, BACK), TAKEN);
+        assert_eq!(bank.attempt_on_key(Intent::Cancel), TAKEN);
     }
 }
 

@@ -9,6 +9,7 @@ use crate::bank::{Bank, KeyAnswer, TxnStatus};
 use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, ShardId, TxnId};
 use crate::base::vec_map::VecMap;
+use crate::calls::numbered::lowest_payer;
 use crate::coordinator::{Outcome, WriteOutcome};
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::Seen;
@@ -183,7 +184,7 @@ impl Checker {
                     parts.iter().all(|part| txn.votes.get(part) == Some(&true))
                 });
                 assert!(committed, "B4: K{client} was told that {key:?} {transfers:?} committed");
-                self.coverage.see_if(account != transaction::payer(transfers), Seen::KeyOfOtherPayer);
+                self.coverage.see_if(account != lowest_payer(transfers), Seen::KeyOfOtherPayer);
                 self.coverage.see_if(intent == Intent::Post && transfers.len() > 1, Seen::PostedWithFurther);
             }
             // If the client used the key only once, no attempt that its coordinator sent may take

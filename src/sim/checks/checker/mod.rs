@@ -492,12 +492,14 @@ impl Checker {
                     | Command::Prepare { range, records, has_client_ids: false, .. },
                 ) => (range, records.iter().map(Into::into).collect()),
                 Ok(Command::Transaction { id, transaction, fingerprint: None }) => {
-                    let one = transaction.transfers().next().expect("a transaction has transfers");
                     if let Some(key) = &transaction.key {
                         self.keys.sent(client, id, key);
                     }
                     // `transaction_of` has no entries for transactions with keys.
-                    let name = self.transaction_of.get(&(client, one.into()));
+                    let name = transaction
+                        .transfers()
+                        .next()
+                        .and_then(|one| self.transaction_of.get(&(client, one.into())));
                     (TxnRange::one(id), name.copied().into_iter().collect())
                 }
                 _ => continue,
