@@ -139,7 +139,7 @@ pub use sim::{serializability as history, workload};
 pub mod runtime {
     pub use crate::client::config_file;
     pub mod conns {
-        pub use crate::net::context::{Context, Endpoints};
+        pub use crate::net::released::{Context, Endpoints};
     }
 }
 
@@ -157,7 +157,7 @@ pub mod internal {
     }
     expose!(bank, bench, cli, journal, node, operate, paxos, runner, shard, sim, coordinator, wal);
     expose!(clock in base, codec in base, data_files in support, exit in terminal, metrics in support);
-    expose!(print in terminal, authority in transport);
+    expose!(print in terminal, authority in transport, cluster_config in client);
     expose!(vec_map in base, admin in transport, security in net, relay in client, resp in protocols, trace);
     pub mod grammar {
         pub use crate::ledger::grammar::numbered::{DEFAULT_HISTORY_COUNT, Numbered, parse_key};

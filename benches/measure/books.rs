@@ -8,9 +8,10 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use shardpaxosbank::client::{Bank, ClusterConfig};
+use shardpaxosbank::client::Bank;
 use shardpaxosbank::config::{Settings, Topology};
 use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::cluster_config::ClusterConfig;
 use shardpaxosbank::internal::metrics::{median, quantile};
 use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
 use shardpaxosbank::internal::runner::report::ServerChange;
@@ -45,7 +46,7 @@ pub fn start(clusters: u16) -> (ThreadFleet, PathBuf) {
 pub fn connect(servers: &ThreadFleet) -> Bank {
     let context = servers.context().clone();
     let settings = Settings::default();
-    let bank = Bank::connect_to(&ClusterConfig { context, settings, allow_admin: false });
+    let bank = Bank::connect_to(&ClusterConfig { context, settings, allow_admin: false }.into());
     bank.expect("a connection").with_timeout(Duration::from_secs(600))
 }
 

@@ -18,7 +18,8 @@ use crate::bench::draw::{OpGenerator, OpKind, Submitted};
 use crate::bench::drive::{EndCondition, Finished, Load, MAX_SLEEP, Measured, OpCounts, add_changes};
 use crate::bench::figures::CLIENTS;
 use crate::bench::usage;
-use crate::client::{Bank, ClusterConfig};
+use crate::client::Bank;
+use crate::client::cluster_config::ClusterConfig;
 use crate::coordinator::WriteOutcome;
 use crate::ledger::{Account, Amount, Limit, Query, Request};
 use crate::terminal::exit::{CommandError, ResultExt};
@@ -61,7 +62,7 @@ impl Twins {
     }
 
     fn connect(&self) -> Result<Bank, CommandError> {
-        Bank::connect_to(&self.config).or_failure("a client cannot connect")
+        Bank::start(&self.config, None).or_failure("a client cannot connect")
     }
 
     /// Returns one caller for each batch in flight. Callers of the library share the connection of

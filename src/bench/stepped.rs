@@ -24,9 +24,10 @@ use crate::calls::EncodedRequest;
 use crate::client::TIMEOUT;
 use crate::coordinator::WriteOutcome;
 use crate::ledger::{Account, Amount, Limit, Request};
+use crate::net::address::Address;
 use crate::net::call::named::{Stamped, put_call};
+use crate::net::frame;
 use crate::net::frame::FrameReader;
-use crate::net::{Address, frame};
 use crate::node::event_loop::poll_and_waker;
 use crate::node::event_loop::stepped::SteppedServer;
 use crate::protocols::resp::reply_reader::read_token;
@@ -104,8 +105,7 @@ impl SteppedBank {
     fn without_accounts(topology: Topology) -> io::Result<SteppedBank> {
         let data = tempfile::tempdir()?;
         let elapsed_us: &AtomicU64 = Box::leak(Box::default());
-        let mut context =
-            Context { cluster_id: 1, topology, timeouts: Timeouts::default(), addresses: [].into() };
+        let mut context = Context::new(1, topology, Timeouts::default(), [].into());
         let mut listeners = Vec::new();
         for server in topology.roster().servers() {
             let (listener, address) = listen((Ipv4Addr::LOCALHOST, 0).into())?;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use crate::base::types::NodeId;
-use crate::net::Address;
+use crate::net::address::Address;
 
 /// The interval between two lookups.
 const INTERVAL: Duration = Duration::from_secs(2);

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::base::types::NodeId;
-use crate::client::config_file::{self, ClusterConfig};
+use crate::client::cluster_config::{self, ClusterConfig};
 use crate::net::context::{Context, Endpoints};
 use crate::net::security::reloaded::Reloaded;
 
@@ -26,17 +26,17 @@ impl ReloadedConfig {
         let Some(absolute_path) =
             std::path::absolute(path).ok().filter(|absolute_path| absolute_path.is_file())
         else {
-            return Ok((config_file::load(path)?, None));
+            return Ok((cluster_config::load(path)?, None));
         };
         let contents = Reloaded::new(vec![absolute_path.clone()]);
-        let config = ClusterConfig::clone(&*contents.get(|_| config_file::load(path))?);
+        let config = ClusterConfig::clone(&*contents.get(|_| cluster_config::load(path))?);
         Ok((config, Some(ReloadedConfig { path: absolute_path, contents })))
     }
 
     /// Returns the last valid contents. Checks the file for changes at most once a second.
     pub(crate) fn current(&self) -> Arc<ClusterConfig> {
         let read = |earlier: Option<&ClusterConfig>| {
-            let config = config_file::load(&self.path)?;
+            let config = cluster_config::load(&self.path)?;
             match earlier.and_then(|earlier| differing_identity_key(&earlier.context, &config.context)) {
                 Some(key) => {
                     Err(format!("{}: describes another bank, its {key} differs", self.path.display()))
@@ -69,10 +69,11 @@ fn differing_identity_key(one: &Context, other: &Context) -> Option<&'static str
     keys.into_iter().find_map(|(key, differs)| differs.then_some(key))
 }
 
-/// Returns the addresses in `current`, combined with the TLS settings of the addresses in `used`.
-/// The roster is fixed while a process runs, so a cluster that was deleted from the file keeps its
-/// addresses.
+/// Returns the addresses in `current` of the servers in `used`. The roster is fixed while a process
+/// runs, so a cluster that was deleted from the file keeps its addresses.
 pub(crate) fn updated_addresses(used: &Context, current: &Context) -> BTreeMap<NodeId, Endpoints> {
-    let follow = |server, at: &Endpoints| at.moved_to(current.addresses.get(server).unwrap_or(at));
-    used.addresses.iter().map(|(server, at)| (*server, follow(server, at))).collect()
+    used.addresses
+        .iter()
+        .map(|(server, at)| (*server, current.addresses.get(server).unwrap_or(at).clone()))
+        .collect()
 }

@@ -3,9 +3,7 @@
 //! Every connection resolves its host name again, so a server may move. A lookup may take seconds,
 //! so event loops use a [`Resolver`], which runs it on a thread of its own.
 
-use std::cmp::Ordering;
 use std::collections::HashMap;
-use std::hash::{Hash, Hasher};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -15,48 +13,13 @@ use std::{fmt, io};
 use mio::Waker;
 use parking_lot::Mutex;
 
-use crate::base::config::MovedAccounts;
 use crate::base::os;
-use crate::net::security::Security;
 
 /// A `host:port` address, where the host is a name, an IPv4 address, or an IPv6 address in
-/// brackets. It also carries settings for which the released `Context`
-/// has no field: TLS, the other names under which clients reach it, its bank's moved accounts and
-/// clock offset, and whether its server is a preferred leader. Comparisons and hashes ignore them.
-#[derive(Clone)]
+/// brackets.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
     text: String,
-    security: Option<Arc<Security>>,
-    aliases: Vec<String>,
-    pub(super) moved_accounts: MovedAccounts,
-    pub(super) clock_offset: Duration,
-    pub(crate) is_preferred_leader: bool,
-}
-
-impl PartialEq for Address {
-    fn eq(&self, other: &Address) -> bool {
-        self.text == other.text
-    }
-}
-
-impl Eq for Address {}
-
-impl PartialOrd for Address {
-    fn partial_cmp(&self, other: &Address) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Address {
-    fn cmp(&self, other: &Address) -> Ordering {
-        self.text.cmp(&other.text)
-    }
-}
-
-impl Hash for Address {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.text.hash(state);
-    }
 }
 
 impl FromStr for Address {
@@ -67,7 +30,7 @@ impl FromStr for Address {
         let is_name = host.len() <= 253
             && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'))
             && host.bytes().any(|b| b.is_ascii_alphabetic());
-        let address = Address::plain(text.into());
+        let address = Address { text: text.into() };
         let is_valid = address.is_literal() || is_name && port.parse::<u16>().is_ok();
         if is_valid {
             Ok(address)
@@ -79,7 +42,7 @@ impl FromStr for Address {
 
 impl From<SocketAddr> for Address {
     fn from(address: SocketAddr) -> Address {
-        Address::plain(address.to_string())
+        Address { text: address.to_string() }
     }
 }
 
@@ -96,41 +59,6 @@ impl fmt::Debug for Address {
 }
 
 impl Address {
-    fn plain(text: String) -> Address {
-        Address {
-            text,
-            security: None,
-            aliases: Vec::new(),
-            moved_accounts: MovedAccounts::default(),
-            clock_offset: Duration::ZERO,
-            is_preferred_leader: false,
-        }
-    }
-
-    /// The TLS settings for this address, or `None` for plain connections.
-    pub fn security(&self) -> Option<&Arc<Security>> {
-        self.security.as_ref()
-    }
-
-    /// Sets the TLS settings for this address.
-    pub fn secure(&mut self, security: Arc<Security>) {
-        self.security = Some(security);
-    }
-
-    /// The names of proxies and services that lead to this address.
-    pub(crate) fn aliases(&self) -> &[String] {
-        &self.aliases
-    }
-
-    pub(crate) fn set_aliases(&mut self, names: &[String]) {
-        self.aliases = names.to_vec();
-    }
-
-    /// Returns the host and port of `other`, with the settings of this address.
-    pub(crate) fn moved_to(&self, other: &Address) -> Address {
-        Address { text: other.text.clone(), ..self.clone() }
-    }
-
     /// Looks up the current socket addresses. This may take seconds.
     ///
     /// # Errors
@@ -187,7 +115,7 @@ impl Address {
     }
 
     /// Returns an address with the same port and another `host`, such as the one on which a server
-    /// is configured to listen. The result has no TLS settings and no aliases.
+    /// is configured to listen.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! The configuration that both ends of a connection compare, and the addresses of servers.
+//! The settings of one end of a connection, and the addresses of servers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use std::time::Duration;
 use crate::base::codec::{Hello, Opener};
 use crate::base::config::{AccountMap, MovedAccounts, Placement, Roster, Timeouts, Topology};
 use crate::base::types::NodeId;
-use crate::net::Address;
+use crate::net::address::Address;
 use crate::net::security::Security;
 use crate::net::security::certificate::CertificateSubject;
 
-/// The configuration of this end. Every hello (the first message of a connection) carries it, apart
-/// from the addresses.
-#[derive(Clone, Debug)]
+/// What this end knows about its bank, and how it connects to the servers. A new setting is a new
+/// field. [`Context::hello`] has the part that both ends compare.
+#[derive(Clone, Default, Debug)]
 pub struct Context {
     /// Identifies the whole bank, not one of its clusters.
     pub cluster_id: u128,
@@ -22,6 +22,15 @@ pub struct Context {
     pub topology: Topology,
     pub timeouts: Timeouts,
     pub addresses: BTreeMap<NodeId, Endpoints>,
+    /// The TLS settings for connections with the servers; `None` if they are not encrypted.
+    pub security: Option<Arc<Security>>,
+    /// The host names of proxies and services that lead to the servers.
+    pub aliases: Vec<String>,
+    pub moved_accounts: MovedAccounts,
+    /// The value of `max_clock_offset_ms`.
+    pub clock_offset: Duration,
+    /// In ascending order, without duplicates.
+    pub preferred_leaders: Vec<NodeId>,
 }
 
 /// The addresses of one server.
@@ -47,14 +56,6 @@ impl Endpoints {
         [&self.peer, &self.client].into_iter().chain(&self.admin)
     }
 
-    /// Returns the hosts and ports of `other`, with the TLS settings of these endpoints. A change
-    /// of the TLS settings needs a restart.
-    pub(crate) fn moved_to(&self, other: &Endpoints) -> Endpoints {
-        let peer = self.peer.moved_to(&other.peer);
-        let client = self.client.moved_to(&other.client);
-        Endpoints { peer, client, admin: other.admin.clone() }
-    }
-
     /// The command that connects `redis-cli` to this server, if the bank needs no TLS or login.
     pub(crate) fn redis_cli(&self) -> String {
         match self.client.host() {
@@ -65,6 +66,16 @@ impl Endpoints {
 }
 
 impl Context {
+    /// Creates a context without TLS, in which all optional settings have their defaults.
+    pub fn new(
+        cluster_id: u128,
+        topology: Topology,
+        timeouts: Timeouts,
+        addresses: BTreeMap<NodeId, Endpoints>,
+    ) -> Context {
+        Context { cluster_id, topology, timeouts, addresses, ..Context::default() }
+    }
+
     /// All clusters that have addresses: those with which the bank was created, and the added ones.
     pub fn roster(&self) -> Roster {
         let servers = self.addresses.last_key_value().map_or(0, |(last, _)| last.0);
@@ -73,8 +84,8 @@ impl Context {
 
     /// The hosts of all servers, and their aliases.
     pub(crate) fn host_names(&self) -> impl Iterator<Item = &str> {
-        let addresses = self.addresses.values().flat_map(Endpoints::all);
-        addresses.flat_map(|address| address.aliases().iter().map(String::as_str).chain([address.host()]))
+        let hosts = self.addresses.values().flat_map(Endpoints::all).map(Address::host);
+        hosts.chain(self.aliases.iter().map(String::as_str))
     }
 
     /// The topology with the added clusters, for code that only counts servers or clusters.
@@ -88,34 +99,11 @@ impl Context {
 
     /// The shards of the numbered accounts.
     pub fn account_map(&self) -> AccountMap {
-        let moved = self.addresses.values().next().map(|at| at.client.moved_accounts.clone());
-        AccountMap::new(&self.topology, moved.unwrap_or_default())
+        AccountMap::new(&self.topology, self.moved_accounts.clone())
     }
 
-    pub(crate) fn set_moved_accounts(&mut self, moved: &MovedAccounts) {
-        for endpoints in self.addresses.values_mut() {
-            endpoints.client.moved_accounts = moved.clone();
-        }
-    }
-
-    /// The value of `max_clock_offset_ms`.
-    pub(crate) fn clock_offset(&self) -> Duration {
-        self.addresses.values().next().map_or(Duration::ZERO, |at| at.peer.clock_offset)
-    }
-
-    pub(crate) fn set_clock_offset(&mut self, offset: Duration) {
-        for endpoints in self.addresses.values_mut() {
-            endpoints.peer.clock_offset = offset;
-        }
-    }
-
-    /// Whether `preferred_leaders` names `server`.
     pub(crate) fn is_preferred_leader(&self, server: NodeId) -> bool {
-        self.addresses.get(&server).is_some_and(|at| at.peer.is_preferred_leader)
-    }
-
-    pub(crate) fn preferred_leaders(&self) -> Vec<NodeId> {
-        self.addresses.keys().copied().filter(|server| self.is_preferred_leader(*server)).collect()
+        self.preferred_leaders.contains(&server)
     }
 
     /// The URL of a server's console; `None` if the server has no HTTP pages.
@@ -130,27 +118,16 @@ impl Context {
         Some(if matches!(opener, Opener::Peer { .. }) { &endpoints.peer } else { &endpoints.client })
     }
 
-    /// The TLS settings for connections with the servers; `None` if they are not encrypted.
     pub fn security(&self) -> Option<&Arc<Security>> {
-        self.addresses.values().next()?.client.security()
-    }
-
-    /// Applies `security` to all connections with the servers.
-    pub fn secure(&mut self, security: &Arc<Security>) {
-        for endpoints in self.addresses.values_mut() {
-            endpoints.peer.secure(security.clone());
-            endpoints.client.secure(security.clone());
-        }
+        self.security.as_ref()
     }
 
     /// Presents the certificate of the server or user `me` on later connections.
     pub fn act_as(&mut self, me: CertificateSubject) {
-        if let Some(security) = self.security() {
-            let security = Arc::new(security.acting_as(me));
-            self.secure(&security);
-        }
+        self.security = self.security().map(|security| Arc::new(security.acting_as(me)));
     }
 
+    /// The first message of a connection to the server `to`.
     pub fn hello(&self, to: NodeId, opener: Opener) -> Hello {
         Hello::new(self.cluster_id, self.topology, self.timeouts, to, opener)
             .with_moved_accounts(self.account_map().moved())

@@ -3,13 +3,15 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::codec::Opener;
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Time};
 use crate::net::context::Context;
-use crate::net::{Address, BufferLimits, Connection, Resolver};
+use crate::net::security::Security;
+use crate::net::{BufferLimits, Connection, Resolver};
 
 /// The backoff before a failed connection is retried. It doubles with each failure up to
 /// `MAX_REDIAL_BACKOFF`, and starts over once a connection has lasted.
@@ -53,7 +55,7 @@ impl Redial {
         let address = context.address(server, &opener).filter(|_| self.retry_at <= now)?;
         let found = resolver.resolve(address);
         self.resolving = found.is_none().then_some(opener);
-        let connected = self.connect(now, server, address, found?, limits);
+        let connected = self.connect(now, server, context.security(), found?, limits);
         Some(connected.inspect_err(|e| log::debug!("cannot dial {server} at {address}: {e}")))
     }
 
@@ -61,15 +63,14 @@ impl Redial {
         &mut self,
         now: Time,
         server: NodeId,
-        address: &Address,
+        security: Option<&Arc<Security>>,
         found: io::Result<Vec<SocketAddr>>,
         limits: BufferLimits,
     ) -> io::Result<(Connection, SocketAddr)> {
         self.retry_at = now + (REDIAL_BACKOFF * (1 << self.failures)).min(MAX_REDIAL_BACKOFF);
         self.failures = (self.failures + 1).min(8);
         let remote = self.next_of(&found?);
-        let connection = match address.security().filter(|security| security.is_required() || !self.is_plain)
-        {
+        let connection = match security.filter(|security| security.is_required() || !self.is_plain) {
             Some(security) => Connection::connect_encrypted(remote, limits, security, server)?,
             None => Connection::connect(remote, limits)?,
         };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::base::types::NodeId;
-use crate::client::config_file::ClusterConfig;
+use crate::client::cluster_config::ClusterConfig;
 use crate::client::config_reload::{ReloadedConfig, updated_addresses};
 use crate::net::security::reloaded::RELOAD_INTERVAL;
 use crate::transport::admin::config_changes::ConfigState;
@@ -25,7 +25,7 @@ impl ReloadedConfig {
         let current = self.current();
         let mut addresses = updated_addresses(&started.context, &current.context);
         addresses.insert(me, started.context.addresses[&me].clone());
-        let preferred_leaders = current.context.preferred_leaders();
+        let preferred_leaders = current.context.preferred_leaders.clone();
         let (refusal, failed_reloads) = self.contents.refusal();
         let mut findings: Vec<Finding> = refusal.into_iter().map(Finding::file_refused).collect();
         let awaiting_restart = needs_restart(me, started, &current);
@@ -58,7 +58,7 @@ impl ReloadedConfig {
             let listed_clusters = started.context.roster().clusters();
             let mut reported = Arc::new(ConfigState {
                 addresses,
-                preferred_leaders: started.context.preferred_leaders(),
+                preferred_leaders: started.context.preferred_leaders.clone(),
                 findings: Vec::new(),
                 listed_clusters,
                 failed_reloads: 0,
@@ -97,7 +97,7 @@ fn needs_restart(me: NodeId, started: &ClusterConfig, current: &ClusterConfig) -
         ("the list of clusters", started.context.roster() != current.context.roster()),
         ("allow_admin", started.allow_admin != current.allow_admin),
         ("locks", old.locks != new.locks),
-        ("max_clock_offset_ms", started.context.clock_offset() != current.context.clock_offset()),
+        ("max_clock_offset_ms", started.context.clock_offset != current.context.clock_offset),
         ("tls", old_tls.map(|tls| tls.is_required()) != new_tls.map(|tls| tls.is_required())),
         ("certificates", old_dir.zip(new_dir).is_some_and(|(old, new)| old != new)),
         ("[timeouts]", old.timeouts != new.timeouts),
@@ -106,15 +106,11 @@ fn needs_restart(me: NodeId, started: &ClusterConfig, current: &ClusterConfig) -
         (
             "[clients]",
             old.require_id != new.require_id
-                || aliases(started, me) != aliases(current, me)
+                || started.context.aliases != current.context.aliases
                 || old_tls.zip(new_tls).is_some_and(|(old, new)| old.proxies() != new.proxies()),
         ),
     ];
     parts.into_iter().filter_map(|(part, differs)| differs.then_some(part)).collect()
-}
-
-fn aliases(config: &ClusterConfig, server: NodeId) -> &[String] {
-    config.context.addresses.get(&server).map_or(&[], |at| at.client.aliases())
 }
 
 fn log_changes(me: NodeId, before: &ConfigState, news: &ConfigState) {

@@ -223,7 +223,7 @@ mod tests {
     fn greet(handshake: &mut Handshake, now: Time, token: usize, disk: u128, process: u64) -> Answer {
         let topology = Topology::default();
         let timeouts = Timeouts::default();
-        let context = Context { cluster_id: 7, topology, timeouts, addresses: Default::default() };
+        let context = Context::new(7, topology, timeouts, Default::default());
         let hello = context.hello(S1, Opener::Peer { server: S2, incarnation: disk, process });
 
         match handshake.admit(now, &context, token, Some(Audience::Anybody), &Login::Open, &hello) {

@@ -2,15 +2,16 @@
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::{ClientConnection, StreamOwned};
 
 use crate::base::types::NodeId;
-use crate::net::Address;
+use crate::net::address::Address;
 use crate::net::security::certificate::CertificateSubject;
-use crate::net::security::explain;
 use crate::net::security::session::checked_certificate;
+use crate::net::security::{Security, explain};
 
 pub enum BlockingConnection {
     Plain(TcpStream),
@@ -18,16 +19,21 @@ pub enum BlockingConnection {
 }
 
 impl BlockingConnection {
-    /// Connects to a server. If `address` has TLS settings, the server must prove its name with its
-    /// certificate. If these settings do not require TLS and the server does not speak it, the
-    /// connection is plain.
+    /// Connects to a server. With `security`, the server must prove its name with its certificate.
+    /// If these settings do not require TLS and the server does not speak it, the connection is
+    /// plain.
     ///
     /// # Errors
     ///
     /// Nobody answers, or one end refuses the other.
-    pub fn open(address: &Address, server: NodeId, timeout: Duration) -> io::Result<BlockingConnection> {
+    pub fn open(
+        address: &Address,
+        security: Option<&Arc<Security>>,
+        server: NodeId,
+        timeout: Duration,
+    ) -> io::Result<BlockingConnection> {
         let stream = address.connect(timeout)?;
-        let Some(security) = address.security() else { return Ok(BlockingConnection::Plain(stream)) };
+        let Some(security) = security else { return Ok(BlockingConnection::Plain(stream)) };
         let mut tls = security.dial(server).map_err(io::Error::other)?;
         stream.set_read_timeout(Some(timeout))?;
         match tls.complete_io(&mut &stream) {

@@ -4,8 +4,9 @@ use std::io::Write;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use shardpaxosbank::client::{AccountId, Bank, admin, config_file};
+use shardpaxosbank::client::{AccountId, Bank, admin};
 use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::ledger::{Amount, Limit, Request};
 use shardpaxosbank::types::{NodeId, Transfer};
 
@@ -86,7 +87,7 @@ fn interop_processes_count_each_transaction_once_and_show_an_outage() {
     let _stops = Stops(path.clone());
     run(&["init", &place, "--base-port", &base_port(9).to_string()]).with_code(0);
     run(&["up", "--config", &path]).with_code(0);
-    let config = config_file::load(Path::new(&path)).expect("a sound configuration").context;
+    let config = cluster_config::load(Path::new(&path)).expect("a sound configuration").context;
     let endpoints = &config.addresses[&NodeId(1)];
 
     let mut guest = Guest::at(&endpoints.client.to_string());
@@ -216,7 +217,7 @@ fn a_payment_shows_its_reversal_by_stamp_and_by_key() {
 #[cfg_attr(feature = "full", test)]
 fn interop_people_see_the_bank_and_find_accounts_and_transactions() {
     let bank = Local::started();
-    let config = config_file::load(Path::new(&bank.config)).expect("a sound configuration").context;
+    let config = cluster_config::load(Path::new(&bank.config)).expect("a sound configuration").context;
     let endpoints = &config.addresses[&NodeId(2)];
     let mut guest = Guest::at(&endpoints.client.to_string());
     let id = format!("{}:1", guest.ask("SESSION"));

@@ -167,7 +167,7 @@ impl Bank {
             .map(|id| (id, listen(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a port")))
             .collect();
         let addresses = listeners.iter().map(|(id, (_, address))| (*id, Address::from(*address).into()));
-        let context = Context { cluster_id: 1, topology, timeouts, addresses: addresses.collect() };
+        let context = Context::new(1, topology, timeouts, addresses.collect());
         let mut servers = BTreeMap::new();
         for (id, (listener, _)) in listeners {
             let full = Arc::new(AtomicBool::new(false));

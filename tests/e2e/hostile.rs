@@ -5,8 +5,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::Path;
 
-use shardpaxosbank::client::config_file;
 use shardpaxosbank::config::{Topology, limits};
+use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::internal::codec::{self, Hello, Opener, kind};
 use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::net::{FrameReader, encode};
@@ -74,7 +74,7 @@ impl Bank {
     fn start() -> Bank {
         let dir = temp();
         let path = put(dir.path(), "cluster.toml", &config_text(1, &free_ports(3)));
-        let context = config_file::load(Path::new(&path)).expect("a sound configuration").context;
+        let context = cluster_config::load(Path::new(&path)).expect("a sound configuration").context;
         let mut bank = Bank { servers: Vec::new(), dir, path, context, rng: SplitMix64::new(1) };
         bank.servers = (1..=3).map(|server| bank.launch(server)).collect();
         for server in &mut bank.servers {

@@ -81,8 +81,7 @@ impl Bank {
             drop(Wal::format(disk.clone(), identity, 1 << 18).expect("a new disk"));
             servers.insert(server, Server { disk, running: None });
         }
-        let context =
-            Context { cluster_id: CLUSTER, topology: TOPOLOGY, timeouts: Timeouts::default(), addresses };
+        let context = Context::new(CLUSTER, TOPOLOGY, Timeouts::default(), addresses);
         let mut bank =
             Bank { context, clock: Clock::start(), servers, from_snapshot: 0, with_sealed_files: 0 };
         for (server, listener) in listeners {

@@ -11,8 +11,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
+use shardpaxosbank::internal::cluster_config::{self, ClusterConfig};
 use shardpaxosbank::internal::coordinator::{ControlOutcome, Op, Outcome, WriteOutcome};
 use shardpaxosbank::internal::net::connections::Endpoints;
 use shardpaxosbank::internal::net::{Address, BlockingConnection};
@@ -67,13 +67,13 @@ fn add_user(all: &Processes, name: &str, role: &str, accounts: &str, password: O
 
 /// The configuration from the view of a user.
 fn config_of(all: &Processes, user: &str) -> ClusterConfig {
-    let mut config = config_file::load(Path::new(&all.path)).expect("a sound configuration");
+    let mut config = cluster_config::load(Path::new(&all.path)).expect("a sound configuration");
     config.context.act_as(CertificateSubject::User(user.into()));
     config
 }
 
 fn connect(all: &Processes, user: &str) -> Bank {
-    Bank::connect_to(&config_of(all, user)).expect("a bank").with_timeout(LIMIT)
+    Bank::connect_to(&config_of(all, user).into()).expect("a bank").with_timeout(LIMIT)
 }
 
 /// A client of the Redis protocol with an encrypted connection.
@@ -86,8 +86,9 @@ impl Encrypted {
 
     fn open(all: &Processes, user: &str) -> std::io::Result<Encrypted> {
         let server = NodeId(1);
-        let address = &config_of(all, user).context.addresses[&server].client;
-        let line = BlockingConnection::open(address, server, LIMIT)?;
+        let context = config_of(all, user).context;
+        let line =
+            BlockingConnection::open(&context.addresses[&server].client, context.security(), server, LIMIT)?;
         line.set_read_timeout(LIMIT).expect("a socket");
         Ok(Encrypted(BufReader::new(line)))
     }
@@ -284,8 +285,8 @@ fn wrong_certificates_are_refused_with_their_cause() {
     let foreign = |user: &str| {
         let mut config = config_of(&all, user);
         let security = config_of(&other, user).context.security().cloned().expect("it is secured");
-        config.context.secure(&security);
-        Bank::connect_to(&config).map(drop).expect_err("another bank's certificate")
+        config.context.security = Some(security);
+        Bank::connect_to(&config.into()).map(drop).expect_err("another bank's certificate")
     };
     let why = foreign("operator").to_string();
     assert!(why.contains("its certificate does not come from this bank's authority"), "{why}");
@@ -397,12 +398,11 @@ fn a_transfer_whose_answer_is_damaged_is_made_once() {
     let mut was_unknown = false;
     for sound in 0.. {
         let mut config = config_of(&all, "operator");
-        let security = config.context.security().cloned().expect("it is secured");
+        assert!(config.context.security.is_some(), "it is secured");
         for server in 1..=3 {
             let address = Address::from(spoil(all.client_address(server), sound));
             config.context.addresses.insert(NodeId(server as u16), Endpoints::from(address));
         }
-        config.context.secure(&security);
         let client = Relay::start(&config.context).expect("a thread");
         let pay = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 1 });
         let outcome = client.ask(pay, LIMIT).expect("an outcome").outcome;

@@ -11,9 +11,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use serde_json::{Value, json};
-use shardpaxosbank::client::config_file;
 use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::admin::connection;
+use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::internal::codec::{self, Capabilities, Opener, kind};
 use shardpaxosbank::internal::coordinator::message::ShardRequest;
 use shardpaxosbank::internal::journal::AuditRequest;
@@ -212,14 +212,14 @@ fn the_tools_know_a_cluster_that_was_added() {
     let sets = put(grown.dir.path(), "sets.csv", "1,(1)\n");
     assert!(run(&["run", &sets, "--data-dir", &grown.place]).with_code(2).err.contains("has added clusters"));
     assert!(answer_to_older_coordinator(&old_file).contains("know no splits; upgrade this program"));
-    let context = config_file::load(old_file.as_ref()).expect("a configuration").context;
+    let context = cluster_config::load(old_file.as_ref()).expect("a configuration").context;
     let older_audit = connection::ask(&context, NodeId(1), &AdminCommand::Audit(AuditRequest::Begin));
     assert!(format!("{older_audit:?}").contains("know no splits"), "{older_audit:?}");
 }
 
 /// Asks S1 whether it leads, as release 0.3.0 does, and reads until S1 closes the connection.
 fn answer_to_older_coordinator(config: &str) -> String {
-    let context = config_file::load(config.as_ref()).expect("a configuration").context;
+    let context = cluster_config::load(config.as_ref()).expect("a configuration").context;
     let mut frames = Vec::new();
     let mut answer = Vec::new();
     encode(kind::HELLO, &mut frames, |out| codec::encode(&context.hello(NodeId(1), Opener::Client), out));

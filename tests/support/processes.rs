@@ -5,12 +5,12 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::admin::status::ServerRole;
 use shardpaxosbank::internal::admin::status::Status;
+use shardpaxosbank::internal::cluster_config::{self, ClusterConfig};
 use shardpaxosbank::internal::resp::reply_reader::read_token;
 use shardpaxosbank::ledger::{Account, Stamp};
 use shardpaxosbank::types::{NodeId, ShardId};
@@ -48,7 +48,7 @@ impl Processes {
     pub fn of(config: &str) -> Processes {
         let dir = temp();
         let path = put(dir.path(), "cluster.toml", config);
-        let config = config_file::load(Path::new(&path)).expect("a sound configuration");
+        let config = cluster_config::load(Path::new(&path)).expect("a sound configuration");
         let running = config.context.roster().servers().map(|_| None).collect();
         Processes { dir, path, config, running }
     }

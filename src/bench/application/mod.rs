@@ -13,7 +13,8 @@ use crate::base::config::Settings;
 use crate::base::os::flush;
 use crate::bench::figures::grouped;
 use crate::bench::{BankUnderTest, BenchArgs, EndCondition, Interface, check};
-use crate::client::{Bank, ClusterConfig, Error};
+use crate::client::cluster_config::ClusterConfig;
+use crate::client::{Bank, Error};
 use crate::ledger::Request;
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::print::layout::{count, fold, micros, plain, shape};
@@ -46,7 +47,7 @@ pub(super) fn measure(
     let mut servers = BankUnderTest::start(args).map_err(CommandError::usage)?;
     let context = servers.fleet.context().clone();
     let config = ClusterConfig { context, settings: Settings::default(), allow_admin: false };
-    let bank = Bank::connect_to(&config).or_failure("a client cannot connect")?;
+    let bank = Bank::start(&config, None).or_failure("a client cannot connect")?;
     let users = Users(application.users);
     create(&bank, users, stop).or_failure("the users cannot be created")?;
     check::all_agree(&mut *servers.fleet)?;

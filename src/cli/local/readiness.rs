@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::time::Duration;
 
 use crate::base::types::NodeId;
-use crate::net::Address;
+use crate::net::address::Address;
 use crate::node::http::readiness;
 use crate::node::http::readyz::{self, Cause};
 use crate::transport::admin::command::{AdminCommand, AdminReport};

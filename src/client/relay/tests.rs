@@ -10,9 +10,11 @@ use crate::base::codec;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::calls::{ControlOutcome, Detail, NumberedRequest, ReadOutcome};
-use crate::client::{Bank, ClusterConfig};
+use crate::client::Bank;
+use crate::client::cluster_config::ClusterConfig;
 use crate::ledger::{Account, Request, Stamp};
-use crate::net::{Address, FrameReader, encode};
+use crate::net::address::Address;
+use crate::net::{FrameReader, encode};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const PAYMENT: Transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 3 };
@@ -48,7 +50,7 @@ impl Program {
         let timeouts =
             Timeouts { election_timeout_ms: hour, unreachable_timeout_ms: hour, ..Timeouts::default() };
         let topology = Topology { clusters: 1, ..Topology::default() };
-        let context = Context { cluster_id: 1, topology, timeouts, addresses };
+        let context = Context::new(1, topology, timeouts, addresses);
         let relay = Relay::spawn(&context, servers, None, is_lane).expect("a thread");
         Program { relay, listeners, replies: unbounded() }
     }
@@ -294,7 +296,7 @@ fn a_caller_leaves_new_connections_to_the_thread() {
 fn unconnected() -> RelayLoop {
     let topology = Topology::default();
     let timeouts = Timeouts::default();
-    let context = Context { cluster_id: 1, topology, timeouts, addresses: BTreeMap::new() };
+    let context = Context::new(1, topology, timeouts, BTreeMap::new());
     RelayLoop::new(Poller::new(context).expect("a poll").1, vec![NodeId(1)])
 }
 
@@ -375,11 +377,10 @@ fn a_request_that_may_have_met_the_lock_of_its_own_lane_is_repeated() {
     let topology = Topology { clusters: 1, servers_per_cluster: 1, ..Topology::default() };
     let timeouts =
         Timeouts { election_timeout_ms: 60_000, unreachable_timeout_ms: 60_000, ..Timeouts::default() };
-    let context =
-        Context { cluster_id: 1, topology, timeouts, addresses: [(NodeId(1), address.into())].into() };
+    let context = Context::new(1, topology, timeouts, [(NodeId(1), address.into())].into());
     let config = ClusterConfig { context, settings: Default::default(), allow_admin: false };
     let calls = std::thread::spawn(move || {
-        let bank = Bank::connect_to(&config).expect("a bank").with_timeout(TEST_TIMEOUT);
+        let bank = Bank::start(&config, None).expect("a bank").with_timeout(TEST_TIMEOUT);
         let account: Account = "alice/EUR".parse().expect("a name");
         let alone = bank.execute(Request::close(&account));
         bank.shared.lanes.as_ref().expect("lanes").note_use();

@@ -167,10 +167,7 @@ impl<D: SharedDisk> Node<D> {
         if !shard.replica().is_leader() || self.preference.is_preferred {
             return Vec::new();
         }
-        let is_preferred = |peer: &&NodeId| match &self.latest_config {
-            Some(config) => config.preferred_leaders.contains(peer),
-            None => self.conns.context.is_preferred_leader(**peer),
-        };
+        let is_preferred = |peer: &&NodeId| self.conns.context.is_preferred_leader(**peer);
 
         let note = |peer: &NodeId| {
             let text = match self.handover_obstacle(shard, now, *peer) {

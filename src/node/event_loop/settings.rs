@@ -89,7 +89,9 @@ impl<D: SharedDisk> Node<D> {
                 None
             });
         }
-        self.preference.is_preferred = config.preferred_leaders.contains(&self.me);
+
+        self.conns.context.preferred_leaders.clone_from(&config.preferred_leaders);
+        self.preference.is_preferred = self.conns.context.is_preferred_leader(self.me);
         self.latest_config = Some(config);
     }
 }

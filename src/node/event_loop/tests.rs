@@ -18,12 +18,7 @@ const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 1, accou
 
 fn node_in(dir: &std::path::Path) -> (Node<FileDisk>, Poll) {
     let log = open_log(dir, ME, TOPOLOGY, None, IfUnformatted::Format(1, Origin::Founder)).expect("a log");
-    let context = Context {
-        cluster_id: 1,
-        topology: TOPOLOGY,
-        timeouts: Timeouts::default(),
-        addresses: Default::default(),
-    };
+    let context = Context::new(1, TOPOLOGY, Timeouts::default(), Default::default());
     let (poll, waker) = poll_and_waker().expect("a poll");
     let control = crossbeam::channel::never();
     let status = Arc::new(Mutex::new(Status::new(ME)));

@@ -16,7 +16,7 @@ use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{AccountId, Ballot, NodeId, Origin, Reason, ShardId, Slot, Transfer};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::{Op, Outcome, WriteOutcome};
-use crate::net::Address;
+use crate::net::address::Address;
 use crate::node::event_loop::{self, Control, poll_and_waker};
 use crate::runner::cluster::{IfUnformatted, LoopResources, open_log, prepare};
 use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp};
@@ -392,7 +392,7 @@ fn a_brief_status_is_the_same_without_what_is_long() {
 fn context() -> Context {
     let topology = Topology::default();
     let timeouts = Timeouts::default();
-    Context { cluster_id: 1, topology, timeouts, addresses: BTreeMap::new() }
+    Context::new(1, topology, timeouts, BTreeMap::new())
 }
 
 /// Serves the pages of a server that has just published this status.
@@ -550,7 +550,7 @@ impl Alone {
         let me = NodeId(1);
         let cluster_id = 1;
         let addresses = BTreeMap::from([(me, Address::from(address).into())]);
-        let context = Context { cluster_id, topology, timeouts, addresses };
+        let context = Context::new(cluster_id, topology, timeouts, addresses);
         let log = open_log(
             dir.path(),
             me,

@@ -56,7 +56,7 @@ use crate::base::config::{Topology, limits};
 use crate::base::hash::crc32c;
 use crate::base::os::durable;
 use crate::base::types::text::hex;
-use crate::client::config_file;
+use crate::client::cluster_config;
 use crate::ledger::Stamp;
 use crate::net::security::users::{self, Users};
 use crate::operate::configuration;
@@ -151,7 +151,7 @@ fn settings_beside(dirs: &[PathBuf], cluster_id: u128) -> Result<OldSettings, Co
 }
 
 fn configures_bank(path: &Path, cluster_id: u128) -> bool {
-    config_file::load(path).is_ok_and(|config| config.context.cluster_id == cluster_id)
+    cluster_config::load(path).is_ok_and(|config| config.context.cluster_id == cluster_id)
 }
 
 /// Prints a warning for each faulty disk. Fails if the backup has gaps, unless `salvage` is set.

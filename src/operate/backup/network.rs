@@ -16,7 +16,8 @@ use super::{check_complete, create, finish, read_state, with_shards, write_files
 use crate::bank::named::Anchor;
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::base::vec_map::VecMap;
-use crate::client::{self, ClusterConfig};
+use crate::client;
+use crate::client::cluster_config::ClusterConfig;
 use crate::journal::JournalCopy;
 use crate::net::security::users;
 use crate::node::health::poll::ask_all;
@@ -203,7 +204,7 @@ fn fetch_users(servers: &[Rc<RemoteServer>]) -> Result<Option<String>, CommandEr
 /// Advances the time of idle shards, so that the backup's stamp is after every acknowledged
 /// transaction.
 fn settle(config: &ClusterConfig) {
-    let Ok(bank) = client::Bank::connect_to(config) else { return };
+    let Ok(bank) = client::Bank::start(config, None) else { return };
     if let Err(e) = bank.with_timeout(SETTLE_TIMEOUT).present() {
         print::note(format_args!("warning: the backup names an earlier stamp than it could: {e}"));
     }

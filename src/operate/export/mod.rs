@@ -110,7 +110,7 @@ pub fn export(args: &ExportArgs) -> Result<Exit, CommandError> {
     if !range.is_some_and(|range| range.is_followed) && is_down(&config.context) {
         return Err(CommandError::usage(advise_start(&config.context, &args.config)));
     }
-    let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
+    let bank = Bank::start(&config, None).map_err(CommandError::usage)?;
     let (send, events) = bounded(1);
     let read = move || ExportReader::new(bank, format, send).run(subject);
     std::thread::Builder::new().spawn(read).or_usage("no thread can read from the bank")?;

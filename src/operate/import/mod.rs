@@ -158,7 +158,7 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     if is_down(&config.context) {
         return Err(CommandError::usage(advise_start(&config.context, &args.config)));
     }
-    let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
+    let bank = Bank::start(&config, None).map_err(CommandError::usage)?;
     other_flags::check(&bank, &source, &plan, args).map_err(|e| e.about(&name))?;
     drop(source);
 

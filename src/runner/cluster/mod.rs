@@ -26,7 +26,7 @@ use crate::base::config::{Limits, Settings, Timeouts, Topology, limits};
 use crate::base::types::{NodeId, Origin, Slot};
 use crate::base::vec_map::VecMap;
 use crate::journal::{self, Inventory};
-use crate::net::Address;
+use crate::net::address::Address;
 use crate::node::event_loop::{self, Control, NodeState, Setup, StateReadError, StateReader, poll_and_waker};
 use crate::node::http::{self, Http, ServerPages};
 use crate::paxos::Direction;
@@ -435,8 +435,7 @@ impl ThreadFleet {
         }
         let addresses =
             servers.iter().map(|(id, s)| (*id, Endpoints::from(Address::from(s.port.address())))).collect();
-        let context =
-            Context { cluster_id: logs.cluster_id, topology, timeouts: settings.timeouts, addresses };
+        let context = Context::new(logs.cluster_id, topology, settings.timeouts, addresses);
 
         let clock = Clock::start();
         let recorder = Recorder::default();
@@ -471,7 +470,7 @@ impl ThreadFleet {
         // B6: there is no configuration, so the states supply the table. A new disk has none.
         let tables =
             restored.iter().map(|one| one.setup.state.lock().shard.bank().account_map().moved().clone());
-        self.context.set_moved_accounts(&tables.max_by_key(|moved| moved.all().len()).unwrap_or_default());
+        self.context.moved_accounts = tables.max_by_key(|moved| moved.all().len()).unwrap_or_default();
         self.context.cluster_id = cluster_id;
         for mut one in restored {
             one.setup.context = self.context.clone();
@@ -649,7 +648,7 @@ pub fn prepare<D: SharedDisk>(
     let snapshot_bytes = keep.snapshot_bytes();
     let keys = keep.keys as usize;
     let key_ms = keep.key_ms();
-    let clock_offset = context.clock_offset();
+    let clock_offset = context.clock_offset;
     let limits =
         Limits { snapshot_bytes, keys, key_ms, highest_level, locks, clock_offset, ..Limits::default() };
     let journal_stored = journal::contiguous_end(wal.disk()).or_usage(server)?;

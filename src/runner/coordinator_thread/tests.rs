@@ -10,7 +10,8 @@ use crate::base::codec::{self, kind};
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{AccountId, Ballot, Session, ShardId, Slot, Transfer};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
-use crate::net::{Address, FrameReader, encode};
+use crate::net::address::Address;
+use crate::net::{FrameReader, encode};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 10 };
@@ -53,7 +54,7 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = Address::from(listener.local_addr().expect("an address"));
     let addresses = [(S1, address.into())].into();
-    let context = Context { cluster_id: 1, topology: TOPOLOGY, timeouts: Timeouts::default(), addresses };
+    let context = Context::new(1, TOPOLOGY, Timeouts::default(), addresses);
     let (mut poller, conns) = Poller::new(context).expect("a poll");
     let (commands, received) = unbounded();
     let (reports, news) = unbounded();

@@ -12,8 +12,9 @@ use crate::base::config::limits;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::types::NodeId;
 use crate::base::vec_map::VecMap;
+use crate::net::address::Address;
 use crate::net::context::Context;
-use crate::net::{Address, FrameReader, encode};
+use crate::net::{FrameReader, encode};
 use crate::transport::admin::command::{AdminCommand, AdminReport};
 use crate::transport::blocking_connection::BlockingConnection;
 
@@ -148,7 +149,8 @@ impl AdminConnection {
             .cloned()
             .ok_or_else(|| AskError::Refused(format!("{server} has no address in the configuration")))?;
         let begun = Instant::now();
-        let stream = BlockingConnection::open(&address, server, CONNECT_TIMEOUT.min(timeout));
+        let stream =
+            BlockingConnection::open(&address, context.security(), server, CONNECT_TIMEOUT.min(timeout));
         let stream = stream.map_err(|e| failed(server, &address, begun, timeout, e))?;
         let mut greeting = Vec::new();
         let hello = context.hello(server, opener);
@@ -276,7 +278,7 @@ mod tests {
 
     use super::*;
     use crate::base::config::{Timeouts, Topology};
-    use crate::net::Address;
+    use crate::net::address::Address;
 
     /// The server closes its first connection after one report, and answers twice on the second.
     #[test]
@@ -286,7 +288,7 @@ mod tests {
         let addresses = [(NodeId(1), address.into())].into();
         let topology = Topology::default();
         let timeouts = Timeouts::default();
-        let context = Context { cluster_id: 1, topology, timeouts, addresses };
+        let context = Context::new(1, topology, timeouts, addresses);
         let server = std::thread::spawn(move || {
             [&[1][..], &[2, 3]].map(|numbers| {
                 let mut stream = listener.accept().expect("a connection").0;
@@ -328,7 +330,7 @@ mod tests {
         let addresses = [(NodeId(1), address.into())].into();
         let topology = Topology::default();
         let timeouts = Timeouts::default();
-        let context = Context { cluster_id: 1, topology, timeouts, addresses };
+        let context = Context::new(1, topology, timeouts, addresses);
         assert_eq!(answer_timeout(&AdminCommand::Status), Duration::from_secs(5));
         let within = Duration::from_secs(1);
         let asked =

@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::sync::LazyLock;
 
 use serde_json::Value;
-use shardpaxosbank::client::ClusterConfig;
 use shardpaxosbank::internal::cli::request::MANUAL;
+use shardpaxosbank::internal::cluster_config::ClusterConfig;
 use shardpaxosbank::internal::net::BlockingConnection;
 use shardpaxosbank::types::NodeId;
 
@@ -62,8 +62,13 @@ pub struct Http(BufReader<BlockingConnection>);
 impl Http {
     pub fn to(config: &ClusterConfig, server: usize) -> Http {
         let server = NodeId(server as u16);
-        let line = BlockingConnection::open(&config.context.addresses[&server].client, server, LIMIT)
-            .expect("a server");
+        let line = BlockingConnection::open(
+            &config.context.addresses[&server].client,
+            config.context.security(),
+            server,
+            LIMIT,
+        )
+        .expect("a server");
         line.set_read_timeout(LIMIT).expect("a socket");
         Http(BufReader::new(line))
     }

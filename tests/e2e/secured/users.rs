@@ -67,8 +67,10 @@ impl Machines {
     }
 
     fn connect(&self, server: u16, user: &str) -> Encrypted {
-        let address = &config_of(&self.0, user).context.addresses[&NodeId(server)].client;
-        let line = BlockingConnection::open(address, NodeId(server), LIMIT).expect("a connection");
+        let context = config_of(&self.0, user).context;
+        let address = &context.addresses[&NodeId(server)].client;
+        let line = BlockingConnection::open(address, context.security(), NodeId(server), LIMIT)
+            .expect("a connection");
         line.set_read_timeout(LIMIT).expect("a socket");
         Encrypted(std::io::BufReader::new(line))
     }

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use shardpaxosbank::client::{Bank, config_file};
+use shardpaxosbank::client::Bank;
 use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection::ask;
+use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Selection, Stamp};
 use shardpaxosbank::types::ShardId;
@@ -76,7 +77,8 @@ impl Drop for Ends<'_> {
 
 impl Growing {
     fn kill_leader(&self, shard: u16) {
-        let context = config_file::load(self.file("cluster.toml").as_ref()).expect("a configuration").context;
+        let context =
+            cluster_config::load(self.file("cluster.toml").as_ref()).expect("a configuration").context;
         let leads = |server| matches!(ask(&context, server, &AdminCommand::Split(None)), Ok(AdminReport::Split(report)) if report.status.is_some());
         self.kill(eventually("a leader", || {
             context.roster().servers_of(ShardId(shard)).find(|server| leads(*server))

@@ -28,7 +28,7 @@ const ALL_RIGHTS: Rights = Rights { overview: true, journal: true, scope: None }
 
 fn context(clusters: u16) -> Context {
     let topology = Topology { clusters, accounts: 1000 * u64::from(clusters), ..Topology::default() };
-    Context { cluster_id: 1, topology, timeouts: Timeouts::default(), addresses: BTreeMap::new() }
+    Context::new(1, topology, Timeouts::default(), BTreeMap::new())
 }
 
 /// A healthy server. The first one of each cluster leads.

@@ -19,7 +19,7 @@ use super::intake::{MIN_QUOTA_REQUESTS, SLICE_MESSAGES, TURN_REQUESTS, TURN_TIME
 use super::*;
 use crate::base::codec::Opener;
 use crate::base::config::{Timeouts, Topology};
-use crate::net::Address;
+use crate::net::address::Address;
 use crate::net::redial;
 use crate::paxos::Message;
 use crate::shard::PeerMessage;
@@ -46,7 +46,7 @@ impl End {
         let address = listener.local_addr().expect("an address");
         let addresses = servers.iter().map(|s| (*s, Address::from(address).into())).collect();
         let timeouts = Timeouts::default();
-        let context = Context { cluster_id: 1, topology: TOPOLOGY, timeouts, addresses };
+        let context = Context::new(1, TOPOLOGY, timeouts, addresses);
         let waker = Arc::new(Waker::new(poll.registry(), Token(usize::MAX)).expect("a waker"));
         let conns = Conns::new(context, poll.registry().try_clone().expect("a registry"), waker, 0);
         End { poll, conns, listener }

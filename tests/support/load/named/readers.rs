@@ -5,8 +5,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use shardpaxosbank::client::{Bank, ClusterConfig, Error};
+use shardpaxosbank::client::{Bank, Error};
 use shardpaxosbank::config::Settings;
+use shardpaxosbank::internal::cluster_config::ClusterConfig;
 use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Cause, Entry, EntryKind, NamedTransfer, Selection, Stamp};
@@ -61,7 +62,7 @@ pub struct Sight {
 fn connect(context: &Context) -> Result<Bank, Error> {
     let config =
         ClusterConfig { context: context.clone(), settings: Settings::default(), allow_admin: false };
-    Ok(Bank::connect_to(&config)?.with_timeout(TIMEOUT))
+    Ok(Bank::connect_to(&config.into())?.with_timeout(TIMEOUT))
 }
 
 /// Asks one question after the other until `ask` returns `true`.
