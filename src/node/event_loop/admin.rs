@@ -105,16 +105,18 @@ impl<D: SharedDisk> Node<D> {
         inputs: &mut Vec<Input>,
     ) -> bool {
         loop {
-            match self.control.try_recv() {
+            match self.operator.control.try_recv() {
                 Ok(Control::Admin(command, reply)) => {
                     self.command(state, now, command, ReportDestination::Channel(reply), inputs)
                 }
                 Ok(Control::PauseRecovery(is_paused)) => state.shard.pause_recovery(is_paused),
                 Ok(Control::CutLinks(peers)) => {
-                    self.lost_peers = peers;
-                    self.inspect_at = now;
+                    self.operator.lost_peers = peers;
+                    self.inspection.due = now;
                 }
-                Ok(Control::Direct(direction)) => self.new_direction = Some(Input::Direct(direction)),
+                Ok(Control::Direct(direction)) => {
+                    self.operator.new_direction = Some(Input::Direct(direction))
+                }
                 Ok(Control::CountAfter(slot)) => state.shard.counted = slot,
                 Ok(Control::Configured(config)) => self.apply_config(state, now, config, inputs),
                 Ok(Control::Leave) => self.begin_shutdown(state, now, inputs),
@@ -182,7 +184,7 @@ impl<D: SharedDisk> Node<D> {
             refusals::LOGINS.log(format_args!("{}: refused {who}: {denied}", self.me));
             return self.report(reply, AdminReport::Failed(format!("{}: {denied}", self.me)));
         }
-        if self.pending.should_log(&command) {
+        if self.operator.pending.should_log(&command) {
             log::info!("{}: {who} sends {command:?}", self.me);
         }
         self.command(state, now, command, reply, inputs);
@@ -199,7 +201,7 @@ impl<D: SharedDisk> Node<D> {
         inputs: &mut Vec<Input>,
     ) {
         if let ReportDestination::Connection(token) = reply
-            && self.pending.count(token) >= MAX_WAITING_COMMANDS
+            && self.operator.pending.count(token) >= MAX_WAITING_COMMANDS
         {
             let why =
                 format!("{}: too many commands of this connection are unanswered; wait for them", self.me);
@@ -207,16 +209,16 @@ impl<D: SharedDisk> Node<D> {
         }
         let report = match command {
             AdminCommand::Fail => {
-                if !self.is_disconnected {
+                if !self.operator.is_disconnected {
                     log::info!("{} fails: an operator has disconnected it", self.me);
-                    self.is_disconnected = true;
+                    self.operator.is_disconnected = true;
                     self.trace_connectivity(TraceEventKind::Down);
                     // The core does not run while the server is disconnected. `Recover` sends it
                     // `Input::Resume`.
                     self.conns.close_all(&mut Vec::new());
                     self.gateway.drop_clients();
                     self.gateway_links.close_all(now, &mut self.gateway);
-                    if let Some(probes) = &mut self.probes {
+                    if let Some(probes) = &mut self.inspection.probes {
                         probes.conns.close_all(&mut Vec::new());
                     }
                     inputs.clear();
@@ -224,12 +226,12 @@ impl<D: SharedDisk> Node<D> {
                 AdminReport::Done
             }
             AdminCommand::Recover => {
-                if self.is_disconnected {
+                if self.operator.is_disconnected {
                     log::info!("{} recovers", self.me);
-                    self.is_disconnected = false;
-                    self.handshake.forget(&self.peers);
+                    self.operator.is_disconnected = false;
+                    self.admission.handshake.forget(&self.peers);
                     // An inspection redials the unreachable servers, which may be reachable again.
-                    self.inspect_at = now;
+                    self.inspection.due = now;
                     self.trace_connectivity(TraceEventKind::Up);
                     inputs.push(Input::Resume);
                 }
@@ -237,7 +239,7 @@ impl<D: SharedDisk> Node<D> {
             }
             AdminCommand::Absent(peers) => self.handle_absent(state, now, peers, inputs),
             AdminCommand::Wal if !state.shard.is_silent() => {
-                return self.audits.submit_wal_report(reply, state.wal.disk());
+                return self.operator.audits.submit_wal_report(reply, state.wal.disk());
             }
             AdminCommand::Balances(_)
             | AdminCommand::Money { .. }
@@ -246,7 +248,7 @@ impl<D: SharedDisk> Node<D> {
             | AdminCommand::Wal
             | AdminCommand::Log(_) => match state.read(command) {
                 ReadProgress::Done(report) => report,
-                ReadProgress::Listing(job) => return self.pending.listings.push((job, reply)),
+                ReadProgress::Listing(job) => return self.operator.pending.listings.push((job, reply)),
             },
             AdminCommand::Audit(AuditRequest::Verify(position)) => {
                 self.journal.verify(position);
@@ -254,16 +256,25 @@ impl<D: SharedDisk> Node<D> {
             }
             AdminCommand::Audit(question) => match refusal_if_disputed(&state.shard) {
                 Some(refusal) => refusal,
-                None => return self.audits.submit_audit(reply, question, &state.shard, state.wal.disk()),
+                None => {
+                    return self.operator.audits.submit_audit(
+                        reply,
+                        question,
+                        &state.shard,
+                        state.wal.disk(),
+                    );
+                }
             },
             AdminCommand::Backup(question) => {
-                return self.audits.submit_backup(reply, question, state.wal.disk());
+                return self.operator.audits.submit_backup(reply, question, state.wal.disk());
             }
-            AdminCommand::AwaitApplied(slot) => return self.pending.awaited_slots.push((slot, reply)),
+            AdminCommand::AwaitApplied(slot) => {
+                return self.operator.pending.awaited_slots.push((slot, reply));
+            }
             AdminCommand::HandOver(to) => {
                 self.announce_choice(&state.shard, now, to);
                 inputs.push(Input::HandOver(to));
-                return self.pending.handovers.push(reply);
+                return self.operator.pending.handovers.push(reply);
             }
             AdminCommand::ReleaseLevel => self.release_level(state),
             AdminCommand::Status => {
@@ -298,7 +309,8 @@ impl<D: SharedDisk> Node<D> {
         inputs: &mut Vec<Input>,
     ) -> AdminReport {
         let ledger = state.shard.bank().ledger();
-        let leads = !self.is_disconnected && !state.shard.is_silent() && state.shard.leads_up_to_date();
+        let leads =
+            !self.operator.is_disconnected && !state.shard.is_silent() && state.shard.leads_up_to_date();
         inputs.extend(step.map(Input::Split));
         let space = if ledger.has_buckets() { None } else { state.wal.disk().space() };
         let status = leads.then(|| state.shard.bank().split_status());
@@ -323,7 +335,7 @@ impl<D: SharedDisk> Node<D> {
             }
         }
         self.handle_items(state, now, &mut closed, inputs);
-        self.handshake.forget(&absent);
+        self.admission.handshake.forget(&absent);
         inputs.push(Input::Absent(absent));
         AdminReport::Done
     }
@@ -333,7 +345,7 @@ impl<D: SharedDisk> Node<D> {
             // The sender of the command may have stopped waiting.
             ReportDestination::Channel(channel) => _ = channel.send(report),
             ReportDestination::Connection(token) => {
-                let version = self.pending.versions.get(&token).copied().unwrap_or(OLDEST_VERSION);
+                let version = self.operator.pending.versions.get(&token).copied().unwrap_or(OLDEST_VERSION);
                 self.conns.send(token, kind::REPORT, &wire::report_for(version, report));
             }
         }
@@ -345,27 +357,29 @@ impl<D: SharedDisk> Node<D> {
         // Without disk space, the remaining slots may never be applied.
         let is_answerable = |slot: Slot| slot <= applied || !state.shard.replica().has_space();
         let over: Vec<_> =
-            self.pending.awaited_slots.extract_if(.., |(slot, _)| is_answerable(*slot)).collect();
+            self.operator.pending.awaited_slots.extract_if(.., |(slot, _)| is_answerable(*slot)).collect();
         for (slot, reply) in over {
             self.report(
                 reply,
                 if slot <= applied { AdminReport::Done } else { AdminReport::Behind { applied } },
             );
         }
-        if self.is_disconnected || !state.shard.is_handing_over() {
-            for reply in std::mem::take(&mut self.pending.handovers) {
+        if self.operator.is_disconnected || !state.shard.is_handing_over() {
+            for reply in std::mem::take(&mut self.operator.pending.handovers) {
                 self.report(reply, AdminReport::Done);
             }
         }
-        while let Some((reply, report)) = self.audits.next_report() {
+        while let Some((reply, report)) = self.operator.audits.next_report() {
             if let AdminReport::Backup(BackupAnswer::Noted(seconds)) = report {
                 self.publisher.publish_backup(seconds);
             }
             self.report(reply, report);
         }
-        if let Some(listed) = self.pending.listings.first_mut().and_then(|(job, _)| job.advance(state)) {
-            let (_, reply) = self.pending.listings.remove(0);
-            self.audits.submit_listing(reply, listed, state.wal.disk());
+        if let Some(listed) =
+            self.operator.pending.listings.first_mut().and_then(|(job, _)| job.advance(state))
+        {
+            let (_, reply) = self.operator.pending.listings.remove(0);
+            self.operator.audits.submit_listing(reply, listed, state.wal.disk());
         }
     }
 }

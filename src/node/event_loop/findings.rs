@@ -74,11 +74,12 @@ impl<D: SharedDisk> Node<D> {
         // gap that the snapshot left in its journal. The same holds for a server that finds itself
         // behind.
         let is_behind = state.shard.is_behind();
-        let has_changed = std::mem::replace(&mut self.was_behind, is_behind) != is_behind;
-        let is_due = self.inspect_at <= now || has_changed || self.publisher.turn().has_installed_snapshot;
+        let has_changed = std::mem::replace(&mut self.inspection.was_behind, is_behind) != is_behind;
+        let is_due =
+            self.inspection.due <= now || has_changed || self.publisher.turn().has_installed_snapshot;
         // The probes need a turn after an event on their sockets, and periodically to redial.
-        if let Some(probes) = &mut self.probes
-            && !self.is_disconnected
+        if let Some(probes) = &mut self.inspection.probes
+            && !self.operator.is_disconnected
             && (is_due || probes.conns.has_more())
         {
             for refusal in probes.turn(now) {
@@ -86,7 +87,7 @@ impl<D: SharedDisk> Node<D> {
             }
         }
         if is_due {
-            self.inspect_at = now + INSPECT_INTERVAL;
+            self.inspection.due = now + INSPECT_INTERVAL;
             self.redial(now);
             self.ping_peers_when_due();
             self.inspect(state, now);
@@ -99,9 +100,11 @@ impl<D: SharedDisk> Node<D> {
     /// Tells the peers whose client addresses this server cannot reach. A leader hands over if
     /// their reports show that none of them can use it (Q9).
     fn hand_over_if_unreachable(&mut self, state: &mut NodeState<D>, now: Time) {
-        let Some(probes) = self.probes.as_ref().filter(|_| !self.is_disconnected) else { return };
+        let Some(probes) = self.inspection.probes.as_ref().filter(|_| !self.operator.is_disconnected) else {
+            return;
+        };
         let unreachable: Vec<NodeId> = probes.conns.dial_failures(now).map(|(server, _)| server).collect();
-        if self.unreachable.record(now, self.me, &unreachable) {
+        if self.reports.unreachable.record(now, self.me, &unreachable) {
             for peer in &self.peers {
                 self.conns.report_unreachable(*peer, &unreachable);
             }
@@ -110,7 +113,8 @@ impl<D: SharedDisk> Node<D> {
         let followers: Vec<NodeId> = self.peers.iter().copied().filter(is_following).collect();
         let election = state.shard.timeouts().election();
         let is_fit = |peer| state.shard.is_fit_successor(now, peer);
-        if let Some(successor) = self.unreachable.choose_successor(now, self.me, &followers, is_fit, election)
+        if let Some(successor) =
+            self.reports.unreachable.choose_successor(now, self.me, &followers, is_fit, election)
         {
             log::warn!(
                 "{}: no follower reaches its client address, so it hands over to {successor}",
@@ -123,15 +127,15 @@ impl<D: SharedDisk> Node<D> {
     /// Publishes the current findings, the differences between clocks, the pace, and the state of
     /// splits and volumes. Logs new cuts.
     pub(super) fn inspect(&mut self, state: &NodeState<D>, now: Time) {
-        let (clocks, wrong_clock) = self.clocks.compare(now, &state.shard);
+        let (clocks, wrong_clock) = self.reports.clocks.compare(now, &state.shard);
         let mut findings = self.findings(state, now);
         if std::mem::take(&mut self.publisher.turn().has_installed_snapshot) {
-            self.completeness.record_snapshot();
+            self.inspection.completeness.record_snapshot();
         }
-        findings.extend(self.completeness.check(now, JournalFacts::of(&state.shard)));
-        findings.extend(self.rejoining.check(now, self.me, RejoinFacts::of(&state.shard, now)));
+        findings.extend(self.inspection.completeness.check(now, JournalFacts::of(&state.shard)));
+        findings.extend(self.inspection.rejoining.check(now, self.me, RejoinFacts::of(&state.shard, now)));
         findings.extend(wrong_clock);
-        findings.extend(self.clocks.check_holds(now, &state.shard));
+        findings.extend(self.reports.clocks.check_holds(now, &state.shard));
         findings.extend(stamps_ahead(now, &state.shard));
         findings.extend(self.gateway.finding());
         findings.extend(self.conns.finding(now));
@@ -140,13 +144,13 @@ impl<D: SharedDisk> Node<D> {
         findings.extend(growth.finding());
         self.log_cuts(growth.split.map.cuts());
         self.publisher.publish_growth(growth);
-        findings.extend(self.volumes.inspect(now));
-        self.publisher.publish_volumes(self.volumes.status());
+        findings.extend(self.inspection.volumes.inspect(now));
+        self.publisher.publish_volumes(self.inspection.volumes.status());
         self.publisher.publish_pace(Pace {
             last_sync: state.shard.last_sync(),
             election_timeout: state.shard.timeouts().election(),
             stretched_by: state.shard.stretched_by(now),
-            round_trips: self.round_trips.current(now),
+            round_trips: self.reports.round_trips.current(now),
             stalls: self.peers.iter().map(|peer| (*peer, state.shard.stall_of(now, *peer))).collect(),
         });
         self.publisher.publish_inspection(findings, clocks);
@@ -158,14 +162,14 @@ impl<D: SharedDisk> Node<D> {
         let me = self.me;
         let shard = self.conns.context.roster().shard_of(self.me);
         let own = cuts.iter().filter(|cut| cut.parent == shard || cut.child == shard);
-        for cut in own.skip(self.logged_cuts) {
+        for cut in own.skip(self.inspection.logged_cuts) {
             let parent = cut.parent.0;
             let child = cut.child.0;
             let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_nanos(cut.nanos));
             log::info!(
                 "{me}: C{parent} gave half of its named accounts to C{child} in the cutover at {time}"
             );
-            self.logged_cuts += 1;
+            self.inspection.logged_cuts += 1;
         }
     }
 
@@ -208,12 +212,12 @@ impl<D: SharedDisk> Node<D> {
             findings.push(Finding::new(FindingKind::Behind, text).unready());
         }
         findings.extend(self.storage_findings(state));
-        findings.extend(self.sent_rejections.findings(now));
+        findings.extend(self.admission.sent_rejections.findings(now));
         findings.extend(levels::finding(state));
         findings.extend(self.pending_handovers(&state.shard, now));
         let counted = state.shard.bank().ledger().joined_clusters();
-        findings.extend(self.latest_config.iter().flat_map(|config| config.findings(counted)));
-        findings.extend(self.other_timeouts.finding(&self.conns.context.timeouts));
+        findings.extend(self.operator.latest_config.iter().flat_map(|config| config.findings(counted)));
+        findings.extend(self.admission.other_timeouts.finding(&self.conns.context.timeouts));
         findings.extend(self.users.iter().flat_map(|users| users.findings(now)));
         if let Some(security) = self.conns.context.security() {
             let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -238,7 +242,7 @@ impl<D: SharedDisk> Node<D> {
             findings.push(Finding::new(FindingKind::FilesLost, text).unready());
         }
         if state.shard.replica().free_space().is_some() {
-            let text = match self.volumes.lacks_inodes() {
+            let text = match self.inspection.volumes.lacks_inodes() {
                 true => {
                     "the disk has no free inodes, and a cluster without space refuses transfers; remove unrelated files"
                 }
@@ -268,10 +272,12 @@ impl<D: SharedDisk> Node<D> {
     /// which it is dialled. A disconnected server dials nobody.
     fn dial_failures(&self, now: Time) -> VecMap<NodeId, (DialFailure<'_>, Opener)> {
         let mut failures = VecMap::new();
-        if self.is_disconnected {
+        if self.operator.is_disconnected {
             return failures;
         }
-        for (server, failure) in self.probes.iter().flat_map(|probes| probes.conns.dial_failures(now)) {
+        for (server, failure) in
+            self.inspection.probes.iter().flat_map(|probes| probes.conns.dial_failures(now))
+        {
             failures.insert(server, (failure, Opener::Client));
         }
         for (server, failure) in self.conns.dial_failures(now) {
@@ -306,7 +312,7 @@ impl<D: SharedDisk> Node<D> {
         self.is_cut_off().then(|| {
             let claim =
                 if state.shard.replica().is_leader() { ", but still thinks that it leads" } else { "" };
-            let text = format!("it is cut off from {} until `heal`{claim}", list(&self.lost_peers));
+            let text = format!("it is cut off from {} until `heal`{claim}", list(&self.operator.lost_peers));
             Finding::new(FindingKind::Isolated, text).unready()
         })
     }

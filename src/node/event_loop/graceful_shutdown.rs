@@ -30,7 +30,7 @@ pub(super) struct ShutdownState {
 
 impl<D: SharedDisk> Node<D> {
     pub(super) fn begin_shutdown(&mut self, state: &mut NodeState<D>, now: Time, inputs: &mut Vec<Input>) {
-        if self.shutdown.is_some() {
+        if self.operator.shutdown.is_some() {
             return;
         }
         log::info!("{} is told to stop", self.me);
@@ -39,12 +39,14 @@ impl<D: SharedDisk> Node<D> {
         self.announce_stop(&state.shard);
         inputs.push(Input::Leave);
         let transfer_deadline = now + self.conns.context.timeouts.election() * LEADERSHIP_TRANSFER;
-        self.shutdown = Some(ShutdownState { deadline: now + GRACE, transfer_deadline, closing: false });
+        self.operator.shutdown =
+            Some(ShutdownState { deadline: now + GRACE, transfer_deadline, closing: false });
     }
 
     /// Makes the server stop after this turn, without waiting for clients or a new leader.
     pub(super) fn stop_after_turn(&mut self, now: Time) {
-        self.shutdown = Some(ShutdownState { deadline: now, transfer_deadline: now, closing: false });
+        self.operator.shutdown =
+            Some(ShutdownState { deadline: now, transfer_deadline: now, closing: false });
     }
 
     /// Advances a shutdown: once the wait for another leader is over, closes the gateway to new
@@ -56,8 +58,8 @@ impl<D: SharedDisk> Node<D> {
         now: Time,
         received: &mut Vec<ReceivedItem>,
     ) -> bool {
-        let Some(shutdown) = &mut self.shutdown else { return false };
-        if self.is_disconnected || now >= shutdown.deadline && !state.wal.is_replacing_files() {
+        let Some(shutdown) = &mut self.operator.shutdown else { return false };
+        if self.operator.is_disconnected || now >= shutdown.deadline && !state.wal.is_replacing_files() {
             if state.wal.missing_files().is_some() {
                 log::error!("{} stops although it has lost files; its next start needs its peers", self.me);
             }

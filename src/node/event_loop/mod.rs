@@ -186,57 +186,87 @@ pub fn poll_and_waker() -> io::Result<(Poll, Arc<Waker>)> {
     Ok((poll, Arc::new(waker)))
 }
 
-/// The state of one server's event loop.
+/// The state of one server's event loop. Fields that one job changes are grouped in a struct.
 struct Node<D: SharedDisk> {
     me: NodeId,
     peers: Vec<NodeId>,
     opener: Opener,
+    clock: Clock,
+
     state: Arc<Mutex<NodeState<D>>>,
     journal: Journal<D>,
     _journal_threads: JournalThreads,
+
     conns: Conns,
     gateway: Gateway,
     gateway_links: GatewayLinks,
-    clock: Clock,
     listeners: Listeners,
+
+    admission: Admission,
+    reports: ServerReports,
+    inspection: Inspection,
+    operator: OperatorRequests,
+    deferred: DeferredWork<D>,
+
+    publisher: StatusPublisher,
+    users: Option<UserKeeper>,
+    tap: Option<ServerTap>,
+}
+
+/// Changes when a connection is admitted, rejected or closed.
+struct Admission {
+    handshake: Handshake,
     /// The rejections that this server has received, and those that it has sent.
     rejections: Refusals,
     sent_rejections: RecentRejections,
-    handshake: Handshake,
     /// The connections of coordinators whose release does not support splits.
     older_coordinators: BTreeSet<usize>,
-    retire_at: Time,
-    control: Receiver<Control>,
-    publisher: StatusPublisher,
-    probes: Option<Probes>,
+    other_timeouts: OtherTimeouts,
+}
+
+/// Other servers report these facts, and each inspection evaluates them.
+struct ServerReports {
     unreachable: UnreachableReports,
     preference: LeaderPreference,
     round_trips: RoundTrips,
     clocks: Clocks,
-    other_timeouts: OtherTimeouts,
-    latest_config: Option<Arc<ConfigState>>,
+}
+
+/// Each inspection leaves this for the next one; see [`findings`].
+struct Inspection {
+    due: Time,
+    probes: Option<Probes>,
     completeness: Completeness,
     rejoining: Rejoining,
     volumes: Volumes,
-    inspect_at: Time,
     was_behind: bool,
     logged_cuts: usize,
+}
+
+/// Operators change this, with admin commands and through the control channel; see [`admin`].
+struct OperatorRequests {
+    control: Receiver<Control>,
     /// Whether an operator has disconnected the server with [`AdminCommand::Fail`].
     is_disconnected: bool,
     /// See [`Control::CutLinks`].
     lost_peers: Vec<NodeId>,
     /// The last [`Control::Direct`], until the core runs. It does not while it is disconnected.
     new_direction: Option<Input>,
+    latest_config: Option<Arc<ConfigState>>,
     shutdown: Option<ShutdownState>,
     pending: PendingCommands,
     audits: Audits,
+}
+
+/// A turn leaves this work for later turns.
+struct DeferredWork<D> {
     statement_requests: StatementRequests,
     statements: Statements<D>,
     /// Inputs that report requests to other clusters which could not be sent. The core gets them in
     /// the next turn.
     unsent: Vec<LinkEvent>,
-    users: Option<UserKeeper>,
-    tap: Option<ServerTap>,
+    /// When the old parts of the log are removed next.
+    retire_at: Time,
 }
 
 /// The input of a turn at its three stages. The memory of the first two is reused.
@@ -328,51 +358,68 @@ impl<D: SharedDisk> Node<D> {
         conns.limit_connections(settings.connections as usize);
         conns.capabilities = Capabilities::up_to_level(settings.highest_level);
         let opener = Opener::Peer { server: me, incarnation, process: rand::random() };
-        let node = Node {
-            me,
-            users: UserKeeper::start(now, opener, shard, &mut conns),
-            peers: topology.roster().peers_of(me).collect(),
-            opener,
-            gateway: Gateway::of_server(&conns.context, settings, gateway_waker, now),
-            gateway_links: GatewayLinks::new(me, gateway_conns),
-            round_trips: RoundTrips::default(),
-            clocks: Clocks::default(),
-            other_timeouts: OtherTimeouts::default(),
-            latest_config: None,
-            preference: LeaderPreference::new(
-                conns.context.is_preferred_leader(me),
-                settings.timeouts.election(),
-            ),
-            conns,
-            state: state.clone(),
-            journal,
-            _journal_threads: JournalThreads::default(),
-            clock,
-            listeners,
+        let users = UserKeeper::start(now, opener, shard, &mut conns);
+        let gateway = Gateway::of_server(&conns.context, settings, gateway_waker, now);
+
+        let admission = Admission {
+            handshake: Handshake::new(me, admin),
             rejections: Refusals::default(),
             sent_rejections: RecentRejections::default(),
-            handshake: Handshake::new(me, admin),
             older_coordinators: BTreeSet::new(),
-            retire_at: now + RETIRE_INTERVAL,
-            control,
-            publisher: StatusPublisher::new(status),
-            probes,
+            other_timeouts: OtherTimeouts::default(),
+        };
+        let is_preferred = conns.context.is_preferred_leader(me);
+        let reports = ServerReports {
             unreachable: UnreachableReports::default(),
+            preference: LeaderPreference::new(is_preferred, settings.timeouts.election()),
+            round_trips: RoundTrips::default(),
+            clocks: Clocks::default(),
+        };
+        let inspection = Inspection {
+            due: now,
+            probes,
             completeness: Completeness::default(),
             rejoining: Rejoining::default(),
             volumes: Volumes::new(me, directories.data, cold),
-            inspect_at: now,
             was_behind: false,
             logged_cuts: 0,
+        };
+        let operator = OperatorRequests {
+            control,
             is_disconnected: false,
             lost_peers: Vec::new(),
             new_direction: None,
+            latest_config: None,
             shutdown: None,
             pending: PendingCommands::default(),
             audits,
+        };
+        let deferred = DeferredWork {
             statement_requests: StatementRequests::default(),
             statements,
             unsent: Vec::new(),
+            retire_at: now + RETIRE_INTERVAL,
+        };
+
+        let node = Node {
+            me,
+            peers: topology.roster().peers_of(me).collect(),
+            opener,
+            clock,
+            state: state.clone(),
+            journal,
+            _journal_threads: JournalThreads::default(),
+            conns,
+            gateway,
+            gateway_links: GatewayLinks::new(me, gateway_conns),
+            listeners,
+            admission,
+            reports,
+            inspection,
+            operator,
+            deferred,
+            publisher: StatusPublisher::new(status),
+            users,
             tap: None,
         };
         Ok((node, poll, workers))
@@ -406,7 +453,7 @@ impl<D: SharedDisk> Node<D> {
             return Ok(None);
         }
         // 2. Run the gateway and the core, which syncs the log.
-        if self.is_disconnected {
+        if self.operator.is_disconnected {
             inputs.clear();
         } else {
             self.serve_clients(state, now, received, inputs);
@@ -416,7 +463,7 @@ impl<D: SharedDisk> Node<D> {
         let sync = self.publisher.turn().commits.last().copied();
         self.send_output(state, now, received);
         // 4. Do the work that nobody waits for.
-        if !self.is_disconnected {
+        if !self.operator.is_disconnected {
             self.maintain_log(state, now)?;
             self.record_speed(state, begun, sync)?;
         }
@@ -438,7 +485,7 @@ impl<D: SharedDisk> Node<D> {
                 WAKER => {}
                 token @ (LISTENER | SECOND_LISTENER) => self.listeners.wake(token, now),
                 Token(token) if token >= FIRST_PROBE => {
-                    if let Some(probes) = &mut self.probes {
+                    if let Some(probes) = &mut self.inspection.probes {
                         probes.conns.handle_event(event);
                     }
                 }
@@ -511,17 +558,17 @@ impl<D: SharedDisk> Node<D> {
     /// Returns the timeout for the next `poll`.
     fn timeout(&self, state: &NodeState<D>) -> Duration {
         let now = self.clock.now();
-        let work = state.shard.has_backlog() || state.wal.has_work() || !self.unsent.is_empty();
-        let backlog = !self.is_disconnected
+        let work = state.shard.has_backlog() || state.wal.has_work() || !self.deferred.unsent.is_empty();
+        let backlog = !self.operator.is_disconnected
             && (work
                 || self.journal.has_work()
                 || self.gateway.has_more(&self.conns)
                 || self.gateway_links.has_more());
-        if backlog || self.pending.has_work() || self.conns.has_more() {
+        if backlog || self.operator.pending.has_work() || self.conns.has_more() {
             return Duration::ZERO;
         }
         let mut deadline = self.listeners.next_deadline();
-        if !self.is_disconnected {
+        if !self.operator.is_disconnected {
             let shard = Some(state.shard.next_deadline());
             let redial = self.conns.redial_due(&self.peers);
             let gateway = self.gateway.next_deadline();
@@ -530,7 +577,7 @@ impl<D: SharedDisk> Node<D> {
             deadline = [shard, redial, gateway, users, census, deadline].into_iter().flatten().min();
         }
         // Any other work ends the wait through the waker or a socket.
-        let idle = Duration::from_millis(if self.shutdown.is_some() { 10 } else { 1_000 });
+        let idle = Duration::from_millis(if self.operator.shutdown.is_some() { 10 } else { 1_000 });
         deadline.map_or(idle, |deadline| until(now, deadline)).min(idle)
     }
 
@@ -540,29 +587,29 @@ impl<D: SharedDisk> Node<D> {
         for peer in &self.peers {
             self.conns.dial(now, *peer, self.opener);
             // P6: a firewall may refuse connections in one direction only.
-            if self.conns.take_refusal(*peer) && !self.handshake.is_connected(*peer) {
+            if self.conns.take_refusal(*peer) && !self.admission.handshake.is_connected(*peer) {
                 inputs.push(Input::Stopped(*peer));
             }
         }
         for request in self.gateway_links.own_requests.drain(..) {
-            self.statement_requests.track(OWN_GATEWAY, &request);
+            self.deferred.statement_requests.track(OWN_GATEWAY, &request);
             inputs.push(Input::Request { client: OWN_GATEWAY, request });
         }
-        inputs.extend(self.other_timeouts.take_change());
-        inputs.extend(self.new_direction.take());
+        inputs.extend(self.admission.other_timeouts.take_change());
+        inputs.extend(self.operator.new_direction.take());
         if state.shard.next_deadline() <= now {
             inputs.push(Input::Timer { random: rand::random() });
         }
-        inputs.extend(self.unsent.drain(..).map(Input::Remote));
+        inputs.extend(self.deferred.unsent.drain(..).map(Input::Remote));
         let mut ports = NodePorts {
             now,
             opener: self.opener,
-            lost_peers: &self.lost_peers,
+            lost_peers: &self.operator.lost_peers,
             conns: &mut self.conns,
             gateway: &mut self.gateway,
             turn: self.publisher.turn(),
-            unsent: &mut self.unsent,
-            statement_requests: &mut self.statement_requests,
+            unsent: &mut self.deferred.unsent,
+            statement_requests: &mut self.deferred.statement_requests,
             me: self.me,
             clock: self.clock,
             flushed: now,
@@ -588,8 +635,8 @@ impl<D: SharedDisk> Node<D> {
     /// Passes the statement requests that the core has answered to the thread that reads
     /// statements, and sends the statements that are ready.
     fn answer_statements(&mut self, state: &NodeState<D>, now: Time) {
-        self.statements.begin(&mut self.statement_requests, &state.wal);
-        for (client, response) in self.statements.answers() {
+        self.deferred.statements.begin(&mut self.deferred.statement_requests, &state.wal);
+        for (client, response) in self.deferred.statements.answers() {
             outputs::respond(now, self.me, client, response, &mut self.conns, &mut self.gateway);
         }
     }
@@ -599,10 +646,10 @@ impl<D: SharedDisk> Node<D> {
         drive::store_witness_memory(&mut state.shard, &mut state.wal)?;
         if let Some(loss) = drive::check_files(now, &mut state.shard, &mut state.wal)? {
             self.publisher.turn().damage.push(ReportedDamage::Other(loss));
-            self.inspect_at = now;
+            self.inspection.due = now;
         }
-        if self.retire_at <= now {
-            self.retire_at = now + RETIRE_INTERVAL;
+        if self.deferred.retire_at <= now {
+            self.deferred.retire_at = now + RETIRE_INTERVAL;
             state.wal.trim_audit_log()?;
         }
         state.wal.prepare_ahead().map(drop)
@@ -637,8 +684,8 @@ impl<D: SharedDisk> Node<D> {
         self.publisher.turn().damage.extend(state.damage.drain(..).map(ReportedDamage::Other));
         let figures = LoopState {
             uptime: uptime(self.clock.now()),
-            is_disconnected: self.is_disconnected,
-            leaving: self.shutdown.is_some(),
+            is_disconnected: self.operator.is_disconnected,
+            leaving: self.operator.shutdown.is_some(),
             bytes: (bytes_in + gateway_in, bytes_out + gateway_out),
             dropped: self.conns.dropped,
             served: self.gateway.served(),
@@ -650,7 +697,7 @@ impl<D: SharedDisk> Node<D> {
 
     /// Whether [`Control::CutLinks`] has left this server without a majority.
     fn is_cut_off(&self) -> bool {
-        2 * self.lost_peers.len() > self.peers.len()
+        2 * self.operator.lost_peers.len() > self.peers.len()
     }
 
     // ---- connections ----
@@ -699,11 +746,11 @@ impl<D: SharedDisk> Node<D> {
             }
             Received::Unreachable(servers) => {
                 let ConnectionRole::Peer(from) = role else { return };
-                self.unreachable.record(now, from, &servers);
+                self.reports.unreachable.record(now, from, &servers);
             }
             Received::LeaderNote(note) => {
                 let ConnectionRole::Peer(from) = role else { return };
-                return self.preference.record(now, from, note);
+                return self.reports.preference.record(now, from, note);
             }
             Received::PeerPing(ping) => {
                 let ConnectionRole::Peer(from) = role else { return };
@@ -723,14 +770,14 @@ impl<D: SharedDisk> Node<D> {
             }
             Received::Reject(why) => {
                 let ConnectionRole::Dialled(from) = role else { return };
-                if self.rejections.record_if_new(from, &why) {
+                if self.admission.rejections.record_if_new(from, &why) {
                     log::error!("{}: {why}", self.me);
                 }
                 return;
             }
             Received::Peer(message) => {
                 let ConnectionRole::Peer(from) = role else { return };
-                self.handshake.record_message(from, now);
+                self.admission.handshake.record_message(from, now);
                 if let Some(decided) = message.as_paxos().and_then(Message::decided) {
                     self.publisher.record_decided(decided);
                     if let Some(users) = &mut self.users {
@@ -748,14 +795,14 @@ impl<D: SharedDisk> Node<D> {
                 let ConnectionRole::Dialled(from) = role else { return };
                 inputs.push(Input::Remote(LinkEvent::Response { from, response }));
             }
-            Received::Resp(_) | Received::Http(_) if self.is_disconnected => {
+            Received::Resp(_) | Received::Http(_) if self.operator.is_disconnected => {
                 return self.conns.close(token, "the server is disconnected", &mut Vec::new());
             }
             Received::Resp(request) => {
                 self.gateway.resp_request(now, &mut self.conns, token, request, &state.shard);
             }
             Received::Http(request) => self.gateway.http_request(now, &mut self.conns, token, request),
-            Received::Call(_) | Received::NamedCalls(_) if self.is_disconnected => return,
+            Received::Call(_) | Received::NamedCalls(_) if self.operator.is_disconnected => return,
             Received::Call(call) => self.gateway.call(now, &mut self.conns, token, call),
             Received::NamedCalls(calls) => self.gateway.call_named(now, &mut self.conns, token, calls),
             Received::Failures(_) => return,
@@ -771,13 +818,13 @@ impl<D: SharedDisk> Node<D> {
         inputs: &mut Vec<Input>,
     ) {
         match role {
-            ConnectionRole::Admin => _ = self.pending.versions.insert(token, theirs.newest_version),
+            ConnectionRole::Admin => _ = self.operator.pending.versions.insert(token, theirs.newest_version),
             ConnectionRole::Client if !Feature::Splits.is_in(theirs.highest_level) => {
-                _ = self.older_coordinators.insert(token)
+                _ = self.admission.older_coordinators.insert(token)
             }
             ConnectionRole::Peer(server) => {
                 self.record_timeouts(server, token);
-                self.round_trips.set_support(server, WireFeature::Pace.is_in(theirs.newest_version));
+                self.reports.round_trips.set_support(server, WireFeature::Pace.is_in(theirs.newest_version));
                 inputs.push(Input::Supports { server, level: theirs.highest_level });
             }
             _ => {}
@@ -793,7 +840,9 @@ impl<D: SharedDisk> Node<D> {
     ) {
         // G6: an older coordinator cannot decode the answer *moved*, which a shard gives even
         // before the cut.
-        if state.shard.bank().ledger().added_clusters() > 0 && self.older_coordinators.contains(&token) {
+        if state.shard.bank().ledger().added_clusters() > 0
+            && self.admission.older_coordinators.contains(&token)
+        {
             let why = "the bank has grown, and the coordinators of release 0.3.0 and earlier know no splits; \
                        upgrade this program";
             return self.reject(token, why);
@@ -806,7 +855,7 @@ impl<D: SharedDisk> Node<D> {
             return;
         }
         let client = ClientId(token as u64);
-        self.statement_requests.track(client, &request);
+        self.deferred.statement_requests.track(client, &request);
         inputs.push(Input::Request { client, request });
     }
 
@@ -838,7 +887,7 @@ impl<D: SharedDisk> Node<D> {
         if role == ConnectionRole::Client && !self.peers.contains(&from) && self.exempt_server(token, from) {
             self.record_timeouts(from, token);
             if let Some(wall) = wall {
-                self.clocks.record(now, from, wall);
+                self.reports.clocks.record(now, from, wall);
             }
             return true;
         }
@@ -873,20 +922,20 @@ impl<D: SharedDisk> Node<D> {
     }
 
     fn handle_closed(&mut self, token: usize, role: ConnectionRole, inputs: &mut Vec<Input>) {
-        self.other_timeouts.closed(token);
-        self.older_coordinators.remove(&token);
+        self.admission.other_timeouts.closed(token);
+        self.admission.older_coordinators.remove(&token);
         match role {
             ConnectionRole::Resp | ConnectionRole::Http | ConnectionRole::Caller => {
                 self.gateway.disconnected(token)
             }
-            ConnectionRole::Peer(from) => self.handshake.peer_closed(from, token),
+            ConnectionRole::Peer(from) => self.admission.handshake.peer_closed(from, token),
             ConnectionRole::Admin => {
-                self.pending.forget(token);
-                self.audits.forget(token);
+                self.operator.pending.forget(token);
+                self.operator.audits.forget(token);
             }
             ConnectionRole::Client => {
                 self.gateway.disconnected(token);
-                self.statement_requests.forget(ClientId(token as u64));
+                self.deferred.statement_requests.forget(ClientId(token as u64));
                 inputs.push(Input::ClientGone(ClientId(token as u64)));
             }
             ConnectionRole::Dialled(server) if !self.peers.contains(&server) => {
@@ -904,7 +953,11 @@ impl<D: SharedDisk> Node<D> {
     /// Like [`Node::reject`]. `twin_of` is the running peer whose name the other end uses, if any.
     fn reject_as(&mut self, token: usize, why: &str, twin_of: Option<NodeId>) {
         let now = self.clock.now();
-        if self.conns.host(token).is_none_or(|host| self.sent_rejections.record(now, host, why, twin_of)) {
+        if self
+            .conns
+            .host(token)
+            .is_none_or(|host| self.admission.sent_rejections.record(now, host, why, twin_of))
+        {
             refusals::LOGINS.log(format_args!("{} rejects {}: {why}", self.me, self.conns.name(token)));
         }
         self.conns.send(token, kind::REJECT, &format!("{} turned it away: {why}", self.me));
@@ -915,8 +968,9 @@ impl<D: SharedDisk> Node<D> {
     fn handle_hello(&mut self, now: Time, token: usize, hello: &Hello) {
         let audience = self.conns.audience(token);
         let login = self.conns.login(token).cloned().map_err(Rejection::from);
-        let admitted = login
-            .and_then(|login| self.handshake.admit(now, &self.conns.context, token, audience, &login, hello));
+        let admitted = login.and_then(|login| {
+            self.admission.handshake.admit(now, &self.conns.context, token, audience, &login, hello)
+        });
         match admitted {
             Err(why @ Rejection::Twin { server, .. }) => {
                 self.reject_as(token, &why.to_string(), Some(server))
@@ -928,7 +982,7 @@ impl<D: SharedDisk> Node<D> {
                 self.conns.close(token, &why.to_string(), &mut Vec::new());
             }
             Err(why) => self.reject(token, &why.to_string()),
-            Ok(role) if !self.is_disconnected || role == ConnectionRole::Admin => {
+            Ok(role) if !self.operator.is_disconnected || role == ConnectionRole::Admin => {
                 self.conns.assign_role(token, role)
             }
             Ok(_) => self.conns.close(token, "the server is disconnected", &mut Vec::new()),

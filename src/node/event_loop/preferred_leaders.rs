@@ -131,11 +131,11 @@ impl<D: SharedDisk> Node<D> {
             let status = self.publisher.status();
             readiness(&status, status.uptime).is_ok()
         };
-        let is_offering = self.preference.is_preferred
+        let is_offering = self.reports.preference.is_preferred
             && !shard.replica().is_leader()
             && shard.could_keep_leadership(now)
             && is_ready();
-        let was_offering = std::mem::replace(&mut self.preference.is_offering, is_offering);
+        let was_offering = std::mem::replace(&mut self.reports.preference.is_offering, is_offering);
         if is_offering || was_offering {
             let note = if is_offering { LeaderNote::Offer } else { LeaderNote::Withdrawal };
             for peer in &self.peers {
@@ -146,15 +146,16 @@ impl<D: SharedDisk> Node<D> {
 
     pub(super) fn hand_over_to_preferred(&mut self, shard: &mut Shard, now: Time) {
         let replica = shard.replica();
-        let leading = (replica.is_leader() && !self.is_disconnected).then(|| replica.promised());
-        let is_fit = |peer| shard.could_yield_to(now, peer) && self.unreachable.is_reached_by_all(now, peer);
+        let leading = (replica.is_leader() && !self.operator.is_disconnected).then(|| replica.promised());
+        let is_fit =
+            |peer| shard.could_yield_to(now, peer) && self.reports.unreachable.is_reached_by_all(now, peer);
         let has_slot = |peer, slot| replica.has_replicated_to(peer, slot);
-        self.preference.review(now, leading, replica.decided(), is_fit, has_slot);
-        shard.set_volunteers(self.preference.offers.keys().copied().collect());
+        self.reports.preference.review(now, leading, replica.decided(), is_fit, has_slot);
+        shard.set_volunteers(self.reports.preference.offers.keys().copied().collect());
 
         // A healthy index often lags for a moment, which delays the handover but ends no probation.
         if let Some(successor) =
-            self.preference.choose_successor(now, |peer| shard.is_fit_successor(now, peer))
+            self.reports.preference.choose_successor(now, |peer| shard.is_fit_successor(now, peer))
         {
             log::info!("{} hands over to {successor}, which is a preferred leader", self.me);
             shard.begin_handover(now, successor);
@@ -164,7 +165,7 @@ impl<D: SharedDisk> Node<D> {
     /// Returns a note for each preferred peer of a leader that is not preferred itself. It says
     /// when that peer takes over, or why it does not.
     pub(super) fn pending_handovers(&self, shard: &Shard, now: Time) -> Vec<Finding> {
-        if !shard.replica().is_leader() || self.preference.is_preferred {
+        if !shard.replica().is_leader() || self.reports.preference.is_preferred {
             return Vec::new();
         }
         let is_preferred = |peer: &&NodeId| self.conns.context.is_preferred_leader(**peer);
@@ -173,8 +174,9 @@ impl<D: SharedDisk> Node<D> {
             let text = match self.handover_obstacle(shard, now, *peer) {
                 Some(why) => format!("it does not hand over to the preferred leader {peer}, because {why}"),
                 None => {
-                    let since = self.preference.candidates.get(peer).map_or(now, |candidate| candidate.since);
-                    let left = self.preference.probation().saturating_sub(now.since(since));
+                    let since =
+                        self.reports.preference.candidates.get(peer).map_or(now, |candidate| candidate.since);
+                    let left = self.reports.preference.probation().saturating_sub(now.since(since));
                     let seconds = left.as_secs() + 1;
                     format!(
                         "it hands over to the preferred leader {peer} if that stays healthy for {seconds} s more"
@@ -187,15 +189,15 @@ impl<D: SharedDisk> Node<D> {
     }
 
     fn handover_obstacle(&self, shard: &Shard, now: Time, peer: NodeId) -> Option<String> {
-        if self.preference.chosen_in == Some(shard.replica().promised()) {
+        if self.reports.preference.chosen_in == Some(shard.replica().promised()) {
             Some("an operator has chosen this leader; `bank lead` chooses another".into())
         } else if !shard.replica().hears(now, peer) && shard.stall_of(now, peer).is_zero() {
             Some(format!("{peer} is down"))
         } else if !shard.keeps_pace(now, peer) {
             Some(format!("{peer} is much slower"))
-        } else if !self.preference.offers.contains_key(&peer) {
+        } else if !self.reports.preference.offers.contains_key(&peer) {
             Some(format!("{peer} does not offer to lead; check its status and its configuration"))
-        } else if !self.unreachable.is_reached_by_all(now, peer) {
+        } else if !self.reports.unreachable.is_reached_by_all(now, peer) {
             Some(format!("some servers cannot reach the client address of {peer}"))
         } else if !shard.could_yield_to(now, peer) {
             Some(format!("the disk of {peer} is full or under repair"))
@@ -219,7 +221,7 @@ impl<D: SharedDisk> Node<D> {
             return;
         }
         if chosen == self.me {
-            self.preference.record(now, self.me, LeaderNote::Chosen);
+            self.reports.preference.record(now, self.me, LeaderNote::Chosen);
         } else {
             self.conns.send_leader_note(chosen, LeaderNote::Chosen);
         }

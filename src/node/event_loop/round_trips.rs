@@ -54,12 +54,14 @@ impl<D: SharedDisk> Node<D> {
     pub(super) fn ping_peers_when_due(&mut self) {
         // The turn may have synced since it read the clock.
         let now = self.clock.now();
-        if now < self.round_trips.ping_due {
+        if now < self.reports.round_trips.ping_due {
             return;
         }
 
-        self.round_trips.ping_due = now + PING_INTERVAL;
-        for peer in self.round_trips.peers.keys().filter(|peer| !self.lost_peers.contains(peer)) {
+        self.reports.round_trips.ping_due = now + PING_INTERVAL;
+        for peer in
+            self.reports.round_trips.peers.keys().filter(|peer| !self.operator.lost_peers.contains(peer))
+        {
             self.conns.send_peer_ping(*peer, PeerPing::Request(now.0));
         }
     }
@@ -67,7 +69,7 @@ impl<D: SharedDisk> Node<D> {
     pub(super) fn handle_peer_ping(&mut self, now: Time, from: NodeId, ping: PeerPing) {
         match ping {
             PeerPing::Request(sent) => self.conns.send_peer_ping(from, PeerPing::Reply(sent)),
-            PeerPing::Reply(sent) => self.round_trips.record(now, from, Time(sent)),
+            PeerPing::Reply(sent) => self.reports.round_trips.record(now, from, Time(sent)),
         }
     }
 }

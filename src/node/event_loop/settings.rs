@@ -61,8 +61,8 @@ impl<D: SharedDisk> Node<D> {
     /// Records the timeouts of a server that has proved its identity on connection `token`.
     pub(super) fn record_timeouts(&mut self, server: NodeId, token: usize) {
         let Some(timeouts) = self.conns.timeouts(token) else { return };
-        let before = self.other_timeouts.servers.insert(server, (token, timeouts));
-        self.other_timeouts.has_changed |= before.is_none_or(|(_, before)| before != timeouts);
+        let before = self.admission.other_timeouts.servers.insert(server, (token, timeouts));
+        self.admission.other_timeouts.has_changed |= before.is_none_or(|(_, before)| before != timeouts);
     }
 
     /// Switches to the addresses and preferred leaders in the reloaded configuration file, and
@@ -79,19 +79,19 @@ impl<D: SharedDisk> Node<D> {
             self.conns.update_addresses(&config.addresses, &mut closed);
             self.handle_items(state, now, &mut closed, inputs);
             self.gateway_links.move_to(now, &config.addresses, &mut self.gateway);
-            let mut probing = self.probes.take().map(|probes| probes.conns);
+            let mut probing = self.inspection.probes.take().map(|probes| probes.conns);
             if let Some(conns) = &mut probing {
                 conns.update_addresses(&config.addresses, &mut Vec::new());
             }
             let conns = || probing.map_or_else(|| self.conns.sibling(FIRST_PROBE), Ok);
-            self.probes = Probes::of(self.me, &self.conns.context, conns).unwrap_or_else(|e| {
+            self.inspection.probes = Probes::of(self.me, &self.conns.context, conns).unwrap_or_else(|e| {
                 log::warn!("{} cannot check the client addresses of its cluster: {e}", self.me);
                 None
             });
         }
 
         self.conns.context.preferred_leaders.clone_from(&config.preferred_leaders);
-        self.preference.is_preferred = self.conns.context.is_preferred_leader(self.me);
-        self.latest_config = Some(config);
+        self.reports.preference.is_preferred = self.conns.context.is_preferred_leader(self.me);
+        self.operator.latest_config = Some(config);
     }
 }

@@ -84,9 +84,9 @@ fn waiting_commands_are_limited_and_end_with_their_connection() {
         let reply = admin::ReportDestination::Connection(FIRST_CONN);
         node.command(&mut state.lock(), Time(0), AdminCommand::AwaitApplied(Slot(9)), reply, &mut Vec::new());
     }
-    assert_eq!(node.pending.count(FIRST_CONN), admin::MAX_WAITING_COMMANDS, "Q5");
+    assert_eq!(node.operator.pending.count(FIRST_CONN), admin::MAX_WAITING_COMMANDS, "Q5");
     node.handle_closed(FIRST_CONN, ConnectionRole::Admin, &mut Vec::new());
-    assert_eq!(node.pending.count(FIRST_CONN), 0, "Q5");
+    assert_eq!(node.operator.pending.count(FIRST_CONN), 0, "Q5");
 }
 
 #[test]
