@@ -11,6 +11,7 @@
 //!   also times failures beside a sick server.
 //! * `reshard` moves the accounts of a bank between the phases of its run.
 //! * `slow_disks` and `busy_accounts` run a bank under one lasting strain.
+//! * [`MemoryBuilder`] starts a bank without faults, for tests that play a schedule of their own.
 //! * A *run* is one execution of a seed. A [`Plan`] is drawn from the seed, and `chaos` executes
 //!   it: it injects faults, then *heals* (repairs) them, and then the bank must become quiescent.
 //!   [`attempt`] catches violations. [`Coverage`] counts the situations that runs have met.
@@ -19,6 +20,7 @@
 //! description of the protocol. The simulator checks the code that ships.
 
 mod attempt;
+mod builder;
 mod busy_accounts;
 mod chaos;
 mod checks;
@@ -35,6 +37,7 @@ pub mod workload;
 pub(crate) mod world;
 
 pub use attempt::{SeedViolation, attempt, attempt_recorded, run};
+pub use builder::MemoryBuilder;
 pub use chaos::{SeedSummary, decided_logs, ledger_transcript};
 pub use coverage::{Coverage, Seen};
 pub use plan::Plan;

@@ -14,15 +14,13 @@ use super::{
 };
 use crate::bank::command::Ttl;
 use crate::bank::{KeyAnswer, TxnStatus};
-use crate::base::config::{Limits, Locks, Timeouts, Topology};
+use crate::base::config::{Locks, Timeouts, Topology};
 use crate::base::types::{AccountId, ClientId, NodeId, Reason, ShardId, Time, Transfer};
 use crate::calls::NumberedRequest;
 use crate::coordinator::message::{self, ShardResponse};
 use crate::coordinator::{Detail, Op, Outcome, WriteOutcome};
 use crate::ledger::{Account, Amount, Limit, Request};
-use crate::sim::world::releases::Releases;
-use crate::sim::{self, Options, TraceSink, Weather, World};
-use crate::wal::Retention;
+use crate::sim::{self, MemoryBuilder, World};
 
 /// D1 has the accounts 1 to 4, and D2 the accounts 5 to 8.
 const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 8, initial_balance: 10 };
@@ -33,22 +31,8 @@ fn transfer(from: u64, to: u64, amount: i64) -> Op {
 
 /// A bank whose client has used every shard, so that both have leaders and the client a session.
 fn world(topology: Topology) -> (World, u32) {
-    let mut world = World::new(Options {
-        topology,
-        added_clusters: 0,
-        timeouts: Timeouts::default(),
-        limits: Limits::default(),
-        seed: 1,
-        weather: Weather::CALM,
-        sync_us: (100, 100),
-        segment_bytes: 1 << 20,
-        retention: Retention::default(),
-        lines: false,
-        odd_clocks: true,
-        provisional: BTreeSet::new(),
-        releases: Releases::newest(Locks::Shared),
-        trace: TraceSink::Off,
-    });
+    let mut world =
+        MemoryBuilder::new(topology).segment_bytes(1 << 20).odd_clocks().locks(Locks::Shared).simulate();
     let client = world.add_client();
     run(&mut world, client, &[transfer(4, 8, 1)]);
     (world, client)

@@ -5,12 +5,13 @@ use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::internal::bank::command::{self, TxnRange};
 use shardpaxosbank::internal::coordinator::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::internal::paxos;
-use shardpaxosbank::internal::shard::drive::{self, Ports, ServerConfig};
+use shardpaxosbank::internal::shard::drive::{self, Ports};
 use shardpaxosbank::internal::shard::history::committed_log::{CommitLister, Listing};
 use shardpaxosbank::internal::shard::{self, Input, PeerMessage, Shard};
-use shardpaxosbank::internal::wal::{CommitStats, DirectoryIdentity, ExpectedIdentity, MemDisk, Wal};
+use shardpaxosbank::internal::sim::MemoryBuilder;
+use shardpaxosbank::internal::wal::{CommitStats, MemDisk, Wal};
 use shardpaxosbank::types::{
-    AccountId, Ballot, ClientId, NodeId, Origin, Record, Session, ShardId, Slot, Time, Transfer, Value,
+    AccountId, Ballot, ClientId, NodeId, Record, Session, ShardId, Slot, Time, Transfer, Value,
 };
 
 const ME: NodeId = NodeId(1);
@@ -40,10 +41,8 @@ struct Server {
 
 impl Server {
     fn open(disk: &MemDisk) -> Server {
-        let expected = ExpectedIdentity { cluster_id: Some(1), topology: TOPOLOGY, server: ME };
-        let (mut wal, recovered) = Wal::open(disk.clone(), expected).expect("sound");
-        let config = ServerConfig::new(ME, TOPOLOGY);
-        let shard = drive::restore(config, Time(0), 1, &mut wal, recovered).expect("sound");
+        let log = builder().open(disk.clone(), ME).expect("sound");
+        let (shard, wal) = builder().restore(ME, log, Time(0), 1).expect("sound");
         Server { shard, wal, now: Time(0) }
     }
 
@@ -68,15 +67,8 @@ impl Server {
     }
 }
 
-fn format(disk: &MemDisk) -> Wal<MemDisk> {
-    let identity = DirectoryIdentity {
-        cluster_id: 1,
-        topology: TOPOLOGY,
-        server: ME,
-        incarnation: 1,
-        origin: Origin::Founder,
-    };
-    Wal::format(disk.clone(), identity, SEGMENT).expect("an empty disk")
+fn builder() -> MemoryBuilder {
+    MemoryBuilder::new(TOPOLOGY).segment_bytes(SEGMENT)
 }
 
 /// A leader proposes all its votes again in the turn in which it prepares, which takes more than
@@ -85,7 +77,7 @@ fn format(disk: &MemDisk) -> Wal<MemDisk> {
 #[cfg_attr(feature = "full", test)]
 fn votes_without_room_to_be_proposed_again_wait_for_space() {
     let disk = MemDisk::new();
-    let mut wal = format(&disk);
+    let mut wal = builder().format(disk.clone(), ME, 1);
     let ballot = Ballot::new(1, ME);
     let votes = 30;
     wal.append(&Record::Promise(ballot));
@@ -116,7 +108,7 @@ fn votes_without_room_to_be_proposed_again_wait_for_space() {
 #[test]
 fn a_list_ends_where_it_was_asked_for() {
     let disk = MemDisk::new();
-    drop(format(&disk));
+    drop(builder().format(disk.clone(), ME, 1));
     let mut server = Server::open(&disk);
     server.turns(10);
     assert_eq!(server.shard.bank().rules().level, HIGHEST_LEVEL);

@@ -48,9 +48,7 @@ use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
 use shardpaxosbank::internal::bank::command::Ttl;
 use shardpaxosbank::internal::coordinator::{Detail, NumberedRequest, Op};
 use shardpaxosbank::internal::resp;
-use shardpaxosbank::internal::sim::releases::Releases;
-use shardpaxosbank::internal::sim::{Endpoint, Harm, Options, TraceSink, Weather, World};
-use shardpaxosbank::internal::wal::Retention;
+use shardpaxosbank::internal::sim::{Endpoint, Harm, MemoryBuilder, TraceSink, World};
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer, TxnId};
 
 #[derive(Default)]
@@ -142,22 +140,14 @@ impl Runner {
         let limits = Limits { reserve_bytes: number("reserve", 8192)?, ..Limits::default() };
         let locks = args.take_key("locks").map_or(Ok(Locks::default()), str::parse)?;
         args.reject_next()?;
-        let world = self.world.insert(World::new(Options {
-            topology,
-            added_clusters: 0,
-            timeouts: Timeouts { session_idle_timeout_ms, ..usual },
-            limits,
-            seed,
-            weather: Weather::CALM,
-            sync_us: (100, 100),
-            segment_bytes: 65536,
-            retention: Retention::default(),
-            lines: false,
-            odd_clocks: false,
-            provisional: topology.roster().servers().filter(|_| is_provisional).collect(),
-            releases: Releases::newest(locks),
-            trace: TraceSink::Keep,
-        }));
+        let builder = MemoryBuilder::new(topology)
+            .timeouts(Timeouts { session_idle_timeout_ms, ..usual })
+            .limits(limits)
+            .seed(seed)
+            .provisional(topology.roster().servers().filter(|_| is_provisional).collect())
+            .locks(locks)
+            .trace(TraceSink::Keep);
+        let world = self.world.insert(builder.simulate());
         for server in topology.roster().servers().filter(|_| has_clocks) {
             world.set_wall_clock(server, 0);
         }

@@ -1,11 +1,8 @@
 //! A server with a new disk catches up over a link on which each answer takes many heartbeats (Q7).
 
-use std::collections::BTreeSet;
-
-use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
+use shardpaxosbank::config::{Limits, Topology};
 use shardpaxosbank::internal::resp::{self, Command};
-use shardpaxosbank::internal::sim::releases::Releases;
-use shardpaxosbank::internal::sim::{Options, TraceSink, Weather, World};
+use shardpaxosbank::internal::sim::{MemoryBuilder, World};
 use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{NodeId, Time};
 
@@ -30,22 +27,11 @@ fn bytes_to_catch_up(has_snapshots: bool, answer_ms: u64) -> u64 {
         reserve_bytes: 8192,
         ..Limits::default()
     };
-    let mut world = World::new(Options {
-        topology,
-        added_clusters: 0,
-        timeouts: Timeouts::default(),
-        limits,
-        seed: 1,
-        weather: Weather::CALM,
-        sync_us: (100, 100),
-        segment_bytes: 16_384,
-        retention: Retention { audit_bytes: 0, audit_age: None },
-        lines: false,
-        odd_clocks: false,
-        provisional: BTreeSet::new(),
-        releases: Releases::newest(Locks::default()),
-        trace: TraceSink::Off,
-    });
+    let mut world = MemoryBuilder::new(topology)
+        .limits(limits)
+        .segment_bytes(16_384)
+        .retention(Retention { audit_bytes: 0, audit_age: None })
+        .simulate();
     for server in topology.roster().servers() {
         world.set_wall_clock(server, 0);
     }

@@ -1,14 +1,11 @@
 //! The window of a session must not let a shard without a majority block the others.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::limits::SESSION_WINDOW;
-use shardpaxosbank::config::{Limits, Timeouts, Topology};
 use shardpaxosbank::internal::coordinator::{Op, Outcome, WriteOutcome};
-use shardpaxosbank::internal::sim::releases::Releases;
-use shardpaxosbank::internal::sim::{Options, TraceSink, Weather, World};
-use shardpaxosbank::internal::wal::Retention;
+use shardpaxosbank::internal::sim::{MemoryBuilder, World};
 use shardpaxosbank::types::{AccountId, NodeId, Transfer};
 
 fn transfer(from: u64, to: u64, amount: i64) -> Op {
@@ -21,22 +18,7 @@ fn transfer(from: u64, to: u64, amount: i64) -> Op {
 #[cfg_attr(feature = "full", test)]
 fn a_partner_without_a_majority_does_not_use_up_the_window() {
     let topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 8, initial_balance: 1 << 40 };
-    let mut world = World::new(Options {
-        topology,
-        added_clusters: 0,
-        timeouts: Timeouts::default(),
-        limits: Limits::default(),
-        seed: 1,
-        weather: Weather::CALM,
-        sync_us: (100, 100),
-        segment_bytes: 4 << 20,
-        retention: Retention::default(),
-        lines: false,
-        odd_clocks: false,
-        provisional: BTreeSet::new(),
-        releases: Releases::default(),
-        trace: TraceSink::Off,
-    });
+    let mut world = MemoryBuilder::new(topology).segment_bytes(4 << 20).simulate();
     let client = world.add_client();
     let outcome = |world: &World, tag: u64| world.clients[&client].submissions[&tag].outcomes.last().cloned();
     let first = world.submit(client, transfer(1, 5, 1));

@@ -28,11 +28,10 @@ use shardpaxosbank::internal::runner::cluster::{LoopResources, prepare};
 use shardpaxosbank::internal::runner::coordinator_thread::{
     CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp,
 };
-use shardpaxosbank::internal::wal::{
-    DirectoryIdentity, Disk, DiskFile, ExpectedIdentity, FileDisk, RealFile, WITNESS, Wal,
-};
+use shardpaxosbank::internal::sim::MemoryBuilder;
+use shardpaxosbank::internal::wal::{Disk, DiskFile, FileDisk, RealFile, WITNESS};
 use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Query, Reading, Request, Stamp};
-use shardpaxosbank::types::{AccountId, NodeId, Origin, Reason, ShardId, Transfer};
+use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 use tempfile::TempDir;
 
 use crate::support::{LIMIT, eventually, temp};
@@ -159,6 +158,7 @@ impl Bank {
     fn with_timeouts(timeouts: Timeouts) -> Bank {
         let topology =
             Topology { clusters: 1, servers_per_cluster: 3, accounts: ACCOUNTS, initial_balance: 1_000_000 };
+        let builder = MemoryBuilder::new(topology).segment_bytes(SEGMENT);
         let dir = temp();
         let clock = Clock::start();
         let listeners: BTreeMap<NodeId, _> = topology
@@ -174,16 +174,8 @@ impl Bank {
             let inner = FileDisk::open(dir.path().join(id.to_string())).expect("a directory");
             let growths = Arc::new(Growths::default());
             let disk = Bounded { inner, full: full.clone(), growths: growths.clone() };
-            let identity = DirectoryIdentity {
-                cluster_id: 1,
-                topology,
-                server: id,
-                incarnation: u128::from(id.0),
-                origin: Origin::Founder,
-            };
-            drop(Wal::format(disk.clone(), identity, SEGMENT).expect("format"));
-            let expected = ExpectedIdentity { cluster_id: Some(1), topology, server: id };
-            let log = Wal::open(disk, expected).expect("open");
+            drop(builder.format(disk.clone(), id, u128::from(id.0)));
+            let log = builder.open(disk, id).expect("open");
             let (poll, waker) = poll_and_waker().expect("a poll");
             let (control, commands) = unbounded();
             let status = Arc::new(Mutex::new(Status::new(id)));

@@ -17,10 +17,10 @@ use shardpaxosbank::internal::journal;
 use shardpaxosbank::internal::net::connections::{Audience, Context, Endpoints};
 use shardpaxosbank::internal::net::{Address, listen};
 use shardpaxosbank::internal::node::event_loop::{self, Control, Setup, poll_and_waker};
-use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
-use shardpaxosbank::internal::wal::{DirectoryIdentity, ExpectedIdentity, Kept, MemDisk, Retention, Wal};
+use shardpaxosbank::internal::sim::MemoryBuilder;
+use shardpaxosbank::internal::wal::{Kept, MemDisk, Retention};
 use shardpaxosbank::lab::workload::SplitMix64;
-use shardpaxosbank::types::{NodeId, Origin};
+use shardpaxosbank::types::NodeId;
 
 use crate::support::LIMIT;
 use crate::support::load::state::State;
@@ -54,10 +54,12 @@ struct Bank {
 /// Causes the first snapshot after a few hundred transfers. Its pieces are tiny, so that the power
 /// sometimes fails while one is being written. A few dozen events fill a file of the journal, so
 /// files are sealed, indexed and merged all the time, and most keys are only in the index.
-fn limits() -> Limits {
+fn builder() -> MemoryBuilder {
     let snapshot_bytes = 8 << 10;
     let journal_file_bytes = 4 << 10;
-    Limits { snapshot_bytes, journal_file_bytes, piece_bytes: 64, digest_slots: 8, ..Limits::default() }
+    let limits =
+        Limits { snapshot_bytes, journal_file_bytes, piece_bytes: 64, digest_slots: 8, ..Limits::default() };
+    MemoryBuilder::new(TOPOLOGY).cluster_id(CLUSTER).segment_bytes(1 << 18).limits(limits)
 }
 
 impl Bank {
@@ -70,15 +72,7 @@ impl Bank {
             addresses.insert(server, Endpoints::from(Address::from(address)));
             listeners.insert(server, listener);
             let disk = MemDisk::new();
-            let incarnation = u128::from(server.0);
-            let identity = DirectoryIdentity {
-                cluster_id: CLUSTER,
-                topology: TOPOLOGY,
-                server,
-                incarnation,
-                origin: Origin::Founder,
-            };
-            drop(Wal::format(disk.clone(), identity, 1 << 18).expect("a new disk"));
+            drop(builder().format(disk.clone(), server, u128::from(server.0)));
             servers.insert(server, Server { disk, running: None });
         }
         let context = Context::new(CLUSTER, TOPOLOGY, Timeouts::default(), addresses);
@@ -92,9 +86,8 @@ impl Bank {
 
     fn launch(&mut self, id: NodeId, listener: mio::net::TcpListener) {
         let server = self.servers.get_mut(&id).expect("a server");
-        let expected = ExpectedIdentity { cluster_id: Some(CLUSTER), topology: TOPOLOGY, server: id };
-        let opened = Wal::open(server.disk.clone(), expected).unwrap_or_else(|e| panic!("W1: {id}: {e}"));
-        let (mut wal, recovered) = opened;
+        let opened = builder().open(server.disk.clone(), id);
+        let (wal, recovered) = opened.unwrap_or_else(|e| panic!("W1: {id}: {e}"));
         assert!(recovered.damaged.is_empty(), "W1: {id}: {:?}", recovered.damaged);
         self.from_snapshot += u64::from(recovered.snapshot.is_some());
         let (control, commands) = unbounded();
@@ -103,10 +96,8 @@ impl Bank {
         let clock = self.clock;
         let journal_stored = journal::contiguous_end(&server.disk).expect("a disk that works");
         self.with_sealed_files += u64::from(journal_stored > 0);
-        let config = ServerConfig { limits: limits(), journal_stored, ..ServerConfig::new(id, TOPOLOGY) };
-        let random = u64::from(id.0);
-        let shard = drive::restore(config, clock.now(), random, &mut wal, recovered);
-        let shard = shard.unwrap_or_else(|e| panic!("W1: {id}: {e}"));
+        let restored = builder().restore(id, (wal, recovered), clock.now(), u64::from(id.0));
+        let (shard, wal) = restored.unwrap_or_else(|e| panic!("W1: {id}: {e}"));
         // Servers delete the log that no restart needs, so that they depend on their snapshots.
         let retention = Retention { audit_bytes: 0, audit_age: None };
         let wal = wal.with_retention(retention).expect("a disk that works");

@@ -1,13 +1,12 @@
 //! Schedules of faults that random runs are unlikely to find.
 
-use crate::base::config::{Limits, Locks, Timeouts, Topology};
+use crate::base::config::{Limits, Topology};
 use crate::base::types::{NodeId, Time};
 use crate::paxos::Message;
 use crate::shard::{Input, PeerMessage};
 use crate::sim::plan::Plan;
-use crate::sim::releases::Releases;
 use crate::sim::world::network::{Endpoint, Packet};
-use crate::sim::{Options, Weather, World};
+use crate::sim::{MemoryBuilder, World};
 
 fn pass(world: &mut World, ms: u64) {
     world.run_until(Time(world.now.0 + 1000 * ms));
@@ -26,19 +25,13 @@ fn pass_without_decisions(world: &mut World, leader: NodeId, voter: NodeId, ms: 
 #[test]
 fn a_late_message_of_a_removed_disk_does_not_overtake_an_undecided_rejoin() {
     let topology = Topology { clusters: 1, servers_per_cluster: 3, accounts: 4, initial_balance: 10 };
-    let mut world = World::new(Options {
-        topology,
-        added_clusters: 0,
-        timeouts: Timeouts::default(),
-        limits: Limits { reserve_bytes: 8192, ..Limits::default() },
-        weather: Weather::CALM,
-        sync_us: (100, 100),
-        segment_bytes: 65_536,
-        odd_clocks: false,
-        provisional: Default::default(),
-        releases: Releases::newest(Locks::default()),
-        ..Plan::draw(1).options
-    });
+    let drawn = Plan::draw(1).options;
+    let mut world = MemoryBuilder::new(topology)
+        .limits(Limits { reserve_bytes: 8192, ..Limits::default() })
+        .seed(drawn.seed)
+        .retention(drawn.retention)
+        .lines(drawn.lines)
+        .simulate();
     pass(&mut world, 3000);
     let mut servers = [1, 2, 3].map(NodeId);
     servers.sort_by_key(|id| world.servers[id].leads());

@@ -5,29 +5,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::world::{S1, S2, S3, TOPOLOGY, World, expected, wal};
+use super::world::{S1, S2, S3, World, builder, wal};
 use shardpaxosbank::config::Limits;
 use shardpaxosbank::internal::coordinator::message::ShardResponse;
 use shardpaxosbank::internal::paxos::Event;
-use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
-use shardpaxosbank::internal::wal::{MemDisk, StorageError, Wal, survey};
+use shardpaxosbank::internal::wal::{MemDisk, StorageError, survey};
 use shardpaxosbank::types::{NodeId, Slot, Time};
 
 /// Starts these servers from their disks. `Err` names a server that does not start, with the
 /// reason.
 fn start(disks: &BTreeMap<NodeId, MemDisk>) -> Result<World, (NodeId, StorageError)> {
     let now = Time(1_000_000);
+    // Applied values leave the memory soon, so reads need the disk.
+    let builder = builder().limits(Limits { digest_slots: 4, tail_bytes: 0, ..Limits::default() });
     let mut servers = BTreeMap::new();
     for (id, disk) in disks {
-        let begin = || {
-            let (mut wal, recovered) = Wal::open(disk.clone(), expected(*id))?;
-            // Applied values leave the memory soon, so reads need the disk.
-            let limits = Limits { digest_slots: 4, tail_bytes: 0, ..Limits::default() };
-            let random = u64::from(id.0) * 77;
-            let config = ServerConfig { limits, ..ServerConfig::new(*id, TOPOLOGY) };
-            let shard = drive::restore(config, now, random, &mut wal, recovered)?;
-            Ok((shard, wal))
-        };
+        let begin = || builder.restore(*id, builder.open(disk.clone(), *id)?, now, u64::from(id.0) * 77);
         servers.insert(*id, begin().map_err(|e| (*id, e))?);
     }
     Ok(World::new(now, servers))
@@ -231,6 +224,6 @@ fn a_value_that_goes_bad_under_a_running_server_is_written_again() {
     assert!(world.events.contains(&Event::Rewritten { slot: decided }), "{decided}");
     assert!(comes_to_rest(&mut world));
     drop(world);
-    let recovered = Wal::open(disks[&leader].clone(), expected(leader)).expect("it starts").1;
+    let recovered = builder().open(disks[&leader].clone(), leader).expect("it starts").1;
     assert!(recovered.loss.is_none(), "the second copy stands for the first");
 }

@@ -2,12 +2,9 @@
 //! whole life, including starts and snapshots. The server must stop at once, the others must
 //! continue, and it must return with everything that it promised (P1, W1).
 
-use std::collections::BTreeSet;
-
-use shardpaxosbank::config::{Limits, Timeouts, Topology};
+use shardpaxosbank::config::{Limits, Topology};
 use shardpaxosbank::internal::coordinator::Op;
-use shardpaxosbank::internal::sim::releases::Releases;
-use shardpaxosbank::internal::sim::{Harm, Options, TraceSink, Weather, World};
+use shardpaxosbank::internal::sim::{Harm, MemoryBuilder, World};
 use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer};
 
@@ -24,22 +21,12 @@ fn world(seed: u64) -> World {
         tail_bytes: 0,
         ..Limits::default()
     };
-    World::new(Options {
-        topology: TOPOLOGY,
-        added_clusters: 0,
-        timeouts: Timeouts::default(),
-        limits,
-        seed,
-        weather: Weather::CALM,
-        sync_us: (100, 100),
-        segment_bytes: 8192,
-        retention: Retention { audit_bytes: 0, audit_age: None },
-        lines: false,
-        odd_clocks: false,
-        provisional: BTreeSet::new(),
-        releases: Releases::default(),
-        trace: TraceSink::Off,
-    })
+    MemoryBuilder::new(TOPOLOGY)
+        .limits(limits)
+        .seed(seed)
+        .segment_bytes(8192)
+        .retention(Retention { audit_bytes: 0, audit_age: None })
+        .simulate()
 }
 
 /// Submits thirty transfers one after the other, so that each gets its own slot.

@@ -11,9 +11,9 @@ use shardpaxosbank::internal::bank::command;
 use shardpaxosbank::internal::coordinator::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::internal::paxos;
 use shardpaxosbank::internal::shard::{Divergence, Input, PeerMessage, Shard, drive};
-use shardpaxosbank::internal::sim::{Outbox, Sent};
-use shardpaxosbank::internal::wal::{DirectoryIdentity, ExpectedIdentity, MemDisk, Wal};
-use shardpaxosbank::types::{ClientId, NodeId, Origin, Time, Value};
+use shardpaxosbank::internal::sim::{MemoryBuilder, Outbox, Sent};
+use shardpaxosbank::internal::wal::{MemDisk, Wal};
+use shardpaxosbank::types::{ClientId, NodeId, Time, Value};
 
 pub const TOPOLOGY: Topology =
     Topology { clusters: 1, servers_per_cluster: 3, accounts: 4, initial_balance: 10 };
@@ -22,24 +22,15 @@ pub const S1: NodeId = NodeId(1);
 pub const S2: NodeId = NodeId(2);
 pub const S3: NodeId = NodeId(3);
 
-pub const SEGMENT_BYTES: u64 = 8192;
+pub fn builder() -> MemoryBuilder {
+    MemoryBuilder::new(TOPOLOGY).segment_bytes(8192)
+}
 
 /// Formats a new log for a server, as `bank init` does.
 pub fn wal(disk: &MemDisk, id: NodeId) -> Wal<MemDisk> {
-    let identity = DirectoryIdentity {
-        cluster_id: 1,
-        topology: TOPOLOGY,
-        server: id,
-        incarnation: 1,
-        origin: Origin::Founder,
-    };
-    let wal = Wal::format(disk.clone(), identity, SEGMENT_BYTES).expect("a new disk takes a log");
+    let wal = builder().format(disk.clone(), id, 1);
     wal.record_founding_level(HIGHEST_LEVEL).expect("a sound disk");
-    Wal::open(disk.clone(), expected(id)).expect("it was just formatted").0
-}
-
-pub fn expected(id: NodeId) -> ExpectedIdentity {
-    ExpectedIdentity { cluster_id: Some(1), topology: TOPOLOGY, server: id }
+    builder().open(disk.clone(), id).expect("it was just formatted").0
 }
 
 pub struct World {
