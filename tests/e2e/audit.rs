@@ -46,7 +46,7 @@ fn forge(file: &Path) -> usize {
 
 #[test]
 fn an_audit_passes_under_load_and_fails_for_one_changed_amount() {
-    let mut all = Processes::start_clusters(2, |text| text);
+    let mut all = Processes::builder().clusters(2).start();
     let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let config = all.path.clone();
     let audit = |arguments: &[&str]| run(&[&["audit", "--config", &config], arguments].concat());

@@ -64,7 +64,7 @@ fn serve(dir: &Path, topology: &Topology) -> BTreeMap<u64, u64> {
 /// all the time.
 #[cfg_attr(feature = "full", test)]
 fn a_copy_of_a_bank_under_load_is_a_whole_bank() {
-    let all = Processes::start(|text| text.replace("[servers]", "[keep]\nsnapshot_mib = 1\n[servers]"));
+    let all = Processes::builder().clusters(3).settings("[keep]\nsnapshot_mib = 1").start();
     let topology = all.topology();
     let stop = Arc::new(AtomicBool::new(false));
     let client = {
@@ -109,9 +109,7 @@ fn a_copy_of_a_bank_under_load_is_a_whole_bank() {
 /// before any disk recorded that it was decided.
 #[cfg_attr(feature = "full", test)]
 fn a_copy_of_a_bank_that_was_killed_holds_what_was_committed() {
-    let mut all = Processes::start(|text| {
-        text.replace("accounts = 30\ninitial_balance = 100", "accounts = 3000\ninitial_balance = 10")
-    });
+    let mut all = Processes::builder().clusters(3).accounts(3000).balance(10).start();
     let topology = all.topology();
     let name = data("cross.csv");
     let file = text(&name);
@@ -146,7 +144,7 @@ fn a_copy_of_a_bank_that_was_killed_holds_what_was_committed() {
 /// transfer across shards could take effect in one shard only.
 #[cfg_attr(feature = "full", test)]
 fn a_client_that_outlives_its_bank_shares_no_session_with_others() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     let connect = |all: &Processes| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let from = AccountId(1);
     let to = AccountId(21);
@@ -198,7 +196,7 @@ fn a_client_that_outlives_its_bank_shares_no_session_with_others() {
 
 #[test]
 fn a_restored_bank_has_its_named_accounts_with_their_keys_and_reservations() {
-    let mut all = Processes::start_clusters(2, |text| text);
+    let mut all = Processes::builder().clusters(2).start();
     let [payer, payee] = [1, 2].map(|shard| name_in(&all, shard));
     let mut guest = Guest::of(&all, 1);
     let requests = [

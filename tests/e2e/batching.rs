@@ -4,7 +4,6 @@
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::Stamp;
 
-use crate::requests::three_patient_shards;
 use crate::support::processes::{Guest, Processes};
 
 /// Returns the number of slots that the only cluster decides during `work`.
@@ -17,7 +16,7 @@ fn slots_during(all: &Processes, work: impl FnOnce()) -> u64 {
 }
 
 fn payer_and_shop() -> (Processes, Guest) {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let mut guest = Guest::of(&all, 1);
     guest.stamp("OPEN ann/EUR LIMIT NONE");
     guest.stamp("OPEN shop/EUR");
@@ -107,7 +106,7 @@ fn pipeline(guest: &mut Guest, seed: u64, currency: &str) -> Vec<String> {
 
 #[test]
 fn reversals_and_statements_in_a_pipeline_give_the_results_of_single_requests() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let mut guest = Guest::of(&all, 1);
     for seed in 0..3 {
         let singles = pipeline(&mut guest, seed, "AAA");

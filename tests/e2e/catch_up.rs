@@ -49,10 +49,8 @@ fn slots_with_values(place: &Path, from: u64) -> Vec<u64> {
 #[cfg_attr(feature = "full", test)]
 fn a_server_that_was_away_for_long_goes_on_from_a_snapshot() {
     // The state is large enough for several pieces, and servers keep as little log as that allows.
-    let mut all = Processes::start_clusters(1, |text| {
-        let text = text.replace("accounts = 10\n", "accounts = 40000\n");
-        text.replace("[servers]", "[keep]\nsnapshot_mib = 1\naudit_mib = 0\n[servers]")
-    });
+    let mut all =
+        Processes::builder().accounts(40000).settings("[keep]\nsnapshot_mib = 1\naudit_mib = 0").start();
     let topology = all.topology();
     let stop = Arc::new(AtomicBool::new(false));
     let committed = Arc::new(AtomicU64::new(0));

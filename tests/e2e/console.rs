@@ -10,10 +10,8 @@ use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::ledger::{Amount, Limit, Request};
 use shardpaxosbank::types::{NodeId, Transfer};
 
-use crate::local::{Local, Stops};
 use crate::support::browser::Browser;
-use crate::support::ports::base_port;
-use crate::support::processes::Guest;
+use crate::support::processes::{Guest, Processes};
 use crate::support::{Running, bank, eventually, run, temp};
 
 /// Types into the search field, and waits until the answer begins like this.
@@ -81,12 +79,8 @@ fn interop_the_console_counts_as_the_prompt_does() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_processes_count_each_transaction_once_and_show_an_outage() {
-    let dir = temp();
-    let place = dir.path().join("bank").display().to_string();
-    let path = format!("{place}/cluster.toml");
-    let _stops = Stops(path.clone());
-    run(&["init", &place, "--base-port", &base_port(9).to_string()]).with_code(0);
-    run(&["up", "--config", &path]).with_code(0);
+    let local = Processes::builder().clusters(3).up();
+    let path = local.config.clone();
     let config = cluster_config::load(Path::new(&path)).expect("a sound configuration").context;
     let endpoints = &config.addresses[&NodeId(1)];
 
@@ -188,7 +182,7 @@ fn the_books_are_shown(browser: &mut Browser, bank: &Bank, name: &str) {
 
 #[cfg_attr(feature = "full", test)]
 fn a_payment_shows_its_reversal_by_stamp_and_by_key() {
-    let local = Local::started();
+    let local = Processes::builder().accounts(1000).balance(10).up();
     let bank = Bank::connect(&local.config).expect("a bank");
     let [buyer, shop, fees] = ["buyer/EUR", "shop/EUR", "fees/EUR"].map(|name| name.parse().expect("a name"));
     for account in [&buyer, &shop, &fees] {
@@ -216,7 +210,7 @@ fn a_payment_shows_its_reversal_by_stamp_and_by_key() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_people_see_the_bank_and_find_accounts_and_transactions() {
-    let bank = Local::started();
+    let bank = Processes::builder().accounts(1000).balance(10).up();
     let config = cluster_config::load(Path::new(&bank.config)).expect("a sound configuration").context;
     let endpoints = &config.addresses[&NodeId(2)];
     let mut guest = Guest::at(&endpoints.client.to_string());

@@ -50,7 +50,7 @@ fn await_expiry(all: &Processes) {
 
 #[test]
 fn an_overtaken_transfer_and_a_late_post_can_be_repeated() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let bank = connect(&all.path);
     let payer = account("c:p/E");
     let lines = overtaken_and_late();
@@ -70,7 +70,7 @@ fn an_overtaken_transfer_and_a_late_post_can_be_repeated() {
 
 #[cfg_attr(feature = "full", test)]
 fn a_copy_from_continuing_exports_links_its_refunds_and_refuses_the_old_stamps() {
-    let [first, second] = [1, 2].map(|clusters| Processes::start_clusters(clusters, |text| text));
+    let [first, second] = [1, 2].map(|clusters| Processes::builder().clusters(clusters).start());
     let [original, copy] = [&first, &second].map(|all| connect(&all.path));
     let accounts: Vec<Account> = (0..6).map(|number| account(&format!("a{number}/E"))).collect();
     let mut paid = Vec::new();
@@ -118,7 +118,7 @@ fn a_copy_from_continuing_exports_links_its_refunds_and_refuses_the_old_stamps()
 
 #[test]
 fn the_copy_of_a_partial_transaction_has_no_reversal() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let bank = connect(&all.path);
     bank.execute(Request::open(&account("other/E"), Limit::ZERO)).expect("it opens");
     let lines = old_lines(&[
@@ -138,7 +138,7 @@ fn the_copy_of_a_partial_transaction_has_no_reversal() {
 
 #[test]
 fn what_an_older_import_has_forced_is_not_paid_again() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let bank = connect(&all.path);
     let payer = account("c:p/E");
     let lines = overtaken_and_late();
@@ -156,7 +156,8 @@ fn what_an_older_import_has_forced_is_not_paid_again() {
 
 #[cfg_attr(feature = "full", test)]
 fn a_bank_with_older_rules_stops_the_import_until_it_is_upgraded() {
-    let mut all = Processes::start_with_level(1, 6, |text| text + "[timeouts]\nread_timeout_ms = 2000\n");
+    let mut all =
+        Processes::builder().highest_level(6).settings("[timeouts]\nread_timeout_ms = 2000").start();
     let lines = overtaken_and_late().concat();
     let ran = import_text(&all, &lines, &[]).with_code(1);
     assert!(
@@ -172,7 +173,7 @@ fn a_bank_with_older_rules_stops_the_import_until_it_is_upgraded() {
 
 #[test]
 fn a_payee_sees_the_texts_of_a_captured_hold() {
-    let all = Processes::start_clusters(2, |text| text);
+    let all = Processes::builder().clusters(2).start();
     let bank = connect(&all.path);
     let payer = account(&name_in(&all, 1));
     let near = account(&format!("{{{}}}shop/EUR", payer.as_str().trim_end_matches("/EUR")));
@@ -331,14 +332,14 @@ fn a_random_history_that_is_copied_in_pieces_answers_as_the_original() {
     let seed = std::env::var("SEED").map_or_else(|_| rand::random(), |seed| seed.parse().expect("a number"));
     println!("SEED={seed}");
     let rng = &mut SmallRng::seed_from_u64(seed);
-    let mut first = Processes::start_with_level(2, 5, |text| text);
+    let mut first = Processes::builder().clusters(2).highest_level(5).start();
     let mut requests = lose_parts(&mut first);
     let (report, stops) = recover_from(&mut first, &["S1", "S2", "S3", "S6"]);
     assert_eq!(report.matches("in part: ").count(), 4, "{report}");
     let original = connect(&stops.0);
     requests.extend(live(&original, rng));
 
-    let second = Processes::start_clusters(3, |text| text);
+    let second = Processes::builder().clusters(3).start();
     let copy = connect(&second.path);
     let exported =
         |flags: &[&str]| run(&[&["export", "--config", &stops.0], flags].concat()).with_code(0).out;

@@ -24,7 +24,7 @@ fn answers(address: &str) -> bool {
 
 #[cfg_attr(feature = "full", test)]
 fn a_server_with_few_descriptors_bears_a_crowd() {
-    let mut all = Processes::start_clusters(1, |text| text);
+    let mut all = Processes::builder().start();
     all.kill(1);
     let plain = all.command(1, "--format");
     let mut command = Command::new("sh");
@@ -57,7 +57,7 @@ fn a_server_with_few_descriptors_bears_a_crowd() {
 /// count the requests in each turn instead.
 #[cfg_attr(feature = "full", test)]
 fn the_bank_serves_others_beside_clients_that_never_read() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let leader = all.leader(1..=3);
     let address = all.client_address(leader);
     let flood = b"BALANCE 1\r\nPING\r\n".repeat(4000);
@@ -79,7 +79,7 @@ fn the_bank_serves_others_beside_clients_that_never_read() {
 #[cfg_attr(linux_calls, test)]
 fn a_server_takes_no_more_than_it_can_hold() {
     const EACH: usize = 6000;
-    let mut all = Processes::start_clusters(1, |text| text);
+    let mut all = Processes::builder().start();
     let leader = all.leader(1..=3);
     let others: Vec<usize> = (1..=3).filter(|server| *server != leader).collect();
     for server in &others {

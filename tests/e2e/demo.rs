@@ -5,8 +5,8 @@ use std::io::{PipeWriter, Write};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::local::get;
 use crate::resp::talk;
+use crate::support::local::get;
 use crate::support::{Running, bank, eventually, temp};
 
 /// A demo at its prompt, and the addresses that it has named.

@@ -10,8 +10,7 @@ use std::process::{Command, Stdio};
 
 use shardpaxosbank::ledger::Stamp;
 
-use crate::local::{Local, Stops};
-use crate::requests::three_patient_shards;
+use crate::support::local::Stops;
 use crate::support::ports::base_port;
 use crate::support::processes::Processes;
 use crate::support::programs::tool;
@@ -188,12 +187,16 @@ fn check_replies(all: &Processes, page: &str, pass: Pass) -> Vec<Stamp> {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_the_client_guide_shows_the_real_replies() {
-    check_replies(&three_patient_shards(), "docs/guides/clients.md", Pass::First);
+    check_replies(
+        &Processes::builder().clusters(3).servers(1).patient().start(),
+        "docs/guides/clients.md",
+        Pass::First,
+    );
 }
 
 #[cfg_attr(feature = "full", test)]
 fn interop_the_recipes_work_and_a_rerun_changes_nothing() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let page = "docs/guides/recipes.md";
     let journal = || run_script(&all, "redis-cli -p 7101 XRANGE journal - +");
 
@@ -215,7 +218,7 @@ fn the_manual_lists_the_threads_of_a_server() {
     let listed: BTreeSet<&str> =
         table.lines().filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
 
-    let bank = Local::new();
+    let bank = Processes::builder().accounts(1000).balance(10).init();
     let config = fs::read_to_string(&bank.config).expect("a configuration");
     fs::write(&bank.config, config.replacen("peer = \"127.0.0.1", "peer = \"localhost", 1)).expect("room");
     bank.run("up", &[]).with_code(0);

@@ -21,7 +21,7 @@ fn output(mut command: Command) -> String {
 
 #[cfg_attr(feature = "full", test)]
 fn examples_do_what_they_say() {
-    let all = Processes::start(|text| text.replace("accounts = 30", "accounts = 600"));
+    let all = Processes::builder().clusters(3).accounts(600).start();
     let mut transfer = example("transfer");
     transfer.args([&all.path, "1", "600", "101"]);
     let said = output(transfer);

@@ -11,7 +11,6 @@ use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Limit, NamedTransfer, Request, Selection, Stamp};
 
 use crate::import::import_text;
-use crate::requests::three_running_shards;
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, Ran, Running, bank, put, run};
 
@@ -41,8 +40,8 @@ fn entries(all: &Processes, flags: &[&str]) -> Vec<Value> {
 
 #[test]
 fn names_keys_and_memos_survive_an_export_and_an_import() {
-    let first = three_running_shards();
-    let second = three_running_shards();
+    let first = Processes::builder().clusters(3).servers(1).start();
+    let second = Processes::builder().clusters(3).servers(1).start();
     let bank = connect(&first);
     let accounts = NAMES.map(|name| name.parse::<Account>().expect("a name"));
     let [a, b, c] = &accounts;
@@ -103,7 +102,7 @@ fn names_keys_and_memos_survive_an_export_and_an_import() {
 
 #[test]
 fn request_keys_of_captures_and_refunds_survive_a_csv_export_and_an_import() {
-    let first = three_running_shards();
+    let first = Processes::builder().clusters(3).servers(1).start();
     let bank = connect(&first);
     let execute = |request| bank.execute(request).expect("it takes effect");
     let [buyer, shop] = [1, 2].map(|shard| name_in(&first, shard).parse::<Account>().expect("a name"));
@@ -123,7 +122,7 @@ fn request_keys_of_captures_and_refunds_survive_a_csv_export_and_an_import() {
     }
     let older = ends.iter().fold(csv.clone(), |text, end| text.replace(end, "\n"));
     for (file, keeps_keys) in [(&csv, true), (&older, false)] {
-        let second = three_running_shards();
+        let second = Processes::builder().clusters(3).servers(1).start();
         import_text(&second, file, &["--open-missing=none"]).with_code(0);
         for again in [&csv, &older] {
             assert!(import_text(&second, again, &[]).with_code(0).out.contains("0 new, 2 already there"));
@@ -138,7 +137,7 @@ fn request_keys_of_captures_and_refunds_survive_a_csv_export_and_an_import() {
 
 #[test]
 fn balances_go_by_value_date() {
-    let all = three_running_shards();
+    let all = Processes::builder().clusters(3).servers(1).start();
     let bank = connect(&all);
     let execute = |request| bank.execute(request).expect("it takes effect");
     let [a, b] = [1, 2].map(|shard| name_in(&all, shard).parse::<Account>().expect("a name"));
@@ -231,7 +230,7 @@ pub(crate) fn restore(all: &mut Processes, copy: &str) {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_consumers_outlive_servers_and_notice_a_restore() {
-    let mut all = three_running_shards();
+    let mut all = Processes::builder().clusters(3).servers(1).start();
     let bank = connect(&all);
     let [a, b] = [1, 2].map(|shard| name_in(&all, shard).parse().expect("a name"));
     let pay = |key, amount| bank.execute(Request::transfer(key, &a, &b, Amount(amount))).expect("it pays");
@@ -272,7 +271,7 @@ fn interop_consumers_outlive_servers_and_notice_a_restore() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_the_warehouse_joins_captures_and_refunds_by_their_own_keys() {
-    let all = three_running_shards();
+    let all = Processes::builder().clusters(3).servers(1).start();
     let mut guest = Guest::of(&all, 1);
     for request in ["OPEN a/EUR LIMIT 9", "OPEN b/EUR", "HOLD a/EUR b/EUR 5 KEY card TTL 3600 REF order-1"] {
         guest.stamp(request);

@@ -90,7 +90,7 @@ fn a_call_fails(all: &mut Processes, call: &str, n: usize) -> String {
 /// writes of its witness fall in between at any time. So little is written here that the next
 /// segment needs only one piece of zeros, which precedes the failing calls.
 fn calls_fail(call: &str, first: usize, files: &[&str]) {
-    let mut all = Processes::start_clusters(1, |text| text);
+    let mut all = Processes::builder().start();
     let mut missing = files.to_vec();
     for n in first..first + 30 {
         let file = a_call_fails(&mut all, call, n);

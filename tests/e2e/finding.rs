@@ -8,7 +8,6 @@ use shardpaxosbank::client::{Bank, Error};
 use shardpaxosbank::ledger::{Account, AccountCursor, Amount, HoldCursor, Limit, Request, Selection, Stamp};
 
 use crate::reading::{ask, assert_refused, reply, stamps};
-use crate::requests::three_patient_shards;
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, eventually, put, run};
 use crate::typed_requests::script;
@@ -55,7 +54,7 @@ fn passes(reply: &Value) -> bool {
 
 #[test]
 fn redis_clients_find_an_order_and_reverse_it_in_a_pipeline() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let ([buyer, seller, fees], [held, paid]) = order(&all);
     let mut guest = Guest::of(&all, 2);
     let mut said = |request: &str| ask(&mut guest, request);
@@ -115,7 +114,7 @@ fn redis_clients_find_an_order_and_reverse_it_in_a_pipeline() {
 
 #[test]
 fn the_command_line_and_the_prompt_find_and_reverse() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let ([buyer, seller, _], [held, paid]) = order(&all);
     let client =
         |line: &str| run(&[&["client", &all.path], &line.split(' ').collect::<Vec<_>>()[..]].concat());
@@ -145,11 +144,11 @@ fn the_command_line_and_the_prompt_find_and_reverse() {
 
 #[cfg_attr(feature = "full", test)]
 fn references_and_reversals_survive_an_export_and_an_import() {
-    let first = three_patient_shards();
+    let first = Processes::builder().clusters(3).servers(1).patient().start();
     let (_, [_, paid]) = order(&first);
     connect(&first).reverse(paid).expect("it is covered");
     for is_json in [true, false] {
-        let second = three_patient_shards();
+        let second = Processes::builder().clusters(3).servers(1).patient().start();
         let export =
             [&["export", "--config", &first.path][..], is_json.then_some("--json").as_slice()].concat();
         let file = put(second.dir.path(), "export", &run(&export).with_code(0).out);
@@ -169,7 +168,7 @@ fn references_and_reversals_survive_an_export_and_an_import() {
 
 #[cfg_attr(feature = "full", test)]
 fn pages_have_no_gap_and_no_copy_while_leaders_are_killed() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     let bank = connect(&all);
     let name = |n: usize| format!("c{n}/EUR").parse::<Account>().expect("a name");
     execute(&bank, (0..60).map(|n| Request::open(&name(n), Limit::NONE)));
@@ -208,7 +207,7 @@ fn pages_have_no_gap_and_no_copy_while_leaders_are_killed() {
 
 #[cfg_attr(feature = "full", test)]
 fn a_reversal_at_nine_servers_at_once_happens_once() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     let ([buyer, ..], [_, paid]) = order(&all);
     let request = format!("REVERSE {paid} FORCE");
     let leader = all.leader(4..=6);
@@ -229,7 +228,7 @@ fn a_reversal_at_nine_servers_at_once_happens_once() {
 
 #[cfg_attr(feature = "full", test)]
 fn large_lists_take_several_messages_and_one_currency_is_found_among_thousands() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let bank = connect(&all);
     let name = |n| format!("{}/C{n}", "n".repeat(122)).parse::<Account>().expect("a name");
     execute(&bank, (0..4001).map(|n| Request::open(&name(n), Limit::NONE)));
@@ -255,7 +254,7 @@ fn large_lists_take_several_messages_and_one_currency_is_found_among_thousands()
 
 #[cfg_attr(feature = "full", test)]
 fn older_rules_refuse_the_new_requests_and_their_entries_can_be_reversed_later() {
-    let mut all = Processes::start_with_level(2, 5, |text| text);
+    let mut all = Processes::builder().clusters(2).highest_level(5).start();
     let a = name_in(&all, 1);
     let b = name_in(&all, 2);
     let mut guest = Guest::of(&all, 1);

@@ -3,16 +3,15 @@
 
 use shardpaxosbank::internal::admin::status::ServerRole;
 
-use crate::support::ports::base_port;
 use crate::support::processes::{Guest, Processes};
-use crate::support::{eventually, put, run, set_text, temp};
+use crate::support::{eventually, put, set_text};
 
 /// S3 is down while S1 and S2 move money. Then S2 loses its volume, and S1 is down. If the disk
 /// that S2 formats at its start counted as a voter, it would form a majority with S3 that knows
 /// nothing of the decided transfers.
 #[test]
 fn a_disk_that_a_start_line_formats_anew_founds_no_second_bank() {
-    let mut all = Processes::start_clusters(1, |text| text);
+    let mut all = Processes::builder().start();
     let file = |name: &str, rows: &[&str]| {
         let rows: Vec<String> = rows.iter().map(|row| row.to_string()).collect();
         put(all.dir.path(), name, &set_text(1, &all.topology(), &rows))
@@ -50,7 +49,8 @@ fn a_disk_that_a_start_line_formats_anew_founds_no_second_bank() {
 /// they wait, and their clients do not hang.
 #[test]
 fn a_new_bank_begins_when_all_servers_are_there() {
-    let mut all = Processes::start_only(1, &[1, 2]);
+    let mut all = Processes::builder().prepare();
+    all.launch_all(&[1, 2]);
     let row = put(all.dir.path(), "row.csv", &set_text(1, &all.topology(), &["(1, 2, 1)".to_string()]));
     let told = all.run(&row).with_code(0).sets()[0]["results"].to_string();
     assert!(told.contains("no-quorum"), "{told}");
@@ -75,16 +75,9 @@ fn a_new_bank_begins_when_all_servers_are_there() {
 
 /// Prepares two clusters on the directories of `bank init`, and starts all servers but S3 and S6.
 fn initialized_majorities() -> Processes {
-    let dir = temp();
-    let place = dir.path().display().to_string();
-    let port = base_port(6).to_string();
-    let size = ["--clusters", "2", "--accounts", "20", "--balance", "100"];
-    run(&[&["init", &place, "--base-port", &port], &size[..]].concat()).with_code(0);
-    let config = std::fs::read_to_string(dir.path().join("cluster.toml")).expect("a configuration");
-    let mut all = Processes::of(&config);
-    for server in 1..=6 {
-        std::fs::rename(dir.path().join(format!("S{server}")), all.place(server)).expect("a directory");
-    }
+    let created = Processes::builder().clusters(2).accounts(20).balance(100).init();
+    let mut all = Processes::builder().prepare_from(created.place.as_ref());
+    drop(created);
     all.launch_all(&[1, 2, 4, 5]);
     all.begins();
     all

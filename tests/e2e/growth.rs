@@ -18,7 +18,7 @@ fn grow(all: &Processes, accounts: u64, code: i32) -> String {
 /// The command says at once that a cluster has no majority.
 #[test]
 fn a_bank_grows_only_with_all_of_its_clusters() {
-    let mut all = Processes::start_clusters(2, |text| text);
+    let mut all = Processes::builder().clusters(2).start();
     // A cluster that loses its majority sooner keeps rules without new accounts.
     reach_level(&all, HIGHEST_LEVEL);
     for server in 4..=5 {
@@ -41,7 +41,7 @@ fn sets_and_the_prompt_know_them(all: &Processes) {
 
 #[cfg_attr(feature = "full", test)]
 fn new_accounts_work_for_everybody_and_stay() {
-    let mut all = Processes::start_clusters(2, |text| text);
+    let mut all = Processes::builder().clusters(2).start();
     // This program connects before the bank grows.
     let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let session = bank.session().expect("a session");
@@ -117,7 +117,7 @@ fn new_accounts_work_for_everybody_and_stay() {
 
 #[test]
 fn a_bank_with_older_rules_grows_after_its_upgrade() {
-    let mut all = Processes::start_with_level(1, 0, |text| text);
+    let mut all = Processes::builder().highest_level(0).start();
     let said = grow(&all, 1100, 1);
     assert!(said.contains("upgrade all of its servers first"), "{said}");
     let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);

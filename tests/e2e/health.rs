@@ -31,7 +31,6 @@ use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::net::encode;
 use shardpaxosbank::types::NodeId;
 
-use crate::local::Local;
 use crate::support::ports::free_ports;
 use crate::support::processes::{Guest, Processes, config_text};
 use crate::support::{LIMIT, Running, bank, data, eventually, put, run};
@@ -52,12 +51,8 @@ impl Watched {
     /// Prepares the servers. `settings` are lines of the configuration.
     fn new(clusters: u16, settings: &str) -> Watched {
         let ports: Vec<[u16; 3]> = (0..clusters).flat_map(|_| free_ports(9).as_chunks().0.to_vec()).collect();
-        let mut text = config_text(clusters, &[]).replace("[servers]", &format!("{settings}\n[servers]"));
-        for (i, ports) in ports.iter().enumerate() {
-            let [peer, client, admin] = ports.map(|port| format!("\"127.0.0.1:{port}\""));
-            text += &format!("S{} = {{ peer = {peer}, client = {client}, admin = {admin} }}\n", i + 1);
-        }
-        Watched { all: Processes::of(&text), ports }
+        let all = Processes::builder().clusters(clusters).settings(settings).separate_ports(&ports).prepare();
+        Watched { all, ports }
     }
 
     fn start(clusters: u16, settings: &str) -> Watched {
@@ -384,7 +379,7 @@ fn a_cluster_that_elects_often_is_reported() {
 
 #[cfg_attr(feature = "full", test)]
 fn bank_up_names_a_server_that_is_disconnected() {
-    let local = Local::started();
+    let local = Processes::builder().accounts(1000).balance(10).up();
     admin::ask(&context_of(&local.config), NodeId(2), &AdminCommand::Fail).expect("S2 answers");
     let said = local.run("up", &[]).with_code(1).err;
     assert!(said.contains("S2 is cut off (failed: "), "{said}");

@@ -3,23 +3,17 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::path::Path;
 
 use shardpaxosbank::config::{Topology, limits};
-use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::internal::codec::{self, Hello, Opener, kind};
 use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::net::{FrameReader, encode};
 use shardpaxosbank::internal::wal::{FileDisk, read_identity};
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::NodeId;
-use tempfile::TempDir;
 
-use crate::support::ports::free_ports;
-use crate::support::processes::{Guest, config_text};
-use crate::support::{
-    LIMIT, Running, audit, audit_set, bank, eventually, peak_memory_kb, put, run, set_text, temp,
-};
+use crate::support::processes::{Guest, Processes};
+use crate::support::{LIMIT, audit, audit_set, eventually, peak_memory_kb, put, run, set_text};
 
 fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -63,33 +57,19 @@ fn attack(address: SocketAddr, bytes: &[u8], cut: bool) -> Option<String> {
 
 /// A bank of three servers. S1 is attacked.
 struct Bank {
-    servers: Vec<Running>,
-    dir: TempDir,
-    path: String,
-    context: Context,
+    all: Processes,
     rng: SplitMix64,
 }
 
 impl Bank {
     fn start() -> Bank {
-        let dir = temp();
-        let path = put(dir.path(), "cluster.toml", &config_text(1, &free_ports(3)));
-        let context = cluster_config::load(Path::new(&path)).expect("a sound configuration").context;
-        let mut bank = Bank { servers: Vec::new(), dir, path, context, rng: SplitMix64::new(1) };
-        bank.servers = (1..=3).map(|server| bank.launch(server)).collect();
-        for server in &mut bank.servers {
-            assert!(server.line().is_some(), "it listens");
-        }
-        bank
+        let mut all = Processes::builder().prepare();
+        all.launch_all(&[1, 2, 3]);
+        Bank { all, rng: SplitMix64::new(1) }
     }
 
-    fn launch(&self, server: u16) -> Running {
-        let name = format!("S{server}");
-        let data = self.dir.path().join(&name).display().to_string();
-        let arguments = ["node", "--config", &self.path, "--server", &name, "--data-dir", &data, "--format"];
-        let mut command = bank(&arguments);
-        command.env("RUST_LOG", "warn");
-        Running::start(command)
+    fn complains_of(&mut self, reason: &str) {
+        self.all.running[0].as_mut().expect("it runs").complains_of(reason);
     }
 
     /// Runs two transfers of 1, from account 1 to 2 and from 3 to 4.
@@ -98,20 +78,20 @@ impl Bank {
         let balance = || Guest::at(&self.address().to_string()).ask("BALANCE 1");
         eventually("a leader", || balance().starts_with(':').then_some(()));
         let rows = ["(1, 2, 1)", "(3, 4, 1)", "(1)"].map(String::from);
-        let file = put(self.dir.path(), "some.csv", &set_text(1, &self.context.topology, &rows));
-        let ran = run(&["run", &file, "--config", &self.path, "--json"]).with_code(0);
+        let file = put(self.all.dir.path(), "some.csv", &set_text(1, &self.all.topology(), &rows));
+        let ran = run(&["run", &file, "--config", &self.all.path, "--json"]).with_code(0);
         assert_eq!(ran.sets()[0]["performance"]["committed"], 2);
     }
 
     /// The identity of a server that runs on the disk of `server`. Servers reject any other disk.
     fn peer(&self, server: u16) -> Opener {
-        let known = read_identity(&FileDisk::open_read_only(self.dir.path().join(format!("S{server}"))));
+        let known = read_identity(&FileDisk::open_read_only(self.all.place(server.into())));
         let incarnation = known.map_or(7, |(identity, _)| identity.incarnation);
         Opener::Peer { server: NodeId(server), incarnation, process: 7 }
     }
 
     fn hello(&self, opener: Opener) -> Hello {
-        let Context { cluster_id, topology, timeouts, .. } = self.context;
+        let Context { cluster_id, topology, timeouts, .. } = self.all.config.context;
         Hello::new(cluster_id, topology, timeouts, NodeId(1), opener)
     }
 
@@ -120,13 +100,13 @@ impl Bank {
     }
 
     fn address(&self) -> SocketAddr {
-        self.context.addresses[&NodeId(1)].client.resolve().expect("a literal")[0]
+        self.all.config.context.addresses[&NodeId(1)].client.resolve().expect("a literal")[0]
     }
 
     /// Sends bytes to S1, which must close the connection and log `reason`. Returns the rejection.
     fn attack(&mut self, bytes: &[u8], reason: &str) -> Option<String> {
         let rejection = attack(self.address(), bytes, false);
-        self.servers[0].complains_of(reason);
+        self.complains_of(reason);
         rejection
     }
 }
@@ -139,21 +119,20 @@ fn nothing_that_arrives_stops_the_bank() {
     send_damaged_hellos(&mut bank);
     send_hellos_of_strangers(&mut bank);
     // From here on, connections use the name of a stopped server.
-    drop(bank.servers.pop());
+    bank.all.kill(3);
     send_nonsense_after_a_hello(&mut bank);
     let waiting = announce_large_frames(&bank);
     bank.works();
-    for server in &bank.servers {
+    for server in bank.all.running.iter().flatten() {
         let peak = peak_memory_kb(server.id());
         assert!(peak < 100_000, "{peak} kB");
     }
     drop(waiting);
-    let mut third = bank.launch(3);
-    assert!(third.line().is_some(), "it listens");
+    bank.all.launch_all(&[3]);
 
-    let check = put(bank.dir.path(), "audit.csv", &audit_set(1, &bank.context.topology));
-    let ran = run(&["run", &check, "--config", &bank.path, "--json"]).with_code(0);
-    let stored = audit(&ran.sets()[0], &bank.context.topology);
+    let check = put(bank.all.dir.path(), "audit.csv", &audit_set(1, &bank.all.topology()));
+    let ran = run(&["run", &check, "--config", &bank.all.path, "--json"]).with_code(0);
+    let stored = audit(&ran.sets()[0], &bank.all.topology());
     assert_eq!([1, 2, 3, 4].map(|a| stored[&a]), [98, 102, 98, 102]);
 }
 
@@ -185,7 +164,7 @@ fn send_damaged_hellos(bank: &mut Bank) {
     for end in 1..sound.len() {
         assert_eq!(attack(address, &sound[..end], true), None);
     }
-    bank.servers[0].complains_of("in the middle of a frame");
+    bank.complains_of("in the middle of a frame");
     // The checksum reveals a wrong byte, or the hello stays incomplete.
     for at in 0..sound.len() {
         let mut bytes = sound.clone();
@@ -221,7 +200,7 @@ fn send_hellos_of_strangers(bank: &mut Bank) {
     ] {
         let said = eventually("a reason", || attack(bank.address(), &hello(&bank.hello(twin)), false));
         assert!(said.contains(reason), "no {reason:?} in {said:?}");
-        bank.servers[0].complains_of(reason);
+        bank.complains_of(reason);
     }
 }
 

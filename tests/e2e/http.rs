@@ -14,7 +14,6 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::requests::three_running_shards;
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::run;
 use client::{DESCRIPTION, Http};
@@ -33,7 +32,7 @@ fn hold(from: &str, to: &str, amount: u64) -> String {
 /// Three shards, a client of the third, and an account in each of the others. The first has 100
 /// units.
 fn funded() -> (Processes, Http, [String; 2]) {
-    let all = three_running_shards();
+    let all = Processes::builder().clusters(3).servers(1).start();
     let mut http = Http::to(&all.config, 3);
     let names = [1, 2].map(|shard| name_in(&all, shard));
     for name in &names {
@@ -127,7 +126,7 @@ fn a_payment_shows_its_reversal() {
 /// Schemathesis derives valid and invalid requests from the description, and judges the responses.
 #[cfg_attr(feature = "full", test)]
 fn interop_schemathesis_finds_no_deviation_from_the_description() {
-    let all = three_running_shards();
+    let all = Processes::builder().clusters(3).servers(1).start();
     let mut http = Http::to(&all.config, 1);
     http.ask("PUT /accounts/alice/EUR").stamp();
     http.keyed("in", &payment("world/EUR", "alice/EUR", 5000)).stamp();

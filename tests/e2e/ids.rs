@@ -6,7 +6,7 @@ use crate::support::{bank, eventually, put, run};
 
 #[cfg_attr(feature = "full", test)]
 fn a_transfer_with_an_id_takes_effect_once_at_whatever_servers() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     let session = Guest::of(&all, 4).ask("SESSION");
     let mut guests: Vec<Guest> = (1..=9).map(|server| Guest::of(&all, server)).collect();
     for guest in &mut guests {
@@ -73,7 +73,7 @@ fn a_transfer_with_an_id_takes_effect_once_at_whatever_servers() {
 /// After a timeout, a gateway asks for a session again, and each of its requests takes a place.
 /// These timeouts keep a slow machine from changing the number of sessions that clients get.
 const PATIENT: &str =
-    "[timeouts]\nelection_timeout_ms = 3000\nread_timeout_ms = 60000\nunreachable_timeout_ms = 60000\n";
+    "[timeouts]\nelection_timeout_ms = 3000\nread_timeout_ms = 60000\nunreachable_timeout_ms = 60000";
 
 /// Opens as many sessions at once as a bank keeps at level 0. Returns how many it got, and how many
 /// requests were refused.
@@ -92,7 +92,7 @@ fn open_sessions(guest: &mut Guest) -> (usize, usize) {
 /// The leaders of all shards have to learn from each other that they may issue more sessions.
 #[cfg_attr(feature = "full", test)]
 fn thousands_of_clients_get_a_session_each() {
-    let all = Processes::start(|text| text + PATIENT);
+    let all = Processes::builder().clusters(3).settings(PATIENT).start();
     let mut guest = Guest::of(&all, 1);
     eventually("room for more sessions", || (open_sessions(&mut guest).1 == 0).then_some(()));
     assert_eq!(open_sessions(&mut guest).1, 0);
@@ -104,7 +104,12 @@ fn thousands_of_clients_get_a_session_each() {
 /// A client that opens as many sessions as a bank keeps must not lock out all other clients.
 #[cfg_attr(feature = "full", test)]
 fn a_burst_of_sessions_locks_nobody_out() {
-    let all = Processes::start_with_level(3, 0, |text| text + PATIENT + "session_idle_timeout_ms = 300000\n");
+    let all = Processes::builder()
+        .clusters(3)
+        .highest_level(0)
+        .settings(PATIENT)
+        .settings("session_idle_timeout_ms = 300000")
+        .start();
     let mut greedy = Guest::of(&all, 1);
     let (opened, busy) = open_sessions(&mut greedy);
     assert!(opened >= 1_000, "{opened} sessions, and {busy} without");
@@ -130,7 +135,7 @@ fn a_burst_of_sessions_locks_nobody_out() {
 /// Two servers receive the same ids at the same time, some of them for different transfers.
 #[cfg_attr(feature = "full", test)]
 fn servers_that_carry_out_the_same_ids_at_once_come_to_the_same_end() {
-    let all = Processes::start(|text| text);
+    let all = Processes::builder().clusters(3).start();
     let mut one = Guest::of(&all, 1);
     let mut other = Guest::of(&all, 9);
     let session = one.ask("SESSION");
@@ -168,7 +173,7 @@ fn servers_that_carry_out_the_same_ids_at_once_come_to_the_same_end() {
 /// one.
 #[cfg_attr(feature = "full", test)]
 fn one_call_after_the_other_finds_no_lock_of_the_last() {
-    let all = Processes::start(|text| text);
+    let all = Processes::builder().clusters(3).start();
     let client = |arguments: &[&str]| run(&[&["client", "--config", &all.path], arguments].concat());
     for _ in 0..6 {
         assert_eq!(client(&["transfer", "1", "21", "1"]).with_code(0).out, "committed\n");
@@ -180,7 +185,7 @@ fn one_call_after_the_other_finds_no_lock_of_the_last() {
 /// answers count.
 #[cfg_attr(feature = "full", test)]
 fn a_server_that_turns_a_client_away_is_not_the_bank() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     let text = std::fs::read_to_string(&all.path).expect("a file");
     let other = put(all.dir.path(), "other.toml", &text.replace("0d0e0f", "0d0e00"));
     let odd = (1..=3).find(|server| *server != all.leader(1..=3)).expect("a follower");
@@ -205,7 +210,7 @@ fn a_server_that_turns_a_client_away_is_not_the_bank() {
 
 #[test]
 fn the_command_line_has_ids_too() {
-    let all = Processes::start(|text| text);
+    let all = Processes::builder().clusters(3).start();
     let client = |arguments: &[&str]| run(&[&["client", "--config", &all.path], arguments].concat());
     let session = client(&["session"]).with_code(0).out.trim().to_string();
     let id = format!("{session}:1");

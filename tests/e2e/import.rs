@@ -6,7 +6,6 @@ use std::time::Duration;
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Direction, Entry, EntryKind, Limit, Request, Selection};
 
-use crate::requests::three_patient_shards;
 use crate::support::processes::Processes;
 use crate::support::{LIMIT, Ran, data, eventually, put, run, temp};
 
@@ -16,7 +15,7 @@ fn sample(name: &str) -> String {
 
 #[test]
 fn an_import_stops_at_a_refusal_and_goes_on_when_it_is_repeated() {
-    let all = Processes::start_clusters(2, |text| text);
+    let all = Processes::builder().clusters(2).start();
     let import = |arguments: &[&str]| run(&[&["import", "--config", &all.path], arguments].concat());
     let bank = Bank::connect(&all.path).expect("a bank");
     let accounts = ["alice/EUR", "Zoë Müller/EUR", "bob/EUR", "shop/EUR", "fees/EUR"];
@@ -64,7 +63,7 @@ pub(crate) fn sorted_accounts(all: &Processes) -> Vec<String> {
 
 #[test]
 fn missing_accounts_refused_rows_and_reused_keys_are_named() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     import_text(&all, "account,limit\nann/E,1\n", &["--accounts"]).with_code(0);
     let file = "key,from,to,amount,date,memo\n1,world/E,ann/E,9,2019-05-01,May\n2,ann/E,ben/E,11,,\n\
                 3,ann/E,ben/E,10,2019-05-02,\n4,ben/E,cy/E,4,,\n5,ben/E,cy/E,7,,\n";
@@ -99,7 +98,7 @@ fn missing_accounts_refused_rows_and_reused_keys_are_named() {
 
 #[test]
 fn the_advice_for_a_refused_row_books_no_equal_row_twice() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let file = "from,to,amount\nann/E,shop/E,5\nworld/E,ann/E,100\nann/E,shop/E,5\n";
     let import = |flags: &[&str]| {
         import_text(&all, file, &[&["--derive-keys", "--open-missing", "0"], flags].concat()).with_code(1).err
@@ -120,7 +119,7 @@ fn the_advice_for_a_refused_row_books_no_equal_row_twice() {
 
 #[test]
 fn overlapping_statements_book_each_row_once() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let columns = ["debit=Paid Out", "credit=Paid In", "date=Booking Date", "memo=Description"];
     let mut flags = columns.map(|column| ["--column", column]).concat();
     flags.extend("--counter-account world --statement-of alice --derive-keys --currency eur --decimals 2 --open-missing none".split(' '));
@@ -136,7 +135,7 @@ fn overlapping_statements_book_each_row_once() {
 
 #[test]
 fn totals_leave_out_refused_and_unsent_rows() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let file = "key,amount\na,10\nb,-50\nc,-3\n";
     let mut flags = vec!["--counter-account=world", "--statement-of=me/E", "--open-missing=0"];
     let ran = import_text(&all, file, &flags).with_code(1);
@@ -150,8 +149,8 @@ fn totals_leave_out_refused_and_unsent_rows() {
 
 #[test]
 fn a_journal_moves_to_a_bank_of_another_shape_however_often_it_is_imported() {
-    let first = three_patient_shards();
-    let second = Processes::start_clusters(1, |text| text);
+    let first = Processes::builder().clusters(3).servers(1).patient().start();
+    let second = Processes::builder().start();
     let [source, target] =
         [&first, &second].map(|all| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT));
     let accounts =
@@ -227,7 +226,7 @@ pub(crate) fn old_lines(fields: &[&str]) -> Vec<String> {
 
 #[test]
 fn a_reservation_that_spans_two_exports_pays_once() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let money =
         r#""transfers":[{"from":"c:p/E","to":"world/E","amount":"6"}],"until":"2023-11-15T00:00:00.000Z""#;
     let reservation = |kind, key| format!(r#""type":"{kind}","key":"{key}",{money}"#);

@@ -48,7 +48,7 @@ fn the_logs_of_several_servers_are_told_apart() {
 
 #[test]
 fn a_server_that_stops_at_once_lists_its_last_transfer() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     let leader = all.leader(1..=3);
     // With a key in use, a leaving leader logs the time, and that slot would tell what is decided.
     assert_eq!(Guest::of(&all, leader).ask("TRANSFER 1 2 3"), "+OK");
@@ -217,7 +217,7 @@ fn a_bank_goes_on_from_its_snapshots() {
 /// A key is any bytes. Programs get all of them, and a terminal none that it would obey.
 #[test]
 fn keys_are_listed_byte_for_byte() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let client = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let keys: [&[u8]; 3] = [b"a\xff\\", "b\u{202e}\u{1b}[31m\u{9b}é".as_bytes(), b"last"];
     for key in keys {
@@ -239,7 +239,7 @@ fn keys_are_listed_byte_for_byte() {
 
 #[test]
 fn a_dump_shows_requests_of_named_accounts_and_the_lists_say_that_they_lack_them() {
-    let all = Processes::start_clusters(2, |text| text);
+    let all = Processes::builder().clusters(2).start();
     let [payer, payee] = [1, 2].map(|shard| name_in(&all, shard));
     let mut guest = Guest::of(&all, 1);
     guest.stamp(&format!("OPEN {payer} LIMIT 9"));

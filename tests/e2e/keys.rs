@@ -10,7 +10,6 @@ use shardpaxosbank::ledger::{Account, Amount, Cause, Direction, Limit, Request, 
 use shardpaxosbank::types::ShardId;
 
 use crate::http::client::{DESCRIPTION, Http, Response, encode, operation};
-use crate::requests::three_running_shards;
 use crate::support::LIMIT;
 use crate::support::processes::{Guest, Processes};
 
@@ -134,7 +133,7 @@ struct Doors {
 
 impl Doors {
     fn start() -> Doors {
-        let all = three_running_shards();
+        let all = Processes::builder().clusters(3).servers(1).start();
         let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
         Doors { all, bank, names: 0 }
     }

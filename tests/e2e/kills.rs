@@ -68,11 +68,12 @@ struct Torture {
 
 impl Torture {
     fn new(seed: u64) -> Torture {
-        let all = Processes::start_clusters(4, |text| {
-            let text =
-                text.replace("accounts = 40\n", "accounts = 3000\n").replace("clusters = 4", "clusters = 3");
-            text.replace("[servers]", "[keep]\nsnapshot_mib = 1\n[servers]")
-        });
+        let all = Processes::builder()
+            .clusters(3)
+            .added_clusters(1)
+            .accounts(3000)
+            .settings("[keep]\nsnapshot_mib = 1")
+            .start();
         Torture {
             all,
             rng: SplitMix64::new(seed),
@@ -246,7 +247,7 @@ fn servers_that_are_killed_again_and_again_lose_and_repeat_nothing() -> Result<(
 
 #[test]
 fn acknowledged_transfers_outlive_the_kill_of_a_leader_and_of_all_servers() {
-    let mut all = Processes::start_clusters(1, |text| text);
+    let mut all = Processes::builder().start();
     let pay = |all: &Processes, server, key: &str| {
         let mut guest = Guest::of(all, server);
         eventually("a commit", || (guest.ask(&format!("TRANSFER 1 2 5 KEY {key}")) == "+OK").then_some(()));

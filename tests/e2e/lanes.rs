@@ -11,7 +11,7 @@ const PAYMENTS: u64 = 600;
 
 #[cfg_attr(feature = "full", test)]
 fn a_follower_of_each_shard_takes_its_payments_and_may_fail() {
-    let mut all = Processes::start_clusters(2, |text| text);
+    let mut all = Processes::builder().clusters(2).start();
     let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let [a, b] = [1, 2].map(|shard| name_in(&all, shard).parse::<Account>().expect("a name"));
     for account in [&a, &b] {

@@ -10,7 +10,7 @@ use crate::support::processes::{Guest, Processes};
 /// transfers share accounts, so they may meet locks, but nothing else may go wrong.
 #[cfg_attr(feature = "full", test)]
 fn a_rolling_restart_fails_no_request() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     let over = AtomicBool::new(false);
     let order: Vec<usize> = (0..3)
         .flat_map(|cluster| {
@@ -87,7 +87,7 @@ fn a_rolling_restart_fails_no_request() {
 /// that it did for them.
 #[test]
 fn a_server_that_is_told_to_stop_owes_nobody_a_reply() {
-    let mut all = Processes::start(|text| text.replace("initial_balance = 100", "initial_balance = 1000000"));
+    let mut all = Processes::builder().clusters(3).balance(1000000).start();
     let leader = all.leader(1..=3);
     let mut guest = Guest::of(&all, leader).0;
     let many = "TRANSFER 1 2 1\r\n".repeat(2000);
@@ -119,7 +119,7 @@ fn a_server_that_is_told_to_stop_owes_nobody_a_reply() {
 
 #[test]
 fn each_line_of_a_log_has_the_time_and_the_server() {
-    let mut all = Processes::start_clusters(1, |text| text);
+    let mut all = Processes::builder().start();
     all.kill(2);
     let mut command = all.command(2, "--format");
     command.env("RUST_LOG", "info");

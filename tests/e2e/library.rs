@@ -12,7 +12,6 @@ use shardpaxosbank::ledger::{
 };
 use shardpaxosbank::types::NodeId;
 
-use crate::requests::three_patient_shards;
 use crate::support::ports::free_ports;
 use crate::support::processes::{Processes, config_text};
 use crate::support::{LIMIT, eventually, put, run, temp};
@@ -42,7 +41,7 @@ fn expected(account: u64, done: impl Iterator<Item = Transfer>) -> u64 {
 
 #[cfg_attr(feature = "full", test)]
 fn several_transfers_take_effect_together() {
-    let all = Processes::start(|text| text);
+    let all = Processes::builder().clusters(3).start();
     let bank = connect(&all);
     let session = bank.session().expect("a session");
     let payroll: Vec<Transfer> = (2..=30).map(|to| transfer(1, to, 3)).collect();
@@ -66,7 +65,7 @@ fn several_transfers_take_effect_together() {
 /// Programs on different servers use one key, and the money moves once.
 #[cfg_attr(feature = "full", test)]
 fn keys_need_no_session() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     let bank = connect(&all);
     let payment = [transfer(1, 11, 7), transfer(2, 21, 7)];
     let payers: Vec<_> = (0..4)
@@ -107,7 +106,7 @@ fn keys_need_no_session() {
 
 #[cfg_attr(feature = "full", test)]
 fn money_can_be_reserved_first() {
-    let all = Processes::start(|text| text);
+    let all = Processes::builder().clusters(3).start();
     let bank = connect(&all);
     // D2 remembers a key, so its time passes from now on.
     assert_eq!(bank.transact("order-0", &[transfer(12, 13, 1)]), Ok(()));
@@ -147,7 +146,7 @@ fn money_can_be_reserved_first() {
 
 #[test]
 fn transfers_within_and_across_shards() {
-    let all = Processes::start(|text| text);
+    let all = Processes::builder().clusters(3).start();
     let bank = connect(&all);
     assert_eq!(bank.accounts(), 30);
     let session = bank.session().expect("a session");
@@ -181,7 +180,7 @@ fn transfers_within_and_across_shards() {
 
 #[cfg_attr(feature = "full", test)]
 fn threads_share_a_session_and_none_gets_the_ids_of_another() {
-    let all = Processes::start(|text| text);
+    let all = Processes::builder().clusters(3).start();
     let session = connect(&all).session().expect("a session");
     let ids = std::thread::scope(|scope| {
         let work = |n: u64| {
@@ -204,7 +203,7 @@ fn threads_share_a_session_and_none_gets_the_ids_of_another() {
 /// transfers one after the other.
 #[cfg_attr(feature = "full", test)]
 fn a_batch_ends_as_if_one_came_after_the_other() {
-    let all = Processes::start(|text| text);
+    let all = Processes::builder().clusters(3).start();
     let bank = connect(&all);
     let session = bank.session().expect("a session");
     // The second transfer spends the money of the first, and the third amount is more than anybody
@@ -244,7 +243,7 @@ fn a_batch_ends_as_if_one_came_after_the_other() {
 /// effect once or not at all, as its client is told.
 #[cfg_attr(feature = "full", test)]
 fn a_batch_outlives_its_leaders() {
-    let mut all = Processes::start(|text| text.replace("initial_balance = 100", "initial_balance = 1000000"));
+    let mut all = Processes::builder().clusters(3).balance(1000000).start();
     let bank = connect(&all);
     let session = bank.session().expect("a session");
     // Without shared accounts, all transfers would finish before the servers are killed.
@@ -311,7 +310,7 @@ fn a_batch_outlives_its_leaders() {
 /// shares an account with the one before it, so it would abort if that one's locks remained.
 #[cfg_attr(feature = "full", test)]
 fn a_batch_outlives_its_gateways() {
-    let mut all = Processes::start(|text| text.replace("[servers]", "locks = \"exclusive\"\n[servers]"));
+    let mut all = Processes::builder().clusters(3).settings("locks = \"exclusive\"").start();
     let bank = connect(&all);
     let session = bank.session().expect("a session");
     let orders: Vec<Transfer> = (0..150).map(|n| transfer(1 + n % 3 * 10, 1 + (n + 1) % 3 * 10, 1)).collect();
@@ -352,7 +351,7 @@ fn a_batch_outlives_its_gateways() {
 
 #[cfg_attr(feature = "full", test)]
 fn a_program_leaves_a_server_that_is_disconnected_from_the_others() {
-    let mut all = Processes::start_clusters(1, |text| text);
+    let mut all = Processes::builder().start();
     let context = cluster_config::load(all.path.as_ref()).expect("a sound configuration").context;
     // S1 starts again with wrong addresses of the other servers.
     let mut ports = free_ports(3);
@@ -370,7 +369,7 @@ fn a_program_leaves_a_server_that_is_disconnected_from_the_others() {
 
 #[cfg_attr(feature = "full", test)]
 fn without_a_majority_the_error_has_the_id_and_a_repetition_the_answer() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     let bank = connect(&all);
     let session = bank.session().expect("a session");
     // The outcome of this transfer is known before the servers fail.
@@ -425,7 +424,7 @@ fn a_bank_without_servers_keeps_nobody_waiting() {
 
 #[test]
 fn what_a_configuration_lacks_is_named() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let text = std::fs::read_to_string(&all.path).expect("a file");
     let refused = |name: &str, text: &str| {
         Bank::connect(put(all.dir.path(), name, text)).err().expect("it does not fit")
@@ -445,9 +444,7 @@ fn what_a_configuration_lacks_is_named() {
 /// too old. The timeout of the servers counts, whatever the program's configuration says.
 #[cfg_attr(feature = "full", test)]
 fn an_idle_session_is_followed_by_another_one() {
-    let all = Processes::start_clusters(1, |text| {
-        text.replace("[servers]", "[timeouts]\nsession_idle_timeout_ms = 10000\n[servers]")
-    });
+    let all = Processes::builder().settings("[timeouts]\nsession_idle_timeout_ms = 10000").start();
     let text = std::fs::read_to_string(&all.path).expect("the configuration");
     let own = put(all.dir.path(), "own.toml", &text.replace("timeout_ms = 10000", "timeout_ms = 0"));
     let bank = Bank::connect(own).expect("the bank").with_timeout(LIMIT);
@@ -468,7 +465,7 @@ fn named(name: &str) -> Account {
 
 #[test]
 fn independent_requests_have_results_of_their_own() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let bank = connect(&all);
     let shop = named("shop/EUR");
     let customers: Vec<Account> = (0..300).map(|n| named(&format!("customer:{n}/EUR"))).collect();
@@ -494,7 +491,7 @@ fn independent_requests_have_results_of_their_own() {
 
 #[test]
 fn a_refusal_names_its_cause_and_the_account() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let bank = connect(&all);
     let [alice, shop, full, frozen, closed, nobody] =
         ["alice/EUR", "shop/EUR", "full/EUR", "frozen/EUR", "closed/EUR", "nobody/EUR"].map(named);
@@ -534,7 +531,7 @@ fn a_refusal_names_its_cause_and_the_account() {
 
 #[test]
 fn a_numbered_account_owns_the_key_of_a_transaction_or_rules_it_out() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let bank = connect(&all);
     let reused = Err(Error::Aborted { id: None, reason: Reason::IdReused });
     let refund = [transfer(11, 21, 30), transfer(1, 11, 2)];

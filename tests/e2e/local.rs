@@ -5,44 +5,16 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
+use crate::support::local::Stops;
 use crate::support::ports::base_port;
 use crate::support::processes::Processes;
-use crate::support::{LIMIT, Ran, Running, bank, data, eventually, put, run, signal, temp};
-
-/// Requests a page from a server, and returns it with its headers.
-pub fn get(port: u16, path: &str) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the pages");
-    stream.set_read_timeout(Some(LIMIT)).expect("a socket");
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").expect("room");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).expect("text, and then the end");
-    text
-}
-
-/// Stops the servers if a test fails.
-pub struct Stops(pub String);
-
-impl Drop for Stops {
-    fn drop(&mut self) {
-        let _ = bank(&["down", "--config", &self.0]).output();
-    }
-}
-
-/// A bank of three processes in one cluster, created by `bank init`, with balances of 10.
-pub struct Local {
-    _stops: Stops,
-    pub dir: TempDir,
-    place: String,
-    pub base_port: u16,
-    pub config: String,
-}
+use crate::support::{LIMIT, Running, bank, data, eventually, put, run, signal, temp};
 
 /// The second bank has the ports of the first. It must not wait for them and take them later.
 #[test]
 fn a_bank_on_the_ports_of_another_says_so_and_leaves_nothing_behind() {
-    let first = Local::started();
+    let first = Processes::builder().accounts(1000).balance(10).up();
     let second = temp();
     let place = second.path().join("other").display().to_string();
     let config = format!("{place}/cluster.toml");
@@ -82,58 +54,9 @@ fn interop_the_directions_of_a_new_bank_can_be_pasted() {
     assert_eq!([&said[0], &said[1], &said[3]], ["10\n", "10\n", "3 servers have stopped\n"]);
 }
 
-impl Local {
-    pub fn new() -> Local {
-        let dir = temp();
-        let place = dir.path().join("bank").display().to_string();
-        let config = format!("{place}/cluster.toml");
-        let bank = Local { _stops: Stops(config.clone()), dir, place, base_port: base_port(3), config };
-        let said = bank.init().with_code(0).out;
-        assert!(said.contains(&bank.config) && said.contains("3 servers"), "{said}");
-        bank
-    }
-
-    pub fn started() -> Local {
-        let bank = Local::new();
-        let said = bank.run("up", &[]).with_code(0).out;
-        assert!(said.starts_with("3 servers run, and every cluster has a leader, after"), "{said}");
-        bank
-    }
-
-    fn init(&self) -> Ran {
-        let port = self.base_port.to_string();
-        let size = ["--clusters", "1", "--accounts", "1000", "--balance", "10"];
-        run(&[&["init", &self.place, "--base-port", &port], &size[..]].concat())
-    }
-
-    pub fn run(&self, command: &str, arguments: &[&str]) -> Ran {
-        run(&[&[command, "--config", &self.config], arguments].concat())
-    }
-
-    /// Runs a command in the directory of the bank, with this path of the configuration.
-    fn run_inside(&self, command: &str, config: &str) -> String {
-        let mut inside = bank(&[command, "--config", config]);
-        inside.current_dir(&self.place);
-        Running::start(inside).finish().with_code(0).out
-    }
-
-    fn client(&self, request: &[&str]) -> Ran {
-        self.run("client", request)
-    }
-
-    pub fn page(&self, server: u16, path: &str) -> String {
-        get(self.base_port + 200 + server, path)
-    }
-
-    pub fn process_id(&self, server: &str) -> i32 {
-        let text = std::fs::read_to_string(format!("{}/{server}.pid", self.place)).expect("its number");
-        text.trim().parse().expect("a number")
-    }
-}
-
 #[test]
 fn a_bank_is_created_once_and_each_server_started_once() {
-    let bank = Local::new();
+    let bank = Processes::builder().accounts(1000).balance(10).init();
     let text = std::fs::read_to_string(&bank.config).expect("the configuration");
     assert!(text.contains("clusters = 1 ") && text.contains("# odd"), "comments stay: {text}");
     assert!(bank.init().with_code(2).err.contains("is there already"));
@@ -154,7 +77,7 @@ fn a_bank_is_created_once_and_each_server_started_once() {
 
 #[test]
 fn a_bank_of_processes_is_used_with_files_and_requests() {
-    let bank = Local::started();
+    let bank = Processes::builder().accounts(1000).balance(10).up();
     let file = put(bank.dir.path(), "one.csv", "1,\"(1, 2, 3)\",\"[S1, S2, S3]\",[S1]\n,(2),,\n");
     let sets = bank.run("run", &[&file, "--json"]).with_code(0).sets();
     let rows: Vec<&Value> = sets[0]["results"].as_array().expect("rows").iter().collect();
@@ -181,7 +104,7 @@ fn a_bank_of_processes_is_used_with_files_and_requests() {
 
 #[test]
 fn a_bank_of_processes_shows_its_state_and_metrics() {
-    let bank = Local::started();
+    let bank = Processes::builder().accounts(1000).balance(10).up();
     let all: Value = serde_json::from_str(&bank.run("status", &["--json"]).with_code(0).out).expect("JSON");
     let servers = all.as_array().expect("servers");
     assert_eq!(servers.len(), 3);
@@ -220,7 +143,7 @@ fn a_bank_of_processes_shows_its_state_and_metrics() {
 
 #[test]
 fn a_bank_of_processes_stops_and_continues_with_its_balances() {
-    let bank = Local::started();
+    let bank = Processes::builder().accounts(1000).balance(10).up();
     bank.client(&["transfer", "1", "2", "3"]).with_code(0);
     assert_eq!(bank.run_inside("down", "cluster.toml").trim(), "3 servers have stopped");
     assert_eq!(bank.run("down", &[]).with_code(0).out.trim(), "0 servers have stopped");
@@ -289,7 +212,7 @@ fn what_cannot_be_made_is_refused_by_name() {
 /// the servers.
 #[cfg_attr(feature = "full", test)]
 fn the_prompt_of_a_client() {
-    let all = Processes::start_clusters(2, |text| text);
+    let all = Processes::builder().clusters(2).start();
     let ask = |lines: &str| {
         let mut command = bank(&["client", "--config", &all.path]);
         let mut child = command

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 use shardpaxosbank::internal::cli::logs;
 
-use crate::local::Local;
+use crate::support::processes::Processes;
 use crate::support::{Ran, Running, bank};
 
 const VARIABLE: &str = "BANK_LOG_FORMAT";
@@ -33,7 +33,7 @@ fn records(log: &str, server: &str) -> Vec<(String, String)> {
 
 #[test]
 fn the_servers_of_bank_up_write_nothing_but_json() {
-    let local = Local::new();
+    let local = Processes::builder().accounts(1000).balance(10).init();
     let up = || bank(&["up", &local.config]);
     assert!(run_with("yaml", up()).with_code(2).err.contains("it must be text or json"));
     let place = |name| local.config.replace("cluster.toml", name);

@@ -98,7 +98,7 @@ fn lossy_config(all: &Processes, bank: &Bank) -> String {
 
 #[test]
 fn a_refusal_whose_answer_was_lost_is_not_paid_out_of_a_later_row() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let bank = bank_with_accounts(&all);
     let ran = import(&all, &lossy_config(&all, &bank), &[RENT, SALARY], &["--keep-going"]).with_code(3);
     assert!(ran.err.contains("line 2: unknown") && ran.err.contains("it was not sent again"), "{ran:?}");
@@ -111,7 +111,7 @@ fn a_refusal_whose_answer_was_lost_is_not_paid_out_of_a_later_row() {
 
 #[test]
 fn a_lost_answer_does_not_stop_rows_that_have_taken_effect() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let bank = bank_with_accounts(&all);
     let rows = ["gift,world/E,ann/E,50\n", RENT, SALARY];
     let ran = import(&all, &lossy_config(&all, &bank), &rows, &["--keep-going"]).with_code(0);
@@ -121,7 +121,7 @@ fn a_lost_answer_does_not_stop_rows_that_have_taken_effect() {
 
 #[test]
 fn a_second_run_does_not_deny_what_the_first_one_has_booked() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     bank_with_accounts(&all);
     let rows = ["villa,ann/E,ben/E,500\n", SALARY];
     import(&all, &all.path, &rows, &["--keep-going"]).with_code(1);
@@ -131,7 +131,7 @@ fn a_second_run_does_not_deny_what_the_first_one_has_booked() {
 
 #[test]
 fn old_rules_are_not_blamed_for_requests_that_were_never_tried() {
-    let all = Processes::start_with_level(1, 5, |text| text);
+    let all = Processes::builder().highest_level(5).start();
     let bank = bank_with_accounts(&all);
     let salary = Request::deposit("salary", &ann(), Amount(100));
     bank.execute(salary.clone()).expect("these rules know deposits");

@@ -92,9 +92,7 @@ fn one_by_one(guest: &mut Guest, requests: &[String]) -> Vec<String> {
 
 /// Starts three clusters whose timeouts let no request fail during an election.
 fn patient_bank() -> (Processes, Guest) {
-    let all = Processes::start_clusters(3, |text| {
-        text + "[timeouts]\nread_timeout_ms = 60000\nunreachable_timeout_ms = 60000\nin_doubt_timeout_ms = 60000\n"
-    });
+    let all = Processes::builder().clusters(3).patient().settings("in_doubt_timeout_ms = 60000").start();
     let mut guest = Guest::of(&all, 1);
     eventually("named accounts", || guest.ask("OPEN first/EUR").parse::<Stamp>().ok());
     (all, guest)

@@ -14,7 +14,7 @@ use crate::support::{eventually, run};
 
 /// Accounts 1 to 10 belong to S1, S2 and S3, and accounts 11 to 20 to the other cluster.
 fn start() -> Processes {
-    let all = Processes::start_clusters(2, |text| text);
+    let all = Processes::builder().clusters(2).start();
     pay(&all, "1 11 1 KEY first");
     all.agree();
     all

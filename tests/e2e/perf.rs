@@ -232,7 +232,7 @@ fn interop_what_the_samples_do_not_show_is_said() {
 
 #[cfg_attr(linux_calls, test)]
 fn the_name_of_an_event_loop_follows_its_role() {
-    let mut all = Processes::start_clusters(1, |config| config);
+    let mut all = Processes::builder().start();
     let has_thread = |all: &Processes, server: usize, role: &str| {
         let tasks = fs::read_dir(format!("/proc/{}/task", all.process(server).id())).expect("it runs");
         let mut names = tasks.flatten().filter_map(|task| fs::read_to_string(task.path().join("comm")).ok());
@@ -277,7 +277,7 @@ fn interop_a_set_file_is_profiled() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_an_idle_server_gives_a_warning() {
-    let all = Processes::start_clusters(1, |config| config);
+    let all = Processes::builder().start();
     let pid = all.process(all.leader(1..=3)).id().to_string();
     let out = profile(&["attach", &pid, "2"]).with_code(0).out;
     assert!(out.contains("too few samples") && out.contains(&format!("make perf PID={pid} ")), "{out}");

@@ -8,18 +8,8 @@ use shardpaxosbank::internal::admin::findings::FindingKind;
 use shardpaxosbank::internal::admin::status::Status;
 
 use crate::support::load::flood::{Flood, largest, long_name};
-use crate::support::ports::free_ports;
-use crate::support::processes::{Guest, Processes, config_text, name_in};
+use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, eventually, peak_memory_kb};
-
-/// Starts clusters of one server each, with further lines in their configuration.
-fn lone_servers(clusters: u16, more: &str) -> Processes {
-    let text = config_text(clusters, &free_ports(clusters.into()));
-    let mut all = Processes::of(&(text.replace("servers_per_cluster = 3", "servers_per_cluster = 1") + more));
-    all.launch_all(&(1..=clusters.into()).collect::<Vec<_>>());
-    all.begins();
-    all
-}
 
 /// Opens an account without a limit.
 fn open(guest: &mut Guest, account: &str) {
@@ -30,7 +20,7 @@ fn open(guest: &mut Guest, account: &str) {
 
 #[cfg_attr(feature = "full", test)]
 fn the_largest_backlog_survives_a_change_of_leader() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let leader = all.leader(1..=3);
     let gateway = leader % 3 + 1;
     open(&mut Guest::of(&all, gateway), "first/EUR");
@@ -46,10 +36,13 @@ fn the_largest_backlog_survives_a_change_of_leader() {
 /// gateway waits.
 #[cfg_attr(feature = "full", test)]
 fn a_gateway_without_progress_is_not_ready_and_answers_in_time() {
-    let all = lone_servers(
-        2,
-        "[timeouts]\nelection_timeout_ms = 8000\nread_timeout_ms = 1000\nunreachable_timeout_ms = 500\n",
-    );
+    let all = Processes::builder()
+        .clusters(2)
+        .servers(1)
+        .settings(
+            "[timeouts]\nelection_timeout_ms = 8000\nread_timeout_ms = 1000\nunreachable_timeout_ms = 500",
+        )
+        .start();
     let mut guest = Guest::of(&all, 1);
     let has_finding = |status: &Status| {
         status.findings.iter().any(|finding| finding.is(FindingKind::GatewayStalled) && finding.is_unready)
@@ -68,7 +61,11 @@ fn a_gateway_without_progress_is_not_ready_and_answers_in_time() {
 /// Each read waits for a lock until its timeout, and all of them take longer than one request may.
 #[cfg_attr(feature = "full", test)]
 fn a_slow_pipeline_is_not_given_up_while_it_moves() {
-    let all = lone_servers(2, "[timeouts]\nread_timeout_ms = 1000\nunreachable_timeout_ms = 1000\n");
+    let all = Processes::builder()
+        .clusters(2)
+        .servers(1)
+        .settings("[timeouts]\nread_timeout_ms = 1000\nunreachable_timeout_ms = 1000")
+        .start();
     let mut guest = Guest::of(&all, 1);
     eventually("both shards", || (guest.ask("TRANSFER 2 12 1") == "+OK").then_some(()));
     guest.ask("BALANCE 12");
@@ -84,7 +81,11 @@ fn a_slow_pipeline_is_not_given_up_while_it_moves() {
 /// No wait ends by its timeout here, so a request that waits behind another one hangs.
 #[test]
 fn reads_that_wait_for_a_dead_shard_keep_no_others_waiting() {
-    let all = lone_servers(2, "[timeouts]\nread_timeout_ms = 3600000\nunreachable_timeout_ms = 3600000\n");
+    let all = Processes::builder()
+        .clusters(2)
+        .servers(1)
+        .settings("[timeouts]\nread_timeout_ms = 3600000\nunreachable_timeout_ms = 3600000")
+        .start();
     let [locked, far] = [1, 2].map(|shard| name_in(&all, shard));
     let untouched = locked.replace("EUR", "USD");
     let mut guest = Guest::of(&all, 1);
@@ -106,7 +107,11 @@ fn reads_that_wait_for_a_dead_shard_keep_no_others_waiting() {
 
 #[test]
 fn an_empty_account_takes_no_room_from_a_merchant() {
-    let all = lone_servers(2, "[timeouts]\nunreachable_timeout_ms = 3600000\n");
+    let all = Processes::builder()
+        .clusters(2)
+        .servers(1)
+        .settings("[timeouts]\nunreachable_timeout_ms = 3600000")
+        .start();
     let [shop, empty] = [1, 2].map(|shard| name_in(&all, shard));
     let mut honest = Guest::of(&all, 1);
     let mut greedy: Vec<Guest> = (0..63).map(|_| Guest::of(&all, 1)).collect();
@@ -127,7 +132,7 @@ fn an_empty_account_takes_no_room_from_a_merchant() {
 
 #[cfg_attr(feature = "full", test)]
 fn consumers_that_stall_stay_within_the_limit_of_memory() {
-    let all = lone_servers(1, "");
+    let all = Processes::builder().servers(1).start();
     let [one, other] = [1, 2].map(long_name);
     let mut guest = Guest::of(&all, 1);
     for account in [&one, &other] {
@@ -161,9 +166,7 @@ impl Drop for Killed {
 
 #[test]
 fn a_log_that_nobody_reads_stops_no_server() {
-    let all = Processes::of(
-        &config_text(1, &free_ports(1)).replace("servers_per_cluster = 3", "servers_per_cluster = 1"),
-    );
+    let all = Processes::builder().servers(1).prepare();
     let mut command = all.command(1, "--format");
     command.env("RUST_LOG", "shardpaxosbank=debug").stdout(Stdio::null()).stderr(Stdio::piped());
     let mut server = Killed(command.spawn().expect("a process"));

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Write, pipe};
 use std::process::{Command, Stdio};
 
-use crate::local::Stops;
+use crate::support::local::Stops;
 use crate::support::ports::base_port;
 use crate::support::{bank, data, eventually, put, run, signal, temp};
 

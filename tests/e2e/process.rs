@@ -11,9 +11,7 @@ use crate::support::{
 
 #[cfg_attr(feature = "full", test)]
 fn nine_processes_run_set_files() {
-    let all = Processes::start(|text| {
-        text.replace("accounts = 30\ninitial_balance = 100", "accounts = 3000\ninitial_balance = 10")
-    });
+    let all = Processes::builder().clusters(3).accounts(3000).balance(10).start();
     let topology = all.topology();
     let mut together = shardpaxosbank::testset::SetFile::default();
     let mut sets = Vec::new();
@@ -31,7 +29,7 @@ fn nine_processes_run_set_files() {
 /// outcomes must agree with the model: nothing is lost, and nothing happens twice.
 #[cfg_attr(feature = "full", test)]
 fn a_leader_is_killed_under_load_and_comes_back() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     let topology = all.topology();
     let rows = |n: u64| -> Vec<String> {
         let row =
@@ -74,7 +72,7 @@ fn a_leader_is_killed_under_load_and_comes_back() {
 /// another server. A further restart does not change that.
 #[cfg_attr(feature = "full", test)]
 fn a_server_that_lost_its_disk_is_let_in_again() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     let rows: Vec<String> = (1..=30).map(|n| format!("({n}, {}, 1)", n % 30 + 1)).collect();
     let file = put(all.dir.path(), "some.csv", &set_text(1, &all.topology(), &rows));
     all.run(&file).with_code(0);
@@ -113,7 +111,7 @@ fn a_server_that_lost_its_disk_is_let_in_again() {
 /// within seconds.
 #[cfg_attr(feature = "full", test)]
 fn missing_servers_are_no_quorum_and_no_hang() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     // C1 is complete, C2 has one server, and C3 has two and continues.
     let up = [1, 2, 3, 4, 7, 9];
     for server in [5, 6, 8] {
@@ -156,7 +154,7 @@ fn missing_servers_are_no_quorum_and_no_hang() {
 /// row runs.
 #[test]
 fn a_configuration_that_does_not_fit_is_refused_by_name() {
-    let all = Processes::start(|text| text.replace("allow_admin = true", "allow_admin = false"));
+    let all = Processes::builder().clusters(3).without_admin().start();
     let file = put(all.dir.path(), "one.csv", &set_text(1, &all.topology(), &["(1, 2, 1)".into()]));
     let text = std::fs::read_to_string(&all.path).expect("the configuration");
     for (from, to, part) in [
@@ -176,7 +174,7 @@ fn a_configuration_that_does_not_fit_is_refused_by_name() {
 /// A run that ends while a server is cut off must not affect the next one.
 #[cfg_attr(feature = "full", test)]
 fn a_server_that_was_left_failed_is_back_in_the_next_run() {
-    let all = Processes::start(|text| text);
+    let all = Processes::builder().clusters(3).start();
     let rows = ["(1, 2, 1)", "F(S1)", "F(S5)", "(1, 12, 1)"].map(String::from);
     let file = put(all.dir.path(), "failed.csv", &set_text(1, &all.topology(), &rows));
     all.run(&file).with_code(0);
@@ -186,7 +184,8 @@ fn a_server_that_was_left_failed_is_back_in_the_next_run() {
 /// SIGTERM and SIGINT stop a server in an orderly way, and at once.
 #[test]
 fn a_server_stops_when_it_is_told_to() {
-    let mut all = Processes::start_only(3, &[1]);
+    let mut all = Processes::builder().clusters(3).prepare();
+    all.launch_all(&[1]);
     let running = all.running[0].take().expect("it runs");
     running.interrupt();
     let ran = running.finish();

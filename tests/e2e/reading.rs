@@ -11,7 +11,6 @@ use shardpaxosbank::internal::resp::Reply;
 use shardpaxosbank::internal::resp::reply_reader::read_reply;
 use shardpaxosbank::ledger::{Account, Amount, Request, Stamp};
 
-use crate::requests::three_running_shards;
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, Running, eventually, run};
 use crate::typed_requests::script;
@@ -60,7 +59,7 @@ struct Paid {
 }
 
 fn paid() -> Paid {
-    let all = three_running_shards();
+    let all = Processes::builder().clusters(3).servers(1).start();
     let a = name_in(&all, 1);
     let b = name_in(&all, 2);
     let mut guest = Guest::of(&all, 3);

@@ -1,7 +1,6 @@
 //! Stamps and reads agree with real time, on uneven disks and on clocks that differ (L12).
 
 use std::fs;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -15,19 +14,6 @@ use crate::support::{LIMIT, eventually, run, temp};
 
 /// The amount of a transfer. A balance then shows the numbers of transfers and of deposits of 1.
 const LARGE: i128 = 1_000_000;
-
-/// Starts three clusters. `prepare` gets the number and the command of each server.
-fn start(prepare: impl Fn(usize, Command) -> Command) -> Processes {
-    let mut all = Processes::new(3, |text| text);
-    for server in 1..=9 {
-        all.launch_as(server, prepare(server, all.command(server, "--format")));
-    }
-    for server in 1..=9 {
-        all.listens(server);
-    }
-    all.begins();
-    all
-}
 
 /// Sends a request until the bank has stamped it.
 fn book(guest: &mut Guest, request: &str) -> Stamp {
@@ -100,14 +86,16 @@ fn contradictions(all: &Processes, currency: &str, rounds: usize) -> Vec<String>
 
 #[test]
 fn equal_clocks_need_no_offset_however_uneven_the_disks_are() {
-    let all = start(|server, command| with_syncs_of([0, 1, 0, 20, 2, 20, 9, 0, 14][server - 1], command));
+    let all = Processes::builder()
+        .clusters(3)
+        .start_with(|server, command| with_syncs_of([0, 1, 0, 20, 2, 20, 9, 0, 14][server - 1], command));
     assert_eq!(contradictions(&all, "EUR", 25), [""; 0]);
 }
 
 #[cfg_attr(feature = "full", test)]
 fn interop_the_offset_that_the_status_proposes_puts_skewed_clocks_in_order() {
     let skewed = |server, command| if server <= 3 { with_clock("+0.020", command) } else { command };
-    let mut all = start(skewed);
+    let mut all = Processes::builder().clusters(3).start_with(skewed);
     let mut currencies = (0..).map(|n| format!("C{n}X"));
     eventually("a contradiction", || contradictions(&all, &currencies.next()?, 5).pop());
 
@@ -135,7 +123,7 @@ fn interop_the_offset_that_the_status_proposes_puts_skewed_clocks_in_order() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_a_hold_beside_a_slow_clock_lasts_its_time_or_is_not_booked() {
-    let mut all = Processes::start_clusters(1, |text| text);
+    let mut all = Processes::builder().start();
     let [ann] = open(&all, "EUR", [1]);
     let hold = format!("HOLD {ann} world/EUR 5 KEY card TTL 600");
 

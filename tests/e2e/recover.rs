@@ -7,7 +7,7 @@ use shardpaxosbank::client::Bank;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, Request, Selection, Stamp};
 
-use crate::local::Stops;
+use crate::support::local::Stops;
 use crate::support::ports::base_port;
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, Running, bank, eventually, run, temp};
@@ -18,7 +18,7 @@ fn text(path: &Path) -> String {
 
 #[test]
 fn a_survivor_that_lags_gets_what_the_other_shard_knows() {
-    let mut all = Processes::start_clusters(2, |text| text);
+    let mut all = Processes::builder().clusters(2).start();
     let client = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let [shop, payer] = [1, 2].map(|shard| name_in(&all, shard).parse::<Account>().expect("a name"));
     for account in [&shop, &payer] {
@@ -114,7 +114,7 @@ fn outcome(all: &Processes, request: &str) -> String {
 /// Sends requests that only S4 and S5 see of D2, among them an exchange without a transfer between
 /// the shards. `far` has the key.
 fn lose_exchange(level: u32) -> (Processes, [String; 2], Vec<(String, String)>) {
-    let mut all = Processes::start_with_level(2, level, |text| text);
+    let mut all = Processes::builder().clusters(2).highest_level(level).start();
     let [near, far] = [1, 2].map(|shard| name_in(&all, shard));
     outcome(&all, &format!("OPEN {near}"));
     all.agree();
@@ -212,7 +212,7 @@ fn the_audit_fails_on_a_shard_from_the_past() {
 
 #[test]
 fn a_cursor_from_the_history_that_a_restore_dropped_meets_the_restore() {
-    let mut all = Processes::start_clusters(2, |text| text);
+    let mut all = Processes::builder().clusters(2).start();
     let account = name_in(&all, 1);
     let [copy, to] = ["copy", "again"].map(|name| text(&all.dir.path().join(name)));
     outcome(&all, &format!("OPEN {account}"));

@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt;
 
 use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, c_int, c_long, sock_filter};
 
-use crate::local::Stops;
+use crate::support::local::Stops;
 use crate::support::ports::base_port;
 use crate::support::{Running, bank, data, temp};
 

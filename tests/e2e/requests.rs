@@ -10,31 +10,7 @@ use shardpaxosbank::ledger::Stamp;
 
 use crate::resp::talk;
 use crate::support::eventually;
-use crate::support::ports::free_ports;
-use crate::support::processes::{Guest, Processes, config_text};
-
-/// Prepares three shards of one server each.
-pub fn three_shards(edit: impl Fn(String) -> String) -> Processes {
-    let text = config_text(3, &free_ports(3)).replace("servers_per_cluster = 3", "servers_per_cluster = 1");
-    Processes::of(&edit(text))
-}
-
-pub fn three_running_shards() -> Processes {
-    start(three_shards(|text| text))
-}
-
-/// For tests that expect refusals. On a busy machine, an attempt can outlast the default timeouts,
-/// and the refusal of its retry then proves nothing (T8).
-pub fn three_patient_shards() -> Processes {
-    let timeouts = "[timeouts]\nread_timeout_ms = 60000\nunreachable_timeout_ms = 60000\n";
-    start(three_shards(|text| text + timeouts))
-}
-
-fn start(mut all: Processes) -> Processes {
-    all.launch_all(&[1, 2, 3]);
-    all.begins();
-    all
-}
+use crate::support::processes::{Guest, Processes};
 
 /// Reads a reply. The items of an array are joined by spaces.
 fn reply(guest: &mut Guest) -> String {
@@ -71,7 +47,7 @@ fn play(guest: &mut Guest, script: &str) {
 
 /// Starts a bank in which `alice/EUR` has 100 units, and `store/EUR` in another shard none.
 fn alice_and_store() -> (Processes, Guest) {
-    let all = three_running_shards();
+    let all = Processes::builder().clusters(3).servers(1).start();
     let mut guest = Guest::of(&all, 1);
     play(&mut guest, "OPEN alice/EUR => @\nOPEN store/EUR => @\nDEPOSIT alice/EUR 100 KEY first => @");
     (all, guest)
@@ -213,7 +189,7 @@ fn only_the_balance_of_world_exceeds_64_bits() {
 
 #[test]
 fn numbered_accounts_take_transact_and_cancel() {
-    let all = three_running_shards();
+    let all = Processes::builder().clusters(3).servers(1).start();
     let script = "
         TRANSACT 11 KEY a TRANSFER 11 21 150 TRANSFER 1 11 50 => +OK
         TRANSACT 11 KEY a TRANSFER 11 21 150 TRANSFER 1 11 50 => +OK
@@ -301,8 +277,8 @@ fn an_inline_post_is_told_from_the_request_of_a_browser() {
 #[test]
 fn a_new_bank_takes_a_pipeline_that_opens_accounts_and_fills_them() {
     // On a slow machine, the default would end the wait with UNKNOWN.
-    let patient = "[timeouts]\nunreachable_timeout_ms = 30000\n[servers]";
-    let mut all = three_shards(|text| text.replace("[servers]", patient));
+    let patient = "[timeouts]\nunreachable_timeout_ms = 30000";
+    let mut all = Processes::builder().clusters(3).servers(1).settings(patient).prepare();
     all.launch_all(&[1, 2, 3]);
     let pair = |n: usize| format!("OPEN customer:{n}/EUR\r\nDEPOSIT customer:{n}/EUR 5 KEY welcome\r\n");
     let said = talk(&all.client_address(1), (0..50).map(pair).collect::<String>().as_bytes());
@@ -312,7 +288,7 @@ fn a_new_bank_takes_a_pipeline_that_opens_accounts_and_fills_them() {
 
 #[test]
 fn a_reservation_ends_while_all_servers_are_down() {
-    let mut all = Processes::start_clusters(1, |text| text);
+    let mut all = Processes::builder().start();
     let script = "
         OPEN alice/EUR                                => @
         OPEN store/EUR                                => @

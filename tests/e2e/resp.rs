@@ -37,7 +37,7 @@ fn address(all: &Processes, server: usize) -> (String, String) {
 
 #[cfg_attr(feature = "full", test)]
 fn requests_are_answered_in_order_by_any_server() {
-    let all = Processes::start(|text| text);
+    let all = Processes::builder().clusters(3).start();
     // The accounts 1 to 10, 11 to 20 and 21 to 30 belong to three clusters and have 100 units each.
     let (s4, _) = address(&all, 4);
     let requests = "PING\r\nTRANSFER 3 2 5\r\n*4\r\n$8\r\ntransfer\r\n$3\r\n001\r\n$2\r\n11\r\n$1\r\n7\r\n\
@@ -87,7 +87,7 @@ fn requests_are_answered_in_order_by_any_server() {
 /// Libraries send `MULTI`, the requests and `EXEC` in one piece, or wait for each reply.
 #[test]
 fn transfers_between_multi_and_exec_take_effect_together() {
-    let all = Processes::start_clusters(3, |text| text);
+    let all = Processes::builder().clusters(3).start();
     let (s2, _) = address(&all, 2);
     // go-redis and ioredis use small letters, node-redis and redis-py capital ones.
     let piece = |words: [&str; 2], amount: u64| {
@@ -120,7 +120,7 @@ fn transfers_between_multi_and_exec_take_effect_together() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_pipelines_of_redis_py_take_effect_together() {
-    let all = Processes::start_clusters(3, |text| text);
+    let all = Processes::builder().clusters(3).start();
     let (_, port) = address(&all, 2);
     assert_eq!(Guest::of(&all, 2).ask("TRANSFER 1 2 20"), "+OK");
     let script = format!(
@@ -153,7 +153,7 @@ fn interop_pipelines_of_redis_py_take_effect_together() {
 /// whose server knows no maintenance notifications, or refuses a transaction.
 #[test]
 fn pipelines_of_go_redis_are_transactions() {
-    let all = Processes::start_clusters(3, |text| text);
+    let all = Processes::builder().clusters(3).start();
     let (s2, _) = address(&all, 2);
     let request = |words: &str| {
         let words: Vec<_> = words.split(' ').collect();
@@ -189,9 +189,7 @@ fn pipelines_of_go_redis_are_transactions() {
 /// which makes that harmless.
 #[test]
 fn transfers_without_an_id_are_refused_where_ids_are_required() {
-    let all = Processes::start_clusters(1, |text| {
-        text.replace("[servers]", "[clients]\nrequire_id = true\n[servers]")
-    });
+    let all = Processes::builder().settings("[clients]\nrequire_id = true").start();
     let mut guest = Guest::of(&all, 1);
     let said = guest.ask("TRANSFER 1 2 5");
     assert!(said.starts_with("-IDREQUIRED ") && said.contains("SESSION"), "{said}");
@@ -209,7 +207,7 @@ fn transfers_without_an_id_are_refused_where_ids_are_required() {
 /// server.
 #[test]
 fn a_server_describes_itself_as_redis_does() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let (s2, _) = address(&all, 2);
     let info = |sections: &str| talk(&s2, format!("INFO {sections}\r\n").as_bytes());
     let whole = info("");
@@ -244,7 +242,7 @@ fn a_server_describes_itself_as_redis_does() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_redis_benchmark_accepts_the_configuration() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let (_, port) = address(&all, 2);
     // redis-benchmark requests two values, and complains if it does not like the answers.
     let bench = tool("redis-benchmark", &["-p", &port, "-n", "10", "-c", "1", "PING"]);
@@ -255,7 +253,7 @@ fn interop_redis_benchmark_accepts_the_configuration() {
 /// redis-cli builds its help from `COMMAND DOCS`.
 #[test]
 fn replies_have_the_forms_that_libraries_rely_on() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let (s1, _) = address(&all, 1);
     assert_eq!(talk(&s1, b"TXN D1-999:1\r\n"), "$10\r\nnever seen\r\n");
     let mut followers = 0;
@@ -269,7 +267,7 @@ fn replies_have_the_forms_that_libraries_rely_on() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_redis_cli_shows_the_help_of_a_request() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let (_, port) = address(&all, 1);
     let help = tool("redis-cli", &["-p", &port, "help", "transfer"]);
     assert!(
@@ -281,7 +279,7 @@ fn interop_redis_cli_shows_the_help_of_a_request() {
 /// A library loses its connection before the reply to `EXEC`, reconnects, and repeats only `EXEC`.
 #[test]
 fn a_repeated_exec_does_not_deny_that_money_has_moved() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let (s1, _) = address(&all, 1);
     assert!(talk(&s1, b"MULTI\r\nTRANSFER 1 2 5 KEY a\r\nEXEC\r\n").ends_with("*1\r\n+OK\r\n"));
     let said = talk(&s1, b"EXEC\r\nBALANCE 2\r\n");
@@ -290,7 +288,7 @@ fn a_repeated_exec_does_not_deny_that_money_has_moved() {
 
 #[test]
 fn a_request_survives_its_leader_and_lack_of_quorum_is_said() {
-    let mut all = Processes::start(|text| text);
+    let mut all = Processes::builder().clusters(3).start();
     let (s9, _) = address(&all, 9);
     let leader = all.leader(1..=3);
     all.kill(leader);
@@ -309,7 +307,7 @@ fn a_request_survives_its_leader_and_lack_of_quorum_is_said() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_tools_and_libraries_of_redis_use_the_bank() {
-    let all = Processes::start(|text| text.replace("initial_balance = 100", "initial_balance = 100000"));
+    let all = Processes::builder().clusters(3).balance(100000).start();
     let (_, port) = address(&all, 2);
     let cli = |arguments: &[&str]| tool("redis-cli", &[&["-p", &port], arguments].concat());
     assert_eq!(cli(&["TRANSFER", "1", "21", "7"]), "OK\n");
@@ -372,7 +370,7 @@ pub fn keep_sending_after(address: &str, last: &str, more: &str) {
 
 #[test]
 fn nothing_that_follows_quit_is_executed() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let leader = all.client_address(all.leader(1..=3));
     keep_sending_after(&leader, "TRANSFER 1 2 1\r\nQUIT\r\n", "TRANSFER 3 4 1\r\n");
     assert_eq!(talk(&leader, b"BALANCE 3\r\n"), ":100\r\n");

@@ -3,7 +3,8 @@
 use std::fs;
 use std::net::TcpListener;
 
-use crate::local::Local;
+use crate::support::local::Local;
+use crate::support::processes::Processes;
 use crate::support::{Running, bank, eventually, has_ended, run, signal};
 
 fn pids(bank: &Local) -> [i32; 3] {
@@ -29,7 +30,7 @@ fn restart_all(bank: &Local) {
 /// The steps are those of docs/operating/security.md.
 #[test]
 fn a_bank_without_pages_is_secured_by_two_restarts() {
-    let bank = Local::new();
+    let bank = Processes::builder().accounts(1000).balance(10).init();
     let without_page = |line: &str| line.split_once(", admin = ").map(|(rest, _)| format!("{rest} }}"));
     edit(&bank, |text| text.lines().map(|line| without_page(line).unwrap_or(line.into()) + "\n").collect());
     assert!(bank.run("restart", &[]).with_code(1).err.contains("start them with `bank up "));
@@ -53,7 +54,7 @@ fn a_bank_without_pages_is_secured_by_two_restarts() {
 
 #[test]
 fn a_restart_brings_other_time_outs_and_addresses() {
-    let bank = Local::started();
+    let bank = Processes::builder().accounts(1000).balance(10).up();
     bank.run("client", &["transfer", "1", "2", "3"]).with_code(0);
     edit(&bank, |text| {
         let slower = text.replace("election_timeout_ms = 300", "election_timeout_ms = 400");
@@ -69,7 +70,7 @@ fn a_restart_brings_other_time_outs_and_addresses() {
 
 #[test]
 fn no_server_stops_if_the_configuration_is_wrong_or_a_majority_would_be_lost() {
-    let bank = Local::started();
+    let bank = Processes::builder().accounts(1000).balance(10).up();
     let before = pids(&bank);
     let sound = fs::read_to_string(&bank.config).expect("the configuration");
     for (from, to, part) in [
@@ -98,7 +99,7 @@ fn no_server_stops_if_the_configuration_is_wrong_or_a_majority_would_be_lost() {
 /// Without `allow_admin`, the pages say who is ready.
 #[cfg_attr(feature = "full", test)]
 fn the_restart_ends_at_a_server_that_does_not_come_back() {
-    let bank = Local::new();
+    let bank = Processes::builder().accounts(1000).balance(10).init();
     edit(&bank, |text| text.replace("allow_admin = true", "allow_admin = false"));
     bank.run("up", &[]).with_code(0);
     let before = pids(&bank);
@@ -117,7 +118,7 @@ fn the_restart_ends_at_a_server_that_does_not_come_back() {
 /// S2 is paused, so it comes first, and cannot end until the test allows it.
 #[cfg_attr(feature = "full", test)]
 fn ctrl_c_leaves_no_server_stopped() {
-    let local = Local::started();
+    let local = Processes::builder().accounts(1000).balance(10).up();
     let before = pids(&local);
     signal(before[1], libc::SIGSTOP);
     let restart = Running::start(bank(&["restart", &local.config]));

@@ -25,19 +25,14 @@ use shardpaxosbank::types::NodeId;
 
 use crate::support::browser::Browser;
 use crate::support::ports::free_ports;
-use crate::support::processes::{Guest, Processes, config_text};
+use crate::support::processes::{Guest, Processes};
 use crate::support::programs::tool;
 use crate::support::{LIMIT, Ran, bank, eventually, put, run};
-
-/// The text of a configuration with `tls`, and an address for the pages of each server.
-fn secured(clusters: u16, ports: &[u16], tls: &str) -> String {
-    config_text(clusters, ports).replace("[servers]", &format!("tls = \"{tls}\"\n[servers]"))
-}
 
 /// Starts a cluster that encrypts everything, and adds these users: name, role, accounts and
 /// password.
 fn start(users: &[(&str, &str, &str, Option<&str>)]) -> Processes {
-    let mut all = Processes::of(&secured(1, &free_ports(3), "required"));
+    let mut all = Processes::builder().tls("required").prepare();
     run(&["cert", "create", "--config", &all.path]).with_code(0);
     for (name, role, accounts, password) in users {
         add_user(&all, name, role, accounts, *password).with_code(0);
@@ -229,17 +224,8 @@ fn a_handshake_that_stalls_holds_up_nobody() {
 /// A secured bank whose servers do not run yet, and the port of the pages of S1.
 fn with_pages() -> (Processes, u16) {
     let ports = free_ports(6);
-    let mut text = secured(1, &ports[..3], "required");
-    for (server, port) in ports[..3].iter().enumerate() {
-        let name = format!("S{} = ", server + 1);
-        let admin = ports[server + 3];
-        let own = format!("{name}\"127.0.0.1:{port}\"");
-        let address = format!("\"127.0.0.1:{port}\"");
-        let table =
-            format!("{name}{{ peer = {address}, client = {address}, admin = \"127.0.0.1:{admin}\" }}");
-        text = text.replace(&own, &table);
-    }
-    let all = Processes::of(&text);
+    let separate = [0, 1, 2].map(|server| [ports[server], ports[server], ports[server + 3]]);
+    let all = Processes::builder().tls("required").separate_ports(&separate).prepare();
     run(&["cert", "create", "--config", &all.path]).with_code(0);
     (all, ports[3])
 }
@@ -317,7 +303,8 @@ fn wrong_certificates_are_refused_with_their_cause() {
 #[cfg_attr(feature = "full", test)]
 fn a_running_bank_changes_over_server_by_server() {
     let ports = free_ports(3);
-    let mut all = Processes::of(&secured(1, &ports, "off"));
+    let secured = |tls| Processes::builder().ports(&ports).tls(tls);
+    let mut all = secured("off").prepare();
     for server in 1..=3 {
         all.launch(server);
     }
@@ -328,7 +315,7 @@ fn a_running_bank_changes_over_server_by_server() {
     for tls in ["optional", "required"] {
         if tls == "required" {
             // Programs are the first to require it.
-            put(all.dir.path(), "cluster.toml", &secured(1, &ports, tls));
+            put(all.dir.path(), "cluster.toml", &secured(tls).text());
         }
         let bank = connect(&all, "operator");
         let stop = Arc::new(AtomicBool::new(false));
@@ -344,7 +331,7 @@ fn a_running_bank_changes_over_server_by_server() {
             count
         });
         run(&["cert", "create", "--config", &all.path]).with_code(0);
-        put(all.dir.path(), "cluster.toml", &secured(1, &ports, tls));
+        put(all.dir.path(), "cluster.toml", &secured(tls).text());
         for server in 1..=3 {
             all.kill(server);
             all.launch(server);

@@ -82,7 +82,7 @@ fn a_run_stops_with_the_cause_once_its_disks_are_too_slow() {
 
 #[cfg_attr(feature = "full", test)]
 fn processes_with_slow_disks_elect_a_leader_and_keep_it() {
-    let mut all = Processes::new(1, |config| config);
+    let mut all = Processes::builder().prepare();
     for server in 1..=3 {
         all.launch_as(server, with_syncs_of(400, all.command(server, "--format")));
     }

@@ -19,34 +19,25 @@ use shardpaxosbank::internal::coordinator::message::ShardRequest;
 use shardpaxosbank::internal::journal::AuditRequest;
 use shardpaxosbank::internal::net::encode;
 use shardpaxosbank::types::NodeId;
-use tempfile::TempDir;
 
-use crate::local::{Stops, get};
-use crate::support::ports::base_port;
+use crate::support::builder::ProcessBuilder;
+use crate::support::local::{Local, Stops, get};
+use crate::support::processes::Processes;
 use crate::support::programs::traced;
-use crate::support::{LIMIT, Ran, Running, bank, eventually, put, run, signal, temp};
+use crate::support::{LIMIT, Ran, Running, bank, eventually, put, run, signal};
 
-/// A running bank that was founded with one cluster.
+/// A running bank that gains clusters.
 struct Growing {
-    _stops: Stops,
-    dir: TempDir,
-    place: String,
-    /// It leaves room for nine servers.
-    base_port: u16,
+    local: Local,
 }
 
 impl Growing {
-    fn start(flags: &[&str]) -> Growing {
-        let dir = temp();
-        let base_port = base_port(9);
-        let place = dir.path().join("bank").display().to_string();
-        let bank = Growing { _stops: Stops(place.clone()), dir, place, base_port };
-        bank.run("init", &[&["--clusters", "1", "--base-port", &base_port.to_string()], flags].concat())
-            .with_code(0);
+    fn start(founded: ProcessBuilder) -> Growing {
+        let bank = Growing { local: founded.init() };
         // Twelve unoptimised servers on a few cores take long to apply a copy.
         let text = fs::read_to_string(bank.file("cluster.toml")).expect("a configuration");
         put(
-            bank.place.as_ref(),
+            bank.local.place.as_ref(),
             "cluster.toml",
             &text.replace("election_timeout_ms = 300", "election_timeout_ms = 700"),
         );
@@ -55,11 +46,11 @@ impl Growing {
     }
 
     fn run(&self, command: &str, arguments: &[&str]) -> Ran {
-        run(&[&[command, &self.place], arguments].concat())
+        run(&[&[command, &self.local.place], arguments].concat())
     }
 
     fn file(&self, name: &str) -> String {
-        format!("{}/{name}", self.place)
+        format!("{}/{name}", self.local.place)
     }
 
     #[track_caller]
@@ -87,7 +78,7 @@ impl Growing {
 
 #[test]
 fn mistakes_on_the_way_to_a_split_are_named() {
-    let bank = Growing::start(&["--servers", "1"]);
+    let bank = Growing::start(Processes::builder().servers(1));
     bank.says("split C1 C2", 2, "lists no C2; `bank add ");
     bank.says("add C3", 2, "the next one is C2");
     bank.says("add S2", 2, "name the new cluster");
@@ -147,12 +138,12 @@ fn put_back_the_old_file(bank: &Growing) {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_a_copy_without_room_begins_only_without_the_space_check() {
-    let grown = Growing::start(&["--servers", "1"]);
+    let grown = Growing::start(Processes::builder().servers(1));
     grown.says("client open a/EUR", 0, "");
     grown.run("down", &[]).with_code(0);
     grown.says("add C2", 0, "Added C2");
     let node = |server| {
-        bank(&["node", "--config", &grown.place, "--server", server, "--data-dir", &grown.file(server)])
+        bank(&["node", "--config", &grown.local.place, "--server", server, "--data-dir", &grown.file(server)])
     };
     // strace zeroes the first five fields of the answer, which include the free blocks.
     let no_room = format!("inject=statfs:poke_exit=@arg2={}", "00".repeat(5 * 8));
@@ -170,11 +161,11 @@ fn interop_a_copy_without_room_begins_only_without_the_space_check() {
 
 #[test]
 fn the_tools_know_a_cluster_that_was_added() {
-    let grown = Growing::start(&["--servers", "1"]);
+    let grown = Growing::start(Processes::builder().servers(1));
     for name in 'a'..='h' {
         grown.says(&format!("client open {name}/EUR limit 9"), 0, "");
     }
-    run(&["grow", "--config", &grown.place, "--accounts", "4000"]).with_code(0);
+    run(&["grow", "--config", &grown.local.place, "--accounts", "4000"]).with_code(0);
     grown.says("add C2", 0, "Added C2");
     grown.stop_and_start();
     grown.says("split C1 C2 --yes", 0, "The split is complete");
@@ -184,10 +175,11 @@ fn the_tools_know_a_cluster_that_was_added() {
         json!({"share": 0.5, "buckets": [8192, 16383], "from": "D1", "copy": null, "counted_clusters": 2});
     assert_eq!((&child["split"], &child["accounts"]), (&split, &4000.into()));
     assert!(
-        get(grown.base_port + 202, "/metrics").contains(r#"named_share_ratio{server="S2",shard="D2"} 0.5"#)
+        get(grown.local.base_port + 202, "/metrics")
+            .contains(r#"named_share_ratio{server="S2",shard="D2"} 0.5"#)
     );
     eventually("the console shows C2", || {
-        get(grown.base_port + 201, "/console.json").contains(&split.to_string()).then_some(())
+        get(grown.local.base_port + 201, "/console.json").contains(&split.to_string()).then_some(())
     });
 
     let old_file = grown.file("cluster.before-C2.toml");
@@ -196,21 +188,32 @@ fn the_tools_know_a_cluster_that_was_added() {
             .with_code(0);
     }
     grown.says("client balance a/EUR", 0, "7");
-    let commands =
-        put(grown.dir.path(), "commands", "transfer 1 2 3\ntotal\nlog S2\nfail C2\nstatus\nrecover all\n");
-    let mut prompt = bank(&["client", &grown.place]);
+    let commands = put(
+        grown.local.dir.path(),
+        "commands",
+        "transfer 1 2 3\ntotal\nlog S2\nfail C2\nstatus\nrecover all\n",
+    );
+    let mut prompt = bank(&["client", &grown.local.place]);
     prompt.stdin(File::open(commands).expect("a file"));
     let said = Running::start(prompt).finish().with_code(0).out;
     assert!(
         ["30000", "(b/EUR, a/EUR, 1)", "C2 has no majority"].iter().all(|part| said.contains(part)),
         "{said}"
     );
-    let sets = put(grown.dir.path(), "sets.csv", "1,F(S2)\n");
+    let sets = put(grown.local.dir.path(), "sets.csv", "1,F(S2)\n");
     assert!(
-        run(&["run", &sets, "--config", &grown.place]).with_code(2).err.contains("servers of added clusters")
+        run(&["run", &sets, "--config", &grown.local.place])
+            .with_code(2)
+            .err
+            .contains("servers of added clusters")
     );
-    let sets = put(grown.dir.path(), "sets.csv", "1,(1)\n");
-    assert!(run(&["run", &sets, "--data-dir", &grown.place]).with_code(2).err.contains("has added clusters"));
+    let sets = put(grown.local.dir.path(), "sets.csv", "1,(1)\n");
+    assert!(
+        run(&["run", &sets, "--data-dir", &grown.local.place])
+            .with_code(2)
+            .err
+            .contains("has added clusters")
+    );
     assert!(answer_to_older_coordinator(&old_file).contains("know no splits; upgrade this program"));
     let context = cluster_config::load(old_file.as_ref()).expect("a configuration").context;
     let older_audit = connection::ask(&context, NodeId(1), &AdminCommand::Audit(AuditRequest::Begin));

@@ -7,10 +7,9 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::local::Stops;
-use crate::support::ports::base_port;
+use crate::support::local::Local;
 use crate::support::ports::free_ports;
-use crate::support::processes::config_text;
+use crate::support::processes::{Processes, config_text};
 use crate::support::{Running, bank, data, eventually, put, run, temp};
 
 /// A directory with the configuration of a bank, and the arguments that start S1.
@@ -77,25 +76,13 @@ fn a_hangup_that_was_ignored_stays_so() {
     assert!(ran.err.contains("S1 stops"), "{ran:?}");
 }
 
-/// Creates a bank with one cluster, formatted and not started.
-fn made(servers: u16) -> (TempDir, String, u16) {
-    let dir = temp();
-    let place = dir.path().join("bank").display().to_string();
-    let base = base_port(servers);
-    let servers = servers.to_string();
-    run(&["init", &place, "--clusters", "1", "--servers", &servers, "--base-port", &base.to_string()])
-        .with_code(0);
-    (dir, place, base)
-}
-
 /// The addresses of a killed process stay occupied for a moment.
 #[test]
 fn a_server_waits_for_an_address_that_is_being_given_up() {
-    let (_dir, place, base) = made(1);
-    let config = format!("{place}/cluster.toml");
-    let taken = TcpListener::bind(("127.0.0.1", base + 101)).expect("a free port");
-    let _stops = Stops(config.clone());
-    let up = Running::start(bank(&["up", "--config", &config]));
+    let local = Processes::builder().servers(1).init();
+    let Local { place, config, base_port, .. } = &local;
+    let taken = TcpListener::bind(("127.0.0.1", base_port + 101)).expect("a free port");
+    let up = Running::start(bank(&["up", "--config", config]));
     eventually("it says what it waits for", || {
         let said = std::fs::read_to_string(format!("{place}/S1.log")).ok()?;
         (said.contains("waiting up to") && said.contains("in use")).then_some(())
@@ -107,15 +94,14 @@ fn a_server_waits_for_an_address_that_is_being_given_up() {
 /// Neither the log nor the file with the process id can be written.
 #[cfg_attr(linux_calls, test)]
 fn a_bank_starts_and_stops_on_a_full_disk() {
-    let (_dir, place, _) = made(1);
-    let config = format!("{place}/cluster.toml");
+    let local = Processes::builder().servers(1).init();
+    let Local { place, config, .. } = &local;
     symlink("/dev/full", format!("{place}/S1.log")).expect("a link");
     symlink("/dev/full", format!("{place}/S1.pid")).expect("a link");
-    let _stops = Stops(config.clone());
-    assert!(run(&["up", "--config", &config]).with_code(0).out.starts_with("1 server runs"));
-    assert!(run(&["up", "--config", &config]).with_code(0).out.contains("(1 ran already)"));
-    run(&["client", "--config", &config, "transfer", "1", "2", "3"]).with_code(0);
-    assert_eq!(run(&["down", "--config", &config]).with_code(0).out, "1 server has stopped\n");
+    assert!(run(&["up", "--config", config]).with_code(0).out.starts_with("1 server runs"));
+    assert!(run(&["up", "--config", config]).with_code(0).out.contains("(1 ran already)"));
+    run(&["client", "--config", config, "transfer", "1", "2", "3"]).with_code(0);
+    assert_eq!(run(&["down", "--config", config]).with_code(0).out, "1 server has stopped\n");
 }
 
 #[test]

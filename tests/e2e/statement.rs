@@ -15,8 +15,7 @@ fn line(movement: &Movement) -> (i64, u64, u64, Option<String>) {
 
 #[cfg_attr(feature = "full", test)]
 fn a_statement_leads_back_to_the_first_balance() {
-    let mut all =
-        Processes::start_clusters(2, |text| text.replace("[servers]", "[keep]\nsnapshot_mib = 1\n[servers]"));
+    let mut all = Processes::builder().clusters(2).settings("[keep]\nsnapshot_mib = 1").start();
     let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let session = bank.session().expect("a session");
     let pay = |from, to, amount| Transfer { from: AccountId(from), to: AccountId(to), amount };
@@ -93,7 +92,7 @@ fn a_statement_leads_back_to_the_first_balance() {
 #[cfg_attr(feature = "full", test)]
 fn long_statements_wait_for_their_reader() {
     const MAX_LINES: usize = 1000;
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let to_and_fro =
         [(1, 2), (2, 1)].map(|(from, to)| Transfer { from: AccountId(from), to: AccountId(to), amount: 1 });

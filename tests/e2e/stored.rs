@@ -62,7 +62,7 @@ impl Sample {
         for (port, server) in free_ports(usize::from(clusters * servers)).iter().zip(1..) {
             text += &format!("S{server} = \"127.0.0.1:{port}\"\n");
         }
-        Processes::of(&text)
+        Processes::builder().config(&text).prepare()
     }
 
     fn unpack(&self, archive: &str, to: &Path) {

@@ -17,7 +17,7 @@ fn commits(all: &Processes, server: usize) {
 /// tell different servers different things under one name.
 #[test]
 fn a_server_with_a_copy_of_anothers_directory_is_turned_away() {
-    let mut all = Processes::start_clusters(1, |text| text);
+    let mut all = Processes::builder().start();
     commits(&all, 1);
     all.kill(2);
     let copy = all.dir.path().join("copy");

@@ -47,7 +47,7 @@ fn assert_in_order(text: &str, parts: &[&str]) {
 
 #[cfg_attr(feature = "full", test)]
 fn the_command_line_has_every_request() {
-    let all = Processes::start_clusters(2, |text| text);
+    let all = Processes::builder().clusters(2).start();
     let ask = |line: &str| client(all.dir.path(), line);
     let refused = |line: &str, parts: &[&str]| assert_in_order(&ask(line).with_code(1).err, parts);
     for line in ["open alice/EUR", "OPEN bob/EUR --limit=100", "open Zoë_M/EUR limit NONE"] {
@@ -96,7 +96,7 @@ fn the_command_line_has_every_request() {
 
 #[test]
 fn numbered_accounts_have_transact_and_cancel() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let ask = |line: &str| client(all.dir.path(), line);
     for (line, said) in [
         ("transact 2 key fee transfer 2 3 5 transfer 1 2 1", "committed"),
@@ -126,7 +126,7 @@ fn numbered_accounts_have_transact_and_cancel() {
 
 #[test]
 fn an_unknown_outcome_names_the_key_under_which_it_is_safe_to_repeat() {
-    let mut all = Processes::start_clusters(1, |text| text);
+    let mut all = Processes::builder().start();
     let dir = all.dir.path().to_path_buf();
     stamp(client(&dir, "open alice/EUR"));
     for server in 1..=3 {
@@ -228,7 +228,7 @@ fn the_prompt_takes_both_kinds_of_accounts_while_it_is_traced() {
 /// The deposit goes to a leader whose followers have just died.
 #[test]
 fn the_prompt_reports_an_outcome_that_was_unknown_once_it_is_known() {
-    let mut all = Processes::start_clusters(1, |text| text);
+    let mut all = Processes::builder().start();
     let (input, mut keys) = std::io::pipe().expect("a pipe");
     let mut command = bank(&["client", &all.path]);
     command.stdin(input);
@@ -279,7 +279,7 @@ fn a_set_file_says_where_named_accounts_work() {
 
 #[test]
 fn errors_and_help_say_what_really_works() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let mut guest = Guest::of(&all, 1);
     guest.stamp("OPEN a/EUR LIMIT 9");
     guest.stamp("HOLD a/EUR b/EUR 5 KEY card TTL 9000");

@@ -16,7 +16,6 @@ use anstream::adapter::strip_str;
 use rustix::pty::{grantpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
-use crate::local::Local;
 use crate::support::browser::Browser;
 use crate::support::processes::{Guest, Processes};
 use crate::support::{LIMIT, bank, data, put, run, signal, temp, typed};
@@ -323,7 +322,7 @@ fn lines_can_be_cleared_and_come_back() {
 /// A server that `fail` disconnected stays so after `bank client` has ended.
 #[test]
 fn leaving_the_prompt_warns_of_disconnected_servers() {
-    let bank = Local::started();
+    let bank = Processes::builder().accounts(1000).balance(10).up();
     let mut screen =
         Screen::start(crate::support::bank(&["client", "--config", &bank.config]), bank.dir.path());
     let greeting = screen.wait_for("bank> ");
@@ -349,7 +348,7 @@ fn leaving_the_prompt_warns_of_disconnected_servers() {
 /// `bank status --watch` ends with the code of its last verdict.
 #[test]
 fn a_watched_bank_shows_changes() {
-    let bank = Local::started();
+    let bank = Processes::builder().accounts(1000).balance(10).up();
     let watch = || crate::support::bank(&["status", "--watch", "--config", &bank.config]);
     let mut screen = Screen::start(watch(), bank.dir.path());
     screen.wait_for("The cluster works, and all of its servers are up");
@@ -366,7 +365,7 @@ fn a_watched_bank_shows_changes() {
 
 #[test]
 fn a_benchmark_asks_before_it_changes_real_balances() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let bench = ["bench", "--config", &all.path, "--transfers", "50", "--batch", "10", "--warm-up", "0"];
     let answered = |answer: &str| {
         let mut screen = Screen::start(bank(&bench), all.dir.path());

@@ -68,7 +68,7 @@ pub(crate) fn upgrade(all: &mut Processes, server: usize) {
 
 #[cfg_attr(feature = "full", test)]
 fn a_rolling_upgrade_loses_nothing_and_waits_for_every_server() {
-    let mut all = Processes::start_with_level(2, 0, |text| text);
+    let mut all = Processes::builder().clusters(2).highest_level(0).start();
     let over = AtomicBool::new(false);
     let committed = AtomicU64::new(0);
     let config = all.path.clone();
@@ -139,8 +139,8 @@ fn a_rolling_upgrade_loses_nothing_and_waits_for_every_server() {
 #[test]
 fn named_accounts_wait_for_the_last_server_of_the_bank() {
     // A request waits for the level as long as a read would.
-    let impatient = |text: String| text.replace("[servers]", "[timeouts]\nread_timeout_ms = 500\n[servers]");
-    let mut all = Processes::start_with_level(2, 4, impatient);
+    let impatient = "[timeouts]\nread_timeout_ms = 500";
+    let mut all = Processes::builder().clusters(2).highest_level(4).settings(impatient).start();
     reach_level(&all, 4);
     let [near, far] = [1, 2].map(|shard| name_in(&all, shard));
     // A slow machine may cause an error first, which a repetition under the same key overcomes.

@@ -14,7 +14,6 @@ use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
 
 use crate::docs::{blocks, reply_fits};
 use crate::examples::example;
-use crate::requests::{three_running_shards, three_shards};
 use crate::support::processes::{Guest, Processes};
 use crate::support::{LIMIT, Running, bank, put, run};
 
@@ -42,12 +41,12 @@ struct Setting {
 
 impl Setting {
     fn open() -> Setting {
-        let all = three_running_shards();
+        let all = Processes::builder().clusters(3).servers(1).start();
         Setting { address: all.client_address(1), authority: None, all }
     }
 
     fn secured() -> Setting {
-        let mut all = three_shards(|text| text.replace("[servers]", "tls = \"required\"\n[servers]"));
+        let mut all = Processes::builder().clusters(3).servers(1).tls("required").prepare();
         run(&["cert", "create", "--config", &all.path]).with_code(0);
         let mut add = bank(&["user", "add", "wallet", "--config", &all.path]);
         add.args(["--role", "transfer", "--treasury", "--password"]);
@@ -131,7 +130,7 @@ fn send_lines(code: &str, guest: &mut Guest) -> Vec<Stamp> {
 
 #[test]
 fn the_refused_capture_of_the_page_pays_nothing() {
-    let all = three_running_shards();
+    let all = Processes::builder().clusters(3).servers(1).start();
     let mut guest = Guest::of(&all, 1);
     send_lines(&story_in("CHF"), &mut guest);
     assert_eq!(guest.ask("BALANCE hotel/CHF").trim_start_matches(':'), "0");
@@ -139,7 +138,7 @@ fn the_refused_capture_of_the_page_pays_nothing() {
 
 #[test]
 fn partial_refunds_cannot_exceed_their_order() {
-    let all = three_running_shards();
+    let all = Processes::builder().clusters(3).servers(1).start();
     let mut guest = Guest::of(&all, 1);
     let stamps = send_lines(&story_in("GBP"), &mut guest);
     let [.., paid, first_refund, _cancelled, second_refund] = stamps[..] else { panic!("{stamps:?}") };

@@ -3,8 +3,8 @@
 
 use std::fs::{self, File};
 
-use crate::local::Stops;
 use crate::slow_disk::preloadable;
+use crate::support::local::Stops;
 use crate::support::ports::base_port;
 use crate::support::{Running, bank, data, put, temp};
 

@@ -2,8 +2,10 @@
 //! with the model.
 
 pub mod browser;
+pub mod builder;
 pub mod harm;
 pub mod load;
+pub mod local;
 pub mod ports;
 pub mod processes;
 pub mod programs;

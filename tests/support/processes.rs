@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use shardpaxosbank::config::Topology;
@@ -16,21 +16,14 @@ use shardpaxosbank::ledger::{Account, Stamp};
 use shardpaxosbank::types::{NodeId, ShardId};
 use tempfile::TempDir;
 
-use super::ports::free_ports;
-use super::{LIMIT, Ran, Running, audit, audit_set, bank, eventually, put, run, temp};
+use super::{LIMIT, Ran, Running, audit, audit_set, bank, eventually, put, run};
 
-/// A configuration with these ports in clusters of three servers, and with 10 accounts of 100 units
-/// for each cluster.
+/// The configuration of clusters of three servers with these ports, for tests that start no bank.
 pub fn config_text(clusters: u16, ports: &[u16]) -> String {
-    let servers = ports.iter().enumerate().map(|(i, port)| format!("S{} = \"127.0.0.1:{port}\"\n", i + 1));
-    format!(
-        "cluster_id = \"000102030405060708090a0b0c0d0e0f\"\nclusters = {clusters}\nservers_per_cluster = 3\n\
-         accounts = {}\ninitial_balance = 100\nallow_admin = true\n[servers]\n{}",
-        clusters * 10,
-        servers.collect::<String>()
-    )
+    Processes::builder().clusters(clusters).ports(ports).text()
 }
 
+/// A bank whose servers are children of the test. [`Processes::builder`] creates one.
 pub struct Processes {
     pub dir: TempDir,
     pub path: String,
@@ -39,49 +32,6 @@ pub struct Processes {
 }
 
 impl Processes {
-    /// Prepares servers without starting them.
-    pub fn new(clusters: u16, edit: impl Fn(String) -> String) -> Processes {
-        Processes::of(&edit(config_text(clusters, &free_ports(3 * usize::from(clusters)))))
-    }
-
-    /// Prepares the servers of a configuration without starting them.
-    pub fn of(config: &str) -> Processes {
-        let dir = temp();
-        let path = put(dir.path(), "cluster.toml", config);
-        let config = cluster_config::load(Path::new(&path)).expect("a sound configuration");
-        let running = config.context.roster().servers().map(|_| None).collect();
-        Processes { dir, path, config, running }
-    }
-
-    /// Starts three clusters of three servers.
-    pub fn start(edit: impl Fn(String) -> String) -> Processes {
-        Processes::start_clusters(3, edit)
-    }
-
-    /// Starts clusters of three servers, and waits until the bank is founded, which takes all of
-    /// them.
-    pub fn start_clusters(clusters: u16, edit: impl Fn(String) -> String) -> Processes {
-        let mut all = Processes::new(clusters, edit);
-        all.launch_all(&(1..=all.running.len()).collect::<Vec<_>>());
-        all.begins();
-        all
-    }
-
-    /// Starts clusters of three servers that support no rules above this level, like those of an
-    /// earlier release.
-    pub fn start_with_level(clusters: u16, highest_level: u32, edit: impl Fn(String) -> String) -> Processes {
-        let mut all = Processes::new(clusters, edit);
-        let servers = 1..=all.running.len();
-        for server in servers.clone() {
-            all.launch_with_level(server, highest_level);
-        }
-        for server in servers {
-            all.listens(server);
-        }
-        all.begins();
-        all
-    }
-
     pub fn launch_with_level(&mut self, server: usize, highest_level: u32) {
         let mut command = self.command(server, "--format");
         command.args(["--highest-level", &highest_level.to_string()]);
@@ -95,13 +45,6 @@ impl Processes {
             let begun = || Guest::of(self, 1).ask(&balance).starts_with(':').then_some(());
             eventually("the bank begins", begun);
         }
-    }
-
-    /// Starts only these servers of a new bank.
-    pub fn start_only(clusters: u16, servers: &[usize]) -> Processes {
-        let mut all = Processes::new(clusters, |text| text);
-        all.launch_all(servers);
-        all
     }
 
     pub fn launch_all(&mut self, servers: &[usize]) {

@@ -8,46 +8,40 @@ use std::process::Command;
 
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, NamedTransfer, Request};
-use tempfile::TempDir;
 
-use crate::local::Stops;
-use crate::support::ports::base_port;
-use crate::support::{LIMIT, Ran, Running, data, numbered, run, temp};
+use crate::support::builder::ProcessBuilder;
+use crate::support::local::{Local, Stops};
+use crate::support::processes::Processes;
+use crate::support::{LIMIT, Ran, Running, data, numbered, run};
 
 /// A running bank with one account that has 5 units.
 struct Small {
-    _stops: Stops,
-    dir: TempDir,
-    place: String,
+    local: Local,
 }
 
 impl Small {
-    fn start(flags: &[&str]) -> Small {
-        let dir = temp();
-        let place = dir.path().join("bank").display().to_string();
-        let bank = Small { _stops: Stops(place.clone()), dir, place };
-        let port = base_port(6).to_string();
-        run(&[&["init", &bank.place, "--base-port", &port], flags].concat()).with_code(0);
-        run(&["up", &bank.place]).with_code(0);
-        run(&["client", &bank.place, "open", "a/EUR"]).with_code(0);
+    fn start(builder: ProcessBuilder) -> Small {
+        let bank = Small { local: builder.init() };
+        run(&["up", &bank.local.place]).with_code(0);
+        run(&["client", &bank.local.place, "open", "a/EUR"]).with_code(0);
         bank.deposit("first");
         bank
     }
 
     fn deposit(&self, key: &str) {
-        run(&["client", &self.place, "deposit", "a/EUR", "5", "key", key]).with_code(0);
+        run(&["client", &self.local.place, "deposit", "a/EUR", "5", "key", key]).with_code(0);
     }
 
     fn beside(&self, name: &str) -> String {
-        self.dir.path().join(name).display().to_string()
+        self.local.dir.path().join(name).display().to_string()
     }
 }
 
 #[test]
 fn a_short_newest_file_is_fetched_again_from_a_quiet_shard() {
-    let bank = Small::start(&["--clusters", "1", "--servers", "3"]);
+    let bank = Small::start(Processes::builder());
     let copy = bank.beside("copy");
-    let backup = || run(&["backup", "--config", &bank.place, "--to", &copy]).with_code(0);
+    let backup = || run(&["backup", "--config", &bank.local.place, "--to", &copy]).with_code(0);
     backup();
     bank.deposit("second");
     backup();
@@ -61,12 +55,12 @@ fn a_short_newest_file_is_fetched_again_from_a_quiet_shard() {
 
 #[cfg_attr(feature = "full", test)]
 fn a_restore_makes_three_servers_of_one() {
-    for tls in [&[][..], &["--tls"]] {
-        let bank = Small::start(&[&["--clusters", "2", "--servers", "1"], tls].concat());
+    for builder in [Processes::builder(), Processes::builder().tls("required")] {
+        let bank = Small::start(builder.clusters(2).servers(1));
         let [copy, larger] = ["copy", "larger"].map(|name| bank.beside(name));
-        run(&["backup", "--config", &bank.place, "--to", &copy]).with_code(0);
-        run(&["down", &bank.place]).with_code(0);
-        let certificates = format!("{}/certificates", bank.place);
+        run(&["backup", "--config", &bank.local.place, "--to", &copy]).with_code(0);
+        run(&["down", &bank.local.place]).with_code(0);
+        let certificates = format!("{}/certificates", bank.local.place);
         let restore = |servers: &str| {
             run(&["restore", &copy, "--to", &larger, "--servers", servers, "--certificates", &certificates])
         };
@@ -104,10 +98,10 @@ fn generations(folder: &Path) -> Vec<PathBuf> {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_the_hourly_job_keeps_generations() {
-    let bank = Small::start(&["--clusters", "1", "--servers", "1"]);
+    let bank = Small::start(Processes::builder().servers(1));
     let dir = PathBuf::from(bank.beside("back ups"));
     let hourly = dir.join("hourly");
-    let job = || run_job(&bank.place, &dir);
+    let job = || run_job(&bank.local.place, &dir);
     for hour in 1..=3 {
         job().with_code(0);
         // The next run may fall into the same second.
@@ -125,29 +119,30 @@ fn interop_the_hourly_job_keeps_generations() {
         assert!(said.contains(keys), "{said}");
     }
 
-    run(&["down", &bank.place]).with_code(0);
+    run(&["down", &bank.local.place]).with_code(0);
     job().with_code(2);
     assert_eq!(generations(&hourly), kept);
 }
 
 #[cfg_attr(feature = "full", test)]
 fn interop_the_job_repairs_its_generations_or_fails() {
-    let bank = Small::start(&["--clusters", "1", "--servers", "1"]);
-    let client = Bank::connect(format!("{}/cluster.toml", bank.place)).expect("a bank").with_timeout(LIMIT);
+    let bank = Small::start(Processes::builder().servers(1));
+    let client =
+        Bank::connect(format!("{}/cluster.toml", bank.local.place)).expect("a bank").with_timeout(LIMIT);
     let account: Account = format!("{:a<120}/EUR", "").parse().expect("a name");
-    run(&["client", &bank.place, "open", &account.to_string()]).with_code(0);
+    run(&["client", &bank.local.place, "open", &account.to_string()]).with_code(0);
     // These fill the first file of the journal.
     for key in 0..100 {
         let deposits = vec![NamedTransfer::new(&account.world(), &account, Amount(1)); 700];
         client.execute(Request::transact(&key.to_string(), &account, deposits)).expect("a transaction");
     }
     let dir = PathBuf::from(bank.beside("backups"));
-    run_job(&bank.place, &dir).with_code(0);
+    run_job(&bank.local.place, &dir).with_code(0);
     for path in generations(&dir.join("latest/shard-1.journal")) {
         let shared = fs::File::options().write(true).open(path);
         shared.and_then(|file| file.write_all_at(b"rotten", 200)).expect("a file");
     }
-    assert!(run_job(&bank.place, &dir).with_code(0).err.contains("is repaired"));
+    assert!(run_job(&bank.local.place, &dir).with_code(0).err.contains("is repaired"));
     for generation in ["hourly", "daily"].iter().flat_map(|folder| generations(&dir.join(folder))) {
         run(&["backup", "verify", &generation.display().to_string()]).with_code(0);
     }
@@ -155,23 +150,23 @@ fn interop_the_job_repairs_its_generations_or_fails() {
     // The bank no longer has the state of an earlier generation.
     let newest = generations(&dir.join("hourly")).pop().expect("a generation");
     fs::write(newest.join("shard-1.image"), "rotten").expect("room");
-    assert!(run_job(&bank.place, &dir).with_code(1).err.contains(".damaged cannot be restored"));
-    run_job(&bank.place, &dir).with_code(0);
+    assert!(run_job(&bank.local.place, &dir).with_code(1).err.contains(".damaged cannot be restored"));
+    run_job(&bank.local.place, &dir).with_code(0);
 }
 
 #[cfg_attr(feature = "full", test)]
 fn interop_the_job_keeps_the_backup_of_the_earlier_release_and_reports_only_success() {
-    let bank = Small::start(&["--clusters", "1", "--servers", "1"]);
+    let bank = Small::start(Processes::builder().servers(1));
     let dir = PathBuf::from(bank.beside("backups"));
-    run(&["backup", "--config", &bank.place, "--to", &bank.beside("backups/latest"), "--no-report"])
+    run(&["backup", "--config", &bank.local.place, "--to", &bank.beside("backups/latest"), "--no-report"])
         .with_code(0);
     bank.deposit("after the upgrade");
-    let is_reported = || !numbered(&Path::new(&bank.place).join("S1"), "backup-", "").is_empty();
+    let is_reported = || !numbered(&Path::new(&bank.local.place).join("S1"), "backup-", "").is_empty();
     fs::write(dir.join("daily"), "not a directory").expect("room");
-    run_job(&bank.place, &dir).with_code(1);
+    run_job(&bank.local.place, &dir).with_code(1);
     assert!(!is_reported());
     fs::remove_file(dir.join("daily")).expect("a file");
-    run_job(&bank.place, &dir).with_code(0);
+    run_job(&bank.local.place, &dir).with_code(0);
     assert!(is_reported());
     let [earlier] = &generations(&dir.join("before-upgrade"))[..] else { panic!("one upgrade") };
     assert!(run(&["backup", "verify", &earlier.display().to_string()]).with_code(0).out.contains("1 key"));

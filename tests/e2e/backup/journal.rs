@@ -62,8 +62,7 @@ fn fetch_three_times(all: &Processes, copy: &Path) {
 
 #[cfg_attr(feature = "full", test)]
 fn the_first_line_and_the_first_key_outlive_three_disks_and_a_restore() {
-    let mut all =
-        Processes::start_clusters(1, |text| text.replace("[servers]", "[keep]\nsnapshot_mib = 1\n[servers]"));
+    let mut all = Processes::builder().settings("[keep]\nsnapshot_mib = 1").start();
     let connect = |all: &Processes| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let [payer, payee] =
         ["a", "b"].map(|letter| format!("{}/EUR", letter.repeat(95)).parse::<Account>().expect("a name"));

@@ -15,10 +15,7 @@ fn replaced(mut old: Processes, command: &[&str]) -> Processes {
     }
     let dir = temp();
     run(&[command, &["--to", &text(dir.path())]].concat()).with_code(0);
-    let mut new = Processes::of(&fs::read_to_string(dir.path().join("cluster.toml")).expect("a file"));
-    for server in SERVERS {
-        fs::rename(dir.path().join(format!("S{server}")), new.place(server)).expect("a directory");
-    }
+    let mut new = Processes::builder().prepare_from(dir.path());
     new.launch_all(&SERVERS);
     new.begins();
     new
@@ -42,7 +39,7 @@ fn assert_replies(all: &Processes, server: usize, exchanges: &[(&str, &str)]) {
 
 #[cfg_attr(feature = "full", test)]
 fn no_retry_pays_again_after_its_account_has_moved() {
-    let old = Processes::start_clusters(2, |text| text);
+    let old = Processes::builder().clusters(2).start();
     let mut guest = Guest::of(&old, 1);
     let with_id = format!("TRANSFER 1 2 1 ID {}:1", guest.ask("SESSION"));
     guest.stamp("OPEN a/EUR");
@@ -63,7 +60,7 @@ fn no_retry_pays_again_after_its_account_has_moved() {
 
 #[cfg_attr(feature = "full", test)]
 fn nobody_routes_by_the_ranges_alone() {
-    let mut all = resharded(Processes::start_clusters(2, |text| text), "1,c1,c2\n");
+    let mut all = resharded(Processes::builder().clusters(2).start(), "1,c1,c2\n");
     let right = fs::read_to_string(&all.path).expect("a file");
     let without = right.split("[moved]").next().expect("a beginning");
     let sets = put(all.dir.path(), "sets.csv", "1,\"(1, 2, 3)\"\n");
@@ -85,7 +82,7 @@ fn nobody_routes_by_the_ranges_alone() {
 
 #[cfg_attr(feature = "full", test)]
 fn a_table_in_the_configuration_founds_no_bank() {
-    let mut all = Processes::new(2, |text| text + "[moved]\nC2 = [1]\n");
+    let mut all = Processes::builder().clusters(2).settings("[moved]\nC2 = [1]").prepare();
     all.launch_all(&SERVERS);
     let ended = eventually("a server stops", || {
         all.running.iter_mut().find_map(|server| server.take_if(|server| server.has_ended()))
@@ -95,7 +92,7 @@ fn a_table_in_the_configuration_founds_no_bank() {
 
 #[cfg_attr(feature = "full", test)]
 fn the_table_survives_a_new_disk_growth_and_a_recovery() {
-    let mut all = resharded(Processes::start_clusters(2, |text| text), "1,c1,c2\n11,c2,c1\n");
+    let mut all = resharded(Processes::builder().clusters(2).start(), "1,c1,c2\n11,c2,c1\n");
     all.kill(4);
     fs::remove_dir_all(all.place(4)).expect("a directory");
     all.launch_with(4, "--rejoin");
@@ -117,7 +114,7 @@ fn the_table_survives_a_new_disk_growth_and_a_recovery() {
 
 #[cfg_attr(feature = "full", test)]
 fn the_prompt_saves_moves_that_a_restore_checks() {
-    let all = Processes::start_clusters(2, |text| text);
+    let all = Processes::builder().clusters(2).start();
     let [moves, copy, new] = ["moves.csv", "copy", "new"].map(|name| all.dir.path().join(name));
     let sets = put(all.dir.path(), "sets.csv", "1,\"(1, 11, 3)\"\n");
     let commands = format!("next\nreshard --apply\nreshard --save {sets}\nreshard --save {}\n", text(&moves));

@@ -8,7 +8,7 @@ use shardpaxosbank::ledger::{Amount, Limit, Request, Stamp};
 
 use super::*;
 
-use crate::local::Stops;
+use crate::support::local::Stops;
 use crate::support::ports::base_port;
 use crate::support::programs::traced;
 
@@ -28,7 +28,7 @@ fn manifest(copy: &Path) -> Value {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_each_backup_replaces_the_previous_one_whole_or_not_at_all() {
-    let mut all = Processes::start_clusters(2, |text| text);
+    let mut all = Processes::builder().clusters(2).start();
     let [payer, payee] = [1, 2].map(|shard| name_in(&all, shard));
     let mut guest = Guest::of(&all, 1);
     let config = all.path.clone();
@@ -166,7 +166,7 @@ fn a_secured_bank_comes_back_with_its_users_but_its_backup_has_no_key() {
 
 #[test]
 fn an_earlier_backup_that_cannot_be_opened_is_not_taken_for_something_else() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let copy = all.dir.path().join("copy");
     std::fs::create_dir(&copy).expect("a directory");
     // Unlike a missing permission, a loop of links also stops root.
@@ -177,7 +177,7 @@ fn an_earlier_backup_that_cannot_be_opened_is_not_taken_for_something_else() {
 
 #[cfg_attr(feature = "full", test)]
 fn a_backup_fetches_one_log_of_each_cluster_and_the_next_one_only_its_end() {
-    let all = Processes::start_clusters(2, |text| text);
+    let all = Processes::builder().clusters(2).start();
     let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let account = |n: u64| format!("user:{:08}/EUR", n % 2000).parse::<Account>().expect("a name");
     let pay = |n| Request::transfer(&format!("{n}"), &account(n), &account(n + 1), Amount(1));

@@ -6,7 +6,7 @@ use crate::support::processes::{Guest, Processes};
 /// All requests are under way before any server can know that the shard is full.
 #[test]
 fn a_burst_of_transfers_takes_no_more_keys_than_configured() {
-    let all = Processes::start_clusters(1, |text| text + "[keep]\nkeys = 20\n");
+    let all = Processes::builder().settings("[keep]\nkeys = 20").start();
     let mut guest = Guest::of(&all, 1);
     let transfer = |key| format!("TRANSFER 1 2 1 KEY order-{key}");
     eventually("the first key", || (guest.ask(&transfer(0)) == "+OK").then_some(()));

@@ -10,10 +10,9 @@ use shardpaxosbank::ledger::{Amount, Request};
 use super::Recording;
 use super::journal::{FIRST_FILE, Paid, SERVERS};
 use super::lost_files::Loss;
-use crate::local::Stops;
-use crate::support::ports::base_port;
-use crate::support::processes::Guest;
-use crate::support::{eventually, run, temp};
+use crate::support::local::Local;
+use crate::support::processes::{Guest, Processes};
+use crate::support::{eventually, run};
 
 const STUB_BYTES: u64 = 128;
 
@@ -207,17 +206,14 @@ fn old_history_moves_and_new_keys_go_on_without_its_volume() {
 
 #[test]
 fn bank_up_finds_a_cold_directory_by_its_link() {
-    let dir = temp();
-    let place = dir.path().join("bank").display().to_string();
-    let _stops = Stops(place.clone());
-    let port = base_port(1).to_string();
-    run(&["init", &place, "--clusters", "1", "--servers", "1", "--base-port", &port]).with_code(0);
+    let local = Processes::builder().servers(1).init();
+    let Local { dir, place, .. } = &local;
     let volume = dir.path().join("volume");
     std::os::unix::fs::symlink(&volume, format!("{place}/S1.cold")).expect("a link");
-    run(&["up", &place]).with_code(0);
-    eventually("a fault", || run(&["status", &place]).out.contains("S1.cold cannot be used").then_some(()));
+    run(&["up", place]).with_code(0);
+    eventually("a fault", || run(&["status", place]).out.contains("S1.cold cannot be used").then_some(()));
     fs::create_dir(&volume).expect("a directory");
-    eventually("the volume", || (run(&["status", &place]).code == Some(0)).then_some(()));
+    eventually("the volume", || (run(&["status", place]).code == Some(0)).then_some(()));
     let names = fs::read_dir(&volume).expect("a directory").flatten().map(|entry| entry.file_name());
     assert_eq!(names.filter(|name| name.as_encoded_bytes().starts_with(b"owner-")).count(), 1);
 }

@@ -104,8 +104,7 @@ fn peers_and_the_console_follow_a_server_that_moves() {
 #[test]
 fn gateways_witnesses_and_programs_follow_servers_that_move() {
     let ports = free_ports(4);
-    let text = config_text(2, &ports[..2]).replace("servers_per_cluster = 3", "servers_per_cluster = 1");
-    let mut all = Processes::of(&text);
+    let mut all = Processes::builder().clusters(2).servers(1).ports(&ports[..2]).prepare();
     all.launch_all(&[1, 2]);
     let program = Bank::connect(&all.path).expect("the bank").with_timeout(LIMIT);
     for server in [1, 2] {
@@ -128,7 +127,7 @@ fn gateways_witnesses_and_programs_follow_servers_that_move() {
 
 #[cfg_attr(feature = "full", test)]
 fn a_broken_configuration_stops_neither_servers_nor_bank_down() {
-    let bank = Local::started();
+    let bank = Processes::builder().accounts(1000).balance(10).up();
     let text = fs::read_to_string(&bank.config).expect("the configuration");
     let sound = put(bank.dir.path(), "sound.toml", &text);
     let status_says = |code: i32, part: &str| {

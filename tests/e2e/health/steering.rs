@@ -80,7 +80,7 @@ fn status_says_when_a_preferred_leader_takes_over_or_why_not() {
 /// No timer of an election expires during this test.
 #[cfg_attr(feature = "full", test)]
 fn followers_replace_a_leader_whose_host_refuses_connections_at_once() {
-    let mut all = Processes::start_clusters(1, |text| text + "[timeouts]\nelection_timeout_ms = 3600000\n");
+    let mut all = Processes::builder().settings("[timeouts]\nelection_timeout_ms = 3600000").start();
     let leader = all.leader(1..=3);
     let follows =
         |server| all.status(server).is_some_and(|status| status.leader == Some(NodeId(leader as u16)));

@@ -93,7 +93,7 @@ fn the_largest_requests_of_the_description_fit_in_any_spelling() {
 
 #[test]
 fn nothing_that_follows_a_closing_request_is_executed() {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let leader = all.leader(1..=3);
     let last = encode("PUT /accounts/last/EUR", &["Connection: close"]);
     keep_sending_after(&all.client_address(leader), &last, &encode("PUT /accounts/more/EUR", &[]));

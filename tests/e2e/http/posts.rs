@@ -104,7 +104,7 @@ fn a_hold_shows_its_state_and_a_capture_says_why_it_fails() {
 /// upgrade.
 #[cfg_attr(feature = "full", test)]
 fn a_post_from_before_level_8_keeps_its_key() {
-    let mut all = Processes::start_with_level(1, 7, |text| text);
+    let mut all = Processes::builder().highest_level(7).start();
     let mut http = Http::to(&all.config, 1);
     let name = name_in(&all, 1);
     http.keyed("new", &format!("PUT /accounts/{name}")).stamp();
@@ -163,7 +163,7 @@ fn of_racing_posts_exactly_one_succeeds() {
 
 #[cfg_attr(feature = "full", test)]
 fn a_post_with_a_key_works_below_level_6() {
-    let all = Processes::start_with_level(1, 5, |text| text);
+    let all = Processes::builder().highest_level(5).start();
     let mut http = Http::to(&all.config, 1);
     let name = name_in(&all, 1);
     http.ask(&format!("PUT /accounts/{name}")).stamp();

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::hold;
 use super::users::{add, connect};
-use crate::requests::three_shards;
+use crate::support::builder::ProcessBuilder;
 use crate::support::ports::free_ports;
 use crate::support::processes::Processes;
 use crate::support::programs::tool;
@@ -26,7 +26,8 @@ fn certificate(all: &Processes, name: &str) -> String {
 }
 
 impl Proxied {
-    fn start(mut all: Processes) -> Proxied {
+    fn start(builder: ProcessBuilder) -> Proxied {
+        let mut all = builder.tls("required").settings("[clients]\nproxies = [\"127.0.0.1\"]").prepare();
         run(&["cert", "create", "--config", &all.path]).with_code(0);
         run(&["cert", "renew", "--config", &all.path, "--host", NAME]).with_code(0);
         for user in ["shop --role transfer --treasury --password", "till --role read --password"] {
@@ -75,13 +76,9 @@ impl Proxied {
     }
 }
 
-fn secured(text: String) -> String {
-    text.replace("[servers]", "tls = \"required\"\n[clients]\nproxies = [\"127.0.0.1\"]\n[servers]")
-}
-
 #[cfg_attr(feature = "full", test)]
 fn interop_a_guesser_behind_nginx_slows_down_only_itself() {
-    let proxied = Proxied::start(three_shards(secured));
+    let proxied = Proxied::start(Processes::builder().clusters(3).servers(1));
     let guesser = ["--interface", "127.0.0.2"];
     for name in 0..60 {
         let refusal =
@@ -106,7 +103,7 @@ fn interop_a_guesser_behind_nginx_slows_down_only_itself() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_nginx_passes_over_a_server_that_hangs_and_repeats_no_write() {
-    let proxied = Proxied::start(Processes::new(1, secured));
+    let proxied = Proxied::start(Processes::builder());
     let ask = |method: &str, path: &str| {
         proxied.curl(
             path,
@@ -127,7 +124,7 @@ fn interop_nginx_passes_over_a_server_that_hangs_and_repeats_no_write() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_nginx_passes_every_request_on_unchanged() {
-    let proxied = Proxied::start(three_shards(secured));
+    let proxied = Proxied::start(Processes::builder().clusters(3).servers(1));
     let Proxied { all, port, .. } = &proxied;
     let dir = all.dir.path();
     let resolve = format!("{NAME}:{port}:127.0.0.1");

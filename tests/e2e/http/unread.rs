@@ -136,7 +136,7 @@ fn refuses_a_burst(address: &str) -> bool {
 /// Starts a cluster whose servers abort if they need more than half of the memory that the
 /// Kubernetes file gives them.
 fn start_with_capped_memory() -> Processes {
-    let mut all = Processes::new(1, |text| text);
+    let mut all = Processes::builder().prepare();
     for server in 1..=3 {
         let plain = all.command(server, "--format");
         let mut capped = Command::new("sh");

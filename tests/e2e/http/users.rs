@@ -9,14 +9,13 @@ use shardpaxosbank::internal::security::certificate::CertificateSubject;
 
 use super::client::{DESCRIPTION, Http, operation};
 use super::{hold, payment};
-use crate::requests::three_shards;
 use crate::support::processes::{Guest, Processes};
 use crate::support::programs::tool;
 use crate::support::{Running, bank, eventually, put, run};
 
 /// Starts a bank with these users, each written as the arguments of `bank user add`.
 pub(super) fn start(users: &[&str]) -> Processes {
-    let mut all = three_shards(|text| text.replace("[servers]", "tls = \"required\"\n[servers]"));
+    let mut all = Processes::builder().clusters(3).servers(1).tls("required").prepare();
     run(&["cert", "create", "--config", &all.path]).with_code(0);
     for user in users {
         add(&all, user, "kä:se");

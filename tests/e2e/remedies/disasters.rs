@@ -15,13 +15,12 @@ use shardpaxosbank::ledger::{Account, Amount, Limit, NamedTransfer, Request, Sta
 use super::{balance, with_bank_installed};
 use crate::export::restore;
 use crate::import::{export, import_text, sorted_accounts};
-use crate::requests::three_running_shards;
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, Running, data, eventually, put, run};
 
 /// Starts a bank with a customer who has no limit, and a shop in another shard.
 fn customer_and_shop() -> (Processes, String, String) {
-    let all = three_running_shards();
+    let all = Processes::builder().clusters(3).servers(1).start();
     let [ann, shop] = [1, 2].map(|shard| name_in(&all, shard));
     let mut guest = Guest::of(&all, 1);
     guest.stamp(&format!("OPEN {ann} LIMIT NONE"));
@@ -184,7 +183,7 @@ fn far_away(server: String) -> (String, Arc<AtomicUsize>) {
 
 /// Starts one cluster, and books about 500 kB.
 fn filled_cluster() -> Processes {
-    let all = Processes::start_clusters(1, |text| text);
+    let all = Processes::builder().start();
     let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let [a, b] =
         ["a", "b"].map(|name| format!("{}/EUR", name.repeat(60)).parse::<Account>().expect("a name"));

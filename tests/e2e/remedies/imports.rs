@@ -2,7 +2,6 @@
 
 use super::{balance, paste};
 use crate::import::{export, import_text};
-use crate::requests::three_patient_shards;
 use crate::support::processes::{Guest, Processes};
 use crate::support::{Ran, run};
 
@@ -30,7 +29,7 @@ const PLAIN: &str = "--counter-account world --column memo=Description --derive-
 
 #[test]
 fn flags_that_a_warning_advises_book_no_row_again() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let fees = "Date,Description,Amount,Fee\n2026-11-02,Sale,40.00,1.00\n2026-11-03,Gift,5.00,0.00\n\
                 2026-11-05,Sale,60.00,2.00\n";
     let card = "Date,Description,Amount\n2026-11-03,Bakery,14.20\n2026-11-15,Repayment,-60.00\n";
@@ -62,7 +61,7 @@ fn flags_that_a_warning_advises_book_no_row_again() {
 /// With the fee taken off, the first row gets the key that the second one had.
 #[test]
 fn a_row_may_get_the_key_of_another_one() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     for (number, (fee, expected)) in [(0, 19_400), (3, 19_100)].into_iter().enumerate() {
         let file = format!("Date,Description,Amount,Fee\n2026-11-02,Sale,100,3\n2026-11-02,Sale,97,{fee}\n");
         let account = format!("shop{number}/EUR");
@@ -74,7 +73,7 @@ fn a_row_may_get_the_key_of_another_one() {
 
 #[test]
 fn a_statement_with_ids_is_corrected_under_derived_keys() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let file = "Id,Date,Amount,Fee\na7,2026-11-02,40.00,1.00\na8,2026-11-03,5.00,0.00\n";
     let flags = "--counter-account world --column key=Id";
     import_statement(&all, file, "me/EUR", flags).with_code(0);
@@ -89,7 +88,7 @@ fn a_statement_with_ids_is_corrected_under_derived_keys() {
 
 #[test]
 fn a_cancelled_row_stays_cancelled_under_other_flags() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let file = "Date,Description,Amount,Fee\n2026-11-02,Rent,-40.00,1.00\n";
     let mut guest = Guest::of(&all, 1);
     guest.stamp("OPEN me/EUR");
@@ -107,7 +106,7 @@ fn a_cancelled_row_stays_cancelled_under_other_flags() {
 
 #[test]
 fn a_swapped_date_is_another_day_if_the_file_shows_its_order() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     for rows in [["04/03/2026", "25/03/2026"], ["03/04/2026", "25/04/2026"]] {
         let file =
             format!("Date,Description,Amount\n{}", rows.map(|day| format!("{day},Gym,-9.00\n")).concat());
@@ -119,7 +118,7 @@ fn a_swapped_date_is_another_day_if_the_file_shows_its_order() {
 /// Each set of flags follows the first one, and the first one follows it.
 #[cfg_attr(feature = "full", test)]
 fn no_change_of_flags_books_a_row_again() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let file = "Id,Day,Cleared,Time,Description,Note,Gross,Fee,Net\n\
                 a7,03/04/2026,05/04/2026,10:15,Lunch,card,-1200,100,-1300\n\
                 a8,03/04/2026,05/04/2026,11:40,Lunch,card,-1200,100,-1300\n\
@@ -164,7 +163,7 @@ fn no_change_of_flags_books_a_row_again() {
 
 #[test]
 fn other_decimals_are_noticed_in_a_list_of_transfers() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let rows = (0..120).map(|n| format!("world/EUR,user{n}/EUR,25,2026-11-02\n"));
     let file = format!("from,to,amount,date\n{}", rows.collect::<String>());
     let flags = ["--derive-keys", "--open-missing", "0", "--keep-going"];
@@ -179,7 +178,7 @@ fn other_decimals_are_noticed_in_a_list_of_transfers() {
 
 #[test]
 fn another_column_of_receivers_is_noticed() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let file = "from,to,agent,amount,date\nshop/EUR,ann/EUR,bob/EUR,25,2026-11-02\n";
     let flags = ["--derive-keys", "--open-missing", "none"];
     import_text(&all, file, &flags).with_code(0);
@@ -192,7 +191,7 @@ fn another_column_of_receivers_is_noticed() {
 
 #[test]
 fn further_payments_of_the_same_day_are_booked() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let file = |row: &str| format!("Date,Description,Amount\n2026-11-02,{row}\n");
     for row in ["Coffee,-3.50", "Coffee,-4.00", "Tea,-3.50"] {
         import_statement(&all, &file(row), "me/EUR", PLAIN).with_code(0);
@@ -210,7 +209,7 @@ fn further_payments_of_the_same_day_are_booked() {
 
 #[test]
 fn a_pending_row_that_was_booked_can_be_taken_back() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let file =
         "Date,Description,Amount,Status\n2026-11-02,Rent,-9.00,Completed\n2026-11-03,Hotel,-5.00,Pending\n";
     let first = import_statement(&all, file, "me/EUR", PLAIN).with_code(0);
@@ -225,7 +224,7 @@ fn a_pending_row_that_was_booked_can_be_taken_back() {
 
 #[test]
 fn a_statement_with_long_ids_gets_flags_that_work() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let [one, two, three] = ["a", "b", "c"].map(|end| format!("{}{end}", "X7".repeat(117)));
     let file = |name: &str, ids: [&String; 2]| {
         let rows = ids.map(|id| format!("{id},2026-11-02,Coffee,-3.50\n"));
@@ -252,7 +251,7 @@ fn a_statement_with_long_ids_gets_flags_that_work() {
 
 #[test]
 fn the_bank_may_be_named_after_a_request() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let client = |words: &str| run(&Vec::from_iter(format!("client {words}").split(' ')));
     let config = &all.path;
 
@@ -275,7 +274,7 @@ fn resaved(cell: &str) -> String {
 
 #[test]
 fn an_export_pays_nothing_after_a_spreadsheet_has_saved_it() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let keys = ["2026.10", "1.50", "401237e2", "007", "17", "true", "MARCH1", "3-1", "order-1"];
     let mut guest = Guest::of(&all, 1);
     guest.stamp("OPEN a/EUR");

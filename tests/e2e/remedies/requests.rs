@@ -4,7 +4,6 @@ use serde_json::json;
 
 use super::balance;
 use crate::http::client::{Http, Response};
-use crate::requests::{three_patient_shards, three_running_shards};
 use crate::support::eventually;
 use crate::support::processes::{Guest, Processes, name_in};
 
@@ -68,7 +67,7 @@ fn run_all(all: &Processes, requests: &[String]) {
 
 #[test]
 fn a_refused_payment_is_retried_or_replaced() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let causes = [
         ("INSUFFICIENT", "LIMIT ann 0", "LIMIT ann NONE"),
         ("FROZEN", "FREEZE ann", "UNFREEZE ann"),
@@ -109,7 +108,7 @@ fn a_refused_payment_is_retried_or_replaced() {
 /// A transaction in doubt has locked the customer's money, and its other shard does not answer.
 #[test]
 fn a_temporary_error_and_an_unknown_outcome_are_retried_under_their_keys() {
-    let all = three_running_shards();
+    let all = Processes::builder().clusters(3).servers(1).start();
     let [ann, shop] = [1, 2].map(|shard| name_in(&all, shard));
     run_all(&all, &[format!("OPEN {ann} LIMIT 100"), format!("OPEN {shop}")]);
     let [mut first, mut second] = [1, 1].map(|server| Http::to(&all.config, server));
@@ -136,7 +135,7 @@ fn a_temporary_error_and_an_unknown_outcome_are_retried_under_their_keys() {
 
 #[test]
 fn a_key_of_an_account_that_was_never_opened_is_cancelled() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     for steps in 0..=4 {
         let ann = format!("ann{steps}/EUR");
         let deposit = payment("world/EUR", &ann, 100);
@@ -157,7 +156,7 @@ fn a_key_of_an_account_that_was_never_opened_is_cancelled() {
 /// second one has come from an escrow account that is closed.
 #[test]
 fn a_refused_reversal_is_replaced_by_a_transfer() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     let stories = [
         (
             "TRANSACT ann KEY pay TRANSFER other ann 600 TRANSFER ann shop 600",
@@ -206,7 +205,7 @@ fn a_refused_reversal_is_replaced_by_a_transfer() {
 
 #[test]
 fn a_capture_above_its_hold_is_lowered_or_replaced() {
-    let all = three_patient_shards();
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     for steps in 0..=3 {
         let [ann, shop] = ["ann", "shop"].map(|name| format!("{name}{steps}/EUR"));
         let named = |request: &str| request.replace("ann", &ann).replace("shop", &shop);

@@ -1,7 +1,7 @@
 //! Locks and the write-ahead log, as the prompt shows them.
 
 use super::tour::assert_in_order;
-use crate::local::Local;
+use crate::support::processes::Processes;
 use crate::support::{put, run, temp, typed};
 
 fn at_prompt(flags: &[&str], commands: &str) -> String {
@@ -178,7 +178,7 @@ fn a_typed_transfer_does_not_reset_the_bank() {
 
 #[cfg_attr(feature = "full", test)]
 fn processes_show_their_records_ballots_and_contact_servers() {
-    let servers = Local::started();
+    let servers = Processes::builder().accounts(1000).balance(10).up();
     let file = put(
         servers.dir.path(),
         "sets.csv",

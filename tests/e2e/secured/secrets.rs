@@ -9,17 +9,16 @@ use std::process::Command;
 use shardpaxosbank::internal::security::certificate;
 use shardpaxosbank::internal::security::users::Users;
 
-use super::{Encrypted, add_user, secured, start};
-use crate::local::Stops;
+use super::{Encrypted, add_user, start};
+use crate::support::local::Stops;
 use crate::support::ports::base_port;
-use crate::support::ports::free_ports;
 use crate::support::processes::Processes;
 use crate::support::programs::tool;
 use crate::support::{Ran, Running, bank, data, eventually, run, temp};
 
 /// A secured bank whose servers do not run.
 pub(super) fn stopped() -> Processes {
-    let mut all = Processes::of(&secured(1, &free_ports(3), "required"));
+    let mut all = Processes::builder().tls("required").prepare();
     command(&all, "cert create").with_code(0);
     all.launch_all(&[1]);
     all.kill(1);

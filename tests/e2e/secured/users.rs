@@ -11,8 +11,7 @@ use shardpaxosbank::internal::security::certificate;
 use shardpaxosbank::types::NodeId;
 
 use super::secrets::{command, copy_certificate};
-use super::{Encrypted, add_user, config_of, secured};
-use crate::support::ports::free_ports;
+use super::{Encrypted, add_user, config_of};
 use crate::support::processes::Processes;
 use crate::support::{LIMIT, Ran, Running, bank, eventually, run};
 
@@ -22,9 +21,8 @@ struct Machines(Processes);
 impl Machines {
     /// Prepares three servers in so many clusters, with the operator `admin`, and `shop`.
     fn new(clusters: u16) -> Machines {
-        let size = format!("servers_per_cluster = {}", 3 / clusters);
-        let text = secured(clusters, &free_ports(3), "required").replace("servers_per_cluster = 3", &size);
-        let all = Machines(Processes::of(&text));
+        let all =
+            Machines(Processes::builder().clusters(clusters).servers(3 / clusters).tls("required").prepare());
         command(&all.0, "cert create").with_code(0);
         command(&all.0, "user add admin --role operator --offline").with_code(0);
         let said = command(&all.0, "user add shop --role transfer").with_code(0).out;

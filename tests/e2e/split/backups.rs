@@ -5,16 +5,16 @@ use super::*;
 
 #[cfg_attr(feature = "full", test)]
 fn a_backup_follows_a_bank_through_its_split() {
-    let bank = Growing::start(&["--servers", "1"]);
-    let [copy, plain, again, before] =
-        ["copy", "plain", "again", "before"].map(|name| bank.dir.path().join(name).display().to_string());
+    let bank = Growing::start(Processes::builder().servers(1));
+    let [copy, plain, again, before] = ["copy", "plain", "again", "before"]
+        .map(|name| bank.local.dir.path().join(name).display().to_string());
     let _stops = [&again, &before].map(|place| Stops(place.clone()));
     let fetch = |config: &str| run(&["backup", "--config", config, "--to", &copy]);
     for name in 'a'..='h' {
         bank.says(&format!("client open {name}/EUR limit 9"), 0, "");
     }
     bank.says("add C2", 0, "Added C2");
-    let made = fetch(&bank.place).with_code(0);
+    let made = fetch(&bank.local.place).with_code(0);
     assert!(
         !made.out.contains("D2:") && !made.err.contains("S2"),
         "C2 is down, but does not count: {made:?}"
@@ -23,7 +23,7 @@ fn a_backup_follows_a_bank_through_its_split() {
 
     bank.stop_and_start();
     bank.says("split C1 C2 --yes", 0, "The split is complete");
-    let made = fetch(&bank.place).with_code(0).out;
+    let made = fetch(&bank.local.place).with_code(0).out;
     assert!(made.contains("D2:") && made.contains("8 named accounts"), "{made}");
     bank.run("down", &[]).with_code(0);
     assert!(

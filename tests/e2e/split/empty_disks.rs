@@ -11,7 +11,7 @@ use super::*;
 impl Growing {
     /// A bank of one server with eight accounts, and an added cluster that runs.
     fn with_added_cluster() -> Growing {
-        let bank = Growing::start(&["--servers", "1"]);
+        let bank = Growing::start(Processes::builder().servers(1));
         for name in 'a'..='h' {
             bank.says(&format!("client open {name}/EUR"), 0, "");
         }
@@ -115,8 +115,8 @@ fn an_empty_child_is_a_fault_and_does_not_displace_the_real_one() {
 #[cfg_attr(feature = "full", test)]
 fn a_child_that_is_lost_before_its_cut_is_founded_again() {
     let bank = Growing::with_added_cluster();
-    let copy = bank.dir.path().join("copy").display().to_string();
-    let backup = || run(&["backup", "--config", &bank.place, "--to", &copy]).with_code(0);
+    let copy = bank.local.dir.path().join("copy").display().to_string();
+    let backup = || run(&["backup", "--config", &bank.local.place, "--to", &copy]).with_code(0);
     bank.count_child();
     assert!(backup().out.contains("D2:"));
     // A server that stops tells its witnesses how far it has got.
@@ -129,7 +129,7 @@ fn a_child_that_is_lost_before_its_cut_is_founded_again() {
     bank.deposit_everywhere("without");
     assert!(backup().err.contains("D2 cannot be read, but has no accounts yet"));
     run(&["backup", "verify", &copy]).with_code(0);
-    let again = bank.dir.path().join("again").display().to_string();
+    let again = bank.local.dir.path().join("again").display().to_string();
     run(&["restore", &copy, "--to", &again]).with_code(0);
 
     let child = bank.format("S2");
@@ -148,11 +148,7 @@ fn a_child_that_is_lost_before_its_cut_is_founded_again() {
 
 #[cfg_attr(feature = "full", test)]
 fn an_audit_fails_for_a_founder_that_was_emptied() {
-    let dir = temp();
-    let place = dir.path().join("bank").display().to_string();
-    let two = Growing { _stops: Stops(place.clone()), dir, place, base_port: base_port(2) };
-    two.run("init", &["--clusters", "2", "--servers", "1", "--base-port", &two.base_port.to_string()])
-        .with_code(0);
+    let two = Growing { local: Processes::builder().clusters(2).servers(1).init() };
     two.run("up", &[]).with_code(0);
     for name in 'a'..='h' {
         two.says(&format!("client open {name}/EUR"), 0, "");
@@ -172,13 +168,13 @@ fn an_audit_fails_for_a_founder_that_was_emptied() {
     two.eventually_says("status", 1, "D2 had decided slot");
     two.says("audit", 1, "D2 had decided slot");
     drop((first, empty));
-    let said = run(&["audit", "--dirs", &two.place]).with_code(1).out;
+    let said = run(&["audit", "--dirs", &two.local.place]).with_code(1).out;
     assert!(said.contains("other servers remember that it decided slot"), "{said}");
 }
 
 #[cfg_attr(feature = "full", test)]
 fn a_child_that_keeps_one_of_three_disks_before_its_cut_needs_no_recovery() {
-    let bank = Growing::start(&[]);
+    let bank = Growing::start(Processes::builder());
     bank.says("add C2", 0, "Added C2");
     bank.stop_and_start();
     let replace = |servers: &[u16]| {

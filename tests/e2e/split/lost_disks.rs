@@ -1,7 +1,8 @@
 //! `bank recover` after either side of a split has lost all its disks.
 
 use super::Growing;
-use crate::local::Stops;
+use crate::support::local::Stops;
+use crate::support::processes::Processes;
 use crate::support::{put, run};
 
 /// Seven accounts pay 1 each to `a/EUR`, unless they have done so under this key.
@@ -13,26 +14,26 @@ fn pay(place: &str, key: &str) {
 
 #[cfg_attr(feature = "full", test)]
 fn each_side_of_a_cut_comes_back_from_the_other() {
-    let grown = Growing::start(&["--servers", "1"]);
-    let beside = |name: &str| grown.dir.path().join(name).display().to_string();
+    let grown = Growing::start(Processes::builder().servers(1));
+    let beside = |name: &str| grown.local.dir.path().join(name).display().to_string();
     for name in 'a'..='h' {
         grown.says(&format!("client open {name}/EUR limit 9"), 0, "");
     }
-    let hashes = put(grown.dir.path(), "audit.txt", &grown.run("audit", &[]).with_code(0).out);
+    let hashes = put(grown.local.dir.path(), "audit.txt", &grown.run("audit", &[]).with_code(0).out);
     let backup = beside("backup");
-    run(&["backup", "--config", &grown.place, "--to", &backup]).with_code(0);
+    run(&["backup", "--config", &grown.local.place, "--to", &backup]).with_code(0);
     grown.says("add C2", 0, "Added C2");
     grown.stop_and_start();
-    pay(&grown.place, "before");
+    pay(&grown.local.place, "before");
     grown.run("split", &["C1", "C2", "--yes"]).with_code(0);
-    pay(&grown.place, "after");
+    pay(&grown.local.place, "after");
     grown.run("down", &[]).with_code(0);
-    run(&["audit", "--dirs", &grown.place, "--since", &hashes]).with_code(0);
+    run(&["audit", "--dirs", &grown.local.place, "--since", &hashes]).with_code(0);
 
     for (survivor, lost) in [("S1", "D2"), ("S2", "D1")] {
         let left = grown.file(survivor);
         let to = beside(survivor);
-        let report = run(&["recover", "--config", &grown.place, &left, &backup, "--to", &to, "--yes"])
+        let report = run(&["recover", "--config", &grown.local.place, &left, &backup, "--to", &to, "--yes"])
             .with_code(0)
             .out;
         assert!(report.contains(&format!("extended: {lost}")), "{report}");

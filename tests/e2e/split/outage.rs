@@ -5,11 +5,12 @@ use shardpaxosbank::ledger::Account;
 use shardpaxosbank::types::ShardId;
 
 use super::Growing;
+use crate::support::processes::Processes;
 use crate::support::{Running, bank, eventually};
 
 #[cfg_attr(feature = "full", test)]
 fn an_added_cluster_takes_writes_without_the_founding_one() {
-    let grown = Growing::start(&["--servers", "1"]);
+    let grown = Growing::start(Processes::builder().servers(1));
     grown.says("add C2", 0, "Added C2");
     grown.stop_and_start();
     grown.says("split C1 C2 --yes", 0, "The split is complete");
@@ -18,7 +19,7 @@ fn an_added_cluster_takes_writes_without_the_founding_one() {
     let mut child = Running::start(bank(&[
         "node",
         "--config",
-        &grown.place,
+        &grown.local.place,
         "--server",
         "S2",
         "--data-dir",

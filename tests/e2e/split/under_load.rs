@@ -15,9 +15,10 @@ use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Selection, Stamp};
 use shardpaxosbank::types::ShardId;
 
 use super::Growing;
-use crate::local::Stops;
 use crate::support::load::pause;
+use crate::support::local::Stops;
 use crate::support::ports::base_port;
+use crate::support::processes::Processes;
 use crate::support::{LIMIT, Running, bank, eventually, put, run, temp};
 
 const ACCOUNTS: u64 = 64;
@@ -87,7 +88,7 @@ impl Growing {
 
     /// Starts a split, and waits until it says these words.
     fn split_until(&self, parent: &str, child: &str, words: &str) -> Running {
-        let mut split = Running::start(bank(&["split", &self.place, parent, child, "--yes"]));
+        let mut split = Running::start(bank(&["split", &self.local.place, parent, child, "--yes"]));
         split.complains_of(words);
         split
     }
@@ -148,10 +149,11 @@ fn check_books(config: &str, stamps: &[Stamp]) {
 
 /// An operator whose file lists only C1 removes a user, and the added clusters learn of it (U1).
 fn check_removal_of_a_user(grown: &Growing) {
-    let added = run(&["user", "add", "shop", "--role", "read", "--config", &grown.place]).with_code(0).out;
+    let added =
+        run(&["user", "add", "shop", "--role", "read", "--config", &grown.local.place]).with_code(0).out;
     assert!(added.contains("All 12 servers have the change"), "{added}");
     let serving = || {
-        let mut status = bank(&["status", &grown.place, "--json"]);
+        let mut status = bank(&["status", &grown.local.place, "--json"]);
         status.env("BANK_USER", "shop");
         Running::start(status).finish().out.matches("\"role\"").count()
     };
@@ -169,14 +171,14 @@ fn check_removal_of_a_user(grown: &Growing) {
 
 #[cfg_attr(feature = "full", test)]
 fn a_secured_bank_grows_to_four_clusters_and_loses_nothing() {
-    let grown = Growing::start(&["--tls"]);
+    let grown = Growing::start(Processes::builder().tls("required"));
     let config = grown.file("cluster.toml");
     let client = Bank::connect(&config).expect("a bank");
     for number in 0..ACCOUNTS {
         client.execute(Request::open(&account(number), Limit::NONE)).expect("an account");
     }
     let mut stamps = pay(&client.with_timeout(LIMIT), 0..HISTORY);
-    let first_audit = put(grown.dir.path(), "audit.txt", &grown.run("audit", &[]).with_code(0).out);
+    let first_audit = put(grown.local.dir.path(), "audit.txt", &grown.run("audit", &[]).with_code(0).out);
 
     let has_grown = AtomicBool::new(false);
     let has_paid = AtomicBool::new(false);
@@ -208,7 +210,7 @@ fn a_secured_bank_grows_to_four_clusters_and_loses_nothing() {
     check_removal_of_a_user(&grown);
     grown.run("audit", &["--since", &first_audit]).with_code(0);
 
-    let [copy, again] = ["copy", "again"].map(|name| grown.dir.path().join(name).display().to_string());
+    let [copy, again] = ["copy", "again"].map(|name| grown.local.dir.path().join(name).display().to_string());
     run(&["backup", "--config", &config, "--to", &copy]).with_code(0);
     grown.says("down", 0, "12 servers have stopped");
     run(&["restore", &copy, "--to", &again]).with_code(0);

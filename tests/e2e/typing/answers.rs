@@ -111,7 +111,7 @@ impl Drop for End<'_> {
 
 #[cfg_attr(feature = "full", test)]
 fn the_prompt_of_a_busy_bank_shows_its_rates_and_no_wrong_total() {
-    let mut all = Processes::start_clusters(2, |text| text);
+    let mut all = Processes::builder().clusters(2).start();
     let mut screen = Screen::start(bank(&["client", "--config", &all.path]), all.dir.path());
     screen.wait_for("bank> ");
     let right = "Total: 2000 units, as when the bank began.";

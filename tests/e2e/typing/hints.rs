@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use anstream::adapter::strip_str;
 
 use super::Screen;
-use crate::local::Local;
+use crate::support::processes::Processes;
 use crate::support::{Running, bank, data, put, temp};
 
 /// The commands in the lines of hints, which have two spaces before them and at least two after.
@@ -127,7 +127,7 @@ fn hints_fit_what_a_file_has_left() {
 
 #[cfg_attr(feature = "full", test)]
 fn the_hints_for_running_servers_work() {
-    let servers = Local::started();
+    let servers = Processes::builder().accounts(1000).balance(10).up();
     let typed = follow_all(&["client", "--config", &servers.config], false);
     assert_offered(&typed, &["status", "transfer 1 2 1", "open alice/EUR"]);
 }
