@@ -1,8 +1,8 @@
 //! The bank: the deterministic state machine to which every server of a shard applies its log.
 //!
-//! [`Bank::apply`] is the only function that changes the state of a running shard. It runs when a
-//! slot is decided, so all servers check locks, balances and ids in the same order with the same
-//! result (P4). A prepared transaction locks its accounts until its outcome is applied. With
+//! [`Bank::apply`] changes the state of a running shard, unless a snapshot replaces it. It runs
+//! when a slot is decided, so all servers check locks, balances and ids in the same order with the
+//! same result (P4). A prepared transaction locks its accounts until its outcome is applied. With
 //! exclusive locks, no other transaction may use these accounts meanwhile. With shared locks,
 //! others may, as long as the available balance allows it. A transaction that may not use an
 //! account aborts at once, because nothing may wait inside the log.

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::base::clock::Clock;
 use crate::base::config::{Settings, limits};
-use crate::base::os::socket_of;
+use crate::base::os::{flush, socket_of};
 use crate::base::types::{NodeId, Origin};
 use crate::cli::own_address::{self, Bound};
 use crate::client::cluster_config::{self, ClusterConfig};
@@ -96,6 +96,12 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         wal.set_held_level(args.hold_level).or_usage("--hold-level")?;
     }
     protect(&args.data_dir, &config.context);
+    if flush::is_skipped() {
+        log::warn!(
+            "{server} does not sync its files, because BANK_TEST_FLUSHES is set: a power failure can lose \
+             confirmed transfers; unset the variable outside of tests"
+        );
+    }
     let (control, commands) = crossbeam::channel::unbounded();
     let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
     let stop = control.clone();

@@ -144,3 +144,19 @@ fn only_an_unoptimised_build_skips_flushes_and_only_for_the_exact_phrase() {
         assert_eq!(drive.exists(), value == "1" || env!("OPT_LEVEL") != "0", "{value}");
     }
 }
+
+#[test]
+fn a_server_warns_at_its_start_if_it_skips_flushes() {
+    for value in ["1", "skip-and-risk-losing-data"] {
+        let all = Processes::builder().clusters(1).prepare();
+        let mut command = all.command(1, "--format");
+        command.env("BANK_TEST_FLUSHES", value);
+        let mut server = Running::start(command);
+        assert!(server.line().is_some_and(|line| line.contains("listens on")));
+
+        server.interrupt();
+        let ran = server.finish();
+        let skips = value != "1" && env!("OPT_LEVEL") == "0";
+        assert_eq!(ran.err.contains("S1 does not sync its files"), skips, "{value}: {ran:?}");
+    }
+}

@@ -13,7 +13,8 @@ use std::io;
 use std::path::Path;
 use std::sync::LazyLock;
 
-fn is_skipped() -> bool {
+/// Whether this process skips its flushes.
+pub(crate) fn is_skipped() -> bool {
     static IS_REQUESTED: LazyLock<bool> = LazyLock::new(|| {
         std::env::var_os("BANK_TEST_FLUSHES").is_some_and(|value| value == "skip-and-risk-losing-data")
     });
