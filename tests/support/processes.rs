@@ -10,7 +10,7 @@ use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::admin::status::ServerRole;
 use shardpaxosbank::internal::admin::status::Status;
-use shardpaxosbank::internal::cluster_config::{self, ClusterConfig};
+use shardpaxosbank::internal::cluster_config::ClusterConfig;
 use shardpaxosbank::internal::resp::reply_reader::read_token;
 use shardpaxosbank::ledger::{Account, Stamp};
 use shardpaxosbank::types::{NodeId, ShardId};
