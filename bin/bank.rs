@@ -43,8 +43,8 @@ use shardpaxosbank::internal::operate::grow;
 use shardpaxosbank::internal::operate::init::{self, InitArgs};
 use shardpaxosbank::internal::print;
 use shardpaxosbank::internal::runner::RunOptions;
+use shardpaxosbank::internal::set_file::Commas;
 use shardpaxosbank::internal::sim::soak::{self, SoakPlan};
-use shardpaxosbank::testset::Commas;
 use shardpaxosbank::types::{AccountId, MAX_KEY_BYTES};
 
 use crate::request::Request;

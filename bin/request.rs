@@ -5,7 +5,7 @@ use clap::Subcommand;
 use shardpaxosbank::internal::cli::client::ClientRequest;
 use shardpaxosbank::internal::coordinator::{NumberedRequest, Op};
 use shardpaxosbank::internal::grammar::{DEFAULT_HISTORY_COUNT, Numbered, parse_key};
-use shardpaxosbank::testset;
+use shardpaxosbank::internal::set_file;
 use shardpaxosbank::types::{AccountId, KeyText, MAX_HISTORY, MAX_RESERVATION_SECONDS, Transfer, TxnId};
 
 use crate::BadValue;
@@ -35,7 +35,7 @@ pub enum Request {
     /// Make several transfers together or not at all. The exit codes are those of `transfer`.
     Transaction {
         /// The transfers, such as 100,501,8 100,1501,3
-        #[arg(required = true, value_name = "FROM,TO,AMOUNT", value_parser = testset::transfer)]
+        #[arg(required = true, value_name = "FROM,TO,AMOUNT", value_parser = set_file::transfer)]
         transfers: Vec<Transfer>,
         /// SESSION:SEQUENCE, one id for the whole list, which makes it safe to retry.
         #[arg(long, value_parser = transaction)]

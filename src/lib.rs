@@ -118,8 +118,7 @@ mod operate;
 #[cfg(feature = "server")]
 mod runner;
 #[cfg(feature = "server")]
-#[doc(hidden)]
-pub mod set_file;
+mod set_file;
 #[cfg(feature = "server")]
 mod sim;
 
@@ -131,7 +130,7 @@ pub mod lab {
 }
 #[doc(hidden)]
 #[cfg(feature = "server")]
-pub use crate::set_file as testset;
+pub use set_file::released as testset;
 #[doc(hidden)]
 #[cfg(feature = "server")]
 pub use sim::{serializability as history, workload};
@@ -159,6 +158,7 @@ pub mod internal {
     expose!(clock in base, codec in base, data_files in support, exit in terminal, metrics in support);
     expose!(print in terminal, authority in transport, cluster_config in client);
     expose!(vec_map in base, admin in transport, security in net, relay in client, resp in protocols, trace);
+    expose!(set_file);
     pub mod grammar {
         pub use crate::ledger::grammar::numbered::{DEFAULT_HISTORY_COUNT, Numbered, parse_key};
         pub use crate::ledger::grammar::usage::names_of_writes;

@@ -15,7 +15,7 @@ use crate::cli::output::performance::Overview;
 use crate::runner::cluster::{DataDir, ThreadFleet};
 use crate::runner::reset::Period;
 use crate::runner::{Factory, RunOptions, Runner};
-use crate::set_file::{Set, SetCommand, SetFile, SetRow};
+use crate::set_file::{Set, SetCommand, SetRow};
 use crate::terminal::exit::CommandError;
 use crate::terminal::print::waiting;
 
@@ -40,7 +40,7 @@ pub(super) fn measure(topology: Topology, interrupt: Receiver<()>) -> Result<Str
     while runner.figures().span < DURATION {
         used = used.min(accounts.len());
         let set = pairs(&topology, &accounts[..used]);
-        if runner.run_set_of(&SetFile::default(), &set)?.performance.committed == 0 {
+        if runner.run_set(&set)?.performance.committed == 0 {
             break;
         }
         // The next set pays the money back.

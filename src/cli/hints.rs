@@ -6,7 +6,7 @@
 use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::cli::build;
 use crate::runner::Runner;
-use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
+use crate::runner::report::{RowOutcome, ServerState, SetReport};
 use crate::set_file::accounts_of;
 use crate::terminal::print;
 use crate::terminal::print::layout::{Tone, cluster, count, stack};
@@ -127,8 +127,8 @@ fn plain_transfer(Transfer { from, to, amount }: Transfer) -> Hint {
 
 /// Returns the first two accounts of the set's last committed transaction.
 fn last_accounts(set: &SetReport) -> Vec<AccountId> {
-    let committed = set.results.iter().rev().filter(|row| row.outcome == RowOutcome::Committed);
-    let transfers = committed.filter_map(RowReport::transfers).next().unwrap_or_default();
+    let last = set.results.iter().rfind(|row| row.outcome == RowOutcome::Committed);
+    let transfers = last.map(|row| row.command.listed_transfers()).unwrap_or_default();
     accounts_of(&transfers).take(2).collect()
 }
 

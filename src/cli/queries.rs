@@ -73,8 +73,7 @@ pub(crate) fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<S
 /// file.
 pub(crate) fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, CommandError> {
     runner.catch_up()?;
-    let used: BTreeSet<AccountId> =
-        file.sets.iter().flat_map(|set| file.all_transfer_accounts(set)).collect();
+    let used: BTreeSet<AccountId> = file.sets.iter().flat_map(|set| set.all_transfer_accounts()).collect();
     let servers: Vec<NodeId> = runner.topology().roster().servers().collect();
     let mut has_others = false;
     let table = side_by_side(runner, &servers, RowLimit::Abridged, |transfer| {

@@ -25,7 +25,8 @@ use crate::runner::json::SetJson;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
 use crate::runner::{Factory, RunOptions, Runner, tracing};
 use crate::set_file::{
-    self, Commas, LeftOutSet, MistakeAtLine, ParseError, ReportNote, RowMistake, SetFile, parse_sets,
+    self, Commas, LeftOutSet, MistakeAtLine, ParseError, ReportNote, RowMistake, SetCommand, SetFile,
+    parse_sets,
 };
 use crate::terminal::exit::{CommandError, Exit, ResultExt, after_output};
 use crate::terminal::print::{self, layout};
@@ -203,7 +204,8 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
     if options.apply_reshard && config.is_some() {
         return Err(CommandError::usage(crate::runner::reshard::NEEDS_THREADS).about("--apply-reshard"));
     }
-    if !file.partitions.is_empty() && config.is_some() {
+    let changes_links = |row: &SetCommand| matches!(row, SetCommand::Partition(_) | SetCommand::Heal);
+    if config.is_some() && file.commands().any(changes_links) {
         return Err(CommandError::usage(crate::runner::partition::NEEDS_THREADS).about(&name));
     }
     if options.apply_reshard {
@@ -354,7 +356,7 @@ fn run_all(
             Some(note) => print::line(layout::fold(&note))?,
             None => {}
         }
-        let mut report = runner.run_set_of(file, set)?;
+        let mut report = runner.run_set(set)?;
         if as_json {
             report.reshard = file
                 .requested_reports(set)
@@ -400,11 +402,11 @@ fn after_set(report: &SetReport, with_balances: bool) -> String {
     let mut parts = vec![tables::outcomes(report)];
     let may_change = |row: &&RowReport| matches!(row.outcome, RowOutcome::Committed | RowOutcome::Unknown);
     let mut accounts = BTreeSet::new();
-    for transfers in report.results.iter().filter(may_change).filter_map(RowReport::transfers) {
-        accounts.extend(set_file::accounts_of(&transfers));
+    for row in report.results.iter().filter(may_change).filter(|row| row.command.is_write()) {
+        accounts.extend(row.command.accounts());
     }
     for late in report.resolved.iter().filter(|late| late.outcome == RowOutcome::Committed) {
-        accounts.extend(set_file::accounts_of(&late.transfers));
+        accounts.extend(late.command.accounts());
     }
     let mut changed = report.modified.clone();
     changed.retain(|account, _| accounts.contains(account));

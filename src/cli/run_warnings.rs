@@ -2,7 +2,7 @@
 
 use crate::base::config::{Locks, Topology};
 use crate::runner::{RunOptions, Runner};
-use crate::set_file::{Conflict, ReportNote, SetFile};
+use crate::set_file::{Conflict, ReportNote, SetCommand, SetFile};
 use crate::terminal::print;
 use crate::terminal::print::layout;
 
@@ -59,7 +59,7 @@ pub(super) fn note_lock_flags(
     }
     let conflict = file.first_conflict(topology, options.reset_each_set, options.in_flight);
     let Some(Conflict { set, rows: [first, second], account }) = conflict else {
-        if is_exclusive && file.coordinator_failures.is_empty() {
+        if is_exclusive && !file.commands().any(|row| matches!(row, SetCommand::FailCoordinator(..))) {
             print::note(format_args!(
                 "note: {name}: --locks exclusive alone changes no outcome, because rows that share an account \
                  keep their order; --race lifts that order"

@@ -6,15 +6,16 @@
 //! ended, the runner waits until the shards have finished the orphan. If a missing majority
 //! prevents that, the locks stay, and the runner waits again when that majority returns.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::waiting::Wait;
 use super::{CoordinatorCommand, Runner, SetRun, start_coordinator};
-use crate::base::types::{AccountId, ShardId, TxnId};
+use crate::base::types::{AccountId, ShardId, Transfer, TxnId};
 use crate::coordinator::ShardReach;
 use crate::runner::coordinator_thread::{CoordinatorThread, PlannedCrash};
 use crate::runner::report::{CoordinatorFailure, RowOutcome, RowRefusal, Scope};
-use crate::set_file::{CrashPoint, Set, accounts_of};
+use crate::set_file::{CrashPoint, Set, SetCommand, accounts_of};
 use crate::terminal::exit::{CommandError, Exit};
 use crate::terminal::print;
 use crate::transport::admin::command::{AdminCommand, AdminReport};
@@ -73,6 +74,7 @@ impl Runner {
         &mut self,
         run: &mut SetRun<'_>,
         point: CrashPoint,
+        transfers: &Arc<[Transfer]>,
     ) -> Result<(), CommandError> {
         // Earlier transfers finish first, so that they do not lose their coordinator as well.
         self.barrier(false)?;
@@ -83,7 +85,7 @@ impl Runner {
         };
 
         self.servers.fleet.pause_recovery(true);
-        let result = self.run_until_crash(run, point);
+        let result = self.run_until_crash(run, point, transfers);
         self.servers.fleet.pause_recovery(self.paused_orphan().is_some());
 
         let Some(survivor) = survivor else { return result };
@@ -104,9 +106,13 @@ impl Runner {
         Ok(earlier)
     }
 
-    fn run_until_crash(&mut self, run: &mut SetRun<'_>, point: CrashPoint) -> Result<(), CommandError> {
-        let row = self.pending_row(run.results.len() + 1, &run.rest()[0], run.file);
-        let transfers = row.transfers().expect("only transfers have a coordinator that dies");
+    fn run_until_crash(
+        &mut self,
+        run: &mut SetRun<'_>,
+        point: CrashPoint,
+        transfers: &Arc<[Transfer]>,
+    ) -> Result<(), CommandError> {
+        let row = self.pending_row(run.results.len() + 1, SetCommand::of_transfers(transfers));
         let only_shard =
             self.servers.shard_of(transfers[0].from).filter(|_| point == CrashPoint::AfterOneVote);
         let tag = self.next_tag;
@@ -120,17 +126,21 @@ impl Runner {
                 row.n
             ));
         }
-        let Some(id) = self.run_rows(1, run)? else { return Ok(()) };
+
+        let Some(id) = self.run_rows(1, run)? else {
+            // The coordinator lives, so the row is reported without `CF`.
+            run.results[row.n - 1].command = row.command;
+            return Ok(());
+        };
         let death = Instant::now();
-        run.results[row.n - 1].crash = Some(point);
         self.replace_coordinator(run.set)?;
 
-        let participants = Vec::from_iter(self.shards_of(&transfers).unwrap_or_default());
+        let participants = Vec::from_iter(self.shards_of(&row.command).unwrap_or_default());
         let is_unasked = |shard: &ShardId| only_shard.is_some_and(|only| only != *shard);
         let state = CoordinatorFailure {
             set: run.number,
             n: row.n,
-            transfers,
+            transfers: transfers.clone(),
             unasked: participants.iter().copied().filter(is_unasked).collect(),
             voted_yes: Vec::new(),
             holders: participants.clone(),
@@ -155,12 +165,12 @@ impl Runner {
             report.waited = begun.elapsed();
             let mut accounts: Vec<AccountId> = accounts_of(&report.transfers).collect();
             for (n, row) in (run.results.len() + 1..).zip(run.rest()) {
-                let needed = run.file.accounts(row);
+                let needed = Vec::from_iter(row.command.accounts());
                 if accounts.extract_if(.., |account| needed.contains(account)).count() > 0 {
                     report.waiting.push(n);
                 }
                 // The next coordinator failure causes a separate wait.
-                if run.file.coordinator_failures.contains_key(&row.line) {
+                if let SetCommand::FailCoordinator(..) = row.command {
                     break;
                 }
             }

@@ -13,7 +13,8 @@ use crate::base::types::{NodeId, Transfer};
 use crate::base::vec_map::VecMap;
 use crate::runner::report::{Performance, Resolved, RowOutcome, RowReport, Scope, ServerBalances, SetReport};
 use crate::runner::reshard::ReshardPlan;
-use crate::set_file::{Action, Partition, RowKey, SetCommand};
+use crate::set_file::command::kind_of;
+use crate::set_file::{Action, Keyed, SetCommand};
 use crate::support::metrics::Latencies;
 
 /// Serializes a report row by row. A single tree of values for a long set would take far more
@@ -56,38 +57,57 @@ impl<T> Serialize for Each<'_, T> {
 ///
 /// The outcome does not match the command, which is a bug in the runner.
 pub(crate) fn row(row: &RowReport) -> Value {
-    use RowOutcome::{Aborted, Balance, Committed, Done, Refused, Unknown};
-    let what = match (row.command, row.outcome) {
-        (SetCommand::Transfer(one), Committed | Unknown | Aborted(_) | Refused(_)) => {
-            transfers(row.transaction.as_deref().unwrap_or(&[one]), row.scope)
-        }
-        (SetCommand::Balance(account), Balance(_) | Aborted(_)) => {
-            json!({"kind": "balance", "account": account.0})
-        }
-        _ if let Some(Partition(groups)) = &row.partition => {
-            let names = |group: &Vec<NodeId>| Value::from_iter(group.iter().map(NodeId::to_string));
-            let kind = if groups.is_empty() { "heal" } else { "partition" };
-            json!({"kind": kind, "groups": Value::from_iter(groups.iter().map(names))})
-        }
-        (SetCommand::Fail(server), Done) => json!({"kind": "fail", "server": server.to_string()}),
-        (SetCommand::Recover(server), Done) => json!({"kind": "recover", "server": server.to_string()}),
-        (command, outcome) => panic!("row {}: {command:?} cannot end as {outcome:?}", row.n),
+    let RowReport { n, command, .. } = row;
+    let is_read = matches!(command, SetCommand::Balance(_));
+    let is_possible = match row.outcome {
+        RowOutcome::Committed | RowOutcome::Unknown | RowOutcome::Refused(_) => command.is_write(),
+        RowOutcome::Aborted(_) => command.is_write() || is_read,
+        RowOutcome::Balance(_) => is_read,
+        RowOutcome::Done => !command.is_write() && !is_read,
     };
-    let key = row.keyed.as_ref().map_or(Value::Null, key);
+    assert!(is_possible, "row {n}: {command:?} cannot end as {:?}", row.outcome);
+
+    let key = if let SetCommand::Keyed(keyed) = command { key(keyed) } else { Value::Null };
     let latency = match row.outcome {
-        Done => None,
+        RowOutcome::Done => None,
         _ => row.latency.map(|latency| latency.as_micros() as u64),
     };
-    merge([json!({"n": row.n}), what, outcome(row.outcome), key, json!({"latency_us": latency})])
+    merge([
+        json!({"n": n, "kind": command.kind()}),
+        arguments(command),
+        scope(row.scope),
+        outcome(row.outcome),
+        key,
+        json!({"latency_us": latency}),
+    ])
+}
+
+/// Returns the fields for the accounts, amounts and servers of a row.
+fn arguments(command: &SetCommand) -> Value {
+    match command {
+        SetCommand::Keyed(keyed) if let Action::Void(account) = keyed.action => json!({"from": account.0}),
+        SetCommand::Transfer(_)
+        | SetCommand::Transaction(_)
+        | SetCommand::Keyed(_)
+        | SetCommand::FailCoordinator(..) => transfers(command.transfers()),
+        SetCommand::Balance(account) => json!({"account": account.0}),
+        SetCommand::Fail(server) | SetCommand::Recover(server) => json!({"server": server.to_string()}),
+        SetCommand::FailLeader => unreachable!("a report names the leader that has failed"),
+        SetCommand::Partition(partition) => {
+            let names = |group: &Vec<NodeId>| Value::from_iter(group.iter().map(NodeId::to_string));
+            json!({"groups": Value::from_iter(partition.0.iter().map(names))})
+        }
+        SetCommand::Heal => json!({"groups": []}),
+    }
 }
 
 fn resolved(late: &Resolved) -> Value {
-    let what = transfers(&late.transfers, late.scope);
-    merge([json!({"set": late.set, "n": late.n}), what, outcome(late.outcome)])
+    let listed = late.command.listed_transfers();
+    let row = json!({"set": late.set, "n": late.n, "kind": kind_of(&listed)});
+    merge([row, transfers(&listed), scope(late.scope), outcome(late.outcome)])
 }
 
-/// Merges the fields of `objects` into one object. Later values replace earlier ones, and `null`
-/// removes a field.
+/// Merges the fields of `objects` into one object, and leaves out those that are `null`.
 fn merge(objects: impl IntoIterator<Item = Value>) -> Value {
     let mut all = Map::new();
     for object in objects {
@@ -100,22 +120,23 @@ fn merge(objects: impl IntoIterator<Item = Value>) -> Value {
 }
 
 /// Converts a transfer, or a transaction of several.
-fn transfers(transfers: &[Transfer], scope: Option<Scope>) -> Value {
+fn transfers(transfers: &[Transfer]) -> Value {
     let fields = |t: &Transfer| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount});
-    let (kind, fields) = match transfers {
-        [transfer] => ("transfer", fields(transfer)),
-        _ => ("transaction", json!({"transfers": Value::from_iter(transfers.iter().map(fields))})),
-    };
-    merge([json!({"kind": kind}), fields, json!({"scope": scope.map(Scope::name)})])
+    match transfers {
+        [transfer] => fields(transfer),
+        _ => json!({"transfers": Value::from_iter(transfers.iter().map(fields))}),
+    }
 }
 
-/// Returns the fields for the idempotency key of a row. A reservation also overrides `kind`.
-fn key(RowKey { key, action }: &RowKey) -> Value {
+fn scope(scope: Option<Scope>) -> Value {
+    json!({"scope": scope.map(Scope::name)})
+}
+
+/// Returns the fields for the idempotency key of a row, and for the lifetime of a reservation.
+fn key(Keyed { key, action }: &Keyed) -> Value {
     match action {
-        Action::Pay => json!({"key": key}),
-        Action::Hold { seconds } => json!({"kind": "hold", "ttl_s": seconds, "key": key}),
-        Action::Post => json!({"kind": "post", "key": key}),
-        Action::Void => json!({"kind": "void", "to": null, "amount": null, "key": key}),
+        Action::Hold { seconds, .. } => json!({"ttl_s": seconds, "key": key}),
+        Action::Pay(_) | Action::Post(_) | Action::Void(_) => json!({"key": key}),
     }
 }
 

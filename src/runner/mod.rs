@@ -25,14 +25,13 @@ mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam::channel::{Receiver, never};
 
 use crate::bank::command::Ttl;
 use crate::base::config::Topology;
-use crate::base::types::{AccountId, Ballot, NodeId, ShardId, Time, Transfer, TxnId};
+use crate::base::types::{AccountId, Ballot, NodeId, ShardId, Time, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::calls::NumberedRequest;
 use crate::calls::failure::Failure;
@@ -50,7 +49,7 @@ use crate::runner::report::{
 };
 use crate::runner::reshard::Reshards;
 use crate::runner::tracing::Tracing;
-use crate::set_file::{Action, Letters, RowKey, Set, SetCommand, SetFile, SetRow, accounts_of, cluster_of};
+use crate::set_file::{Action, Keyed, Letters, Partition, Set, SetCommand, SetFile, SetRow, cluster_of};
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::print::progress::row_bar;
 use crate::trace::Recorder;
@@ -95,13 +94,11 @@ pub type Factory = Box<dyn Fn() -> Result<Box<dyn Fleet>, CommandError>>;
 struct UnknownTransfer {
     set: Option<u64>,
     n: usize,
-    transfers: Arc<[Transfer]>,
-    keyed: Option<RowKey>,
+    command: SetCommand,
 }
 
 /// A set in progress.
 struct SetRun<'a> {
-    file: &'a SetFile,
     set: &'a Set,
     /// The number of the set, or `None` for a row that was typed at the prompt.
     number: Option<u64>,
@@ -121,11 +118,8 @@ impl<'a> SetRun<'a> {
     /// recovery of a server or of the coordinator. While recovery `is_paused`, the rows also end
     /// before the first that waits for it.
     fn count_concurrent(&self, is_paused: bool) -> usize {
-        let is_concurrent = |row: &&SetRow| {
-            matches!(row.command, SetCommand::Transfer(_) | SetCommand::Balance(_))
-                && !self.file.coordinator_failures.contains_key(&row.line)
-                && (!is_paused || self.file.runs_in_doubt(row))
-        };
+        let is_concurrent =
+            |row: &&SetRow| row.command.is_concurrent() && (!is_paused || row.command.runs_in_doubt());
         self.rest().iter().take_while(is_concurrent).count()
     }
 }
@@ -255,20 +249,20 @@ impl Runner {
         !self.unknown_transfers.is_empty() || self.earlier.has_unknown || self.unknown_requests.has_open()
     }
 
-    /// Runs `set`. `file` supplies the extras of its rows, such as keys and coordinator failures.
-    pub fn run_set_of(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
+    /// Runs a set of a file, on a new bank if each set has its own.
+    pub fn run_set(&mut self, set: &Set) -> Result<SetReport, CommandError> {
         self.end_recording();
         self.reset_for(set)?;
-        self.run_traced(file, set, false)
+        self.run_traced(set, false)
     }
 
     /// Runs a row that was typed at the prompt, without resetting the bank. If its coordinator
     /// dies, the locks stay until [`Runner::end_pause`], so that the user can look at them.
-    pub(crate) fn run_typed(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
-        self.run_traced(file, set, true)
+    pub(crate) fn run_typed(&mut self, set: &Set) -> Result<SetReport, CommandError> {
+        self.run_traced(set, true)
     }
 
-    fn run_traced(&mut self, file: &SetFile, set: &Set, is_typed: bool) -> Result<SetReport, CommandError> {
+    fn run_traced(&mut self, set: &Set, is_typed: bool) -> Result<SetReport, CommandError> {
         self.is_bank_used = true;
         self.subjects.clear();
         if let Some(recorder) = self.servers.fleet.recorder()
@@ -285,7 +279,7 @@ impl Runner {
             );
         }
         self.contacts.clone_from(&set.contacts);
-        let report = self.run_to_end(file, set, is_typed);
+        let report = self.run_to_end(set, is_typed);
         self.contacts.clear();
         if let Ok(report) = &report
             && let Some(tracing) = &mut self.tracing
@@ -307,7 +301,7 @@ impl Runner {
         }
     }
 
-    fn run_to_end(&mut self, file: &SetFile, set: &Set, is_typed: bool) -> Result<SetReport, CommandError> {
+    fn run_to_end(&mut self, set: &Set, is_typed: bool) -> Result<SetReport, CommandError> {
         let earlier_failovers = self.figures.failovers.len();
         let stopwatch = Stopwatch::start(&self.servers.changes(&set.live), &mut self.servers)?;
         self.needs_catch_up |= self.servers.set_live_servers(&set.live)?;
@@ -324,16 +318,12 @@ impl Runner {
         let bar = row_bar(if self.options.progress { set.rows.len() } else { 0 }, set.number);
         let results = Vec::with_capacity(set.rows.len());
         let number = (!is_typed).then_some(set.number);
-        let mut run = SetRun { file, set, number, results, performance: Performance::default(), bar };
+        let mut run = SetRun { set, number, results, performance: Performance::default(), bar };
         while let Some(row) = run.rest().first() {
-            if !file.runs_in_doubt(row) {
+            if !row.command.runs_in_doubt() {
                 self.end_pause_in_set(&run)?;
             }
-            match (row.command, file.coordinator_failures.get(&row.line)) {
-                (SetCommand::Fail(_) | SetCommand::Recover(_), _) => self.change_servers(&mut run)?,
-                (_, Some(point)) => self.fail_coordinator(&mut run, *point)?,
-                _ => self.run_concurrent(&mut run)?,
-            }
+            self.run_next(&mut run)?;
         }
         if !is_typed {
             self.end_pause()?;
@@ -351,8 +341,8 @@ impl Runner {
         self.figures.merge(&performance);
 
         // A row of an earlier bank has moved no money in this one.
-        let mut accounts = BTreeSet::from_iter(file.all_transfer_accounts(set));
-        accounts.extend(self.resolved.values().flat_map(|late| accounts_of(&late.transfers)));
+        let mut accounts = set.all_transfer_accounts();
+        accounts.extend(self.resolved.values().flat_map(|late| late.command.accounts()));
         Ok(SetReport {
             reshard: None,
             notation: self.notation(),
@@ -366,12 +356,28 @@ impl Runner {
         })
     }
 
+    /// Runs the next row, and with it those that may run concurrently.
+    fn run_next(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
+        match &run.rest()[0].command {
+            SetCommand::Transfer(_)
+            | SetCommand::Transaction(_)
+            | SetCommand::Keyed(_)
+            | SetCommand::Balance(_) => self.run_concurrent(run),
+            SetCommand::FailCoordinator(point, transfers) => self.fail_coordinator(run, *point, transfers),
+            SetCommand::Fail(_)
+            | SetCommand::FailLeader
+            | SetCommand::Recover(_)
+            | SetCommand::Partition(_)
+            | SetCommand::Heal => self.change_servers(run),
+        }
+    }
+
     /// Runs as many transfers and reads as may run together. One that goes to a leader which is cut
     /// off runs alone.
     fn run_concurrent(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
         let rows = &run.rest()[..run.count_concurrent(self.paused_orphan().is_some())];
-        match rows.iter().take_while(|row| self.misled_by(run.file, row).is_empty()).count() {
-            0 => self.run_misled(run, self.misled_by(run.file, &rows[0])),
+        match rows.iter().take_while(|row| self.misled_by(&row.command).is_empty()).count() {
+            0 => self.run_misled(run, self.misled_by(&rows[0].command)),
             count => self.run_rows(count, run).map(drop),
         }
     }
@@ -380,7 +386,7 @@ impl Runner {
     pub(crate) fn take_resolved(&mut self) -> Vec<Resolved> {
         let mut all = std::mem::take(&mut self.earlier.resolved);
         for late in std::mem::take(&mut self.resolved).into_values() {
-            self.figures.resolve(&late, &self.shards_of(&late.transfers).unwrap_or_default());
+            self.figures.resolve(&late, &self.shards_of(&late.command).unwrap_or_default());
             all.push(late);
         }
         all
@@ -399,34 +405,36 @@ impl Runner {
 
     /// Executes the next row, which fails or recovers a server, or changes the network.
     fn change_servers(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
-        let row = run.rest()[0];
         let begun = self.trace_time();
         self.barrier(false)?;
-        let mut command = row.command;
+
+        let mut command = run.rest()[0].command.clone();
         match command {
-            _ if let Some(partition) = run.file.partitions.get(&row.line) => {
-                let roster = self.servers.roster();
-                let mended = self.servers.partition().clusters_mended_by(partition, roster);
-                self.partition(partition)?;
-                if !mended.is_empty() {
-                    run.performance.mended.push(MendedCuts { n: run.results.len() + 1, clusters: mended });
-                }
-            }
-            _ if run.file.leader_failures.contains_key(&row.line) => {
-                // The parser did not know accounts that were added to the bank after its founding,
-                // so the cluster is determined again.
+            SetCommand::Fail(server) => _ = self.change(server, ServerChange::Fail)?,
+            SetCommand::FailLeader => {
                 let cluster =
                     cluster_of(run.set, run.results.len(), |account| self.servers.shard_of(account));
                 command = SetCommand::Fail(self.fail_leader(cluster)?);
             }
-            SetCommand::Fail(server) => _ = self.change(server, ServerChange::Fail)?,
-            SetCommand::Recover(server) if !self.servers.fleet.is_excluded(server) => {
-                _ = self.change(server, ServerChange::Recover)?
+            SetCommand::Recover(server) if self.servers.fleet.is_excluded(server) => {}
+            SetCommand::Recover(server) => _ = self.change(server, ServerChange::Recover)?,
+            SetCommand::Partition(ref partition) => {
+                let clusters = self.servers.partition().clusters_mended_by(partition, self.servers.roster());
+                self.partition(partition)?;
+                if !clusters.is_empty() {
+                    run.performance.mended.push(MendedCuts { n: run.results.len() + 1, clusters });
+                }
             }
-            _ => {}
+            SetCommand::Heal => self.partition(&Partition::default())?,
+            SetCommand::Transfer(_)
+            | SetCommand::Transaction(_)
+            | SetCommand::Keyed(_)
+            | SetCommand::FailCoordinator(..)
+            | SetCommand::Balance(_) => unreachable!("the coordinator runs transfers and reads"),
         }
+
         self.subjects.push(RowSubject::Between(begun, self.trace_time()));
-        let pending = self.pending_row(run.results.len() + 1, &SetRow { command, ..row }, run.file);
+        let pending = self.pending_row(run.results.len() + 1, command);
         run.results.push(RowReport { outcome: RowOutcome::Done, ..pending });
         run.bar.inc(1);
         Ok(())
@@ -438,34 +446,30 @@ impl Runner {
     }
 
     /// Returns the report of a row that has no outcome yet. `n` is the row's number in its set.
-    fn pending_row(&self, n: usize, &SetRow { line, command }: &SetRow, file: &SetFile) -> RowReport {
-        let transaction = file.transactions.get(&line).cloned();
-        let keyed = file.keyed.get(&line).cloned();
-        let mut row = RowReport {
+    fn pending_row(&self, n: usize, command: SetCommand) -> RowReport {
+        let scope = self.scope_of(&command);
+        RowReport {
             n,
             command,
-            transaction,
-            keyed,
-            crash: None,
-            partition: file.partitions.get(&line).cloned(),
-            scope: None,
+            scope,
             outcome: RowOutcome::Unknown,
             latency: None,
             retries: Retries::default(),
-        };
-        row.scope = row.transfers().and_then(|transfers| self.scope_of(&transfers));
-        row
+        }
     }
 
-    /// Returns whether `transfers` stay inside one shard or cross shards, or `None` if an account
-    /// does not exist.
-    fn scope_of(&self, transfers: &[Transfer]) -> Option<Scope> {
-        Some(if self.shards_of(transfers)?.len() == 1 { Scope::IntraShard } else { Scope::CrossShard })
+    /// Returns whether a row stays inside one shard or crosses shards, or `None` if it is no write,
+    /// or if an account does not exist.
+    fn scope_of(&self, command: &SetCommand) -> Option<Scope> {
+        if !command.is_write() {
+            return None;
+        }
+        Some(if self.shards_of(command)?.len() == 1 { Scope::IntraShard } else { Scope::CrossShard })
     }
 
-    /// Returns the shards of `transfers`, or `None` if an account does not exist.
-    fn shards_of(&self, transfers: &[Transfer]) -> Option<BTreeSet<ShardId>> {
-        accounts_of(transfers).map(|account| self.servers.shard_of(account)).collect()
+    /// Returns the shards of a row, or `None` if an account does not exist.
+    fn shards_of(&self, command: &SetCommand) -> Option<BTreeSet<ShardId>> {
+        command.accounts().map(|account| self.servers.shard_of(account)).collect()
     }
 
     /// Passes the next `count` rows to the coordinator, and waits until each has an answer, which
@@ -479,7 +483,7 @@ impl Runner {
     fn submit_rows(&mut self, count: usize, run: &mut SetRun<'_>) {
         let from = run.results.len();
         for (row, n) in run.rest()[..count].iter().zip(from + 1..) {
-            run.results.push(self.pending_row(n, row, run.file));
+            run.results.push(self.pending_row(n, row.command.clone()));
         }
         let rows = &run.results[from..];
         let first_tag = self.next_tag;
@@ -505,16 +509,13 @@ impl Runner {
                     row.latency = latency;
                     row.retries = retries;
                     row.outcome = outcome_of(&outcome);
-                    match (row.outcome, row.transfers()) {
-                        (RowOutcome::Unknown, Some(transfers)) => {
-                            let keyed = row.keyed.clone();
-                            self.unknown_transfers
-                                .insert(tag, UnknownTransfer { set, n: row.n, transfers, keyed });
+                    match row.outcome {
+                        RowOutcome::Unknown if row.command.is_write() => {
+                            let command = row.command.clone();
+                            self.unknown_transfers.insert(tag, UnknownTransfer { set, n: row.n, command });
                         }
-                        (RowOutcome::Committed, Some(transfers)) => {
-                            if let Some(keyed) = &row.keyed {
-                                self.resolve_duplicates(&transfers, keyed);
-                            }
+                        RowOutcome::Committed if row.command.key().is_some() => {
+                            self.resolve_duplicates(&row.command)
                         }
                         _ => {}
                     }
@@ -532,12 +533,9 @@ impl Runner {
 
     /// Resolves as committed the unknown rows that have the same idempotency key and transfers as a
     /// row that has just committed.
-    fn resolve_duplicates(&mut self, transfers: &[Transfer], keyed: &RowKey) {
-        let is_same = |unknown: &UnknownTransfer| {
-            *unknown.transfers == *transfers && unknown.keyed.as_ref() == Some(keyed)
-        };
-        let same: Vec<u64> =
-            self.unknown_transfers.iter().filter(|(_, o)| is_same(o)).map(|(tag, _)| *tag).collect();
+    fn resolve_duplicates(&mut self, committed: &SetCommand) {
+        let same = self.unknown_transfers.iter().filter(|(_, unknown)| unknown.command == *committed);
+        let same: Vec<u64> = same.map(|(tag, _)| *tag).collect();
         for tag in same {
             self.resolve_row(tag, RowOutcome::Committed);
         }
@@ -555,7 +553,7 @@ impl Runner {
             }
             (Some(_), Outcome::Write(WriteOutcome::Unknown)) => {}
             (Some(unknown), other) => {
-                let transfers = self.letters.written(&unknown.transfers);
+                let transfers = self.letters.written(&unknown.command.listed_transfers());
                 log::error!("{transfers} ended as {other:?}, which is not an outcome");
                 self.unknown_transfers.remove(&tag);
             }
@@ -568,11 +566,11 @@ impl Runner {
         if let Some(tracing) = &mut self.tracing {
             tracing.resolve(tag, outcome);
         }
-        let scope = self.scope_of(&unknown.transfers);
+        let scope = self.scope_of(&unknown.command);
         let late = Resolved {
             set: unknown.set,
             n: unknown.n,
-            transfers: unknown.transfers,
+            command: unknown.command,
             scope,
             outcome,
             is_of_earlier_bank: false,
@@ -719,29 +717,33 @@ fn start_coordinator(fleet: &dyn Fleet, number: u32) -> Result<CoordinatorThread
 
 /// Converts a transfer or a read into a row for the coordinator thread.
 fn for_coordinator(row: &RowReport, tag: u64) -> TaggedOp {
-    TaggedOp { tag, op: op_of(row) }
+    TaggedOp { tag, op: op_of(&row.command) }
 }
 
 /// Returns the operation that a row requests.
-fn op_of(row: &RowReport) -> Op {
-    if let (Some(RowKey { key, action }), Some(transfers)) = (&row.keyed, row.transfers()) {
-        let request = match action {
-            Action::Pay => NumberedRequest::pay(transfers[..].into()),
-            Action::Hold { seconds } => {
-                NumberedRequest::Hold { transfer: transfers[0], ttl: Ttl(seconds * 1000) }
-            }
-            Action::Post => NumberedRequest::Post(transfers[..].into()),
-            Action::Void => NumberedRequest::Void(transfers[0].from),
-        };
-        return Op::keyed(key.as_bytes(), request);
-    }
-    match (&row.transaction, row.command) {
-        (Some(transfers), _) => Op::Transaction { id: None, transfers: transfers[..].into() },
-        (None, SetCommand::Balance(account)) => Op::Read(account, Detail::Balance),
-        (None, SetCommand::Transfer(transfer)) => Op::Transfer(transfer),
-        (None, SetCommand::Fail(_) | SetCommand::Recover(_)) => {
-            unreachable!("the runner changes servers itself")
+fn op_of(command: &SetCommand) -> Op {
+    match command {
+        SetCommand::Transfer(transfer) => Op::Transfer(*transfer),
+        SetCommand::Transaction(transfers) => Op::Transaction { id: None, transfers: transfers[..].into() },
+        SetCommand::Keyed(keyed) => {
+            let Keyed { key, action } = &**keyed;
+            let request = match action {
+                Action::Pay(_) => NumberedRequest::pay(command.transfers().into()),
+                Action::Hold { transfer, seconds } => {
+                    NumberedRequest::Hold { transfer: *transfer, ttl: Ttl(seconds * 1000) }
+                }
+                Action::Post(_) => NumberedRequest::Post(command.transfers().into()),
+                Action::Void(account) => NumberedRequest::Void(*account),
+            };
+            Op::keyed(key.as_bytes(), request)
         }
+        SetCommand::FailCoordinator(_, transfers) => op_of(&SetCommand::of_transfers(transfers)),
+        SetCommand::Balance(account) => Op::Read(*account, Detail::Balance),
+        SetCommand::Fail(_)
+        | SetCommand::FailLeader
+        | SetCommand::Recover(_)
+        | SetCommand::Partition(_)
+        | SetCommand::Heal => unreachable!("the runner changes servers itself"),
     }
 }
 

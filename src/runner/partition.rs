@@ -22,7 +22,7 @@ use crate::bank::command::{self, Command};
 use crate::base::config::Roster;
 use crate::base::types::{AccountId, NodeId, ShardId, Slot, Value};
 use crate::runner::report::{RowOutcome, ServerState, UnansweredRow};
-use crate::set_file::{Partition, SetCommand, SetFile, SetRow};
+use crate::set_file::{Partition, SetCommand};
 use crate::shard::Shard;
 use crate::terminal::exit::CommandError;
 use crate::transport::admin::command::AdminCommand;
@@ -44,13 +44,12 @@ pub(super) struct OldLeader {
 }
 
 impl Partition {
-    /// Returns the clusters that this partition splits, and that the `next` one makes whole without
-    /// being asked to, as `heal` would be.
+    /// Returns the clusters that this partition splits, and that the `next` one makes whole.
     pub(super) fn clusters_mended_by(&self, next: &Partition, roster: Roster) -> Vec<ShardId> {
         let splits = |partition: &Partition, shard| {
             roster.servers_of(shard).any(|server| !partition.lost_peers(server, roster).is_empty())
         };
-        let is_mended = |shard: &ShardId| splits(self, *shard) && !splits(next, *shard) && !next.is_healed();
+        let is_mended = |shard: &ShardId| splits(self, *shard) && !splits(next, *shard);
         roster.shards().filter(is_mended).collect()
     }
 }
@@ -176,17 +175,25 @@ impl Runner {
     /// Returns the old leaders to which the coordinator sends `row`. Keys, transactions of several
     /// transfers, and accounts that the bank did not begin with need answers of a leader before
     /// they are sent, so they go to none.
-    pub(super) fn misled_by(&self, file: &SetFile, row: &SetRow) -> Vec<NodeId> {
+    pub(super) fn misled_by(&self, row: &SetCommand) -> Vec<NodeId> {
         let is_later = |account: AccountId| account.0 > self.topology().accounts;
-        if self.old_leaders.is_empty() || row.command.accounts().any(is_later) {
+        if self.old_leaders.is_empty() || row.accounts().any(is_later) {
             return Vec::new();
         }
         let gets_row = |old: &&OldLeader| {
-            let is_next = match row.command {
-                SetCommand::Transfer(_) => !old.has_got_transfer && file.runs_in_doubt(row),
-                _ => !old.has_got_read,
+            let is_next = match row {
+                SetCommand::Transfer(_) => !old.has_got_transfer,
+                SetCommand::Balance(_) => !old.has_got_read,
+                SetCommand::Transaction(_)
+                | SetCommand::Keyed(_)
+                | SetCommand::FailCoordinator(..)
+                | SetCommand::Fail(_)
+                | SetCommand::FailLeader
+                | SetCommand::Recover(_)
+                | SetCommand::Partition(_)
+                | SetCommand::Heal => false,
             };
-            is_next && row.command.accounts().any(|account| self.servers.shard_of(account) == Some(old.shard))
+            is_next && row.accounts().any(|account| self.servers.shard_of(account) == Some(old.shard))
         };
         let presumed = self.servers.roster().shards().filter_map(|shard| self.presumed_leader(shard));
         presumed.filter(gets_row).map(|old| old.server).collect()
@@ -199,7 +206,7 @@ impl Runner {
         leaders: Vec<NodeId>,
     ) -> Result<(), CommandError> {
         self.open_session()?;
-        let command = run.rest()[0].command;
+        let command = &run.rest()[0].command;
         let is_transfer = matches!(command, SetCommand::Transfer(_));
         let mut ends = Vec::new();
         for &leader in &leaders {
@@ -230,8 +237,8 @@ impl Runner {
 
     /// Waits until `leader` has the read of `command`, or has accepted its transfer in a slot after
     /// `end`. The wait ends early if the coordinator refuses the row.
-    fn await_arrival(&mut self, command: SetCommand, leader: NodeId, end: Slot) -> Result<(), CommandError> {
-        let has_arrived = |shard: &Shard| match command {
+    fn await_arrival(&mut self, command: &SetCommand, leader: NodeId, end: Slot) -> Result<(), CommandError> {
+        let has_arrived = |shard: &Shard| match *command {
             _ if !shard.replica().is_leader() => true,
             SetCommand::Balance(account) => shard.has_waiting_read(account),
             // Other clients may have used up the slots that it may leave undecided.
@@ -251,10 +258,10 @@ fn is_voter_with_space(shard: &Shard) -> bool {
 
 /// Returns the first slot after `end` in which a server has accepted the transfer of a row. Other
 /// slots may hold the fences of other shards, and the transfers of other clients.
-fn slot_of(row: SetCommand, shard: &Shard, end: Slot) -> Option<Slot> {
+fn slot_of(row: &SetCommand, shard: &Shard, end: Slot) -> Option<Slot> {
     let is_row = |block: Command<'_>| match block {
         Command::Transfers { records, .. } | Command::Prepare { records, .. } => {
-            records.iter().any(|transfer| SetCommand::Transfer(transfer) == row)
+            records.iter().any(|transfer| row.transfers() == [transfer])
         }
         _ => false,
     };

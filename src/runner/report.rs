@@ -11,7 +11,7 @@ use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Trans
 use crate::base::vec_map::VecMap;
 use crate::coordinator::Retries;
 use crate::ledger::NamedTransfer;
-use crate::set_file::{CrashPoint, Letters, Partition, RowKey, SetCommand};
+use crate::set_file::{Letters, SetCommand};
 use crate::shard::history::committed_log::PhaseEntry;
 use crate::support::metrics::{Latencies, ServerMetrics, per_second};
 pub use crate::transport::admin::status::ServerRole;
@@ -68,15 +68,9 @@ pub struct Takeover {
 pub struct RowReport {
     /// The number of the row in its set, from 1.
     pub n: usize,
+    /// The row as it ran. `LF` has become the failure of the server that led, and a `CF` whose
+    /// coordinator lived has become its transfers.
     pub command: SetCommand,
-    /// All transfers of a row that has several. `command` holds the first of them.
-    pub transaction: Option<Arc<[Transfer]>>,
-    /// The idempotency key of the row, and the action that the row performs under it.
-    pub keyed: Option<RowKey>,
-    /// The moment at which the row's coordinator died, if it did.
-    pub crash: Option<CrashPoint>,
-    /// The new state of the network, if the row changes that. `command` then means nothing.
-    pub partition: Option<Partition>,
     /// Whether the row crosses shards. It is set only for transfers between existing accounts.
     pub scope: Option<Scope>,
     pub outcome: RowOutcome,
@@ -119,8 +113,7 @@ pub struct Resolved {
     /// The number of the transfer's set, unless it was typed. `n` is its row in that set, from 1.
     pub set: Option<u64>,
     pub n: usize,
-    /// The transfers of the row, at least one.
-    pub transfers: Arc<[Transfer]>,
+    pub command: SetCommand,
     pub scope: Option<Scope>,
     /// `Committed`, `Aborted` or `Refused`.
     pub outcome: RowOutcome,
@@ -378,12 +371,6 @@ impl RowReport {
     pub fn latency_without_backoff(&self) -> Option<Duration> {
         self.latency.map(|latency| latency.saturating_sub(self.retries.paused()))
     }
-
-    /// The transfers of this row, whatever its outcome. `None` for a read or a change of servers.
-    pub fn transfers(&self) -> Option<Arc<[Transfer]>> {
-        let SetCommand::Transfer(transfer) = self.command else { return None };
-        Some(self.transaction.clone().unwrap_or_else(|| Arc::from([transfer])))
-    }
 }
 
 impl ServerWork {
@@ -413,7 +400,7 @@ impl SetReport {
 impl Performance {
     /// Counts one finished row if it is a transfer, and records its latency for its scope.
     pub fn count_row(&mut self, row: &RowReport) {
-        if let SetCommand::Transfer(_) = row.command {
+        if row.command.is_write() {
             self.count_outcome(row.scope, row.outcome);
             if let (Some(tally), Some(latency)) = (self.tally(row.scope), row.latency_without_backoff()) {
                 tally.latency.record(latency);

@@ -65,7 +65,7 @@ impl Runner {
     /// Brings all servers of a bank that is about to end together again, if that tells an unknown
     /// row its fate. Only a retry would tell one with a key.
     fn resolve_unknown_rows(&mut self) -> Result<(), CommandError> {
-        if self.unknown_transfers.values().any(|unknown| unknown.keyed.is_none()) {
+        if self.unknown_transfers.values().any(|unknown| unknown.command.key().is_none()) {
             let failovers = self.figures.failovers.len();
             let down =
                 Vec::from_iter(self.servers.roster().servers().filter(|s| !self.servers.state(*s).is_up()));

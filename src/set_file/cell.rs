@@ -5,10 +5,7 @@ use std::collections::BTreeSet;
 
 use super::numbers::{is_digits, without_point};
 use super::text::plain;
-use super::{
-    CrashPoint, Partition, RowKey, RowMistake, SetCommand, coordinator, invalid, keyed, malformed, partition,
-    transaction,
-};
+use super::{RowMistake, SetCommand, coordinator, invalid, keyed, malformed, partition, transaction};
 use crate::base::config::{Roster, Topology};
 use crate::base::types::{AccountId, NodeId, Transfer};
 use crate::ledger::grammar;
@@ -31,16 +28,6 @@ const CONSISTENCY_LEVELS: &[&str] = &["linearizable", "quorum", "ryw", "eventual
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum ParsedCell {
     Command(SetCommand),
-    /// `(100, 501, 8) (100, 1501, 3)`: transfers that take effect together.
-    Transaction(Vec<Transfer>),
-    /// `(100, 501, 8) KEY rent`: transfers with an idempotency key, or a reservation.
-    Keyed(Vec<Transfer>, RowKey),
-    /// `partition [S1] [S2, S3]` or `heal`.
-    Partition(Partition),
-    /// `LF`: fail the leader.
-    LeaderFails,
-    /// `CF (100, 1501, 8)`: transfers whose coordinator dies.
-    CoordinatorFails(CrashPoint, Vec<Transfer>),
     /// `-100`, the form in which a spreadsheet saves `(100)`.
     Negated(AccountId),
     /// `(1,234,567)`, which is read as a transfer, but may be meant as one number with thousands
@@ -75,10 +62,10 @@ fn parse_numbered(text: &str, topology: &Topology) -> Result<ParsedCell, RowMist
         return Err(coordinator::misplaced(cleaned));
     }
     match parse_without_cf(rest, topology)? {
-        ParsedCell::Command(SetCommand::Transfer(one)) | ParsedCell::Grouped(SetCommand::Transfer(one)) => {
-            Ok(ParsedCell::CoordinatorFails(point, vec![one]))
+        ParsedCell::Command(command @ (SetCommand::Transfer(_) | SetCommand::Transaction(_)))
+        | ParsedCell::Grouped(command) => {
+            Ok(ParsedCell::Command(SetCommand::FailCoordinator(point, command.transfers().into())))
         }
-        ParsedCell::Transaction(transfers) => Ok(ParsedCell::CoordinatorFails(point, transfers)),
         _ => Err(coordinator::misplaced(cleaned)),
     }
 }
@@ -86,7 +73,7 @@ fn parse_numbered(text: &str, topology: &Topology) -> Result<ParsedCell, RowMist
 /// Parses a transaction without `CF`.
 fn parse_without_cf(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
     if let Some(parsed) = keyed::parse(text) {
-        return parsed.map(|(transfers, keyed)| ParsedCell::Keyed(transfers, keyed));
+        return parsed.map(ParsedCell::Command);
     }
     let text = &*plain(text);
     // An apostrophe marks a cell as text in spreadsheets.
@@ -96,13 +83,13 @@ fn parse_without_cf(text: &str, topology: &Topology) -> Result<ParsedCell, RowMi
         return negated(text).map(ParsedCell::Negated);
     }
     if let Some(partition) = partition::parse_cell(text, topology.roster()) {
-        return partition.map(ParsedCell::Partition);
+        return partition.map(ParsedCell::Command);
     }
     if text.eq_ignore_ascii_case("LF") {
-        return Ok(ParsedCell::LeaderFails);
+        return Ok(ParsedCell::Command(SetCommand::FailLeader));
     }
     if let Some(transfers) = transaction::parse(text) {
-        return transfers.map(ParsedCell::Transaction);
+        return transfers.map(|all| ParsedCell::Command(SetCommand::Transaction(all.into())));
     }
     let (name, inside) =
         text.strip_suffix(')').and_then(|text| text.split_once('(')).ok_or_else(malformed)?;

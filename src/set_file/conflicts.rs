@@ -44,13 +44,12 @@ impl SetFile {
         while let Some(row) = set.rows.get(next) {
             let at = next;
             next += 1;
-            let coordinator_dies = self.coordinator_failures.contains_key(&row.line);
-            if coordinator_dies {
+            if let SetCommand::FailCoordinator(..) = row.command {
                 // These rows run against the dead coordinator's locks even without `--race`, so
                 // they are skipped.
-                next += set.rows[next..].iter().take_while(|row| self.runs_in_doubt(row)).count();
+                next += set.rows[next..].iter().take_while(|row| row.command.runs_in_doubt()).count();
             }
-            if coordinator_dies || matches!(row.command, SetCommand::Fail(_) | SetCommand::Recover(_)) {
+            if !row.command.is_concurrent() {
                 locked_by.clear();
                 continue;
             }
@@ -60,10 +59,10 @@ impl SetFile {
             );
             // A row with an idempotency key may need no lock, because it may be a duplicate or a
             // reservation.
-            if !is_sent || self.keyed.contains_key(&row.line) || !self.crosses_shards(row, topology) {
+            if !is_sent || row.command.key().is_some() || !self.crosses_shards(row, topology) {
                 continue;
             }
-            let accounts = self.accounts(row);
+            let accounts = Vec::from_iter(row.command.accounts());
             for account in &accounts {
                 if let Some(earlier) = locked_by.get(account).filter(|earlier| at - **earlier < in_flight) {
                     return Some(Conflict {
@@ -82,7 +81,7 @@ impl SetFile {
 
     fn crosses_shards(&self, row: &SetRow, topology: &Topology) -> bool {
         let map = self.account_map(topology);
-        let homes = self.accounts(row).into_iter().map(|account| map.first_home_of(account));
+        let homes = row.command.accounts().map(|account| map.first_home_of(account));
         homes.collect::<BTreeSet<_>>().len() > 1
     }
 }

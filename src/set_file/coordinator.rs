@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::cell::excerpt;
-use super::{RowMistake, SetCommand, SetFile, SetRow, accounts_of, invalid};
+use super::{RowMistake, accounts_of, invalid};
 use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, ShardId, Transfer};
 
@@ -61,16 +61,4 @@ pub(crate) fn check_crosses_shards(transfers: &[Transfer], map: &AccountMap) -> 
     let why = "so there is no two-phase commit in which the coordinator could die";
     let what = format!("all accounts after CF are in shard {shard}, {why}");
     Err(invalid(what, format!("{remedy}, or the row without CF")))
-}
-
-impl SetFile {
-    /// Whether `row` runs while the shards still keep the locks of a dead coordinator. Single
-    /// transfers without a key do, and so do failures and recoveries. Any other row first lets the
-    /// shards finish.
-    pub(crate) fn runs_in_doubt(&self, row: &SetRow) -> bool {
-        !matches!(row.command, SetCommand::Balance(_))
-            && !self.transactions.contains_key(&row.line)
-            && !self.keyed.contains_key(&row.line)
-            && !self.coordinator_failures.contains_key(&row.line)
-    }
 }

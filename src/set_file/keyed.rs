@@ -1,33 +1,41 @@
 //! Transactions with an idempotency key, and reservations: `(100, 501, 8) KEY rent`, `HOLD (100,
 //! 501, 8) KEY table-4 TTL 60`, `POST (100, 501, 5) KEY table-4` and `VOID (100) KEY table-4`.
 
-use std::fmt;
+use std::slice;
+use std::sync::Arc;
 
 use super::cell::{self, excerpt};
 use super::numbers::without_point;
 use super::text::{is_visible, plain};
 use super::{Letters, RowMistake, SetCommand, invalid, transaction};
-use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
-
-/// The action that a row performs under its key.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Action {
-    /// Make the transfers.
-    Pay,
-    /// Reserve the money of a transfer for `seconds`.
-    Hold { seconds: u64 },
-    /// Make a transfer with reserved money.
-    Post,
-    /// Release reserved money. The released [`SetCommand`] can take no further variant, so the
-    /// row's transfer is a placeholder that only names the account.
-    Void,
-}
+use crate::base::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// The idempotency key of a row, and the action that the row performs under it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RowKey {
+pub struct Keyed {
     pub key: String,
     pub action: Action,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Action {
+    /// Make one or more transfers, which take effect together.
+    Pay(Vec<Transfer>),
+    /// Reserve the money of a transfer for `seconds`.
+    Hold { transfer: Transfer, seconds: u64 },
+    /// Make a transfer with reserved money.
+    Post(Transfer),
+    /// Release the reserved money of an account.
+    Void(AccountId),
+}
+
+/// What the words around the parentheses of a row ask for.
+#[derive(Clone, Copy)]
+enum Verb {
+    Pay,
+    Hold { seconds: u64 },
+    Post,
+    Void,
 }
 
 /// The pairs of opening and closing quotes that people and word processors use.
@@ -91,7 +99,7 @@ fn split_off_key(text: &str) -> Result<(&str, &str), &'static str> {
 ///
 /// The key is the user's own text, so it stays as it is. Around it, typographic characters are
 /// replaced.
-pub(crate) fn parse(text: &str) -> Option<Result<(Vec<Transfer>, RowKey), RowMistake>> {
+pub(crate) fn parse(text: &str) -> Option<Result<SetCommand, RowMistake>> {
     let text = text.trim();
     let inside = QUOTES.iter().find_map(|(open, close)| text.strip_prefix(*open)?.strip_suffix(*close));
     // An apostrophe marks a cell as text in spreadsheets.
@@ -117,7 +125,7 @@ fn with_key(
     transfers: &str,
     after_key: &str,
     malformed: impl Fn(&str) -> RowMistake,
-) -> Result<(Vec<Transfer>, RowKey), RowMistake> {
+) -> Result<SetCommand, RowMistake> {
     let (key, rest) = split_off_key(after_key).map_err(&malformed)?;
     let key: String = key.chars().filter(is_visible).collect();
     if key.is_empty() || key.contains(char::is_control) {
@@ -133,12 +141,12 @@ fn with_key(
     if key.len() > MAX_KEY_BYTES {
         return Err(invalid(format!("a key of {} bytes", key.len()), format!("at most {MAX_KEY_BYTES}")));
     }
-    let action = match (verb.map(str::to_ascii_lowercase).as_deref(), seconds) {
-        (None, None) => Action::Pay,
-        (Some("post"), None) => Action::Post,
-        (Some("void"), None) => Action::Void,
+    let verb = match (verb.map(str::to_ascii_lowercase).as_deref(), seconds) {
+        (None, None) => Verb::Pay,
+        (Some("post"), None) => Verb::Post,
+        (Some("void"), None) => Verb::Void,
         (Some("hold"), Some(ttl)) => match without_point(ttl, "TTL")?.parse() {
-            Ok(seconds @ 1..=MAX_RESERVATION_SECONDS) => Action::Hold { seconds },
+            Ok(seconds @ 1..=MAX_RESERVATION_SECONDS) => Verb::Hold { seconds },
             _ => {
                 let accepted = format!("1 to {MAX_RESERVATION_SECONDS} seconds");
                 return Err(invalid(format!("a TTL of {}", excerpt(ttl)), accepted));
@@ -147,44 +155,66 @@ fn with_key(
         (Some("hold"), None) => return Err(malformed("no TTL after the key")),
         _ => return Err(malformed("a TTL without HOLD")),
     };
-    let keyed = RowKey { key, action };
-    if let Some(several) = transaction::parse(transfers) {
-        let refused = || malformed("several transfers, although only one can be reserved,");
-        return if action == Action::Pay { Ok((several?, keyed)) } else { Err(refused()) };
+
+    let action = parse_action(verb, transfers, malformed)?;
+    Ok(SetCommand::Keyed(Arc::new(Keyed { key, action })))
+}
+
+/// Parses the `parentheses` of a row, which must hold what its verb needs.
+fn parse_action(
+    verb: Verb,
+    parentheses: &str,
+    malformed: impl Fn(&str) -> RowMistake,
+) -> Result<Action, RowMistake> {
+    if let Some(several) = transaction::parse(parentheses) {
+        let Verb::Pay = verb else {
+            return Err(malformed("several transfers, although only one can be reserved,"));
+        };
+        return several.map(Action::Pay);
     }
-    let inside = transfers.trim_start_matches('(').trim_end_matches(')');
+
+    let inside = parentheses.trim_start_matches('(').trim_end_matches(')');
     let is_break = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
     let parts: Vec<&str> = inside.split(is_break).filter(|part| !part.is_empty()).collect();
-    match (cell::command(&parts)?, action) {
-        (Some(SetCommand::Balance(from)), Action::Void) => {
-            Ok((vec![Transfer { from, to: from, amount: 0 }], keyed))
+    match (verb, cell::command(&parts)?) {
+        (Verb::Pay, Some(SetCommand::Transfer(transfer))) => Ok(Action::Pay(vec![transfer])),
+        (Verb::Hold { seconds }, Some(SetCommand::Transfer(transfer))) => {
+            Ok(Action::Hold { transfer, seconds })
         }
-        (Some(SetCommand::Transfer(transfer)), _) if action != Action::Void => Ok((vec![transfer], keyed)),
-        (_, Action::Void) => Err(malformed("more or less than an account before the key")),
+        (Verb::Post, Some(SetCommand::Transfer(transfer))) => Ok(Action::Post(transfer)),
+        (Verb::Void, Some(SetCommand::Balance(account))) => Ok(Action::Void(account)),
+        (Verb::Void, _) => Err(malformed("more or less than an account before the key")),
         _ => Err(malformed("more or less than a transfer before the key")),
     }
 }
 
-impl RowKey {
-    /// Formats the row as it is written in a set file.
-    pub fn written(&self, transfers: &[Transfer], letters: Letters) -> String {
-        let all = letters.written(transfers);
-        match self.action {
-            Action::Pay => format!("{all} {self}"),
-            Action::Hold { seconds } => format!("HOLD {all} {self} TTL {seconds}"),
-            Action::Post => format!("POST {all} {self}"),
-            Action::Void => format!("VOID ({}) {self}", letters.account(transfers[0].from)),
+impl Action {
+    pub(super) fn transfers(&self) -> &[Transfer] {
+        match self {
+            Action::Pay(transfers) => transfers,
+            Action::Hold { transfer, .. } | Action::Post(transfer) => slice::from_ref(transfer),
+            Action::Void(_) => &[],
         }
     }
 }
 
-impl fmt::Display for RowKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Keyed {
+    /// Formats the row as it is written in a set file.
+    pub(super) fn written(&self, letters: Letters) -> String {
         let needs_quotes = self.key.contains(char::is_whitespace)
             || self.key.ends_with(is_separator)
             || open_parentheses(&self.key) != 0
             || QUOTES.iter().any(|(open, _)| self.key.starts_with(*open));
         let quote = if needs_quotes { "\"" } else { "" };
-        write!(f, "KEY {quote}{}{quote}", self.key)
+        let key = format!("KEY {quote}{}{quote}", self.key);
+
+        match &self.action {
+            Action::Pay(transfers) => format!("{} {key}", letters.written(transfers)),
+            Action::Hold { transfer, seconds } => {
+                format!("HOLD {} {key} TTL {seconds}", letters.transfer(transfer))
+            }
+            Action::Post(transfer) => format!("POST {} {key}", letters.transfer(transfer)),
+            Action::Void(account) => format!("VOID ({}) {key}", letters.account(*account)),
+        }
     }
 }

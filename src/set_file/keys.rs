@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::keyed::{Action, RowKey};
+use super::keyed::{Action, Keyed};
 use super::model::{ExpectedOutcome, SetFileModel};
 use crate::base::types::{AccountId, Reason, Transfer};
 
@@ -23,80 +23,87 @@ pub(super) struct KeyTable(HashMap<(AccountId, String), KeyState>);
 
 impl SetFileModel {
     /// Runs a row with a key. Its transfers take effect atomically.
-    pub(super) fn run_keyed(&mut self, keyed: &RowKey, transfers: &[Transfer]) -> ExpectedOutcome {
-        let payer = transfers.iter().map(|transfer| transfer.from).min().expect("a row has transfers");
-        let name = (payer, keyed.key.clone());
-        let state = self.keys.0.get(&name).cloned();
-        let reused = ExpectedOutcome::Aborted(Reason::IdReused);
-        let (outcome, next) = match (keyed.action, state) {
-            (Action::Void, _) if self.home_of(payer).is_none() => {
-                return ExpectedOutcome::Aborted(Reason::UnknownAccount);
-            }
-            (Action::Void, _) if !self.have_majorities(&[payer]) => return ExpectedOutcome::Unknown,
-            (Action::Void, Some(KeyState::Reserved(held))) => {
-                self.add(payer, held.amount);
-                (ExpectedOutcome::Committed, Some(KeyState::Released))
-            }
-            (Action::Void, Some(KeyState::Released)) => (ExpectedOutcome::Committed, None),
-            (Action::Void, Some(KeyState::Done(_))) => (reused, None),
-            (Action::Void, None) => (ExpectedOutcome::NotReserved, None),
-            (action, state) => match self.check(transfers) {
-                Err(reason) => return ExpectedOutcome::Aborted(reason),
-                Ok(accounts) => {
-                    let needed = if matches!(action, Action::Hold { .. }) { vec![payer] } else { accounts };
-                    if !self.have_majorities(&needed) {
-                        return ExpectedOutcome::Unknown;
-                    }
-                    self.spend(action, state, transfers)
-                }
-            },
-        };
+    pub(super) fn run_keyed(&mut self, Keyed { key, action }: &Keyed) -> ExpectedOutcome {
+        match self.needed_accounts(action) {
+            Err(reason) => return ExpectedOutcome::Aborted(reason),
+            Ok(accounts) if !self.have_majorities(&accounts) => return ExpectedOutcome::Unknown,
+            Ok(_) => {}
+        }
+
+        let name = (owner_of_key(action), key.clone());
+        let (outcome, next) = self.apply(action, self.keys.0.get(&name).cloned());
         if let Some(next) = next {
-            self.keys.0.insert(name.clone(), next);
+            self.keys.0.insert(name, next);
         }
         outcome
     }
 
-    /// Pays, reserves, or pays with reserved money. Returns the outcome, and the key's new state if
-    /// it changes.
-    fn spend(
-        &mut self,
-        action: Action,
-        state: Option<KeyState>,
-        transfers: &[Transfer],
-    ) -> (ExpectedOutcome, Option<KeyState>) {
-        let first = transfers[0];
-        let reused = ExpectedOutcome::Aborted(Reason::IdReused);
-        let done = Some(KeyState::Done(transfers.to_vec()));
+    /// Returns the accounts whose shards must answer, or the reason why `action` is invalid.
+    fn needed_accounts(&self, action: &Action) -> Result<Vec<AccountId>, Reason> {
+        match *action {
+            Action::Pay(_) | Action::Post(_) => self.check(action.transfers()),
+            Action::Hold { transfer, .. } => self.check(&[transfer]).map(|_| vec![transfer.from]),
+            Action::Void(account) if self.home_of(account).is_none() => Err(Reason::UnknownAccount),
+            Action::Void(account) => Ok(vec![account]),
+        }
+    }
+
+    /// Applies `action` under a key with this `state`. Returns the outcome, and the key's new state
+    /// if it changes.
+    fn apply(&mut self, action: &Action, state: Option<KeyState>) -> (ExpectedOutcome, Option<KeyState>) {
+        let done = Some(KeyState::Done(action.transfers().to_vec()));
         match (action, state) {
-            (Action::Pay, None) => match self.transfer(transfers) {
+            (Action::Pay(transfers), None) => match self.transfer(transfers) {
                 Ok(()) => (ExpectedOutcome::Committed, done),
                 Err(reason) => (ExpectedOutcome::Aborted(reason), None),
             },
-            (Action::Pay | Action::Post, Some(KeyState::Done(before))) if before == transfers => {
+            (Action::Pay(_) | Action::Post(_), Some(KeyState::Done(before)))
+                if before == action.transfers() =>
+            {
                 (ExpectedOutcome::Committed, None)
             }
-            (Action::Hold { .. }, None)
-                if let Some(why) = self.shortage(first.from, (-first.amount).into()) =>
+
+            (Action::Hold { transfer, .. }, None)
+                if let Some(why) = self.shortage(transfer.from, (-transfer.amount).into()) =>
             {
                 (ExpectedOutcome::Aborted(why), None)
             }
-            (Action::Hold { .. }, None) => {
-                self.add(first.from, -first.amount);
-                (ExpectedOutcome::Committed, Some(KeyState::Reserved(first)))
+            (Action::Hold { transfer, .. }, None) => {
+                self.add(transfer.from, -transfer.amount);
+                (ExpectedOutcome::Committed, Some(KeyState::Reserved(*transfer)))
             }
-            (Action::Hold { .. }, Some(KeyState::Reserved(held))) if held == first => {
+            (Action::Hold { transfer, .. }, Some(KeyState::Reserved(held))) if held == *transfer => {
                 (ExpectedOutcome::Committed, None)
             }
-            (Action::Post, Some(KeyState::Reserved(held)))
-                if (held.from, held.to) == (first.from, first.to) && first.amount <= held.amount =>
+
+            (Action::Post(posted), Some(KeyState::Reserved(held)))
+                if (held.from, held.to) == (posted.from, posted.to) && posted.amount <= held.amount =>
             {
-                self.add(first.from, held.amount - first.amount);
-                self.add(first.to, first.amount);
+                self.add(posted.from, held.amount - posted.amount);
+                self.add(posted.to, posted.amount);
                 (ExpectedOutcome::Committed, done)
             }
-            (Action::Post, None | Some(KeyState::Released)) => (ExpectedOutcome::NotReserved, None),
-            _ => (reused, None),
+            (Action::Post(_), None | Some(KeyState::Released)) => (ExpectedOutcome::NotReserved, None),
+
+            (Action::Void(account), Some(KeyState::Reserved(held))) => {
+                self.add(*account, held.amount);
+                (ExpectedOutcome::Committed, Some(KeyState::Released))
+            }
+            (Action::Void(_), Some(KeyState::Released)) => (ExpectedOutcome::Committed, None),
+            (Action::Void(_), None) => (ExpectedOutcome::NotReserved, None),
+
+            (_, Some(_)) => (ExpectedOutcome::Aborted(Reason::IdReused), None),
         }
+    }
+}
+
+/// Returns the account to which the key of `action` is scoped.
+fn owner_of_key(action: &Action) -> AccountId {
+    match action {
+        Action::Pay(transfers) => {
+            transfers.iter().map(|transfer| transfer.from).min().expect("a row has transfers")
+        }
+        Action::Hold { transfer, .. } | Action::Post(transfer) => transfer.from,
+        Action::Void(account) => *account,
     }
 }

@@ -19,15 +19,20 @@ impl LiveServers {
         LiveServers { up: at_start.iter().copied().collect(), failed_leaders: 0 }
     }
 
-    /// Applies the failures and recoveries in `rows`. `leader_lines` has the lines of the `LF`
-    /// rows.
-    pub(super) fn follow(&mut self, rows: &[SetRow], leader_lines: &BTreeSet<usize>) {
+    /// Applies the failures and recoveries in `rows`.
+    pub(super) fn follow(&mut self, rows: &[SetRow]) {
         for row in rows {
             match row.command {
-                _ if leader_lines.contains(&row.line) => self.failed_leaders += 1,
+                SetCommand::FailLeader => self.failed_leaders += 1,
                 SetCommand::Fail(server) => _ = self.up.remove(&server),
                 SetCommand::Recover(server) => _ = self.up.insert(server),
-                SetCommand::Transfer(_) | SetCommand::Balance(_) => {}
+                SetCommand::Transfer(_)
+                | SetCommand::Transaction(_)
+                | SetCommand::Keyed(_)
+                | SetCommand::FailCoordinator(..)
+                | SetCommand::Balance(_)
+                | SetCommand::Partition(_)
+                | SetCommand::Heal => {}
             }
         }
     }

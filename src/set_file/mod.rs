@@ -2,7 +2,7 @@
 //! expected outcomes.
 //!
 //! A file consists of *sets*. Each lists the servers that are up when it starts, and the rows to
-//! run. The submodules use no sockets or clocks:
+//! run. A [`SetCommand`] says what a row does. The submodules use no sockets or clocks:
 //!
 //! * [`parse`] turns bytes into a [`SetFile`], or into a one-line error with a position. It accepts
 //!   the variants that spreadsheets, editors and other implementations produce. Its helper modules
@@ -17,6 +17,7 @@
 //! * [`shape`] guesses the topology of the bank for which a file was written.
 //! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
 //!   servers with it, and `conflicts` uses it to find rows that would conflict on a lock.
+//! * [`released`] converts files for programs that were written for earlier releases.
 //!
 //! Deliberately absent: validation of transactions. A transfer with a negative amount or between
 //! unknown accounts is a valid row; the servers abort it.
@@ -24,6 +25,7 @@
 pub(crate) mod cell;
 mod cell_rows;
 mod columns;
+pub(crate) mod command;
 mod conflicts;
 pub(crate) mod coordinator;
 pub(crate) mod keyed;
@@ -39,6 +41,7 @@ mod notes;
 mod numbers;
 pub mod parse;
 mod partition;
+pub mod released;
 mod rows;
 pub mod shape;
 mod spaced;
@@ -48,7 +51,6 @@ mod triples;
 mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use crate::base::config::{AccountMap, MovedAccounts, Topology};
 use crate::base::types::{AccountId, NodeId, ShardId, Transfer};
@@ -56,10 +58,11 @@ use mistake::{invalid, malformed};
 use warnings::{WarningKind, Warnings};
 
 pub use cell_rows::Commas;
+pub use command::SetCommand;
 pub use conflicts::Conflict;
 pub use coordinator::CrashPoint;
-pub use keyed::{Action, RowKey};
-pub(crate) use leaders::cluster_of;
+pub use keyed::{Action, Keyed};
+pub use leaders::cluster_of;
 pub use letters::Letters;
 pub use mistake::{MistakeAtLine, RowMistake};
 pub use notes::ReportNote;
@@ -69,31 +72,10 @@ pub use text::read;
 pub use transaction::transfer;
 pub(crate) use warnings::Warning;
 
-// Programs for earlier releases import these names.
-#[doc(hidden)]
-pub use self::{SetCommand as Command, SetRow as Row};
-
 /// A parsed file: at least one set, in file order. The default value has no sets.
-///
-/// A [`SetCommand`] cannot express every row. The maps hold the extras of such rows, keyed by
-/// [`SetRow::line`]. The row's command is then the nearest equivalent, for code that ignores the
-/// maps.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct SetFile {
     pub sets: Vec<Set>,
-    /// The rows that fail a leader, each with its cluster. The command of such a row names the
-    /// expected leader.
-    pub leader_failures: BTreeMap<usize, ShardId>,
-    /// The rows whose coordinator dies. The command of such a row is its transfer.
-    pub coordinator_failures: BTreeMap<usize, CrashPoint>,
-    /// The rows that cut or mend links. The command of such a row fails a server that no bank has.
-    pub partitions: BTreeMap<usize, Partition>,
-    /// All transfers of the rows that have several. The command of such a row is its first
-    /// transfer.
-    pub transactions: BTreeMap<usize, Arc<[Transfer]>>,
-    /// The rows with an idempotency key, which include all reservations. The command of such a row
-    /// is a transfer.
-    pub keyed: BTreeMap<usize, RowKey>,
     /// Warnings for the author of the file about input that the parser repaired, skipped or had to
     /// interpret.
     pub warnings: Vec<Warning>,
@@ -143,7 +125,7 @@ pub struct Set {
     pub rows: Vec<SetRow>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SetRow {
     /// The line in the file, from 1. It identifies the row, so rows that share a line get
     /// consecutive numbers, as if each had a line of its own.
@@ -151,39 +133,18 @@ pub struct SetRow {
     pub command: SetCommand,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SetCommand {
-    /// `(100, 501, 8)`: a transfer, not validated yet, see [`Transfer`].
-    Transfer(Transfer),
-    /// `(100)`: read a balance.
-    Balance(AccountId),
-    /// `F(S2)`: disconnect this server. Has no effect if it is down already.
-    Fail(NodeId),
-    /// `R(S2)`: reconnect this server, or start it if it is a thread that has crashed. Has no
-    /// effect if it is up.
-    Recover(NodeId),
-}
-
-impl SetCommand {
-    /// The command of a row in [`SetFile::partitions`].
-    pub(crate) const PARTITION: SetCommand = SetCommand::Fail(NodeId(0));
-
-    /// Returns the accounts of the command as written: at most two, which may be equal or unknown.
-    pub fn accounts(&self) -> impl Iterator<Item = AccountId> + use<> {
-        let (first, second) = match *self {
-            SetCommand::Transfer(t) => (Some(t.from), Some(t.to)),
-            SetCommand::Balance(account) => (Some(account), None),
-            SetCommand::Fail(_) | SetCommand::Recover(_) => (None, None),
-        };
-        first.into_iter().chain(second)
-    }
-}
-
 impl Set {
-    /// Returns the accounts of this topology that occur in transfers, whatever their outcomes. Of a
-    /// row with several transfers, it sees only the first.
-    pub fn transfer_accounts(&self, topology: &Topology) -> BTreeSet<AccountId> {
-        SetFile::default().transfer_accounts(self, topology)
+    /// Returns the accounts of the rows that may change balances, whether the bank has them or not.
+    pub(crate) fn all_transfer_accounts(&self) -> BTreeSet<AccountId> {
+        let writes = self.rows.iter().filter(|row| row.command.is_write());
+        writes.flat_map(|row| row.command.accounts()).collect()
+    }
+
+    /// Like [`Set::all_transfer_accounts`], but returns only the accounts of this topology.
+    fn transfer_accounts(&self, topology: &Topology) -> BTreeSet<AccountId> {
+        let mut accounts = self.all_transfer_accounts();
+        accounts.retain(|account| (1..=topology.accounts).contains(&account.0));
+        accounts
     }
 }
 
@@ -198,31 +159,14 @@ impl SetFile {
         AccountMap::new(topology, self.moved.clone())
     }
 
-    /// Returns all accounts of a row as written.
-    pub fn accounts(&self, row: &SetRow) -> Vec<AccountId> {
-        match self.transactions.get(&row.line) {
-            Some(transfers) => accounts_of(transfers).collect(),
-            None => row.command.accounts().collect(),
-        }
+    /// Returns the commands of all rows, in file order.
+    pub fn commands(&self) -> impl Iterator<Item = &SetCommand> {
+        self.sets.iter().flat_map(|set| &set.rows).map(|row| &row.command)
     }
 
     /// Returns the accounts that occur anywhere in the file, whether the bank has them or not.
     pub(crate) fn all_accounts(&self) -> BTreeSet<AccountId> {
-        self.sets.iter().flat_map(|set| &set.rows).flat_map(|row| self.accounts(row)).collect()
-    }
-
-    /// Returns the accounts that occur in transfers of a set, whether the bank has them or not.
-    pub(crate) fn all_transfer_accounts(&self, set: &Set) -> BTreeSet<AccountId> {
-        let transfers = set.rows.iter().filter(|row| matches!(row.command, SetCommand::Transfer(_)));
-        transfers.flat_map(|row| self.accounts(row)).collect()
-    }
-
-    /// Like [`Set::transfer_accounts`], but includes all accounts of rows that have several
-    /// transfers.
-    pub fn transfer_accounts(&self, set: &Set, topology: &Topology) -> BTreeSet<AccountId> {
-        let mut accounts = self.all_transfer_accounts(set);
-        accounts.retain(|account| (1..=topology.accounts).contains(&account.0));
-        accounts
+        self.commands().flat_map(SetCommand::accounts).collect()
     }
 
     /// Returns the clusters that some rows need, although no set and no row brings any of their

@@ -16,13 +16,9 @@ use serde_json::{Value, json};
 
 use super::keys::KeyTable;
 use super::locks::InDoubt;
-use super::{Action, Set, SetCommand, SetFile, SetRow, accounts_of};
+use super::{Set, SetCommand, SetFile, accounts_of, leaders};
 use crate::base::config::{AccountMap, Topology};
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Transfer};
-
-// Programs for earlier releases import these names.
-#[doc(hidden)]
-pub use self::{ExpectedOutcome as Outcome, SetFileModel as Model};
 
 /// Expected outcome of a row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +34,7 @@ pub enum ExpectedOutcome {
     /// A row with a key whose shards have no majority, so that an earlier attempt might still take
     /// effect, or a row whose coordinator dies before it answers.
     Unknown,
-    /// A failure or recovery. It always succeeds.
+    /// A change of servers or links. It always succeeds.
     Done,
 }
 
@@ -74,7 +70,7 @@ pub fn run(topology: &Topology, file: &SetFile, reset_each_set: bool) -> Vec<Set
         if reset_each_set {
             model = new_bank();
         }
-        model.run_set_of(file, set)
+        model.run_set(set)
     };
     file.sets.iter().map(run_set).collect()
 }
@@ -94,36 +90,34 @@ impl SetFileModel {
     }
 
     pub fn run_set(&mut self, set: &Set) -> SetOutcome {
-        self.run_set_of(&SetFile::default(), set)
-    }
-
-    /// Runs `set`. `file` supplies the extras of its rows, such as further transfers and keys.
-    pub fn run_set_of(&mut self, file: &SetFile, set: &Set) -> SetOutcome {
         self.up = set.live.iter().copied().collect();
         self.resume_recovery();
-        let rows = set.rows.iter().map(|row| self.run_row(file, row)).collect();
+
+        let mut leaders = leaders::expected(set, &self.topology, &self.account_map).into_iter();
+        let mut rows = Vec::with_capacity(set.rows.len());
+        for row in &set.rows {
+            if !row.command.runs_in_doubt() {
+                self.recover_in_doubt();
+            }
+            rows.push(self.run_command(&row.command, &mut leaders));
+        }
         self.recover_in_doubt();
-        let accounts = file.transfer_accounts(set, &self.topology);
+
+        let accounts = set.transfer_accounts(&self.topology);
         let balances = accounts.into_iter().map(|a| (a, self.balance(a))).collect();
         SetOutcome { number: set.number, rows, balances }
     }
 
-    fn run_row(&mut self, file: &SetFile, row: &SetRow) -> ExpectedOutcome {
-        if !file.runs_in_doubt(row) {
-            self.recover_in_doubt();
-        }
-        let SetCommand::Transfer(first) = &row.command else { return self.run_command(&row.command) };
-        let transfers = file.transactions.get(&row.line).map_or(std::slice::from_ref(first), |all| all);
-        match (file.keyed.get(&row.line), file.coordinator_failures.get(&row.line)) {
-            (Some(keyed), _) => self.run_keyed(keyed, transfers),
-            (None, Some(point)) => self.run_until_crash(transfers, *point),
-            (None, None) => self.run_transfers(transfers),
-        }
-    }
-
-    pub fn run_command(&mut self, command: &SetCommand) -> ExpectedOutcome {
+    /// Runs one row. If it is `LF`, it fails the next of the expected `leaders`.
+    pub(super) fn run_command(
+        &mut self,
+        command: &SetCommand,
+        leaders: &mut dyn Iterator<Item = NodeId>,
+    ) -> ExpectedOutcome {
         match *command {
-            SetCommand::Transfer(transfer) => self.run_transfers(&[transfer]),
+            SetCommand::Transfer(_) | SetCommand::Transaction(_) => self.run_transfers(command.transfers()),
+            SetCommand::Keyed(ref keyed) => self.run_keyed(keyed),
+            SetCommand::FailCoordinator(point, ref transfers) => self.run_until_crash(transfers, point),
             SetCommand::Balance(account) => match self.home_of(account) {
                 None => ExpectedOutcome::Aborted(Reason::UnknownAccount),
                 Some(shard) if !self.has_quorum(shard) => ExpectedOutcome::Aborted(Reason::NoQuorum),
@@ -134,11 +128,16 @@ impl SetFileModel {
                 self.up.remove(&server);
                 ExpectedOutcome::Done
             }
+            SetCommand::FailLeader => {
+                self.up.remove(&leaders.next().expect("each LF row has a leader"));
+                ExpectedOutcome::Done
+            }
             SetCommand::Recover(server) => {
                 self.up.insert(server);
                 self.resume_recovery();
                 ExpectedOutcome::Done
             }
+            SetCommand::Partition(_) | SetCommand::Heal => ExpectedOutcome::Done,
         }
     }
 
@@ -225,25 +224,12 @@ pub fn to_json(file: &SetFile, outcomes: &[SetOutcome]) -> Value {
     let sets = file.sets.iter().zip(outcomes).map(|(set, outcome)| {
         let rows = set.rows.iter().zip(&outcome.rows).enumerate();
         let results: Vec<Value> =
-            rows.map(|(i, (row, outcome))| row_json(i + 1, kind(file, row), outcome)).collect();
+            rows.map(|(i, (row, outcome))| row_json(i + 1, row.command.kind(), outcome)).collect();
         let balances: BTreeMap<String, u64> =
             outcome.balances.iter().map(|(account, balance)| (account.to_string(), *balance)).collect();
         json!({"set": outcome.number, "results": results, "balances": balances})
     });
     Value::Array(sets.collect())
-}
-
-fn kind(file: &SetFile, row: &SetRow) -> &'static str {
-    match (row.command, file.keyed.get(&row.line).map(|keyed| keyed.action)) {
-        (_, Some(Action::Hold { .. })) => "hold",
-        (_, Some(Action::Post)) => "post",
-        (_, Some(Action::Void)) => "void",
-        _ if file.transactions.contains_key(&row.line) => "transaction",
-        (SetCommand::Transfer(_), _) => "transfer",
-        (SetCommand::Balance(_), _) => "balance",
-        (SetCommand::Fail(_), _) => "fail",
-        (SetCommand::Recover(_), _) => "recover",
-    }
 }
 
 fn row_json(n: usize, kind: &str, outcome: &ExpectedOutcome) -> Value {

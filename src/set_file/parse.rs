@@ -18,10 +18,10 @@ use super::live::LiveServers;
 use super::notes::{VIEW, is_note};
 use super::{
     Commas, LeftOutSet, Letters, MistakeAtLine, ReportNote, RowMistake, Set, SetCommand, SetFile, SetRow,
-    WarningKind, Warnings, cell_rows, coordinator, invalid, leaders, numbers, spaced, text,
+    WarningKind, Warnings, cell_rows, coordinator, invalid, numbers, spaced, text,
 };
 use crate::base::config::{MovedAccounts, Topology};
-use crate::base::types::{NodeId, Transfer};
+use crate::base::types::NodeId;
 
 /// An error in a file. Its text is one line: `FILE:LINE: what is wrong; what is accepted`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -100,8 +100,6 @@ struct SetsBuilder {
     file: SetFile,
     /// The indexes of the sets without a list of live servers.
     without_list: BTreeSet<usize>,
-    /// The lines of the `LF` rows, which fail a leader.
-    leader_lines: BTreeSet<usize>,
     /// The servers that are up after the last row.
     live: LiveServers,
     warnings: Warnings,
@@ -169,7 +167,7 @@ impl SetsBuilder {
             return Err(invalid(what, "one pair of quotes around all transactions of a line"));
         }
         let live = cell::servers(row.field(2), "live servers", &self.topology)?;
-        self.check_list_after_partition(row.line, number, live.as_deref().unwrap_or_default())?;
+        self.check_list_after_partition(row.line, number, &rows, live.as_deref().unwrap_or_default())?;
         let contacts = if has_contact_list { row.field(3) } else { "" };
         let contacts = cell::servers(contacts, "contact servers", &self.topology)?;
         self.check_contacts(contacts.as_deref().unwrap_or_default())?;
@@ -193,7 +191,7 @@ impl SetsBuilder {
                 let live = live.unwrap_or_default();
                 let contacts = contacts.unwrap_or_default();
                 self.live = LiveServers::new(&live);
-                self.live.follow(&rows, &self.leader_lines);
+                self.live.follow(&rows);
                 self.file.sets.push(Set { number, line: row.line, live, contacts, rows: Vec::new() });
             }
             None => return Err(invalid("a row before the first set", "a set number in the first field")),
@@ -213,10 +211,11 @@ impl SetsBuilder {
         &mut self,
         line: usize,
         number: Option<u64>,
+        rows: &[SetRow],
         list: &[NodeId],
     ) -> Result<(), RowMistake> {
-        let partition = self.file.partitions.get(&self.last_line);
-        if !partition.is_some_and(|partition| partition.could_continue_with(list)) {
+        let [.., SetRow { command: SetCommand::Partition(partition), .. }] = rows else { return Ok(()) };
+        if !partition.could_continue_with(list) {
             return Ok(());
         }
 
@@ -241,7 +240,7 @@ impl SetsBuilder {
         let set = self.file.sets.last_mut().expect("a set is open");
         set.live = list.to_vec();
         self.live = LiveServers::new(list);
-        self.live.follow(&set.rows, &self.leader_lines);
+        self.live.follow(&set.rows);
         true
     }
 
@@ -254,7 +253,7 @@ impl SetsBuilder {
         list: Option<&[NodeId]>,
     ) -> Result<(), RowMistake> {
         let fits_before = list.is_some_and(|list| self.live.may_be(list));
-        self.live.follow(rows, &self.leader_lines);
+        self.live.follow(rows);
         let Some(list) = list else { return Ok(()) };
         let set = self.file.sets.last().expect("a set is open");
         let began_with_list = !self.without_list.contains(&(self.file.sets.len() - 1));
@@ -382,32 +381,21 @@ impl SetsBuilder {
         parsed.map_err(|_| invalid(what, "semicolons between them, or the flag --split-commas"))
     }
 
-    /// Parses the command of the current row, and records its extras, such as a key, in the file.
+    /// Parses the command of the current row, and checks that it makes sense in this bank.
     fn command(&mut self, text: &str, row: &DataRow<'_>) -> Result<SetCommand, RowMistake> {
         Ok(match self.transaction(text, row.line)? {
+            ParsedCell::Command(SetCommand::Partition(partition)) => {
+                SetCommand::Partition(partition.checked(self.topology.roster())?)
+            }
+            // After a reshard, only the run knows the shards.
+            ParsedCell::Command(command @ SetCommand::FailCoordinator(..)) if !self.has_reshard => {
+                coordinator::check_crosses_shards(
+                    command.transfers(),
+                    &self.file.account_map(&self.topology),
+                )?;
+                command
+            }
             ParsedCell::Command(command) => command,
-            ParsedCell::Transaction(transfers) => self.transfers(transfers),
-            ParsedCell::Keyed(transfers, keyed) => {
-                self.file.keyed.insert(self.last_line, keyed);
-                self.transfers(transfers)
-            }
-            ParsedCell::CoordinatorFails(point, transfers) => {
-                // After a reshard, only the run knows the shards.
-                if !self.has_reshard {
-                    coordinator::check_crosses_shards(&transfers, &self.file.account_map(&self.topology))?;
-                }
-                self.file.coordinator_failures.insert(self.last_line, point);
-                self.transfers(transfers)
-            }
-            ParsedCell::Partition(partition) => {
-                self.file.partitions.insert(self.last_line, partition.checked(self.topology.roster())?);
-                SetCommand::PARTITION
-            }
-            ParsedCell::LeaderFails => {
-                self.leader_lines.insert(self.last_line);
-                // The leader depends on the other rows of the set, and is filled in at the end.
-                SetCommand::Fail(NodeId(1))
-            }
             ParsedCell::Negated(account) => {
                 let advice = "and it is read as that; format the column as text";
                 let warning = || format!("a spreadsheet made {text} of ({account}), {advice}");
@@ -421,16 +409,6 @@ impl SetsBuilder {
                 command
             }
         })
-    }
-
-    /// Returns the command for the current row, which is its first transfer. If there are several
-    /// `transfers`, it also records them in the file.
-    fn transfers(&mut self, transfers: Vec<Transfer>) -> SetCommand {
-        let first = transfers[0];
-        if transfers.len() > 1 {
-            self.file.transactions.insert(self.last_line, transfers.into());
-        }
-        SetCommand::Transfer(first)
     }
 
     fn check_contacts(&self, contacts: &[NodeId]) -> Result<(), RowMistake> {
@@ -466,17 +444,6 @@ impl SetsBuilder {
             }
             for set in &mut self.file.sets {
                 set.live = self.topology.roster().servers().collect();
-            }
-        }
-        if !self.leader_lines.is_empty() {
-            let map = self.file.account_map(&self.topology);
-            for set in &mut self.file.sets {
-                self.file.leader_failures.extend(leaders::resolve(
-                    set,
-                    &self.leader_lines,
-                    &self.topology,
-                    &map,
-                ));
             }
         }
         Ok(SetFile { warnings: self.warnings.finish(), ..self.file })

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::text::plain;
-use super::{RowMistake, cell, invalid, malformed};
+use super::{RowMistake, SetCommand, cell, invalid, malformed};
 use crate::base::config::Roster;
 use crate::base::types::NodeId;
 
@@ -13,7 +13,7 @@ const ACCEPTED: &str = "groups of servers, such as \"partition [S1] [S2, S3]\"";
 /// Groups of servers that cannot reach each other. The servers that no group names form one more.
 /// Only the links within a cluster are cut, because only they carry Paxos.
 ///
-/// The default has no groups, and stands for `heal`.
+/// The default has no groups, and cuts no link.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Partition(pub Vec<Vec<NodeId>>);
 
@@ -36,7 +36,7 @@ impl Partition {
     /// Whether `list`, which is sorted, could be one more group.
     pub(super) fn could_continue_with(&self, list: &[NodeId]) -> bool {
         let is_listed = |server| list.binary_search(server).is_ok();
-        !self.is_healed() && !list.is_empty() && !self.0.iter().flatten().any(is_listed)
+        !list.is_empty() && !self.0.iter().flatten().any(is_listed)
     }
 
     /// Parses the groups. Without brackets, all servers form one group.
@@ -67,9 +67,7 @@ impl Partition {
 
     /// Refuses groups that split no cluster of this bank.
     pub(crate) fn checked(self, roster: Roster) -> Result<Partition, RowMistake> {
-        if !self.is_healed()
-            && self.0.iter().flatten().all(|server| self.lost_peers(*server, roster).is_empty())
-        {
+        if self.0.iter().flatten().all(|server| self.lost_peers(*server, roster).is_empty()) {
             let what = "this partition splits no cluster, and only the links within a cluster can be cut";
             return Err(invalid(what, ACCEPTED));
         }
@@ -79,7 +77,7 @@ impl Partition {
 
 impl fmt::Display for Partition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.is_healed() { "heal" } else { "partition" })?;
+        f.write_str("partition")?;
         for group in &self.0 {
             write!(f, " [{}]", Vec::from_iter(group.iter().map(NodeId::to_string)).join(", "))?;
         }
@@ -94,10 +92,11 @@ fn after_word<'a>(text: &'a str, word: &str) -> Option<&'a str> {
 }
 
 /// Parses a cell, if it is a partition or `heal`.
-pub(super) fn parse_cell(text: &str, roster: Roster) -> Option<Result<Partition, RowMistake>> {
+pub(super) fn parse_cell(text: &str, roster: Roster) -> Option<Result<SetCommand, RowMistake>> {
     match after_word(text, "heal") {
-        Some(rest) => matches!(rest.trim(), "" | "()").then(|| Ok(Partition::default())),
-        None => after_word(text, "partition").map(|groups| Partition::parse(groups, roster)),
+        Some(rest) => matches!(rest.trim(), "" | "()").then_some(Ok(SetCommand::Heal)),
+        None => after_word(text, "partition")
+            .map(|groups| Partition::parse(groups, roster).map(SetCommand::Partition)),
     }
 }
 

@@ -137,25 +137,30 @@ impl Mentions {
                 }
             }
             for text in cell_rows::split(row.field(1), commas) {
-                let commands = match cell::transaction(text, &ANY_BANK) {
-                    Ok(ParsedCell::Command(command) | ParsedCell::Grouped(command)) => vec![command],
-                    Ok(
-                        ParsedCell::Transaction(all)
-                        | ParsedCell::Keyed(all, _)
-                        | ParsedCell::CoordinatorFails(_, all),
-                    ) => all.into_iter().map(SetCommand::Transfer).collect(),
-                    Ok(ParsedCell::Negated(account)) => vec![SetCommand::Balance(account)],
-                    Ok(ParsedCell::LeaderFails | ParsedCell::Partition(_)) | Err(_) => continue,
-                };
-                match commands[..] {
-                    [SetCommand::Fail(server) | SetCommand::Recover(server)] => {
-                        mentions.add_servers(text, &[server])
+                match cell::transaction(text, &ANY_BANK) {
+                    Ok(ParsedCell::Command(command) | ParsedCell::Grouped(command)) => {
+                        mentions.add_row(text, &command, usual)
                     }
-                    _ => mentions.add_accounts(text, &commands, usual),
+                    Ok(ParsedCell::Negated(account)) => {
+                        mentions.add_row(text, &SetCommand::Balance(account), usual)
+                    }
+                    Err(_) => {}
                 }
             }
         }
         mentions
+    }
+
+    fn add_row(&mut self, text: &str, command: &SetCommand, usual: &Topology) {
+        match command {
+            SetCommand::Transfer(_)
+            | SetCommand::Transaction(_)
+            | SetCommand::Keyed(_)
+            | SetCommand::FailCoordinator(..)
+            | SetCommand::Balance(_) => self.add_accounts(text, command, usual),
+            SetCommand::Fail(server) | SetCommand::Recover(server) => self.add_servers(text, &[*server]),
+            SetCommand::FailLeader | SetCommand::Partition(_) | SetCommand::Heal => {}
+        }
     }
 
     /// Notes the `servers` that `text` names in the last set.
@@ -168,9 +173,9 @@ impl Mentions {
         }
     }
 
-    fn add_accounts(&mut self, text: &str, commands: &[SetCommand], usual: &Topology) {
+    fn add_accounts(&mut self, text: &str, command: &SetCommand, usual: &Topology) {
         let is_letter = |inside: &str| inside.trim_start().starts_with(|c: char| c.is_ascii_alphabetic());
-        let accounts = commands.iter().flat_map(SetCommand::accounts).map(|account| account.0);
+        let accounts = command.accounts().map(|account| account.0);
         let high: Vec<u64> = accounts.filter(|n| (usual.accounts + 1..=MORE_ACCOUNTS).contains(n)).collect();
         self.rows += 1;
         self.rows_with_letters +=

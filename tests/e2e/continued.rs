@@ -9,7 +9,7 @@ use shardpaxosbank::config::Topology;
 use crate::support::{
     Ran, Running, assert_as_model, audit, audit_set, bank, data, model_of, put, run, set_text, temp,
 };
-use shardpaxosbank::testset::{SetFile, parse};
+use shardpaxosbank::internal::set_file::{SetFile, parse};
 
 const SMALL: Topology = Topology { clusters: 3, servers_per_cluster: 3, accounts: 30, initial_balance: 100 };
 const FLAGS: [&str; 5] = ["--accounts", "30", "--balance", "100", "--json"];

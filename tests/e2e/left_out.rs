@@ -7,7 +7,7 @@ use shardpaxosbank::config::{Settings, Topology};
 use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
 use shardpaxosbank::internal::runner::report::{RowOutcome, ServerChange, ServerState};
 use shardpaxosbank::internal::runner::{RunOptions, Runner};
-use shardpaxosbank::testset::parse;
+use shardpaxosbank::internal::set_file::parse;
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;
 
@@ -112,7 +112,7 @@ fn a_server_whose_directory_is_damaged_rejoins_with_an_empty_one() {
     let file = parse("sets.csv", bank.text.as_bytes(), &SMALL).expect("a sound file");
     let sets = &file.sets;
     assert_eq!(runner.servers.changes(&sets[0].live), [], "no set can bring S4 up");
-    runner.run_set_of(&file, &sets[0]).expect("it runs without S4");
+    runner.run_set(&sets[0]).expect("it runs without S4");
     assert_eq!(state(&runner), ServerState::Crashed);
     assert!(runner.change(S4, ServerChange::Restart).is_err(), "its directory is as damaged as before");
     let old = runner.change(S4, ServerChange::Rejoin).expect("it starts on an empty directory");
@@ -125,8 +125,8 @@ fn a_server_whose_directory_is_damaged_rejoins_with_an_empty_one() {
     let mut without_s5 = sets[0].clone();
     without_s5.live.retain(|server| *server != NodeId(5));
     eventually("S4 and S6 are a majority", || {
-        runner.run_set_of(&file, &sets[0]).expect("it runs with all");
-        let report = runner.run_set_of(&file, &without_s5).expect("it runs");
+        runner.run_set(&sets[0]).expect("it runs with all");
+        let report = runner.run_set(&without_s5).expect("it runs");
         report.results.iter().all(|row| row.outcome == RowOutcome::Committed).then_some(())
     });
     drop(runner);

@@ -13,7 +13,7 @@ use crate::support::{
 fn nine_processes_run_set_files() {
     let all = Processes::builder().clusters(3).accounts(3000).balance(10).start();
     let topology = all.topology();
-    let mut together = shardpaxosbank::testset::SetFile::default();
+    let mut together = shardpaxosbank::internal::set_file::SetFile::default();
     let mut sets = Vec::new();
     let dir = temp();
     let dies = put(dir.path(), "dies.csv", "CF (700, 2700, 8); (2700); CF (700, 1700, 3); (1700)");

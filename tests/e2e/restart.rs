@@ -16,10 +16,10 @@ use shardpaxosbank::internal::runner::report::{
     CommittedLog, RowOutcome, RowRefusal, ServerChange, ServerRole, ServerState, SetReport,
 };
 use shardpaxosbank::internal::runner::{RunOptions, Runner};
+use shardpaxosbank::internal::set_file::model::{ExpectedOutcome, SetFileModel};
+use shardpaxosbank::internal::set_file::{Set, parse};
 use shardpaxosbank::internal::vec_map::VecMap;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
-use shardpaxosbank::testset::model::{ExpectedOutcome, SetFileModel};
-use shardpaxosbank::testset::{Set, SetFile, parse};
 use shardpaxosbank::types::{AccountId, NodeId, ShardId};
 
 use crate::support::eventually;
@@ -193,7 +193,7 @@ fn a_minority_crashes_while_rows_run() {
     let mut runner = shared.runner(4);
     let mut model = SetFileModel::new(TOPOLOGY);
     let first = random_set(1, 20);
-    assert_as_model(&mut model, &first, runner.run_set_of(&SetFile::default(), &first));
+    assert_as_model(&mut model, &first, runner.run_set(&first));
 
     let elections = runner.servers.views().len();
     let set = random_set(2, 4000);
@@ -215,7 +215,7 @@ fn a_minority_crashes_while_rows_run() {
     };
     let thread = std::thread::Builder::new().name("saboteur".into()).spawn(work).expect("a thread");
     *shared.saboteur.lock() = Some(thread);
-    assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
+    assert_as_model(&mut model, &set, runner.run_set(&set));
     assert_balances(&model, &mut runner);
     shared.assert_digests_agree();
     // The crashes happened while rows ran, and leaders were among the crashed servers.
@@ -235,7 +235,7 @@ fn all_nine_crash_and_restart_from_disk() {
     let mut model = SetFileModel::new(TOPOLOGY);
     for round in 0..2 {
         let set = random_set(10 + round, 300);
-        assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
+        assert_as_model(&mut model, &set, runner.run_set(&set));
         let before: Vec<Status> = TOPOLOGY.roster().servers().map(|s| shared.status(s)).collect();
         for server in TOPOLOGY.roster().servers() {
             shared.crash(server);
@@ -260,7 +260,7 @@ fn all_nine_crash_and_restart_from_disk() {
         }
     }
     let set = random_set(20, 300);
-    assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
+    assert_as_model(&mut model, &set, runner.run_set(&set));
 }
 
 /// A server crashes between two sets, and the next set needs it. It restarts and catches up.
@@ -270,19 +270,19 @@ fn crashed_servers_restart_at_the_start_of_a_set() {
     let mut runner = shared.runner(64);
     let mut model = SetFileModel::new(TOPOLOGY);
     let mut set = random_set(30, 100);
-    assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
+    assert_as_model(&mut model, &set, runner.run_set(&set));
     for server in [1, 5, 9].map(NodeId) {
         runner.change(server, ServerChange::Crash).unwrap_or_else(|e| panic!("{e:?}"));
     }
     set = random_set(31, 100);
     set.live.retain(|s| ![1, 5, 9].map(NodeId).contains(s));
-    assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
+    assert_as_model(&mut model, &set, runner.run_set(&set));
     let states: Vec<ServerState> = TOPOLOGY.roster().servers().map(|s| runner.servers.state(s)).collect();
     let live = ServerState::Live;
     let crashed = ServerState::Crashed;
     assert_eq!(states, [crashed, live, live, live, crashed, live, live, live, crashed]);
     set = random_set(32, 100);
-    assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
+    assert_as_model(&mut model, &set, runner.run_set(&set));
     assert_balances(&model, &mut runner);
     shared.assert_digests_agree();
 

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{SetFile, model, parse};
+use shardpaxosbank::internal::set_file::{SetFile, model, parse};
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;
 

@@ -115,8 +115,7 @@ pub fn results(report: &SetReport, rows: RowLimit) -> String {
     for part in abridge(&report.results, rows) {
         match part {
             AbridgedLine::Item(row) => {
-                let word = row.crash.map_or(String::new(), |point| format!("{} ", point.word()));
-                let what = format!("{word}{}", transaction(row, report.notation.letters));
+                let what = row.command.written(report.notation.letters);
                 let latency = row.latency_without_backoff().map_or(NONE.to_string(), duration);
                 table.add([
                     row.n.into(),
@@ -207,7 +206,7 @@ pub(crate) fn resolved(all: &[Resolved], letters: Letters) -> String {
     }
     let mut table = Grid::new(["set", "n", "transaction", "scope", "outcome"]).right([0, 1]).wrapping();
     for late in all {
-        let what = letters.written(&late.transfers).into();
+        let what = letters.written(&late.command.listed_transfers()).into();
         let set = late.set.map_or("typed".into(), GridCell::from);
         table.add([set, late.n.into(), what, scope(late.scope), outcome(late.outcome)]);
     }
@@ -225,7 +224,7 @@ pub(crate) fn resolved(all: &[Resolved], letters: Letters) -> String {
 /// whether they have changed or not.
 pub fn modified(report: &SetReport, rows: RowLimit) -> String {
     if report.modified.is_empty() {
-        let has_transfers = report.results.iter().any(|row| row.transfers().is_some());
+        let has_transfers = report.results.iter().any(|row| row.command.is_write());
         let why = if has_transfers { "No transfer names an account of this bank." } else { "No transfers." };
         return why.to_string();
     }
@@ -353,21 +352,6 @@ pub(super) fn abridge<T>(items: &[T], rows: RowLimit) -> impl Iterator<Item = Ab
     let (middle, last) = rest.split_at(rest.len().saturating_sub(AT_EACH_END));
     let left_out = (!middle.is_empty()).then_some(AbridgedLine::LeftOut(middle.len()));
     first.iter().map(AbridgedLine::Item).chain(left_out).chain(last.iter().map(AbridgedLine::Item))
-}
-
-fn transaction(row: &RowReport, letters: Letters) -> String {
-    match row.command {
-        SetCommand::Transfer(one) => {
-            let transfers = row.transaction.as_deref().unwrap_or(std::slice::from_ref(&one));
-            row.keyed
-                .as_ref()
-                .map_or_else(|| letters.written(transfers), |keyed| keyed.written(transfers, letters))
-        }
-        SetCommand::Balance(account) => format!("({})", letters.account(account)),
-        _ if let Some(partition) = &row.partition => partition.to_string(),
-        SetCommand::Fail(server) => format!("F({server})"),
-        SetCommand::Recover(server) => format!("R({server})"),
-    }
 }
 
 fn balance_cell(state: ServerState, balance: Option<u64>) -> GridCell {

@@ -1,12 +1,12 @@
 //! The commands of the prompt that fail, recover, crash and restart servers, and cut their links.
 
-use super::{TYPED_LINE, typed_set};
+use super::typed_set;
 use crate::base::types::{NodeId, ShardId};
 use crate::cli::output::{orphans, tables};
 use crate::node::health::{list, servers_are};
 use crate::runner::Runner;
 use crate::runner::report::{Resolved, ServerChange, ServerState};
-use crate::set_file::{Partition, SetCommand, SetFile};
+use crate::set_file::SetCommand;
 use crate::terminal::exit::CommandError;
 use crate::terminal::print::layout::{fold, stack};
 use crate::transport::admin::command::{AdminCommand, AdminReport};
@@ -71,18 +71,16 @@ pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<Strin
     Ok(with_consequences(runner, text, failovers))
 }
 
-/// Cuts or mends links as a set of its own, so that the trace shows it. Returns a description of
-/// the result, and the outcomes that have become known.
+/// Runs a `partition` or `heal` as a set of its own, so that the trace shows it. Returns a
+/// description of the result, and the outcomes that have become known.
 pub(super) fn partition(
     runner: &mut Runner,
-    partition: Partition,
+    row: SetCommand,
 ) -> Result<(String, Vec<Resolved>), CommandError> {
-    if partition.is_healed() && runner.servers.partition().is_healed() {
+    if row == SetCommand::Heal && runner.servers.partition().is_healed() {
         return Ok(("no link is cut; `recover` brings back servers that have failed".into(), Vec::new()));
     }
-    let mut file = SetFile::default();
-    file.partitions.insert(TYPED_LINE, partition);
-    let report = runner.run_typed(&file, &typed_set(runner, SetCommand::PARTITION))?;
+    let report = runner.run_typed(&typed_set(runner, row))?;
     let mended = report.performance.mended.iter().map(|cuts| tables::mended("This partition", cuts));
     let mut lines = vec![match &runner.servers.with_state(ServerState::CutOff)[..] {
         _ if runner.servers.partition().is_healed() => "all links are mended".into(),

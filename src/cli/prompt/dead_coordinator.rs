@@ -17,16 +17,16 @@ use crate::terminal::print::layout::{cluster, fold, stack};
 /// that merely inspect the servers do not wait either, but `history` and the requests of the
 /// grammar do, even those that only read.
 pub(super) fn waits_for_recovery(command: &PromptCommand) -> bool {
+    if let PromptCommand::Row(row) = command {
+        return !row.runs_in_doubt();
+    }
     matches!(
         command,
         PromptCommand::Next
             | PromptCommand::Skip
             | PromptCommand::SkipTo(_)
-            | PromptCommand::Transaction(_)
-            | PromptCommand::Keyed(..)
             | PromptCommand::Request(_)
             | PromptCommand::History(_)
-            | PromptCommand::FailCoordinator(..)
             | PromptCommand::Trace(_)
             | PromptCommand::ApplyReshard
             | PromptCommand::UndoReshard

@@ -25,7 +25,7 @@ use crate::base::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 use crate::cli::tour::{self, FigureSource};
 use crate::runner::Runner;
 use crate::runner::report::{Resolved, RowOutcome, ServerState, SetReport};
-use crate::set_file::{CrashPoint, ReportNote, RowKey, Set, SetCommand, SetFile, SetRow, accounts_of};
+use crate::set_file::{ReportNote, Set, SetCommand, SetFile, SetRow};
 use crate::terminal::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::terminal::print;
 use crate::terminal::print::layout::{count, fold, joined, shape, stack};
@@ -220,7 +220,7 @@ impl PromptSession<'_> {
     /// Formats late outcomes that belong to no set's report, and adds their accounts to `db`.
     fn describe_resolved(&mut self, resolved: &[Resolved]) -> Result<String, CommandError> {
         if let Some(last) = &mut self.last {
-            let accounts = resolved.iter().flat_map(|late| accounts_of(&late.transfers));
+            let accounts = resolved.iter().flat_map(|late| late.command.accounts());
             last.modified.extend(self.runner.servers.balances(accounts)?);
         }
         Ok(tables::resolved(resolved, self.runner.letters))
@@ -233,11 +233,8 @@ impl PromptSession<'_> {
             PromptCommand::Next => self.run_next()?,
             PromptCommand::Skip => self.skip(),
             PromptCommand::SkipTo(number) => self.skip_to(number)?,
-            PromptCommand::Transfer(transfer) => self.transact(vec![transfer], None)?,
-            PromptCommand::Transaction(transfers) => self.transact(transfers, None)?,
-            PromptCommand::Keyed(transfers, keyed) => self.transact(transfers, Some(keyed))?,
+            PromptCommand::Row(row) => self.run_row(row)?,
             PromptCommand::Request(typed) => requests::execute(runner, &typed)?,
-            PromptCommand::FailCoordinator(point, transfers) => self.fail_coordinator(point, transfers)?,
             PromptCommand::Wait => dead_coordinator::wait(runner)?,
             PromptCommand::Balance(accounts) => {
                 let table = super::queries::balances(runner, &accounts)?;
@@ -302,11 +299,6 @@ impl PromptSession<'_> {
                 let text = changes::apply(runner, change, &servers)?;
                 dead_coordinator::with_locks(runner, text)?
             }
-            PromptCommand::Partition(partition) => {
-                let (text, resolved) = changes::partition(runner, partition)?;
-                let text = stack([text, self.describe_resolved(&resolved)?]);
-                stack([dead_coordinator::with_locks(self.runner, text)?, write_trace_page(self.runner)])
-            }
             PromptCommand::Help(text) => text,
             PromptCommand::Clear if print::out_is_terminal() => print::CLEAR.into(),
             PromptCommand::Clear | PromptCommand::Quit => String::new(),
@@ -320,7 +312,7 @@ impl PromptSession<'_> {
             true => describe_new_bank(self.runner, set),
             false => describe_changes(&self.runner.servers.changes(&set.live)),
         };
-        let report = self.runner.run_set_of(self.file, set)?;
+        let report = self.runner.run_set(set)?;
         let mut shown = vec![changed, tables::outcomes(&report)];
         if report.performance.aborted.contains_key(&RowOutcome::Aborted(Reason::NoQuorum)) {
             shown.extend(self.runner.servers.health().outages());
@@ -399,39 +391,40 @@ impl PromptSession<'_> {
         Ok(stack([fold(&format!("set {number} is next{caveat}")), self.introduction()]))
     }
 
-    /// Runs a transaction as a set of its own.
-    fn transact(&mut self, transfers: Vec<Transfer>, keyed: Option<RowKey>) -> Result<String, CommandError> {
-        let mut file = SetFile::default();
-        if let Some(keyed) = keyed {
-            file.keyed.insert(TYPED_LINE, keyed);
+    /// Runs a row as a set of its own.
+    fn run_row(&mut self, row: SetCommand) -> Result<String, CommandError> {
+        match row {
+            SetCommand::Transfer(_)
+            | SetCommand::Transaction(_)
+            | SetCommand::Keyed(_)
+            | SetCommand::Balance(_)
+            | SetCommand::Fail(_)
+            | SetCommand::FailLeader
+            | SetCommand::Recover(_) => Ok(stack([self.run_typed(row)?, write_trace_page(self.runner)])),
+            SetCommand::FailCoordinator(_, ref transfers) => {
+                check_crosses_shards(transfers, self.runner.servers.account_map())
+                    .map_err(CommandError::usage)?;
+                let outcome = self.run_typed(row)?;
+                Ok(stack([outcome, dead_coordinator::announce(self.runner)?]))
+            }
+            SetCommand::Partition(_) | SetCommand::Heal => {
+                let (text, resolved) = changes::partition(self.runner, row)?;
+                let text = stack([text, self.describe_resolved(&resolved)?]);
+                Ok(stack([dead_coordinator::with_locks(self.runner, text)?, write_trace_page(self.runner)]))
+            }
         }
-        Ok(stack([self.run_typed(transfers, file)?, write_trace_page(self.runner)]))
     }
 
-    fn fail_coordinator(
-        &mut self,
-        point: CrashPoint,
-        transfers: Vec<Transfer>,
-    ) -> Result<String, CommandError> {
-        check_crosses_shards(&transfers, self.runner.servers.account_map()).map_err(CommandError::usage)?;
-        let mut file = SetFile::default();
-        file.coordinator_failures.insert(TYPED_LINE, point);
-        let outcome = self.run_typed(transfers, file)?;
-        Ok(stack([outcome, dead_coordinator::announce(self.runner)?]))
-    }
+    /// Runs a row, and formats its outcome. If a single transfer without a key aborts, the first
+    /// line of the output says why.
+    fn run_typed(&mut self, row: SetCommand) -> Result<String, CommandError> {
+        let report = self.runner.run_typed(&typed_set(self.runner, row))?;
 
-    /// Runs `transfers` as one row. `file` carries the row's extras, such as a key or a coordinator
-    /// failure. If a plain transfer aborts, the first line of the output says why.
-    fn run_typed(&mut self, transfers: Vec<Transfer>, mut file: SetFile) -> Result<String, CommandError> {
-        let first = transfers[0];
-        let is_plain = transfers.len() == 1 && file.keyed.is_empty();
-        let set = typed_set(self.runner, SetCommand::Transfer(first));
-        if transfers.len() > 1 {
-            file.transactions.insert(TYPED_LINE, transfers.into());
-        }
-        let report = self.runner.run_typed(&file, &set)?;
-        let why = match report.results[0].outcome {
-            RowOutcome::Aborted(reason) if is_plain => self.explain(&first, reason, &report),
+        let result = &report.results[0];
+        let why = match (result.outcome, result.command.transfers()) {
+            (RowOutcome::Aborted(reason), [transfer]) if result.command.key().is_none() => {
+                self.explain(transfer, reason, &report)
+            }
             _ => None,
         };
         let table = tables::results(&report, tables::RowLimit::All);

@@ -13,8 +13,8 @@ use super::traffic::{Objection, Traffic};
 
 use crate::base::config::{AccountMap, Move};
 use crate::base::types::{AccountId, ShardId};
-use crate::runner::report::{RowOutcome, RowReport, SetReport};
-use crate::set_file::{Action, RowKey, SetCommand};
+use crate::runner::report::{RowOutcome, SetReport};
+use crate::set_file::{Action, SetCommand};
 use crate::terminal::print::layout::{WIDTH, cluster, count, fold, joined, stack};
 
 const BASIS: &str = "This considers only the last set, or the transfer typed after it.";
@@ -45,13 +45,15 @@ impl ReshardPlan {
         let committed = report.results.iter().filter(|row| row.outcome == RowOutcome::Committed);
         // Rows with the same idempotency key move money only once, and `hold` and `void` move none.
         let mut keys = BTreeSet::new();
-        let moves = committed.filter(|row| match (&row.keyed, row.command) {
-            (Some(RowKey { action: Action::Hold { .. } | Action::Void, .. }), _) => false,
-            (Some(keyed), SetCommand::Transfer(transfer)) => keys.insert((transfer.from, &keyed.key)),
-            _ => true,
+        let moves = committed.filter(|row| {
+            let SetCommand::Keyed(keyed) = &row.command else { return true };
+            match &keyed.action {
+                Action::Pay(transfers) => keys.insert((transfers[0].from, &keyed.key)),
+                Action::Post(transfer) => keys.insert((transfer.from, &keyed.key)),
+                Action::Hold { .. } | Action::Void(_) => false,
+            }
         });
-        let transfers = moves.filter_map(RowReport::transfers);
-        let transfers = transfers.flat_map(|all| all.iter().map(|t| (t.from, t.to)).collect::<Vec<_>>());
+        let transfers = moves.flat_map(|row| row.command.transfers()).map(|t| (t.from, t.to));
         ReshardPlan::new(map, accounts, &Vec::from_iter(transfers), is_interrupted)
     }
 

@@ -5,9 +5,9 @@ use shardpaxosbank::internal::cli::output::logs::{self, ClusterLog, ReplicaLog};
 use shardpaxosbank::internal::cli::output::tables::RowLimit;
 use shardpaxosbank::internal::exit::CommandError;
 use shardpaxosbank::internal::runner::report::{CommittedLog, JournalPayment, LogLine, Scope, ServerState};
+use shardpaxosbank::internal::set_file::Letters;
 use shardpaxosbank::internal::shard::history::committed_log::{Phase, PhaseEntry};
 use shardpaxosbank::ledger::{Amount, NamedTransfer};
-use shardpaxosbank::testset::Letters;
 use shardpaxosbank::types::{Ballot, NodeId, Session, ShardId, Slot, TxnId};
 
 use super::{assert_fits, assert_text, plain, transfer};

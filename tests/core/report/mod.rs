@@ -20,8 +20,8 @@ use shardpaxosbank::internal::print::layout;
 use shardpaxosbank::internal::runner::json::SetJson;
 use shardpaxosbank::internal::runner::report::*;
 use shardpaxosbank::internal::runner::reshard::ReshardPlan;
+use shardpaxosbank::internal::set_file::{Action, CrashPoint, Keyed, SetCommand};
 use shardpaxosbank::internal::vec_map::VecMap;
-use shardpaxosbank::testset::{Action, CrashPoint, RowKey, SetCommand};
 use shardpaxosbank::types::*;
 
 fn us(us: u64) -> Duration {
@@ -43,10 +43,6 @@ fn row(n: usize, command: SetCommand, outcome: RowOutcome, latency_us: u64) -> R
     RowReport {
         n,
         command,
-        transaction: None,
-        keyed: None,
-        crash: None,
-        partition: None,
         scope,
         outcome,
         latency: (latency_us > 0).then(|| us(latency_us)),
@@ -126,7 +122,7 @@ fn report() -> SetReport {
     let resolved = |n, transfer, scope, outcome| Resolved {
         set: Some(2),
         n,
-        transfers: Arc::from([transfer]),
+        command: SetCommand::Transfer(transfer),
         scope,
         outcome,
         is_of_earlier_bank: false,
@@ -304,15 +300,14 @@ fn json_refuses_a_row_that_cannot_be() {
 /// Only one of these rows moves money from one shard to another, and one inside a shard.
 #[test]
 fn a_plan_counts_money_that_moved() {
-    let keyed = |n, to, amount, key: &str, action| {
-        let keyed = Some(RowKey { key: key.into(), action });
-        RowReport { keyed, ..row(n, SetCommand::Transfer(transfer(1, to, amount)), RowOutcome::Committed, 1) }
+    let keyed = |n, key: &str, action| {
+        row(n, SetCommand::Keyed(Arc::new(Keyed { key: key.into(), action })), RowOutcome::Committed, 1)
     };
     let results = vec![
-        keyed(1, 1501, 5, "rent", Action::Pay),
-        keyed(2, 1501, 5, "rent", Action::Pay),
-        keyed(3, 1502, 5, "table", Action::Hold { seconds: 60 }),
-        keyed(4, 1, 0, "table", Action::Void),
+        keyed(1, "rent", Action::Pay(vec![transfer(1, 1501, 5)])),
+        keyed(2, "rent", Action::Pay(vec![transfer(1, 1501, 5)])),
+        keyed(3, "table", Action::Hold { transfer: transfer(1, 1502, 5), seconds: 60 }),
+        keyed(4, "table", Action::Void(AccountId(1))),
         row(5, SetCommand::Transfer(transfer(1, 2, 1)), RowOutcome::Committed, 1),
     ];
     let topology = Topology::default();
@@ -423,10 +418,11 @@ fn failovers_and_dead_coordinators_are_named_with_their_times() {
         took: us(ms * 1000),
     };
     report.performance.failovers = vec![failover(Some(NodeId(1)), 312), failover(None, 100)];
+    let transfers: Arc<[Transfer]> = report.results[3].command.transfers().into();
     report.performance.coordinator_failures = vec![CoordinatorFailure {
         set: report.set,
         n: 4,
-        transfers: report.results[3].transfers().expect("a transfer"),
+        transfers: transfers.clone(),
         unasked: vec![],
         voted_yes: vec![ShardId(1), ShardId(3)],
         holders: vec![],
@@ -435,7 +431,7 @@ fn failovers_and_dead_coordinators_are_named_with_their_times() {
         waiting: vec![],
         waited: us(0),
     }];
-    report.results[3].crash = Some(CrashPoint::AfterAllVotes);
+    report.results[3].command = SetCommand::FailCoordinator(CrashPoint::AfterAllVotes, transfers);
     assert!(tables::summary(&report).ends_with(", 12.0 ms, plus 412 ms for 2 failovers"));
     let text = plain(&tables::results(&report, RowLimit::All));
     for part in [
@@ -510,8 +506,8 @@ fn wide_tables_fit_an_ordinary_terminal() {
         RowOutcome::Aborted(Reason::InsufficientBalance),
         1,
     ));
-    report.resolved[0].transfers = Arc::from([extreme]);
-    report.results[0].transaction = Some(vec![extreme; 40].into());
+    report.resolved[0].command = SetCommand::Transfer(extreme);
+    report.results[0].command = SetCommand::Transaction(vec![extreme; 40].into());
     let servers = (1..=21).map(|n| (NodeId(n), Some(u64::MAX >> n)));
     report.modified = BTreeMap::from([(AccountId(3), servers.collect())]);
     let in_one_cluster = |n| ServerRow { shard: ShardId(1), ..server(n, ServerState::Live) };

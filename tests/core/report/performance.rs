@@ -8,7 +8,7 @@ use shardpaxosbank::internal::runner::report::{
     Failover, Performance, RowOutcome, ServerRow, ServerState, ServerWork,
 };
 use shardpaxosbank::internal::runner::reset::Period;
-use shardpaxosbank::testset::SetCommand;
+use shardpaxosbank::internal::set_file::SetCommand;
 use shardpaxosbank::types::{NodeId, ShardId};
 
 use super::{assert_fits, assert_text, plain, report, row, server, transfer, us};

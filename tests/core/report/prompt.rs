@@ -8,6 +8,7 @@ use shardpaxosbank::internal::cli::output::tables::RowLimit;
 use shardpaxosbank::internal::cli::prompt::language::{Language, PromptCommand};
 use shardpaxosbank::internal::cli::request::{MANUAL, ManualPage, TypedRequest};
 use shardpaxosbank::internal::runner::report::ServerChange;
+use shardpaxosbank::internal::set_file::SetCommand;
 use shardpaxosbank::types::{AccountId, NodeId};
 
 use super::{assert_fits, plain, transfer};
@@ -53,11 +54,10 @@ fn explanation(name: &str) -> String {
 #[test]
 fn every_spelling_of_a_command_is_understood() {
     use PromptCommand::{
-        Balance, Db, FailLeader, Help, History, Log, Next, Performance, Quit, Save, Skip, Status, Transfer,
-        Views,
+        Balance, Db, FailLeader, Help, History, Log, Next, Performance, Quit, Row, Save, Skip, Status, Views,
     };
     use ServerChange::*;
-    let moved = || Transfer(transfer(100, 501, 8));
+    let moved = || Row(SetCommand::Transfer(transfer(100, 501, 8)));
     let cases: Vec<(PromptCommand, &[&str])> = vec![
         (Next, &["next", "  NEXT  ", "next()"]),
         (Skip, &["skip"]),
@@ -112,7 +112,7 @@ fn every_spelling_of_a_command_is_understood() {
                 "transfer 100 501 8 eventual",
             ],
         ),
-        (Transfer(transfer(0, 9999, -3)), &["transfer 0 9999 -3"]),
+        (Row(SetCommand::Transfer(transfer(0, 9999, -3))), &["transfer 0 9999 -3"]),
         (Save(PathBuf::from("a b.txt")), &["save a b.txt", "save \"a b.txt\"", "save  'a b.txt' "]),
         (Help(language().help()), &["help", "?"]),
         (Quit, &["quit", "exit", "q"]),
@@ -213,9 +213,9 @@ fn a_named_account_makes_a_line_a_request() {
         ),
         (request(&["books"]), &["Books"]),
         (request(&["cancel", "7", "key", "k"]), &["cancel 7 --key k"]),
-        (PromptCommand::Transfer(transfer(1, 2, 5)), &["transfer a b 5"]),
+        (PromptCommand::Row(SetCommand::Transfer(transfer(1, 2, 5))), &["transfer a b 5"]),
     ]);
-    assert!(matches!(parse("transfer 1 2 5 KEY a/EUR"), Ok(Some(PromptCommand::Keyed(..)))));
+    assert!(matches!(parse("transfer 1 2 5 KEY a/EUR"), Ok(Some(PromptCommand::Row(SetCommand::Keyed(_))))));
 }
 
 #[test]
@@ -428,6 +428,6 @@ proptest! {
     #[test]
     fn transfers_survive_their_own_spelling(from: u64, to: u64, amount: i64) {
         let transfer = transfer(from, to, amount);
-        prop_assert_eq!(parse(&format!("transfer{transfer}")), Ok(Some(PromptCommand::Transfer(transfer))));
+        prop_assert_eq!(parse(&format!("transfer{transfer}")), Ok(Some(PromptCommand::Row(SetCommand::Transfer(transfer)))));
     }
 }

@@ -1,6 +1,6 @@
 //! Headers that put the columns in another order.
 
-use shardpaxosbank::testset::SetFile;
+use shardpaxosbank::internal::set_file::SetFile;
 
 use super::{parse_text, refusal};
 

@@ -1,15 +1,16 @@
 //! Rows whose coordinator dies between the phases.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::CrashPoint::{AfterAllVotes, AfterOneVote};
-use shardpaxosbank::testset::model::{self, ExpectedOutcome};
-use shardpaxosbank::testset::parse;
+use shardpaxosbank::internal::set_file::CrashPoint::{AfterAllVotes, AfterOneVote};
+use shardpaxosbank::internal::set_file::model::{self, ExpectedOutcome};
+use shardpaxosbank::internal::set_file::{SetCommand, parse};
 use shardpaxosbank::types::{AccountId, Reason};
 
 use super::{commands, parse_text, refusal, transfer};
 
 #[test]
 fn the_word_may_be_written_in_many_ways() {
+    let dies = |point| SetCommand::FailCoordinator(point, transfer(700, 2700, 8).transfers().into());
     for row in [
         "1,\"CF (700, 2700, 8)\",[S1]",
         "1,CF (700, 2700, 8),[S1]",
@@ -22,16 +23,15 @@ fn the_word_may_be_written_in_many_ways() {
         "Transactions\n\"CF (700, 2700, 8)\"",
     ] {
         let file = parse_text(row).unwrap_or_else(|e| panic!("{row}: {e}"));
-        assert_eq!(commands(&file.sets[0]), [transfer(700, 2700, 8)], "{row}");
-        assert_eq!(file.coordinator_failures, [(file.sets[0].rows[0].line, AfterAllVotes)].into(), "{row}");
+        assert_eq!(commands(&file.sets[0]), [dies(AfterAllVotes)], "{row}");
         let row = row.replace("CF", "CF1").replace("cf", "cf1").replace("Cf", "Cf1");
         let file = parse_text(&row).unwrap_or_else(|e| panic!("{row}: {e}"));
-        assert_eq!(commands(&file.sets[0]), [transfer(700, 2700, 8)], "{row}");
-        assert_eq!(file.coordinator_failures, [(file.sets[0].rows[0].line, AfterOneVote)].into(), "{row}");
+        assert_eq!(commands(&file.sets[0]), [dies(AfterOneVote)], "{row}");
     }
     let file = parse_text("1,(1, 2, 3); CF (1, 2, 3) (1, 2700, 1); LF,[S1]").expect("three rows");
-    assert_eq!((file.sets[0].rows.len(), file.transactions[&2].len()), (3, 2));
-    assert_eq!(file.coordinator_failures, [(2, AfterAllVotes)].into());
+    let both = [transfer(1, 2, 3).transfers(), transfer(1, 2700, 1).transfers()].concat();
+    let dies = SetCommand::FailCoordinator(AfterAllVotes, both.into());
+    assert_eq!(commands(&file.sets[0]), [transfer(1, 2, 3), dies, SetCommand::FailLeader]);
 }
 
 #[test]

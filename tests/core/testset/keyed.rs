@@ -1,50 +1,54 @@
 //! Cells with a key.
 
-use shardpaxosbank::testset::{Action, RowKey, SetCommand};
+use shardpaxosbank::internal::set_file::{Action, Keyed, SetCommand};
 use shardpaxosbank::types::{AccountId, Transfer};
 
-use super::parse_text;
+use super::{commands, parse_text};
 
 fn t(from: u64, to: u64, amount: i64) -> Transfer {
     Transfer { from: AccountId(from), to: AccountId(to), amount }
 }
 
+fn keyed(key: &str, action: Action) -> SetCommand {
+    SetCommand::Keyed(Keyed { key: key.into(), action }.into())
+}
+
 #[test]
 fn keys_are_read_however_they_are_written() {
-    let pay = Action::Pay;
-    let hold = Action::Hold { seconds: 60 };
-    for (cell, transfer, key, action) in [
-        ("\"(100, 501, 8) KEY rent\"", t(100, 501, 8), "rent", pay),
-        ("\"(100, 501, 8), KEY rent\"", t(100, 501, 8), "rent", pay),
-        ("\"(100, 501, 8, KEY rent)\"", t(100, 501, 8), "rent", pay),
-        ("\"(100, 501, 8 KEY rent) \"", t(100, 501, 8), "rent", pay),
-        ("\"(100, 501, 8,KEY rent;)\"", t(100, 501, 8), "rent", pay),
-        ("\"(100, 501, 8) KEY rent,\"", t(100, 501, 8), "rent", pay),
-        ("\"HOLD (100, 501, 8), KEY table-4, TTL 60\"", t(100, 501, 8), "table-4", hold),
-        ("\"HOLD (100, 501, 8, KEY 'table-4', TTL 60)\"", t(100, 501, 8), "table-4", hold),
-        ("\"VOID (100, KEY table-4)\"", t(100, 100, 0), "table-4", Action::Void),
-        ("\"(100, 501, 8) KEY 'a),'\"", t(100, 501, 8), "a),", pay),
-        ("(100,501,8) key Rent-1", t(100, 501, 8), "Rent-1", pay),
-        ("\"(100; 501; 8) KEY\u{a0}(x)\"", t(100, 501, 8), "(x)", pay),
-        ("\"HOLD (100, 501, 8) KEY table-4 TTL 60\"", t(100, 501, 8), "table-4", hold),
-        ("hold(100,501,8) key table-4 ttl 60", t(100, 501, 8), "table-4", hold),
-        ("\"Post (100, 501, 5) Key table-4\"", t(100, 501, 5), "table-4", Action::Post),
-        ("VOID (100) KEY table-4", t(100, 100, 0), "table-4", Action::Void),
+    let pay = &Action::Pay(vec![t(100, 501, 8)]);
+    let hold = &Action::Hold { transfer: t(100, 501, 8), seconds: 60 };
+    let void = &Action::Void(AccountId(100));
+    for (cell, key, action) in [
+        ("\"(100, 501, 8) KEY rent\"", "rent", pay),
+        ("\"(100, 501, 8), KEY rent\"", "rent", pay),
+        ("\"(100, 501, 8, KEY rent)\"", "rent", pay),
+        ("\"(100, 501, 8 KEY rent) \"", "rent", pay),
+        ("\"(100, 501, 8,KEY rent;)\"", "rent", pay),
+        ("\"(100, 501, 8) KEY rent,\"", "rent", pay),
+        ("\"HOLD (100, 501, 8), KEY table-4, TTL 60\"", "table-4", hold),
+        ("\"HOLD (100, 501, 8, KEY 'table-4', TTL 60)\"", "table-4", hold),
+        ("\"VOID (100, KEY table-4)\"", "table-4", void),
+        ("\"(100, 501, 8) KEY 'a),'\"", "a),", pay),
+        ("(100,501,8) key Rent-1", "Rent-1", pay),
+        ("\"(100; 501; 8) KEY\u{a0}(x)\"", "(x)", pay),
+        ("\"HOLD (100, 501, 8) KEY table-4 TTL 60\"", "table-4", hold),
+        ("hold(100,501,8) key table-4 ttl 60", "table-4", hold),
+        ("\"Post (100, 501, 5) Key table-4\"", "table-4", &Action::Post(t(100, 501, 5))),
+        ("VOID (100) KEY table-4", "table-4", void),
         // Quotes belong to the cell, or around the key. Anything else in a key is the user's.
-        ("\"'(100,501,8) KEY rent\"", t(100, 501, 8), "rent", pay),
-        ("\"(100, 501, 8) KEY \"\"rent\"\"\"", t(100, 501, 8), "rent", pay),
-        ("\"(100, 501, 8) KEY “my table” \"", t(100, 501, 8), "my table", pay),
-        ("\"HOLD (100, 501, 8) KEY 'a TTL 5' TTL 60\"", t(100, 501, 8), "a TTL 5", hold),
-        ("\"(100, 501, 8) KEY 5\"\"\"", t(100, 501, 8), "5\"", pay),
-        ("（100，501，8）KEY table–4\u{200b}", t(100, 501, 8), "table–4", pay),
+        ("\"'(100,501,8) KEY rent\"", "rent", pay),
+        ("\"(100, 501, 8) KEY \"\"rent\"\"\"", "rent", pay),
+        ("\"(100, 501, 8) KEY “my table” \"", "my table", pay),
+        ("\"HOLD (100, 501, 8) KEY 'a TTL 5' TTL 60\"", "a TTL 5", hold),
+        ("\"(100, 501, 8) KEY 5\"\"\"", "5\"", pay),
+        ("（100，501，8）KEY table–4\u{200b}", "table–4", pay),
     ] {
         let file = parse_text(&format!("1,{cell},[S1]\n,(7),\n")).unwrap_or_else(|e| panic!("{cell}: {e}"));
-        assert_eq!(file.keyed[&1], RowKey { key: key.into(), action }, "{cell}");
-        assert_eq!(file.sets[0].rows[0].command, SetCommand::Transfer(transfer), "{cell}");
-        assert_eq!((file.sets[0].rows.len(), file.keyed.len(), file.transactions.len()), (2, 1, 0), "{cell}");
+        let expected = [keyed(key, action.clone()), SetCommand::Balance(AccountId(7))];
+        assert_eq!(commands(&file.sets[0]), expected, "{cell}");
     }
     let file = parse_text("1,\"(1, 2, 3) (1, 4, 3) KEY wages\",[S1]\n").expect("two with one key");
-    assert_eq!((&file.transactions[&1][..], &*file.keyed[&1].key), (&[t(1, 2, 3), t(1, 4, 3)][..], "wages"));
+    assert_eq!(commands(&file.sets[0]), [keyed("wages", Action::Pay(vec![t(1, 2, 3), t(1, 4, 3)]))]);
 }
 
 #[test]
@@ -57,9 +61,7 @@ fn a_row_with_a_key_shows_as_it_was_written() {
         "HOLD (1, 2, 3) KEY 'a b' TTL 5",
     ] {
         let file = parse_text(&format!("1,\"{cell}\",[S1]\n")).expect(cell);
-        let SetCommand::Transfer(first) = file.sets[0].rows[0].command else { panic!("{cell}") };
-        let transfers = file.transactions.get(&1).map_or_else(|| vec![first], |all| all.to_vec());
-        assert_eq!(file.keyed[&1].written(&transfers, file.letters), cell.replace('\'', "\""));
+        assert_eq!(file.sets[0].rows[0].command.written(file.letters), cell.replace('\'', "\""));
     }
 }
 

@@ -1,13 +1,13 @@
 //! Lists of three numbers, commas between transactions, servers by number, and letters.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{Commas, SetCommand, SetFile, parse_with};
+use shardpaxosbank::internal::set_file::{Commas, SetCommand, SetFile, parse_with};
 use shardpaxosbank::types::{AccountId, ShardId};
 
-use super::{parse_text, refusal};
+use super::{count_transactions, parse_text, refusal};
 
 fn rows(file: &SetFile) -> Vec<SetCommand> {
-    file.sets.iter().flat_map(|set| &set.rows).map(|row| row.command).collect()
+    file.commands().cloned().collect()
 }
 
 fn parsed(text: &str) -> SetFile {
@@ -67,7 +67,7 @@ fn commas_in_a_cell_join_transfers_unless_they_are_asked_to_split() {
         |file: &SetFile| file.warnings.iter().filter(|w| w.message.contains("--split-commas")).count();
     let text = "1,\"(1,2,4),(3,4,99)\"\n2,\"(5,6,1) (7,8,1), (9,10,1)\"\n";
     assert_eq!((rows(&parsed(text)).len(), hints(&parsed(text))), (2, 1));
-    assert_eq!((rows(&split(text)).len(), split(text).transactions.len(), hints(&split(text))), (4, 1, 0));
+    assert_eq!((rows(&split(text)).len(), count_transactions(&split(text)), hints(&split(text))), (4, 1, 0));
     assert_eq!(hints(&parsed("1,\"(1,2,4) (3,4,99) KEY 'a,(1)'\"\n")), 0);
     let mixed = "1,\"(1,2,4), LF, R(S1), (2)\"\n";
     assert!(refusal(mixed).contains("--split-commas"), "{}", refusal(mixed));

@@ -9,6 +9,7 @@ mod other_labs;
 mod outcomes;
 mod partition;
 mod pasted;
+mod released;
 mod repairs;
 mod spellings;
 mod transactions;
@@ -17,9 +18,9 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::internal::set_file::model::{self, ExpectedOutcome};
+use shardpaxosbank::internal::set_file::{Set, SetCommand, SetFile, parse};
 use shardpaxosbank::lab::workload::{SetFileOptions, SplitMix64, random_set_file};
-use shardpaxosbank::testset::model::{self, ExpectedOutcome};
-use shardpaxosbank::testset::{Set, SetCommand, SetFile, parse};
 use shardpaxosbank::types::{AccountId, NodeId, Reason, Transfer};
 
 fn parse_text(text: &str) -> Result<SetFile, String> {
@@ -41,7 +42,16 @@ fn servers(numbers: &[u16]) -> Vec<NodeId> {
 }
 
 fn commands(set: &Set) -> Vec<SetCommand> {
-    set.rows.iter().map(|r| r.command).collect()
+    set.rows.iter().map(|r| r.command.clone()).collect()
+}
+
+/// Counts the rows that have several transfers.
+fn count_transactions(file: &SetFile) -> usize {
+    file.commands().filter(|row| row.transfers().len() > 1).count()
+}
+
+fn keys(file: &SetFile) -> Vec<&str> {
+    file.commands().filter_map(SetCommand::key).collect()
 }
 
 fn row_lines(file: &SetFile) -> Vec<usize> {

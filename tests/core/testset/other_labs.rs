@@ -2,24 +2,25 @@
 //! another shape.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{SetCommand, SetFile, model, parse_sets, shape};
+use shardpaxosbank::internal::set_file::{SetCommand, SetFile, model, parse_sets, shape};
 use shardpaxosbank::types::{AccountId, NodeId};
 
-use super::{commands, parse_text, refusal, servers, transfer};
+use super::{commands, count_transactions, keys, parse_text, refusal, servers, transfer};
 
 fn only_warning(file: &SetFile) -> String {
     assert_eq!(file.warnings.len(), 1, "{:?}", file.warnings);
     file.warnings[0].to_string()
 }
 
+/// The failure in a text that has either `F(S1)` or `LF`.
+fn failure_in(text: &str) -> SetCommand {
+    if text.contains("F(S1)") { SetCommand::Fail(NodeId(1)) } else { SetCommand::FailLeader }
+}
+
 #[test]
 fn semicolons_separate_rows() {
-    let expected = [
-        transfer(11, 12, 6),
-        SetCommand::Fail(NodeId(1)),
-        transfer(13, 14, 50),
-        SetCommand::Recover(NodeId(1)),
-    ];
+    let expected =
+        |line| [transfer(11, 12, 6), failure_in(line), transfer(13, 14, 50), SetCommand::Recover(NodeId(1))];
     for line in [
         "4,\"(11, 12, 6);LF;(13, 14, 50);R(S1)\",\"[S1, S2, S3]\"",
         "4,\"(11; 12; 6) ; lf ;\n(13; 14; 50)；R (S1);\",\"[S1, S2, S3]\"",
@@ -30,11 +31,12 @@ fn semicolons_separate_rows() {
         let file = parse_text(line).unwrap_or_else(|e| panic!("{line}: {e}"));
         assert_eq!(
             (commands(&file.sets[0]), &file.sets[0].live),
-            (expected.to_vec(), &servers(&[1, 2, 3])),
+            (expected(line).to_vec(), &servers(&[1, 2, 3])),
             "{line}"
         );
         assert!(
-            file.transactions.is_empty() && only_warning(&file).starts_with("1: semicolons separate 4 rows"),
+            count_transactions(&file) == 0
+                && only_warning(&file).starts_with("1: semicolons separate 4 rows"),
             "{line}"
         );
     }
@@ -47,8 +49,8 @@ fn each_row_of_a_cell_keeps_what_is_its_own() {
     let text = "1,\"(1, 2, 3) (4, 5, 99); (6, 7, 1) KEY 'a;(b)'; (6, 7, 1); KEY c;d; LF\",\"[S1, S2, S3]\"\n\
                 ,\"(6, 7, 1)\"\n# two\n2,(7),\"[S1, S2]\",reshard\n";
     let file = parse_text(text).expect("a file");
-    let keys: Vec<&str> = file.keyed.values().map(|keyed| &*keyed.key).collect();
-    assert_eq!((keys, file.transactions.len(), file.leader_failures.len()), (vec!["a;(b)", "c;d"], 1, 1));
+    let leader_failures = file.commands().filter(|row| **row == SetCommand::FailLeader).count();
+    assert_eq!((keys(&file), count_transactions(&file), leader_failures), (vec!["a;(b)", "c;d"], 1, 1));
     let outcomes = model::run(&Topology::default(), &file, false);
     assert_eq!(outcomes[1].rows, [model::ExpectedOutcome::Balance(13)]);
     assert_eq!((file.comment(&file.sets[1]), Vec::from_iter(file.notes.keys().copied())), ("two", vec![4]));
@@ -82,17 +84,17 @@ fn columns_of_others_are_passed_over() {
 
 #[test]
 fn a_bare_list_is_one_set() {
-    let expected = [SetCommand::Fail(NodeId(1)), transfer(21, 22, 5), SetCommand::Balance(AccountId(22))];
+    let expected = |text| [failure_in(text), transfer(21, 22, 5), SetCommand::Balance(AccountId(22))];
     for text in [
         "// rent\nLF\n(21, 22, 5)\n\n// (23, 24, 5)\n(22)\n",
         "Transactions\r\nF(S1)\r\n\"(21, 22, 5)\"\r\n-22",
     ] {
         let file = parse_text(text).expect(text);
-        assert_eq!((file.sets.len(), commands(&file.sets[0])), (1, expected.to_vec()), "{text}");
+        assert_eq!((file.sets.len(), commands(&file.sets[0])), (1, expected(text).to_vec()), "{text}");
         assert_eq!((file.sets[0].number, file.sets[0].live.len()), (1, 9));
         assert!(file.warnings[0].message.starts_with("the rows have no set numbers"), "{text}");
     }
-    assert_eq!(commands(&parse_text("LF;(21, 22, 5);(22)").expect("one line").sets[0]), expected);
+    assert_eq!(commands(&parse_text("LF;(21, 22, 5);(22)").expect("one line").sets[0]), expected("LF"));
     assert_eq!(parse_text("(1)\t[S2]\n(2)").expect("a list").sets[0].live, servers(&[2]));
     assert!(refusal("(1)\n2,(2),[S1]").starts_with("2: malformed transaction \"2\""));
 }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::model::{self, ExpectedOutcome};
-use shardpaxosbank::testset::{SetFile, parse};
+use shardpaxosbank::internal::set_file::model::{self, ExpectedOutcome};
+use shardpaxosbank::internal::set_file::{SetFile, parse};
 use shardpaxosbank::types::AccountId;
 
 /// Outcomes in short: `+` for committed, the balance of a read, `.` for a change of servers, or

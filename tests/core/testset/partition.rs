@@ -1,9 +1,17 @@
 //! Rows that cut and mend links.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{Commas, Partition, shape};
+use shardpaxosbank::internal::set_file::{Commas, Partition, SetCommand, SetFile, shape};
 
 use super::{parse_text, refusal, servers};
+
+/// The rows that cut or mend links.
+fn link_rows(file: &SetFile) -> Vec<SetCommand> {
+    file.commands()
+        .filter(|row| matches!(row, SetCommand::Partition(_) | SetCommand::Heal))
+        .cloned()
+        .collect()
+}
 
 #[test]
 fn a_partition_may_be_written_in_many_ways() {
@@ -19,8 +27,9 @@ fn a_partition_may_be_written_in_many_ways() {
     ] {
         let file = parse_text(text).unwrap_or_else(|e| panic!("{text}: {e}"));
         assert_eq!(file.sets[0].live, servers(&[1, 2, 3]), "{text}");
-        let expected = [Partition(vec![servers(&[1]), servers(&[2, 3])]), Partition::default()];
-        assert_eq!(Vec::from_iter(file.partitions.into_values()), expected, "{text}");
+        let expected =
+            [SetCommand::Partition(Partition(vec![servers(&[1]), servers(&[2, 3])])), SetCommand::Heal];
+        assert_eq!(link_rows(&file), expected, "{text}");
     }
 }
 
@@ -40,8 +49,8 @@ fn a_comma_with_a_space_continues_the_groups_where_columns_have_none() {
     ] {
         let file = parse_text(text).unwrap_or_else(|e| panic!("{text}: {e}"));
         assert_eq!(file.sets[0].live, live, "{text}");
-        let expected = [Partition(vec![servers(&[1]), servers(&[2, 3])])];
-        assert_eq!(Vec::from_iter(file.partitions.into_values()), expected, "{text}");
+        let expected = [SetCommand::Partition(Partition(vec![servers(&[1]), servers(&[2, 3])]))];
+        assert_eq!(link_rows(&file), expected, "{text}");
     }
 }
 

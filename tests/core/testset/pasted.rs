@@ -1,6 +1,6 @@
 //! Tables with only spaces between their columns, as text from a PDF has them.
 
-use shardpaxosbank::testset::{ReportNote, Set};
+use shardpaxosbank::internal::set_file::{ReportNote, Set};
 
 use super::{parse_text, refusal, row_lines, servers, without_lines};
 
@@ -29,7 +29,7 @@ fn spaces_may_separate_the_columns() {
 fn a_pasted_table_keeps_its_lines_keys_and_notes() {
     let file = parse_text("1 (1, 2, 3) KEY a[0] [S1,\nS2] db log\n\n(2)\n").expect("a table");
     assert_eq!(row_lines(&file), [1, 4]);
-    assert_eq!(file.keyed[&1].key, "a[0]");
+    assert_eq!(file.sets[0].rows[0].command.key(), Some("a[0]"));
     assert_eq!(Vec::from_iter(file.requested_reports(&file.sets[0])), [ReportNote::Db, ReportNote::Log]);
     assert_eq!(file.warnings.len(), 1);
     assert!(file.warnings[0].message.starts_with("spaces separate the columns"));

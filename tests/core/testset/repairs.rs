@@ -2,8 +2,8 @@
 //! expected result.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{ReportNote, SetCommand, SetFile, parse};
-use shardpaxosbank::types::{AccountId, NodeId, ShardId};
+use shardpaxosbank::internal::set_file::{Action, Keyed, ReportNote, SetCommand, SetFile, parse};
+use shardpaxosbank::types::{AccountId, NodeId};
 
 use super::{commands, parse_text, refusal, servers, transfer};
 
@@ -221,40 +221,28 @@ fn a_row_has_a_limit() {
 }
 
 #[test]
-fn a_leader_is_of_the_cluster_that_was_last_at_work() {
-    let text = "1,LF,\"[S1, S2, S3, S4, S5, S6, S7, S8]\",[S5]\n,\"(1001, 1, 1)\",\n,lf,\n,(2500),\n,LF,\n,LF,\n\
-                2,LF,[S2]\n3,F(S1),\"[S1, S2, S3]\"\n,LF,\n";
-    let file = parse_text(text).unwrap();
-    let fail = |server| SetCommand::Fail(NodeId(server));
-    // The contact server is expected to lead, or else the server with the lowest number. Without a
-    // majority there is no leader, and the row changes nothing.
-    let expected = [
-        (1, vec![fail(5), transfer(1001, 1, 1), fail(4), read(2500), fail(7), fail(7)]),
-        (2, vec![fail(1)]),
-        (3, vec![fail(1), fail(2)]),
-    ];
-    assert_eq!(sets(&file), expected);
-    let clusters = [(1, 2), (3, 2), (5, 3), (6, 3), (7, 1), (9, 1)];
-    assert_eq!(file.leader_failures, clusters.map(|(line, shard)| (line, ShardId(shard))).into());
-}
-
-#[test]
 fn whole_numbers_may_have_a_point() {
-    let expected = [(1, vec![transfer(71, 1072, 6), read(1072)])];
-    for (text, number) in [
-        ("1,\"(71, 1072, 6.0)\",[S1]\n,(1072)", "\"6.0\" is read as 6"),
-        ("1,\"(71.00, 1072.000, 6.0000)\",[S1]\n,(1072.0)", "\"71.00\" is read as 71 (and one more row)"),
-        ("1,\"(71, 1072, 6) KEY 1.5\",[S1]\n,-1072.00", "\"1072.00\" is read as 1072"),
+    let plain = transfer(71, 1072, 6);
+    let keyed = Keyed { key: "1.5".into(), action: Action::Pay(plain.transfers().to_vec()) };
+    let keyed = SetCommand::Keyed(keyed.into());
+    for (text, first, number) in [
+        ("1,\"(71, 1072, 6.0)\",[S1]\n,(1072)", &plain, "\"6.0\" is read as 6"),
+        (
+            "1,\"(71.00, 1072.000, 6.0000)\",[S1]\n,(1072.0)",
+            &plain,
+            "\"71.00\" is read as 71 (and one more row)",
+        ),
+        ("1,\"(71, 1072, 6) KEY 1.5\",[S1]\n,-1072.00", &keyed, "\"1072.00\" is read as 1072"),
     ] {
         let file = parse_text(text).expect(text);
-        assert_eq!(sets(&file), expected, "{text}");
+        assert_eq!(sets(&file), [(1, vec![first.clone(), read(1072)])], "{text}");
         assert!(warnings(&file).iter().any(|said| said.ends_with(number)), "{:?}", file.warnings);
     }
     for text in ["71,1072,6.0", "71.0,1072.0,6.0", "71.0 1072.0 6.0", "71;1072;6,00"] {
         let warned = ["1: the number ", "1: the rows have no set numbers"];
         assert_read(text, &[(1, vec![transfer(71, 1072, 6)])], &warned);
     }
-    let held = |ttl: &str| parse_text(&format!("1,\"HOLD (1, 2, 3) KEY a TTL {ttl}\"")).expect(ttl).keyed;
+    let held = |ttl: &str| parse_text(&format!("1,\"HOLD (1, 2, 3) KEY a TTL {ttl}\"")).expect(ttl).sets;
     assert_eq!(held("60.0"), held("60"));
 }
 
@@ -288,7 +276,7 @@ fn lists_on_later_rows_may_repeat_the_state() {
         let file = assert_read(&text, &[(1, rows.clone())], &[]);
         assert_eq!(file.sets[0].live, servers(&[1, 2, 3]));
     }
-    let rows = vec![SetCommand::Fail(NodeId(1)), read(1)];
+    let rows = vec![SetCommand::FailLeader, read(1)];
     let warned = ["2: LF fails the server that leads"];
     assert_read(&format!("1,LF,{all}\n1,(1),[S2, S3]"), &[(1, rows)], &warned);
     for text in [

@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 use proptest::sample::select;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{Set, SetCommand, parse};
+use shardpaxosbank::internal::set_file::{Set, SetCommand, parse};
 use shardpaxosbank::types::NodeId;
 
 use super::{parse_text, seeded_file, without_lines};
@@ -124,6 +124,7 @@ impl Style {
             SetCommand::Balance(account) => format!("{}{account}{}", self.read.0, self.read.1),
             SetCommand::Fail(server) => format!("F({}{})", self.server, server.0),
             SetCommand::Recover(server) => format!("r ({}{})", self.server, server.0),
+            other => unreachable!("no random file has {other:?}"),
         }
     }
 

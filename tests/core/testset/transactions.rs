@@ -1,9 +1,10 @@
 //! Several transfers in one cell.
 
-use shardpaxosbank::testset::{self, SetCommand};
+use shardpaxosbank::internal::set_file::{self, SetCommand};
+use shardpaxosbank::testset::Command;
 use shardpaxosbank::types::{AccountId, Transfer};
 
-use super::parse_text;
+use super::{count_transactions, parse_text, released};
 
 fn t(from: u64, to: u64, amount: i64) -> Transfer {
     Transfer { from: AccountId(from), to: AccountId(to), amount }
@@ -23,12 +24,17 @@ fn transfers_may_stand_side_by_side_however_they_are_written() {
         "(100,501,8)+(100,1501,3)",
         "\"(100, 501, 8, quorum) (100, 1501, 3)\"",
     ] {
-        let file = parse_text(&format!("1,{cell},[S1]\n,(7),\n")).unwrap_or_else(|e| panic!("{cell}: {e}"));
+        let text = format!("1,{cell},[S1]\n,(7),\n");
+        let file = parse_text(&text).unwrap_or_else(|e| panic!("{cell}: {e}"));
         let rows = &file.sets[0].rows;
-        assert_eq!(file.transactions[&1][..], expected, "{cell}");
-        assert_eq!(rows[0].command, SetCommand::Transfer(expected[0]), "{cell}: for older programs");
-        assert_eq!((rows.len(), file.transactions.len()), (2, 1), "{cell}");
-        assert_eq!(file.accounts(&rows[0]), [100, 501, 100, 1501].map(AccountId));
+        assert_eq!(rows[0].command, SetCommand::Transaction(expected.into()), "{cell}");
+        assert_eq!(
+            released::commands(&text)[0],
+            Command::Transfer(expected[0]),
+            "{cell}: for older programs"
+        );
+        assert_eq!((rows.len(), count_transactions(&file)), (2, 1), "{cell}");
+        assert_eq!(Vec::from_iter(rows[0].command.accounts()), [100, 501, 100, 1501].map(AccountId));
     }
 }
 
@@ -51,7 +57,7 @@ fn nothing_but_transfers_stands_beside_a_transfer() {
 #[test]
 fn the_command_line_takes_transfers_with_or_without_parentheses() {
     for text in ["100,501,8", "(100, 501, 8)", " 100 ; 501;8 "] {
-        assert_eq!(testset::transfer(text), Ok(t(100, 501, 8)), "{text}");
+        assert_eq!(set_file::transfer(text), Ok(t(100, 501, 8)), "{text}");
     }
-    assert!(testset::transfer("100,501").is_err_and(|why| why.to_string().contains("FROM,TO,AMOUNT")));
+    assert!(set_file::transfer("100,501").is_err_and(|why| why.to_string().contains("FROM,TO,AMOUNT")));
 }

@@ -5,8 +5,8 @@ use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
 use shardpaxosbank::internal::runner::json::SetJson;
 use shardpaxosbank::internal::runner::report::{RowOutcome, SetReport};
 use shardpaxosbank::internal::runner::{Factory, RunOptions, Runner};
+use shardpaxosbank::internal::set_file::parse;
 use shardpaxosbank::lab::workload::SplitMix64;
-use shardpaxosbank::testset::parse;
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId};
 
 use crate::support::{assert_as_model, model_of, put, run, temp};
@@ -21,7 +21,7 @@ pub(super) fn run_with(timeouts: Timeouts, text: &str) -> (Runner, Vec<SetReport
     let options = RunOptions { in_flight: 64, ..RunOptions::default() };
     let mut runner = Runner::new(factory, options, None).expect("a bank");
     let file = parse("sets", text.as_bytes(), &Topology::default()).expect("a good file");
-    let reports = file.sets.iter().map(|set| runner.run_set_of(&file, set).expect("it runs")).collect();
+    let reports = file.sets.iter().map(|set| runner.run_set(set).expect("it runs")).collect();
     (runner, reports)
 }
 

@@ -17,12 +17,12 @@ use arguments::{MAX_ACCOUNTS, is_separator, quoted, read_account, unexpected, wo
 use vocabulary::{ALL, Availability, DATASTORE, LEDGER, NAMED, PAST, REJOIN, Spec, Takes, WHOLE_RUN, find};
 
 use crate::base::config::{Roster, Topology};
-use crate::base::types::{AccountId, NodeId, Slot, Transfer};
+use crate::base::types::{AccountId, NodeId, Slot};
 use crate::cli::output::tables::RowLimit;
 use crate::cli::request::{self, ManualPage, TypedRequest};
 use crate::ledger::Invalid;
 use crate::runner::report::ServerChange;
-use crate::set_file::{CrashPoint, Letters, Partition, RowKey, RowMistake, coordinator, keyed, transaction};
+use crate::set_file::{Letters, Partition, RowMistake, SetCommand, coordinator, keyed, transaction};
 use crate::terminal::print::layout::cluster;
 
 /// A parsed command. Each list has at least one item, and lists of accounts and of servers have no
@@ -72,20 +72,13 @@ pub enum PromptCommand {
     /// Write these moves to a file.
     SaveMoves(PathBuf),
     Change(ServerChange, Vec<NodeId>),
-    /// Cut the links between groups of servers, and mend all others.
-    Partition(Partition),
     /// Fail the leader of the cluster in which the last transaction began.
     FailLeader,
-    /// Run these transfers as one transaction across shards, and kill its coordinator.
-    FailCoordinator(CrashPoint, Vec<Transfer>),
     /// Wait until the shards have finished the transfers of a dead coordinator.
     Wait,
-    /// A single transfer, which has not been validated; see [`Transfer`].
-    Transfer(Transfer),
-    /// Transfers that take effect together or not at all.
-    Transaction(Vec<Transfer>),
-    /// Transfers with an idempotency key, or a reservation (`hold`, `post` or `void`).
-    Keyed(Vec<Transfer>, RowKey),
+    /// Run a row of a set file as a set of its own. Reads and changes of servers have commands that
+    /// show more, and so do not take this way.
+    Row(SetCommand),
     /// A request of named accounts, or `transact` or `cancel` for numbered ones.
     Request(TypedRequest),
     Save(PathBuf),
@@ -100,11 +93,9 @@ pub enum PromptCommand {
 impl PromptCommand {
     /// Returns the accounts that `line`, the text of this command, writes as letters.
     pub(crate) fn letters(&self, line: &str) -> Letters {
-        use PromptCommand::{Balance, FailCoordinator, History, Keyed, Transaction, Transfer};
         match self {
-            Balance(_) | FailCoordinator(..) | History(_) | Keyed(..) | Transaction(_) | Transfer(_) => {
-                Letters::in_text(line)
-            }
+            PromptCommand::Balance(_) | PromptCommand::History(_) => Letters::in_text(line),
+            PromptCommand::Row(row) if row.accounts().next().is_some() => Letters::in_text(line),
             _ => Letters::default(),
         }
     }
@@ -201,7 +192,6 @@ impl Language {
     fn build(&self, spec: &Spec, line: &str, argument: &str) -> Result<PromptCommand, PromptError> {
         let topology = &self.topology;
         let is_empty = |text: &str| text.chars().all(is_separator);
-        let with_key = |(transfers, keyed)| PromptCommand::Keyed(transfers, keyed);
         match &spec.takes {
             Takes::Nothing(command) if is_empty(argument) => Ok(command.clone()),
             Takes::Nothing(_) => Err(unexpected("nothing may follow it", argument)),
@@ -243,13 +233,14 @@ impl Language {
                 Ok(PromptCommand::Views { wants_whole_run })
             }
             Takes::Groups => {
-                Ok(PromptCommand::Partition(Partition::parse(argument, self.roster)?.checked(self.roster)?))
+                let partition = Partition::parse(argument, self.roster)?.checked(self.roster)?;
+                Ok(PromptCommand::Row(SetCommand::Partition(partition)))
             }
             Takes::Reshard => arguments::reshard(argument),
             Takes::Transfer => match (keyed::parse(argument), transaction::parse(argument)) {
-                (Some(parsed), _) => Ok(with_key(parsed?)),
-                (None, Some(transfers)) => Ok(PromptCommand::Transaction(transfers?)),
-                (None, None) => arguments::transfer(argument).map(PromptCommand::Transfer),
+                (Some(parsed), _) => Ok(PromptCommand::Row(parsed?)),
+                (None, Some(transfers)) => Ok(PromptCommand::Row(SetCommand::Transaction(transfers?.into()))),
+                (None, None) => Ok(PromptCommand::Row(SetCommand::Transfer(arguments::transfer(argument)?))),
             },
             Takes::CoordinatorFailure => {
                 let (point, _) = coordinator::split_word(line).ok_or_else(|| coordinator::misplaced(line))?;
@@ -259,10 +250,10 @@ impl Language {
                     None => vec![arguments::transfer(argument)?],
                 };
 
-                Ok(PromptCommand::FailCoordinator(point, transfers))
+                Ok(PromptCommand::Row(SetCommand::FailCoordinator(point, transfers.into())))
             }
             Takes::Pending(_) => match keyed::parse(line) {
-                Some(parsed) => Ok(with_key(parsed?)),
+                Some(parsed) => Ok(PromptCommand::Row(parsed?)),
                 None => Err(unexpected("its parts are missing", argument)),
             },
             Takes::File(make) => arguments::file(argument).map(make),

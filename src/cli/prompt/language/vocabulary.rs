@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use super::{PromptCommand, ServerChange};
 use crate::base::types::AccountId;
 use crate::cli::request::{MANUAL, ManualPage};
-use crate::set_file::{CrashPoint, Partition};
+use crate::set_file::{CrashPoint, SetCommand};
 
 /// The option of `restart`.
 pub(crate) const REJOIN: &str = "--rejoin";
@@ -291,7 +291,7 @@ static FAULTS: &[Spec] = &[
     .only(CUT_THEIR_LINKS),
     spec(
         "heal",
-        Takes::Nothing(PromptCommand::Partition(Partition(Vec::new()))),
+        Takes::Nothing(PromptCommand::Row(SetCommand::Heal)),
         "mend all links",
         "Mends all links that `partition` has cut. The servers catch up with their clusters.",
     )
