@@ -173,18 +173,27 @@ pub enum Mismatch {
     Magic,
     #[error("it speaks wire version {0}, this is {VERSION}; {remedy}", remedy = remedy(*.0))]
     Version(u32),
-    #[error("it belongs to the bank {theirs:032x}, this is {ours:032x}")]
+    #[error(
+        "it belongs to the bank {theirs:032x}, but has reached a server of the bank {ours:032x}; check the \
+         address and cluster_id in the configuration"
+    )]
     Bank { theirs: u128, ours: u128 },
     #[error(
         "its table of moved accounts is missing or differs; use release 0.6.0 or later, and the cluster.toml \
          with the [moved] that the reshard wrote"
     )]
     MovedAccounts,
-    #[error("its topology is {theirs:?}, here it is {ours:?}")]
+    #[error(
+        "its topology is {theirs:?}, but the server that it has reached has {ours:?}; give both the same \
+         configuration"
+    )]
     Topology { theirs: Topology, ours: Topology },
-    #[error("it looks for {wanted}, this is {me}")]
+    #[error(
+        "the connection is meant for {wanted}, but has reached {me}; check the address of {wanted} in the \
+         configuration"
+    )]
     Server { wanted: NodeId, me: NodeId },
-    #[error("{server} is no peer of {me}")]
+    #[error("{server} is no peer of {me} in its cluster; give both the same configuration")]
     NoPeer { server: NodeId, me: NodeId },
 }
 

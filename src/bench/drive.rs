@@ -245,13 +245,15 @@ pub(crate) fn drive(
     stop: &AtomicBool,
     progress: &dyn Fn(f64),
 ) -> Result<Finished, CommandError> {
-    let mut poll = Poll::new().or_failure("no event loop")?;
-    let waker = Arc::new(Waker::new(poll.registry(), WAKER).or_failure("no event loop")?);
+    let mut poll = Poll::new().or_failure("cannot create an event loop")?;
+    let waker = Arc::new(Waker::new(poll.registry(), WAKER).or_failure("cannot create an event loop")?);
     let mut clients = Vec::new();
     let clock = Clock::start();
     for n in 0..load.clients {
-        let registry =
-            poll.registry().try_clone().or_failure(format_args!("client {}: no event loop", n + 1))?;
+        let registry = poll
+            .registry()
+            .try_clone()
+            .or_failure(format_args!("client {}: cannot create an event loop", n + 1))?;
         let conns = Conns::new(context.clone(), registry, waker.clone(), (n + 1) * STRIDE);
         let coordinator =
             Coordinator::new(context.topology, context.account_map(), context.timeouts, clock.now())

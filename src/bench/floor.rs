@@ -102,7 +102,8 @@ pub fn measure(pattern: Pattern, span: Duration, dir: &Path) -> io::Result<Floor
     let measured = drive(address, pattern, span);
     over.store(true, Ordering::Relaxed);
     for thread in threads {
-        let ended = thread.join().map_err(|_| io::Error::other("a thread of the floor panicked"))?;
+        let ended =
+            thread.join().map_err(|_| io::Error::other("a thread of the --floor measurement panicked"))?;
         ended.transpose()?;
     }
     measured
@@ -494,7 +495,7 @@ fn drive(address: SocketAddr, pattern: Pattern, span: Duration) -> io::Result<Fl
             let (pipe, sent, bytes) = &mut clients[n];
             let (is_open, _) = pipe.fill(bytes)?;
             if !is_open {
-                return Err(io::Error::other("the leader of the floor closed a connection"));
+                return Err(io::Error::other("the leader in the --floor measurement closed a connection"));
             }
             let now = Instant::now();
             let answers = bytes.len() / ANSWER;

@@ -349,7 +349,7 @@ fn measure(args: &BenchArgs, mut bank: BankUnderTest, stop: &AtomicBool) -> Resu
     let BankUnderTest { fleet, _stop_guard: stop_guard, dir, .. } = bank;
     drop((fleet, stop_guard));
     let floor = args.floor.map(|span| floor::measure(pattern(args, &topology), span, dir.path()));
-    let floor = floor.transpose().or_failure("the floor cannot be measured")?;
+    let floor = floor.transpose().or_failure("the --floor measurement has failed")?;
     Ok(Figures { settings, description, checked, measured: finished.measured, costs, floor })
 }
 

@@ -18,8 +18,8 @@ impl Failure {
             Failure::Aborted(reason) => abort_message(*reason, words),
             Failure::Declined { cause, account, request } => decline_message(*cause, account, request, words),
             Failure::ReversalDiffers(owner) => format!(
-                "this entry is reversed already; nothing was done: a retry gets the stamp only if it agrees on \
-                 {key} and {force}; the keys of its reversals belong to {owner}"
+                "this entry is reversed already; nothing was done: to retry that reversal, send the same \
+                 {key} and {force} as before; the keys of its reversals belong to {owner}"
             ),
             Failure::KeyConflict(Kind::Cancel, account) => format!(
                 "{account} has a request that took effect with this key, so the cancellation came too late; nothing \
@@ -54,8 +54,8 @@ impl Failure {
                                      time is over; nothing was done"
                 .into(),
             Failure::KeysFull => format!(
-                "the bank remembers as many keys as [keep] keys in cluster.toml allows; this request was not taken, \
-                 send it again later with the same {key}"
+                "the bank has reached its limit of idempotency keys ([keep] keys in cluster.toml); this \
+                 request was not executed, send it again later with the same {key}"
             ),
             Failure::Unsupported => "a cluster still follows the rules of an older release, which does not know this \
                                      request; nothing was done, all of its servers must be up and run this release, \
@@ -73,8 +73,9 @@ impl Failure {
                 let why = obstacle.map_or(String::new(), |reason| format!(" while {}", reason.obstacle()));
                 format!("it may or may not take effect{why}; {}", advice.message(words))
             }
-            Failure::LookupUnanswered => "too few servers of a shard are up to tell what became of it; ask again \
-                                          later, and never send it under another ID before"
+            Failure::LookupUnanswered => "too few servers of a shard are up to tell what became of it; ask \
+                                          again later, and do not send it under another ID until you know \
+                                          the outcome"
                 .into(),
             Failure::ReadUnanswered => "too few servers of a shard are up to answer; ask again later".into(),
             Failure::QueryRefused(Unread::UnknownAccount(account)) => {
@@ -122,12 +123,12 @@ fn abort_message(reason: Reason, words: &Vocabulary) -> String {
 
     match reason {
         Reason::InvalidAmount => "the amount must be at least 1".into(),
-        Reason::SameAccount => "sender and receiver must be two accounts".into(),
+        Reason::SameAccount => "sender and receiver must be different accounts".into(),
         Reason::UnknownAccount => "the bank has no such account, choose another one".into(),
         Reason::NoQuorum => retry("too few servers of a shard are up", "later"),
         Reason::StorageFull => retry("the disks of a shard are full", "when there is space"),
-        Reason::LockContention => retry("undecided transfers are in the way", "in a moment"),
-        Reason::NoSession => retry("as many sessions are open as the bank keeps", "later"),
+        Reason::LockContention => retry("transfers in progress have locked the money", "in a moment"),
+        Reason::NoSession => retry("the bank has reached its limit of open sessions", "later"),
         Reason::InsufficientBalance => retry("the sender has less than the amount", "when the money is there"),
         Reason::IdReused => {
             "this id or key belongs to another transfer; nothing was done, check whether that one made this payment"

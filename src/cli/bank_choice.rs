@@ -88,7 +88,7 @@ impl BankChoice {
             let why = if guess.mixes_names {
                 "it also names a server like S1"
             } else {
-                "the flags give another bank"
+                "the flags choose a different bank than the file suggests"
             };
             print::note(format_args!(
                 "the file names servers like n1, but its sets keep their balances, because {why}; --reset-each-set \

@@ -5,4 +5,4 @@
 pub(crate) const IS_FAST_BUILD: bool =
     matches!(env!("OPT_LEVEL").as_bytes(), b"3") && !cfg!(debug_assertions);
 
-pub(crate) const SLOW_BUILD: &str = "this build is not the fast one, which `cargo install` makes";
+pub(crate) const SLOW_BUILD: &str = "this build is not fully optimised; `cargo install` makes a faster one";

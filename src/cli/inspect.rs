@@ -354,7 +354,9 @@ fn explain_gaps(
     }
     if let Some(loss) = loss {
         let lacks = match loss.known > last {
-            true => format!("what follows up to slot {} needs the other servers", loss.known),
+            true => {
+                format!("for the later slots up to {}, use the directories of the other servers", loss.known)
+            }
             false => format!("later slots may have been decided, which {others}"),
         };
         say(format!("the list ends with slot {last}, because the log is damaged; {lacks}"));

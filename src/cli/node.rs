@@ -103,7 +103,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         );
     }
     let (control, commands) = crossbeam::channel::unbounded();
-    let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
+    let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: cannot create an event loop"))?;
     let stop = control.clone();
     let wake = waker.clone();
     let mut is_stopping = false;

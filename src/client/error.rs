@@ -34,7 +34,7 @@ pub enum Error {
     SessionExpired { id: TxnId, ruled_out: bool },
     /// The sequence number is 0 or larger than a session allows. Nothing was done, and nothing ever
     /// will be.
-    #[error("{id} aborted: no session has an id with this number")]
+    #[error("{id} aborted: its sequence number is 0, or larger than a session allows")]
     NoSuchId { id: TxnId },
     /// The transaction had no transfers or more than 1000. Nothing was sent.
     #[error("{transfers} transfers; a transaction has 1 to {}", Transfer::MAX_PER_TRANSACTION)]
@@ -54,7 +54,7 @@ pub enum Error {
     )]
     UnknownKey { key: String, refusal: Option<String> },
     /// The key was empty or longer than 128 bytes. Nothing was sent.
-    #[error("a key of {bytes} bytes; it has 1 to {MAX_KEY_BYTES}")]
+    #[error("the key has {bytes} bytes, but must have 1 to {MAX_KEY_BYTES}")]
     KeyLength { bytes: usize },
     /// The bank cannot store another key at present, or follows the rules of a release that is too
     /// old; the text says which. This call did nothing, but an earlier call may have used the key,

@@ -61,7 +61,7 @@ impl Gateway {
         match self.passwords.check(from.token, remote, credentials, hash) {
             Ok(()) => None,
             Err(e) => {
-                log::error!("no thread for passwords: {e}");
+                log::error!("cannot start the thread that checks passwords: {e}");
                 client.logging_in = None;
                 Some(Failure::Overloaded(None))
             }

@@ -97,8 +97,9 @@ impl Gateway {
     /// Returns a finding if the gateway is stalled.
     pub(crate) fn finding(&self) -> Option<Finding> {
         self.progress.is_stalled.then(|| {
-            let text = "its gateway has requests, and has long completed none; check the leaders and the connections to \
-                        them, and restart this server if the others work";
+            let text = "client requests are waiting, and its gateway has completed none for a long time; \
+                        check the leaders and the connections to them, and restart this server if the \
+                        others work";
             Finding::new(FindingKind::GatewayStalled, text).unready()
         })
     }

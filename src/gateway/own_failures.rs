@@ -45,8 +45,8 @@ pub(super) fn history_timed_out() -> Failure {
 pub(super) fn id_required() -> Failure {
     Failure::new(
         Code::IdRequired,
-        "transfers need a KEY or an ID here (require_id in cluster.toml); nothing was done: send TRANSFER from to \
-         amount KEY and a text of its own, such as the number of an order, or open a SESSION for IDs",
+        "transfers need a KEY or an ID here (require_id in cluster.toml); nothing was done: send TRANSFER \
+         from to amount KEY and a unique text, such as the number of an order, or open a SESSION for IDs",
     )
 }
 
@@ -54,7 +54,8 @@ pub(super) fn id_required() -> Failure {
 pub(super) fn disputed() -> Failure {
     Failure::new(
         Code::Busy,
-        "other servers have another state, and it is not known yet who is right; ask again later",
+        "this server's state differs from that of other servers, and it is not known yet which is right; \
+         ask again later",
     )
 }
 

@@ -198,7 +198,9 @@ impl<D: Disk> Journal<D> {
             // A keeper that ended after a failure has queued its error, which the next call
             // returns.
             if self.jobs.send(job).is_err() && self.updates.is_empty() {
-                return Err(io::Error::other("the keeper of the journal has ended; see its message above"));
+                return Err(io::Error::other(
+                    "the thread that maintains the journal has ended; see its message above",
+                ));
             }
         }
         for excerpt in orders.excerpts {

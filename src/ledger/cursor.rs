@@ -147,7 +147,7 @@ impl FromStr for HoldCursor {
 fn check_same<T: PartialEq>(keyword: &str, given: Option<T>, fixed: Option<T>) -> Result<(), Invalid> {
     if given.is_some() && given != fixed {
         return Err(Invalid::Syntax(format!(
-            "this cursor continues a list with another {keyword}; leave one of the two out"
+            "this cursor continues a list with another {keyword}; leave out the cursor or {keyword}"
         )));
     }
     Ok(())

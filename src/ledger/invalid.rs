@@ -66,7 +66,10 @@ pub enum Invalid {
     Mixed { numbered: String, named: Account },
     #[error("{0} always exists, and has no limit, keys or statement; name another account")]
     World(Account),
-    #[error("the key belongs to {0}, which pays in no transfer and gets nothing from world; name a payer")]
+    #[error(
+        "the key belongs to {0}, which neither pays in this transaction nor receives a deposit from world; \
+         name a payer"
+    )]
     NoPayer(String),
     #[error("the post spends a reservation of {payer}, but the key belongs to {account}; name {payer} first")]
     ForeignReservation { account: String, payer: String },

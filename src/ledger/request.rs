@@ -369,7 +369,8 @@ impl Request {
         self.check_fields()?;
         if reversal::misuses_key(self) {
             return Err(Invalid::Syntax(
-                "this key belongs to a reversal; choose another one, or reverse the payment by its stamp"
+                "keys of this form are reserved for reversals; choose another one, or reverse the payment \
+                 by its stamp"
                     .into(),
             ));
         }
@@ -418,7 +419,7 @@ impl Request {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             Err(Invalid::KeyLength { bytes: key.len() })
         } else if reversal::is_reversal_key(key.as_bytes()) {
-            Err(Invalid::Syntax("this key belongs to a reversal; choose another one".into()))
+            Err(Invalid::Syntax("keys of this form are reserved for reversals; choose another one".into()))
         } else {
             Ok(())
         }

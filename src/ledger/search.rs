@@ -72,7 +72,7 @@ impl Subject {
                 Err(Invalid::reference_length(text.len()))
             }
             Subject::HeldTexts(keys) if keys.len() > Query::MAX_ACCOUNTS => {
-                Err(Invalid::Syntax("a page has fewer posts than that".into()))
+                Err(Invalid::Syntax("this query names more captures than a page can hold; name fewer".into()))
             }
             _ => self.filter().map_or(Ok(()), Filter::check),
         }

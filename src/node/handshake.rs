@@ -28,11 +28,17 @@ pub(crate) enum Rejection {
     Mismatch(#[from] Mismatch),
     #[error(transparent)]
     Login(#[from] LoginError),
-    #[error("{who} are expected at its {address} address")]
+    #[error("{who} are expected at its {address} address; check the addresses in the configuration")]
     WrongListener { who: &'static str, address: &'static str },
-    #[error("it claims to be {claimed}, and has proved to be {}", .proved.name())]
+    #[error(
+        "it claims to be {claimed}, but has authenticated as {}; give each server its own certificate",
+        .proved.name()
+    )]
     Impostor { claimed: NodeId, proved: Login },
-    #[error("another {server} runs, with {} data directory", if *.is_copy { "a copy of this" } else { "another" })]
+    #[error(
+        "another {server} runs, with {} data directory; stop one of the two",
+        if *.is_copy { "a copy of this" } else { "another" }
+    )]
     Twin { server: NodeId, is_copy: bool },
     /// This may be a restart, so nobody is told. If `needs_probe`, the caller closes the connection
     /// of the earlier process, without reporting that to [`Handshake::peer_closed`].
@@ -245,7 +251,9 @@ mod tests {
     #[test]
     fn of_two_servers_of_one_name_one_is_heard() {
         for (disk, directory) in [(5, "a copy of this"), (6, "another")] {
-            let refused = Answer::Refused(format!("another S2 runs, with {directory} data directory"));
+            let refused = Answer::Refused(format!(
+                "another S2 runs, with {directory} data directory; stop one of the two"
+            ));
             let mut handshake = connected();
             assert_eq!(greet(&mut handshake, ms(1), 11, disk, 2), Answer::Waits);
             handshake.record_message(S2, ms(50));

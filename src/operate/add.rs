@@ -126,7 +126,7 @@ fn server_lines(args: &AddArgs, context: &Context) -> Result<String, CommandErro
     }
     if args.hosts.len() > size {
         return Err(CommandError::usage(format!(
-            "--host: a cluster has only {}",
+            "--host: too many hosts, because a cluster has only {}",
             count(size as u64, "server")
         )));
     }

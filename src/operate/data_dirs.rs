@@ -27,7 +27,7 @@ pub(crate) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
         entries.flatten().map(|entry| entry.path()).filter(|p| is_data_dir(p)).collect();
     dirs.sort_by_key(|dir| (dir.as_os_str().len(), dir.clone()));
     if dirs.is_empty() {
-        let what = "neither a server's data directory nor one that holds some";
+        let what = "neither a server's data directory nor a directory that contains data directories";
         return Err(CommandError::usage(what).about(dir.display()));
     }
     Ok(dirs)

@@ -118,7 +118,11 @@ pub(crate) fn config_text(args: &InitArgs, cluster_id: u128) -> Result<String, C
     let stride = port_stride(&args.topology);
     let last = u32::from(args.base_port) + 3 * stride;
     if last > u32::from(u16::MAX) {
-        let message = format!("--base-port {}: the servers need the ports up to {last}", args.base_port);
+        let message = format!(
+            "--base-port {}: the servers need the ports up to {last}, but the highest is 65535; choose a \
+             lower one",
+            args.base_port
+        );
         return Err(CommandError::usage(message));
     }
     let template = include_str!("../../data/cluster.toml");

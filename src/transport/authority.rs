@@ -77,8 +77,10 @@ impl Authority {
                 *parsed.public_key().subject_public_key.data == *pair.public_key_raw()
             })
         };
-        let foreign =
-            format!("belongs to no authority in {}; add its certificate there", certificate.display());
+        let foreign = format!(
+            "is not the key of any certificate authority in {}; add its certificate there",
+            certificate.display()
+        );
         let own = trusted.iter().find(has_key).ok_or_else(|| invalid(&key, foreign))?;
         Ok(Authority { issuer: Issuer::from_ca_cert_der(own, pair).map_err(|e| invalid(&key, e))? })
     }

@@ -20,12 +20,16 @@ pub(crate) enum MissingRight {
     Role,
     #[error("may not take money from account {0}")]
     Debit(AccountId),
-    #[error("is bound to names, and may not use numbered accounts; `bank user add --accounts` allows some")]
+    #[error(
+        "is limited to named accounts, and may not use numbered accounts; `bank user add --accounts` \
+         allows some"
+    )]
     Numbered,
     #[error("may not {0} {1}; `bank user add --names` sets the named accounts of a user")]
     Name(&'static str, Account),
     #[error(
-        "is bound to some accounts, and may not read the whole bank; that needs a user without --names and --accounts"
+        "is limited to some accounts, and may not read the whole bank; that needs a user without --names \
+         and --accounts"
     )]
     Bound,
     #[error("may not {0}; that needs the right that `bank user add --treasury` gives")]

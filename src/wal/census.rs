@@ -224,7 +224,11 @@ impl<D: Disk> Wal<D> {
                 let name = segment_name(number);
                 let mut open = (self.end.segment..).zip([&self.active].into_iter().chain(self.ahead.files()));
                 match open.any(|(of, file)| of == number && !disk.leads_to(&name, file)) {
-                    true => Err(damaged_file(&name, None, "a copy has replaced it")),
+                    true => Err(damaged_file(
+                        &name,
+                        None,
+                        "it was replaced by a copy while the server had it open",
+                    )),
                     false => Ok(()),
                 }
             }

@@ -30,9 +30,9 @@ const VOTE_UNKNOWN: u64 = 2;
 /// The reason why a log cannot be summarized.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LogContentsError {
-    #[error("{kind} record of slot {slot} while the log holds 1 to {present}")]
+    #[error("{kind} record of slot {slot} is out of place, because the log holds slots 1 to {present}")]
     Record { kind: RecordKind, slot: Slot, present: Slot },
-    #[error("too much is lost: it may have voted for any of {0} slots")]
+    #[error("too much is lost to repair the log: the server may have voted for any of {0} slots")]
     TooManyUnknownVotes(u64),
 }
 

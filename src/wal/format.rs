@@ -180,7 +180,7 @@ pub(super) struct BlockContent {
 pub(super) enum FileBlockError {
     #[error("not a file of this program: wrong first bytes")]
     Magic,
-    #[error("written in format version {0}, this is {VERSION}")]
+    #[error("written in format version {0}, but this release writes version {VERSION}")]
     Version(u32),
     #[error("bad checksum of the file header")]
     Checksum,

@@ -88,9 +88,11 @@ pub(super) fn find_identity<D: Disk>(disk: &D) -> Result<FoundIdentity, StorageE
     }
     match (primary, read_copy(disk)) {
         (Ok(block), Ok(copy)) if copy == block => Ok(FoundIdentity { block, faults: Vec::new() }),
-        (Ok(_), Ok(_)) => {
-            Err(damaged_file(IDENTITY, None, format!("another directory's than its copy in {SPARE}")))
-        }
+        (Ok(_), Ok(_)) => Err(damaged_file(
+            IDENTITY,
+            None,
+            format!("it and its copy in {SPARE} come from different data directories"),
+        )),
         (Ok(block), Err(e)) => Ok(FoundIdentity { block, faults: vec![as_fault(SPARE, e)] }),
         (Err(e), Ok(block)) if is_damage(disk, &e)? => {
             Ok(FoundIdentity { block, faults: vec![as_fault(IDENTITY, e)] })

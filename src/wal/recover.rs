@@ -103,7 +103,8 @@ impl<D: Disk> Wal<D> {
             ),
         };
         // P1: the server has acknowledged the slots up to the jump.
-        let lost = "missing or damaged; another server sent it, and the log does not lead up to it";
+        let lost =
+            "missing or damaged; this snapshot came from another server, and cannot be rebuilt from the log";
         let contents = contents.with_jump(jump);
         let contents = contents.ok_or_else(|| damaged_file(&snapshot::name(jump.slot), None, lost))?;
         let mut scan = Scan::new(&disk, &block, last_segment, &found, contents, start);
@@ -187,7 +188,7 @@ fn recovered<D: Disk>(
 }
 
 pub(super) const UNPROVED: &str =
-    "one of the two slots of the sync point is lost: what the log must hold cannot be proved";
+    "one of the two records of the last sync is lost, so it cannot be proved that the log is complete";
 
 /// Votes in order of slots, each with its ballot.
 type CastVotes = Vec<(Slot, Ballot, Value)>;
@@ -264,7 +265,11 @@ pub(super) fn check_names(names: &[String]) -> Result<(u32, u32), StorageError> 
         });
     }
     if !has(SYNC_POINT) && !has(SPARE) {
-        return Err(damaged_file(SYNC_POINT, None, "missing: what the log must hold cannot be proved"));
+        return Err(damaged_file(
+            SYNC_POINT,
+            None,
+            "missing, so it cannot be proved that the log is complete",
+        ));
     }
     Ok(gapless(numbers).unwrap_or(1..=1).into_inner())
 }

@@ -21,7 +21,8 @@ use crate::base::vec_map::VecMap;
 /// The smallest unit that a disk loses, in bytes.
 const SECTOR: usize = 512;
 
-const GONE: &str = "missing, short, or without its header, where the log continues: it may have held more";
+const GONE: &str =
+    "missing, truncated or without its header; the log continues in this file, so records may be lost";
 
 /// A record of the group that is being read, and whether its payload is intact.
 struct UncommittedHeader {

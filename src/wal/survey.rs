@@ -368,7 +368,7 @@ impl SurveyWalk {
         });
         if sync_point > self.last_complete_group {
             let what = format!(
-                "group {sync_point} was on disk, and the log is intact up to group {}",
+                "write group {sync_point} was synced, but the log is intact only up to group {}",
                 self.last_complete_group
             );
             self.survey.faults.push(FileFault { file: SYNC_POINT.into(), offset: None, what });
@@ -379,13 +379,13 @@ impl SurveyWalk {
             && self.survey.faults.iter().all(|fault| fault.file != file)
         {
             let what = format!(
-                "missing; another server sent it, and the log leads only to slot {}",
+                "missing; this snapshot came from another server, and the log reaches only slot {}",
                 self.contents.values_present_to
             );
             self.survey.faults.push(FileFault { file, offset: None, what });
         }
         if unfinished && !may_be_torn && self.survey.faults.is_empty() {
-            let what = format!("group {} is not complete, and was on disk", self.highest);
+            let what = format!("write group {} is not complete, although it was synced", self.highest);
             let file = segment_name(self.end.segment);
             let offset = Some(self.end.offset);
             self.survey.faults.push(FileFault { file, offset, what });

@@ -239,7 +239,11 @@ pub(super) fn read_sync_point<D: Disk>(disk: &D, incarnation: u128) -> Result<Fo
     let faults: Vec<FileFault> = all().flat_map(|copy| copy.faults.clone()).collect();
     let Some(sync_point) = newest else {
         let offset = faults.first().and_then(|fault| fault.offset);
-        return Err(damaged_file(SYNC_POINT, offset, "unreadable: what the log must hold cannot be proved"));
+        return Err(damaged_file(
+            SYNC_POINT,
+            offset,
+            "unreadable, so it cannot be proved that the log is complete",
+        ));
     };
     Ok(FoundSyncPoint { sync_point, faults, lost, has_right_length: primary.has_right_length })
 }

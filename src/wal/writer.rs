@@ -495,7 +495,7 @@ fn read_value<F: DiskFile>(file: &F, at: Position, slot: Slot) -> io::Result<(Ba
     let (header, kind) = RecordHeader::decode(&bytes).map_err(|bad| damaged(bad.text()))?;
     let len = header.payload_len.get() as usize;
     if !kind.has_value() || header.slot.get() != slot.0 || header.segment.get() != at.segment {
-        return Err(damaged("another record in place"));
+        return Err(damaged("found a different record instead of the value"));
     }
     if len > limits::VALUE_BYTES {
         return Err(damaged("impossible length"));

@@ -233,7 +233,7 @@ fn only_a_build_that_is_not_the_fast_one_says_so() {
         run(&["bench", "--servers", "1", "--batch", "10", "--transfers", "100", "--warm-up", "0", "--json"])
             .with_code(0);
     let is_release = env!("CARGO_BIN_EXE_bank").ends_with("/release/bank");
-    assert_eq!(ran.err.contains("not the fast one"), !is_release, "{ran:?}");
+    assert_eq!(ran.err.contains("not fully optimised"), !is_release, "{ran:?}");
     assert!(ran.out.replace(' ', "").contains(&format!("\"optimised\":{is_release}")), "{ran:?}");
 }
 

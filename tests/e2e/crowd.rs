@@ -41,7 +41,7 @@ fn a_server_with_few_descriptors_bears_a_crowd() {
     all.listens(1);
     let address = all.client_address(1);
     let crowd: Vec<TcpStream> = (0..400).map(|_| connect(&address)).collect();
-    all.running[0].as_mut().expect("it was launched").complains_of("idle ones were closed for newcomers");
+    all.running[0].as_mut().expect("it was launched").complains_of("idle ones were closed to make room");
     assert!(answers(&address));
     // Enough rows to fill several segments of the log.
     let rows: Vec<String> = (0..2000).map(|i| format!("({}, {}, 1)", i % 10 + 1, (i + 1) % 10 + 1)).collect();

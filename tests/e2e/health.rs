@@ -222,7 +222,7 @@ fn a_server_with_two_peers_swapped_is_not_ready_until_it_is_mended() {
     let mut bank = Watched::start(1, "");
     bank.restart_with(3, &swapped(bank.port(1, PEER), bank.port(2, PEER)));
     bank.readyz_says(3, 503, "isolated: it cannot connect to S1 and S2");
-    bank.status_says(1, "S2 turned it away: it looks for S1, this is S2");
+    bank.status_says(1, "S2 turned it away: the connection is meant for S1, but has reached S2");
     for server in 1..=2 {
         bank.readyz_says(server, 200, "ok");
     }
@@ -261,7 +261,7 @@ fn a_server_with_two_client_addresses_swapped_is_not_ready() {
     let mut bank = Watched::start(1, "");
     bank.restart_with(3, &swapped(bank.port(1, CLIENT), bank.port(2, CLIENT)));
     bank.readyz_says(3, 503, "isolated: it cannot connect to S1 and S2");
-    bank.status_says(1, "S2 turned it away: it looks for S1, this is S2");
+    bank.status_says(1, "S2 turned it away: the connection is meant for S1, but has reached S2");
 }
 
 #[cfg_attr(feature = "full", test)]

@@ -185,7 +185,7 @@ fn send_hellos_of_strangers(bank: &mut Bank) {
         (Hello { version: 77, ..client }, "version 77"),
         (Hello { cluster_id: 3, ..client }, "bank 00000000000000000000000000000003"),
         (Hello { topology, ..client }, "accounts: 11"),
-        (Hello { to: NodeId(2), ..client }, "looks for S2"),
+        (Hello { to: NodeId(2), ..client }, "is meant for S2"),
         (bank.hello(bank.peer(1)), "S1 is no peer"),
         (bank.hello(bank.peer(9)), "S9 is no peer"),
     ] {

@@ -228,7 +228,7 @@ fn the_prompt_of_a_client() {
     };
     let said =
         ask("transfer 1 12 5\nbalance 1\nbalance 12\nviews\nfail S2\nnext\ncrash S1\nnonsense\nquit\n");
-    for part in ["committed", "95", "105", "no sets here", "these servers are processes"] {
+    for part in ["committed", "95", "105", "no sets here", "these servers are separate processes"] {
         assert!(said.contains(part), "no {part:?} in\n{said}");
     }
     assert!(all.status(2).expect("it runs").failed);

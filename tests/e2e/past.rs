@@ -175,7 +175,7 @@ fn a_restored_directory_takes_no_part_in_the_copied_bank() {
     copy(&Path::new(&restored).join("S3"), &all.place(3));
     restart(&mut all, &[3]);
     reports(&all, 3, FindingKind::DiskFromThePast);
-    assert!(verdict(&all, 1).contains("the directory of S3 comes from another founding"));
+    assert!(verdict(&all, 1).contains("the directory of S3 comes from a different creation"));
     all.kill(1);
     eventually("S3 makes no majority", || balance(&all, 1).starts_with("-NOQUORUM").then_some(()));
 

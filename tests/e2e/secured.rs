@@ -288,7 +288,7 @@ fn wrong_certificates_are_refused_with_their_cause() {
     all.launch(2);
     all.listens(2);
     let mut liar = all.running[1].take().expect("it runs");
-    liar.complains_of("claims to be S2, and has proved to be S3");
+    liar.complains_of("claims to be S2, but has authenticated as S3");
     let status = run(&["status", "--config", &all.path]).with_code(1);
     assert!((status.out + &status.err).contains("its certificate is for S3, not for S2"));
     all.running[1] = Some(liar);

@@ -217,7 +217,7 @@ fn the_tools_know_a_cluster_that_was_added() {
     assert!(answer_to_older_coordinator(&old_file).contains("know no splits; upgrade this program"));
     let context = cluster_config::load(old_file.as_ref()).expect("a configuration").context;
     let older_audit = connection::ask(&context, NodeId(1), &AdminCommand::Audit(AuditRequest::Begin));
-    assert!(format!("{older_audit:?}").contains("know no splits"), "{older_audit:?}");
+    assert!(format!("{older_audit:?}").contains("older releases cannot check that"), "{older_audit:?}");
 }
 
 /// Asks S1 whether it leads, as release 0.3.0 does, and reads until S1 closes the connection.

@@ -329,8 +329,8 @@ fn leaving_the_prompt_warns_of_disconnected_servers() {
     assert!(greeting.contains("transfer 1 ") && !greeting.contains("next"), "{greeting}");
     let said = screen.ask("performance");
     assert!(said.contains("S3") && said.contains("syncs"), "without a set:\n{said}");
-    assert!(screen.ask("crash S1").contains("these servers are processes; kill or start them"));
-    assert!(screen.ask("trace").contains("these servers are processes; `bank run FILE`"));
+    assert!(screen.ask("crash S1").contains("these servers are separate processes; kill or start them"));
+    assert!(screen.ask("trace").contains("these servers are separate processes; `bank run FILE`"));
     assert!(!screen.ask("help").contains("trace"));
     let console = screen.ask("console");
     assert!(console.contains(&format!("http://127.0.0.1:{}/", bank.base_port + 201)), "{console}");

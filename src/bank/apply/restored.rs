@@ -54,7 +54,7 @@ pub(crate) enum Prolonging {
 /// The reason why a set of shards cannot become a new bank.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum NewBankError {
-    #[error("{0}: too few session numbers are left for another bank")]
+    #[error("{0}: too few unused session numbers are left to restore this shard as a new bank")]
     NoNumbers(ShardId),
     #[error("{0} belongs to the bank, but its state is missing; use another backup")]
     Missing(ShardId),

@@ -21,9 +21,9 @@ use crate::ledger::{Account, Kind};
 /// The reason why a child cannot continue its copy.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum CopyFault {
-    #[error("the copied journal does not lead to the parent's accounts")]
+    #[error("replaying the copied journal does not give the accounts of the cluster that splits")]
     Differs,
-    #[error("its buckets went to an earlier cluster of that name, whose disks are lost")]
+    #[error("its share of the accounts went to an earlier cluster of that name, whose disks are lost")]
     FoundedAgain,
 }
 

@@ -37,7 +37,11 @@ pub enum SplitError {
     HasBuckets(ShardId),
     #[error("C{} has no accounts yet, and clusters get their accounts in order; split into that cluster first", .0.0)]
     OutOfOrder(ShardId),
-    #[error("C{} has nothing to give away, because it owns fewer than two buckets", .0.0)]
+    #[error(
+        "C{} has nothing to give away, because it owns fewer than two buckets (hash partitions of account \
+         names); split another cluster",
+        .0.0
+    )]
     TooSmall(ShardId),
     #[error("C{} is a copy of C{}, and can take only that cluster's accounts", child.0, parent.0)]
     OtherParent { child: ShardId, parent: ShardId },

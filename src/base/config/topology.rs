@@ -58,7 +58,8 @@ impl Topology {
         match self.accounts.checked_mul(self.initial_balance) {
             Some(total) if total <= i64::MAX as u64 => Ok(()),
             _ => Err(format!(
-                "--balance {}: times {} accounts must stay below 2^63",
+                "--balance {}: the total of all {} accounts must stay below 2^63; lower --balance or \
+                 --accounts",
                 self.initial_balance, self.accounts
             )),
         }

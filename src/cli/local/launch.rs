@@ -43,7 +43,7 @@ impl NotifySocket {
         let name = format!("{TEMPORARY_SOCKETS}bank-up-{:032x}", rand::random::<u128>());
         let socket = socket_of(OsStr::new(&name)).and_then(|address| UnixDatagram::bind_addr(&address));
         let socket = socket.and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
-        Ok(NotifySocket { socket: socket.or_failure("no socket for messages of servers")?, name })
+        Ok(NotifySocket { socket: socket.or_failure("cannot create the socket for start-up reports")?, name })
     }
 
     /// Returns the ids of the processes that have reported since the last call.

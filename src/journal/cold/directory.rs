@@ -33,7 +33,8 @@ pub(super) fn read(
     let opened = disk.open(&file.file_name())?;
     let seal = JournalFileHeader::of(&opened, file.start.position).end;
     if seal.map_or(check == ReadCheck::Seal, |seal| seal != file.end) {
-        let text = format!("{} is not the file that has moved there", file.file_name());
+        let text =
+            format!("{} differs from the file that the server moved to the cold directory", file.file_name());
         return Err(io::Error::new(ErrorKind::NotFound, text));
     }
     Ok(files::read_from(&opened, skip, length))

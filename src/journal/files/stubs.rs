@@ -91,7 +91,9 @@ impl<D: Disk> Files<D> {
             let events = self.read(file.start.position, 0, 1)?;
             if events.is_empty() {
                 write_atomically(&self.disk, &name, &stub_of(file).encode(), &[])?;
-                self.notices.push(Notice::Damaged(format!("{name}: damaged: its stub")));
+                self.notices.push(Notice::Damaged(format!(
+                    "{name}: damaged: its stub, which points to the file in the cold directory"
+                )));
             }
         }
         Ok(())

@@ -165,7 +165,11 @@ impl<D: SharedDisk> Node<D> {
             Some(_) if !is_user_unconfirmed => command,
             // Holding this command would defeat its purpose, so it is refused.
             Some(_) if matches!(command, AdminCommand::Absent(_)) => {
-                let why = format!("{}: it does not know yet who its operators are", self.me);
+                let why = format!(
+                    "{}: it has heard from no leader since it started, so it cannot check who is an \
+                     operator; try again later",
+                    self.me
+                );
                 return self.report(reply, AdminReport::Failed(why));
             }
             Some(users) if let Some(why) = users.refusal(now) => {

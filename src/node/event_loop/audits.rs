@@ -64,8 +64,8 @@ impl Audits {
     ) {
         let state = match request {
             AuditRequest::Begin if !shard.bank().ledger().map().cuts().is_empty() => {
-                let why =
-                    "the bank has grown, and auditors of older releases know no splits; upgrade this program";
+                let why = "a cluster of this bank was split, and `bank audit` of older releases cannot \
+                           check that; upgrade this program";
                 return self.worker.refuse((reply, AdminReport::Failed(format!("{}: {why}", self.me))));
             }
             AuditRequest::Begin => Some(AuditedState::of(shard).without_votes().into()),
@@ -110,7 +110,7 @@ impl Audits {
                 return;
             }
             Ok(()) => "too many audits and backups run at once; try again later".into(),
-            Err(e) => format!("no thread for audits: {e}"),
+            Err(e) => format!("cannot start the thread for audits: {e}"),
         };
         self.worker.refuse((reply, AdminReport::Failed(format!("{me}: {why}"))));
     }
@@ -170,7 +170,10 @@ fn answer(
     if let Some(state) = state {
         *pages = Some(state.pages(disk)?);
     }
-    let page = pages.as_mut().ok_or_else(|| io::Error::other("this connection has begun no audit"))?.next();
+    let page = pages
+        .as_mut()
+        .ok_or_else(|| io::Error::other("no audit is in progress on this connection; run the command again"))?
+        .next();
     if page.is_none() {
         *pages = None;
     }

@@ -33,7 +33,9 @@ impl FrozenLog {
             let (identity, _) = read_identity(&disk).map_err(|e| io::Error::other(e.what()))?;
             self.opened = Some(OpenLog::open(disk, identity)?);
         }
-        self.opened.as_mut().ok_or_else(|| io::Error::other("this connection has frozen no log"))
+        self.opened.as_mut().ok_or_else(|| {
+            io::Error::other("no backup is in progress on this connection; run the command again")
+        })
     }
 }
 

@@ -101,7 +101,7 @@ impl Completeness {
             // After a start, even an intact index covers nothing until a majority has confirmed the
             // state.
             let text =
-                "it compares the files of its journal with its state, once a majority has confirmed that";
+                "it cannot check its journal files until a majority of its cluster has confirmed its state";
             (FindingKind::JournalUnchecked, text.into())
         };
         Some(Finding::new(kind, text).unready())

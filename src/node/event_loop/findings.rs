@@ -193,8 +193,8 @@ impl<D: SharedDisk> Node<D> {
         findings.retain(|finding| finding.about.is_none_or(matters));
         findings.extend(self.partition(state).or_else(|| self.isolation(state, now, &findings)));
         if state.shard.is_silent() {
-            let text = "other servers of its cluster have another state after the same slot; \
-                        it answers no client until a majority has settled whose is right";
+            let text = "other servers of its cluster have a different state after the same slot; it \
+                        answers no client until a majority has settled which state is right";
             findings.push(Finding::new(FindingKind::StatesDiffer, text));
         }
         findings.extend(state.shard.detected_rollback(now).map(|rollback| match rollback {
@@ -349,7 +349,7 @@ fn sick_disk(shard: &Shard, now: Time) -> Option<Finding> {
     let DiskSpeed::Sick { is_needed } = shard.disk_speed(now) else { return None };
     let sync = layout::duration(shard.last_sync());
     let effect = match is_needed {
-        true => "its cluster has no quick majority without it; bring up the other servers first, then",
+        true => "its cluster needs it for a majority of fast servers; bring up the other servers first, then",
         false => "other servers are far quicker; send clients to those, and",
     };
 

@@ -43,7 +43,8 @@ pub(super) fn finding<D: SharedDisk>(state: &NodeState<D>) -> Option<Finding> {
         let missing = if Feature::RequestKeys.is_in(level) {
             ""
         } else {
-            ", so the own key of a capture or a refund cannot be looked up, and cancelling it does not stop the payment"
+            ", so the idempotency key of a capture or a refund cannot be looked up, and cancelling it does \
+             not stop the payment"
         };
         let text = format!("level {level} is held{missing}; `bank raise-level` makes the upgrade final");
         Finding::new(FindingKind::LevelHeld, text)

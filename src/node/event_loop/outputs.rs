@@ -203,7 +203,10 @@ impl Ports for NodePorts<'_> {
                  free some space, or raise the limit of open files if that is the cause"
             ),
             DigestsDiffer { slot } => {
-                log::warn!("{me}: another server reports another state after slot {slot}")
+                log::warn!(
+                    "{me}: its state after slot {slot} differs from that of another server; see `bank \
+                     status`"
+                )
             }
             Malformed { client, what } => log::warn!("{me}: {client} sent a malformed request: {what}"),
             _ => log::debug!("{me}: {event:?}"),

@@ -121,7 +121,7 @@ impl<D: SharedDisk> Statements<D> {
             let started =
                 self.worker.ensure_started(move |tasks, answers| run(me, &is_stopping, tasks, answers));
             if let Err(e) = started {
-                log::error!("{me}: no thread for statements: {e}");
+                log::error!("{me}: cannot start the thread that reads statements: {e}");
                 self.worker.refuse((client, empty_statement(request, End::Unreadable)));
             } else if self.worker.queued() >= MAX_QUEUED_REQUESTS || !self.worker.submit((task, wal.reader()))
             {

@@ -346,7 +346,7 @@ pub(crate) fn growth_lines(clusters: &[ClusterHealth]) -> impl Iterator<Item = S
         let total = parent.map_or(copy.parent.position, |parent| parent.position);
         let percent = (100 * own.position).checked_div(total).map_or(100, |percent| percent.min(100));
         let next = match parent.and_then(|parent| parent.map.cut_for(cluster.shard)) {
-            Some(_) => "the cutover is done, and its accounts wait for the rest",
+            Some(_) => "the cutover is done, and its accounts are unavailable until the copy is complete",
             None if cluster.has_joined && own.clusters < child => {
                 "only some clusters know that it has joined, so sessions may not expire until `bank split` continues"
             }

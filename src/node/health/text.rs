@@ -399,7 +399,11 @@ mod tests {
             (split(&[1, 3], false), true, "All 3 clusters work"),
             (split(&[1], false), false, "but C3 lacks that split, so these names have no owner"),
             (split(&[3], false), false, "but C1 lacks that split, so these names have two owners"),
-            (split(&[1], true), false, "the cutover is done, and its accounts wait for the rest"),
+            (
+                split(&[1], true),
+                false,
+                "the cutover is done, and its accounts are unavailable until the copy is complete",
+            ),
         ] {
             assert!(verdict(&health).contains(part), "{}", verdict(&health));
             assert_eq!(health.is_well(), is_well, "G12: {part}");

@@ -185,7 +185,10 @@ pub(super) fn liveness(status: &Status, now: Duration) -> Result<String, Unready
     match &status.stopped {
         Some(why) => unready("stopped", why),
         None if age < STALL_TIMEOUT => Ok(format!("the loop turned {} ms ago", age.as_millis())),
-        None => unready("stalled", format!("the loop has not turned for {} s", age.as_secs())),
+        None => unready(
+            "stalled",
+            format!("its event loop has been stuck for {} s; check its disk and CPU", age.as_secs()),
+        ),
     }
 }
 
@@ -205,12 +208,15 @@ pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, Unread
         ServerRole::Learner if finding.is_none() => {
             (LEARNER, "its disk is new or stale, and it does not vote until the others readmit it")
         }
-        _ if status.repairing && finding.is_none() => {
-            (REPAIRING, "damage destroyed some of its votes, and not all of the remaining ones are valid")
-        }
-        _ if status.disputed => {
-            ("disputed", "other servers report a different state, and no majority has settled whose is right")
-        }
+        _ if status.repairing && finding.is_none() => (
+            REPAIRING,
+            "damage to its log has destroyed some of its votes; it needs the other servers of its cluster \
+             to repair it",
+        ),
+        _ if status.disputed => (
+            "disputed",
+            "other servers report a different state, and no majority has settled which state is right",
+        ),
         ServerRole::NoQuorum => ("no-quorum", "no majority of its cluster answers"),
         ServerRole::Searching => ("no-leader", "it knows no leader"),
         ServerRole::Leader if !is_leader_confirmed => {

@@ -307,7 +307,7 @@ fn the_process_is_described_as_others_describe_theirs() {
 fn a_server_lives_while_its_loop_turns() {
     assert!(liveness(&leader(), s(104.9)).is_ok());
     let stalled = liveness(&leader(), s(105.0)).expect_err("five seconds").to_string();
-    assert_eq!(stalled, "stalled: the loop has not turned for 5 s");
+    assert_eq!(stalled, "stalled: its event loop has been stuck for 5 s; check its disk and CPU");
     let stopped = Status { stopped: Some("no disk".into()), ..leader() };
     assert_eq!(liveness(&stopped, s(100.1)).expect_err("stopped").to_string(), "stopped: no disk");
     assert!(liveness(&Status::new(NodeId(1)), s(0.1)).is_ok(), "it has just started");

@@ -89,7 +89,12 @@ impl RecomputedBalances {
             let change = changes.remove(name).unwrap_or_default();
             let Some(&position) = self.indices.get(name).filter(|position| **position == line.position)
             else {
-                problem.get_or_insert_with(|| format!("{} has a line, but was not opened there", text(name)));
+                problem.get_or_insert_with(|| {
+                    format!(
+                        "{} has a statement line, but was not opened under the account index in that line",
+                        text(name)
+                    )
+                });
                 continue;
             };
             // Continue from the line's balance, so that one wrong amount does not make all later
@@ -110,7 +115,7 @@ impl RecomputedBalances {
             }
         }
         problem.or_else(|| {
-            changes.keys().next().map(|name| format!("{} has a transfer, but no line", text(name)))
+            changes.keys().next().map(|name| format!("{} has a transfer, but no statement line", text(name)))
         })
     }
 

@@ -64,7 +64,10 @@ impl Cuts {
     /// describes any mismatch. `anchor` is the journal's position and hash after the cut.
     pub(super) fn check(&mut self, shard: ShardId, cut: Cut, anchor: Anchor) -> Option<String> {
         if !self.map.cuts().contains(&cut) {
-            return Some(format!("the states do not have this split into {}", cut.child));
+            return Some(format!(
+                "the journal has a split into {}, but the servers' states do not",
+                cut.child
+            ));
         }
         let (other, expected) = *self.anchors.entry(cut.child).or_insert((shard, anchor));
         (anchor != expected).then(|| {

@@ -37,7 +37,8 @@ impl StampChecker {
             self.unsettled.pop_first();
         }
         let problem = if is_late {
-            "an earlier event says that the shard was settled beyond this stamp"
+            "this event is out of order: an earlier one says that no more events with such an old stamp \
+             will follow"
         } else if !is_new {
             "an earlier event has the same stamp"
         } else if !has_valid_issuer {
@@ -114,7 +115,7 @@ impl KeyChecker {
         let problem = match is_repeated {
             true => "has taken effect before",
             false if indexed != index_hash(entry.account, entry.key) => {
-                "does not give the hash under which it is found"
+                "does not match the hash under which it is indexed"
             }
             false => return None,
         };

@@ -145,7 +145,7 @@ impl JournalWalk {
         let shard = self.shard;
         let position = self.position?;
         let Some(event) = JournalEvent::decode(&self.events[self.taken..]).filter(is_possible) else {
-            checks.differences.add(AuditDifference::new(shard, "no bank writes such an event").at(position));
+            checks.differences.add(AuditDifference::new(shard, "this event is malformed").at(position));
             self.position = None;
             self.taken = self.events.len();
             checks.has_gap = true;

@@ -191,7 +191,7 @@ impl Manifest {
         if !shards.iter().map(|s| ShardId(s.shard)).eq(roster.shards())
             || details.is_some_and(|details| details.histories.len() != shards.len())
         {
-            return Err(unusable(&path, "it does not name every shard once"));
+            return Err(unusable(&path, "it does not list each shard exactly once"));
         }
         Ok(manifest)
     }

@@ -206,7 +206,10 @@ fn fetch_users(servers: &[Rc<RemoteServer>]) -> Result<Option<String>, CommandEr
 fn settle(config: &ClusterConfig) {
     let Ok(bank) = client::Bank::start(config, None) else { return };
     if let Err(e) = bank.with_timeout(SETTLE_TIMEOUT).present() {
-        print::note(format_args!("warning: the backup names an earlier stamp than it could: {e}"));
+        print::note(format_args!(
+            "warning: the stamp up to which the backup is reported as complete may be older than \
+             necessary: {e}"
+        ));
     }
 }
 

@@ -53,7 +53,11 @@ fn check_configurations(data: &Path, cluster_id: u128) -> Result<(), CommandErro
     let paths = dirs::names(data).or_failure(data.display())?.into_iter().map(|name| data.join(name));
     for path in paths.filter(|path| path.extension().is_some_and(|ending| ending == "toml")) {
         if configures_bank(&path, cluster_id) {
-            let what = format!("would not be updated; rename it to {}", configuration::DEFAULT);
+            let what = format!(
+                "configures this bank, but a reshard updates only the file with the default name; rename \
+                 it to {}",
+                configuration::DEFAULT
+            );
             return Err(CommandError::failure(what).about(path.display()));
         }
     }

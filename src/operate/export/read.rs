@@ -55,7 +55,7 @@ pub(super) enum ExportStop {
         .at.to_rfc3339()
     )]
     Restored { at: Stamp, backup: Stamp },
-    #[error("nobody writes the export any more")]
+    #[error("the thread that writes the export has stopped")]
     Unwanted,
 }
 

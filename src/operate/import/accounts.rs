@@ -93,7 +93,9 @@ fn open(bank: &Bank, needed: &[Needed], limit: Limit, args: &ImportArgs) -> Resu
         args.note(&format!("opened {accounts} with the limit {limit}: {names}{more}"));
     }
     if let Some(error) = denial {
-        args.warn(&format!("some accounts stay as they are, even if they are missing: {error}"));
+        args.warn(&format!(
+            "some accounts could not be opened, so their rows are refused unless they exist already: {error}"
+        ));
     }
     Ok(())
 }

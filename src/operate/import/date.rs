@@ -42,7 +42,7 @@ pub(super) enum DateError {
     )]
     Ambiguous,
     #[error(
-        "has no certain order, because line {day_first} begins with the day and line {month_first} with the month; \
+        "is ambiguous, because line {day_first} begins with the day and line {month_first} with the month; \
          write all dates as in 2026-11-30"
     )]
     Mixed { day_first: usize, month_first: usize },

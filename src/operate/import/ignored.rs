@@ -225,7 +225,7 @@ impl IgnoredColumns {
 fn remedy_for_amounts(name: &str, label: &str, layout: &CsvLayout) -> String {
     let label = shell_word(label);
     if is_net_name(name) {
-        format!("if these are what has moved, add --column amount={label}")
+        format!("if these are the amounts to book, add --column amount={label}")
     } else if layout.is_one_sided() && is_fee_name(name) {
         format!("add --column fee={label} to charge them, or --column fee= if the amounts include them")
     } else if layout.is_one_sided() {

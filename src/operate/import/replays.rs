@@ -55,7 +55,8 @@ impl<'a> Replays<'a> {
         }
         if let Some(obstacle) = &replays.obstacle {
             args.note(&format!(
-                "limits, freezes and ended reservations of this bank may stop a line, because {obstacle}"
+                "limits, freezes and ended reservations of this bank may cause a line to be refused, \
+                 because {obstacle}"
             ));
         }
         Ok(replays)

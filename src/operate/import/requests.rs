@@ -321,7 +321,8 @@ impl PlanBuilder<'_> {
             }
             Some(original) => {
                 let what = format!(
-                    "is another transfer in line {original}; delete one, or give each its own number"
+                    "is already used by a different transfer in line {original}; delete one, or give each \
+                     its own number"
                 );
                 return Err(parser.cell_mistake(row, Column::Leg, what));
             }

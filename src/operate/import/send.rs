@@ -55,7 +55,7 @@ impl fmt::Display for ImportTally {
             write!(f, ", {} refused", self.refused)?;
         }
         if self.late > 0 {
-            write!(f, ", {} of the booked out of order", self.late)?;
+            write!(f, ", {} of the booked rows out of order", self.late)?;
         }
         Ok(())
     }
@@ -249,8 +249,9 @@ pub(super) fn explain(error: &Error, args: &ImportArgs) -> (Exit, String, String
             )
         }
         Error::Declined { cause: Cause::NotReserved, account } => format!(
-            "{account} has no reservation under this key; nothing was done: import an export that includes its hold; \
-             if that has ended here, the import needs the right treasury and servers of this release"
+            "{account} has no reservation under this key; nothing was done: import an export that includes \
+             its hold; if that hold has ended in this bank, the import needs a user with --treasury, and \
+             servers of this release"
         ),
         // The usual remedies are for a single request.
         Error::Declined { cause: cause @ Cause::Insufficient, account } => {

@@ -199,8 +199,9 @@ impl CsvHeader {
                 joined(&missing)
             )
         } else if layout.key_columns.is_some() && self.has(Column::Key) {
-            "the file has keys, and rows that were imported under them would pay again; leave out --derive-keys, \
-             or add --column key= if none was".into()
+            "the file has keys, and rows that were imported under them would pay again; leave out \
+             --derive-keys, or add --column key= if no row was imported under them"
+                .into()
         } else if layout.statement_of.is_some() && self.has(Column::Account) {
             "the file names the account of each row; leave out --statement-of, or add --column account="
                 .into()

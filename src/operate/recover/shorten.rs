@@ -32,9 +32,11 @@ pub(super) fn shorten(
                 older_sources(target, shard),
             )
         }
-        Irreconcilable::RivalCuts(_) => {
-            (drop_all_votes(remains), "leave out the sources of the split that you give up".into())
-        }
+        Irreconcilable::RivalCuts(_) => (
+            drop_all_votes(remains),
+            "choose one of the two splits, and leave out the directories and backups that have the other"
+                .into(),
+        ),
         Irreconcilable::LostCut { child, .. } => (
             false,
             format!(

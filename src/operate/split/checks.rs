@@ -126,7 +126,8 @@ fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> 
         };
         if !health.has_joined && statuses.iter().any(holds_lower_level) {
             return Some(format!(
-                "{} is above the held level, so the bank could no longer go back; run `bank raise-level` first",
+                "{} follows newer rules than the level at which the bank is held, so the split would rule \
+                 out a rollback to the earlier release; run `bank raise-level` first",
                 cluster(shard)
             ));
         }

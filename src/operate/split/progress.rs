@@ -118,7 +118,10 @@ impl SplitProgress {
     pub(super) fn obstacle(&self, next: NextStep) -> String {
         let SplitProgress { parent, child, .. } = self;
         let stores_nothing = |name: &str| {
-            format!("{name} does not store the next step; it needs a majority, and space on its disks")
+            format!(
+                "{name} has not committed the next step of the split; it needs a majority, and space on \
+                 its disks"
+            )
         };
         match SplitStage::of(next) {
             SplitStage::Following => stores_nothing(child),
@@ -132,12 +135,12 @@ impl SplitProgress {
                 bytes(lag.0)
             ),
             SplitStage::Cutting => format!(
-                "{parent} cannot cut while transactions in doubt lock its named accounts, or while its disks are full; \
-                 the clusters of these transactions must work"
+                "{parent} cannot start the cutover while transactions in doubt lock its named accounts, or \
+                 while its disks are full; the clusters of these transactions must work"
             ),
             SplitStage::Finishing => format!(
-                "{parent} has cut, and the accounts of {child} wait until it has copied the rest; check its disks and \
-                 its network"
+                "{parent} has done the cutover, and the accounts of {child} are unavailable until it has \
+                 copied the rest; check its disks and its network"
             ),
         }
     }
@@ -153,14 +156,14 @@ mod tests {
         let mut progress = SplitProgress::new(ShardId(1), ShardId(2), begun);
         let cut = NextStep::Propose(ShardId(1), SplitStep::Cut { child: ShardId(2), token: 1 });
         let steps = [
-            (NextStep::Propose(ShardId(2), SplitStep::Count(2)), true, "does not store"),
+            (NextStep::Propose(ShardId(2), SplitStep::Count(2)), true, "has not committed the next step"),
             (NextStep::Copying { copied: 0, total: 100 }, true, "not catching up"),
             (NextStep::Copying { copied: 50, total: 160 }, false, "not catching up"),
             (NextStep::Copying { copied: 90, total: 170 }, true, "not catching up"),
             (cut, true, "in doubt"),
             (NextStep::Copying { copied: 170, total: 180 }, false, "not catching up"),
             (cut, false, "in doubt"),
-            (NextStep::Finishing, true, "C1 has cut"),
+            (NextStep::Finishing, true, "C1 has done the cutover"),
         ];
         for (second, (next, gains, cause)) in (1..).zip(steps) {
             let now = begun + Duration::from_secs(second);

@@ -291,7 +291,7 @@ impl Exchange {
                 None => ExchangeStep::Refuse(
                     Problem::coded(
                         Code::NoHold,
-                        "the books have no hold under this key; keys/{key} lists what they have",
+                        "this account has no hold under this key; keys/{key} lists the entries under it",
                     )
                     .with_status(Status::NotFound),
                 ),

@@ -91,7 +91,7 @@ fn number<T: FromStr>(digits: &[u8]) -> io::Result<T> {
 
 /// Returns the error for a reply that violates the protocol or does not match its request.
 pub(crate) fn malformed() -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, "its reply makes no sense")
+    io::Error::new(ErrorKind::InvalidData, "its reply is malformed, or does not match the request")
 }
 
 /// Shows the content of a bulk string, and any other token as its line in RESP3, such as `+OK`.

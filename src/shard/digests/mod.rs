@@ -171,8 +171,9 @@ impl fmt::Display for Divergence {
         )?;
         f.write_str(match self.outvoted {
             true => {
-                ", and a majority agrees against it; start it again, so that it computes its state anew from its log; if \
-                 it stops again, replace its disk, or its program if that is not the one of the others"
+                ", and a majority agrees on the other state; start it again, so that it computes its state \
+                 anew from its log; if it stops again, replace its disk, or its executable if that differs \
+                 from the one that the others run"
             }
             false => {
                 ", and no reachable majority shows which is right, so that all of these stop; start all servers \

@@ -62,9 +62,9 @@ impl fmt::Display for DetectedRollback {
             ),
             DetectedRollback::Founding(server) => write!(
                 f,
-                "the directory of {server} comes from another founding or restoration of the bank than other \
-                 servers remember, so {server} takes no part; give it its latest directory, or an empty one \
-                 with --rejoin"
+                "the directory of {server} comes from a different creation or restore of the bank than the \
+                 other servers remember, so {server} takes no part; give it its latest directory, or an \
+                 empty one with --rejoin"
             ),
             DetectedRollback::Shard { shard, decided } => write!(
                 f,

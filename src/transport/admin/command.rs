@@ -160,7 +160,8 @@ pub(crate) fn wal_report(server: NodeId, disk: &impl Disk) -> AdminReport {
 /// disputed, and `None` otherwise. A state that may be wrong is not shown to anybody (P4).
 pub(crate) fn refusal_if_disputed(shard: &Shard) -> Option<AdminReport> {
     shard.is_silent().then(|| {
-        let why = "other servers have another state, and it is not known yet who is right; ask again later";
+        let why = "this server's state differs from that of other servers, and it is not known yet which \
+                   is right; ask again later";
         AdminReport::Failed(format!("{}: {why}", shard.id()))
     })
 }
@@ -200,6 +201,6 @@ pub(crate) mod tests {
     #[test]
     fn operators_are_told_nothing_of_a_disputed_state() {
         let Some(AdminReport::Failed(why)) = refusal_if_disputed(&disputed()) else { panic!("it tells") };
-        assert!(why.starts_with("S1: other servers have another state"), "{why}");
+        assert!(why.starts_with("S1: this server's state differs from that of other servers"), "{why}");
     }
 }

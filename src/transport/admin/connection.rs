@@ -213,7 +213,7 @@ impl AdminConnection {
         use AskError::{Refused, Unreachable};
         let limit = limits::PEER_FRAME_BYTES;
         let peer = format!("{} at {}", self.server, self.address);
-        let garbled = |e: &dyn fmt::Display| Refused(format!("{peer} answers with garbage: {e}"));
+        let garbled = |e: &dyn fmt::Display| Refused(format!("{peer} sent an invalid reply: {e}"));
         loop {
             if let Some(why) = turned_away(self.reader.pending()) {
                 return Err(Unreachable(format!("{peer} turns this connection away: {why}")));

@@ -274,7 +274,8 @@ pub(crate) fn lost_slots_message(slots: &[(Slot, Slot)], decided: bool) -> Strin
              start all of its servers, from copies of their directories if need be"
         ),
         false => format!(
-            "{slot_list}: too few servers know what was voted: the cluster stops here until more of them answer"
+            "{slot_list}: too few servers know what was voted, because damage has destroyed votes: the \
+             cluster stops here until more of them answer"
         ),
     }
 }

@@ -241,8 +241,8 @@ impl Conns {
         let closed = std::mem::take(&mut self.limit.closed);
         if refused + closed > 0 {
             log::warn!(
-                "there are {} connections, as many as there may be: {closed} idle ones were closed for newcomers, and \
-                 {refused} newcomers turned away",
+                "the limit of {} connections is reached: {closed} idle ones were closed to make room, and \
+                 {refused} new ones were refused; raise connections under [limits]",
                 self.limit.max_clients
             );
         }

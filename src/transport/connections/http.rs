@@ -50,7 +50,7 @@ impl From<LoginError> for Problem {
     fn from(error: LoginError) -> Problem {
         match error {
             LoginError::Full => {
-                Problem::coded(Code::Busy, "the server has as many connections as it may; try again")
+                Problem::coded(Code::Busy, "the server has reached its limit of connections; try again")
             }
             error => Problem::forbidden(error),
         }

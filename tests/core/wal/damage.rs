@@ -400,7 +400,7 @@ fn a_lost_mark_must_be_made_up_for_by_the_log() {
         let named = check_honest(&whole_log, &truth);
         assert!(named[0].starts_with(&format!("mark at offset {newer}: damaged")), "{named:?}");
         let text = refusal(without(older, unreadable));
-        assert!(text.contains("one of the two slots of the sync point is lost"), "{text}");
+        assert!(text.contains("one of the two records of the last sync is lost"), "{text}");
         // The end of the log is damaged, was never written, or cannot be read.
         for harm in 0..3 {
             let copy = without(newer, unreadable);
@@ -417,7 +417,7 @@ fn a_lost_mark_must_be_made_up_for_by_the_log() {
             }
             for _ in 0..2 {
                 let text = refusal(copy.clone());
-                assert!(text.contains("one of the two slots of the sync point is lost"), "{text}");
+                assert!(text.contains("one of the two records of the last sync is lost"), "{text}");
             }
         }
     }
@@ -561,7 +561,11 @@ fn a_read_takes_no_other_record_for_the_value() {
         bad[at..at + record.len()].copy_from_slice(&record);
         disk.overwrite(name, bad);
         let text = wal.read(Slot(slot), 0).expect_err(what).to_string();
-        assert!(text.contains("another record in place") && text.contains(&format!("slot {slot}")), "{text}");
+        assert!(
+            text.contains("a different record instead of the value")
+                && text.contains(&format!("slot {slot}")),
+            "{text}"
+        );
         disk.overwrite(name, good);
         assert_eq!(wal.read(Slot(slot), 0).expect("as before").len(), 1);
     }

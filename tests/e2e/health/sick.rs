@@ -30,6 +30,6 @@ fn a_sick_follower_is_not_ready_until_its_disk_recovers_or_its_cluster_needs_it(
     fall_sick(&bank);
     bank.all.kill(2);
     bank.readyz_says(3, 200, "ok");
-    bank.status_says(1, "no quick majority without it");
+    bank.status_says(1, "needs it for a majority of fast servers");
     bank.status_says(1, "as S3 is slow");
 }

@@ -115,7 +115,10 @@ fn a_held_level_survives_restarts_until_one_command_raises_it() {
         bank.move_leader(leader);
         bank.answers(leader, "TRANSFER 1 2 1", "+OK");
     }
-    bank.status_says(0, &format!("Note at S2: level {old} is held, so the own key of a capture or a refund"));
+    bank.status_says(
+        0,
+        &format!("Note at S2: level {old} is held, so the idempotency key of a capture or a refund"),
+    );
     later(Recording::of(&bank)).spares(UNFINISHED);
     bank.relaunch(3, &["--highest-level", &old]);
     bank.is_well();

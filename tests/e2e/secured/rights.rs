@@ -90,7 +90,7 @@ fn programs_and_redis_clients_get_their_rights_and_the_log_names_them() {
     }
     for reply in redis.ask("BOOKS\nXRANGE journal - +\nXREAD BLOCK 0 STREAMS journal $\n") {
         assert!(
-            reply.starts_with("-NOPERM app is bound to some accounts, and may not read the whole"),
+            reply.starts_with("-NOPERM app is limited to some accounts, and may not read the whole"),
             "{reply}"
         );
     }
@@ -147,13 +147,13 @@ fn a_user_who_is_bound_to_names_finds_no_way_to_numbered_accounts() {
         "CANCEL 1 KEY k",
     ] {
         let reply = redis.ask(&format!("{request}\n")).remove(0);
-        assert!(reply.starts_with("-NOPERM app is bound to names"), "{request}: {reply}");
+        assert!(reply.starts_with("-NOPERM app is limited to named accounts"), "{request}: {reply}");
     }
     assert_eq!(Encrypted::of(&all, "shop").ask("BALANCE 9\n"), [":100"], "a list limits only debits");
 
     let is_answered = |user, question: &AdminCommand| {
         let report = connection::ask(&config_of(&all, user).context, NodeId(1), question).expect("a report");
-        !matches!(report, AdminReport::Failed(why) if why.contains("is bound to names"))
+        !matches!(report, AdminReport::Failed(why) if why.contains("is limited to named accounts"))
     };
     for question in [AdminCommand::Balances(vec![AccountId(1)]), AdminCommand::Activity { after: None }] {
         assert!(is_answered("shop", &question) && !is_answered("app", &question), "{question:?}");

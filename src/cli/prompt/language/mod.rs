@@ -107,7 +107,7 @@ impl PromptCommand {
 pub enum PromptError {
     #[error("unknown command {}; {advice}", quoted(name))]
     Unknown { name: String, advice: String },
-    #[error("{name}: these servers are processes; {advice}")]
+    #[error("{name}: these servers are separate processes; {advice}")]
     NeedsThreads { name: &'static str, advice: &'static str },
     #[error("{0}: there are no sets here; `bank run FILE` has some")]
     NeedsSets(&'static str),

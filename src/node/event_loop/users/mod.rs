@@ -43,8 +43,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of users that a finding lists by name.
 const MAX_LISTED_USERS: usize = 3;
 
-const UNCONFIRMED: &str = "it has heard from no leader since it started, so it cannot tell who was \
-                           removed meanwhile, and serves no user; start a majority of a cluster";
+const UNCONFIRMED: &str = "it has heard from no leader since it started, so it cannot tell which users \
+                           were removed meanwhile, and serves no user; start a majority of a cluster";
 const UNKNOWN_CLUSTER: &str = "no older cluster has told it who the users are, so it serves none; restart \
                                the older servers with the configuration that lists this one";
 

@@ -84,7 +84,7 @@ fn a_child_must_have_the_past_of_its_parent() {
     for source in silent.shards.iter_mut().flatten() {
         source.claim.growth = None;
     }
-    assert_finds(silent, &[], &["the states do not have this split"]);
+    assert_finds(silent, &[], &["but the servers' states do not"]);
 }
 
 #[test]

@@ -366,7 +366,7 @@ fn no_stamp_or_key_may_come_twice() {
     let mut story = Story::new();
     story.execute(&[1], &Request::cancel("never", &account(1, 0)));
     story.events[0].extend_from_within(10..);
-    assert_finds(story.sources(), &[], &["was settled beyond this stamp", "the key \"never\" of "]);
+    assert_finds(story.sources(), &[], &["no more events with such an old stamp", "the key \"never\" of "]);
 }
 
 #[test]
@@ -425,13 +425,13 @@ fn every_fault_in_a_journal_is_found() {
         assert_names(story.sources(), problem);
     };
     planted("is opened a second time", |story| story.events[1].extend_from_within(..1));
-    planted("has a line, but was not opened there", |story| _ = story.events[1].remove(0));
+    planted("has a statement line, but was not opened under", |story| _ = story.events[1].remove(0));
     planted("the transfers leave ", |story| _ = story.events[0].remove(2));
-    planted("has a transfer, but no line", |story| {
+    planted("has a transfer, but no statement line", |story| {
         story.forge(1, "across", account(2, 0).as_bytes(), account(1, 1).as_bytes())
     });
-    planted("no bank writes such an event", |story| story.forge(1, "in", b"/EUR", b"/eur"));
-    planted("does not give the hash under which it is found", |story| {
+    planted("this event is malformed", |story| story.forge(1, "in", b"/EUR", b"/eur"));
+    planted("does not match the hash under which it is indexed", |story| {
         story.forge(1, "brief", b"brief", b"grief")
     });
     planted("the stamp was issued by another shard", |story| forge_issuer(story, 1, "brief", 3));

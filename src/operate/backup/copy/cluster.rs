@@ -264,8 +264,8 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
 
     fn describe_unvouched(&self, slot: Slot) -> String {
         format!(
-            "{}: a copy may lack slot {slot} and later ones, because no majority of the disks can say how it \
-             voted there",
+            "{}: a copy may lack slot {slot} and later ones, because too few of the disks still have their \
+             votes for these slots",
             self.shard
         )
     }

@@ -140,7 +140,7 @@ fn overlapping_exports_never_pay_twice() {
     assert_refused(
         export.replace(",3\n", ",2\n"),
         FileKind::Transfers,
-        "line 4: the leg \"2\" is another transfer",
+        "line 4: the leg \"2\" is already used by a different transfer",
     );
 }
 
@@ -373,7 +373,10 @@ fn a_row_that_was_booked_out_of_its_turn_fails_the_import() {
             steps.iter().map(answer).collect()
         });
     let stop = sent.expect_err("it fails");
-    assert!(stop.exit == Exit::Failure && stop.message.contains("1 of the booked out of order"), "{stop}");
+    assert!(
+        stop.exit == Exit::Failure && stop.message.contains("1 of the booked rows out of order"),
+        "{stop}"
+    );
 }
 
 #[test]

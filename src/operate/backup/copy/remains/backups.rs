@@ -13,7 +13,8 @@ use crate::operate::backup::journal::VerifiedJournal;
 use crate::terminal::exit::CommandError;
 use crate::wal::Disk;
 
-const REMEDY: &str = "leave out the source whose transactions you give up";
+const REMEDY: &str =
+    "choose one of the two histories, and leave out the other source, whose transactions are then lost";
 
 impl Remains {
     /// Takes all backups into account, the oldest first.
