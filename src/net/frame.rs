@@ -37,7 +37,7 @@ pub struct Frame<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum FrameError {
     /// The announced length exceeds the limit. Both are in bytes of kind and payload together.
-    #[error("frame of {len} bytes, where at most {limit} are accepted")]
+    #[error("a frame of {len} bytes exceeds the limit of {limit}")]
     TooLarge { len: usize, limit: usize },
     /// The bytes were changed on the way, or the sender uses another protocol.
     #[error("frame with a wrong checksum")]

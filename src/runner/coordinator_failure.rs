@@ -122,7 +122,7 @@ impl Runner {
             self.coordinator.send(CoordinatorCommand::Crash(PlannedCrash::new(tag, only_shard)));
         } else if row.scope.is_some() {
             print::note(format_args!(
-                "warning: row {} stays inside one shard, so it has no two-phase commit, and its coordinator lives",
+                "warning: row {} stays inside one shard, so it has no two-phase commit, and its coordinator is not killed",
                 row.n
             ));
         }

@@ -183,8 +183,8 @@ fn parse_action(
         }
         (Verb::Post, Some(SetCommand::Transfer(transfer))) => Ok(Action::Post(transfer)),
         (Verb::Void, Some(SetCommand::Balance(account))) => Ok(Action::Void(account)),
-        (Verb::Void, _) => Err(malformed("more or less than an account before the key")),
-        _ => Err(malformed("more or less than a transfer before the key")),
+        (Verb::Void, _) => Err(malformed("not exactly one account before the key")),
+        _ => Err(malformed("not exactly one transfer before the key")),
     }
 }
 

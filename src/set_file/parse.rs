@@ -260,7 +260,7 @@ impl SetsBuilder {
         let fits = list == set.live || fits_before || self.live.may_be(list);
         if !began_with_list || !fits {
             let what = format!(
-                "set {} began with other live servers in line {}, and its rows do not lead to these",
+                "set {} began with other live servers in line {}, and its F and R rows do not explain this list",
                 set.number, set.line
             );
             let accepted =
@@ -269,7 +269,7 @@ impl SetsBuilder {
         }
         if list != set.live && self.live.has_more_than(list) {
             self.warnings.add(WarningKind::ListAfterLeader, line, || {
-                "LF fails the server that leads, whichever this list leaves out; F names a server".into()
+                "LF fails the current leader, which need not be the one that this list leaves out; F names a server".into()
             });
         }
         Ok(())

@@ -40,7 +40,8 @@ pub fn transfer(text: &str) -> Result<Transfer, RowMistake> {
 pub(crate) fn parse(text: &str) -> Option<Result<Vec<Transfer>, RowMistake>> {
     let Some(groups) = split(text) else {
         let inside = text.strip_prefix('(')?.strip_suffix(')')?;
-        let refused = || Err(invalid(format!("{} has more than transfers", excerpt(text)), ACCEPTED));
+        let refused =
+            || Err(invalid(format!("{} contains something other than transfers", excerpt(text)), ACCEPTED));
         return inside.contains(')').then(refused);
     };
     let most = Transfer::MAX_PER_TRANSACTION;

@@ -508,7 +508,7 @@ fn garbage_ends_a_connection_with_an_error_that_says_why() {
         connection.fill().expect("readable");
     }
     let error = connection.next_frame().expect_err("no frame");
-    assert_eq!(error.to_string(), "frame of 542393671 bytes, where at most 8388608 are accepted");
+    assert_eq!(error.to_string(), "a frame of 542393671 bytes exceeds the limit of 8388608");
 }
 
 // ---- Listening ---------------------------------------------------------------------------------

@@ -40,7 +40,10 @@ impl TlsCredentials {
         // An authority is named after its bank, so a new one of the same bank passes.
         let is_known = |name| in_force.roots.roots.iter().any(|root| root.subject == name);
         if !new.roots.roots.iter().any(|root| is_known(root.subject.clone())) {
-            return Err(invalid(&dir.join(AUTHORITY), "is the authority of another bank; copy this bank's"));
+            return Err(invalid(
+                &dir.join(AUTHORITY),
+                "is the authority of another bank; use this bank's file",
+            ));
         }
         let [own, _] = certificate::files(dir, me);
         match new.flaw(me) {

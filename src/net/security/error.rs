@@ -30,7 +30,7 @@ pub enum SecurityError {
     Issue(String),
     #[error(transparent)]
     Malformed(#[from] x509_parser::nom::Err<X509Error>),
-    #[error("it names nobody")]
+    #[error("the certificate names no server or user")]
     Nameless,
     #[error("its certificate is for {found}, not for {expected}")]
     WrongSubject { found: CertificateSubject, expected: CertificateSubject },

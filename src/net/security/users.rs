@@ -293,7 +293,9 @@ impl Users {
         for (line, text) in (1..).zip(text.lines()) {
             let Some(entry) = text.strip_prefix(history::LINE) else { continue };
             if users.history.read_line(entry).is_none() {
-                let message = "this line of the history is damaged; take it from another copy".into();
+                let message =
+                    "this line of the change history is damaged; restore it from another copy of the file"
+                        .into();
                 return Err(SecurityError::Syntax { path, line, message });
             }
         }

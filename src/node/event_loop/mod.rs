@@ -787,7 +787,7 @@ impl<D: SharedDisk> Node<D> {
                 inputs.push(Input::Peer { from, message });
             }
             Received::Request(_) if role == ConnectionRole::Caller => {
-                let why = "only operators write to the logs of shards; this user has another role";
+                let why = "this program sends requests directly to shards, which needs the role operator";
                 return self.reject(token, why);
             }
             Received::Request(request) => self.handle_request(state, token, request, inputs),
@@ -977,7 +977,11 @@ impl<D: SharedDisk> Node<D> {
             }
             Err(why @ Rejection::Undecided { server, needs_probe }) => {
                 if needs_probe {
-                    self.conns.close_peer(server, "it has to show that it still runs", &mut Vec::new());
+                    self.conns.close_peer(
+                        server,
+                        "a second process claims its name, so it must reconnect",
+                        &mut Vec::new(),
+                    );
                 }
                 self.conns.close(token, &why.to_string(), &mut Vec::new());
             }

@@ -56,7 +56,10 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<BankLogs, Com
         match expect_identity(&disk, ExpectedIdentity { cluster_id, topology, server }) {
             Ok((identity, _)) => identities.push((server, identity)),
             Err(StorageError::NotFormatted) => {
-                excluded.insert(server, format!("{}: there is a log in it, but no identity", dir.display()));
+                excluded.insert(
+                    server,
+                    format!("{}: it has a log, but its identity file is missing", dir.display()),
+                );
             }
             Err(e @ StorageError::Damaged { .. }) => _ = excluded.insert(server, damaged(&dir, &e)),
             Err(e) => return Err(unusable(&dir, e)),
@@ -119,8 +122,10 @@ fn check_majorities(topology: &Topology, excluded: &VecMap<NodeId, String>) -> R
         let servers = topology.roster().servers_of(shard);
         let why: Vec<&str> = servers.filter_map(|server| Some(excluded.get(&server)?.as_str())).collect();
         if topology.roster().cluster_size() - why.len() < topology.roster().majority() {
-            let what =
-                format!("{}; without that {shard} has no majority; keep it for inspection", why.join("; "));
+            let what = format!(
+                "{}; without that directory, {shard} has no majority; keep it for inspection",
+                why.join("; ")
+            );
             return Err(CommandError::usage(what));
         }
     }

@@ -49,7 +49,10 @@ impl Exchange {
         if !exchange.is_complete() {
             exchange.clean_up().and(committed).or_failure(cannot_be("changed", data))?;
         } else if let Err(e) = committed.and_then(|()| exchange.clean_up()) {
-            print::note(format_args!("warning: {}: the accounts have moved, but: {e}", data.display()));
+            print::note(format_args!(
+                "warning: {}: the accounts have moved, but a later step failed: {e}",
+                data.display()
+            ));
         }
         Ok(exchange.old)
     }

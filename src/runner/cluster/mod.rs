@@ -417,7 +417,7 @@ impl ThreadFleet {
         })?;
         let mut servers = VecMap::new();
         for server in topology.roster().servers() {
-            let port = Port::reserve().or_usage(format_args!("{server}: no port on this machine"))?;
+            let port = Port::reserve().or_usage(format_args!("{server}: cannot listen on a local port"))?;
             let status = Arc::new(Mutex::new(Status::new(server)));
             servers.insert(
                 server,
@@ -507,7 +507,8 @@ impl ThreadFleet {
         ] {
             control.send(message).expect("the receiver is here");
         }
-        let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
+        let (poll, waker) =
+            poll_and_waker().or_usage(format_args!("{server}: cannot create an event loop"))?;
         let status = self.servers[&server].status.clone();
         *status.lock() = Status::new(server);
         let listeners = vec![(listener, Audience::Anybody)];
@@ -637,7 +638,7 @@ pub fn prepare<D: SharedDisk>(
         (_, true) => {}
         (None, false) => log::warn!("{server}: the damage has lost nothing that other servers rely on"),
         (Some(loss), false) => log::warn!(
-            "{server}: of what is decided, it has the values up to slot {} of {}, and it may have voted up to slot {}; the \
+            "{server}: it has the decided values up to slot {} of {}, and it may have voted up to slot {}; the \
              rest comes from its peers",
             recovered.decided,
             loss.known,

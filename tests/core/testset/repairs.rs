@@ -277,7 +277,7 @@ fn lists_on_later_rows_may_repeat_the_state() {
         assert_eq!(file.sets[0].live, servers(&[1, 2, 3]));
     }
     let rows = vec![SetCommand::FailLeader, read(1)];
-    let warned = ["2: LF fails the server that leads"];
+    let warned = ["2: LF fails the current leader"];
     assert_read(&format!("1,LF,{all}\n1,(1),[S2, S3]"), &[(1, rows)], &warned);
     for text in [
         format!("1,F(S3),{all}\n1,(1),[S1, S3]"),

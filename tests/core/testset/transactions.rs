@@ -43,7 +43,7 @@ fn nothing_but_transfers_stands_beside_a_transfer() {
     for (cell, part) in [
         ("(1, 2, 3) (4)", "\"(4)\" appears beside other transactions"),
         ("(1, 2, 3) (4, 5, x)", "malformed amount \"x\""),
-        ("(1, 2, 3) F(S1)", "\"(1, 2, 3) F(S1)\" has more than transfers"),
+        ("(1, 2, 3) F(S1)", "\"(1, 2, 3) F(S1)\" contains something other than transfers"),
         ("(1, 2, 3) (4, 5, 6", "malformed transaction"),
     ] {
         let error = parse_text(&format!("1,\"{cell}\",[S1]\n")).expect_err(cell).to_string();
