@@ -163,6 +163,15 @@ pub struct EntryTransfer<'a> {
     pub amount: u64,
 }
 
+/// What the check of an entry's transfers has found out for the check of its owner.
+#[derive(Clone, Copy)]
+struct CheckedTransfers {
+    is_empty: bool,
+    /// Whether the entry's owner is the [owner](EntryTransfer::owner) of a transfer. Its name has
+    /// then been checked.
+    has_owner: bool,
+}
+
 impl<'a> LedgerEntry<'a> {
     /// Decodes the entry at the start of `bytes`.
     #[inline(always)]
@@ -342,35 +351,57 @@ impl<'a> LedgerEntry<'a> {
 
     /// Whether a valid request can lead to this entry.
     pub(crate) fn is_valid(&self) -> bool {
-        let is_text = |text: &[u8], max: usize| {
-            text.is_empty() || text.len() <= max && (text.is_ascii() || str::from_utf8(text).is_ok())
-        };
+        self.check_transfers().is_some_and(|transfers| {
+            self.has_valid_texts() && self.has_valid_labels() && self.has_valid_owner(transfers)
+        })
+    }
+
+    /// Returns `None` unless the transfers are valid, in order, and as many as the kind allows.
+    #[inline]
+    fn check_transfers(&self) -> Option<CheckedTransfers> {
         let mut rest = self.transfers;
         let mut next_index = 0;
-        let mut is_owner_checked = false;
+        let mut has_owner = false;
         while !rest.is_empty() {
-            match take_transfer(&mut rest, self.is_list()) {
-                Some(transfer) if transfer.index >= next_index && transfer.is_valid() => {
-                    is_owner_checked |= self.is_owner(transfer.owner());
-                    next_index = transfer.index + 1
-                }
-                _ => return false,
+            let transfer = take_transfer(&mut rest, self.is_list())?;
+            if transfer.index < next_index || !transfer.is_valid() {
+                return None;
             }
+            has_owner |= self.is_owner(transfer.owner());
+            next_index = transfer.index + 1;
         }
+
         let max = self.kind.max_transfers();
-        (max.min(1)..=max).contains(&usize::from(next_index))
-            && !(self.kind.needs_key() && self.key.is_empty())
+        let has_valid_count = (max.min(1)..=max).contains(&usize::from(next_index));
+        has_valid_count.then_some(CheckedTransfers { is_empty: next_index == 0, has_owner })
+    }
+
+    #[inline]
+    fn has_valid_texts(&self) -> bool {
+        !(self.kind.needs_key() && self.key.is_empty())
             && is_text(self.key, MAX_KEY_BYTES)
             && is_text(self.user, MAX_USER_BYTES)
             && is_text(self.memo, Request::MAX_MEMO_BYTES)
-            && (!self.has_labels()
-                || is_text(self.reference, Request::MAX_REFERENCE_BYTES)
-                    && is_text(self.request_key, MAX_KEY_BYTES)
-                    && (self.request_key.is_empty()
-                        || self.kind.allows_request_key(self.request_key == self.key))
-                    && (max > 1 || self.bytes.len() <= MAX_SINGLE_ENTRY_BYTES))
-            && (is_owner_checked || (next_index == 0 || self.is_list()) && Account::is_name(self.account))
-            && !is_world(self.account)
+    }
+
+    #[inline]
+    fn has_valid_labels(&self) -> bool {
+        if !self.has_labels() {
+            return true;
+        }
+
+        is_text(self.reference, Request::MAX_REFERENCE_BYTES)
+            && is_text(self.request_key, MAX_KEY_BYTES)
+            && (self.request_key.is_empty() || self.kind.allows_request_key(self.request_key == self.key))
+            && (self.kind.max_transfers() > 1 || self.bytes.len() <= MAX_SINGLE_ENTRY_BYTES)
+    }
+
+    /// A single transfer determines its owner (L5). Any other request may name any account but
+    /// `world`.
+    #[inline]
+    fn has_valid_owner(&self, transfers: CheckedTransfers) -> bool {
+        let may_name_any = transfers.is_empty || self.is_list();
+        (transfers.has_owner || may_name_any && Account::is_name(self.account)) && !is_world(self.account)
     }
 
     /// Returns the only transfer, if the request would pass [`Request::check`], and [`put_entry`]
@@ -445,6 +476,12 @@ impl<'a> LedgerEntry<'a> {
 #[inline]
 fn take<'a, T: FromBytes + KnownLayout + Immutable>(rest: &mut &'a [u8]) -> Option<&'a T> {
     T::ref_from_bytes(rest.split_off(..size_of::<T>())?).ok()
+}
+
+/// Whether `text` is UTF-8 of at most `max` bytes.
+#[inline]
+fn is_text(text: &[u8], max: usize) -> bool {
+    text.is_empty() || text.len() <= max && (text.is_ascii() || str::from_utf8(text).is_ok())
 }
 
 /// Takes the reference, the link and the request key.

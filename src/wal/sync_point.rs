@@ -147,6 +147,84 @@ struct SyncPointCopy {
     has_right_length: bool,
 }
 
+impl SyncPointCopy {
+    fn missing(name: &str) -> SyncPointCopy {
+        let fault = FileFault { file: name.into(), offset: None, what: "missing".into() };
+        SyncPointCopy { stored: [SlotContent::Lost; 2], faults: vec![fault], has_right_length: false }
+    }
+}
+
+/// The bytes of one of the two files, and the faults that were found in them so far.
+struct FileImage<'a> {
+    name: &'a str,
+    /// As many bytes as the file should have. Those beyond its end are 0.
+    bytes: Vec<u8>,
+    /// The actual length of the file.
+    len: u64,
+    unreadable: Vec<UnreadableRange>,
+    faults: Vec<FileFault>,
+}
+
+impl<'a> FileImage<'a> {
+    /// Reads a file whose slots begin at `from`. Notes a wrong length and unreadable slots.
+    fn read(file: &impl DiskFile, name: &'a str, from: u64) -> Result<FileImage<'a>, StorageError> {
+        let len = file.len().map_err(io_error(name, "read"))?;
+        let expected = from + BOTH_SLOTS;
+        let mut bytes = vec![0; expected as usize];
+        let unreadable = read_sectors(file, &mut bytes[..len.min(expected) as usize]);
+
+        let mut faults = Vec::new();
+        if len != expected {
+            let what = format!("{len} bytes long instead of {expected}");
+            faults.push(fault_at(name, len.min(expected), what));
+        }
+        for range in unreadable.iter().filter(|range| range.to > from) {
+            faults.push(fault_at(name, range.from, format!("cannot read: {}", range.why)));
+        }
+        Ok(FileImage { name, bytes, len, unreadable, faults })
+    }
+
+    fn has_right_length(&self) -> bool {
+        self.len == self.bytes.len() as u64
+    }
+
+    /// Returns the content of the slot at the offset `at`, and notes damage to it.
+    fn read_slot(&mut self, at: u64, incarnation: u128) -> Result<SlotContent, StorageError> {
+        let end = at + size_of::<SyncPointBytes>() as u64;
+        if self.len < end || self.unreadable.iter().any(|range| (range.from..range.to).contains(&at)) {
+            return Ok(SlotContent::Lost);
+        }
+
+        let (content, wrong) = decode_slot(&self.bytes[at as usize..end as usize], incarnation)
+            .map_err(|what| damaged_file(self.name, at, what))?;
+        if let Some(what) = wrong {
+            self.faults.push(fault_at(self.name, at, what.into()));
+        }
+        Ok(content)
+    }
+
+    /// Notes the first byte that is not 0 in the unused rest of the slots at these offsets.
+    fn check_padding(&mut self, slots: [u64; 2]) {
+        for slot in slots {
+            let start = slot + size_of::<SyncPointBytes>() as u64;
+            let padding = &self.bytes[start as usize..(slot + SLOT_BYTES) as usize];
+
+            // One comparison of the whole slice is much faster than the search.
+            if *padding != [0; SLOT_BYTES as usize][..padding.len()]
+                && let Some(index) = padding.iter().position(|byte| *byte != 0)
+            {
+                let what = "not zero where nothing is ever written".into();
+                self.faults.push(fault_at(self.name, start + index as u64, what));
+                return;
+            }
+        }
+    }
+}
+
+fn fault_at(name: &str, offset: u64, what: String) -> FileFault {
+    FileFault { file: name.into(), offset: Some(offset), what }
+}
+
 /// Reads the two slots at the end of a file, from offset `from` on.
 fn read_copy<D: Disk>(
     disk: &D,
@@ -154,52 +232,17 @@ fn read_copy<D: Disk>(
     from: u64,
     incarnation: u128,
 ) -> Result<SyncPointCopy, StorageError> {
-    let mut faults = Vec::new();
-    let mut fault =
-        |offset: Option<u64>, what: String| faults.push(FileFault { file: name.into(), offset, what });
     let file = match disk.open(name) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            fault(None, "missing".into());
-            return Ok(SyncPointCopy { stored: [SlotContent::Lost; 2], faults, has_right_length: false });
-        }
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(SyncPointCopy::missing(name)),
         other => other.map_err(io_error(name, "open"))?,
     };
-    let len = file.len().map_err(io_error(name, "read"))?;
-    let expected = from + BOTH_SLOTS;
-    if len != expected {
-        fault(Some(len.min(expected)), format!("{len} bytes long instead of {expected}"));
-    }
-    let mut image = vec![0; expected as usize];
-    let there = len.min(expected) as usize;
-    let unreadable = read_sectors(&file, &mut image[..there]);
-    for range in unreadable.iter().filter(|range| range.to > from) {
-        fault(Some(range.from), format!("cannot read: {}", range.why));
-    }
-    let mut stored = [SlotContent::Lost; 2];
-    for (stored, at) in stored.iter_mut().zip([from, from + SLOT_BYTES]) {
-        let bytes = &image[at as usize..at as usize + size_of::<SyncPointBytes>()];
-        let lost = |range: &UnreadableRange| (range.from..range.to).contains(&at);
-        if there < at as usize + bytes.len() || unreadable.iter().any(lost) {
-            continue;
-        }
-        let (found, wrong) = decode_slot(bytes, incarnation).map_err(|what| damaged_file(name, at, what))?;
-        *stored = found;
-        if let Some(what) = wrong {
-            fault(Some(at), what.into());
-        }
-    }
-    let unused = [from, from + SLOT_BYTES].into_iter().find_map(|slot| {
-        let start = slot + size_of::<SyncPointBytes>() as u64;
-        let padding = &image[start as usize..(slot + SLOT_BYTES) as usize];
-        if *padding == [0; SLOT_BYTES as usize][..padding.len()] {
-            return None;
-        }
-        Some(start + padding.iter().position(|byte| *byte != 0)? as u64)
-    });
-    if let Some(at) = unused {
-        fault(Some(at), "not zero where nothing is ever written".into());
-    }
-    Ok(SyncPointCopy { stored, faults, has_right_length: len == expected })
+    let mut image = FileImage::read(&file, name, from)?;
+
+    let slots = [from, from + SLOT_BYTES];
+    let stored = [image.read_slot(slots[0], incarnation)?, image.read_slot(slots[1], incarnation)?];
+    image.check_padding(slots);
+
+    Ok(SyncPointCopy { stored, has_right_length: image.has_right_length(), faults: image.faults })
 }
 
 /// Result of reading both files.

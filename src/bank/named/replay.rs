@@ -107,7 +107,7 @@ impl Ledger {
                 let start = self.head.position;
                 if let Some(entry) = &event.entry {
                     let key = if event.details.key.is_some() { keys.next() } else { None };
-                    self.replay_entry(event, entry, key).ok_or(CopyFault::Differs)?;
+                    self.replay_entry(event, entry, key)?;
                 } else if let Some(cut) = event.cut() {
                     self.replay_cut(event, cut)?;
                 } else if let Some(nanos) = event.details.prolonged
@@ -168,66 +168,92 @@ impl Ledger {
         Ok(())
     }
 
-    /// Applies an event that has an entry. `key` is the hash of its key, if it uses one. Returns
-    /// `None` if the event is inconsistent with this ledger.
+    /// Applies an event that has an entry. `key` is the hash of its key, if it uses one. This and
+    /// each of its steps fail if the event is inconsistent with this ledger.
     fn replay_entry(
         &mut self,
         event: &JournalEvent<'_>,
         entry: &LedgerEntry<'_>,
         key: Option<u128>,
-    ) -> Option<()> {
-        if let Kind::Open(limit) = entry.kind {
-            let account = Account::from_bytes(entry.account).ok()?;
-            if account.is_world() || self.accounts.find(entry.account).is_some() {
-                return None;
-            }
-            self.open(entry.account, limit, event.stamp);
-        }
-        let mut other = None;
-        for line in event.lines() {
-            if line.position >= self.accounts.len() {
-                return None;
-            }
-            let row = self.accounts.get(line.position);
-            if row.balance.checked_add(line.change) != Some(line.balance) {
-                return None;
-            }
-            if row.name.as_bytes() != entry.account {
-                other = Some(line.position);
-            }
-            self.accounts.add_to_balance(line.position, line.change);
-        }
-        if let Some((limit, state)) = event.details.terms {
-            self.accounts.edit(event.positions().next()?, |row| {
-                match (entry.kind, event.details.is_stand_in) {
-                    (Kind::Open(_), true) => row.opening = OpeningLimit::LOST,
-                    (Kind::Limit(_), true) => row.opening = OpeningLimit::with(limit),
-                    (Kind::Limit(_), false) => row.set_limit(limit),
-                    _ => {}
-                }
-                row.limit = limit;
-                row.state = state;
-            });
-        }
+    ) -> Result<(), CopyFault> {
+        self.replay_opening(event, entry)?;
+        let other = self.replay_lines(event, entry)?;
+        self.replay_terms(event, entry)?;
+
         if let Some(key) = key {
             self.replay_key(event, entry, key, other)?;
         }
         if key.is_some() || entry.key.is_empty() {
             self.record_request_key(entry, event.stamp);
         }
-        Some(())
+        Ok(())
+    }
+
+    /// Opens the account, if the entry is an `OPEN`.
+    fn replay_opening(&mut self, event: &JournalEvent<'_>, entry: &LedgerEntry<'_>) -> Result<(), CopyFault> {
+        let Kind::Open(limit) = entry.kind else { return Ok(()) };
+
+        let account = Account::from_bytes(entry.account).map_err(|_| CopyFault::Differs)?;
+        if account.is_world() || self.accounts.find(entry.account).is_some() {
+            return Err(CopyFault::Differs);
+        }
+
+        self.open(entry.account, limit, event.stamp);
+        Ok(())
+    }
+
+    /// Changes the balances. Returns the row position of the last account among the lines that does
+    /// not own the entry.
+    fn replay_lines(
+        &mut self,
+        event: &JournalEvent<'_>,
+        entry: &LedgerEntry<'_>,
+    ) -> Result<Option<u32>, CopyFault> {
+        let mut other = None;
+        for line in event.lines() {
+            if line.position >= self.accounts.len() {
+                return Err(CopyFault::Differs);
+            }
+            let row = self.accounts.get(line.position);
+            if row.balance.checked_add(line.change) != Some(line.balance) {
+                return Err(CopyFault::Differs);
+            }
+
+            if row.name.as_bytes() != entry.account {
+                other = Some(line.position);
+            }
+            self.accounts.add_to_balance(line.position, line.change);
+        }
+        Ok(other)
+    }
+
+    /// Sets the limit and the state of the account, if the event has them.
+    fn replay_terms(&mut self, event: &JournalEvent<'_>, entry: &LedgerEntry<'_>) -> Result<(), CopyFault> {
+        let Some((limit, state)) = event.details.terms else { return Ok(()) };
+        let position = event.positions().next().ok_or(CopyFault::Differs)?;
+
+        self.accounts.edit(position, |row| {
+            match (entry.kind, event.details.is_stand_in) {
+                (Kind::Open(_), true) => row.opening = OpeningLimit::LOST,
+                (Kind::Limit(_), true) => row.opening = OpeningLimit::with(limit),
+                (Kind::Limit(_), false) => row.set_limit(limit),
+                _ => {}
+            }
+            row.limit = limit;
+            row.state = state;
+        });
+        Ok(())
     }
 
     /// Records the use of a key, and makes or ends its reservation. `other` is the row position of
-    /// an account of the event that does not own the key. Returns `None` if the event is
-    /// inconsistent with this ledger.
+    /// an account of the event that does not own the key.
     fn replay_key(
         &mut self,
         event: &JournalEvent<'_>,
         entry: &LedgerEntry<'_>,
         key: u128,
         other: Option<u32>,
-    ) -> Option<()> {
+    ) -> Result<(), CopyFault> {
         let position = self.head.position;
         let ends = event.details.is_expiry || ends_reservation(entry.kind);
         if event.details.is_stand_in {
@@ -236,14 +262,15 @@ impl Ledger {
             if self.is_reserved(key) {
                 self.release(key);
             } else if !entry.is_replayed_post() {
-                return None;
+                return Err(CopyFault::Differs);
             }
         } else if let Some(until) = event.details.until {
             if self.is_reserved(key) {
-                return None;
+                return Err(CopyFault::Differs);
             }
-            let owner = self.accounts.find(entry.account)?;
-            let payer = self.accounts.find(entry.transfers().next()?.from)?;
+            let owner = self.accounts.find(entry.account).ok_or(CopyFault::Differs)?;
+            let transfer = entry.transfers().next().ok_or(CopyFault::Differs)?;
+            let payer = self.accounts.find(transfer.from).ok_or(CopyFault::Differs)?;
             let entry = Value::from_slice(entry.bytes);
             self.reserve(NamedReservation { key, owner, payer, until, is_posting: false, entry });
         }
@@ -259,6 +286,6 @@ impl Ledger {
             event.stamp,
             position,
         ));
-        Some(())
+        Ok(())
     }
 }

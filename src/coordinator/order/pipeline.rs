@@ -386,6 +386,38 @@ struct AccountUses {
     reads: Vec<u64>,
 }
 
+impl AccountUses {
+    /// Records the write `number`, and calls `follow` with each use that it follows. `takes_part`
+    /// says whether the account's shard takes part in the write.
+    fn add_write(&mut self, number: u64, takes_part: bool, mut follow: impl FnMut(u64)) {
+        follow(self.write);
+        if self.voted != self.write {
+            follow(self.voted);
+        }
+        for read in &self.reads {
+            follow(*read);
+        }
+
+        self.reads.clear();
+        self.write = number;
+        if takes_part {
+            self.voted = number;
+        }
+    }
+
+    /// Records the read `unfinished.end`, and calls `follow` with the use that it follows.
+    fn add_read(&mut self, unfinished: &Range<u64>, mut follow: impl FnMut(u64)) {
+        follow(self.write);
+
+        // Ended reads are removed only when they fill half of the list, so a read takes constant
+        // time on average.
+        if self.reads.get(self.reads.len() / 2).is_some_and(|middle| *middle < unfinished.start) {
+            self.reads.retain(|read| *read >= unfinished.start);
+        }
+        self.reads.push(unfinished.end);
+    }
+}
+
 #[derive(Clone, Default, Debug)]
 pub(super) struct LastUses {
     /// The uses, by a hash of the account or the client-chosen id. Names with the same hash share a
@@ -412,6 +444,7 @@ impl LastUses {
             return self.add_barrier(unfinished);
         }
         self.prune(unfinished.start);
+
         let mut earlier = Numbers::new();
         let mut follow = |number| {
             if unfinished.contains(&number) {
@@ -419,30 +452,17 @@ impl LastUses {
             }
         };
         follow(self.barrier);
+
         let writes = op.is_transaction();
         for_each_account(op, |account, takes_part| {
-            let salted = (account ^ self.salt).wrapping_mul(self.salt | 1);
-            let uses = self.accounts.entry(salted ^ (salted >> 32)).or_default();
-            follow(uses.write);
+            let uses = self.uses_of(account);
             if writes {
-                if uses.voted != uses.write {
-                    follow(uses.voted);
-                }
-                if takes_part {
-                    uses.voted = unfinished.end;
-                }
-                uses.write = unfinished.end;
-                for read in &uses.reads {
-                    follow(*read);
-                }
-                uses.reads.clear();
-                return;
+                uses.add_write(unfinished.end, takes_part, &mut follow);
+            } else {
+                uses.add_read(&unfinished, &mut follow);
             }
-            if uses.reads.get(uses.reads.len() / 2).is_some_and(|middle| *middle < unfinished.start) {
-                uses.reads.retain(|read| *read >= unfinished.start);
-            }
-            uses.reads.push(unfinished.end);
         });
+
         if earlier.len() > 1 {
             earlier.sort_unstable();
             earlier.dedup();
@@ -460,6 +480,11 @@ impl LastUses {
             earlier.extend(previous);
         }
         earlier
+    }
+
+    fn uses_of(&mut self, account: u64) -> &mut AccountUses {
+        let salted = (account ^ self.salt).wrapping_mul(self.salt | 1);
+        self.accounts.entry(salted ^ (salted >> 32)).or_default()
     }
 
     fn add_barrier(&mut self, unfinished: Range<u64>) -> Numbers {

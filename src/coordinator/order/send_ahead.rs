@@ -61,6 +61,14 @@ struct PlannedBatch {
     bytes: usize,
 }
 
+/// The place of an operation that can be sent ahead.
+struct Placement {
+    /// The index of the batch.
+    batch: usize,
+    /// The size of the operation in that batch, with its guards.
+    bytes: usize,
+}
+
 /// Builds the batches of one turn.
 struct Planner<'a> {
     context: SendContext<'a>,
@@ -89,7 +97,10 @@ impl Pipelines {
         while let Some(position) = self.agenda.candidates.pop_front() {
             let Some(pipeline) = self.all.get_mut(&position.pipeline) else { continue };
             let is_local_only = self.are_locks_exclusive || pipeline.mode() == PipelineMode::LocalOverlap;
-            if planner.plan(now, pipeline, position, is_local_only, out).is_some() {
+
+            pipeline.reroute(position.number, planner.context.driver.links.map());
+            if let Some(placement) = planner.place(now, pipeline, position, is_local_only, out) {
+                planner.move_to_batch(now, pipeline, position, placement);
                 pipeline.wake_successors(position.number, &mut self.agenda);
             }
         }
@@ -130,40 +141,33 @@ impl Pipelines {
 }
 
 impl Planner<'_> {
-    /// Moves the transaction at `position` into a batch. Returns `None` if it cannot be sent ahead.
-    /// With `is_local_only`, it may follow only intra-shard predecessors.
-    fn plan(
+    /// Finds or adds a batch for the operation at `position`. Returns `None` if it cannot be sent
+    /// ahead. With `is_local_only`, it may follow only intra-shard predecessors.
+    fn place(
         &mut self,
         now: Time,
-        pipeline: &mut Pipeline,
+        pipeline: &Pipeline,
         position: PipelinePosition,
         is_local_only: bool,
         out: &mut Output,
-    ) -> Option<()> {
-        pipeline.reroute(position.number, self.context.driver.links.map());
+    ) -> Option<Placement> {
         let op = pipeline.candidate(position.number)?;
-        let awaited = pipeline[position.number].awaited;
         let (participants, kind, own_bytes) = self.describe(op)?;
-        let mut bytes = own_bytes + awaited as usize * size_of::<command::Guard>();
-        if awaited > MAX_PREDECESSORS || bytes > VALUE_BYTES / 2 || self.count >= self.window {
+
+        let awaited = pipeline[position.number].awaited;
+        let guarded_bytes = own_bytes + awaited as usize * size_of::<command::Guard>();
+        if awaited > MAX_PREDECESSORS || guarded_bytes > VALUE_BYTES / 2 || self.count >= self.window {
             return None;
         }
+
         let (first_batch, gate) =
             self.place_after(&participants, pipeline.awaited(position.number), is_local_only)?;
-        let Driver { links, limits, timeouts, .. } = &mut *self.context.driver;
-        let has_logged_reads = |shard: ShardId| links[shard.index()].level.has(Feature::LoggedReads);
-        let unlocks = pipeline.has_logged_reads() && gate.is_some_and(has_logged_reads);
-        match op {
-            DeferredOp::Txn(txn) if !txn.may_send_ahead(now, gate.is_some(), links, limits) => return None,
-            DeferredOp::Op(_) if !has_logged_reads(participants[0]) => {
-                ask_for_level(now, participants[0], Feature::LoggedReads, links, timeouts, out);
-                return None;
-            }
-            _ => {}
+        if !self.may_send_ahead(now, op, &participants, gate.is_some(), out) {
+            return None;
         }
-        if unlocks {
-            bytes += command::transfers_bytes(1);
-        }
+
+        let unlocks = pipeline.has_logged_reads() && gate.is_some_and(|gate| self.has_logged_reads(gate));
+        let bytes = if unlocks { guarded_bytes + command::transfers_bytes(1) } else { guarded_bytes };
         let shape = GroupShape {
             participants,
             kind,
@@ -171,13 +175,28 @@ impl Planner<'_> {
             gate: gate.map(|shard| (shard, position.pipeline)),
             unlocks,
         };
-        let index =
+
+        let batch =
             self.find_batch(first_batch, &shape, bytes).or_else(|| self.add_batch(now, shape, out))?;
-        let (tag, op) = pipeline.plan(position.number, index);
-        let batch = &mut self.batches[index];
+        Some(Placement { batch, bytes })
+    }
+
+    /// Moves the operation at `position` from its pipeline into its batch.
+    fn move_to_batch(
+        &mut self,
+        now: Time,
+        pipeline: &mut Pipeline,
+        position: PipelinePosition,
+        placement: Placement,
+    ) {
+        let (tag, op) = pipeline.plan(position.number, placement.batch);
+        self.count += 1;
+
+        let batch = &mut self.batches[placement.batch];
         batch.positions.push(position);
         batch.tags.push(tag);
-        batch.bytes += bytes;
+        batch.bytes += placement.bytes;
+
         match (op, &mut batch.contents) {
             (DeferredOp::Txn(mut txn), contents) => {
                 txn.on_sent_ahead(now, &self.context.driver.links, &self.context.driver.limits);
@@ -186,8 +205,34 @@ impl Planner<'_> {
             (DeferredOp::Op(read), GroupContents::Reads(reads)) => reads.0.push(read),
             (DeferredOp::Op(_), _) => unreachable!("a batch has one kind of block"),
         }
-        self.count += 1;
-        Some(())
+    }
+
+    /// Whether the rules for its kind of operation let `op` go ahead. A read needs a shard that can
+    /// log it. If its shard is not known to, this asks for the shard's level.
+    fn may_send_ahead(
+        &mut self,
+        now: Time,
+        op: &DeferredOp,
+        participants: &[ShardId],
+        has_gate: bool,
+        out: &mut Output,
+    ) -> bool {
+        match op {
+            DeferredOp::Txn(txn) => {
+                let Driver { links, limits, .. } = &*self.context.driver;
+                txn.may_send_ahead(now, has_gate, links, limits)
+            }
+            DeferredOp::Op(_) if self.has_logged_reads(participants[0]) => true,
+            DeferredOp::Op(_) => {
+                let Driver { links, timeouts, .. } = &mut *self.context.driver;
+                ask_for_level(now, participants[0], Feature::LoggedReads, links, timeouts, out);
+                false
+            }
+        }
+    }
+
+    fn has_logged_reads(&self, shard: ShardId) -> bool {
+        self.context.driver.links[shard.index()].level.has(Feature::LoggedReads)
     }
 
     /// Returns the participants of an operation, its kind of block, and its size in that block.
