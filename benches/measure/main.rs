@@ -2,17 +2,14 @@
 //! them.
 
 mod backup;
-mod books;
 mod count;
 mod endurance;
-mod hot_account;
-mod hot_paths;
+mod load;
 mod restart;
 mod searches;
-mod snapshots;
 mod split;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 /// The servers in this process get the allocator that they have in `bank`.
 #[global_allocator]
@@ -36,12 +33,6 @@ enum Measurement {
         #[arg(default_value_t = 20_000_000)]
         transfers: u64,
     },
-    /// The cost of a long history, compared with the same bank after EARLY transfers.
-    Books {
-        #[arg(default_value_t = 20_000_000)]
-        transfers: usize,
-        early: Option<usize>,
-    },
     /// The instructions and allocations of a transfer, by layer. It needs valgrind.
     Count {
         /// Runs only the loads whose names contain this text, such as http or resp-3.
@@ -53,10 +44,6 @@ enum Measurement {
     Counted { load: String },
     /// Memory and disk use over 50 million transfers.
     Endurance,
-    /// Payments to one account from other shards.
-    HotAccount,
-    /// Single steps of a server. This is the default.
-    HotPaths,
     /// The time that a server takes to start.
     Restart,
     /// Lists, sums and references in a large bank.
@@ -68,8 +55,6 @@ enum Measurement {
         #[arg(default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
         clusters: u16,
     },
-    /// The longest pauses that snapshots cause.
-    Snapshots,
     /// A split of one cluster under load.
     Split {
         #[arg(default_value_t = 1_000_000)]
@@ -80,17 +65,18 @@ enum Measurement {
 }
 
 fn main() {
-    match Args::parse().measurement.unwrap_or(Measurement::HotPaths) {
+    let Some(measurement) = Args::parse().measurement else {
+        // A plain `cargo bench` names none.
+        return Args::command().print_help().expect("an open stdout");
+    };
+
+    match measurement {
         Measurement::Backup { accounts, transfers } => backup::run(accounts, transfers),
-        Measurement::Books { transfers, early } => books::run(transfers, early),
         Measurement::Count { only } => count::run(&only),
         Measurement::Counted { load } => count::run_counted(&load),
         Measurement::Endurance => endurance::run(),
-        Measurement::HotAccount => hot_account::run(),
-        Measurement::HotPaths => hot_paths::run(),
         Measurement::Restart => restart::run(),
         Measurement::Searches { accounts, entries, clusters } => searches::run(accounts, entries, clusters),
-        Measurement::Snapshots => snapshots::run(),
         Measurement::Split { accounts, entries } => split::run(accounts, entries),
     }
 }

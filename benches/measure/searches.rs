@@ -14,7 +14,7 @@ use shardpaxosbank::internal::runner::cluster::Fleet;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, AccountCursor, Amount, HoldCursor, Request, Selection};
 
-use crate::books::{BATCH, SENDERS, connect, execute, open, pick, print_latencies, start, timed, transfer};
+use crate::load::{BATCH, SENDERS, connect, execute, open, pick, print_latencies, start, timed, transfer};
 
 const PAGE: usize = 100;
 const QUESTIONS: usize = 1000;
@@ -84,7 +84,7 @@ fn print_pauses(context: &Context, work: impl FnOnce() + Send) {
 }
 
 pub fn run(accounts: usize, entries: usize, clusters: u16) {
-    let (servers, _) = start(clusters);
+    let servers = start(clusters);
     let bank = connect(&servers);
     let accounts = open(&bank, "user", accounts.max(PAGE));
     open(&bank, "rare", 3);

@@ -12,7 +12,7 @@ use shardpaxosbank::client::Bank;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::Account;
 
-use crate::books::{SENDERS, execute, open, pick, print_latencies, timed, transfer};
+use crate::load::{SENDERS, execute, open, pick, print_latencies, timed, transfer};
 use crate::searches::add_entries;
 
 /// The transfers of one call during the split.
