@@ -190,8 +190,7 @@ impl Plan {
         if !plan.options.releases.keeps_first_rules() && rng.below(5) < 2 {
             plan.use_named_accounts(rng);
         }
-        // The seed decides instead of a draw. The older seeds in `data/seeds.txt` do not have this
-        // remainder, so their runs stay the same.
+        // The seed decides, because a draw would change the runs that the planted bugs name.
         if seed % 25 == 13 {
             plan.change_timeouts(rng);
         }

@@ -469,6 +469,34 @@ mod tests {
         assert_eq!(contents.gaps(), [(Slot(2), Slot(3))], "P2: an old vote is not the decided value");
     }
 
+    /// W2: the server has voted again up to slot 2, and recorded that older votes above it do not
+    /// matter. Damage that later takes the vote for slot 2 still does.
+    #[test]
+    fn a_vouch_ends_only_the_doubts_above_its_slot() {
+        let at = Position::start_of(1);
+        let mut contents = LogContents::default();
+        contents.note(RecordKind::Accept, Slot(1), Ballot::ZERO, at).expect("in order");
+        contents.raise_decided(Slot(1));
+        contents.note_lost_records(2, at).expect("not too much");
+
+        contents.note(RecordKind::Vouch, Slot(2), Ballot::ZERO, at).expect("in order");
+        assert_eq!([2, 3].map(|slot| contents.is_vote_unknown(Slot(slot))), [true, false]);
+    }
+
+    /// Slot 2 is missing from the group. Each later vote is still close to the one before it.
+    #[test]
+    fn a_large_group_with_a_hole_is_accepted() {
+        let at = Position::start_of(1);
+        let last = MAX_GAP + 3;
+        let mut contents = LogContents::default();
+        for slot in [1].into_iter().chain(3..=last) {
+            contents.note(RecordKind::Accept, Slot(slot), Ballot::ZERO, at).expect("in order");
+        }
+
+        contents.note(RecordKind::Decided, Slot(last), Ballot::ZERO, at).expect("it has that vote");
+        assert_eq!((contents.decided, contents.known_decided), (Slot(1), Slot(last)));
+    }
+
     /// The server's own snapshot is newer than the damage, so the damage does not make the votes
     /// for later slots unknown.
     #[test]

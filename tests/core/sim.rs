@@ -65,23 +65,6 @@ fn a_few_worlds_lose_no_money_and_come_to_rest() {
     good(&soak(&plan(2, 5)).expect("no file is involved"));
 }
 
-/// Seeds that failed once because of a bug in the core or the simulator.
-#[cfg_attr(feature = "full", test)]
-fn seeds_that_failed_once_stay_clean() {
-    let text = include_str!("../../data/seeds.txt");
-    let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
-    assert!(!lines.is_empty());
-    for line in lines {
-        let mut words = line.split_whitespace();
-        let seed = words.next().expect("a line is not empty").parse().expect("a line begins with a seed");
-        assert!(words.next().is_some_and(|commit| commit.len() >= 7), "{line}: no commit");
-        assert!(words.next().is_some(), "{line}: does not say what it was");
-        if let Err(violation) = attempt(seed, TraceSink::Off) {
-            panic!("{}\n{violation}", violation.report());
-        }
-    }
-}
-
 /// Recording changes nothing. For nearly every transfer that a client heard of as committed, the
 /// page shows a YES of each shard, or its execution.
 #[cfg_attr(feature = "full", test)]

@@ -223,6 +223,21 @@ fn half_a_refusal_is_no_abort() {
     assert_eq!((kinds(&out.send, S1), kinds(&out.send, S2)), (vec!["outcome"], vec!["outcome"]));
 }
 
+/// The shard executes one transfer of a block, has no room for the other, and then loses its
+/// majority. The block was proposed, so neither transfer is reported as aborted (T8).
+#[test]
+fn a_block_that_was_busy_in_part_is_no_abort() {
+    let mut world = World::client();
+    let sent = world.turn([submit(1, 3, 4), submit(2, 3, 4)]);
+    let statuses = BlockResult::pack(TxnStatus::Committed, &[TxnStatus::Committed, TxnStatus::Busy]);
+    world.turn([done(&sent.send, S2, vec![one(TxnStatus::Done), statuses])]);
+
+    world.leading.retain(|s| *s != S2);
+    world.turn([LinkEvent::Disconnected(S2).into()]);
+    let out = world.later(Timeouts::default().election() * 2, []);
+    assert_eq!(outcomes(&out), [1, 2].map(|tag| (tag, Outcome::Write(WriteOutcome::Unknown))));
+}
+
 // ---- answers that do not fit ----
 
 #[test]
@@ -495,6 +510,26 @@ fn a_window_that_cannot_move_is_left_for_a_new_session() {
     }
     assert_eq!(committed, SESSION_WINDOW as usize + 100);
     assert_eq!(world.coordinator.session(), Some(Session::new(D1, 2)));
+}
+
+/// The request with the last mark of the old session is refused. Without that mark, the session's
+/// last transfers stay beyond the window of their shard forever (B3).
+#[test]
+fn a_session_that_was_left_still_sends_its_mark() {
+    let mut world = World::client();
+    world.coordinator.driver.limits.session_window = 4;
+    let stuck = world.turn([submit(0, 1, 3)]);
+    world.lose_s2();
+    world.turn([busy(&stuck.send, S1)]);
+
+    let out = world.later(millis(5), (1..=5).map(|tag| submit(tag, 1, 2)));
+    assert!(out.events.contains(&CoordinatorEvent::SessionRenewed));
+    world.turn([busy(&out.send, S1)]);
+
+    let again = world.later(millis(5), []);
+    let first = command::blocks(&frame(&again.send, S1).1.0).next();
+    let old = Session::new(D1, 1);
+    assert!(matches!(first, Some(Ok(Command::Mark { session, mark: 2 })) if session == old));
 }
 
 /// Answers that arrive after the timeout are still accepted. Without this, a slow server executes

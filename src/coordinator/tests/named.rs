@@ -151,6 +151,22 @@ fn named_accounts_wait_for_the_level_of_every_shard_that_can_be_reached() {
     assert_eq!(kinds(&world.turn([open()]).send, S1).last(), Some(&"ledger"));
 }
 
+/// The huge transfer waits for the level of S2. The replay would ask S1 for its level, but may not
+/// overtake it. A deadline for that question would make the coordinator spin.
+#[test]
+fn a_transaction_that_waits_behind_another_has_no_deadline() {
+    let mut world = client();
+    world.coordinator.driver.links[0].level.reported(0, LEVEL_OF_0_4);
+    world.leading.clear();
+    let huge = ledger::Request::transfer("k", &account_in(1), &account_in(2), Amount::MAX);
+    let deposit = ledger::Request::deposit("d", &account_in(1), Amount(1));
+    let replay = ledger::Request { is_replayed: true, ..deposit };
+
+    let out = world.turn([huge, replay].map(execute));
+    assert_eq!((outcomes(&out), out.send), (vec![], vec![]));
+    assert!(world.coordinator.next_deadline() > Some(world.now));
+}
+
 /// The answer to a fence has a stamp for each transaction. A response beyond the size of a frame
 /// would close the connection, again and again.
 #[test]

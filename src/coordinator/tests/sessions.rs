@@ -82,6 +82,18 @@ fn nothing_is_closed_while_a_shard_cannot_be_reached() {
     assert!(dropped(&out) && world.coordinator.driver.links.iter().all(|link| link.tasks().is_empty()));
 }
 
+/// Nobody searches for the leader of a shard that has answered, so the close must not wait for it.
+#[test]
+fn a_close_goes_on_without_the_leader_of_a_shard_that_has_answered() {
+    let mut world = World::recoverer();
+    let sent = world.turn([retire(7, &[])]);
+    world.turn([done(&sent.send, S1, vec![one(TxnStatus::Done)])]);
+
+    world.leading.retain(|server| *server != S1);
+    world.turn([LinkEvent::Disconnected(S1).into(), busy(&sent.send, S2)]);
+    assert_eq!(kinds(&world.later(Duration::from_millis(5), []).send, S2), ["close"]);
+}
+
 fn outcomes(out: &Output) -> Vec<Outcome> {
     out.answers.iter().map(|answer| answer.outcome.clone()).collect()
 }

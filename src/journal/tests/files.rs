@@ -166,6 +166,33 @@ fn a_file_that_can_be_read_again_is_whole_again() {
     assert!(check_all(&mut files) == bytes(&pieces) && files.gaps().is_empty());
 }
 
+/// A seal cannot be written into the bad sector, so an attempt would stop the server at each start.
+#[test]
+fn a_bad_sector_in_the_open_file_does_not_prevent_a_start() {
+    let mut pieces = pieces("a");
+    // The last piece would fill its file.
+    pieces.pop();
+    let (disk, files) = written(&pieces);
+    disk.make_unreadable(&files.active().expect("a file").file_name(), 0);
+
+    let mut files = reopened(&disk, &pieces);
+    assert_eq!(files.gaps().len(), 1);
+    repair(&mut files, &[written(&pieces).1]);
+    assert!(files.gaps().is_empty() && check_all(&mut files) == bytes(&pieces));
+}
+
+/// The new events are longer than those on the disk, so a file grows past the start of the next.
+#[test]
+fn a_file_that_is_written_again_never_overlaps_the_next() {
+    let (disk, _) = written(&pieces("a"));
+    let mut files = Files::open(disk, FILE_BYTES).expect("a directory");
+
+    for piece in &pieces("abc") {
+        files.write(piece).expect("space");
+        assert!(files.spans().is_sorted_by(|earlier, later| earlier.end == later.start), "{:?}", piece.end);
+    }
+}
+
 #[test]
 fn events_with_right_checksums_and_another_hash_are_neither_fetched_nor_kept() {
     let foreign = pieces("b");

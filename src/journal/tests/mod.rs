@@ -35,10 +35,13 @@ struct Outbox {
     responses: Vec<ShardResponse>,
     notices: Vec<Notice>,
     remote: Vec<(NodeId, ShardRequest)>,
+    peer_messages: usize,
 }
 
 impl Ports for Outbox {
-    fn peer(&mut self, _: NodeId, _: &PeerMessage) {}
+    fn peer(&mut self, _: NodeId, _: &PeerMessage) {
+        self.peer_messages += 1;
+    }
     fn client(&mut self, _: ClientId, response: ShardResponse) {
         self.responses.push(response);
     }

@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::bank::named::Anchor;
+use crate::base::codec;
 use crate::coordinator::message::ServerRefusal;
 use crate::journal::Files;
+use crate::journal::fetch::KeeperMessage;
 use crate::wal::{Kept, Unsynced};
 
 #[test]
@@ -128,4 +130,26 @@ fn a_series_of_undecodable_messages_is_reported_once() {
         server.turn(Input::Peer { from: NodeId(2), message });
     }
     assert!(matches!(server.outbox.notices[..], [Notice::Undecodable { from: NodeId(2), .. }]));
+}
+
+/// The keeper has an answer to the first request when its disk fails during the second.
+#[test]
+fn a_keeper_reports_no_sync_in_the_round_in_which_its_disk_fails() {
+    let mut server = Server::new(2, limits());
+    // Only the file that is being written needs a sync.
+    while server.keeper.view().active.is_none() {
+        server.fill(1);
+    }
+    server.runs_keeper = false;
+    for end in [0, u64::MAX] {
+        let mut bytes = Vec::new();
+        codec::encode(&KeeperMessage::Sync(end), &mut bytes);
+        let message = shard::NamedMessage::Journal(Value(bytes.into())).into();
+        server.turn(Input::Peer { from: NodeId(2), message });
+    }
+
+    server.disk.fail_sync(1);
+    server.keeper.work(server.now);
+    assert!(server.journal.poll(server.now, &mut server.shard, &mut server.outbox).is_err());
+    assert_eq!(server.outbox.peer_messages, 0);
 }

@@ -497,6 +497,23 @@ mod tests {
         assert_eq!(nothing, Expiring::default());
     }
 
+    /// The entry that forgets a session is still in the log when the machine wakes up. An expiry of
+    /// another session would tell the other shards of it.
+    #[test]
+    fn a_session_is_still_being_forgotten_after_a_suspension() {
+        let (mut idle, mut bank) = crowd(|number| 60 - number);
+        let mut open = Vec::new();
+        let mut effects = SlotEffects::default();
+        command::with_client_id::put_open(&mut open);
+        bank.apply(bank.applied().next(), &Value::from_slice(&open), &mut effects);
+        idle.used(at(60), Some(IDLE_TIMEOUT), &effects.used_sessions, true, &bank);
+        let due = idle.due(at(110), Some(IDLE_TIMEOUT), &bank, |_| BTreeSet::new());
+        assert_eq!(due.forget, effects.used_sessions[..]);
+
+        assert!(idle.reset_after_suspension(at(3600), Some(IDLE_TIMEOUT)));
+        assert_eq!(idle.due(at(3700), Some(IDLE_TIMEOUT), &bank, BTreeSet::clone), Expiring::default());
+    }
+
     /// If many sessions are opened, some are always in their first use. The expiry of the others
     /// does not wait for a time without any.
     #[test]

@@ -193,6 +193,22 @@ fn a_leader_tells_no_time_that_is_far_ahead_of_its_log() {
     assert_eq!(leader.logged(), 45_000);
 }
 
+/// The disk never finishes the tick. If the question stayed, its past deadline would make the event
+/// loop spin.
+#[test]
+fn a_question_for_the_time_is_refused_at_its_deadline() {
+    let mut leader = Leader::new(usize::MAX);
+    leader.attempt(1, Intent::Pay);
+    leader.wait(45_000);
+    let mut out = Output::default();
+    leader.shard.step_all(leader.now, vec![ask_time(), Input::TurnEnd], &mut out);
+
+    let deadline = leader.now + Timeouts::default().read();
+    leader.shard.step_all(deadline, vec![Input::Timer { random: 1 }, Input::TurnEnd], &mut out);
+    assert_eq!(out.replies, [(ClientId(1), ShardResponse::Refused { request: 1, why: ServerRefusal::Busy })]);
+    assert!(leader.shard.next_deadline() > deadline);
+}
+
 /// Coordinators need the time to query the results of earlier attempts.
 #[test]
 fn a_leader_without_disk_space_tells_the_time_all_the_same() {

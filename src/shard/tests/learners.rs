@@ -28,3 +28,22 @@ fn a_late_message_of_an_earlier_disk_does_not_replace_a_silent_one() {
     assert!(!is_readmitted(Incarnation(6), Slot::ZERO), "W3");
     assert!(is_readmitted(Incarnation(8), Slot(1)), "this disk has run since the last readmission");
 }
+
+/// This leader has readmitted nobody, so only the answers of the present disk show that the other
+/// one is gone.
+#[test]
+fn a_late_message_of_an_earlier_disk_does_not_replace_one_that_answers() {
+    let (mut shard, mut now) = leader_of_three();
+    let codec = RejoinCodec { read: command::rejoined, write: |_| unreachable!() };
+    shard.replica = shard.replica.with_membership(Membership::new(S1, DISK, Origin::Founder, codec), []);
+    let ballot = Ballot::new(1, S1);
+    let earlier = Incarnation(6);
+
+    for _ in 0..4 {
+        now = now + Timeouts::default().election() / 2;
+        decide(&mut shard, now, 0);
+        let learner = Learner { ballot, decided: Slot::ZERO, incarnation: earlier };
+        turn(&mut shard, now, from_s2(Message::Learner(learner)));
+    }
+    assert_eq!(shard.replica().position(), Slot::ZERO, "W3: no readmission is proposed");
+}

@@ -149,6 +149,17 @@ fn a_session_that_an_election_found_expires_in_every_shard() {
     assert_eq!(shard.replica().entry(Slot(3)), None, "nothing is forgotten meanwhile");
 }
 
+/// Such a slot may forget a session that no other shard knows. An expiry would tell them of it, and
+/// they would remember it forever.
+#[test]
+fn no_session_expires_before_the_slots_of_an_election_are_decided() {
+    let (mut shard, start) = leader_with(vec![(Ballot::ZERO, Value::noop())]);
+    assert_eq!(shard.session_expiry.next_deadline(shard.replica()), None);
+
+    decide(&mut shard, start, 1);
+    assert!(shard.session_expiry.next_deadline(shard.replica()).is_some());
+}
+
 #[test]
 fn an_unused_session_is_forgotten_after_a_cluster_joins() {
     let (shard, start) = leader_of_three();

@@ -21,8 +21,8 @@ use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
 use crate::sim::world::network::Endpoint;
 
-/// Mixed into the seed. It is chosen so that no shard splits in the older seeds of `data/seeds.txt`
-/// and of the tests.
+/// Mixed into the seed. Another value changes which seeds split, and with that the runs that the
+/// tests and the planted bugs name.
 const SALT: u64 = 0x2_f688_4900_0000;
 const MAX_CLUSTERS: u16 = 5;
 /// The number of steps for which clients work during each split in the healed world, and after the

@@ -118,6 +118,23 @@ fn a_restart_begins_with_the_newest_snapshot() {
     }
 }
 
+/// A sync point has the promise of its own group, and a snapshot that of a later time.
+#[test]
+fn a_sync_point_from_before_the_promise_of_a_snapshot_is_no_damage() {
+    let disk = MemDisk::new();
+    let mut wal = format(disk.clone());
+    slots(&mut wal, 1, 18);
+    let older = disk.contents("mark").expect("a sync point");
+    commit(&mut wal, &[Record::Promise(ballot(9))]);
+    write(&mut wal, 16, false);
+    drop(wal);
+
+    set_sync_points(&disk, older);
+    let (_, recovered) = open(disk);
+    assert_eq!((recovered.snapshot, recovered.promised), (Some(State(16).info()), ballot(9)));
+    assert!(recovered.damaged.is_empty(), "{:?}", recovered.damaged);
+}
+
 #[test]
 fn a_third_replaces_the_first_unless_that_is_being_sent() {
     let disk = MemDisk::new();
