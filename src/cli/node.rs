@@ -96,12 +96,6 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         wal.set_held_level(args.hold_level).or_usage("--hold-level")?;
     }
     protect(&args.data_dir, &config.context);
-    if flush::is_skipped() {
-        log::warn!(
-            "{server} does not sync its files, because BANK_TEST_FLUSHES is set: a power failure can lose \
-             confirmed transfers; unset the variable outside of tests"
-        );
-    }
     let (control, commands) = crossbeam::channel::unbounded();
     let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: cannot create an event loop"))?;
     let stop = control.clone();
@@ -146,7 +140,10 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     }
     notify_supervisor();
     print::remark(format_args!("{server} listens on {description}"));
-    let thread = std::thread::Builder::new().name(server.to_string()).spawn(move || event_loop::run(setup));
+    let thread = std::thread::Builder::new().name(server.to_string()).spawn(move || {
+        warn_of_skipped_syncs(server);
+        event_loop::run(setup)
+    });
     let thread = thread.or_usage(format_args!("{server}: no thread"))?;
     let ended =
         thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread panicked; see the message above")));
@@ -223,6 +220,15 @@ fn protect(dir: &Path, context: &Context) {
         log::warn!(
             "{}: every user of this machine can read the log in it, and `chmod 700` fails: {e}",
             dir.display()
+        );
+    }
+}
+
+fn warn_of_skipped_syncs(server: NodeId) {
+    if flush::is_skipped() {
+        log::warn!(
+            "{server} does not sync its files, because BANK_TEST_FLUSHES is set: a power failure can lose \
+             confirmed transfers; unset the variable outside of tests"
         );
     }
 }

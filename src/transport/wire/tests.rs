@@ -177,8 +177,8 @@ fn twins_become_the_variants_that_they_stand_for() {
     assert_becomes::<Call>("call", "op: Read(", ", Balance)");
     assert_becomes::<Call>("call", "op: ReadFull(", ", WithReserved)");
     assert_becomes::<Call>("call", "intent: Hold", "owner: None");
-    assert_becomes::<Call>("call", "intent: Void", "op: Void {");
-    assert_becomes::<Call>("call", "intent: Cancel", "op: Cancel {");
+    assert_becomes::<Call>("call", "intent: Void", "request: Void(");
+    assert_becomes::<Call>("call", "intent: Cancel", "request: Cancel(");
     assert_becomes::<Call>("call", "615, op: Settle", "Ping");
     assert_becomes::<Call>("call", "op: KeyedBy {", "owner: Some");
     assert_becomes::<AdminCommand>("admin", "KeyedLog", "Log(Keys)");
