@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use shardpaxosbank::client::{Bank, ClusterConfig};
+use shardpaxosbank::client::Bank;
 use shardpaxosbank::config::{Settings, Topology};
+use shardpaxosbank::internal::cluster_config::ClusterConfig;
 use shardpaxosbank::internal::metrics::quantile;
 use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
 use shardpaxosbank::lab::workload::SplitMix64;
@@ -22,7 +23,7 @@ pub fn start(clusters: u16) -> ThreadFleet {
 pub fn connect(servers: &ThreadFleet) -> Bank {
     let context = servers.context().clone();
     let settings = Settings::default();
-    let bank = Bank::connect_to(&ClusterConfig { context, settings, allow_admin: false });
+    let bank = Bank::connect_to(&ClusterConfig { context, settings, allow_admin: false }.into());
     bank.expect("a connection").with_timeout(Duration::from_secs(600))
 }
 

@@ -63,6 +63,8 @@ pub fn check(path: &Path, text: &str) -> Result<ClusterConfig, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::net::released::{Address, Endpoints};
 
@@ -86,12 +88,12 @@ mod tests {
         let loaded = cluster_config::check(Path::new("cluster.toml"), FILE).expect("a sound file");
         let Context { cluster_id, topology, timeouts, addresses } =
             ClusterConfig::from(loaded.clone()).context;
-        let addresses = addresses
-            .into_iter()
-            .map(|(server, Endpoints { peer, client, admin })| (server, Endpoints { peer, client, admin }))
-            .collect();
+        let mut rebuilt = BTreeMap::new();
+        for (server, Endpoints { peer, client, admin }) in addresses {
+            rebuilt.insert(server, Endpoints { peer, client, admin });
+        }
 
-        let rebuilt = Context { cluster_id, topology, timeouts, addresses }.to_inner();
+        let rebuilt = Context { cluster_id, topology, timeouts, addresses: rebuilt }.to_inner();
         assert_eq!(format!("{rebuilt:?}"), format!("{:?}", loaded.context));
         assert_eq!(rebuilt.account_map(), loaded.context.account_map());
     }
