@@ -1,6 +1,7 @@
 //! What earlier releases stored opens, and goes on under the newest rules. `tests/stored/make.py`
 //! makes the samples.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -9,20 +10,34 @@ use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 
 use crate::support::ports::free_ports;
 use crate::support::processes::{Guest, Processes, name_in};
-use crate::support::{eventually, run};
+use crate::support::{eventually, put, run};
 
 /// The samples of one release, and what the bank said when they were made.
 #[derive(Deserialize)]
 struct Sample {
     #[serde(skip)]
     place: PathBuf,
+    /// The highest level of its release.
+    level: u32,
     cluster_id: String,
     clusters: u16,
+    #[serde(default)]
+    added_clusters: u16,
     servers: u16,
     accounts: u64,
     balance: u64,
+    /// The numbered accounts that have moved to each cluster.
+    #[serde(default)]
+    moved: BTreeMap<String, Vec<u64>>,
     balances: Vec<u64>,
     transactions: Vec<Told>,
+    /// Retries and reads of named accounts, each with its reply. A `|` separates the parts of a
+    /// reply, and an error has only its code.
+    #[serde(default)]
+    replies: BTreeMap<String, String>,
+    /// Retries of HTTP requests, each with its status.
+    #[serde(default)]
+    http_statuses: BTreeMap<String, u16>,
 }
 
 #[derive(Deserialize)]
@@ -30,6 +45,17 @@ struct Told {
     id: String,
     transfer: Option<String>,
     outcome: String,
+}
+
+/// Runs a test with the samples of all releases at once, because it mostly waits for servers. The
+/// thread of a failure has the name of the release.
+fn with_each_sample(test: impl Fn(Sample) + Sync) {
+    std::thread::scope(|scope| {
+        for sample in samples() {
+            let thread = std::thread::Builder::new().name(sample.place.display().to_string());
+            thread.spawn_scoped(scope, || test(sample)).expect("a thread");
+        }
+    });
 }
 
 fn samples() -> Vec<Sample> {
@@ -43,15 +69,6 @@ fn samples() -> Vec<Sample> {
 }
 
 impl Sample {
-    /// The highest level of its release.
-    fn level(&self) -> u32 {
-        match self.place.file_name().and_then(|release| release.to_str()) {
-            Some("0.1.0") => 0,
-            Some("0.2.0") => 4,
-            other => panic!("add the level of release {other:?}"),
-        }
-    }
-
     /// The servers of this bank, which are not started and have no directories yet.
     fn servers(&self) -> Processes {
         let Sample { cluster_id, clusters, servers, accounts, balance, .. } = self;
@@ -59,8 +76,12 @@ impl Sample {
             "cluster_id = \"{cluster_id}\"\nclusters = {clusters}\nservers_per_cluster = {servers}\n\
              accounts = {accounts}\ninitial_balance = {balance}\nallow_admin = true\n[servers]\n"
         );
-        for (port, server) in free_ports(usize::from(clusters * servers)).iter().zip(1..) {
+        let ports = free_ports(usize::from((clusters + self.added_clusters) * servers));
+        for (port, server) in ports.iter().zip(1..) {
             text += &format!("S{server} = \"127.0.0.1:{port}\"\n");
+        }
+        for (cluster, accounts) in &self.moved {
+            text = format!("moved.{cluster} = {accounts:?}\n{text}");
         }
         Processes::builder().config(&text).prepare()
     }
@@ -93,6 +114,52 @@ impl Sample {
         let expected: Vec<String> = self.balances.iter().map(|units| format!(":{units}")).collect();
         assert_eq!(stored, expected);
     }
+
+    /// Checks that retries and reads get the replies that they got from the release.
+    fn check_named_accounts(&self, all: &Processes) {
+        let mut guest = Guest::of(all, 1);
+        for request in self.replies.keys() {
+            guest.send(request);
+        }
+        for (request, expected) in &self.replies {
+            assert_eq!(whole_reply(&mut guest), *expected, "{request}");
+        }
+
+        for (request, status) in &self.http_statuses {
+            let mut guest = Guest::of(all, 1);
+            guest.send(request);
+            let line = guest.line();
+            assert!(line.starts_with(&format!("HTTP/1.1 {status} ")), "{request}: {line}");
+        }
+    }
+}
+
+/// Reads a reply with all its elements, in the form of [`Sample::replies`].
+fn whole_reply(guest: &mut Guest) -> String {
+    let first = guest.reply();
+    if let Some((code, _)) = first.split_once(' ')
+        && code.starts_with('-')
+    {
+        return code.into();
+    }
+
+    let elements = first.strip_prefix('*').map_or(0, |count| count.parse().expect("a length"));
+    let mut reply = first;
+    for _ in 0..elements {
+        reply += "|";
+        reply += &whole_reply(guest);
+    }
+    reply
+}
+
+/// Tells the data directories where their cold directories are now.
+fn mend_cold_paths(all: &Processes) {
+    for server in 1..=all.running.len() {
+        let cold = all.place(server).with_extension("cold");
+        if cold.exists() {
+            put(&all.place(server), "cold-dir", &format!("{}\n", cold.display()));
+        }
+    }
 }
 
 /// Pays from one shard to the other with named accounts. Later calls are repetitions.
@@ -113,15 +180,23 @@ pub fn reach_level(all: &Processes, level: u32) {
 
 #[test]
 fn directories_of_earlier_releases_open_and_reach_the_newest_level() {
-    for mut sample in samples() {
+    with_each_sample(|mut sample| {
         let mut all = sample.servers();
         let servers = 1..=all.running.len();
         sample.unpack("data.tar.gz", all.dir.path());
+        mend_cold_paths(&all);
         let verified = run(&["wal", "verify", &all.dir.path().display().to_string()]).with_code(0);
-        assert_eq!(verified.out.matches("sound").count(), all.running.len(), "{}", verified.out);
+        // Each server has a log, and a journal if the bank has named accounts.
+        let parts = if sample.replies.is_empty() { 1 } else { 2 };
+        assert_eq!(verified.out.matches("sound").count(), parts * all.running.len(), "{}", verified.out);
 
-        // Under the old rules, under the newest ones, and from a log that contains both.
-        for level in [sample.level(), HIGHEST_LEVEL, HIGHEST_LEVEL] {
+        // Under the old rules, under the newest ones, and from a log that contains both. The larger
+        // banks of later releases take long to check, so `make test` starts them only once.
+        let levels: &[u32] = match cfg!(feature = "full") || sample.replies.is_empty() {
+            true => &[sample.level, HIGHEST_LEVEL, HIGHEST_LEVEL],
+            false => &[HIGHEST_LEVEL],
+        };
+        for &level in levels {
             for server in servers.clone() {
                 all.launch_with_level(server, level);
             }
@@ -136,22 +211,26 @@ fn directories_of_earlier_releases_open_and_reach_the_newest_level() {
                 pay_by_name(&all);
             }
             sample.check(&all);
+            sample.check_named_accounts(&all);
             for server in servers.clone() {
                 all.kill(server);
             }
         }
-    }
+    });
 }
 
 #[test]
 fn backups_of_earlier_releases_are_restored() {
-    for mut sample in samples() {
+    with_each_sample(|mut sample| {
         let mut all = sample.servers();
         let copy = all.dir.path().join("copy");
         let restored = all.dir.path().join("restored");
         std::fs::create_dir(&copy).expect("a new directory");
         sample.unpack("backup.tar.gz", &copy);
         let [from, to] = [&copy, &restored].map(|path| path.display().to_string());
+        if !sample.replies.is_empty() {
+            run(&["audit", "--backup", &from]).with_code(0);
+        }
         run(&["restore", &from, "--to", &to, "--cluster-id", &sample.cluster_id]).with_code(0);
         for server in 1..=all.running.len() {
             std::fs::rename(restored.join(format!("S{server}")), all.place(server)).expect("a directory");
@@ -166,5 +245,6 @@ fn backups_of_earlier_releases_are_restored() {
         sample.pay(&all);
         pay_by_name(&all);
         sample.check(&all);
-    }
+        sample.check_named_accounts(&all);
+    });
 }
