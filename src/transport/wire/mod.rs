@@ -12,8 +12,7 @@
 //! supported release knows.
 //!
 //! Types inside the messages that have never changed derive their layouts. `tests/frames` has
-//! messages that the releases 0.3.0 and 0.4.0 have encoded, and the tests check all types against
-//! them.
+//! messages that each release since 0.3.0 has encoded, and the tests check all types against them.
 //!
 //! # Versions
 //!

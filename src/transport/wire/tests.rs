@@ -1,7 +1,16 @@
 //! Checks the layouts against the messages in `tests/frames`, which earlier releases have encoded.
-//! Each line there has a kind, a payload in hexadecimal, and the value as its release printed it.
+//! A file begins with the newest wire version of its release. Each further line has a kind, a
+//! payload in hexadecimal, and the value as the release printed it.
+
+#[cfg(feature = "full")]
+mod invent;
+#[cfg(feature = "full")]
+mod record;
 
 use std::fmt::Debug;
+use std::fs;
+use std::path::Path;
+use std::sync::LazyLock;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,11 +33,12 @@ use crate::transport::admin::command::{AdminCommand, AdminReport};
 use crate::transport::admin::status::{LedgerStatus, Status};
 use crate::transport::admin::users::{UsersAnswer, UsersRequest};
 
-/// The newest wire version of each release, and its messages.
-const RELEASES: [(u32, &str); 2] = [
-    (13, include_str!("../../../tests/frames/0.3.0.txt")),
-    (14, include_str!("../../../tests/frames/0.4.0.txt")),
-];
+/// The text of each file in `tests/frames`.
+static RELEASES: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/frames");
+    let files = fs::read_dir(folder).expect("the frames").map(|entry| entry.expect("a file").path());
+    files.map(|file| fs::read_to_string(file).expect("a text")).collect()
+});
 
 struct Recorded {
     version: u32,
@@ -38,8 +48,12 @@ struct Recorded {
 
 fn recorded(kind: &str) -> Vec<Recorded> {
     let mut all = Vec::new();
-    for (version, file) in RELEASES {
-        for line in file.lines() {
+    for file in &*RELEASES {
+        let mut lines = file.lines();
+        let version = lines.next().and_then(|line| line.strip_prefix("version\t")?.parse().ok());
+        let version = version.expect("a wire version in the first line");
+
+        for line in lines {
             let Some(rest) = line.strip_prefix(kind).and_then(|rest| rest.strip_prefix('\t')) else {
                 continue;
             };
@@ -50,6 +64,11 @@ fn recorded(kind: &str) -> Vec<Recorded> {
     }
     assert!(!all.is_empty(), "no {kind} is recorded");
     all
+}
+
+/// The messages of the releases 0.3.0 and 0.4.0, whose working types were still their layouts.
+fn recorded_early(kind: &str) -> Vec<Recorded> {
+    recorded(kind).into_iter().filter(Recorded::is_early).collect()
 }
 
 fn encoded(message: &impl Serialize) -> Vec<u8> {
@@ -67,6 +86,10 @@ impl Recorded {
         codec::decode(&self.payload).unwrap_or_else(|error| panic!("{error}: {}", self.printed))
     }
 
+    fn is_early(&self) -> bool {
+        self.version <= 14
+    }
+
     fn variant(&self) -> &str {
         words(self.printed).next().expect("a value has a name")
     }
@@ -76,8 +99,8 @@ impl Recorded {
     fn assert_means(&self, value: &impl Debug) {
         let text = format!("{value:?}");
         let mut own = words(&text);
-        // Notes print in another form. A test of their own checks them.
-        if self.printed.contains("Noted(") {
+        // Early notes print in another form. A test of their own checks them.
+        if self.is_early() && self.printed.contains("Noted(") {
             return;
         }
         // These two fields were never sent, and the layouts do not have them.
@@ -85,8 +108,9 @@ impl Recorded {
             self.printed.replace(", is_of_older_release: false", "").replace(", user: \"\" }", " }");
         // Release 0.3.0 had another name for this variant.
         let printed = printed.replace("op: Named {", "op: WithClientId {");
-        // Both releases had other names for these. Names are not sent.
+        // Earlier releases had other names for these. Names are not sent.
         let printed = printed
+            .replace("FrozenCall {", "Call {")
             .replace("Call {", "FrozenCall {")
             .replace("CallAnswer { tag: 18446744073709551615", "CallAnswer { call: Ping")
             .replace("CallAnswer { tag: 18446744073709551614", "CallAnswer { call: Role")
@@ -132,7 +156,7 @@ fn requests_and_responses_keep_their_bytes() {
 #[test]
 fn notes_mean_the_same_stamps_and_declines() {
     let noted: Vec<Recorded> =
-        recorded("response").into_iter().filter(|done| done.printed.contains("Noted(")).collect();
+        recorded_early("response").into_iter().filter(|done| done.printed.contains("Noted(")).collect();
     assert!(!noted.is_empty());
     for message in noted {
         let ShardResponse::Done { results, .. } = message.decode() else { panic!("{}", message.printed) };
@@ -163,7 +187,7 @@ fn the_first_layouts_of_a_lookup_are_still_understood() {
 fn twins_become_the_variants_that_they_stand_for() {
     fn assert_becomes<Working: DeserializeOwned + Debug>(kind: &str, old: &str, new: &str) {
         let twins: Vec<Recorded> =
-            recorded(kind).into_iter().filter(|message| message.printed.contains(old)).collect();
+            recorded_early(kind).into_iter().filter(|message| message.printed.contains(old)).collect();
         assert!(!twins.is_empty(), "no {kind} has {old}");
         for twin in twins {
             let text = format!("{:?}", twin.decode::<Working>());
