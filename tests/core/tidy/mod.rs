@@ -6,6 +6,7 @@
 mod configuration;
 mod files;
 mod manual;
+mod releases;
 mod seam;
 mod size;
 mod source;
