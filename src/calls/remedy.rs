@@ -127,7 +127,7 @@ fn abort_message(reason: Reason, words: &Vocabulary) -> String {
         Reason::UnknownAccount => "the bank has no such account, choose another one".into(),
         Reason::NoQuorum => retry("too few servers of a shard are up", "later"),
         Reason::StorageFull => retry("the disks of a shard are full", "when there is space"),
-        Reason::LockContention => retry("transfers in progress have locked the money", "in a moment"),
+        Reason::LockContention => retry("transfers in progress have locked an account or its money", "in a moment"),
         Reason::NoSession => retry("the bank has reached its limit of open sessions", "later"),
         Reason::InsufficientBalance => retry("the sender has less than the amount", "when the money is there"),
         Reason::IdReused => {

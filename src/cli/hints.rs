@@ -7,7 +7,6 @@ use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::cli::build;
 use crate::runner::Runner;
 use crate::runner::report::{RowOutcome, ServerState, SetReport};
-use crate::set_file::accounts_of;
 use crate::terminal::print;
 use crate::terminal::print::layout::{Tone, cluster, count, stack};
 
@@ -128,8 +127,7 @@ fn plain_transfer(Transfer { from, to, amount }: Transfer) -> Hint {
 /// Returns the first two accounts of the set's last committed transaction.
 fn last_accounts(set: &SetReport) -> Vec<AccountId> {
     let last = set.results.iter().rfind(|row| row.outcome == RowOutcome::Committed);
-    let transfers = last.map(|row| row.command.listed_transfers()).unwrap_or_default();
-    accounts_of(&transfers).take(2).collect()
+    last.into_iter().flat_map(|row| row.command.accounts()).take(2).collect()
 }
 
 /// Finds a transfer of one unit that would commit now, across shards if possible. It tries the

@@ -553,8 +553,7 @@ impl Runner {
             }
             (Some(_), Outcome::Write(WriteOutcome::Unknown)) => {}
             (Some(unknown), other) => {
-                let transfers = self.letters.written(&unknown.command.listed_transfers());
-                log::error!("{transfers} ended as {other:?}, which is not an outcome");
+                log::error!("{:?} ended as {other:?}, which is not an outcome", unknown.command);
                 self.unknown_transfers.remove(&tag);
             }
         }

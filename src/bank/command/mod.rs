@@ -276,6 +276,11 @@ impl<'a> NumberedTransaction<'a> {
         records.iter().map(TransferRecord::get)
     }
 
+    /// The account of a void or a cancellation, or else the payer of the first transfer.
+    pub(crate) fn first_account(&self) -> AccountId {
+        self.records[0].get().from
+    }
+
     /// The records as the log stores them, for listings of the log.
     pub(crate) fn stored_records(&self) -> impl Iterator<Item = Transfer> + 'a {
         self.records.iter().map(TransferRecord::get)

@@ -16,7 +16,7 @@ use crate::bank::numbered::reservations::NumberedReservation;
 use crate::bank::numbered::transaction::check_form;
 use crate::bank::participant::{KeyAnswer, NoVote, TxnStatus};
 use crate::base::config::rules::Feature;
-use crate::base::types::{AccountId, Reason, Transfer};
+use crate::base::types::{Reason, Transfer};
 
 /// The contents of a key whose reservation was released.
 const RELEASED: u128 = 0;
@@ -64,11 +64,6 @@ pub(in crate::bank) struct AttemptContext<'a> {
 impl AttemptContext<'_> {
     pub(crate) fn intent(&self) -> Intent<Deadline> {
         self.keyed.intent
-    }
-
-    /// The account to which the key belongs.
-    pub(crate) fn account(&self) -> AccountId {
-        self.keyed.account
     }
 
     /// From level 4 on, returns `Pending` while a transaction in doubt has the attempt's key,

@@ -227,7 +227,7 @@ impl NumberedAccounts {
             Intent::Void => KeyChange::Void(attempt.check_void()?),
             Intent::Cancel => {
                 let entry = attempt.check_unused()?;
-                self.balances.index(attempt.account()).ok_or(Reason::UnknownAccount)?;
+                self.balances.index(transaction.first_account()).ok_or(Reason::UnknownAccount)?;
                 KeyChange::Cancel(entry.key)
             }
         };

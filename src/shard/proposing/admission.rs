@@ -10,7 +10,7 @@ use crate::bank::numbered::transaction::validate;
 use crate::base::config::limits::{RECORD_BYTES, VALUE_BYTES};
 use crate::base::config::rules::Feature;
 use crate::base::config::{AccountMap, Limits, Roster, Topology};
-use crate::base::types::{ShardId, Time, Transfer, Value};
+use crate::base::types::{ShardId, Time, Value};
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::paxos::Replica;
 use crate::paxos::disk_space::record_bytes;
@@ -185,8 +185,8 @@ impl<'a> Admission<'a> {
             return malformed(format!("a key of another shard came to {}", self.shard));
         }
         if transaction.key.is_some_and(|key| key.intent.is_local()) {
-            let is_own = |transfer: Transfer| self.map.home_of(transfer.from) == Some(self.shard);
-            let fits = transaction.is_local() && transaction.transfers().all(is_own);
+            let is_own = self.map.home_of(transaction.first_account()) == Some(self.shard);
+            let fits = transaction.is_local() && is_own;
             return if fits { Ok(()) } else { malformed("a reservation has its payer's shard only") };
         }
         for transfer in transaction.transfers() {

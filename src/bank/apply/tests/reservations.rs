@@ -220,3 +220,25 @@ fn a_post_and_further_transfers_are_one_transaction() {
         [DONE, TAKEN, TAKEN]
     );
 }
+
+/// Servers of all releases have to agree on such a block, although no coordinator sends it (P4).
+#[test]
+fn a_cancellation_concerns_the_account_in_its_record() {
+    let mut bank = Reserver::new();
+    bank.upgrade();
+    let id = TxnId { session: bank.session, seq: 1 };
+    let key = AttemptKey {
+        account: AccountId(1),
+        text: b"a",
+        contents: 0,
+        until: u64::MAX,
+        intent: Intent::Cancel,
+    };
+
+    let statuses = bank.log.put(|out| {
+        command::put_transaction(out, id, &BOTH[..1], &[], None, Some(key));
+        let record = out.len() - size_of::<command::TransferRecord>();
+        out[record] = 99;
+    });
+    assert_eq!(statuses[0], TxnStatus::Aborted(Reason::UnknownAccount));
+}
