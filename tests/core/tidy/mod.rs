@@ -5,6 +5,7 @@
 
 mod configuration;
 mod files;
+mod interop;
 mod manual;
 mod releases;
 mod seam;

@@ -83,7 +83,7 @@ fn await_entry(file: &Path, stamp: Stamp) {
     eventually("an entry in the file", || fs::read_to_string(file).ok().filter(has_it));
 }
 
-#[cfg_attr(linux_calls, test)]
+#[cfg_attr(feature = "full", test)]
 fn interop_a_backup_and_its_journal_give_the_balances_of_any_later_stamp() {
     let (mut all, ann, shop) = customer_and_shop();
     let file = all.dir.path().join("journal.jsonl");
