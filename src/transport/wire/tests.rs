@@ -209,9 +209,32 @@ fn twins_become_the_variants_that_they_stand_for() {
     assert_becomes::<PeerMessage>("peer", "Indexed(", "has_cold_files: true");
 }
 
+/// Whether a generated call is a hold, a void or a cancellation that every release denies, because
+/// it names the owner of its key, or has not exactly one transfer.
+fn is_denied(call: &Recorded) -> bool {
+    let is_local =
+        ["intent: Hold", "intent: Void", "intent: Cancel"].iter().any(|intent| call.printed.contains(intent));
+    is_local && (call.printed.contains("KeyedBy") || call.printed.matches("Transfer {").count() != 1)
+}
+
+#[test]
+fn calls_that_every_release_denies_become_no_valid_request() {
+    let denied: Vec<Recorded> = recorded("call").into_iter().filter(is_denied).collect();
+    assert!(!denied.is_empty());
+    for message in denied {
+        message.assert_means(&message.decode::<FrozenCall<'_>>());
+        // The gateway refuses an owner for these requests.
+        let call = message.decode::<Call>();
+        let has_owner = matches!(call, Call::Op { op: Op::Keyed { owner: Some(_), .. }, .. });
+        assert!(has_owner || matches!(call, Call::Invalid { .. }), "{}", message.printed);
+    }
+}
+
 #[test]
 fn calls_and_their_answers_keep_their_bytes() {
-    assert_compatible::<FrozenCall<'_>, Call>(recorded("call"));
+    assert_compatible::<FrozenCall<'_>, Call>(
+        recorded("call").into_iter().filter(|call| !is_denied(call)).collect(),
+    );
     assert_compatible::<CallAnswer, CallAnswer>(recorded("answer"));
     let write = Op::keyed(b"k", NumberedRequest::Void(AccountId(1)));
     for message in recorded("answer") {
