@@ -41,6 +41,11 @@ pub fn take_request(arguments: &mut Vec<OsString>) -> Result<Option<TypedRequest
     if !matches!(parsed, Some(Ok(_)))
         && let Some(flag) = config_flag(&words)
     {
+        if start > 2 {
+            return Err(CommandError::usage(
+                "the bank is named twice; remove the last --config and its value",
+            ));
+        }
         arguments[2..start + flag.end].rotate_right(flag.len());
         return take_request(arguments);
     }

@@ -29,6 +29,19 @@ fn assert_bad_file(text: &str, parts: &[&str]) {
 }
 
 #[test]
+fn a_bank_that_is_named_twice_is_not_blamed_on_the_request() {
+    let names = [&["a"][..], &["--config", "a"], &["--config=a"]];
+    for first in names {
+        for last in &names[1..] {
+            for account in ["alice/EUR", "1"] {
+                let ran = run(&[&["client"], first, &["balance", account], last].concat());
+                assert_refused(&ran, &["the bank is named twice"]);
+            }
+        }
+    }
+}
+
+#[test]
 fn malformed_rows_name_file_and_line() {
     let good = format!("1,\"(1, 2, 3)\",{LIVE}\n");
     for bad in [
