@@ -14,6 +14,7 @@ use crate::operate::configuration;
 use crate::runner::cluster::{format_log, server_dir};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::terminal::parallel::in_parallel;
+use crate::terminal::print::layout::count;
 use crate::wal::{DirectoryIdentity, FileDisk};
 
 /// Arguments of `bank init`.
@@ -56,10 +57,10 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     if args.tls {
         create_certificates(&path)?;
     }
-    let servers = args.topology.roster().server_count();
+    let servers = count(args.topology.roster().server_count() as u64, "server");
     if args.config_only {
         let advice = "format each directory where its server runs: `bank node --format`";
-        return Ok(format!("Created {shown} for {servers} servers; {advice}"));
+        return Ok(format!("Created {shown} for {servers}; {advice}"));
     }
     format_founders(&args.dir, cluster_id, args.topology, args.topology.roster().servers())?;
     let has_remote_hosts = !args.hosts.iter().all(|host| is_local(host));
@@ -68,7 +69,7 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
         false => "",
     };
     let up = format!("bank up {}", configuration::argument(&path));
-    Ok(format!("Created {shown} and directories for {servers} servers; start them with `{up}`{advice}"))
+    Ok(format!("Created {shown} and directories for {servers}; start the bank with `{up}`{advice}"))
 }
 
 /// Whether `host` is one of the usual names of the loopback address. Other names of this machine,

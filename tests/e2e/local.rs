@@ -208,6 +208,16 @@ fn what_cannot_be_made_is_refused_by_name() {
     assert!(example.contains("[servers]"));
 }
 
+#[test]
+fn init_counts_one_server_in_the_singular() {
+    for flags in [&[][..], &["--config-only"]] {
+        let dir = temp();
+        let place = dir.path().join("bank").display().to_string();
+        let ran = run(&[&["init", &place, "--clusters", "1", "--servers", "1"], flags].concat()).with_code(0);
+        assert!(ran.out.contains("for 1 server;"), "{ran:?}");
+    }
+}
+
 /// Without a request, `bank client` reads requests from its input. It does not change the state of
 /// the servers.
 #[cfg_attr(feature = "full", test)]
