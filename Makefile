@@ -126,7 +126,7 @@ help:
 	@echo 'make torture          run twelve servers in network namespaces under load, with kills, network failures and full disks     MINUTES=$(MINUTES)'
 	@echo 'make overload         send these servers far more requests than they can handle, and measure throughput and memory'
 	@echo 'make fuzz             feed broken input to the decoders that face strangers     MINUTES=$(MINUTES)'
-	@echo 'make model            check every schedule within fixed bounds; takes about 20 minutes on two cores'
+	@echo 'make model            check every schedule within fixed bounds'
 	@echo 'make mutants          run each planted bug against the check that must catch it     MUTANT=   MUTANT_ARGS="--seeds 0..2000 --jobs N"'
 	@echo 'make mutation         run cargo-mutants on sample k of n     SHARD=k/n   SIM_SEEDS=$(SIM_SEEDS)'
 	@echo 'make mutation-report  summarize the finished samples by module'

@@ -3,8 +3,9 @@
 //!
 //! A follower campaigns when its leader falls silent, or when a client finds no leader. A leader
 //! steps down when it loses its majority or runs out of disk space. It hands over when it shuts
-//! down, is [too slow](slow_leader), or lacks journal files that a peer has. Safety depends on
-//! none of this.
+//! down, is [too slow](slow_leader), lacks journal files that a peer has, or has a client address
+//! that no follower reaches. An operator or a preferred server can also ask for the leadership.
+//! Safety depends on none of this.
 
 pub(super) mod direction;
 pub(crate) mod lag;

@@ -436,10 +436,9 @@ static LOOK: &[Spec] = &[
         "reshard",
         Takes::Reshard,
         "accounts worth moving",
-        "Proposes accounts to move to other shards, so that fewer transfers of the last set would cross shards. \
-         --apply stops the bank, moves them, and starts it again. --undo returns all accounts to their ranges. \
-         --save FILE writes the moves for \
-         `bank restore --moves`.",
+        "Proposes accounts to move to other shards, so that fewer transfers of the last set would cross shards, \
+         and the clusters would share the load. --apply stops the bank, moves them, and starts it again. \
+         --undo returns all accounts to their ranges. --save FILE writes the moves for `bank restore --moves`.",
     )
     .with_aliases(&["PrintReshard"]).with_examples(&["reshard --apply", "reshard --save moves.csv"]),
     spec(
