@@ -104,7 +104,7 @@ fn pipeline(guest: &mut Guest, seed: u64, currency: &str) -> Vec<String> {
     (0..120).map(draw).collect()
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn reversals_and_statements_in_a_pipeline_give_the_results_of_single_requests() {
     let all = Processes::builder().clusters(3).servers(1).patient().start();
     let mut guest = Guest::of(&all, 1);

@@ -115,7 +115,7 @@ fn new_accounts_work_for_everybody_and_stay() {
     all.agree();
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_bank_with_older_rules_grows_after_its_upgrade() {
     let mut all = Processes::builder().highest_level(0).start();
     let said = grow(&all, 1100, 1);

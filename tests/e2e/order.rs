@@ -98,7 +98,7 @@ fn patient_bank() -> (Processes, Guest) {
     (all, guest)
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_random_pipeline_equals_its_requests_one_by_one() {
     let (_all, mut guest) = patient_bank();
     let expected = one_by_one(&mut guest, &requests(1, 0, 400));

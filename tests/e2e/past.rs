@@ -134,7 +134,7 @@ fn an_older_copy_of_a_disk_makes_no_majority() {
 }
 
 /// The operator has filled only the directories of the second cluster.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_restored_shard_does_not_begin_empty() {
     let mut all = start();
     let path = |name: &str| all.dir.path().join(name).display().to_string();

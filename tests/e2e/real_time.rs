@@ -84,7 +84,7 @@ fn contradictions(all: &Processes, currency: &str, rounds: usize) -> Vec<String>
     })
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn equal_clocks_need_no_offset_however_uneven_the_disks_are() {
     let all = Processes::builder()
         .clusters(3)

@@ -298,7 +298,7 @@ fn a_local_transfer_does_not_overtake_one_that_waits_for_the_pause() {
     );
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_split_at_any_moment_leaves_the_results_of_a_pipeline_as_they_are() {
     for seed in 0..60 {
         let mut rng = SmallRng::seed_from_u64(seed);

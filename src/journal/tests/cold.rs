@@ -144,7 +144,7 @@ fn old_files_move_and_are_found_there() {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn no_crash_during_a_move_loses_a_file() {
     let server = server_with(&old_payment(), 12);
     let kept = |all| if all { Kept::Whole } else { Kept::Lost };
@@ -467,7 +467,7 @@ fn a_read_that_ends_late_shows_a_slow_volume() {
     );
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn full_queues_cause_no_checks_of_a_slow_volume() {
     let (mut tiered, _) = Tiered::moved(&old_payment(), 20);
     let mut read = || {

@@ -369,7 +369,7 @@ fn play_seeds(seeds: Range<u64>, paces: &[Pace]) {
     });
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn generated_stories_end_alike_at_any_pace() {
     let Ok(seeds) = std::env::var("STORIES") else { return play_seeds(0..3, &quick_paces()) };
     let (first, end) = seeds.split_once("..").expect("STORIES is a range, such as 0..200");

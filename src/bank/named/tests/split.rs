@@ -289,7 +289,7 @@ proptest::proptest! {
     #![proptest_config(proptest::prelude::ProptestConfig::with_cases(8))]
 
     /// `apply` also checks that a state equals the one that its image restores, with its indexes.
-    #[test]
+    #[cfg_attr(feature = "full", test)]
     fn the_index_of_holds_finds_what_a_scan_finds(
         steps in proptest::collection::vec((0..8, 0..3_usize, 0..6), 30),
         split_at in 0..30_usize,
