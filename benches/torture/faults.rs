@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -276,6 +276,8 @@ pub fn flood(servers: &mut Servers, shard: ShardId) -> Result<(), String> {
         |name: &String| name.parse::<Account>().is_ok_and(|account| account.home(&placement) == Some(shard));
     let mut names = (0..).map(long_name).filter(is_own);
     let accounts = [(); 2].map(|()| names.next().expect("names never end"));
+    await_gateway(follower, &accounts[0]).map_err(|e| format!("S{follower} does not reach {shard}: {e}"))?;
+
     servers.signal(leader, Signal::STOP)?;
     let sent = TcpStream::connect(Servers::client_address(follower))
         .and_then(|stream| Flood::send(stream, &accounts));
@@ -284,5 +286,27 @@ pub fn flood(servers: &mut Servers, shard: ShardId) -> Result<(), String> {
     match replies.map_err(|e| format!("Q2: S{follower} does not answer the largest requests: {e}"))? {
         codes if codes.iter().any(|code| code == "-UNKNOWNACCOUNT") => Ok(()),
         codes => Err(format!("Q1: none of the largest requests has reached {shard}: {codes:?}")),
+    }
+}
+
+/// Waits until a server's gateway reaches the shard of `account`, which nobody has opened. After a
+/// network fault, its connections may recover later than those within the cluster.
+fn await_gateway(server: u16, account: &str) -> io::Result<()> {
+    let mut stream = TcpStream::connect(Servers::client_address(server))?;
+    stream.set_read_timeout(Some(RECOVERY_TIMEOUT))?;
+    let mut replies = BufReader::new(stream.try_clone()?);
+
+    let since = Instant::now();
+    loop {
+        stream.write_all(format!("BALANCE {account}\r\n").as_bytes())?;
+        let mut reply = String::new();
+        replies.read_line(&mut reply)?;
+        if reply.starts_with("-UNKNOWNACCOUNT") {
+            return Ok(());
+        }
+        if since.elapsed() > RECOVERY_TIMEOUT {
+            return Err(io::Error::other(reply));
+        }
+        crate::pause(Duration::from_millis(50));
     }
 }
