@@ -1,4 +1,4 @@
-//! What several measurements share: a bank of named accounts, its load, and latencies.
+//! Helpers that start a bank of named accounts, put it under load, and summarise latencies.
 
 use std::time::{Duration, Instant};
 

@@ -163,7 +163,7 @@ pub struct EntryTransfer<'a> {
     pub amount: u64,
 }
 
-/// What the check of an entry's transfers has found out for the check of its owner.
+/// The facts about an entry's transfers that are needed to validate its owner.
 #[derive(Clone, Copy)]
 struct CheckedTransfers {
     is_empty: bool,

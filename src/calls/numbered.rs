@@ -71,7 +71,7 @@ impl NumberedRequest {
         self.lone_account().is_some() || (1..=Transfer::MAX_PER_TRANSACTION).contains(&self.transfers().len())
     }
 
-    /// What the request does under its key.
+    /// Returns the kind of operation for which the request uses its idempotency key.
     pub(crate) fn intent(&self) -> Intent {
         match self {
             NumberedRequest::Transfer(_) | NumberedRequest::Transfers(_) => Intent::Pay,

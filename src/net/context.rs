@@ -11,8 +11,8 @@ use crate::net::address::Address;
 use crate::net::security::Security;
 use crate::net::security::certificate::CertificateSubject;
 
-/// What this end knows about its bank, and how it connects to the servers. A new setting is a new
-/// field. [`Context::hello`] has the part that both ends compare.
+/// The description of a bank, and the settings for connecting to its servers. Each setting is one
+/// field. [`Context::hello`] returns the part that both ends of a connection compare.
 #[derive(Clone, Default, Debug)]
 pub struct Context {
     /// Identifies the whole bank, not one of its clusters.

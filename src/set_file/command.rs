@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::{Action, CrashPoint, Keyed, Letters, Partition, accounts_of};
 use crate::base::types::{AccountId, NodeId, Transfer};
 
-/// What a row does. Its transfers are not validated yet, see [`Transfer`].
+/// The command in one row of a set file. Its [transfers](Transfer) are not validated yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SetCommand {
     /// `(100, 501, 8)`: one transfer.

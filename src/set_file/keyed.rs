@@ -29,7 +29,7 @@ pub enum Action {
     Void(AccountId),
 }
 
-/// What the words around the parentheses of a row ask for.
+/// The kind of request that the keywords around the parentheses of a row select.
 #[derive(Clone, Copy)]
 enum Verb {
     Pay,
