@@ -175,6 +175,30 @@ fn a_statement_waits_twice() {
     );
 }
 
+/// A transfer votes 10 here and 50 on a shard that the query does not ask, and is acknowledged.
+/// Balances as of 10 would omit it.
+#[test]
+fn a_shard_reports_its_time_after_the_outcomes_of_its_votes() {
+    let mut server = Server::new(1, limits());
+    let vote = server.done(&pay("1", &own(0), &account_in(BOTH[1], 0)));
+    let ask = QueryRound::Time(Arc::new(Query::Balances { accounts: vec![own(0)], at: None }));
+    assert_eq!(server.ask(ShardRequest::Books { request: 2, ask, range_code: 0 }), None, "J4");
+
+    let acknowledged = Stamp::new(vote.nanos() + 40, BOTH[1]);
+    let mut blocks = Vec::new();
+    command::put_stamped_outcome(&mut blocks, server.range, &[Some(acknowledged)]);
+    let request = ShardRequest::Submit { request: 3, blocks: Value(blocks.into()) };
+    server.turn(Input::Request { client: ClientId(1), request });
+
+    let reported = server.outbox.responses.iter().find_map(|response| match response {
+        ShardResponse::Books { told, .. } if let Ok(QueryRoundAnswer::Time { time, .. }) = **told => {
+            Some(time)
+        }
+        _ => None,
+    });
+    assert_eq!(reported, Some(acknowledged.nanos()), "J4");
+}
+
 /// The next stamp could otherwise fall into a range that was read, if the clock is set back.
 #[test]
 fn a_range_in_the_past_raises_the_time_and_one_in_the_future_does_not() {
