@@ -231,9 +231,9 @@ fn a_long_sum_lets_other_questions_pass_and_is_computed_once() {
         assert_eq!(server.read(subject.into(), Some(at)), None);
     }
     server.readers[1].work();
-    // The copy needs no file.
+    // The copy needs no file, not even one that the reader has kept open.
     for name in server.files("journal-") {
-        server.disk.take_away(&name);
+        server.disk.overwrite(&name, Vec::new());
     }
     server.readers[1].work();
     server.turn(Input::WallTime(server.wall));
