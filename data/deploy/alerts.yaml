@@ -20,7 +20,8 @@ groups:
           summary: "{{ $labels.instance }} does not answer; see its log. Its cluster works while a majority of its servers is up."
           runbook: docs/runbooks.md#bankserverdown
       # Every server names all shards, so this also finds a shard of which no server is left. A disconnected server keeps
-      # its role, but is not ready. One that repairs its journal or has a slow disk is not ready either, but leads.
+      # its role, but is not ready. One that repairs its files, has a slow disk or cannot serve its own clients is not
+      # ready either, but leads.
       - alert: BankWithoutLeader
         expr: |
           group by (shard) (
@@ -29,7 +30,7 @@ groups:
           unless on (shard) (
             shardpaxosbank_role{role="leader"} == 1 unless on (server) (
               shardpaxosbank_cut_off == 1
-              or (shardpaxosbank_ready == 0 unless on (server) shardpaxosbank_findings{kind=~"journal-incomplete|journal-unchecked|index-behind|files-lost|disk-slow"} > 0)
+              or (shardpaxosbank_ready == 0 unless on (server) shardpaxosbank_findings{kind=~"journal-incomplete|journal-unchecked|index-behind|files-lost|disk-slow|gateway-stalled|connections-full"} > 0)
             )
           )
         for: 30s

@@ -359,6 +359,33 @@ fn a_leader_that_is_left_disconnected_leads_nothing() {
     Recording::of(&bank).fires("BankWithoutLeader", r#"shard="D1""#);
 }
 
+/// A leader's readiness also depends on its files and its clients, which do not affect its role.
+#[test]
+fn an_unready_leader_counts_if_a_finding_shows_that_it_still_leads() {
+    let bank = Watched::start(1, "");
+    let unready = Recording::of(&bank)
+        .only("host-1")
+        .with(r#"role="leader""#, 1.0)
+        .with("_ready{", 0.0)
+        .with("_findings{", 0.0);
+    let still_leads = |kind: &FindingKind| {
+        FindingKind::is_repair(kind.name())
+            || [FindingKind::DiskSlow, FindingKind::GatewayStalled, FindingKind::ConnectionsFull]
+                .contains(kind)
+    };
+
+    let mut with_all_others = unready.clone();
+    for kind in FindingKind::ALL {
+        let label = format!("kind=\"{}\"", kind.name());
+        if still_leads(&kind) {
+            unready.clone().with(&label, 1.0).spares(r#"alertname="BankWithoutLeader""#);
+        } else {
+            with_all_others = with_all_others.with(&label, 1.0);
+        }
+    }
+    with_all_others.fires("BankWithoutLeader", r#"shard="D1""#);
+}
+
 #[test]
 fn a_cluster_that_elects_often_is_reported() {
     let bank = Watched::start(1, "");
