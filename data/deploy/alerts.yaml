@@ -21,7 +21,7 @@ groups:
           runbook: docs/runbooks.md#bankserverdown
       # Every server names all shards, so this also finds a shard of which no server is left. A disconnected server keeps
       # its role, but is not ready. One that repairs its files, has a slow disk or cannot serve its own clients is not
-      # ready either, but leads.
+      # ready either, but leads, unless its event loop hangs.
       - alert: BankWithoutLeader
         expr: |
           group by (shard) (
@@ -30,6 +30,7 @@ groups:
           unless on (shard) (
             shardpaxosbank_role{role="leader"} == 1 unless on (server) (
               shardpaxosbank_cut_off == 1
+              or shardpaxosbank_last_turn_age_seconds > 5
               or (shardpaxosbank_ready == 0 unless on (server) shardpaxosbank_findings{kind=~"journal-incomplete|journal-unchecked|index-behind|files-lost|disk-slow|gateway-stalled|connections-full"} > 0)
             )
           )

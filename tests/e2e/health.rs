@@ -367,6 +367,7 @@ fn an_unready_leader_counts_if_a_finding_shows_that_it_still_leads() {
         .only("host-1")
         .with(r#"role="leader""#, 1.0)
         .with("_ready{", 0.0)
+        .with("_last_turn_age_seconds{", 0.0)
         .with("_findings{", 0.0);
     let still_leads = |kind: &FindingKind| {
         FindingKind::is_repair(kind.name())
@@ -384,6 +385,12 @@ fn an_unready_leader_counts_if_a_finding_shows_that_it_still_leads() {
         }
     }
     with_all_others.fires("BankWithoutLeader", r#"shard="D1""#);
+
+    // A server whose event loop hangs keeps showing its last role and findings.
+    let with_all = unready.with("_findings{", 1.0);
+    for (metric, value) in [("_last_turn_age_seconds{", 6.0), ("_cut_off{", 1.0)] {
+        with_all.clone().with(metric, value).fires("BankWithoutLeader", r#"shard="D1""#);
+    }
 }
 
 #[test]
