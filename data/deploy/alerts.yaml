@@ -19,21 +19,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer; see its log. Its cluster works while a majority of its servers is up."
           runbook: docs/runbooks.md#bankserverdown
-      # Every server names all shards, so this also finds a shard of which no server is left. A disconnected server keeps
-      # its role, but is not ready. One that repairs its files, has a slow disk or cannot serve its own clients is not
-      # ready either, but leads, unless its event loop hangs.
+      # Every server names all shards, so this also finds a shard of which no server is left. Servers before 0.9.0 report
+      # only their role.
       - alert: BankWithoutLeader
         expr: |
           group by (shard) (
             shardpaxosbank_role or label_replace(shardpaxosbank_unreachable_servers, "shard", "$1", "of_shard", "(.*)")
           )
-          unless on (shard) (
-            shardpaxosbank_role{role="leader"} == 1 unless on (server) (
-              shardpaxosbank_cut_off == 1
-              or shardpaxosbank_last_turn_age_seconds > 5
-              or (shardpaxosbank_ready == 0 unless on (server) shardpaxosbank_findings{kind=~"journal-incomplete|journal-unchecked|index-behind|files-lost|disk-slow|gateway-stalled|connections-full"} > 0)
-            )
-          )
+          unless on (shard) (shardpaxosbank_leads or on (server) shardpaxosbank_role{role="leader"}) == 1
         for: 30s
         labels: {severity: critical}
         annotations:

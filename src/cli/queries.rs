@@ -14,6 +14,7 @@ use crate::cli::output::tables::{self, RowLimit};
 use crate::cli::output::total::{Holding, ShardMoney, Total};
 use crate::cli::output::wal;
 use crate::cli::reshard::earlier_logs;
+use crate::node::health::leadership::leads;
 use crate::runner::cluster::unexpected;
 use crate::runner::report::{Performance, ServerRole, ServerRow, ServerState};
 use crate::runner::reset::Period;
@@ -63,7 +64,7 @@ pub(crate) fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<S
         }
         parts.push(match runner.history(*account)? {
             Ok(statement) => tables::statement(&statement, runner.letters),
-            Err(why) => why,
+            Err(why) => fold(&why),
         });
     }
     Ok(stack(parts))
@@ -341,8 +342,8 @@ fn count_money(servers: &mut RunServers, statuses: &[(NodeId, Option<Status>)], 
             _ => money(servers, *server, about),
         };
         let shard = &mut shards[topology.roster().shard_of(*server).index()];
-        let leads = status.as_ref().is_some_and(|status| status.role == ServerRole::Leader && !status.failed);
-        shard.has_leader |= leads && money.is_ok() && !servers.state(*server).is_stale();
+        let is_leader = status.as_ref().is_some_and(|status| leads(status, status.uptime));
+        shard.has_leader |= is_leader && money.is_ok() && !servers.state(*server).is_stale();
         shard.servers.push(Holding { server: *server, state: servers.state(*server), money });
     }
     let expected = u128::from(topology.accounts) * u128::from(topology.initial_balance);

@@ -130,11 +130,11 @@ impl Runner {
         for leader in Vec::from_iter(self.old_leaders()) {
             let group = self.servers.group_of(leader);
             let mut wait = Wait::begin(OLD_LEADER, Duration::ZERO);
-            while self.servers.leads(leader)? && !self.is_followed(leader, &group)? {
+            while self.servers.thinks_it_leads(leader)? && !self.is_followed(leader, &group)? {
                 self.await_next_poll(&mut wait)?;
             }
 
-            if !self.servers.leads(leader)? {
+            if !self.servers.thinks_it_leads(leader)? {
                 self.old_leaders.retain(|old| old.server != leader);
                 continue;
             }

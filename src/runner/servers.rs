@@ -12,12 +12,13 @@ use crate::base::config::{AccountMap, BucketMap, Roster, Topology};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot};
 use crate::base::vec_map::VecMap;
 use crate::ledger::bucket_of;
+use crate::node::health::leadership::leads;
 use crate::node::health::poll::poll_while_settling;
 use crate::node::health::text::{BankHealth, reconnect};
 use crate::runner::cluster::{BankWriter, Fleet, unexpected};
 use crate::runner::report::{
     CommittedLog, ElectionReport, JournalPayment, LogLine, Performance, Scope, ServerBalances, ServerChange,
-    ServerRole, ServerRow, ServerState, ServerWork,
+    ServerRow, ServerState, ServerWork,
 };
 use crate::set_file::Partition;
 use crate::shard::Shard;
@@ -153,7 +154,7 @@ impl RunServers {
     }
 
     /// Whether a running thread thinks that it leads.
-    pub(super) fn leads(&mut self, server: NodeId) -> Result<bool, CommandError> {
+    pub(super) fn thinks_it_leads(&mut self, server: NodeId) -> Result<bool, CommandError> {
         self.inspect(server, |shard| shard.replica().is_leader())
     }
 
@@ -514,7 +515,7 @@ impl RunServers {
         for server in self.topology.roster().servers_of(shard) {
             if self.state(server) == ServerState::Live
                 && let Some(AdminReport::Status(status)) = self.ask(server, AdminCommand::Status)?
-                && status.role == ServerRole::Leader
+                && leads(&status, status.uptime)
             {
                 return Ok(Some(status));
             }

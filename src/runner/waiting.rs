@@ -16,6 +16,7 @@ use crossbeam::select;
 use super::{CoordinatorCommand, CoordinatorUpdate, Runner};
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, ShardId};
+use crate::node::health::leadership::leads;
 use crate::runner::cluster::slow_disk_remedy;
 use crate::runner::report::{ServerRole, ServerState};
 use crate::support::metrics::Durations;
@@ -187,7 +188,7 @@ impl Runner {
     /// Describes what the runner waits for, with the cause if the servers show one.
     fn explain(&self, wait: &Wait, statuses: &[Status]) -> String {
         let mut leaderless = self.live_shards(statuses);
-        for leader in statuses.iter().filter(|status| status.role == ServerRole::Leader && !status.failed) {
+        for leader in statuses.iter().filter(|status| leads(status, status.uptime)) {
             leaderless.retain(|shard| *shard != self.servers.roster().shard_of(leader.server));
         }
         let what = match leaderless.is_empty() {

@@ -359,38 +359,22 @@ fn a_leader_that_is_left_disconnected_leads_nothing() {
     Recording::of(&bank).fires("BankWithoutLeader", r#"shard="D1""#);
 }
 
-/// A leader's readiness also depends on its files and its clients, which do not affect its role.
 #[test]
-fn an_unready_leader_counts_if_a_finding_shows_that_it_still_leads() {
+fn the_alert_on_leaders_ignores_readiness_and_knows_older_servers() {
     let bank = Watched::start(1, "");
-    let unready = Recording::of(&bank)
-        .only("host-1")
-        .with(r#"role="leader""#, 1.0)
-        .with("_ready{", 0.0)
-        .with("_last_turn_age_seconds{", 0.0)
-        .with("_findings{", 0.0);
-    let still_leads = |kind: &FindingKind| {
-        FindingKind::is_repair(kind.name())
-            || [FindingKind::DiskSlow, FindingKind::GatewayStalled, FindingKind::ConnectionsFull]
-                .contains(kind)
-    };
+    let leader = eventually("a leader", || {
+        let recording = Recording::of(&bank);
+        let leader = (1..=3).find(|server| recording.metric(*server, "_leads{") == 1.0)?;
+        Some(recording.only(&format!("host-{leader}")))
+    });
 
-    let mut with_all_others = unready.clone();
-    for kind in FindingKind::ALL {
-        let label = format!("kind=\"{}\"", kind.name());
-        if still_leads(&kind) {
-            unready.clone().with(&label, 1.0).spares(r#"alertname="BankWithoutLeader""#);
-        } else {
-            with_all_others = with_all_others.with(&label, 1.0);
-        }
-    }
-    with_all_others.fires("BankWithoutLeader", r#"shard="D1""#);
+    let unready = leader.clone().with("_ready{", 0.0).with("_findings{", 1.0);
+    unready.spares(r#"alertname="BankWithoutLeader""#);
+    leader.clone().with("_leads{", 0.0).fires("BankWithoutLeader", r#"shard="D1""#);
 
-    // A server whose event loop hangs keeps showing its last role and findings.
-    let with_all = unready.with("_findings{", 1.0);
-    for (metric, value) in [("_last_turn_age_seconds{", 6.0), ("_cut_off{", 1.0)] {
-        with_all.clone().with(metric, value).fires("BankWithoutLeader", r#"shard="D1""#);
-    }
+    let older = leader.without("_leads{");
+    older.clone().spares(r#"alertname="BankWithoutLeader""#);
+    older.with(r#"role="leader""#, 0.0).fires("BankWithoutLeader", r#"shard="D1""#);
 }
 
 #[test]

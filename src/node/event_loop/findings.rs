@@ -330,7 +330,9 @@ impl<D: SharedDisk> Node<D> {
             state.shard.topology().roster().servers_of(state.shard.shard()).filter(is_lost).collect();
         let reached = self.peers.len() + 1 - lost.len();
         let (whom, first) = match state.shard.replica().standing(now) {
-            _ if reached < self.conns.context.roster().majority() => (list(&lost), lost[0]),
+            _ if reached < self.conns.context.roster().majority() => {
+                (list(&lost), lost.iter().copied().find(|server| *server != self.me).unwrap_or(self.me))
+            }
             Standing::Following(leader) if lost.contains(&leader) => (format!("its leader {leader}"), leader),
             Standing::Leading if lost.contains(&self.me) => ("its own client address".into(), self.me),
             _ => return None,

@@ -8,6 +8,7 @@
 //! A *finding* is a server's report of a problem. In a split, a *cut* gives half of the *buckets*
 //! (groups of account names) of a *parent* shard to an added *child*.
 
+pub(crate) mod leadership;
 pub(crate) mod poll;
 pub(crate) mod text;
 
@@ -17,10 +18,11 @@ use crate::bank::named::SplitStatus;
 use crate::base::config::{Cut, Rules, Topology};
 use crate::base::types::{NodeId, ShardId};
 use crate::base::vec_map::VecMap;
+use crate::node::health::leadership::{leader_among, leads};
 use crate::node::http::{Unready, readiness};
 use crate::transport::admin::findings::{Finding, FindingKind, Severity};
 use crate::transport::admin::growth::joined_clusters;
-use crate::transport::admin::status::{LedgerStatus, ServerRole, Status};
+use crate::transport::admin::status::{LedgerStatus, Status};
 
 /// The maximum number of lines that a verdict has for one kind of finding.
 const MAX_LINES_PER_KIND: usize = 3;
@@ -36,7 +38,7 @@ pub(crate) type StatusByServer<'a> = VecMap<NodeId, &'a Status>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ClusterHealth {
     pub shard: ShardId,
-    /// The server that leads, if it is ready or is only repairing its journal.
+    /// The server that leads, whether or not it is ready.
     pub leader: Option<NodeId>,
     /// The number of decided slots that the slowest connected server has not applied.
     pub lag: u64,
@@ -80,20 +82,13 @@ impl ClusterHealth {
                 Some(status) => connected.push(*status),
             }
         }
-        let mut leader = None;
+        let leader = leader_among(connected.iter().copied());
         let mut unready = Vec::new();
         let mut findings = Vec::new();
         let is_up = |server| answers.get(&server).is_some_and(|s| s.stopped.is_none() && !s.failed);
         for status in &connected {
-            match readiness(status, status.uptime) {
-                Ok(_) if status.role == ServerRole::Leader => leader = Some(status.server),
-                Ok(_) => {}
-                Err(why) => {
-                    if status.role == ServerRole::Leader && FindingKind::is_repair(&why.kind) {
-                        leader = Some(status.server);
-                    }
-                    unready.push((status.server, why));
-                }
+            if let Err(why) = readiness(status, status.uptime) {
+                unready.push((status.server, why));
             }
             let reported = status.findings.iter().filter(|finding| finding.about.is_none_or(is_up));
             let all = reported.cloned().chain(digest_mismatch(status, &connected));
@@ -223,9 +218,8 @@ impl ClusterHealth {
 /// are from different moments, and a slow follower that answers last seems to be ahead of all
 /// others. So only the leader's status counts as a measure, if there is one.
 pub(crate) fn lag_of(status: &Status, cluster: &[&Status]) -> u64 {
-    let leads = |other: &Status| other.role == ServerRole::Leader && !other.failed && other.stopped.is_none();
-    let has_leader = cluster.iter().any(|other| leads(other));
-    let measures = cluster.iter().filter(|other| leads(other) || !has_leader);
+    let leader = leader_among(cluster.iter().copied());
+    let measures = cluster.iter().filter(|other| leader.is_none_or(|leader| other.server == leader));
     measures.map(|other| other.decided.0.saturating_sub(status.applied.0)).fold(status.lag, u64::max)
 }
 
@@ -244,12 +238,10 @@ fn known_cuts(topology: &Topology, answers: &StatusByServer<'_>) -> BTreeSet<Cut
 }
 
 /// Whether `shard` is an added one, to which no shard has given buckets. That is certain only if
-/// every earlier cluster has a leader that is ready.
+/// every earlier cluster has a leader.
 fn is_before_its_cut(shard: ShardId, topology: &Topology, answers: &StatusByServer<'_>) -> bool {
-    let leads =
-        |status: &&Status| status.role == ServerRole::Leader && readiness(status, status.uptime).is_ok();
-    let has_leader =
-        |earlier| topology.roster().servers_of(earlier).any(|server| answers.get(&server).is_some_and(leads));
+    let is_leading = |server| answers.get(&server).is_some_and(|status| leads(status, status.uptime));
+    let has_leader = |earlier| topology.roster().servers_of(earlier).any(is_leading);
     let mut growths = answers.values().flat_map(|status| &status.growth);
     shard.0 > topology.clusters
         && (1..shard.0).map(ShardId).all(has_leader)

@@ -27,6 +27,7 @@ use crate::base::config::Roster;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::os;
 use crate::net::security::SecurityStatus;
+use crate::node::health::leadership::leads;
 use crate::node::http::pages::{VERSION, readiness, role_name};
 use crate::support::metrics::Durations;
 use crate::support::usage;
@@ -173,6 +174,11 @@ impl ServerCollector {
             "role",
             ServerRole::ALL
                 .map(|role| (role_name(role), ConstGauge::new(u64::from(role == self.status.role)))),
+        )?;
+        page.gauge(
+            "leads",
+            "1 while this server leads its cluster and can decide transactions, even if it is not ready",
+            u64::from(leads(&self.status, self.uptime)),
         )?;
         page.gauge("ballot_round", "Round of the highest ballot promised", self.status.ballot.round)?;
         page.gauge("decided_slot", "The last slot that this server knows as decided", self.status.decided.0)?;

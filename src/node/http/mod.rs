@@ -37,7 +37,7 @@ mod pages;
 pub(crate) mod readyz;
 use access::PageAccess;
 use pages::PageResponse;
-pub(crate) use pages::{ServerPages, Unready, describe, describe_finding, readiness};
+pub(crate) use pages::{ServerPages, Unready, describe, describe_finding, liveness, readiness};
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);

@@ -180,7 +180,7 @@ impl PageResponse {
 
 /// Checks that the server's event loop is running at the uptime `now`. Both variants of the result
 /// carry an explanation.
-pub(super) fn liveness(status: &Status, now: Duration) -> Result<String, Unready> {
+pub(crate) fn liveness(status: &Status, now: Duration) -> Result<String, Unready> {
     let age = now.saturating_sub(status.uptime);
     match &status.stopped {
         Some(why) => unready("stopped", why),

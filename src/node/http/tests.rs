@@ -177,6 +177,7 @@ const NUMBERS: &[(&str, f64)] = &[
     ("disk_full", 0.0),
     ("disk_fill_bytes_per_second", 0.0),
     ("repairing", 0.0),
+    ("leads", 1.0),
     ("backup_timestamp_seconds", 1.7e9),
     ("damage_found_total", 1.0),
     ("values_rewritten_total", 0.0),

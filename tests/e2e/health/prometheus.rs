@@ -95,6 +95,14 @@ impl Recording {
         self
     }
 
+    /// Removes the series whose text contains `part`, as if the servers did not know it.
+    pub fn without(mut self, part: &str) -> Recording {
+        for samples in &mut self.0 {
+            samples.retain(|series, _| !series.contains(part));
+        }
+        self
+    }
+
     /// Lets the series whose text contains `part` fall by one in each minute.
     pub fn falling(mut self, part: &str) -> Recording {
         for (minute, samples) in (0..).zip(&mut self.0) {

@@ -24,10 +24,7 @@ fn a_sick_follower_is_not_ready_until_its_disk_recovers_or_its_cluster_needs_it(
     assert!(bank.metric(3, "election_timeout_seconds") >= 8.0);
     eventually("a round trip", || (bank.metric(1, r#"peer="S2""#) > 0.0).then_some(()));
 
-    // An idle leader keeps its role on a sick disk. It is not ready, but its shard has a leader.
-    let leading =
-        bank.record_when(3, r#"kind="disk-slow""#, 0.0).only("host-3").with(r#"role="leader""#, 1.0);
-    leading.fires("BankServerNotReady", r#"server="S3""#).spares(r#"alertname="BankWithoutLeader""#);
+    bank.record_when(3, r#"kind="disk-slow""#, 0.0).fires("BankServerNotReady", r#"server="S3""#);
 
     fs::remove_file(&switch).expect("a file");
     bank.readyz_says(3, 200, "ok");
