@@ -412,8 +412,8 @@ impl RunFlags {
                 reset_each_set: self.reset_each_set,
                 whole_run: self.whole_run,
                 apply_reshard: self.apply_reshard,
-                has_background_load: false,
                 progress: !self.mode.json,
+                ..RunOptions::default()
             },
             keep: Keep {
                 snapshot_mib: self.snapshot_mib,

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, LazyCell};
 use std::collections::BTreeSet;
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use crossbeam::channel::Receiver;
@@ -28,7 +28,7 @@ use crate::set_file::{
     self, Commas, LeftOutSet, MistakeAtLine, ParseError, ReportNote, RowMistake, SetCommand, SetFile,
     parse_sets,
 };
-use crate::terminal::exit::{CommandError, Exit, ResultExt, after_output};
+use crate::terminal::exit::{CommandError, Exit, ResultExt};
 use crate::terminal::print::{self, layout};
 use crate::terminal::signals;
 
@@ -65,14 +65,19 @@ impl RunArgs {
         let options = RunOptions { in_flight: IN_FLIGHT as usize, progress: !json, ..RunOptions::default() };
         RunArgs { options, interactive, json, ..RunArgs::default() }
     }
+
+    /// Whether the run invites other clients to the servers that it starts.
+    fn shows_addresses(&self) -> bool {
+        self.file.is_none() && self.config.is_none() && (self.interactive || self.load)
+    }
 }
 
 /// Runs a set file or the tour, either to its end or at a prompt.
 pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
     let PreparedRun { mut runner, file, first_set, figures, _page_dir } =
         prepare_run(&args, signals::interrupt()?)?;
-    let shows_addresses = args.file.is_none() && args.config.is_none() && (args.interactive || args.load);
-    let _load = shows_addresses.then(|| demo::start_services(&mut runner, &file, args.load)).transpose()?;
+    let _load =
+        args.shows_addresses().then(|| demo::start_services(&mut runner, &file, args.load)).transpose()?;
     if args.interactive {
         let result = interact(&mut runner, &file, first_set, figures);
         return conclude(&runner, &file, result);
@@ -81,7 +86,8 @@ pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
     // If a set has failed, the page shows the sets before that one.
     let written = match runner.write_trace() {
         Err(e) => Err(EarlyExit::Failed(e)),
-        Ok(Some(page)) if result.is_ok() && !args.json => {
+        // Suggestions would hide the reason why a run does not succeed.
+        Ok(Some(page)) if result.is_ok() && !args.json && check_complete(&runner, &file).is_ok() => {
             print::line(tour::ending(page)).map_err(EarlyExit::from)
         }
         Ok(Some(page)) => {
@@ -118,22 +124,35 @@ fn create_runner(
     Runner::new(factory, options, Some(interrupt)).map_err(CommandError::usage)
 }
 
-/// Converts the result of a run into the exit code or the error of the command.
+/// Converts the result of a run into the exit code or the error of the command. Every exit code but
+/// 0 comes with its reason, which is printed last.
 fn conclude(runner: &Runner, file: &SetFile, result: Result<(), EarlyExit>) -> Result<Exit, CommandError> {
-    let written = match result {
-        Ok(()) => Ok(()),
-        Err(EarlyExit::Output(e)) => Err(e),
-        Err(EarlyExit::Failed(e)) if e.exit == Exit::Interrupted => return Ok(e.exit),
+    match result {
+        Ok(()) => {}
+        Err(EarlyExit::Output(e)) if e.kind() == ErrorKind::BrokenPipe => {}
+        Err(EarlyExit::Output(e)) => {
+            return Err(CommandError::failure(e).about("standard output cannot be written"));
+        }
+        Err(EarlyExit::Failed(e)) if e.exit == Exit::Interrupted => return Err(e),
         // Transactions may have run, so this is no usage error, whatever caused it.
         Err(EarlyExit::Failed(e)) => return Err(CommandError::failure(e)),
-    };
+    }
+    check_complete(runner, file)?;
+    Ok(Exit::Success)
+}
+
+/// Fails if a set was left out, or if an outcome is still unknown.
+fn check_complete(runner: &Runner, file: &SetFile) -> Result<(), CommandError> {
     if !file.left_out.is_empty() {
         let sets = layout::joined(file.left_out.iter().map(|set| format!("set {}", set.number)));
         return Err(CommandError::failure(format!(
             "the run has left out {sets}, for servers that the bank lacks"
         )));
     }
-    Ok(after_output(written, if runner.has_unknown() { Exit::Unknown } else { Exit::Success }))
+    match runner.describe_unknown() {
+        Some(unknown) => Err(CommandError::new(Exit::Unknown, unknown)),
+        None => Ok(()),
+    }
 }
 
 /// A run whose servers are up.
@@ -163,8 +182,14 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
     }
     let choice = BankChoice::new(args, &bytes, config.as_ref().map(|c| c.context.topology))?;
     let topology = choice.topology;
-    let options =
-        RunOptions { reset_each_set: choice.resets_each_set, has_background_load: args.load, ..args.options };
+    let is_stored = |dir: &Path| !args.fresh && stored_identities(dir).next().is_some();
+    let is_new_bank = config.is_none() && !args.data_dir.as_deref().is_some_and(is_stored);
+    let options = RunOptions {
+        reset_each_set: choice.resets_each_set,
+        has_background_load: args.load,
+        is_private_bank: is_new_bank && !args.shows_addresses(),
+        ..args.options
+    };
     let moved = match (&config, &args.data_dir) {
         (Some(config), _) => config.context.account_map().moved().clone(),
         (None, Some(dir)) if !args.fresh => stored_moves(dir),

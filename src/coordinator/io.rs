@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::config::Scope;
-use crate::base::types::{Ballot, NodeId, Session, ShardId, Time, TxnId};
+use crate::base::types::{Ballot, NodeId, Reason, Session, ShardId, Time, TxnId};
 use crate::calls::op::Op;
 use crate::calls::outcome::Outcome;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
@@ -106,6 +106,9 @@ impl From<LinkEvent> for Input {
 pub struct OpAnswer {
     pub tag: u64,
     pub outcome: Outcome,
+    /// The reason why no copy of a transaction from this coordinator can take effect, if it was
+    /// refused before it was sent. With a key or an id, the outcome is still unknown (T8).
+    pub unsent: Option<Reason>,
     /// When the operation was first sent to a server, `None` if it never was.
     pub first_sent: Option<Time>,
     pub retries: Retries,
@@ -115,8 +118,8 @@ pub struct OpAnswer {
 
 impl OpAnswer {
     #[inline(always)]
-    pub(super) fn new(tag: u64, outcome: Outcome, first_sent: Option<Time>) -> OpAnswer {
-        OpAnswer { tag, outcome, first_sent, retries: Retries::default(), scope: None }
+    pub(crate) fn new(tag: u64, outcome: Outcome, first_sent: Option<Time>) -> OpAnswer {
+        OpAnswer { tag, outcome, unsent: None, first_sent, retries: Retries::default(), scope: None }
     }
 }
 
@@ -205,6 +208,11 @@ impl Output {
     /// Answers an operation for which nothing was sent to a server.
     pub(super) fn answer(&mut self, tag: u64, outcome: impl Into<Outcome>) {
         self.answer_sent(tag, outcome, None);
+    }
+
+    /// Answers a transaction that is not sent because of `why`.
+    pub(super) fn answer_unsent(&mut self, tag: u64, outcome: impl Into<Outcome>, why: Reason) {
+        self.answers.push(OpAnswer { unsent: Some(why), ..OpAnswer::new(tag, outcome.into(), None) });
     }
 
     #[inline(always)]

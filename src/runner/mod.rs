@@ -21,6 +21,7 @@ pub mod reset;
 pub mod reshard;
 mod servers;
 pub(crate) mod tracing;
+mod unknown;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +32,7 @@ use crossbeam::channel::{Receiver, never};
 
 use crate::bank::command::Ttl;
 use crate::base::config::Topology;
-use crate::base::types::{AccountId, Ballot, NodeId, ShardId, Time, TxnId};
+use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Time, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::calls::NumberedRequest;
 use crate::calls::failure::Failure;
@@ -59,6 +60,7 @@ use coordinator_failure::Orphan;
 use failover::Stopwatch;
 use requests::UnknownRequests;
 use reset::EarlierBanks;
+use unknown::{CommittedKeys, UnknownTransfer};
 use waiting::{DiskSpeed, Wait};
 
 pub(crate) use servers::RunServers;
@@ -82,6 +84,8 @@ pub struct RunOptions {
     pub apply_reshard: bool,
     /// Another client of this process uses the bank all the time.
     pub has_background_load: bool,
+    /// The bank begins with this run, and no other client learns its addresses.
+    pub is_private_bank: bool,
     /// Show a progress bar during long sets.
     pub progress: bool,
 }
@@ -89,13 +93,6 @@ pub struct RunOptions {
 /// Starts the servers or connects to them. With `--reset-each-set`, it is called again for each
 /// set.
 pub type Factory = Box<dyn Fn() -> Result<Box<dyn Fleet>, CommandError>>;
-
-/// A transfer that was reported as unknown, and whose outcome may still arrive.
-struct UnknownTransfer {
-    set: Option<u64>,
-    n: usize,
-    command: SetCommand,
-}
 
 /// A set in progress.
 struct SetRun<'a> {
@@ -160,6 +157,9 @@ pub struct Runner {
     needs_catch_up: bool,
     /// The transfers of sets whose outcome is unknown, by their tags.
     unknown_transfers: BTreeMap<u64, UnknownTransfer>,
+    /// The outcomes of the retries of unknown transfers, if they have failed, by the same tags.
+    failed_retries: BTreeMap<u64, RowOutcome>,
+    committed_keys: CommittedKeys,
     /// The late outcomes that no report has shown yet, by their tags, and so in the order of rows.
     resolved: VecMap<u64, Resolved>,
     unknown_requests: UnknownRequests,
@@ -200,6 +200,8 @@ impl Runner {
             reshards: None,
             needs_catch_up: true,
             unknown_transfers: BTreeMap::new(),
+            failed_retries: BTreeMap::new(),
+            committed_keys: CommittedKeys::default(),
             resolved: VecMap::new(),
             unknown_requests: UnknownRequests::default(),
             figures: Performance::default(),
@@ -242,11 +244,6 @@ impl Runner {
     /// How tables write the accounts and balances of this run.
     pub(crate) fn notation(&self) -> Notation {
         Notation { letters: self.letters, has_node_lines: self.options.reset_each_set }
-    }
-
-    /// Whether the outcome of a transaction is still unknown.
-    pub(crate) fn has_unknown(&self) -> bool {
-        !self.unknown_transfers.is_empty() || self.earlier.has_unknown || self.unknown_requests.has_open()
     }
 
     /// Runs a set of a file, on a new bank if each set has its own.
@@ -331,6 +328,7 @@ impl Runner {
         let SetRun { results, mut performance, bar, .. } = run;
         bar.finish_and_clear();
         self.barrier(false)?;
+        self.resolve_failed_retries();
 
         for row in &results {
             performance.count_row(row);
@@ -380,16 +378,6 @@ impl Runner {
             0 => self.run_misled(run, self.misled_by(&rows[0].command)),
             count => self.run_rows(count, run).map(drop),
         }
-    }
-
-    /// Returns the outcomes that have become known since the last call, and counts them.
-    pub(crate) fn take_resolved(&mut self) -> Vec<Resolved> {
-        let mut all = std::mem::take(&mut self.earlier.resolved);
-        for late in std::mem::take(&mut self.resolved).into_values() {
-            self.figures.resolve(&late, &self.shards_of(&late.command).unwrap_or_default());
-            all.push(late);
-        }
-        all
     }
 
     /// Chooses the server of each cluster that the coordinator should contact first, and tells the
@@ -504,21 +492,12 @@ impl Runner {
         let rows = &mut run.results[from..];
         loop {
             match self.next_update()? {
-                CoordinatorUpdate::RowAnswered { tag, outcome, latency, retries } => {
+                CoordinatorUpdate::RowAnswered { tag, outcome, unsent, latency, retries } => {
                     let row = &mut rows[(tag - first_tag) as usize];
                     row.latency = latency;
                     row.retries = retries;
                     row.outcome = outcome_of(&outcome);
-                    match row.outcome {
-                        RowOutcome::Unknown if row.command.is_write() => {
-                            let command = row.command.clone();
-                            self.unknown_transfers.insert(tag, UnknownTransfer { set, n: row.n, command });
-                        }
-                        RowOutcome::Committed if row.command.key().is_some() => {
-                            self.resolve_duplicates(&row.command)
-                        }
-                        _ => {}
-                    }
+                    self.note_answer(tag, set, row, unsent);
                     run.bar.inc(1);
                 }
                 CoordinatorUpdate::RowsDone(measurements) => {
@@ -529,52 +508,6 @@ impl Runner {
                 CoordinatorUpdate::Resolved { tag, outcome } => self.resolve(tag, outcome),
             }
         }
-    }
-
-    /// Resolves as committed the unknown rows that have the same idempotency key and transfers as a
-    /// row that has just committed.
-    fn resolve_duplicates(&mut self, committed: &SetCommand) {
-        let same = self.unknown_transfers.iter().filter(|(_, unknown)| unknown.command == *committed);
-        let same: Vec<u64> = same.map(|(tag, _)| *tag).collect();
-        for tag in same {
-            self.resolve_row(tag, RowOutcome::Committed);
-        }
-    }
-
-    /// Records the late outcome of the row or request with this tag.
-    fn resolve(&mut self, tag: u64, outcome: Outcome) {
-        match (self.unknown_transfers.get(&tag), outcome) {
-            (None, outcome) => self.unknown_requests.resolve(tag, &outcome),
-            (Some(_), Outcome::Write(WriteOutcome::Committed)) => {
-                self.resolve_row(tag, RowOutcome::Committed)
-            }
-            (Some(_), Outcome::Write(WriteOutcome::Aborted(reason))) => {
-                self.resolve_row(tag, RowOutcome::Aborted(reason))
-            }
-            (Some(_), Outcome::Write(WriteOutcome::Unknown)) => {}
-            (Some(unknown), other) => {
-                log::error!("{:?} ended as {other:?}, which is not an outcome", unknown.command);
-                self.unknown_transfers.remove(&tag);
-            }
-        }
-    }
-
-    /// Records the outcome of a row, if that was reported as unknown.
-    fn resolve_row(&mut self, tag: u64, outcome: RowOutcome) {
-        let Some(unknown) = self.unknown_transfers.remove(&tag) else { return };
-        if let Some(tracing) = &mut self.tracing {
-            tracing.resolve(tag, outcome);
-        }
-        let scope = self.scope_of(&unknown.command);
-        let late = Resolved {
-            set: unknown.set,
-            n: unknown.n,
-            command: unknown.command,
-            scope,
-            outcome,
-            is_of_earlier_bank: false,
-        };
-        self.resolved.insert(tag, late);
     }
 
     /// Executes an operation that is not a row, and waits for its answer.
@@ -596,9 +529,27 @@ impl Runner {
     pub fn history(&mut self, account: AccountId) -> Result<Result<Statement, String>, CommandError> {
         Ok(match self.execute_op(Op::History(account, MAX_HISTORY))? {
             Outcome::Read(ReadOutcome::History(statement)) => Ok(statement),
-            Outcome::Unserved(Unserved::Refused(reason)) => Err(reason.to_string()),
+            Outcome::Unserved(Unserved::Refused(reason)) => {
+                Err(format!("{reason}: {}", self.explain_refused_read(account, reason)))
+            }
             _ => Err(Failure::Unsupported.to_string()),
         })
+    }
+
+    /// Returns the cause and the remedy of a read of `account` that was refused for `reason`.
+    fn explain_refused_read(&mut self, account: AccountId, reason: Reason) -> String {
+        let name = self.letters.account(account);
+        match reason {
+            Reason::LockContention => format!(
+                "a transfer in doubt has locked account {name}, so its history is not final; `locks` shows \
+                 that transfer, and `log` the committed ones"
+            ),
+            Reason::NoQuorum => format!(
+                "no majority serves account {name}; `status` shows why, and `log` what each server has stored"
+            ),
+            Reason::UnknownAccount => format!("the accounts are 1 to {}", self.servers.count_accounts()),
+            _ => Failure::Aborted(reason).to_string(),
+        }
     }
 
     /// Waits until servers that were just started or reconnected have applied everything that their

@@ -390,6 +390,14 @@ impl ServerWork {
 }
 
 impl SetReport {
+    /// Returns the rows that have committed on the set's bank, whether at once or late.
+    pub(crate) fn committed(&self) -> impl DoubleEndedIterator<Item = &SetCommand> {
+        let late = self.resolved.iter().filter(|late| !late.is_of_earlier_bank);
+        let late = late.map(|late| (&late.command, late.outcome));
+        let rows = self.results.iter().map(|row| (&row.command, row.outcome));
+        late.chain(rows).filter(|(_, outcome)| *outcome == RowOutcome::Committed).map(|(row, _)| row)
+    }
+
     /// The state of a server at the end of the set. A server that is not listed is taken as live.
     pub(crate) fn state_of(&self, server: NodeId) -> ServerState {
         let row = self.performance.servers.iter().find(|row| row.server == server);

@@ -14,11 +14,13 @@ pub(super) struct UnknownRequests {
     open: VecMap<u64, Op>,
     /// The operations whose outcome has arrived but has not been reported yet.
     late: Vec<(Op, Outcome)>,
+    /// Whether a request has used a key of numbered accounts, which a row may use too.
+    pub has_used_numbered_key: bool,
 }
 
 impl UnknownRequests {
-    pub(super) fn has_open(&self) -> bool {
-        !self.open.is_empty()
+    pub(super) fn open(&self) -> usize {
+        self.open.len()
     }
 
     /// Records a late outcome, if `tag` belongs to one of the open operations.
@@ -38,6 +40,8 @@ impl Runner {
     pub(crate) fn request(&mut self, op: &Op) -> Result<Outcome, CommandError> {
         self.catch_up()?;
         self.is_bank_used = true;
+        self.unknown_requests.has_used_numbered_key |= op.numbered_key().is_some();
+
         // The operation is sent as a row, because only rows have tags, and a tag distinguishes a
         // late outcome from the answer to a later operation.
         let tag = self.next_tag;

@@ -1,5 +1,6 @@
 //! Begins a set on a new bank, and keeps the figures of the earlier banks apart from its own.
 
+use super::unknown::{CommittedKeys, UnknownTransfer};
 use super::{RunServers, Runner, start_coordinator};
 use crate::base::types::NodeId;
 use crate::base::vec_map::VecMap;
@@ -30,8 +31,8 @@ pub(super) struct EarlierBanks {
     elections: Vec<(Option<u64>, Vec<ElectionReport>)>,
     /// The late outcomes that `performance` counts, and that no report has shown yet.
     pub resolved: Vec<Resolved>,
-    /// Whether an outcome was still unknown when its bank ended.
-    pub has_unknown: bool,
+    /// The rows that were still unknown when their banks ended.
+    pub unknown: Vec<UnknownTransfer>,
 }
 
 impl Runner {
@@ -76,7 +77,7 @@ impl Runner {
         }
         let resolved = self.take_resolved().into_iter();
         self.earlier.resolved = resolved.map(|late| Resolved { is_of_earlier_bank: true, ..late }).collect();
-        self.earlier.has_unknown |= !std::mem::take(&mut self.unknown_transfers).is_empty();
+        self.earlier.unknown.extend(std::mem::take(&mut self.unknown_transfers).into_values());
         Ok(())
     }
 
@@ -90,6 +91,7 @@ impl Runner {
         for row in old.server_rows() {
             self.earlier.metrics.entry(row.server).or_default().add_work(&row.metrics);
         }
+        self.committed_keys = CommittedKeys::default();
         self.orphans.clear();
         self.old_leaders.clear();
         self.leaders.clear();

@@ -11,6 +11,7 @@ mod reports;
 mod reshard;
 mod stories;
 mod tour;
+mod unknown;
 mod warnings;
 
 use serde_json::json;
@@ -90,18 +91,6 @@ files! {
     shape_header: "shape-header.csv",
     #[cfg_attr(feature = "full", test)]
     shape_tabs: "shape-tabs.tsv",
-}
-
-/// The transfer was not made before, so the second row makes it, and both have this outcome.
-#[cfg_attr(feature = "full", test)]
-fn a_repeated_key_settles_an_unknown_row() {
-    let dir = temp();
-    let text = "1,\"(100, 1501, 3) KEY rent\",\"[S1, S2, S3, S4]\"\n2,\"(100, 1501, 3) KEY rent\",\"[S1, S2, S3, S4, S5, S6]\"\n";
-    let path = put(dir.path(), "rent.csv", text);
-    let sets = run(&["run", &path, "--json"]).with_code(0).sets();
-    let outcomes =
-        [&sets[0]["results"], &sets[1]["results"], &sets[1]["resolved"]].map(|rows| &rows[0]["outcome"]);
-    assert_eq!(outcomes, ["unknown", "committed", "committed"]);
 }
 
 /// Compares a random file with the model. To reproduce a failure, run `bank run` on the file with
@@ -296,6 +285,7 @@ fn an_interrupt_stops_cleanly() {
     running.interrupt();
     let ran = running.finish().with_code(130);
     assert!(ran.out.lines().count() < 19_999, "it was not interrupted");
+    assert!(ran.err.ends_with("interrupted\n"), "{}", ran.err);
     let left = std::fs::read_dir(dir.path()).expect("a directory").count();
     assert_eq!(left, 1, "only the set file is left of it");
 }

@@ -10,6 +10,7 @@
 //! | `SYNC_MS` | The duration of each sync. |
 //! | `SYNC_LOCK` | A file. All processes that name it share a drive that does one sync at a time. |
 //! | `SYNC_SWITCH` | A file. Syncs are slow only while it exists. |
+//! | `SYNC_DIR` | A name, such as `S1`. Only syncs inside a directory with that name are slow. |
 //! | `SYNC_LOG` | A file. It gets a line for each file and name that a sync makes durable. |
 
 use std::env::{var, var_os};
@@ -39,6 +40,12 @@ extern "C" fn fsync(descriptor: i32) -> i32 {
     }
     if var_os("SYNC_SWITCH").is_some_and(|switch| !Path::new(&switch).exists()) {
         return 0;
+    }
+    if let Some(name) = var_os("SYNC_DIR") {
+        let path = fs::read_link(format!("/proc/self/fd/{descriptor}")).unwrap_or_default();
+        if !path.iter().any(|part| part == name) {
+            return 0;
+        }
     }
     // The process may be out of descriptors, which must not fail its sync.
     let drive = var_os("SYNC_LOCK").and_then(|path| File::create(path).ok());

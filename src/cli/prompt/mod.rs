@@ -217,11 +217,12 @@ impl PromptSession<'_> {
         Ok(stack([orphans, rows, page, requests::late_outcomes(self.runner)]))
     }
 
-    /// Formats late outcomes that belong to no set's report, and adds their accounts to `db`.
+    /// Formats late outcomes that belong to no set's report, and adds them to the last report.
     fn describe_resolved(&mut self, resolved: &[Resolved]) -> Result<String, CommandError> {
         if let Some(last) = &mut self.last {
             let accounts = resolved.iter().flat_map(|late| late.command.accounts());
             last.modified.extend(self.runner.servers.balances(accounts)?);
+            last.resolved.extend_from_slice(resolved);
         }
         Ok(tables::resolved(resolved, self.runner.letters))
     }

@@ -125,7 +125,7 @@ impl Front {
             Reason::StorageFull if reads::can_read_key(&txn, links) => {
                 self.reads.queue_key_check(now, tag, txn, RefusalCause::StorageFull)
             }
-            _ => out.answer(tag, txn.outcome_if_unsent(why)),
+            _ => out.answer_unsent(tag, txn.outcome_if_unsent(why), why),
         }
     }
 

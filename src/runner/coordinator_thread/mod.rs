@@ -12,7 +12,7 @@ use crossbeam::channel::{Receiver, Sender, TryRecvError, unbounded};
 pub use self::crash::PlannedCrash;
 use self::reporter::Reporter;
 use crate::base::clock::until;
-use crate::base::types::{NodeId, ShardId, Time, TxnId};
+use crate::base::types::{NodeId, Reason, ShardId, Time, TxnId};
 use crate::coordinator::{
     Coordinator, Input, Op, OpAnswer, Outcome, Output, PipelineId, PipelineMode, Retries, WriteOutcome,
 };
@@ -80,6 +80,8 @@ pub enum CoordinatorUpdate {
     RowAnswered {
         tag: u64,
         outcome: Outcome,
+        /// See [`OpAnswer::unsent`].
+        unsent: Option<Reason>,
         latency: Option<Duration>,
         retries: Retries,
     },
@@ -308,7 +310,13 @@ impl CoordinatorLoop {
         if std::mem::take(&mut batch.left) > 0 {
             let outcome = Outcome::Write(WriteOutcome::Unknown);
             let retries = Retries::default();
-            self.emit(CoordinatorUpdate::RowAnswered { tag: crash.tag, outcome, latency: None, retries });
+            self.emit(CoordinatorUpdate::RowAnswered {
+                tag: crash.tag,
+                outcome,
+                unsent: None,
+                latency: None,
+                retries,
+            });
         }
         self.finish_batch();
     }
@@ -319,10 +327,7 @@ impl CoordinatorLoop {
         if let Some(&TaggedOp { tag, op: Op::Transfer(_) }) = row {
             // This answer goes first, so whatever the fences show arrives as a late outcome.
             let outcome = WriteOutcome::Unknown.into();
-            out.answers.insert(
-                0,
-                OpAnswer { tag, outcome, first_sent: None, retries: Retries::default(), scope: None },
-            );
+            out.answers.insert(0, OpAnswer::new(tag, outcome, None));
             self.io.coordinator.step(now, Input::GiveUp([tag].into()), out);
         }
         self.io.coordinator.step(now, Input::EndAssumptions, out);
@@ -440,7 +445,7 @@ impl CoordinatorLoop {
         }
     }
 
-    fn answer(&mut self, now: Time, OpAnswer { tag, outcome, first_sent, retries, .. }: OpAnswer) {
+    fn answer(&mut self, now: Time, OpAnswer { tag, outcome, unsent, first_sent, retries, .. }: OpAnswer) {
         if tag >= FIRST_OP_TAG {
             self.emit(CoordinatorUpdate::Op(outcome));
             return;
@@ -466,7 +471,7 @@ impl CoordinatorLoop {
             batch.last_done = now;
             batch.measurements.latency.record(latency);
         }
-        self.emit(CoordinatorUpdate::RowAnswered { tag, outcome, latency, retries });
+        self.emit(CoordinatorUpdate::RowAnswered { tag, outcome, unsent, latency, retries });
     }
 
     fn finish_batch(&mut self) {

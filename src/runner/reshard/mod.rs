@@ -16,7 +16,7 @@ use crate::base::config::Move;
 use crate::base::types::NodeId;
 use crate::runner::report::{ElectionReport, ServerChange, ServerState, SetReport};
 use crate::terminal::exit::{CommandError, Exit};
-use crate::terminal::print::{self, layout::count};
+use crate::terminal::print::layout::count;
 pub use plan::ReshardPlan;
 
 /// The error message for servers that the runner has not started.
@@ -43,17 +43,8 @@ struct ServerRoles {
     elections: Vec<ElectionReport>,
 }
 
-/// Makes sure that the user who gets `error` also learns the `fate` of the accounts. A run that is
-/// interrupted ends without printing its error, so that case is printed here.
-fn with_fate(error: CommandError, fate: &str) -> CommandError {
-    if error.exit == Exit::Interrupted {
-        print::note(format_args!("interrupted: {fate}"));
-    }
-    error.about(fate)
-}
-
 fn before_any_move(error: CommandError) -> CommandError {
-    with_fate(error, "no account has moved")
+    error.about("no account has moved")
 }
 
 impl Runner {
@@ -109,7 +100,7 @@ impl Runner {
             Ok(_) => format!("the accounts have moved ({})", count(moves.len() as u64, "move")),
             Err(error) => error.message.clone(),
         };
-        let resumed = self.resume(roles).map_err(|error| with_fate(error, &fate));
+        let resumed = self.resume(roles).map_err(|error| error.about(&fate));
 
         let earlier = match replaced {
             Ok(earlier) => earlier,

@@ -13,7 +13,7 @@ use super::traffic::{Objection, Traffic};
 
 use crate::base::config::{AccountMap, Move};
 use crate::base::types::{AccountId, ShardId};
-use crate::runner::report::{RowOutcome, SetReport};
+use crate::runner::report::SetReport;
 use crate::set_file::{Action, SetCommand};
 use crate::terminal::print::layout::{WIDTH, cluster, count, fold, joined, stack};
 
@@ -42,18 +42,17 @@ impl ReshardPlan {
         accounts: u64,
         is_interrupted: &dyn Fn() -> bool,
     ) -> Option<ReshardPlan> {
-        let committed = report.results.iter().filter(|row| row.outcome == RowOutcome::Committed);
         // Rows with the same idempotency key move money only once, and `hold` and `void` move none.
         let mut keys = BTreeSet::new();
-        let moves = committed.filter(|row| {
-            let SetCommand::Keyed(keyed) = &row.command else { return true };
+        let moves = report.committed().filter(|row| {
+            let SetCommand::Keyed(keyed) = row else { return true };
             match &keyed.action {
                 Action::Pay(transfers) => keys.insert((transfers[0].from, &keyed.key)),
                 Action::Post(transfer) => keys.insert((transfer.from, &keyed.key)),
                 Action::Hold { .. } | Action::Void(_) => false,
             }
         });
-        let transfers = moves.flat_map(|row| row.command.transfers()).map(|t| (t.from, t.to));
+        let transfers = moves.flat_map(SetCommand::transfers).map(|t| (t.from, t.to));
         ReshardPlan::new(map, accounts, &Vec::from_iter(transfers), is_interrupted)
     }
 

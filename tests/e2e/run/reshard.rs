@@ -184,10 +184,7 @@ fn ctrl_c_says_whether_accounts_have_moved() {
         let said = interrupted(&kept, command);
         assert!(kept.join(old_bank).exists(), "{said}");
         // The signal may take so long that the command ends first.
-        assert!(
-            said.contains("interrupted: the accounts have moved") || said.contains(usual_answer),
-            "{said}"
-        );
+        assert!(said.contains("error: the accounts have moved") || said.contains(usual_answer), "{said}");
     }
 
     let disk = dir.path().join("disk");

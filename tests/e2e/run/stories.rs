@@ -1,13 +1,13 @@
 //! P7: a set file or a dialogue tells one story at any pace.
 //!
 //! A seed generates a *story*: sets and typed commands that mix partitions, failures, crashes and
-//! dying coordinators with transfers. The story is played at several paces, and all of them must
-//! give the same outcomes and leaders. At one pace no timeout ever expires, so a command that waits
-//! for one does not end.
+//! dying coordinators with transfers and their retries. The story is played at several paces, and
+//! all of them must give the same outcomes and leaders. At one pace no timeout ever expires, so a
+//! command that waits for one does not end. At another, one server has a slow disk.
 //!
 //! `STORIES=0..200 cargo test --test e2e stories::` plays those seeds, with longer pauses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,10 +38,14 @@ enum Pace {
     Pausing(Duration),
     /// Like `Pausing`, with timeouts so short that a pause outlasts all of them.
     Impatient(Duration),
+    /// Like `Pausing`, and each sync of the story's slow server takes as long as a pause. That
+    /// needs Linux.
+    SlowServer(Duration),
 }
 
 struct Story {
     servers: u64,
+    slow_server: String,
     resets_each_set: bool,
     file: String,
     /// The commands, where `pause` is a pause. After each `total`, all servers have met.
@@ -51,18 +55,19 @@ struct Story {
 impl Story {
     fn typed(servers: u64, commands: &str) -> Story {
         let dialogue = commands.split("; ").map(String::from).collect();
-        Story { servers, resets_each_set: false, file: "1,(1)\n".into(), dialogue }
+        Story { servers, slow_server: "S1".into(), resets_each_set: false, file: "1,(1)\n".into(), dialogue }
     }
 
     fn describe(&self) -> String {
         let reset = if self.resets_each_set { ", a new bank for each set" } else { "" };
-        format!("{} servers{reset}\n{}{}", self.servers, self.file, self.dialogue.join("; "))
+        let Story { servers, slow_server, file, dialogue, .. } = self;
+        format!("{servers} servers, {slow_server} may be slow{reset}\n{file}{}", dialogue.join("; "))
     }
 
     fn timeouts(&self, pace: Pace) -> Option<&'static str> {
         let has_recovery = self.describe().contains("CF");
         match pace {
-            Pace::Hasty | Pace::Pausing(_) => None,
+            Pace::Hasty | Pace::Pausing(_) | Pace::SlowServer(_) => None,
             // A shard that recovers a transfer doubts a silent leader after an election timeout.
             Pace::WithoutTimeouts if has_recovery => {
                 Some("read_timeout_ms = 3600000\nunreachable_timeout_ms = 3600000")
@@ -85,6 +90,11 @@ impl Story {
         command.args(["--servers", &servers, "--accounts", &accounts]).stdin(Stdio::piped());
         command.args(self.resets_each_set.then_some("--reset-each-set"));
         command.envs(self.timeouts(pace).map(|timeouts| ("BANK_TEST_TIMEOUTS", timeouts)));
+        #[cfg(linux_calls)]
+        if let Pace::SlowServer(sync) = pace {
+            command = crate::slow_disk::with_syncs_of(sync.as_millis() as u64, command);
+            command.env("SYNC_DIR", &self.slow_server);
+        }
         let mut running = Running::start(command);
 
         let mut said = Vec::new();
@@ -93,7 +103,7 @@ impl Story {
                 _ if line != "pause" => running.type_in(&format!("{line}\n")),
                 Pace::Hasty | Pace::WithoutTimeouts => {}
                 // The pause is the input of this test, and waits for nothing.
-                Pace::Pausing(pause) | Pace::Impatient(pause) => {
+                Pace::Pausing(pause) | Pace::Impatient(pause) | Pace::SlowServer(pause) => {
                     running.type_in(&format!("{MARKER}\n"));
                     said.extend(
                         std::iter::from_fn(|| running.line()).take_while(|line| !line.starts_with("clear")),
@@ -109,10 +119,8 @@ impl Story {
         // A story may try to disconnect a server that has crashed.
         said.retain(|line| !line.contains("is not running"));
         let context = format!("{pace:?}, {}\n{}\n{}", self.describe(), said.join("\n"), ran.err);
-        let is_unknown_key = |line: &String| line.contains(" KEY ") && line.contains("┆ unknown");
-        let has_unknown_key = ran.code == Some(3) && said.iter().any(is_unknown_key);
         assert!(
-            (ran.code == Some(0) || has_unknown_key) && !context.to_lowercase().contains("error"),
+            ran.code == Some(0) && !context.to_lowercase().contains("error"),
             "{:?}, {context}",
             ran.code
         );
@@ -128,6 +136,7 @@ impl Story {
     fn check_fates(&self, outcomes: &[String]) -> Result<(), String> {
         let mut unknown = Vec::new();
         let mut balances = BTreeMap::new();
+        let mut paid_keys = BTreeSet::new();
         let mut has_met = false;
         for line in outcomes {
             if line == TOTAL && !unknown.is_empty() {
@@ -147,12 +156,17 @@ impl Story {
                 }
             };
 
-            // Only a retry resolves a row with a key. Here it is unknown only if nothing was sent.
-            let (row, has_key) = row.split_once(" KEY").map_or((row, false), |(row, _)| (row, true));
-            let words = row.split(['(', ')', ',', ' ']).filter(|word| !word.is_empty());
+            let (transfers, key) = row.split_once(" KEY").map_or((row, None), |(row, key)| (row, Some(key)));
+            let words = transfers.split(['(', ')', ',', ' ']).filter(|word| !word.is_empty());
             match words.map(str::parse).collect::<Result<Vec<i64>, _>>().unwrap_or_default()[..] {
-                [_, _, _, ..] if outcome == "unknown" && !has_key => unknown.push(row),
+                [_, _, _, ..] if outcome == "unknown" => unknown.push(row),
+                [_, _, _, ..] if key.is_some_and(|key| paid_keys.contains(key)) => {
+                    if outcome != "committed" && !self.resets_each_set {
+                        return Err(format!("{row} has paid, but its retry is {outcome}"));
+                    }
+                }
                 ref numbers if outcome == "committed" => {
+                    paid_keys.extend(key);
                     for &[from, to, amount] in numbers.as_chunks().0 {
                         *balances.entry(from).or_insert(10) -= amount;
                         *balances.entry(to).or_insert(10) += amount;
@@ -212,6 +226,8 @@ struct Teller {
     servers: u64,
     recoveries_left: u32,
     keys: u32,
+    /// The transfers with keys so far, for retries.
+    keyed_rows: Vec<String>,
 }
 
 impl Teller {
@@ -253,7 +269,7 @@ impl Teller {
     fn row(&mut self) -> String {
         let payer = self.cluster();
         let payee = self.cluster();
-        match self.rng.below(28) {
+        match self.rng.below(32) {
             0..=5 => self.partition(),
             6 => "heal".into(),
             7 | 8 => format!("F({})", self.server()),
@@ -266,11 +282,16 @@ impl Teller {
                 format!("{word} {}", self.transfer(payer, (payer + 1) % CLUSTERS))
             }
             14 => format!("{} {}", self.transfer(payer, payee), self.transfer(payee, payer)),
-            15 => {
-                self.keys += 1;
-                format!("{} KEY k{}", self.transfer(payer, payee), self.keys)
+            15 => format!("({}, {}, 1)", self.account(payer), CLUSTERS * SHARD_ACCOUNTS + 1),
+            16..=19 if !self.keyed_rows.is_empty() => {
+                self.keyed_rows[self.rng.below(self.keyed_rows.len() as u64) as usize].clone()
             }
-            16 => format!("({}, {}, 1)", self.account(payer), CLUSTERS * SHARD_ACCOUNTS + 1),
+            16..=22 => {
+                self.keys += 1;
+                let row = format!("{} KEY k{}", self.transfer(payer, payee), self.keys);
+                self.keyed_rows.push(row.clone());
+                row
+            }
             _ => self.transfer(payer, payee),
         }
     }
@@ -296,6 +317,7 @@ impl Teller {
         match self.rng.below(10) {
             0 => format!("crash {}", self.server()),
             1 | 2 => "pause".into(),
+            3 => "status".into(),
             _ => self.row(),
         }
     }
@@ -317,7 +339,7 @@ fn generate(seed: u64) -> Story {
     let servers = if rng.below(3) == 0 { 5 } else { 3 };
     let resets_each_set = seed.is_multiple_of(3) && rng.below(3) == 0;
     let recoveries_left = rng.below(3) as u32;
-    let mut teller = Teller { rng, servers, recoveries_left, keys: 0 };
+    let mut teller = Teller { rng, servers, recoveries_left, keys: 0, keyed_rows: Vec::new() };
     let all = format!("[{}]", Vec::from_iter((1..=CLUSTERS * servers).map(|s| format!("S{s}"))).join(", "));
 
     let mut file = String::new();
@@ -342,7 +364,7 @@ fn generate(seed: u64) -> Story {
     for account in (2..=CLUSTERS * SHARD_ACCOUNTS).filter(|account| (account - 1) % SHARD_ACCOUNTS < 3) {
         file += &format!(",({account})\n");
     }
-    Story { servers, resets_each_set, file, dialogue }
+    Story { servers, slow_server: teller.server(), resets_each_set, file, dialogue }
 }
 
 fn quick_paces() -> Vec<Pace> {
@@ -374,9 +396,20 @@ fn generated_stories_end_alike_at_any_pace() {
     let Ok(seeds) = std::env::var("STORIES") else { return play_seeds(0..3, &quick_paces()) };
     let (first, end) = seeds.split_once("..").expect("STORIES is a range, such as 0..200");
     let [first, end] = [first, end].map(|seed| seed.parse().expect("a seed"));
-    let more =
-        [Pace::Hasty, Pace::Pausing(Duration::from_millis(350)), Pace::Pausing(Duration::from_millis(1600))];
+    let more = [
+        Pace::Hasty,
+        Pace::SlowServer(Duration::from_millis(350)),
+        Pace::Pausing(Duration::from_millis(1600)),
+    ];
     play_seeds(first..end, &[&quick_paces()[..], &more].concat());
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_leader_with_a_slow_disk_leads_in_the_status_and_lets_accounts_move() {
+    let file = "1,\"(1, 6, 1)\"\n,\"(1, 6, 1)\"\n,\"(1, 6, 1)\"\n2,(6)\n".into();
+    let story = Story { file, ..Story::typed(3, "next; status; reshard --apply; next") };
+    let outcomes = story.outcomes(&[Pace::Hasty, Pace::SlowServer(Duration::from_millis(350))]);
+    assert_eq!(outcomes.last().expect("outcomes"), "1 | (6) | — | balance 13");
 }
 
 /// Plays typed commands, and returns the fates of their unknown rows.
