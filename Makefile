@@ -38,7 +38,15 @@ export MALLOC_CONF ?= thp:always,metadata_thp:always
 QUICK := --config .cargo/quick.toml --profile quick
 # The optimised build with all tests. Those whose names begin with interop_ need other programs.
 FULL := --profile long --features full
-TARGET_DIR := $(abspath $(or $(CARGO_TARGET_DIR),target))
+
+# Every path goes to the shell through one of these. Unquoted, `rm -rf` would remove `bank` for a checkout in `bank copy`.
+quoted = '$(subst ','\'',$(1))'
+# A path from the user may begin with ~/, or have its own quotes.
+user_path = $(if $(filter '% "%,$(firstword $(1))),$(1),$(call quoted,$(if $(filter ~/%,$(firstword $(1))),$(subst ^~,$(HOME),^$(1)),$(1))))
+
+# `abspath` would take a path with a space for two.
+TARGET_DIR := $(or $(value CARGO_TARGET_DIR),target)
+TARGET_DIR := $(if $(filter /%,$(firstword $(TARGET_DIR))),,$(CURDIR)/)$(TARGET_DIR)
 
 TARGETS := help run test test-interop test-long long-loads long-searches check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy pictures perf clean-perf
 .PHONY: $(TARGETS)
@@ -64,7 +72,6 @@ endif
 VARIABLES := FILE TESTSET ARGS FAST PID PERF_BANK PERF_ARGS PERF_NAMED PERF_HTTP PERF_SECONDS PERF_DIR BANK \
 	BANK_% CARGO% RUST% CC PATH TMPDIR NO_COLOR MALLOC_CONF
 
-quoted = '$(subst ','\'',$(1))'
 is_file = $(shell test -e $(call quoted,$(1)) && test ! -d $(call quoted,$(1)) && echo yes)
 on_command_line = $(findstring command line,$(origin $(1)))
 
@@ -130,7 +137,7 @@ help:
 	@echo 'make mutants          run each planted bug against the check that must catch it     MUTANT=   MUTANT_ARGS="--seeds 0..2000 --jobs N"'
 	@echo 'make mutation         run cargo-mutants on sample k of n     SHARD=k/n   SIM_SEEDS=$(SIM_SEEDS)'
 	@echo 'make mutation-report  summarize the finished samples by module'
-	@echo 'make bench            measure throughput, latencies, start times and 50 million transfers; writes a page with plots     REPORT=$(REPORT)'
+	@echo 'make bench            measure throughput, latencies, start times and 50 million transfers; writes a page with plots     REPORT='$(call user_path,$(REPORT))
 	@echo 'make bench-peers      run the same transfers on PostgreSQL, etcd, TigerBeetle and the bank     TIGERBEETLE=FILE  PEERS_ARGS="--only SYSTEMS --pairs 5 --json FILE"'
 	@echo 'make deploy           check the files in data/deploy: systemd unit, Dockerfile, Compose and Kubernetes'
 	@echo 'make pictures         make the pictures of the README from a running bank, and the plots of the figures; needs chromium'
@@ -156,11 +163,11 @@ test:
 # must fire. Only a build of all tests includes the examples, which some of them run.
 test-interop: export PATH := $(TARGET_DIR)/tools:$(PATH)
 test-interop:
-	-tests/support/install-programs $(TARGET_DIR)/tools
+	-tests/support/install-programs $(call quoted,$(TARGET_DIR)/tools)
 	$(CARGO) test $(FULL) --no-run
-	rm -rf $(TARGET_DIR)/tmp/alerts
+	rm -rf $(call quoted,$(TARGET_DIR)/tmp/alerts)
 	$(call threads,2) $(CARGO) test $(FULL) --no-fail-fast --test core --test e2e -- ::interop_ health::; \
-		tests=$$?; promtool test rules $(TARGET_DIR)/tmp/alerts/*.yaml && exit $$tests
+		tests=$$?; promtool test rules $(call quoted,$(TARGET_DIR)/tmp/alerts)/*.yaml && exit $$tests
 
 # The loads come last, so that a failure that may not repeat stands at the end of the output.
 test-long: long-searches long-loads
@@ -187,13 +194,13 @@ pictures:
 	$(CARGO) bench $(FULL) --bench pictures
 
 bench:
-	$(CARGO) run --release --bin bank -- bench --clusters 3 --accounts 1000000 --cross 0.1 --seconds 3 --floor --report $(REPORT)
+	$(CARGO) run --release --bin bank -- bench --clusters 3 --accounts 1000000 --cross 0.1 --seconds 3 --floor --report $(call user_path,$(REPORT))
 	$(CARGO) bench --bench measure -- restart
 	$(CARGO) bench --bench measure -- endurance
 
 # The script leaves out missing programs, and says how to install them. -B avoids bytecode files among the sources.
 bench-peers:
-	@CARGO='$(CARGO)' python3 -B benches/peers $(PEERS_ARGS)
+	@CARGO=$(call quoted,$(CARGO)) python3 -B benches/peers $(PEERS_ARGS)
 
 sim:
 	$(CARGO) run --release --bin bank -- sim --seeds $(SEEDS)
@@ -224,12 +231,12 @@ mutants:
 	tests/mutants/run.sh $(MUTANT_ARGS) $(MUTANT)
 
 mutation:
-	@CARGO='$(CARGO)' SIM_SEEDS=$(SIM_SEEDS) .ci/mutation '$(SHARD)' $(MUTATION_DIR)
+	@CARGO=$(call quoted,$(CARGO)) SIM_SEEDS=$(SIM_SEEDS) .ci/mutation '$(SHARD)' $(call user_path,$(MUTATION_DIR))
 
 mutation-report:
-	@.ci/mutation-report $(MUTATION_DIR)
+	@.ci/mutation-report $(call user_path,$(MUTATION_DIR))
 
-perf: PROFILE = CARGO='$(CARGO)' benches/perf.sh $(PERF_DIR)
+perf: PROFILE = CARGO=$(call quoted,$(CARGO)) benches/perf.sh $(call user_path,$(PERF_DIR))
 perf:
 ifneq ($(strip $(SOURCES)),)
 	@$(PROFILE) run $(SET_FILE) $(ARGS)
@@ -243,4 +250,4 @@ else
 endif
 
 clean-perf:
-	rm -rf $(PERF_DIR)
+	rm -rf $(call user_path,$(PERF_DIR))

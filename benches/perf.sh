@@ -59,7 +59,7 @@ try_recording() {
     local status=0
     perf record "$@" -o "$dir/trial.data" -- true 2>&1 || status=$?
     rm -f "$dir/trial.data"
-    return $status
+    return "$status"
 }
 
 # choose_options FREQUENCY [OPTION OF perf record...]
@@ -70,7 +70,7 @@ choose_options() {
     [[ $bank != */quick/bank* ]] || stacks=fp
     # Without -N, perf would keep a copy of every build in the home directory.
     options=(-N -e cpu-clock -F "$@")
-    if try_recording "${options[@]}" --call-graph $stacks >/dev/null; then
+    if try_recording "${options[@]}" --call-graph "$stacks" >/dev/null; then
         options+=(--call-graph "$stacks")
     elif said=$(try_recording "${options[@]}"); then
         has_stacks=
@@ -178,7 +178,7 @@ details() {
     } >>"$lists"
     printf '%-13s %s\n' 'Full lists:' "$(shown "$lists")"
     [ -z "$has_stacks" ] ||
-        printf '%-13s %s\n' 'Call graphs:' "perf report -i $(shown "$data") --no-inline --sort comm,symbol -g graph,0.05"
+        printf '%-13s %s\n' 'Call graphs:' "perf report -i $(printf %q "$(shown "$data")") --no-inline --sort comm,symbol -g graph,0.05"
 }
 
 # Prints the page with the flamegraphs of all loads.

@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 
 use shardpaxosbank::internal::bench::stepped::SteppedBank;
 use shardpaxosbank::internal::bench::{Interface, UserLoad};
+use shardpaxosbank::internal::operate::configuration::quoted;
 
 const ACCOUNTS: u64 = 10_000;
 const USERS: u64 = 5_000;
@@ -85,7 +86,7 @@ pub fn run(only: &str) {
     });
     print_table("instructions", 0, &loads, &Vec::from_iter(counts.iter().map(|one| &one.instructions)));
     print_table("allocations", 2, &loads, &Vec::from_iter(counts.iter().map(|one| &one.allocations)));
-    println!("`callgrind_annotate {}/LOAD.callgrind` ranks the functions of a load.", dir.display());
+    println!("`callgrind_annotate {}/LOAD.callgrind` ranks the functions of a load.", quoted(dir));
 }
 
 /// Runs one load. Callgrind begins to count after the warm-up, which it would slow down tenfold.

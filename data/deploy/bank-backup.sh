@@ -85,7 +85,7 @@ release=$(bank --version)
 checks_all=
 if [ -e "$dir/latest/backup.json" ]; then
     if [ "$(cat "$dir/release" 2>/dev/null)" != "$release" ] || [ -n "$(find "$dir/latest/backup.json" -newer "$dir/release")" ]; then
-        keep "$dir/before-upgrade" "$now" $keep_upgrades
+        keep "$dir/before-upgrade" "$now" "$keep_upgrades"
         echo "kept the last backup of the earlier release as $dir/before-upgrade/$now"
         echo "$release" >"$dir/release"
         checks_all=yes

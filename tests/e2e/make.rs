@@ -1,8 +1,8 @@
-//! How `make run` and `make perf` find their set file. Scripts that print their arguments stand in
-//! for cargo and for the profiler.
+//! How `make run` and `make perf` find their set file, and how all targets pass paths on. Scripts
+//! that print their arguments stand in for cargo and for other programs.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -123,6 +123,68 @@ fn other_targets_and_variables_are_no_files() {
     assert_runs(checkout.make(&["perf", "PID=7", "PERF_SECONDS=3"]), "[attach][7][3]");
     let mistyped = checkout.make(&["run", "FATS=1"]).with_code(0);
     assert!(mistyped.out.contains(TOUR) && mistyped.err.contains("no variable FATS"), "{mistyped:?}");
+}
+
+/// All that the Makefile starts. Even `rm` only prints its arguments, because a path that was split
+/// may name anything.
+const PROGRAMS: [&str; 11] = [
+    "stubs/cargo",
+    "stubs/promtool",
+    "stubs/python3",
+    "stubs/rm",
+    ".ci/mutation",
+    ".ci/mutation-report",
+    "benches/perf.sh",
+    "data/deploy/check.sh",
+    "tests/mutants/run.sh",
+    "tests/support/count-tests",
+    "tests/support/install-programs",
+];
+
+/// Runs every target in a folder of this name, and returns the arguments of all programs.
+fn arguments_of_all_targets(folder: &str, variables: &[&str]) -> Vec<String> {
+    let scratch = Checkout::new();
+    let dir = scratch.0.path().join(folder);
+    for program in PROGRAMS.map(|program| dir.join(program)) {
+        fs::create_dir_all(program.parent().expect("a folder")).expect("a folder");
+        symlink(scratch.0.path().join("benches/perf.sh"), program).expect("a link");
+    }
+    let makefile = include_str!("../../Makefile");
+    put(&dir, "Makefile", makefile);
+
+    let targets = makefile.lines().find_map(|line| line.strip_prefix("TARGETS := ")).expect("the targets");
+    let path = format!("stubs:{}", std::env::var("PATH").expect("a PATH"));
+    let mut arguments = Vec::new();
+    for target in targets.split(' ').filter(|target| *target != "help") {
+        let words = [&["--silent", "-C", folder, target], variables].concat();
+        let out = scratch.make_with(&[("PATH", &path), ("CARGO", "cargo")], &words).with_code(0).out;
+        arguments.extend(out.split(['[', ']']).map(String::from));
+    }
+    arguments
+}
+
+#[test]
+fn no_target_splits_the_path_of_the_checkout() {
+    for folder in ["bank copy", "bank's  $copy (1) & #2"] {
+        let arguments = arguments_of_all_targets(folder, &[]);
+        let paths = Vec::from_iter(arguments.iter().filter(|word| word.contains("copy")));
+
+        assert!(paths.iter().any(|path| path.ends_with("/target/tmp/alerts")), "{arguments:?}");
+        for path in paths {
+            assert!(path.starts_with('/') && path.contains(&format!("/{folder}/target/")), "{path}");
+        }
+    }
+}
+
+#[test]
+fn no_target_splits_a_path_that_the_user_names() {
+    for variable in ["CARGO_TARGET_DIR", "PERF_DIR", "MUTATION_DIR", "REPORT"] {
+        let arguments = arguments_of_all_targets("bank", &[&format!("{variable}=my own  files")]);
+        let paths = Vec::from_iter(arguments.iter().filter(|word| word.contains("files")));
+
+        assert!(!paths.is_empty(), "{variable} is not used");
+        assert!(paths.iter().all(|path| path.contains("my own  files")), "{variable}: {paths:?}");
+    }
 }
 
 #[test]

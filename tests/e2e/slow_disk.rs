@@ -16,7 +16,10 @@ static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| preloadable("slow_syncs"));
 
 /// Compiles a file of `tests/support` to a library for `LD_PRELOAD`.
 pub fn preloadable(name: &str) -> PathBuf {
-    let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.so"));
+    // The space is there because a checkout may have one.
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("preloaded libraries");
+    std::fs::create_dir_all(&dir).expect("a directory");
+    let library = dir.join(format!("{name}.so"));
     let draft = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let draft = draft.path().join("draft.so");
     let source = format!("{}/tests/support/{name}.rs", env!("CARGO_MANIFEST_DIR"));
@@ -28,8 +31,18 @@ pub fn preloadable(name: &str) -> PathBuf {
     library
 }
 
+/// `LD_PRELOAD` splits at spaces, so it gets only the name of the library.
+pub fn preload(library: &Path, command: &mut Command) {
+    let mut dirs = vec![library.parent().expect("a directory").to_path_buf()];
+    dirs.extend(std::env::var_os("LD_LIBRARY_PATH").iter().flat_map(std::env::split_paths));
+
+    command.env("LD_LIBRARY_PATH", std::env::join_paths(dirs).expect("a path without a colon"));
+    command.env("LD_PRELOAD", library.file_name().expect("a file"));
+}
+
 pub fn with_syncs_of(ms: u64, mut command: Command) -> Command {
-    command.env("LD_PRELOAD", &*LIBRARY).env("SYNC_MS", ms.to_string());
+    preload(&LIBRARY, &mut command);
+    command.env("SYNC_MS", ms.to_string());
     command.env_remove("SYNC_LOCK").env_remove("BANK_TEST_FLUSHES");
     command
 }

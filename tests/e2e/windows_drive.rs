@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 
-use crate::slow_disk::preloadable;
+use crate::slow_disk::{preload, preloadable};
 use crate::support::local::Stops;
 use crate::support::ports::base_port;
 use crate::support::{Running, bank, data, put, temp};
@@ -16,10 +16,8 @@ fn nothing_is_open_while_it_is_renamed() {
     let typed = put(dir.path(), "typed", "next\nreshard --apply\ncrash S2\nrestart S2 --rejoin\n");
     let output = |line: &str| {
         let mut command = bank(&line.split(' ').collect::<Vec<_>>());
-        command
-            .current_dir(dir.path())
-            .env("LD_PRELOAD", &library)
-            .stdin(File::open(&typed).expect("a file"));
+        preload(&library, &mut command);
+        command.current_dir(dir.path()).stdin(File::open(&typed).expect("a file"));
         Running::start(command).finish().with_code(0).out
     };
 

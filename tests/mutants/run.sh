@@ -107,9 +107,9 @@ export -f check_of run shows_failure judge judge_healthy
 status=0
 printf '%s\n' "${names[@]}" | xargs -P "$jobs" -L 1 bash -c 'judge "$@"' bash || status=1
 checks | xargs -P "$jobs" -L 1 bash -c 'judge_healthy "$@"' bash || status=1
-if [ $status = 0 ]; then
+if [ "$status" = 0 ]; then
     echo "all ${#names[@]} planted bugs were caught, after $SECONDS s"
 else
     echo "error: see the lines in capitals above, and their logs in $scratch/logs" >&2
 fi
-exit $status
+exit "$status"

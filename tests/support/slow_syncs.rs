@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! rustc --edition 2024 --crate-type cdylib tests/support/slow_syncs.rs -o target/slow_syncs.so
-//! LD_PRELOAD=$PWD/target/slow_syncs.so SYNC_MS=30 SYNC_LOCK=target/drive make run
+//! export LD_LIBRARY_PATH="$PWD/target"
+//! LD_PRELOAD=slow_syncs.so SYNC_MS=30 SYNC_LOCK=target/drive make run
 //! ```
 //!
 //! | variable | meaning |

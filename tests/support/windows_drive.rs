@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! rustc --edition 2024 --crate-type cdylib tests/support/windows_drive.rs -o target/drive.so
-//! LD_PRELOAD=$PWD/target/drive.so make run
+//! LD_LIBRARY_PATH="$PWD/target" LD_PRELOAD=drive.so make run
 //! ```
 
 use std::ffi::{CStr, OsStr, c_char, c_int};

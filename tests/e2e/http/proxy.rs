@@ -39,8 +39,9 @@ impl Proxied {
         let mut site = fs::read_to_string(data("deploy/nginx.conf"))
             .expect("the configuration")
             .replace("listen 443", &format!("listen 127.0.0.1:{port}"))
-            .replace("/etc/nginx/bank/public.", &certificate(&all, "S1."))
-            .replace("/etc/nginx/bank/ca.crt", &certificate(&all, "ca.crt"));
+            // nginx finds these beside its configuration, whose path may have spaces.
+            .replace("/etc/nginx/bank/public.", "certificates/S1.")
+            .replace("/etc/nginx/bank/ca.crt", "certificates/ca.crt");
         for server in 1..=3 {
             site = site.replace(&format!("127.0.0.1:710{server}"), &all.client_address(server));
         }
@@ -155,7 +156,7 @@ fn interop_nginx_passes_every_request_on_unchanged() {
 
     // `head` ends the stream, which it can do only if nginx holds no event back.
     let follow = format!(
-        "curl -sN --noproxy '*' --resolve {resolve} --cacert {authority} -u shop:kä:se -H 'Accept: text/event-stream' \
+        "curl -sN --noproxy '*' --resolve {resolve} --cacert '{authority}' -u shop:kä:se -H 'Accept: text/event-stream' \
          https://{NAME}:{port}/v1/journal | head -n 1"
     );
     assert!(tool("sh", &["-c", &follow]).starts_with("id: "));
