@@ -99,7 +99,7 @@ pub enum User {
     Add {
         #[command(flatten)]
         config: ConfigFlag,
-        /// Up to 64 lower-case letters, digits, - and _.
+        /// Up to 64 lower-case letters, digits, - and _. Not ca, and not like a server, such as s1.
         name: String,
         /// read: see balances and transfers. transfer: move money too. operator: send admin
         /// commands to servers too.

@@ -12,7 +12,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::base::os::durable;
 use crate::net::security::certificate::{
-    AUTHORITY, Certificate, CertificateSubject, GENERATION, dns_name, files, read_chain, read_secret,
+    AUTHORITY, Certificate, CertificateSubject, GENERATION, dns_name, files_to_change, read_chain,
+    read_secret,
 };
 use crate::net::security::error::{SecurityError, invalid, io_error};
 use crate::net::security::files::{PUBLIC, SECRET, write};
@@ -89,7 +90,7 @@ impl Authority {
     ///
     /// # Errors
     ///
-    /// A host name is invalid, or a file cannot be written.
+    /// A host name is invalid, or a file is another's or cannot be written.
     pub fn issue(&self, dir: &Path, wanted: &Certificate) -> Result<(), SecurityError> {
         let Certificate { subject, hosts, generation, expires, .. } = wanted;
         let mut names: Vec<String> = hosts.clone();
@@ -98,7 +99,7 @@ impl Authority {
             names.retain(|name| *name != own);
             names.insert(0, own);
         }
-        let [certificate_file, key_file] = files(dir, subject);
+        let [certificate_file, key_file] = files_to_change(dir, subject)?;
         let mut params = CertificateParams::new(names).map_err(|e| invalid(&certificate_file, e))?;
         params.distinguished_name.push(DnType::CommonName, subject.to_string());
         if let Some(generation) = generation {

@@ -11,6 +11,7 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use super::error::{SecurityError, invalid, io_error};
 use super::files::OTHERS;
+use super::users::server_named_like;
 use crate::base::types::NodeId;
 
 /// The file with the certificate of the bank's authority.
@@ -46,6 +47,43 @@ pub(crate) fn dns_name(server: NodeId) -> String {
 /// Returns the paths of the certificate and of the key of a server or user.
 pub(crate) fn files(dir: &Path, subject: &CertificateSubject) -> [PathBuf; 2] {
     ["crt", "key"].map(|kind| dir.join(format!("{subject}.{kind}")))
+}
+
+/// Like [`files`], for a caller that replaces or removes them.
+///
+/// # Errors
+///
+/// They may be another's. On a volume that ignores case, the server `S1` shares its files with a
+/// user `s1` that an earlier release has added.
+pub(crate) fn files_to_change(
+    dir: &Path,
+    subject: &CertificateSubject,
+) -> Result<[PathBuf; 2], SecurityError> {
+    let paths = files(dir, subject);
+    let holder = read(&paths[0]).ok().map(|found| found.subject);
+
+    let remedy = match (subject, &holder) {
+        (CertificateSubject::User(name), _) => {
+            // A server's key stays even if its certificate is missing or damaged.
+            let is_taken = holder.as_ref() != Some(subject) && paths.iter().any(|path| path.exists());
+            server_named_like(name).filter(|_| is_taken).map(|server| {
+                format!("may be a file of the server {server}, if this volume ignores case; add the user under another name")
+            })
+        }
+        (CertificateSubject::Server(server), Some(CertificateSubject::User(name))) => {
+            (server_named_like(name) == Some(*server)).then(|| {
+                format!(
+                    "belongs to the user {name}, because this volume ignores case; add that user under another name, \
+                     and run `bank user remove {name}`"
+                )
+            })
+        }
+        (CertificateSubject::Server(_), _) => None,
+    };
+    match remedy {
+        Some(remedy) => Err(invalid(&paths[0], remedy)),
+        None => Ok(paths),
+    }
 }
 
 /// Fails if `path` is known not to exist. A file in an unreadable directory passes, because it may

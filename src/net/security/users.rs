@@ -17,7 +17,7 @@ use super::error::{SecurityError, invalid};
 use super::files::{SECRET, write};
 use super::history::{self, UserHistory};
 use super::names::NamePatterns;
-use crate::base::types::{AccountId, named_enum};
+use crate::base::types::{AccountId, NodeId, named_enum};
 use crate::ledger::Account;
 
 pub(crate) const FILE: &str = "users.toml";
@@ -38,6 +38,10 @@ pub enum UserError {
     Name(String),
     #[error("a user cannot be called \"ca\", because the authority's files have this name")]
     ReservedName,
+    #[error(
+        "a new user cannot be called {0:?}: on a volume that ignores case, its files would be those of the server {1}; choose another name"
+    )]
+    ServerName(String, NodeId),
     #[error("{0:?} is no role; there are read, transfer and operator")]
     Role(String),
     #[error("{0:?} is no account or range; a list of accounts looks like \"1-1000, 2001\"")]
@@ -338,12 +342,13 @@ impl Users {
     }
 }
 
-/// Validates the name of a new user, which is also used in file names.
+/// Validates the name of a user, which is also used in file names. Two such names never differ only
+/// in case or in their Unicode form.
 ///
 /// # Errors
 ///
 /// The name is empty, too long, or `ca`, or has other characters than lowercase letters, digits,
-/// `-` and `_`. It therefore cannot equal the name of a server, such as `S1`.
+/// `-` and `_`.
 pub(crate) fn check_name(name: &str) -> Result<(), UserError> {
     let is_plain =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_');
@@ -351,6 +356,26 @@ pub(crate) fn check_name(name: &str) -> Result<(), UserError> {
         return Err(UserError::Name(name.into()));
     }
     if name == "ca" { Err(UserError::ReservedName) } else { Ok(()) }
+}
+
+/// Validates the name of a new user. Earlier releases accepted names such as `s1`, so
+/// [`check_name`] still does.
+///
+/// # Errors
+///
+/// The name is invalid, or differs only in case from that of a present or future server.
+pub(crate) fn check_new_name(name: &str) -> Result<(), UserError> {
+    check_name(name)?;
+    match server_named_like(name) {
+        Some(server) => Err(UserError::ServerName(name.into(), server)),
+        None => Ok(()),
+    }
+}
+
+/// Returns the server whose name is `name`, if case is ignored.
+pub(super) fn server_named_like(name: &str) -> Option<NodeId> {
+    let server = NodeId(name.get(1..)?.parse().ok()?);
+    (server.0 > 0 && server.to_string().eq_ignore_ascii_case(name)).then_some(server)
 }
 
 /// Hashes a password with a new salt.
@@ -445,5 +470,15 @@ mod tests {
             assert!(check_name(name).is_err(), "{name}");
         }
         assert!(check_name("shop-1_a").is_ok());
+    }
+
+    #[test]
+    fn a_name_like_a_servers_is_refused_only_for_a_new_user() {
+        for name in ["s1", "s10", "s65535"] {
+            assert!(check_new_name(name).is_err() && check_name(name).is_ok(), "{name}");
+        }
+        for name in ["s", "s0", "s01", "s1a", "s-1", "t1", "s65536"] {
+            assert_eq!(check_new_name(name), Ok(()));
+        }
     }
 }

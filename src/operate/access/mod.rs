@@ -22,7 +22,7 @@ use crate::client::cluster_config::{self, ClusterConfig};
 use crate::net::security::certificate::{self, AUTHORITY, Certificate, CertificateSubject};
 use crate::net::security::names::NamePatterns;
 use crate::net::security::users::{
-    self, AccountRanges, PASSWORD_BYTES, User, UserRole, Users, check_name, hash_password,
+    self, AccountRanges, PASSWORD_BYTES, User, UserRole, Users, check_name, check_new_name, hash_password,
 };
 use crate::net::security::{self, OPERATOR, SecretsLock};
 use crate::operate::configuration::advise_start;
@@ -113,7 +113,11 @@ impl SecuredBank {
     }
 
     fn remove_certificate(&self, name: &str) {
-        for file in certificate::files(&self.dir, &CertificateSubject::User(name.into())) {
+        // Files that may be a server's stay.
+        let subject = CertificateSubject::User(name.into());
+        let Ok(files) = certificate::files_to_change(&self.dir, &subject) else { return };
+
+        for file in files {
             // A user who logs in with a password has no such files.
             let _ = durable::remove(&file);
         }
@@ -232,7 +236,10 @@ pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Re
         // A user who has only a password can get a certificate as well.
         chosen.extend(users.by_name.keys().cloned().map(CertificateSubject::User));
         let find = |name: &String| {
-            let found = chosen.iter().find(|subject| subject.to_string().eq_ignore_ascii_case(name));
+            // `s1` means the server only if there is no such user.
+            let exact = chosen.iter().find(|subject| subject.to_string() == *name);
+            let found = exact
+                .or_else(|| chosen.iter().find(|subject| subject.to_string().eq_ignore_ascii_case(name)));
             let unknown = || format!("{name}: has no certificate in {}", bank.dir.display());
             found.cloned().ok_or_else(|| CommandError::usage(unknown()))
         };
@@ -413,6 +420,10 @@ pub fn add_user(path: &Path, new: NewUser, scope: ChangeScope) -> Result<String,
     };
     let mut change = UsersChange::begin(&bank, scope)?;
     let before = change.users.by_name.get(&name).cloned();
+    if before.is_none() {
+        check_new_name(&name).map_err(CommandError::usage)?;
+    }
+
     let generation = before.as_ref().map_or(Some(User::new_generation()), |user| user.generation.clone());
     let user = User {
         password: password.or_else(|| before.as_ref()?.password.clone()),

@@ -246,9 +246,19 @@ fn default_configuration(
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        if entry.path().is_file() {
-            durable::copy(&entry.path(), &to.join(entry.file_name()))?;
+        if !entry.path().is_file() {
+            continue;
         }
+
+        let copy = to.join(entry.file_name());
+        if copy.exists() {
+            let name = entry.file_name();
+            return Err(io::Error::other(format!(
+                "{} differs only in case from another file, and the new volume ignores case; restore to another volume",
+                name.display()
+            )));
+        }
+        durable::copy(&entry.path(), &copy)?;
     }
     Ok(())
 }

@@ -168,6 +168,70 @@ fn further_names_of_servers_survive_a_renewal() {
     assert!(command(&all, "cert renew --host bank:7101").with_code(2).err.contains("without a port"));
 }
 
+/// A bank with certificates, and no servers running.
+fn certified() -> Processes {
+    let all = Processes::builder().tls("required").prepare();
+    command(&all, "cert create").with_code(0);
+    all
+}
+
+/// Adds a user without a certificate, under a name that only earlier releases accept.
+fn add_old_user(all: &Processes, name: &str) {
+    let file = secret(all, "users.toml");
+    let users = fs::read_to_string(&file).expect("the users");
+    fs::write(file, format!("{users}\n[{name}]\nrole = \"read\"\n")).expect("the users");
+}
+
+/// Makes files appear under a second name, as a volume that ignores case does.
+fn also_named(all: &Processes, name: &str, second_name: &str) {
+    for kind in ["crt", "key"] {
+        let [file, second] = [name, second_name].map(|name| secret(all, &format!("{name}.{kind}")));
+        if !second.exists() {
+            fs::hard_link(file, second).expect("a link");
+        }
+    }
+}
+
+#[test]
+fn a_new_user_named_like_a_server_is_refused() {
+    let all = certified();
+    for name in ["s1", "s40"] {
+        let refusal = command(&all, &format!("user add {name} --role read --offline")).with_code(2).err;
+        assert!(refusal.contains(&format!("the server {}", name.to_uppercase())), "{refusal}");
+    }
+}
+
+#[test]
+fn an_old_user_named_like_a_server_leaves_its_key_alone() {
+    let all = certified();
+    add_old_user(&all, "s2");
+    also_named(&all, "S2", "s2");
+    let key = || fs::read(secret(&all, "s2.key")).expect("the key of S2");
+    let before = key();
+
+    for words in ["cert renew s2", "user add s2 --role transfer --offline"] {
+        let refusal = command(&all, words).with_code(2).err;
+        assert!(refusal.contains("a file of the server S2"), "{refusal}");
+    }
+    command(&all, "user remove s2 --offline").with_code(0);
+    assert_eq!(key(), before);
+}
+
+#[test]
+fn an_old_user_keeps_its_key_when_a_server_gets_its_name() {
+    let all = certified();
+    add_old_user(&all, "s4");
+    command(&all, "user add s4 --role transfer --offline").with_code(0);
+    command(&all, "cert renew s4").with_code(0);
+    also_named(&all, "s4", "S4");
+
+    let refusal = command(&all, "add C2 --config-only").with_code(2).err;
+    assert!(refusal.contains("belongs to the user s4"), "{refusal}");
+
+    command(&all, "user remove s4 --offline").with_code(0);
+    assert!(!secret(&all, "s4.key").exists());
+}
+
 /// Runs the commands of `bank` with which each file begins.
 #[test]
 fn deployed_servers_have_the_names_that_their_clients_use() {
