@@ -135,6 +135,8 @@ pub struct FileDisk {
     /// The directory, kept open because syncs must work even if the process has run out of file
     /// descriptors.
     open: Option<Arc<File>>,
+    /// Whether this is part of a backup, which may be on a file system that cannot sync directories.
+    is_backup: bool,
     syncs: Arc<AtomicU64>,
     buffer: direct::Buffer,
     /// Removed files that are still open. A file system frees a file when its last handle closes,
@@ -208,12 +210,18 @@ impl FileDisk {
         Ok(FileDisk { lock, open, ..FileDisk::open_read_only(dir) })
     }
 
+    /// Like [`FileDisk::open`], for a directory of a backup.
+    pub(crate) fn open_backup(dir: impl Into<PathBuf>) -> io::Result<FileDisk> {
+        Ok(FileDisk { is_backup: true, ..FileDisk::open(dir)? })
+    }
+
     /// Opens a directory for reading only, even while a server uses it.
     pub fn open_read_only(dir: impl Into<PathBuf>) -> FileDisk {
         FileDisk {
             dir: dir.into(),
             lock: None,
             open: None,
+            is_backup: false,
             syncs: Arc::default(),
             buffer: direct::Buffer::default(),
             removed: Arc::default(),
@@ -252,6 +260,14 @@ impl FileDisk {
 /// Adds the path to an error, because the operating system's text has none.
 fn with_path(path: &Path, e: io::Error) -> io::Error {
     io::Error::new(e.kind(), format!("{}: {e}", path.display()))
+}
+
+fn explain_unsupported_sync(e: io::Error) -> io::Error {
+    if !flush::is_unsupported(&e) {
+        return e;
+    }
+    let remedy = "this file system cannot sync a directory, so keep a server's data on a local disk";
+    io::Error::new(e.kind(), format!("{e}; {remedy}"))
 }
 
 /// Converts the error for running out of file descriptors into one that is handled like a full
@@ -343,8 +359,9 @@ impl Disk for FileDisk {
 
     fn sync_dir(&self) -> io::Result<()> {
         self.check_writable()?;
-        let synced = self.open.as_ref().map_or(Ok(()), |open| flush::all(open));
-        synced.map_err(|e| with_path(&self.dir, e))?;
+        let sync = if self.is_backup { flush::where_supported } else { flush::all };
+        let synced = self.open.as_deref().map_or(Ok(()), sync);
+        synced.map_err(|e| with_path(&self.dir, explain_unsupported_sync(e)))?;
         self.syncs.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }

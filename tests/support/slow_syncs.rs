@@ -13,6 +13,7 @@
 //! | `SYNC_SWITCH` | A file. Syncs are slow only while it exists. |
 //! | `SYNC_DIR` | A name, such as `S1`. Only syncs inside a directory with that name are slow. |
 //! | `SYNC_LOG` | A file. It gets a line for each file and name that a sync makes durable. |
+//! | `SYNC_SHARED` | A directory. It and those below it refuse syncs, like VirtualBox's shared folders. |
 
 use std::env::{var, var_os};
 use std::fs::{self, File};
@@ -34,8 +35,24 @@ fn log_sync(descriptor: i32, log: &Path) -> io::Result<()> {
     File::options().append(true).create(true).open(log)?.write_all(lines.as_bytes())
 }
 
+const EINVAL: i32 = 22;
+
+unsafe extern "C" {
+    fn __errno_location() -> *mut i32;
+}
+
+fn is_shared_folder(descriptor: i32) -> bool {
+    let Some(shared) = var_os("SYNC_SHARED").and_then(|dir| fs::canonicalize(dir).ok()) else { return false };
+    fs::read_link(format!("/proc/self/fd/{descriptor}")).is_ok_and(|path| path.starts_with(shared) && path.is_dir())
+}
+
 #[unsafe(no_mangle)]
 extern "C" fn fsync(descriptor: i32) -> i32 {
+    if is_shared_folder(descriptor) {
+        // SAFETY: this is the address of the thread's `errno`.
+        unsafe { *__errno_location() = EINVAL };
+        return -1;
+    }
     if let Some(log) = var_os("SYNC_LOG") {
         log_sync(descriptor, log.as_ref()).expect("a writable log");
     }

@@ -1,8 +1,8 @@
 //! Writes the files and directories of commands, so that they survive a power failure (W7).
 //!
 //! That takes two syncs: one for a file's content, and one for its name in the directory. Every
-//! function here returns after both. Servers write through `wal::Disk` instead, which lets many
-//! changes share a sync.
+//! function here returns after both, unless the file system cannot sync directories. Servers write
+//! through `wal::Disk` instead, which insists on both, and lets many changes share a sync.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
@@ -102,7 +102,7 @@ fn sync_name(path: &Path) -> io::Result<()> {
     match File::open(dirs::parent(path)) {
         // A user may write to a directory without the right to read it, and then cannot sync it.
         Err(e) if e.kind() == ErrorKind::PermissionDenied => Ok(()),
-        dir => flush::all(&dir?),
+        dir => flush::where_supported(&dir?),
     }
 }
 

@@ -31,9 +31,24 @@ pub(crate) fn all(file: &File) -> io::Result<()> {
     if is_skipped() { Ok(()) } else { file.sync_all() }
 }
 
-/// Like [`all`], for the file or directory at `path`.
+/// Like [`all`], but accepts a directory that its file system cannot sync, as in VirtualBox's shared
+/// folders. That is good enough for everything but a server's data.
+pub(crate) fn where_supported(file: &File) -> io::Result<()> {
+    match all(file) {
+        Err(e) if is_unsupported(&e) && file.metadata()?.is_dir() => Ok(()),
+        synced => synced,
+    }
+}
+
+/// Like [`where_supported`], for the file or directory at `path`.
 pub(crate) fn path(path: &Path) -> io::Result<()> {
-    all(&File::open(path)?)
+    where_supported(&File::open(path)?)
+}
+
+/// Whether a sync has failed because the file system does not offer it, and not because of a fault.
+pub(crate) fn is_unsupported(error: &io::Error) -> bool {
+    let codes = [libc::EINVAL, libc::ENOSYS, libc::ENOTSUP, libc::EOPNOTSUPP];
+    error.raw_os_error().is_some_and(|code| codes.contains(&code))
 }
 
 /// Writes out what any program has left in the page cache for the file system of `dir`. A build

@@ -214,7 +214,7 @@ impl VerifiedJournal {
         Ok(())
     }
 
-    /// Writes the journal, and then the events in `following`, to each of `dirs`.
+    /// Writes the journal, and then the events in `following`, to the directories of servers.
     pub(super) fn write_to(&mut self, dirs: &[PathBuf], following: &[u8]) -> Result<(), CommandError> {
         let open = |dir: &PathBuf| {
             let files = FileDisk::open(dir).and_then(|disk| Files::open(disk, JOURNAL_FILE_BYTES));
@@ -244,7 +244,9 @@ impl VerifiedJournal {
             return Ok(());
         }
         let dir = journal_dir(backup, shard);
-        self.write_to(std::slice::from_ref(&dir), &[])?;
+        let files = FileDisk::open_backup(&dir).and_then(|disk| Files::open(disk, JOURNAL_FILE_BYTES));
+        self.write(&mut [files.or_failure(cannot_be("written", &dir))?], &[])?;
+
         // Remove the lock file, so that nobody copies it into the directory of a server.
         let lock = dir.join(FileDisk::LOCK);
         fs::remove_file(&lock).or_failure(cannot_be("removed", &lock))

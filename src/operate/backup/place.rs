@@ -57,7 +57,7 @@ impl BackupDir {
             return Err(CommandError::usage(what).about(dir.display()));
         }
         durable::create_private_dirs(dir).or_usage(cannot_be("made", dir))?;
-        let lock = FileDisk::open(dir).map_err(|e| match e.kind() {
+        let lock = FileDisk::open_backup(dir).map_err(|e| match e.kind() {
             io::ErrorKind::ResourceBusy => {
                 CommandError::usage("another backup is being written there; wait until it has finished")
                     .about(dir.display())

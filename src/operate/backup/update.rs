@@ -24,7 +24,7 @@ pub(super) struct JournalFileUpdate {
 impl JournalFileUpdate {
     pub(super) fn begin(old: &Path, new: &Path) -> io::Result<JournalFileUpdate> {
         let old_disk = FileDisk::open_read_only(old);
-        let new_disk = FileDisk::open(new)?;
+        let new_disk = FileDisk::open_backup(new)?;
         let old = Files::open(old_disk.clone(), JOURNAL_FILE_BYTES).ok();
         let new = Files::open(new_disk.clone(), JOURNAL_FILE_BYTES)?;
         Ok(JournalFileUpdate {
