@@ -8,6 +8,7 @@ pub(crate) mod glob;
 pub(crate) mod hash;
 pub(crate) mod os;
 pub(crate) mod prefetch;
+pub(crate) mod shell;
 pub(crate) mod tagged;
 pub mod types;
 pub(crate) mod varint;

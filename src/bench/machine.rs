@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use serde::Serialize;
 
-use crate::operate::configuration::shell_word;
+use crate::base::shell::shell_word;
 use crate::terminal::print::layout::count;
 
 use crate::base::os;

@@ -3,6 +3,7 @@
 //! A hint matches the current state of the bank: a suggested transfer commits, and a suggested
 //! failure leaves every cluster a majority, in whichever order the hints of one list are typed.
 
+use crate::base::shell::shell_word;
 use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::cli::build;
 use crate::runner::Runner;
@@ -91,7 +92,7 @@ pub(super) fn in_shell() -> String {
     ];
     let mut parts = vec![what_next(&hints)];
     if program != "bank" {
-        parts.push(format!("Here, `bank` is {}", print::escape_hidden(&program)));
+        parts.push(format!("Here, `bank` is {}", shell_word(&program)));
     }
     stack(parts)
 }

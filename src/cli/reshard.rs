@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::base::config::Move;
+use crate::base::shell::quoted;
 use crate::operate::backup::write_resharded;
 use crate::runner::Runner;
 use crate::runner::report::SetReport;
@@ -80,6 +81,6 @@ pub(super) fn earlier_logs(runner: &Runner) -> String {
         return String::new();
     }
     let intro = "A reshard began the logs anew. Their earlier part stays in the data directory:";
-    let commands = dirs.iter().map(|dir| format!("  bank log {}", dir.display()));
+    let commands = dirs.iter().map(|dir| format!("  bank log {}", quoted(dir)));
     stack([fold(intro), stack(commands)])
 }

@@ -60,7 +60,8 @@ impl Endpoints {
     pub(crate) fn redis_cli(&self) -> String {
         match self.client.host() {
             "127.0.0.1" => format!("redis-cli -p {}", self.client.port()),
-            host => format!("redis-cli -h {host} -p {}", self.client.port()),
+            // A shell would take the brackets of an IPv6 address for a pattern.
+            host => format!("redis-cli -h {} -p {}", host.trim_matches(['[', ']']), self.client.port()),
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+pub use crate::base::shell::quoted;
 use crate::client::cluster_config::{self, ClusterConfig};
 use crate::node::health::poll;
 use crate::runner::cluster::refuse_interrupted;
@@ -28,21 +29,6 @@ pub fn locate(path: PathBuf) -> PathBuf {
 pub(crate) fn argument(config: &Path) -> String {
     let dir = config.parent().filter(|dir| config.ends_with(DEFAULT) && !dir.as_os_str().is_empty());
     quoted(dir.unwrap_or(config))
-}
-
-/// Quotes a path as one shell word that cannot be mistaken for a flag.
-pub fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    shell_word(if text.starts_with('-') { format!("./{text}") } else { text })
-}
-
-/// Quotes a text as one shell word, if it needs quotes.
-pub(crate) fn shell_word(text: impl Into<String>) -> String {
-    let text = text.into();
-    match !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-+,:@=%".contains(c)) {
-        true => text,
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }
 
 /// Reads and checks a configuration file and, with TLS, the certificate files. If the configuration
@@ -90,6 +76,7 @@ pub(crate) fn check_clusters(context: &Context, path: &Path) -> Result<(), Comma
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::shell::shell_word;
 
     #[test]
     fn advice_can_be_pasted_into_a_shell() {

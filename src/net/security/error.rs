@@ -8,6 +8,7 @@ use x509_parser::error::X509Error;
 
 use super::certificate::CertificateSubject;
 use super::explain;
+use crate::base::shell::quoted;
 
 /// Why a certificate, a key or the list of users cannot be used. A message about a file names it.
 #[derive(Debug, thiserror::Error)]
@@ -16,7 +17,7 @@ pub enum SecurityError {
     Io { path: PathBuf, done: &'static str, source: io::Error },
     #[error("{path}: there is none; {remedy}")]
     Missing { path: PathBuf, remedy: &'static str },
-    #[error("{0}: every user of this machine can read it; `chmod 600 {0}` keeps it secret")]
+    #[error("{0}: every user of this machine can read it; `chmod 600 {word}` keeps it secret", word = quoted(.0))]
     Exposed(PathBuf),
     #[error("{path}: {why}")]
     Invalid { path: PathBuf, why: String },

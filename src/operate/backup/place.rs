@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use super::manifest::MANIFEST;
 use super::target::{LOST_AND_FOUND, PARTIAL, seal};
 use crate::base::os::{dirs, durable, flush};
+use crate::base::shell::quoted;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::wal::{Disk, FileDisk, RealFile};
 
@@ -46,7 +47,7 @@ impl BackupDir {
             if e.kind() == io::ErrorKind::PermissionDenied {
                 let remedy = format!(
                     "if another user made the last backup, give it to this one with `chown -R USER {}`",
-                    dir.display()
+                    quoted(dir)
                 );
                 return Err(CommandError::usage(format!("{e}; {remedy}")));
             }

@@ -14,8 +14,8 @@ use super::ignored::is_unsettled;
 use super::layout::{Column, SkippedRows};
 use super::mistake::{Culprit, ImportMistake, Occurrences};
 use super::reading::RowParser;
+use crate::base::shell::shell_word;
 use crate::ledger::{Account, Date};
-use crate::operate::configuration::shell_word;
 use crate::operate::csv::CsvRow;
 use crate::terminal::print::layout::count;
 

@@ -8,7 +8,7 @@ use super::layout::{Column, CsvLayout, SkippedRows};
 use super::reading::RowParser;
 use super::survey::sign_of_direction;
 use super::table::CsvHeader;
-use crate::operate::configuration::shell_word;
+use crate::base::shell::shell_word;
 use crate::operate::csv::CsvRow;
 use crate::set_file::cell::excerpt;
 use crate::set_file::text::plain;

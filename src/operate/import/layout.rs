@@ -3,9 +3,9 @@
 use std::str::FromStr;
 
 use super::date::DateOrder;
+use crate::base::shell::shell_word;
 use crate::base::types::named_enum;
 use crate::ledger::Account;
-use crate::operate::configuration::shell_word;
 use crate::terminal::print::layout::joined;
 
 /// The maximum for `--decimals`. With more, not even one major unit would be a valid amount.

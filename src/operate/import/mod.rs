@@ -54,10 +54,11 @@ use std::time::Duration;
 
 use crossbeam::channel::{Receiver, never};
 
+use crate::base::shell::shell_word;
 use crate::client::Bank;
 use crate::ledger::{Limit, Request, Stamp};
 use crate::node::health::poll::is_down;
-use crate::operate::configuration::{self, advise_start, shell_word};
+use crate::operate::configuration::{self, advise_start};
 use crate::terminal::exit::{CommandError, Exit, ResultExt};
 use crate::terminal::print;
 use crate::terminal::print::layout::Tone;
@@ -114,8 +115,13 @@ impl ImportArgs {
     fn cancel_command(&self, request: &Request) -> String {
         let [account, key] =
             [request.account.as_str(), request.key.as_deref().unwrap_or_default()].map(shell_word);
-        // Scripts for earlier releases look for `bank client cancel`.
-        self.command(&format!("client cancel {account} KEY {key}"))
+
+        // Scripts for earlier releases look for `bank client cancel`. After `--`, the flag
+        // `--config` would be a word of the request.
+        match request.account.as_str().starts_with("--") {
+            true => format!("{} cancel -- {account} KEY {key}", self.command("client")),
+            false => self.command(&format!("client cancel {account} KEY {key}")),
+        }
     }
 
     fn note(&self, text: &str) {

@@ -17,7 +17,7 @@ use super::source::InputFile;
 use super::survey::sign_of_direction;
 use super::table::top_rows;
 use super::totals::ImportTotals;
-use crate::operate::configuration::shell_word;
+use crate::base::shell::shell_word;
 use crate::operate::csv::SEPARATORS;
 
 /// Widely used currencies that do not have two decimals in ISO 4217, with their number of decimals.

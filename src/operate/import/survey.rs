@@ -7,7 +7,7 @@ use super::layout::{Column, CsvLayout};
 use super::mistake::ImportMistake;
 use super::source::InputFile;
 use super::table::CsvHeader;
-use crate::operate::configuration::shell_word;
+use crate::base::shell::shell_word;
 use crate::operate::csv::{CsvRow, EXACT_DIGITS, is_digits};
 use crate::terminal::print::progress::counter;
 

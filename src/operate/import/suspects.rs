@@ -9,7 +9,7 @@ use super::reading::RowParser;
 use super::survey::reads_only_signs;
 use super::table::CsvHeader;
 use super::totals::Turnover;
-use crate::operate::configuration::shell_word;
+use crate::base::shell::shell_word;
 use crate::operate::csv::CsvRow;
 use crate::set_file::cell::excerpt;
 use crate::terminal::print::layout::joined;

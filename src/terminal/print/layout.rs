@@ -312,13 +312,14 @@ pub(super) fn set_wrapping(wraps: bool) {
 }
 
 /// Breaks lines that are too wide at spaces, unless the output goes to a pipe or a file.
-/// Indentation is dropped, and each run of spaces becomes one.
+/// Indentation is dropped, and each run of spaces becomes one. A command such as `bank up DIR`, in
+/// backticks, stays as it is, so that it can be pasted.
 pub fn fold(text: &str) -> String {
     let wraps = WRAPS_PARAGRAPHS.load(Ordering::Relaxed);
     let mut folded = String::new();
     for line in text.lines() {
         let mut width = 0;
-        for word in line.split_whitespace() {
+        for word in unbreakable_words(line) {
             let length = width_of(word);
             if wraps && width > 0 && width + 1 + length > WIDTH {
                 folded.push('\n');
@@ -335,6 +336,21 @@ pub fn fold(text: &str) -> String {
     }
     folded.truncate(folded.trim_end().len());
     folded
+}
+
+/// Splits a line at the spaces outside its commands.
+fn unbreakable_words(line: &str) -> Vec<&str> {
+    let mut words = Vec::new();
+    let mut rest = line.trim_start();
+    while !rest.is_empty() {
+        let command = rest.strip_prefix("`bank ").and_then(|arguments| arguments.split_once('`'));
+        let last_part = command.map_or(rest, |(_, after)| after);
+        let after = last_part.trim_start_matches(|c: char| !c.is_whitespace());
+
+        words.push(&rest[..rest.len() - after.len()]);
+        rest = after.trim_start();
+    }
+    words
 }
 
 /// A duration in microseconds, as [`duration`] writes it.
@@ -360,5 +376,17 @@ pub(crate) fn bytes(bytes: u64) -> String {
         1_000..1_000_000 => format!("{:.1} kB", bytes as f64 / 1e3),
         1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),
         _ => format!("{:.1} GB", bytes as f64 / 1e9),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn folding_keeps_a_command_whole() {
+        let line = "start  with `bank up 'my  bank'`; or `bank  x";
+        assert_eq!(unbreakable_words(line), ["start", "with", "`bank up 'my  bank'`;", "or", "`bank", "x"]);
+        assert_eq!(fold(line), "start with `bank up 'my  bank'`; or `bank x");
     }
 }

@@ -105,6 +105,23 @@ fn a_cancelled_row_stays_cancelled_under_other_flags() {
 }
 
 #[test]
+fn a_pasted_cancellation_names_the_account_whatever_its_characters() {
+    let all = Processes::builder().clusters(1).servers(1).patient().start();
+    for account in ["می\u{200c}خواهم/EUR", "--me/EUR"] {
+        Guest::of(&all, 1).stamp(&format!("OPEN {account}"));
+        let file = format!("from,to,amount,key\n{account},world/EUR,5,rent\u{200c}1\n");
+        let refusal = import_text(&all, &file, &[]);
+        let (_, advice) =
+            refusal.err.split_once("cancel the row with `").unwrap_or_else(|| panic!("{refusal:?}"));
+        paste(advice.split('`').next().expect("a command")).with_code(0);
+
+        Guest::of(&all, 1).stamp(&format!("LIMIT {account} NONE"));
+        import_text(&all, &file, &[]);
+        assert_eq!(balance(&all, account), 0, "{account}");
+    }
+}
+
+#[test]
 fn a_swapped_date_is_another_day_if_the_file_shows_its_order() {
     let all = Processes::builder().clusters(3).servers(1).patient().start();
     for rows in [["04/03/2026", "25/03/2026"], ["03/04/2026", "25/04/2026"]] {
