@@ -8,7 +8,6 @@ use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::cli::build;
 use crate::runner::Runner;
 use crate::runner::report::{RowOutcome, ServerState, SetReport};
-use crate::terminal::print;
 use crate::terminal::print::layout::{Tone, cluster, count, stack};
 
 /// The maximum number of accounts per shard that a hint searches for one that can pay.
@@ -92,7 +91,7 @@ pub(super) fn in_shell() -> String {
     ];
     let mut parts = vec![what_next(&hints)];
     if program != "bank" {
-        parts.push(format!("Here, `bank` is {}", shell_word(&program)));
+        parts.push(format!("Here, `bank` is {}", shell_word(program)));
     }
     stack(parts)
 }

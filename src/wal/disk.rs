@@ -135,7 +135,7 @@ pub struct FileDisk {
     /// The directory, kept open because syncs must work even if the process has run out of file
     /// descriptors.
     open: Option<Arc<File>>,
-    /// Whether this is part of a backup, which may be on a file system that cannot sync directories.
+    /// Whether this is part of a backup, whose file system need not sync directories.
     is_backup: bool,
     syncs: Arc<AtomicU64>,
     buffer: direct::Buffer,

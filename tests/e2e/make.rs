@@ -149,8 +149,8 @@ fn arguments_of_all_targets(folder: &str, variables: &[&str]) -> Vec<String> {
         fs::create_dir_all(program.parent().expect("a folder")).expect("a folder");
         symlink(scratch.0.path().join("benches/perf.sh"), program).expect("a link");
     }
-    let makefile = include_str!("../../Makefile");
-    put(&dir, "Makefile", makefile);
+    let makefile = fs::read_to_string(scratch.0.path().join("Makefile")).expect("the Makefile");
+    put(&dir, "Makefile", &makefile);
 
     let targets = makefile.lines().find_map(|line| line.strip_prefix("TARGETS := ")).expect("the targets");
     let path = format!("stubs:{}", std::env::var("PATH").expect("a PATH"));

@@ -13,7 +13,7 @@
 //! | `SYNC_SWITCH` | A file. Syncs are slow only while it exists. |
 //! | `SYNC_DIR` | A name, such as `S1`. Only syncs inside a directory with that name are slow. |
 //! | `SYNC_LOG` | A file. It gets a line for each file and name that a sync makes durable. |
-//! | `SYNC_SHARED` | A directory. It and those below it refuse syncs, like VirtualBox's shared folders. |
+//! | `SYNC_SHARED` | A directory. It and those below it refuse syncs with `EINVAL`. |
 
 use std::env::{var, var_os};
 use std::fs::{self, File};

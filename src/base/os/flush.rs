@@ -31,8 +31,8 @@ pub(crate) fn all(file: &File) -> io::Result<()> {
     if is_skipped() { Ok(()) } else { file.sync_all() }
 }
 
-/// Like [`all`], but accepts a directory that its file system cannot sync, as in VirtualBox's shared
-/// folders. That is good enough for everything but a server's data.
+/// Like [`all`], but accepts a directory that its file system cannot sync, as in the shared
+/// folders of a virtual machine. That is good enough for everything but a server's data.
 pub(crate) fn where_supported(file: &File) -> io::Result<()> {
     match all(file) {
         Err(e) if is_unsupported(&e) && file.metadata()?.is_dir() => Ok(()),

@@ -118,9 +118,10 @@ impl ImportArgs {
 
         // Scripts for earlier releases look for `bank client cancel`. After `--`, the flag
         // `--config` would be a word of the request.
-        match request.account.as_str().starts_with("--") {
-            true => format!("{} cancel -- {account} KEY {key}", self.command("client")),
-            false => self.command(&format!("client cancel {account} KEY {key}")),
+        if request.account.as_str().starts_with("--") {
+            format!("{} cancel -- {account} KEY {key}", self.command("client"))
+        } else {
+            self.command(&format!("client cancel {account} KEY {key}"))
         }
     }
 

@@ -109,14 +109,14 @@ fn a_pasted_cancellation_names_the_account_whatever_its_characters() {
     let all = Processes::builder().clusters(1).servers(1).patient().start();
     for account in ["می\u{200c}خواهم/EUR", "--me/EUR"] {
         Guest::of(&all, 1).stamp(&format!("OPEN {account}"));
-        let file = format!("from,to,amount,key\n{account},world/EUR,5,rent\u{200c}1\n");
-        let refusal = import_text(&all, &file, &[]);
+        let file = format!("from,to,amount,date\n{account},world/EUR,5,2026-11-02\n");
+        let refusal = import_text(&all, &file, &["--derive-keys"]);
         let (_, advice) =
             refusal.err.split_once("cancel the row with `").unwrap_or_else(|| panic!("{refusal:?}"));
         paste(advice.split('`').next().expect("a command")).with_code(0);
 
         Guest::of(&all, 1).stamp(&format!("LIMIT {account} NONE"));
-        import_text(&all, &file, &[]);
+        import_text(&all, &file, &["--derive-keys"]);
         assert_eq!(balance(&all, account), 0, "{account}");
     }
 }
