@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use crate::base::config::{AccountMap, Keep, Locks, Move, Roster, Settings, Timeouts, Topology, limits};
+use crate::base::os::whole;
 use crate::base::types::{AccountId, NodeId, ShardId};
 use crate::net::address::Address;
 use crate::net::context::{Context, Endpoints};
@@ -138,7 +139,8 @@ pub fn load(path: &Path) -> Result<ClusterConfig, String> {
 
 /// Like [`load`], but also returns the directory for certificates, which need not exist.
 pub fn load_with_certificates(path: &Path) -> Result<(ClusterConfig, PathBuf), String> {
-    let text = std::fs::read_to_string(path).map_err(|e| ConfigError::Unreadable(path.into(), e));
+    let text =
+        whole::read_text(path, whole::CONFIGURATION).map_err(|e| ConfigError::Unreadable(path.into(), e));
     text.and_then(|text| check_with_certificates(path, &text)).map_err(|e| e.to_string())
 }
 

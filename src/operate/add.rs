@@ -14,7 +14,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use crate::base::config::Topology;
-use crate::base::os::durable;
+use crate::base::os::{durable, whole};
 use crate::base::types::{NodeId, ShardId};
 use crate::client::cluster_config;
 use crate::node::health::list;
@@ -56,7 +56,7 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     let context = configuration::load(path)?.context;
     check_cluster_number(args, &context)?;
     let servers: Vec<NodeId> = context.roster().servers_of(args.cluster).collect();
-    let old = fs::read_to_string(path).or_usage(cannot_be("read", path))?;
+    let old = whole::read_text(path, whole::CONFIGURATION).or_usage(cannot_be("read", path))?;
     let text = with_server_lines(&old, &server_lines(args, &context)?).ok_or_else(|| {
         CommandError::usage("[servers] needs one line for each server, as `bank init` writes it")
             .about(path.display())

@@ -2,14 +2,11 @@
 //! same rules.
 
 use std::borrow::Cow;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
 use super::{RowMistake, invalid};
-
-/// Maximum size of a set file in bytes.
-const FILE_BYTES: u64 = 1 << 30;
+use crate::base::os::whole;
 
 /// The first bytes of other formats that users mistake for set files, each with the format's name
 /// and the advice. HTML is recognized in any letter case.
@@ -36,17 +33,7 @@ const WINDOWS_1252: [char; 32] = [
 ///
 /// The file cannot be read, or is too large. Pipes and devices without an end are too large, too.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let check = |length: u64| match length > FILE_BYTES {
-        true => Err(io::Error::other("more than 1 GiB; accepted: several smaller files")),
-        false => Ok(()),
-    };
-    let file = File::open(path)?;
-    let mut bytes = Vec::new();
-    check(file.metadata()?.len())?;
-    // Pipes and devices report no length, so the read itself is limited too.
-    file.take(FILE_BYTES + 1).read_to_end(&mut bytes)?;
-    check(bytes.len() as u64)?;
-    Ok(bytes)
+    whole::read(path, whole::SET_FILE)
 }
 
 /// Decodes a file from UTF-8 or UTF-16, and otherwise from Windows-1252. A wrong guess changes no

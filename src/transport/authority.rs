@@ -10,7 +10,7 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, ServerName};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::base::os::durable;
+use crate::base::os::{durable, whole};
 use crate::net::security::certificate::{
     AUTHORITY, Certificate, CertificateSubject, GENERATION, dns_name, files_to_change, read_chain,
     read_secret,
@@ -70,7 +70,8 @@ impl Authority {
         let certificate = dir.join(AUTHORITY);
         let key = dir.join(KEY);
         let trusted = read_chain(&certificate)?;
-        let key_text = read_secret(&key).map_err(|e| SecurityError::NoAuthorityKey(e.into()))?;
+        let key_text =
+            read_secret(&key, whole::CERTIFICATE).map_err(|e| SecurityError::NoAuthorityKey(e.into()))?;
         let pair = KeyPair::from_pem(&key_text).map_err(|e| invalid(&key, e))?;
         let has_key = |der: &&CertificateDer| {
             let parsed = X509Certificate::from_der(der);

@@ -313,3 +313,33 @@ fn an_unformatted_directory_is_not_made_a_server_by_accident() {
     let ran = run(&["node", "--config", &config, "--server", "S1", "--data-dir", &kept]);
     assert_refused(&ran, &["--data-dir", "format"]);
 }
+
+#[test]
+fn a_file_beyond_its_limit_is_refused_with_its_path() {
+    let dir = temp();
+    let in_dir = |line: &str| {
+        let mut command = bank(&Vec::from_iter(line.split(' ')));
+        command.current_dir(dir.path());
+        Running::start(command).finish()
+    };
+    in_dir("init safe --config-only --tls").with_code(0);
+    std::fs::create_dir(dir.path().join("copy")).expect("a directory");
+
+    for (file, mebibytes, line) in [
+        ("huge.toml", 16, "status huge.toml"),
+        ("reports", 256, "audit safe --since reports"),
+        ("soak.json", 16, "sim --seeds 0..1 --progress soak.json"),
+        ("copy/backup.json", 16, "backup verify copy"),
+        ("safe/certificates/users.toml", 16, "user list --config safe"),
+        ("safe/certificates/ca.key", 1, "cert renew --config safe"),
+        ("safe/certificates/S1.crt", 1, "cert list --config safe"),
+    ] {
+        let sparse = std::fs::File::create(dir.path().join(file)).expect("a file");
+        sparse.set_len((mebibytes << 20) + 1).expect("a sparse file");
+
+        let refused = in_dir(line);
+        let reason = format!("{file}: cannot be read: it has more than {mebibytes} MiB");
+        assert!(refused.code != Some(0) && refused.err.contains(&reason), "{line}: {}", refused.err);
+    }
+    assert_refused(&run(&["status", "/dev/zero"]), &["/dev/zero", "the limit for a configuration"]);
+}

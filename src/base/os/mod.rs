@@ -12,6 +12,7 @@ mod linux;
 #[cfg(not(linux_calls))]
 mod portable;
 mod process;
+pub(crate) mod whole;
 
 use std::os::fd::AsFd;
 use std::path::Path;

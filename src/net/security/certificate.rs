@@ -12,6 +12,7 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use super::error::{SecurityError, invalid, io_error};
 use super::files::OTHERS;
 use super::users::server_named_like;
+use crate::base::os::whole::{self, SizeLimit};
 use crate::base::types::NodeId;
 
 /// The file with the certificate of the bank's authority.
@@ -102,7 +103,7 @@ pub(super) fn require(path: &Path, remedy: &'static str) -> Result<(), SecurityE
 ///
 /// The file cannot be read, or holds no certificate.
 pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
-    let text = fs::read(path).map_err(io_error(path, "read"))?;
+    let text = whole::read(path, whole::CERTIFICATE).map_err(io_error(path, "read"))?;
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
     let chain = chain.map_err(|e| invalid(path, format!("is no certificate: {e}")))?;
     if chain.is_empty() { Err(invalid(path, "holds no certificate")) } else { Ok(chain) }
@@ -114,7 +115,7 @@ pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Se
 ///
 /// The file cannot be read or holds no key, or other users of the machine can read it.
 pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, SecurityError> {
-    let text = read_secret(path)?;
+    let text = read_secret(path, whole::CERTIFICATE)?;
     PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|e| invalid(path, format!("is no key: {e}")))
 }
 
@@ -123,11 +124,11 @@ pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, SecurityEr
 /// # Errors
 ///
 /// The file cannot be read, or others can read it as well.
-pub(crate) fn read_secret(path: &Path) -> Result<String, SecurityError> {
+pub(crate) fn read_secret(path: &Path, limit: SizeLimit) -> Result<String, SecurityError> {
     if fs::metadata(path).map_err(io_error(path, "read"))?.mode() & OTHERS != 0 {
         return Err(SecurityError::Exposed(path.into()));
     }
-    fs::read_to_string(path).map_err(io_error(path, "read"))
+    whole::read_text(path, limit).map_err(io_error(path, "read"))
 }
 
 /// The contents of a certificate.

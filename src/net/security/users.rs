@@ -17,6 +17,7 @@ use super::error::{SecurityError, invalid};
 use super::files::{SECRET, write};
 use super::history::{self, UserHistory};
 use super::names::NamePatterns;
+use crate::base::os::whole;
 use crate::base::types::{AccountId, NodeId, named_enum};
 use crate::ledger::Account;
 
@@ -274,7 +275,7 @@ impl Users {
     pub fn load(dir: &Path) -> Result<Users, SecurityError> {
         let path = dir.join(FILE);
         require(&path, CREATE)?;
-        let text = read_secret(&path)?;
+        let text = read_secret(&path, whole::USERS)?;
         let text = text.trim_start_matches('\u{feff}');
         // The file as release 0.2.0 sees it.
         let older: toml::Table = text.parse().unwrap_or_default();

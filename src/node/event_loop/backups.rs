@@ -7,6 +7,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::base::os::whole;
 use crate::base::types::Value;
 use crate::journal::Inventory;
 use crate::transport::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupRequest, fingerprint};
@@ -66,10 +67,12 @@ pub(super) fn answer(
             let later = Inventory::of(disk)?.files.into_iter().filter(|file| file.position >= from);
             BackupAnswer::Journal(later.take(PAGE_FILES).collect())
         }
-        BackupRequest::Users => BackupAnswer::Users(match users.map(std::fs::read_to_string) {
-            Some(Err(e)) if e.kind() == io::ErrorKind::NotFound => None,
-            text => text.transpose()?,
-        }),
+        BackupRequest::Users => {
+            BackupAnswer::Users(match users.map(|path| whole::read_text(path, whole::USERS)) {
+                Some(Err(e)) if e.kind() == io::ErrorKind::NotFound => None,
+                text => text.transpose()?,
+            })
+        }
         BackupRequest::Done { age } => BackupAnswer::Noted(record_backup(disk, age)),
     })
 }

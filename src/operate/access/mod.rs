@@ -8,7 +8,7 @@ mod servers;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, BufRead, IsTerminal};
+use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use crate::base::os::durable;
+use crate::base::os::{durable, whole};
 use crate::base::types::NodeId;
 use crate::client::cluster_config::{self, ClusterConfig};
 use crate::net::security::certificate::{self, AUTHORITY, Certificate, CertificateSubject};
@@ -624,12 +624,11 @@ fn ask_password(name: &str) -> Result<String, CommandError> {
         silent.local_modes.remove(LocalModes::ECHO);
         let _ = tcsetattr(input.as_fd(), OptionalActions::Now, &silent);
     }
-    let mut line = String::new();
-    let read = input.lock().read_line(&mut line);
+    let read = whole::read_answer();
     if let Some(mode) = &saved_mode {
         let _ = tcsetattr(input.as_fd(), OptionalActions::Now, mode);
     }
-    read.or_usage("the password cannot be read")?;
+    let line = read.or_usage("the password cannot be read")?;
     let password = line.trim_end_matches(['\r', '\n']);
     match password.len() {
         0 => Err(CommandError::usage("an empty password protects nothing; type one, or pipe it in")),

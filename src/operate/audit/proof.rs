@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use crate::bank::named::Anchor;
+use crate::base::os::whole;
 use crate::base::types::{ShardId, digits};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 
@@ -35,7 +36,7 @@ impl AuditProof {
         let path = Path::new(argument);
         let found = match path.exists() || proof_words(argument).next().is_none() {
             true => AuditProof::find(&String::from_utf8_lossy(
-                &std::fs::read(path).or_usage(cannot_be("read", path))?,
+                &whole::read(path, whole::AUDIT_REPORTS).or_usage(cannot_be("read", path))?,
             )),
             false => AuditProof::find(argument),
         };

@@ -14,6 +14,7 @@ use crate::bank::Bank;
 use crate::bank::named::Anchor;
 use crate::base::config::Topology;
 use crate::base::hash::crc32c;
+use crate::base::os::whole;
 use crate::base::types::text::hex;
 use crate::base::types::{ShardId, Slot};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
@@ -169,7 +170,7 @@ impl Manifest {
     /// Reads and verifies the manifest of the backup in a directory.
     pub(super) fn read(dir: &Path) -> Result<Manifest, CommandError> {
         let path = dir.join(MANIFEST);
-        let manifest: Manifest = serde_json::from_slice(&read_file(dir, MANIFEST)?)
+        let manifest: Manifest = serde_json::from_slice(&read_file(dir, MANIFEST, whole::MANIFEST)?)
             .map_err(|e| unusable(&path, format_args!("damaged, or not a backup of a bank: {e}")))?;
         let ManifestContent { format, topology, shards, .. } = &manifest.content;
         if !(OLDEST_FORMAT..=FORMAT).contains(format) {

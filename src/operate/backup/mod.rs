@@ -55,6 +55,7 @@ use crate::bank::{Bank, ImageError, IncomingImage};
 use crate::base::config::{Topology, limits};
 use crate::base::hash::crc32c;
 use crate::base::os::durable;
+use crate::base::os::whole::{self, SizeLimit};
 use crate::base::types::text::hex;
 use crate::client::cluster_config;
 use crate::ledger::Stamp;
@@ -329,12 +330,14 @@ pub(crate) fn read_backup(from: &Path) -> Result<StoredBackup, CommandError> {
     }
 }
 
-fn read_file(backup: &Path, name: &str) -> Result<Vec<u8>, CommandError> {
-    let read = LayeredDir::of(backup, "").open(name).and_then(|file| {
-        let mut bytes = vec![0; file.len()? as usize];
-        file.read_at(&mut bytes, 0).map(|()| bytes)
-    });
-    read.map_err(unreadable)
+fn read_file(backup: &Path, name: &str, limit: SizeLimit) -> Result<Vec<u8>, CommandError> {
+    let file = LayeredDir::of(backup, "").open(name).map_err(unreadable)?;
+    let length = file.len().map_err(unreadable)?;
+    limit.check(length).or_failure(cannot_be("read", &backup.join(name)))?;
+
+    let mut bytes = vec![0; length as usize];
+    file.read_at(&mut bytes, 0).map_err(unreadable)?;
+    Ok(bytes)
 }
 
 /// Returns the error for a backup file that cannot be read. `error` already names the file.
@@ -343,17 +346,17 @@ fn unreadable(error: io::Error) -> CommandError {
 }
 
 fn read_settings(from: &Path, manifest: &Manifest) -> Result<OldSettings, CommandError> {
-    let read = |name: &str| {
+    let read = |name: &str, limit| {
         let Some(crc) = manifest.details.as_ref().and_then(|details| details.files.get(name)) else {
             return Ok(None);
         };
-        let text = String::from_utf8(read_file(from, name)?).ok();
+        let text = String::from_utf8(read_file(from, name, limit)?).ok();
         let intact = text.filter(|text| crc32c::crc32c(text.as_bytes()) == *crc);
         intact.map(Some).ok_or_else(|| unusable(&from.join(name), "damaged or edited: bad checksum"))
     };
     Ok(OldSettings {
-        configuration: read(configuration::DEFAULT)?,
-        users: read(users::FILE)?,
+        configuration: read(configuration::DEFAULT, whole::CONFIGURATION)?,
+        users: read(users::FILE, whole::USERS)?,
         certificates: None,
     })
 }

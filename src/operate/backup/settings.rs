@@ -9,7 +9,7 @@ use toml::Spanned;
 use super::config_tables::with_moved;
 use super::resize::resize;
 use crate::base::config::{AccountMap, Locks, Topology};
-use crate::base::os::durable;
+use crate::base::os::{durable, whole};
 use crate::client::cluster_config;
 use crate::net::security::certificate::AUTHORITY;
 use crate::net::security::{OPERATOR, users};
@@ -47,9 +47,17 @@ impl OldSettings {
     /// directory if there is one.
     pub(crate) fn read(path: &Path) -> Result<OldSettings, CommandError> {
         let (config, dir) = cluster_config::load_with_certificates(path).map_err(CommandError::usage)?;
-        let configuration = Some(fs::read_to_string(path).or_usage(cannot_be("read", path))?);
+        let configuration =
+            Some(whole::read_text(path, whole::CONFIGURATION).or_usage(cannot_be("read", path))?);
         let certificates = config.context.security().map(|_| dir);
-        let users = certificates.as_ref().and_then(|dir| fs::read_to_string(dir.join(users::FILE)).ok());
+
+        let mut users = None;
+        if let Some(file) = certificates.as_ref().map(|dir| dir.join(users::FILE)) {
+            users = match whole::read_text(&file, whole::USERS) {
+                Err(e) if e.kind() != io::ErrorKind::FileTooLarge => None,
+                read => Some(read.or_usage(cannot_be("read", &file))?),
+            };
+        }
         Ok(OldSettings { configuration, users, certificates })
     }
 

@@ -12,10 +12,11 @@ mod survivors;
 #[cfg(test)]
 mod tests;
 
-use std::io::{self, BufRead};
+use std::io;
 use std::path::PathBuf;
 
 use crate::bank::Bank;
+use crate::base::os::whole;
 use crate::base::types::{AccountId, ShardId};
 use crate::client::cluster_config;
 use crate::node::health::poll::listens;
@@ -135,7 +136,7 @@ fn separate_backups(given: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<GivenBackup>
 
 fn confirm(banks: &[Bank]) -> Result<(), CommandError> {
     print::note(describe_time(banks) + "Type yes to make a new bank with these losses and changes:");
-    let answer = io::stdin().lock().lines().next().and_then(Result::ok).unwrap_or_default();
+    let answer = whole::read_answer().unwrap_or_default();
     match answer.trim().eq_ignore_ascii_case("yes") {
         true => Ok(()),
         false => Err(CommandError::usage("nothing was written; answer yes, or add --yes")),

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::config::{Move, MoveError};
-use crate::base::os::durable;
+use crate::base::os::{durable, whole};
 use crate::base::types::{AccountId, ShardId};
 use crate::set_file::text;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
@@ -34,7 +34,7 @@ pub(crate) struct MovesFile {
 
 impl MovesFile {
     pub(crate) fn read(path: &Path) -> Result<MovesFile, CommandError> {
-        MovesFile::parse(path, &text::read(path).or_usage(cannot_be("read", path))?)
+        MovesFile::parse(path, &whole::read(path, whole::MOVES).or_usage(cannot_be("read", path))?)
     }
 
     fn parse(path: &Path, bytes: &[u8]) -> Result<MovesFile, CommandError> {

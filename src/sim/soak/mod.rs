@@ -5,12 +5,12 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fs, io, thread};
+use std::{io, thread};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::base::os::durable;
+use crate::base::os::{durable, whole};
 use crate::sim::{self, Coverage, SeedViolation, TraceSink};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::terminal::print::layout::joined;
@@ -181,7 +181,7 @@ fn save(file: &Path, plan: &SoakPlan, totals: &SoakTotals) -> io::Result<()> {
 }
 
 fn resume(file: &Path, plan: &SoakPlan) -> Result<SoakTotals, CommandError> {
-    let bytes = fs::read(file).or_usage(cannot_be("read", file))?;
+    let bytes = whole::read(file, whole::SOAK_PROGRESS).or_usage(cannot_be("read", file))?;
     let why = match serde_json::from_slice::<ProgressFile<SoakTotals>>(&bytes) {
         Ok(ProgressFile { first, totals }) if first == plan.first && totals.next <= plan.end => {
             return Ok(totals);

@@ -29,6 +29,7 @@ use log::Level;
 use serde::Serialize;
 use serde_json::json;
 
+use crate::base::os::whole;
 use crate::base::types::text::{is_hidden, push_escaped};
 
 /// The escape sequence that clears a terminal. [`escape_hidden`] keeps it only at the start of a
@@ -81,8 +82,7 @@ pub(crate) fn is_interactive() -> bool {
 /// Asks a question, and returns whether the next line of standard input says yes.
 pub(crate) fn confirm(question: impl Display) -> bool {
     note(question);
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim().to_lowercase().as_str(), "yes" | "y")
+    whole::read_answer().is_ok_and(|answer| matches!(answer.trim().to_lowercase().as_str(), "yes" | "y"))
 }
 
 /// Adapts the whole program's output to where it goes.

@@ -1,4 +1,4 @@
-//! The rules for code that writes files.
+//! The rules for code that reads and writes files.
 
 use super::source::Source;
 use super::{SOURCES, assert_sources_pass, bans, complaints};
@@ -84,4 +84,53 @@ fn check_syncs(source: &Source) -> Vec<String> {
 fn nothing_waits_for_other_drives() {
     assert_sources_pass(check_syncs);
     assert_eq!(complaints(check_syncs, "src/base/os/flush.rs", "fn f() { rustix::fs::sync() }"), 1);
+}
+
+/// The calls that read input of any length into memory.
+const UNLIMITED: [&str; 7] = [
+    "fs::read(",
+    "fs::read)",
+    "read_to_string",
+    "read_to_end",
+    "stdin().read_line(",
+    ".lock().read_line(",
+    ".lock().lines(",
+];
+
+/// The sources that make such calls, on `/proc` or behind a `take`.
+const LIMITED_OTHERWISE: [&str; 5] = [
+    "src/base/os/linux/procfs.rs",
+    "src/base/os/whole.rs",
+    "src/cli/local/launch.rs",
+    "src/cli/local/readiness.rs",
+    "src/operate/import/source.rs",
+];
+
+fn unlimited_reads(source: &Source) -> Vec<usize> {
+    let lines = (1..).zip(source.shipped.lines());
+    let calls = lines.filter(|(_, code)| UNLIMITED.iter().any(|call| code.contains(call)));
+    let imports = source.paths.iter().filter(|named| named.in_use && named.path == ["std", "fs", "read"]);
+    calls.map(|(line, _)| line).chain(imports.map(|named| named.line)).collect()
+}
+
+fn check_reads(source: &Source) -> Vec<String> {
+    if !source.is_in("src/") && !source.is_in("bin/") || LIMITED_OTHERWISE.contains(&source.path.as_str()) {
+        return Vec::new();
+    }
+    let complain = |line| format!("{}:{line}: reads without a limit; use base::os::whole", source.path);
+    unlimited_reads(source).into_iter().map(complain).collect()
+}
+
+#[test]
+fn files_are_read_with_a_limit() {
+    assert_sources_pass(check_reads);
+    for bad in ["fn f() { fs::read(a) }", "use std::fs::{read};", "fn f() { a.map(fs::read_to_string) }"] {
+        assert_eq!(complaints(check_reads, "src/operate/init.rs", bad), 1, "{bad}");
+    }
+
+    for path in LIMITED_OTHERWISE {
+        let is_needed =
+            SOURCES.iter().any(|source| source.path == path && !unlimited_reads(source).is_empty());
+        assert!(is_needed, "{path} needs no exception");
+    }
 }
