@@ -1,5 +1,5 @@
 //! Proposes accounts to move to other shards, so that accounts that trade with each other share a
-//! shard and fewer transfers need a two-phase commit.
+//! shard, few transfers need a two-phase commit, and no cluster does most of the work.
 //!
 //! The accounts are the vertices of a graph, and the transfers are its edges. `multilevel.rs`
 //! divides that graph in several ways, and `traffic.rs` judges the results. The sizes of the shards
@@ -126,12 +126,7 @@ impl ReshardPlan {
         let moves: Vec<String> = self.moves.iter().map(Move::to_string).collect();
         let widest = moves.iter().map(String::len).max().unwrap_or(0);
         let lines = moves.chunks((WIDTH + 1) / (widest + 1)).map(|line| line.join(" "));
-        let [before, after] = [self.cross_before(), self.cross_after()].map(percent);
-        let comparison = if before == after { "as before".into() } else { format!("not {before}") };
-        let summary = format!(
-            "After {}, {after} of the committed transfers cross shards, {comparison}:",
-            count(self.moves.len() as u64, "move")
-        );
+        let summary = format!("After {}, {}:", count(self.moves.len() as u64, "move"), self.crossing_text());
 
         let Move { account, from, to } = self.moves[0];
         let legend = if self.is_applied {
@@ -153,7 +148,26 @@ impl ReshardPlan {
         let shares = self.before.load_shares().into_iter().zip(self.after.load_shares());
         let load =
             share_of_load(shares.map(|(before, after)| format!("{} → {}", percent(before), percent(after))));
-        fold(&[BASIS.into(), summary, stack(lines), load, legend].join("\n"))
+        let trade_off = match self.after.crossing > self.before.crossing {
+            true => "The more even load outweighs the additional transfers across shards.",
+            false => "",
+        };
+        fold(&stack([BASIS.into(), summary, stack(lines), load, trade_off.into(), legend]))
+    }
+
+    /// Compares the transfers that cross shards after the moves with those that do now.
+    fn crossing_text(&self) -> String {
+        let [before, after] = [self.cross_before(), self.cross_after()].map(percent);
+        if self.after.crossing == self.before.crossing {
+            return format!("{after} of the committed transfers cross shards, as before");
+        }
+        if after != before {
+            return format!("{after} of the committed transfers cross shards, not {before}");
+        }
+
+        // Rounding would hide the difference.
+        let Traffic { transfers, crossing, .. } = self.after;
+        format!("{crossing} of {transfers} committed transfers cross shards, not {}", self.before.crossing)
     }
 
     fn why_nothing_moves(&self) -> String {
@@ -164,7 +178,7 @@ impl ReshardPlan {
 
         let why = match self.objection {
             Objection::SmallGain => "they would gain little or nothing",
-            Objection::MoreCrossing => "a more even load would make more transfers cross shards",
+            Objection::MoreCrossing => "a more even load would make too many transfers cross shards",
             Objection::Overload => "bringing the partners together would overload one cluster",
         };
         stack([
@@ -399,6 +413,80 @@ mod tests {
         }
     }
 
+    fn busiest(traffic: &Traffic) -> u64 {
+        extremes(&traffic.loads).1
+    }
+
+    #[test]
+    fn groups_in_one_shard_are_spread_although_two_transfers_link_them() {
+        let mut transfers = [(5, 6), (15, 16), (25, 26)].repeat(200);
+        transfers.extend([(5, 15), (15, 25)]);
+
+        let text = unfolded(&plan(&bank(3, 3000), &transfers));
+        for part in [
+            "After 4 moves, 2 of 602 committed transfers cross shards, not 0:",
+            "C1 100 % → 33 %, C2 0 % → 33 %, C3 0 % → 33 %.",
+            "The more even load outweighs",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+    }
+
+    /// The plan must be about as good as dealing the groups out to the clusters in turn.
+    #[test]
+    fn loosely_linked_groups_are_spread_wherever_they_begin() {
+        for seed in 0..90 {
+            let mut random = SplitMix64::new(seed);
+            let clusters = 2 + seed % 3;
+            let group_count = clusters * (1 + random.below(4));
+            let size = 2 + random.below(7);
+            // The groups begin in the first shard, or in all but the last.
+            let spread = if seed % 2 == 0 { 1 } else { clusters - 1 };
+            let members = |group| Vec::from_iter((1..=size).map(|n| group % spread * 1000 + 10 * group + n));
+            let groups = Vec::from_iter((0..group_count).map(members));
+
+            let mut transfers =
+                Vec::from_iter(groups.iter().flat_map(|group| among(&mut random, group, 100)));
+            let links = 1 + random.below(3 * group_count);
+            transfers.extend(among(&mut random, &groups.concat(), links));
+
+            let after = plan(&bank(clusters as u16, 1000 * clusters), &transfers).after;
+            let even = 100 * group_count / clusters;
+            assert!(after.crossing <= links, "seed {seed}: {links} links, {after:?}");
+            assert!(busiest(&after) <= even + links, "seed {seed}: {links} links, {after:?}");
+        }
+    }
+
+    #[test]
+    fn a_ring_in_one_shard_is_cut_into_equal_parts() {
+        let ring = Vec::from_iter((1..=90).flat_map(|n| [(n, n % 90 + 1); 3]));
+
+        let after = plan(&bank(3, 3000), &ring).after;
+        assert!(after.crossing <= 12 && busiest(&after) <= 100, "{after:?}");
+    }
+
+    /// Otherwise, every reshard of a steady load would stop the bank to undo the one before.
+    #[test]
+    fn a_spread_load_is_not_gathered_again() {
+        for links in [2, 20, 100, 200, 400] {
+            let mut random = SplitMix64::new(links);
+            let groups = [1, 11, 21].map(|first| Vec::from_iter(first..first + 5));
+            let mut transfers =
+                Vec::from_iter(groups.iter().flat_map(|group| among(&mut random, group, 200)));
+            transfers.extend(among(&mut random, &groups.concat(), links));
+            let moves = plan(&bank(3, 3000), &transfers).moves;
+            assert!(!moves.is_empty(), "{links} links");
+
+            // An account of the target's range stands in for each account that has moved.
+            let moved = |account: u64| {
+                let target = moves.iter().find(|one| one.account.0 == account);
+                account + target.map_or(0, |one| 1000 * one.to.index() as u64)
+            };
+            let again = Vec::from_iter(transfers.iter().map(|(from, to)| (moved(*from), moved(*to))));
+            assert_eq!(plan(&bank(3, 3000), &again).moves, [], "{links} links");
+        }
+    }
+
     #[test]
     fn a_busy_group_stays_whole_although_the_load_is_then_uneven() {
         let mut random = SplitMix64::new(1);
@@ -417,13 +505,13 @@ mod tests {
         let mut random = SplitMix64::new(1);
         let mut linked = within_shards(&mut random, 10, 100);
         linked.extend((1..=10).flat_map(|n| [(n, 1000 + n), (1000 + n, 2000 + n), (2000 + n, n)]));
-        let ring = Vec::from_iter((1..=90).flat_map(|n| [(n, n % 90 + 1); 3]));
+        let tangle = among(&mut random, &Vec::from_iter(1..=30), 1500);
 
         for (transfers, why) in [
             (Vec::new(), "no transfer has committed"),
             (vec![(1, 2)], "little or nothing"),
             (linked, "would overload one cluster"),
-            (ring, "would make more transfers cross"),
+            (tangle, "would make too many transfers cross"),
         ] {
             let text = unfolded(&plan(&bank(3, 3000), &transfers));
             assert!(text.contains("No moves are proposed") && text.contains(why), "{text}");
@@ -484,7 +572,8 @@ mod tests {
             let all = trades.len().max(1) as f64;
             prop_assert_eq!(plan.cross_before(), before as f64 / all);
             prop_assert_eq!(plan.cross_after(), cross(&shards) as f64 / all);
-            prop_assert!(cross(&shards) <= before);
+            let cost = |traffic: &Traffic| traffic.crossing + busiest(traffic);
+            prop_assert!(cross(&shards) <= before || cost(&plan.after) < cost(&plan.before));
             prop_assert!(plan.moves.is_empty() || plan.before.gain(&plan.after, plan.moves.len() as u64).is_ok());
             let mut sizes = vec![0u64; usize::from(clusters)];
             for shard in shards.values() {

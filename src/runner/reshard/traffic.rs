@@ -2,8 +2,8 @@
 //!
 //! Fewer crossing transfers alone are no goal, because none crosses if one cluster does all the
 //! work. So the *cost* of a plan adds up the transfers that cross shards, the load of the busiest
-//! cluster, and the moves. The cheapest plan wins, unless it makes more transfers cross, or saves
-//! too little to be worth stopping the bank.
+//! cluster, and the moves. The cheapest plan wins, unless it saves too little to be worth stopping
+//! the bank. No term has a veto: a few more transfers may cross if the load becomes much more even.
 
 /// The cost of a transfer that crosses shards, and of one on the busiest cluster. A move costs 1.
 pub(super) const TRANSFER_COST: u64 = 10;
@@ -16,7 +16,7 @@ const LEAST_GAIN_PERCENT: u64 = 5;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Objection {
     SmallGain,
-    /// It evens the load, but more transfers cross shards.
+    /// It evens the load, but the transfers that then cross shards outweigh that.
     MoreCrossing,
     /// Fewer transfers cross shards, but the load of one cluster outweighs that.
     Overload,
@@ -70,9 +70,11 @@ impl Traffic {
         let gain = saved(self.crossing + self.busiest_load(), after.crossing + after.busiest_load() + growth);
 
         if gain >= least {
-            if after.crossing <= self.crossing { Ok(gain) } else { Err(Objection::MoreCrossing) }
+            Ok(gain)
         } else if saved(self.crossing, after.crossing) >= least {
             Err(Objection::Overload)
+        } else if saved(self.busiest_load(), after.busiest_load()) >= least {
+            Err(Objection::MoreCrossing)
         } else {
             Err(Objection::SmallGain)
         }
