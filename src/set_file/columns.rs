@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::cell::{begins_with_server, excerpt};
+use super::cell::{begins_with_server, excerpt, looks_like_number};
 use super::cell_rows::{are_transactions, begins_row};
 use super::keyed::open_parentheses;
 use super::notes::is_note;
@@ -37,6 +37,8 @@ const WORDS: [(&[&str], ColumnMeaning); 3] = [
 /// match whole, because the name of a remark may well mention a set or a transfer.
 const SET_NAMES: [&str; 8] = ["set", "sets", "setnumber", "setnum", "setno", "setnr", "setid", "testset"];
 const TRANSACTION_NAMES: [&str; 5] = ["transaction", "transfer", "command", "operation", "txn"];
+/// The beginnings of the names of a column that counts rows, not sets.
+const ROW_NAMES: [&str; 2] = ["row", "line"];
 
 /// Returns the names in the fields of a header, up to the last non-empty one.
 pub(super) fn names(header: &[Cow<'_, str>]) -> Vec<String> {
@@ -74,22 +76,52 @@ fn meaning_of(name: &str) -> ColumnMeaning {
 pub(super) struct LeadingColumns {
     /// `None` if the rows have no set numbers.
     pub set: Option<usize>,
-    transaction: usize,
+    pub transaction: usize,
+    /// A less likely column for the set numbers.
+    pub other_set: Option<usize>,
 }
 
 impl LeadingColumns {
     /// Finds the columns by their `names`. The `first` row must have a transaction where the names
     /// say, because the line above it may also be a title.
+    ///
+    /// A further column may have any name, even `Set`. So a row that is valid in the usual order
+    /// keeps that order, unless the header clearly says otherwise.
     pub(super) fn find(names: &[String], first: &[Cow<'_, str>]) -> Option<LeadingColumns> {
+        let has_number = |at: usize| first.get(at).is_some_and(|field| looks_like_number(field));
+        let usual = first.get(usize::from(has_number(0)));
+        let has_usual_order = usual.is_some_and(|field| begins_row(field) && are_transactions(field));
+
         let is_transaction = |(name, field): (&String, &Cow<'_, str>)| {
             TRANSACTION_NAMES.contains(&letters(name).trim_end_matches('s'))
-                && (begins_row(field) || are_transactions(field))
+                && (are_transactions(field) || begins_row(field) && !has_usual_order)
         };
         let transaction = names.iter().zip(first).position(is_transaction)?;
 
         let named = names.iter().position(|name| SET_NAMES.contains(&&*letters(name)));
         let may_be_first = transaction > 0 && meaning_of(&names[0]) == ColumnMeaning::Unclear;
-        Some(LeadingColumns { set: named.or(may_be_first.then_some(0)), transaction })
+        let is_first_usual = may_be_first && transaction == 1 && has_number(0);
+        let counts_rows = ROW_NAMES.iter().any(|start| letters(&names[0]).starts_with(start));
+
+        let (set, other_set) = match named {
+            None => (may_be_first.then_some(0), None),
+            Some(0) => (named, None),
+            Some(at) if is_first_usual && counts_rows && has_number(at) => (named, Some(0)),
+            Some(_) if is_first_usual => (Some(0), named),
+            Some(at) if transaction == 0 && !has_number(at) => (None, None),
+            Some(_) => (named, None),
+        };
+        Some(LeadingColumns { set, transaction, other_set })
+    }
+
+    /// Prefers a column that is named for the sets to the first one, if it has a number in the
+    /// `first` row.
+    pub(super) fn preferring_name(self, first: &[Cow<'_, str>]) -> LeadingColumns {
+        let named = self.other_set.filter(|at| *at > 0);
+        match named.and_then(|at| first.get(at)).is_some_and(|field| looks_like_number(field)) {
+            true => LeadingColumns { set: named, other_set: self.set, ..self },
+            false => self,
+        }
     }
 
     pub(super) fn are_in_front(self) -> bool {
@@ -159,6 +191,7 @@ impl Columns {
         let mut arranged = vec![Cow::Borrowed(""); CONTACTS + 1];
         for (at, field) in fields.into_iter().enumerate().filter(|(_, field)| !field.is_empty()) {
             match self.standard_column(at, &field) {
+                Ok(LIVE) if is_note(&field) => arranged.push(field),
                 Ok(column) if arranged.get(column).is_some_and(|taken| taken.is_empty()) => {
                     arranged[column] = field
                 }

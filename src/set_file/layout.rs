@@ -10,6 +10,7 @@ use super::cell::{excerpt, is_formula_error, looks_like_data, looks_like_number,
 use super::cell_rows::{are_transactions, begins_row};
 use super::columns::{self, Columns, LeadingColumns};
 use super::rows::{RawRow, RawRows, is_comment};
+use super::transfer_columns::TransferColumns;
 use super::triples::{self, ColumnOrder};
 use super::{MistakeAtLine, WarningKind, Warnings, invalid, spaced};
 
@@ -20,6 +21,13 @@ pub(super) const COMMENT_SIGNS: [char; 3] = ['#', '/', ' '];
 /// another problem anyway.
 const ROWS_TO_LOOK_AT: usize = 100;
 
+/// The column to take if two may hold the set numbers, such as `No` and `Set`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SetColumn {
+    Likely,
+    Other,
+}
+
 /// Reads the rows of the sets in file order.
 pub(super) struct DataRows<'a> {
     rows: RawRows<'a>,
@@ -29,6 +37,7 @@ pub(super) struct DataRows<'a> {
     header: Option<RawRow<'a>>,
     /// The structure of the rows, known once the first data row has been read.
     structure: Option<RowStructure>,
+    set_column: SetColumn,
 }
 
 struct RowStructure {
@@ -37,46 +46,79 @@ struct RowStructure {
     is_bare: bool,
     /// The order of sender, receiver and amount in rows that consist of three bare numbers.
     order: ColumnOrder,
+    /// The columns to merge into one transaction, before anything else.
+    transfer: Option<TransferColumns>,
     /// The columns to move to the front, unless they are there.
     leading: Option<LeadingColumns>,
+    /// Whether a second column may hold the set numbers.
+    has_other_set_column: bool,
     columns: Columns,
 }
 
 impl RowStructure {
+    /// Derives the structure from the header and the `first` data row, which `rows` has just read.
     fn new(
-        all_rows: RawRows<'_>,
-        mut header: Option<RawRow<'_>>,
+        rows: &mut DataRows<'_>,
         first: &RawRow<'_>,
         warnings: &mut Warnings,
     ) -> Result<RowStructure, MistakeAtLine> {
-        if all_rows.is_spaced() {
+        let mut names = rows.names();
+        let mut header = rows.header.take();
+        if rows.is_spaced() {
             warnings.add(WarningKind::Spaces, first.line, || {
                 "spaces separate the columns: each line is one row, and without a number belongs to the set above".into()
             });
-            let columns = Columns::from_words(header.map_or("", |header| header.text));
-            return Ok(RowStructure { is_bare: false, order: ColumnOrder::USUAL, leading: None, columns });
+            return Ok(RowStructure {
+                is_bare: false,
+                order: ColumnOrder::USUAL,
+                transfer: None,
+                leading: None,
+                has_other_set_column: false,
+                columns: Columns::from_words(header.map_or("", |header| header.text)),
+            });
         }
 
-        let names_in = |header: &Option<RawRow<'_>>| {
-            header.as_ref().map_or(Vec::new(), |row| columns::names(&row.fields))
-        };
-        let leading =
-            LeadingColumns::find(&names_in(&header), &first.fields).filter(|found| !found.are_in_front());
-        let is_triple = leading.is_none() && triples::find(&first.fields).is_some();
+        let transfer = find_transfer_columns(&names, first, &rows.rows);
+        let mut fields = first.fields.clone();
+        if let Some(transfer) = transfer {
+            transfer.merge_names(&mut names);
+            transfer.merge(&mut fields).map_err(|mistake| (first.line, mistake))?;
+        }
+
+        let mut leading = LeadingColumns::find(&names, &fields);
+        if transfer.is_some() {
+            // Such a table has no usual order that could overrule its header.
+            leading = leading.map(|found| found.preferring_name(&fields));
+        }
+        let has_other_set_column = leading.is_some_and(|found| found.other_set.is_some());
+        if let Some(found) = leading.as_mut().filter(|_| rows.set_column == SetColumn::Other) {
+            let [unfit, used] = [found.set, found.other_set].map(|at| excerpt(&names[at.unwrap_or(0)]));
+            warnings.add(WarningKind::OtherSetColumn, first.line, || {
+                format!(
+                    "the set numbers are read from the column {used}, because with those of {unfit}, a set \
+                     would lack its number or its live servers"
+                )
+            });
+            found.set = found.other_set;
+        }
+        let leading = leading.filter(|found| !found.are_in_front());
+
+        let is_triple = transfer.is_none() && leading.is_none() && triples::find(&fields).is_some();
         let is_bare = match leading {
             Some(leading) => leading.set.is_none(),
-            None => is_triple || begins_row(&first.fields[0]),
+            None => is_triple || begins_row(&fields[0]),
         };
 
-        let order = match &mut header {
-            // Triples may also follow a failure or a read in the first row.
-            Some(header) if is_triple || is_bare && triples::are_named_by(header) => {
-                ColumnOrder::from_header(header)?
-            }
-            _ => ColumnOrder::USUAL,
-        };
+        let mut order = ColumnOrder::USUAL;
+        // Triples may also follow a failure or a read in the first row.
+        if let Some(header) = header.as_mut().filter(|_| transfer.is_none())
+            && (is_triple || is_bare && triples::are_named_by(header))
+        {
+            order = ColumnOrder::from_header(header)?;
+            names = columns::names(&header.fields);
+        }
         if is_triple {
-            let above = all_rows.map_while(Result::ok).take_while(|row| row.line < first.line);
+            let above = rows.all_rows.clone().map_while(Result::ok).take_while(|row| row.line < first.line);
             for row in above {
                 order.check(&row)?;
             }
@@ -89,12 +131,11 @@ impl RowStructure {
             });
         }
 
-        let mut names = names_in(&header);
         if let Some(leading) = leading {
             leading.move_to_front(&mut names);
         }
         let columns = Columns::new(is_bare.then(String::new).into_iter().chain(names));
-        Ok(RowStructure { is_bare, order, leading, columns })
+        Ok(RowStructure { is_bare, order, transfer, leading, has_other_set_column, columns })
     }
 }
 
@@ -123,9 +164,50 @@ impl DataRow<'_> {
 
 impl<'a> DataRows<'a> {
     pub(crate) fn new(text: &'a str) -> DataRows<'a> {
-        let separator = find_separator(text);
-        let rows = RawRows::new(text, separator);
-        DataRows { all_rows: rows.clone(), rows, header: None, structure: None }
+        let rows = RawRows::new(text, find_separator(text));
+        let reader = |set_column| DataRows {
+            all_rows: rows.clone(),
+            rows: rows.clone(),
+            header: None,
+            structure: None,
+            set_column,
+        };
+
+        let needs_other = reader(SetColumn::Likely).has_other_set_column()
+            && !reader(SetColumn::Likely).forms_sets()
+            && reader(SetColumn::Other).forms_sets();
+        reader(if needs_other { SetColumn::Other } else { SetColumn::Likely })
+    }
+
+    fn has_other_set_column(mut self) -> bool {
+        let has_row = matches!(self.next_row(&mut Warnings::default()), Ok(Some(_)));
+        has_row && self.structure.is_some_and(|form| form.has_other_set_column)
+    }
+
+    /// Whether all set numbers are valid, and all sets or none begin with a list of live servers. A
+    /// column that counts the rows fails this test if only some rows have a list.
+    fn forms_sets(mut self) -> bool {
+        let mut open_set = None;
+        let mut has_lists = None;
+
+        while let Ok(Some(row)) = self.next_row(&mut Warnings::default()) {
+            if row.field(0).is_empty() {
+                continue;
+            }
+            let Ok((number, _)) = set_number(row.field(0)) else { return false };
+
+            let begins_set = open_set.replace(number) != Some(number);
+            let has_list = !row.field(2).is_empty();
+            if begins_set && *has_lists.get_or_insert(has_list) != has_list {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Returns the names in the line that is the header so far.
+    fn names(&self) -> Vec<String> {
+        self.header.as_ref().map_or(Vec::new(), |row| columns::names(&row.fields))
     }
 
     /// Whether only spaces separate the columns.
@@ -156,6 +238,8 @@ impl<'a> DataRows<'a> {
             let has_data = || {
                 row.fields.iter().any(|field| looks_like_data(field))
                     || triples::find(&row.fields).is_some() && !self.has_set_numbers()
+                    || find_transfer_columns(&self.names(), &row, &self.rows)
+                        .is_some_and(|columns| columns.have_data(&row.fields))
             };
             if self.structure.is_some() || looks_like_number(first) || begins_row(first) || has_data() {
                 let line = row.line;
@@ -180,12 +264,14 @@ impl<'a> DataRows<'a> {
         mut row: RawRow<'a>,
         warnings: &mut Warnings,
     ) -> Result<Vec<Cow<'a, str>>, MistakeAtLine> {
-        let form = match &mut self.structure {
-            Some(form) => form,
-            none => {
-                none.insert(RowStructure::new(self.all_rows.clone(), self.header.take(), &row, warnings)?)
-            }
-        };
+        if self.structure.is_none() {
+            self.structure = Some(RowStructure::new(self, &row, warnings)?);
+        }
+        let form = self.structure.as_ref().expect("it was just set");
+
+        if let Some(transfer) = form.transfer {
+            transfer.merge(&mut row.fields).map_err(|mistake| (row.line, mistake))?;
+        }
         if let Some(leading) = form.leading {
             leading.move_to_front(&mut row.fields);
         }
@@ -207,7 +293,12 @@ impl<'a> DataRows<'a> {
         // The sign would hide the quote or the bracket with which the first field begins.
         let row = self.rows.of(comment.text.trim_start_matches(COMMENT_SIGNS)).next();
         let mut fields = row.and_then(Result::ok).map_or(Vec::new(), |row| row.fields);
-        if let Some(leading) = self.structure.as_ref().and_then(|form| form.leading) {
+        let Some(form) = &self.structure else { return fields };
+
+        if form.transfer.is_some_and(|transfer| transfer.merge(&mut fields).is_err()) {
+            return Vec::new();
+        }
+        if let Some(leading) = form.leading {
             leading.move_to_front(&mut fields);
         }
         fields
@@ -272,11 +363,30 @@ fn is_separator_hint(row: &RawRow<'_>) -> bool {
     row.line == 1 && row.fields[0].get(..4).is_some_and(|start| start.eq_ignore_ascii_case("sep="))
 }
 
-/// Whether `separator` puts a transaction below a header that has it in an unusual column.
+fn is_filled(row: &RawRow<'_>) -> bool {
+    !row.is_comment && row.fields.iter().any(|field| !field.is_empty())
+}
+
+/// Finds the columns that `names` gives to the parts of a transfer in `first` and the `later` rows.
+fn find_transfer_columns(
+    names: &[String],
+    first: &RawRow<'_>,
+    later: &RawRows<'_>,
+) -> Option<TransferColumns> {
+    let later = later.clone().map_while(Result::ok).filter(is_filled).take(ROWS_TO_LOOK_AT);
+    let rows = std::iter::once_with(|| first.fields.clone()).chain(later.map(|row| row.fields));
+    TransferColumns::find(names, rows)
+}
+
+/// Whether `separator` puts a transaction below a header that has it in unusual columns.
 fn has_reordered_header(text: &str, separator: char) -> bool {
-    let is_filled = |row: &RawRow<'_>| !row.is_comment && row.fields.iter().any(|field| !field.is_empty());
+    let mut rows = RawRows::new(text, separator);
     let mut names = Vec::new();
-    for row in RawRows::new(text, separator).map_while(Result::ok).filter(is_filled).take(ROWS_TO_LOOK_AT) {
+    for _ in 0..ROWS_TO_LOOK_AT {
+        let Some(row) = rows.by_ref().map_while(Result::ok).find(is_filled) else { break };
+        if find_transfer_columns(&names, &row, &rows).is_some() {
+            return true;
+        }
         if let Some(leading) = LeadingColumns::find(&names, &row.fields) {
             return !leading.are_in_front();
         }

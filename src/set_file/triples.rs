@@ -11,7 +11,7 @@ use super::text::plain;
 use super::{MistakeAtLine, RowMistake, invalid};
 
 /// The words by which a header names the payer, the payee and the amount.
-const NAMES: [&[&str]; 3] = [
+pub(super) const NAMES: [&[&str]; 3] = [
     &["from", "sender", "payer", "source", "src", "debit"],
     &["to", "receiver", "recipient", "payee", "destination", "dest", "dst", "target", "credit"],
     &["amount", "amt", "value", "sum", "units"],
@@ -138,10 +138,21 @@ fn first_three(fields: &[Cow<'_, str>]) -> Option<([String; 3], usize)> {
 }
 
 /// Whether a column name such as `to_account` or `toAccount` contains one of `words`.
-fn has_word(name: &str, words: &[&str]) -> bool {
+pub(super) fn has_word(name: &str, words: &[&str]) -> bool {
+    words_of(name).iter().any(|word| words.contains(&word.as_str()))
+}
+
+/// Whether a column name is one of `words`, and says nothing else.
+pub(super) fn is_only_word(name: &str, words: &[&str]) -> bool {
+    let name = name.split('(').next().unwrap_or("");
+    matches!(&words_of(name)[..], [word] if words.contains(&word.as_str()))
+}
+
+/// Returns the words of a column name in lower case, without `account` and `id`.
+fn words_of(name: &str) -> Vec<String> {
     let name = name.to_lowercase().replace("account", " ");
-    let mut parts = name.split(|c: char| !c.is_alphabetic());
-    parts.any(|part| words.contains(&part.trim_end_matches("id")))
+    let words = name.split(|c: char| !c.is_alphabetic()).map(|word| word.trim_end_matches("id"));
+    words.filter(|word| !word.is_empty()).map(String::from).collect()
 }
 
 fn is_separator(c: char) -> bool {
@@ -149,7 +160,7 @@ fn is_separator(c: char) -> bool {
 }
 
 /// Whether a text is meant as a number, even in a form that the parser refuses, such as `1E+03`.
-fn is_number(text: &str) -> bool {
+pub(super) fn is_number(text: &str) -> bool {
     text.ends_with(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_ok() || is_grouped(text)
 }
 
@@ -159,7 +170,7 @@ fn is_whole_number(text: &str) -> bool {
 
 /// Rewrites the decimal comma in `7,0` or `7,50` as a point. A comma before three digits may
 /// separate thousands, so it stays.
-fn with_decimal_point(field: &str) -> String {
+pub(super) fn with_decimal_point(field: &str) -> String {
     match field.split_once(',') {
         Some((whole, fraction)) if is_number(whole) && is_digits(fraction) && fraction.len() < 3 => {
             format!("{whole}.{fraction}")

@@ -32,6 +32,7 @@ pub(super) enum WarningKind {
     Semicolons,
     Commas,
     Column,
+    OtherSetColumn,
 }
 
 #[derive(Default)]
