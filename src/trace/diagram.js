@@ -71,6 +71,7 @@ function transaction(about, set, index) {
     if (act && ["Accept", "Answer"].includes(role)) tx.leaderOf[act.shard] = act.leader = from;
   }
   tx.parts = parts;
+  tx.leaders = leadersOf(parts);
   tx.waited = (parts.find((part) => part.role === "Request")?.at ?? submitted) - submitted;
   tx.death = parts.find((part) => part.role === "Down" && part.from < 0);
   // The shards that a dead coordinator never asked to vote. Their first word about the row is a fence.
@@ -86,6 +87,25 @@ function transaction(about, set, index) {
   return tx;
 }
 
+/** Returns the servers that act as leaders in these steps, in the order in which they came to lead. */
+function leadersOf(parts) {
+  const leaders = new Set();
+  for (const { role, from, act } of parts) {
+    if (role === "Leads") leaders.delete(from);
+    if (role === "Leads" || (act && ["Accept", "Heartbeat", "Answer"].includes(role))) leaders.add(from);
+  }
+  return [...leaders];
+}
+
+/** Returns the word beside the name of a server that leads in this row. It has to hold from the first step to the last. */
+function officeOf(tx, server) {
+  if (!tx.leaders.includes(server)) return "";
+  const leaders = tx.leaders.filter((other) => tx.about.shardOfServer(other) === tx.about.shardOfServer(server));
+  if (server !== leaders.at(-1)) return "old leader";
+  const first = tx.parts.find(({ role, from, act }) => from === server && (role === "Leads" || (act && role === "Accept")));
+  return leaders.length > 1 || first?.role === "Leads" ? "new leader" : "leader";
+}
+
 const isAttempt = (act) => ["prepare", "execute"].includes(act.purpose);
 const isOutcome = (act) => ["commit", "abort"].includes(act?.purpose);
 
@@ -94,12 +114,13 @@ function partsOf(set, path, acts, hidden = []) {
   const flat = set.paths[path];
   const parts = new Map();
   for (let i = 0; i < flat.length; i += 3) {
-    const [at, lasted, from, to, ballot, slot, value] = set.steps[flat[i]];
+    const [at, lasted, from, to, ballot, slot, value, carried = []] = set.steps[flat[i]];
     const role = DATA.about.roles[flat[i + 1]];
     const act = acts[flat[i + 2]];
     if (hidden.includes(act?.id)) continue;
+    const reported = carried.map(([slot, ballot, value]) => ({ slot, ballot, value }));
     const known = parts.get(flat[i]);
-    if (!known) parts.set(flat[i], { at, lasted, from, to, ballot, role, act, value, slots: [act?.slot ?? slot], order: i + 10 });
+    if (!known) parts.set(flat[i], { at, lasted, from, to, ballot, role, act, value, reported, slots: [act?.slot ?? slot], order: i + 10 });
     else if (known.role !== role && [known.role, role].includes("Decided")) {
       // A message that proposes an entry may also say that an earlier one is chosen.
       if (known.role === "Decided") Object.assign(known, { role, act, slots: [act.slot] });
@@ -325,6 +346,7 @@ function labelOf(part) {
     const slot = slots.length ? [", ", word(slots.length > 1 ? "slots" : "slot"), (slots.length > 2 ? [slots[0], "…", slots.at(-1)] : slots).join(", ")] : [];
     label.append(" (", word("ballot"), part.ballot, ...slot, ")");
   }
+  if (part.reported?.length) label.append(" with ", element("b", {}, reportedText(part.reported)));
   if (learns(part)) label.append(" + ", element("b", {}, "Learn"));
   return label;
 }

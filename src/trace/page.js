@@ -259,7 +259,11 @@ function laneHeads() {
     element("b", {}, element("span", { class: "word" }, "Shard "), tx.shardName(shard)), ` on ${ABOUT.servers > 1 ? "cluster " : ""}C${shard}`,
     element("small", {}, `accounts ${range(shard)}`));
   const isDown = (place) => [tx.items[0].at, tx.answered ?? tx.items[0].at].every((at) => place > 0 && tx.isDown(place, at));
-  const state = ({ place, shard }) => (isDown(place) ? element("small", { class: "down" }, " down") : tx.leaderOf[shard] === place ? element("small", {}, " leader") : "");
+  const state = ({ place }) => {
+    if (isDown(place)) return element("small", { class: "down" }, " down");
+    const office = officeOf(tx, place);
+    return office && element("small", { class: office === "leader" ? "" : "changed" }, ` ${office}`);
+  };
   return element("div", {},
     element("div", { class: "groups" }, ...groups.map(({ shard, span }) => element("div", { class: shard ? "shard" : "", style: `flex-grow:${span}` }, shard ? shardHead(shard) : ""))),
     element("div", { class: "names" }, ...tx.lanes.map((lane) => element("div", {},

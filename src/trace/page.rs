@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::background::Outage;
 use super::recorder::{Actor, MAX_EVENTS, TraceRecording};
 use super::replay::TxnEffect;
-use super::step::{Role, RowStep, TraceStep};
+use super::step::{ReportedValue, Role, RowStep, TraceStep};
 use super::story::{self, Act, RowStory, RowSubject};
 use crate::bank::{KeyAnswer, TxnStatus};
 use crate::base::config::{AccountMap, MovedAccounts, Placement, Timeouts, Topology};
@@ -130,10 +130,18 @@ fn step_data(start: Time, step: &TraceStep) -> Value {
     let lasted = step.until.map_or(-1, |until| since(step.at, until).max(0));
     let ballot = step.ballot.map_or(String::new(), |ballot| ballot.to_string());
     let [from, to] = [step.from, step.to].map(actor_number);
+    if !step.reported.is_empty() {
+        let reported = Vec::from_iter(step.reported.iter().map(reported_data));
+        return json!([since(start, step.at), lasted, from, to, ballot, null, null, reported]);
+    }
     let Some((slot, transfer)) = step.value else {
         return json!([since(start, step.at), lasted, from, to, ballot]);
     };
     json!([since(start, step.at), lasted, from, to, ballot, slot.0, transfer.map(|one| one.to_string())])
+}
+
+fn reported_data(value: &ReportedValue) -> Value {
+    json!([value.slot.0, value.ballot.to_string(), value.transfer.map(|one| one.to_string())])
 }
 
 fn outage_data(start: Time, outage: &Outage) -> Value {

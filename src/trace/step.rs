@@ -1,12 +1,13 @@
 //! The steps of a recording, and the roles that they play in a row.
 
 use super::recorder::Actor;
+use super::replay::first_transfer;
 use crate::base::types::{Ballot, Slot, Time, Transfer, named_enum};
 use crate::coordinator::message::{ServerRefusal, ShardResponse};
 use crate::paxos::Message;
 
 /// A message, or work inside one server or coordinator.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct TraceStep {
     pub at: Time,
     /// The time at which the message arrived or the work was done. `None` for a message that was
@@ -18,6 +19,40 @@ pub(crate) struct TraceStep {
     pub ballot: Option<Ballot>,
     /// The slot of a value that is adopted or overwritten, and its first transfer if it has one.
     pub value: Option<(Slot, Option<Transfer>)>,
+    /// The accepted values that a `Promise` carries.
+    pub reported: Vec<ReportedValue>,
+}
+
+impl TraceStep {
+    /// Returns a step without a ballot or a value.
+    pub(crate) fn new(at: Time, until: Option<Time>, from: Actor, to: Actor) -> TraceStep {
+        TraceStep { at, until, from, to, ballot: None, value: None, reported: Vec::new() }
+    }
+}
+
+/// A value that an acceptor has accepted, and does not know to be decided.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ReportedValue {
+    pub slot: Slot,
+    /// The ballot in which the value was accepted.
+    pub ballot: Ballot,
+    /// The first transfer of the value, if it has one.
+    pub transfer: Option<Transfer>,
+}
+
+/// Returns the accepted values that a message reports to a candidate.
+pub(crate) fn reported_by(message: &Message) -> Vec<ReportedValue> {
+    let Message::Promise(promise) = message else { return Vec::new() };
+
+    let slots = (promise.decided.next().0..).map(Slot);
+    let votes = slots.zip(&promise.votes);
+    votes
+        .map(|(slot, (ballot, value))| ReportedValue {
+            slot,
+            ballot: *ballot,
+            transfer: first_transfer(value),
+        })
+        .collect()
 }
 
 /// The ballot that a message belongs to. For a refusal, it is the ballot that the sender has

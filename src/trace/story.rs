@@ -11,7 +11,7 @@ use super::background::{Background, Outage};
 use super::callers::callers;
 use super::recorder::{Actor, TraceEvent, TraceEventKind, TracePacket, TraceRecording};
 use super::replay::{self, Purpose, ReplayedTxn, TxnEffect};
-use super::step::{Role, RowStep, TraceStep, ballot_of};
+use super::step::{Role, RowStep, TraceStep, ballot_of, reported_by};
 use crate::base::config::{AccountMap, Topology};
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Time, TxnId, Value};
 use crate::coordinator::message::ShardRequest;
@@ -186,7 +186,7 @@ impl<'a> StoryBuilder<'a> {
 
     /// Adds a step that happens at one actor and takes no time.
     fn instant_step(&mut self, at: Time, actor: Actor) -> usize {
-        self.step(TraceStep { at, until: Some(at), from: actor, to: actor, ballot: None, value: None })
+        self.step(TraceStep::new(at, Some(at), actor, actor))
     }
 
     /// Adds a background step in which a server adopts or overwrites a value.
@@ -247,14 +247,7 @@ impl<'a> StoryBuilder<'a> {
                 self.received(at, actor, caller.unwrap_or(*from), packet)
             }
             TraceEventKind::Synced { since, votes } => {
-                let step = self.step(TraceStep {
-                    at: *since,
-                    until: Some(at),
-                    from: actor,
-                    to: actor,
-                    ballot: None,
-                    value: None,
-                });
+                let step = self.step(TraceStep::new(*since, Some(at), actor, actor));
                 for slot in votes {
                     self.add_to_slot(actor, *slot, step, Role::Disk);
                 }
@@ -331,8 +324,7 @@ impl<'a> StoryBuilder<'a> {
         if let TracePacket::Peer(Message::Accept(accept)) = packet {
             self.add_adoptions(at, actor, accept);
         }
-        let ballot = if let TracePacket::Peer(message) = packet { ballot_of(message) } else { None };
-        let step = self.step(TraceStep { at, until: None, from: actor, to, ballot, value: None });
+        let step = self.step(TraceStep::new(at, None, actor, to));
         self.in_transit.entry(to).or_default().push_back((step, packet));
         match packet {
             TracePacket::Peer(message) => self.peer_sent(actor, to, step, message),
@@ -348,6 +340,9 @@ impl<'a> StoryBuilder<'a> {
     }
 
     fn peer_sent(&mut self, actor: Actor, to: Actor, step: usize, message: &Message) {
+        self.steps[step].ballot = ballot_of(message);
+        self.steps[step].reported = reported_by(message);
+
         if let (Actor::Server(from), Actor::Server(to)) = (actor, to) {
             self.background.peer_sent(from, to, step, message);
         }

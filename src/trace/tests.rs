@@ -290,7 +290,7 @@ fn an_election_shows_phase_1_in_the_rows_that_waited_for_it() {
     assert_eq!(places(&story, &story.rows[0], Role::Down), [Actor::Server(old)]);
     let last = |row: &RowStory, role| {
         let part = row.parts.iter().rfind(|part| part.role == role);
-        story.steps[part.unwrap_or_else(|| panic!("no {role:?}")).step]
+        story.steps[part.unwrap_or_else(|| panic!("no {role:?}")).step].clone()
     };
     let ballot = last(&story.rows[1], Role::Accept).ballot.expect("a ballot");
     assert_ne!(ballot.server, old.0);
@@ -344,7 +344,7 @@ fn an_abort_for_lack_of_a_quorum_shows_the_search_that_failed() {
     assert_eq!(places(&story, row, Role::Request), []);
     assert_eq!(places(&story, row, Role::Probe), [Actor::Coordinator(client)]);
     assert_eq!(places(&story, row, Role::NoQuorum), servers([4]));
-    let steps = || row.parts.iter().map(|part| story.steps[part.step]);
+    let steps = || row.parts.iter().map(|part| &story.steps[part.step]);
     let lost = steps().filter(|step| step.until.is_none() && step.from == Actor::Server(NodeId(4)));
     assert_eq!(lost.map(|step| step.to).collect::<Vec<_>>(), servers([5, 6]));
     assert!(steps().all(|step| !servers(1..=3).contains(&step.to)), "D1 has a leader");

@@ -244,6 +244,27 @@ function unansweredText(tx) {
 
 const valueOf = ({ value }) => (value ? `the transfer ${value}` : "a value");
 
+/** Names the values in a Promise briefly: the transfer, if there is one value and it has one. */
+const reportedText = (reported) => (reported.length === 1 && reported[0].value) || plural(reported.length, "value");
+
+/** Names the values in the promises of an item, as in “, and reports (1, 2, 3) in slot 4”. */
+function reportsText(tx, item) {
+  const reported = [...new Map(item.members.flatMap((part) => part.reported).map((one) => [`${one.slot} ${one.value}`, one])).values()];
+  const reporters = item.members.filter((part) => part.reported.length).map((part) => tx.name(part.from));
+  if (!reported.length) return "";
+  const who = reporters.length < item.members.length ? `${list(reporters)} ` : "";
+  return `, and ${who}${verb(reporters, "reports", "report")} ${reportedText(reported)}${reported.length === 1 ? ` in slot ${reported[0].slot}` : ""}`;
+}
+
+/** Lists the values that each promise of an item carries. */
+function carriedText(tx, item) {
+  return item.members.map(({ from, reported }) => {
+    const values = reported.slice(0, 3).map((one) => `${valueOf(one)} in slot ${one.slot}, accepted in ballot ${one.ballot}`);
+    if (reported.length > 3) values.push(`and ${reported.length - 3} more`);
+    return values.length ? ` The promise of ${tx.name(from)} carries ${values.join("; ")}.` : "";
+  }).join("");
+}
+
 /** Explains why a value is adopted or overwritten. */
 function fateText(tx, part) {
   const [server, [slot]] = [tx.name(part.from), part.slots];
@@ -515,7 +536,7 @@ function captionText(tx, item) {
     case "PreVote": return `${from} miss${s && "es"} a leader: would you follow me?`;
     case "PreVoteReply": return `${from} answer${s}`;
     case "Prepare": return `${from} start${s} a ballot and ask${s} for promises`;
-    case "Promise": return `${from} promise${s} to follow ${to}`;
+    case "Promise": return `${from} promise${s} to follow ${to}${reportsText(tx, item)}`;
     case "Refuse": return `${from} refuse${s}: there is a higher ballot`;
     case "Resign": return `${from} hand${s} the leadership to ${to}`;
     case "Leads": return `With a majority of promises, ${from} lead${s}`;
@@ -619,7 +640,7 @@ function explain(tx, item) {
     case "PreVote": return [`${from} has not heard from a leader for a while. Before it disturbs anybody, it asks whether the others miss the leader, too.`, null];
     case "PreVoteReply": return ["The answer changes nothing yet.", null];
     case "Prepare": return [`${from} wants to lead. It asks the others to promise that they will no longer listen to older leaders, and to report what they have stored.`, "P1"];
-    case "Promise": return [`${from} ${verb(froms(tx, item), "writes its promise", "write their promises")} to disk and ${verb(froms(tx, item), "reports", "report")} the accepted entries that may still be undecided. The candidate fetches the decided ones that it lacks, so it misses nothing that was chosen before.`, "P1"];
+    case "Promise": return [`${from} ${verb(froms(tx, item), "writes its promise", "write their promises")} to disk and ${verb(froms(tx, item), "reports", "report")} the accepted entries that may still be undecided. The candidate fetches the decided ones that it lacks, so it misses nothing that was chosen before.${carriedText(tx, item)}`, "P1"];
     case "Refuse": return [`${from} has promised a higher ballot, so it ignores this one.`, "P1"];
     case "Resign": return [`${from} steps down in favour of ${to}, which can take over without waiting.`, null];
     case "Leads": if (isInDoubt(tx, item.members[0].from, item.members[0].at)) return [`A majority has promised to follow ${from}. The vote is in the log, so ${from} holds the same lock as the leader before.`, "T5"];

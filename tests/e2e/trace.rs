@@ -124,6 +124,36 @@ fn interop_the_page_tells_both_stories_of_a_partition() {
     }
 }
 
+/// A transfer that S1 accepts alone, and that S2 adopts in the same set.
+const ADOPTION: [&str; 4] = ["partition [S1] [S2] [S3]", "(100, 200, 3)", "partition [S1, S2] [S3]", "heal"];
+
+#[test]
+fn the_data_of_a_promise_has_the_value_that_it_carries() {
+    let dir = temp();
+    let page = page_of(dir.path(), &ADOPTION);
+    assert!(page.contains(",\"1.S1\",\"(100, 200, 3)\"]]]"), "no step reports the transfer with its ballot");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_the_page_of_an_adoption_names_both_leaders_and_the_promised_value() {
+    let dir = temp();
+    let page = page_of(dir.path(), &ADOPTION);
+
+    let heads = "return ['1.2', '1.3'].map((key) => { open(key);\
+                 return [...document.querySelectorAll('.names small')].map((word) =>\
+                 word.parentNode.firstChild.textContent + word.textContent); });";
+    let heads = in_browser(dir.path(), &page, 1400, heads);
+    assert_eq!(heads, json!([["S1 old leader", "S2 new leader"], ["S2 new leader"]]));
+
+    for width in [400, 1366] {
+        let row = in_browser(dir.path(), &page, width, &format!("{LOOK} open('1.3'); return look();"));
+        let promise = assert_arrows(&row["labels"], &["Promise ("]);
+        assert!(promise[0].ends_with(" with (100, 200, 3)"), "{promise:?}");
+        assert_says(&row, &["S1 promises to follow S2, and reports (100, 200, 3) in slot "]);
+        assert_eq!([&row["clashes"], &row["fits"]], [&json!(0), &json!(true)], "{row}");
+    }
+}
+
 /// The page of a set with these rows.
 fn page_of(dir: &std::path::Path, rows: &[&str]) -> String {
     let place = dir.join("trace");
