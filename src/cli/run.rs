@@ -74,12 +74,12 @@ impl RunArgs {
 
 /// Runs a set file or the tour, either to its end or at a prompt.
 pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
-    let PreparedRun { mut runner, file, first_set, figures, _page_dir } =
+    let PreparedRun { mut runner, file, first_set, figures, is_tour, _page_dir } =
         prepare_run(&args, signals::interrupt()?)?;
     let _load =
         args.shows_addresses().then(|| demo::start_services(&mut runner, &file, args.load)).transpose()?;
     if args.interactive {
-        let result = interact(&mut runner, &file, first_set, figures);
+        let result = interact(&mut runner, &file, first_set, figures, is_tour);
         return conclude(&runner, &file, result);
     }
     let result = run_all(&mut runner, &file, first_set, figures, args.json);
@@ -88,7 +88,7 @@ pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
         Err(e) => Err(EarlyExit::Failed(e)),
         // Suggestions would hide the reason why a run does not succeed.
         Ok(Some(page)) if result.is_ok() && !args.json && check_complete(&runner, &file).is_ok() => {
-            print::line(tour::ending(page)).map_err(EarlyExit::from)
+            print::line(tour::ending(page, is_tour)).map_err(EarlyExit::from)
         }
         Ok(Some(page)) => {
             print::note(format_args!("trace: {}", page.display()));
@@ -111,7 +111,7 @@ pub fn prompt(path: &Path) -> Result<Exit, CommandError> {
     let mut runner =
         create_runner(factory, RunOptions { in_flight: 1, ..RunOptions::default() }, signals::interrupt()?)?;
     let file = SetFile::default();
-    let result = interact(&mut runner, &file, 0, FigureSource::OfRun);
+    let result = interact(&mut runner, &file, 0, FigureSource::OfRun, false);
     conclude(&runner, &file, result)
 }
 
@@ -162,6 +162,7 @@ struct PreparedRun {
     /// The index of the first set to run.
     first_set: usize,
     figures: FigureSource,
+    is_tour: bool,
     _page_dir: Option<PageDir>,
 }
 
@@ -266,7 +267,7 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
         && topology == Topology::default();
     let figures =
         if is_tour && is_default_bank && !args.load { FigureSource::UnderLoad } else { FigureSource::OfRun };
-    Ok(PreparedRun { runner, file, first_set, figures, _page_dir: page_dir })
+    Ok(PreparedRun { runner, file, first_set, figures, is_tour, _page_dir: page_dir })
 }
 
 /// Describes a mistake in the file `name`. For an unknown server, it adds how to get a bank that

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::base::config::{MovedAccounts, Topology};
+use crate::cli::hints::Hint;
 use crate::cli::output::tables;
 use crate::cli::queries::{logs, performance, total};
 use crate::cli::{burst, hints, reshard};
@@ -18,6 +19,10 @@ use crate::terminal::print::layout::{Tone, fold, stack};
 
 /// The set file of `bank demo`.
 pub(super) const FILE: &str = include_str!("../../data/demo.csv");
+
+/// The set files that show what the tour leaves out, by their paths in a checkout.
+const PARTITION_FILE: &str = "data/partition/adopted.csv";
+const RESHARD_FILE: &str = "data/reshard.csv";
 
 const FIGURES_TITLE: &str = "Throughput and latency";
 
@@ -131,6 +136,24 @@ pub(super) fn page_note(page: &Path) -> String {
 }
 
 /// Returns the closing text of a traced run without a prompt.
-pub(super) fn ending(page: &Path) -> String {
-    stack([page_note(page), hints::in_shell()])
+pub(super) fn ending(page: &Path, is_tour: bool) -> String {
+    let further = if is_tour { further_runs("Beyond the tour:") } else { String::new() };
+    stack([page_note(page), hints::in_shell(), further])
+}
+
+/// Returns the shell commands with which the tour ends, after an empty line and a title.
+pub(super) fn further_runs(title: &str) -> String {
+    let is_checkout = ["Makefile", PARTITION_FILE, RESHARD_FILE].iter().all(|path| Path::new(path).is_file());
+    let (run, flags, place) = match is_checkout {
+        true => ("make run", "ARGS=", ""),
+        false => ("bank run", "", "The folders data and docs are part of the bank's source code."),
+    };
+
+    let hints = [
+        Hint::new(format!("{run} {PARTITION_FILE}"), "see a network partition"),
+        Hint::new(format!("{run} {RESHARD_FILE} {flags}--apply-reshard"), "see a reshard move accounts"),
+        Hint::new(format!("{run} FILE"), "run a set file of your own"),
+    ];
+    let format = "docs/start/set-files.md describes the format of FILE.";
+    stack([format!("\n{}", Tone::Title.paint(title)), format.into(), place.into(), hints::list(&hints)])
 }

@@ -180,6 +180,17 @@ fn no_proposal_appears_after_its_moves() {
 }
 
 #[test]
+fn the_prompt_says_that_enter_shows_more_while_output_is_held_back() {
+    let dir = temp();
+    let mut screen = Screen::start(bank(&["run", &data("reshard.csv").display().to_string()]), dir.path());
+    screen.wait_for("(next: set 1)> ");
+
+    screen.press("\r");
+    screen.wait_for("bank (press Enter for more)> ");
+    assert!(screen.ask("").contains("would move"));
+}
+
+#[test]
 fn the_first_screen_of_a_set_says_that_accounts_have_moved() {
     let dir = temp();
     let file = data("reshard.csv").display().to_string();

@@ -64,6 +64,7 @@ pub(super) fn interact(
     file: &SetFile,
     next_index: usize,
     figures: FigureSource,
+    is_tour: bool,
 ) -> Result<(), EarlyExit> {
     let language = Language {
         topology: *runner.topology(),
@@ -81,6 +82,7 @@ pub(super) fn interact(
         runner,
         file,
         figures,
+        is_tour,
         has_user,
         next_index,
         last: None,
@@ -143,6 +145,7 @@ struct PromptSession<'a> {
     runner: &'a mut Runner,
     file: &'a SetFile,
     figures: FigureSource,
+    is_tour: bool,
     /// Whether the prompt runs at a terminal, not from a script.
     has_user: bool,
     /// The index of the next set.
@@ -185,7 +188,7 @@ impl PromptSession<'_> {
     fn prompt_text(&self) -> String {
         match self.next_set() {
             _ if self.has_dead_coordinator() => "bank (next: wait)> ".into(),
-            _ if !self.pager.is_empty() => "bank (next: more)> ".into(),
+            _ if !self.pager.is_empty() => "bank (press Enter for more)> ".into(),
             Some(set) => format!("bank (next: set {})> ", set.number),
             None if self.file.sets.is_empty() => "bank> ".into(),
             None => "bank (no sets left)> ".into(),
@@ -359,7 +362,9 @@ impl PromptSession<'_> {
             Err(e) => format!("error: {e}"),
         };
         let Some(last) = &self.last else { return page };
-        stack([page, hints::after_sets(self.runner, last)])
+        let further =
+            if self.is_tour { tour::further_runs("Beyond the tour, after `quit`:") } else { String::new() };
+        stack([page, hints::after_sets(self.runner, last), further])
     }
 
     /// Starts recording a trace into `dir`. If `dir` is the default and a recording is in progress,

@@ -16,7 +16,7 @@ pub(super) fn assert_in_order(text: &str, parts: &[&str]) {
         .fold(text, |rest, part| rest.split_once(part).unwrap_or_else(|| panic!("no {part:?} in\n{text}")).1);
 }
 
-const SIGHTS: [&str; 15] = [
+const SIGHTS: [&str; 19] = [
     "(100, 501, 8) moves 8 units",
     "Accepted",
     "insufficient-balance",
@@ -32,6 +32,10 @@ const SIGHTS: [&str; 15] = [
     "p99",
     "\ntrace: ",
     "Try next:",
+    "Beyond the tour",
+    " run data/partition/adopted.csv ",
+    " run data/reshard.csv ",
+    " run FILE ",
 ];
 
 #[cfg_attr(feature = "full", test)]
@@ -82,6 +86,40 @@ fn the_tour_runs_on_other_banks() {
     assert!(ran.sets().len() == 6 && ran.err.contains("the tour describes the usual bank"), "{ran:?}");
 }
 
+/// Runs the last set of the tour in `dir`, and returns the commands in its last three lines.
+fn last_commands(dir: &Path) -> Vec<String> {
+    let pages = temp();
+    let mut command = bank(&["run", "--from-set", "6"]);
+    command.current_dir(dir).env("TMPDIR", pages.path());
+    let out = Running::start(command).finish().with_code(0).out;
+
+    let lines = Vec::from_iter(out.lines());
+    let command = |line: &&str| line.trim().split_once("  ").expect(&out).0.to_string();
+    lines[lines.len() - 3..].iter().map(command).collect()
+}
+
+#[test]
+fn the_tour_ends_with_commands_for_a_partition_a_reshard_and_any_file() {
+    let checkout = Path::new(env!("CARGO_MANIFEST_DIR"));
+    assert_eq!(
+        last_commands(checkout),
+        [
+            "make run data/partition/adopted.csv",
+            "make run data/reshard.csv ARGS=--apply-reshard",
+            "make run FILE"
+        ]
+    );
+
+    let elsewhere = last_commands(temp().path());
+    assert_eq!(elsewhere[2], "bank run FILE");
+    for (line, promised) in elsewhere.iter().zip(["partition [S1]", "The accounts have moved"]) {
+        let mut command = bank(&Vec::from_iter(line.split(' ').skip(1)));
+        command.current_dir(checkout);
+        let out = Running::start(command).finish().with_code(0).out;
+        assert!(out.contains(promised), "`{line}`:\n{out}");
+    }
+}
+
 #[test]
 fn a_tour_that_never_began_leaves_nothing() {
     let dir = temp();
@@ -104,6 +142,6 @@ fn sets_print_changed_balances_and_the_figures_come_last() {
     let (_, rest) = out.split_once("Changed balances").expect("it was found");
     let (balances, rest) = rest.split_once("set 2: ").expect("it was found");
     assert!(balances.contains("2222") && !balances.contains("333") && !balances.contains("p99"), "{out}");
-    assert!(!rest.contains("Changed balances"), "{out}");
+    assert!(!rest.contains("Changed balances") && !rest.contains("Beyond the tour"), "{out}");
     assert!(!run(&["run", &file]).with_code(0).out.contains("trace"), "other files are not recorded unasked");
 }

@@ -11,6 +11,8 @@ use crate::support::{Running, bank, data, put, temp};
 /// The commands in the lines of hints, which have two spaces before them and at least two after.
 fn hints_in(text: &str) -> Vec<String> {
     let text = strip_str(text).to_string();
+    // The tour ends with commands for the shell, which its own tests run.
+    let text = text.split("Beyond the tour").next().unwrap_or_default();
     let rows = text.lines().filter_map(|line| line.strip_prefix("  ")?.split_once("  "));
     let hints = rows.filter(|(command, effect)| {
         command.starts_with(char::is_alphabetic) && effect.trim_start().starts_with(char::is_lowercase)
