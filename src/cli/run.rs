@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crossbeam::channel::Receiver;
 
 use crate::base::config::{Keep, Locks, MovedAccounts, Settings, Timeouts, Topology};
-use crate::base::os;
+use crate::base::{os, shell};
 use crate::cli::bank_choice::{BankChoice, BankFlags, advise_larger_bank, stored_identities, stored_moves};
 use crate::cli::output::tables;
 use crate::cli::prompt::{EarlyExit, SKIPPED_TRANSFERS, comment, interact};
@@ -337,8 +337,9 @@ fn check_founders_only(data: &Path) -> Result<(), CommandError> {
         return Ok(());
     }
     let shown = data.display();
+    let word = shell::quoted(data);
     Err(CommandError::usage(format!(
-        "{shown} has added clusters; start them with `bank up {shown}`, and use --config {shown} instead"
+        "{shown} has added clusters; start them with `bank up {word}`, and use --config {word} instead"
     )))
 }
 

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use super::directories::OLD;
 use super::is_server_dir;
 use crate::base::os::{dirs, durable};
+use crate::base::shell;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::terminal::print;
 use crate::wal::FileDisk;
@@ -132,9 +133,10 @@ pub(crate) fn refuse_interrupted(data: &Path) -> Result<(), CommandError> {
     if !numbers.any(|number| Exchange::numbered(data, number).is_halfway()) {
         return Ok(());
     }
+    let word = shell::quoted(data);
     let data = data.display();
     Err(CommandError::usage(format!(
-        "{data}: a reshard was interrupted; `bank run --interactive --data-dir {data}` puts the old bank back"
+        "{data}: a reshard was interrupted; `bank run --interactive --data-dir {word}` puts the old bank back"
     )))
 }
 
