@@ -85,6 +85,8 @@ pub enum Failure {
     NotReserved,
     /// The payer's shard has reached its limit of remembered keys.
     KeysFull,
+    /// A new reservation could end much too early, because the clocks of its shard disagree.
+    TimeInDoubt,
     /// A shard or a gateway runs an older release that does not support the request.
     Unsupported,
     /// The sequence number of an id exceeds `last`, the highest one that a session has.
@@ -174,7 +176,10 @@ impl Failure {
             Failure::AboveHold => Code::AboveHold,
             Failure::Cancelled => Code::Cancelled,
             Failure::NotReserved => Code::NoHold,
-            Failure::KeysFull | Failure::Overloaded(_) | Failure::QueryRefused(Unread::Busy(_)) => Code::Busy,
+            Failure::KeysFull
+            | Failure::TimeInDoubt
+            | Failure::Overloaded(_)
+            | Failure::QueryRefused(Unread::Busy(_)) => Code::Busy,
             Failure::SessionFull { .. } => Code::SessionFull,
             Failure::SessionClosed | Failure::SessionForgotten => Code::Expired,
             Failure::Unknown { .. } => Code::Unknown,
@@ -243,6 +248,7 @@ impl Failure {
             Failure::Cancelled => Cause::Cancelled.name(),
             Failure::NotReserved => Cause::NotReserved.name(),
             Failure::KeysFull => "keys-full",
+            Failure::TimeInDoubt => "clocks-differ",
             Failure::Unsupported => "older-rules",
             Failure::SessionClosed => "session-closed",
             Failure::SessionFull { .. } => "session-full",

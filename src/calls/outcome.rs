@@ -43,6 +43,9 @@ pub enum WriteOutcome {
     /// The shard that would store the idempotency key has reached its limit of keys. This request
     /// did nothing.
     KeysFull,
+    /// The clocks of the shard disagree by too large a share of a new reservation's time (L4). This
+    /// request did nothing.
+    TimeInDoubt,
     /// The sequence number of the id is outside the session's range. Nothing was done.
     SessionFull,
     /// The session was closed before this transfer was executed. The transfer will never take

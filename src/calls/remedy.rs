@@ -57,6 +57,11 @@ impl Failure {
                 "the bank has reached its limit of idempotency keys ([keep] keys in cluster.toml); this \
                  request was not executed, send it again later with the same {key}"
             ),
+            Failure::TimeInDoubt => format!(
+                "the clocks of this account's cluster disagree, so this reservation could end much too early; nothing \
+                 was done: send it again with the same {key}, either later or with a longer time; `bank status` names \
+                 the clocks"
+            ),
             Failure::Unsupported => "a cluster still follows the rules of an older release, which does not know this \
                                      request; nothing was done, all of its servers must be up and run this release, \
                                      and a held level needs `bank raise-level`"

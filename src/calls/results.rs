@@ -113,6 +113,7 @@ fn refusal(op: &Op, outcome: WriteOutcome) -> Option<Failure> {
         WriteOutcome::NotReserved if op.intent().is_some_and(Intent::takes_key) => Failure::Cancelled,
         WriteOutcome::NotReserved => Failure::NotReserved,
         WriteOutcome::KeysFull => Failure::KeysFull,
+        WriteOutcome::TimeInDoubt => Failure::TimeInDoubt,
         WriteOutcome::Unsupported => Failure::Unsupported,
         WriteOutcome::SessionFull => {
             Failure::SessionFull { last: client_id_window(Limits::default().session_window) }

@@ -79,7 +79,9 @@ fn error(op: &Op, failure: Failure) -> CommandError {
         }
         Failure::Denied(why) => CommandError::failure(format!("not allowed: {why}")),
         Failure::NotReserved | Failure::SessionClosed | Failure::SessionFull { .. } => aborted(failure),
-        Failure::KeysFull | Failure::Unsupported => CommandError::failure(format!("error: {failure}")),
+        Failure::KeysFull | Failure::TimeInDoubt | Failure::Unsupported => {
+            CommandError::failure(format!("error: {failure}"))
+        }
         Failure::CancelTooLate | Failure::KeyMismatch => aborted(format!("{}: {failure}", Reason::IdReused)),
         _ if let Some(reason) = failure.refusal_name() => aborted(format!("{reason}\n{failure}")),
         _ => CommandError::failure(format!("error: {failure}")),

@@ -91,6 +91,8 @@ impl Shard {
         effects: &mut SlotEffects,
         out: &mut Output,
     ) {
+        Shard::before_answering(value, &mut effects.results);
+
         let mut blocks = command::blocks(&value.0).flatten();
         let mut results = effects.results.drain(..);
         out.replies.reserve(batch.requests.len());

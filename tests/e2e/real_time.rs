@@ -136,10 +136,11 @@ fn interop_a_hold_beside_a_slow_clock_lasts_its_time_or_is_not_booked() {
     all.launch_all(&[1]);
 
     let mut guest = Guest::of(&all, 1);
-    book(&mut guest, &format!("DEPOSIT {ann} 5 KEY wages"));
+    book(&mut guest, &format!("DEPOSIT {ann} 10 KEY wages"));
     let reply = guest.ask(&hold);
-    assert!(reply.starts_with("-UNKNOWN"), "{reply}");
-    let cause = "it accepts no new reservations of named accounts, because the clocks of S1 and S2 disagree";
+    assert!(reply.starts_with("-BUSY the clocks of this account's cluster disagree"), "{reply}");
+    book(&mut guest, &format!("HOLD {ann} world/EUR 5 KEY hotel TTL 604800"));
+    let cause = "because the clocks of S1 and S2 disagree";
     let status = eventually(cause, || Some(status_of(&all)).filter(|status| status.contains(cause)));
     assert!(!status.contains("new stamps are"), "{status}");
 

@@ -164,6 +164,12 @@ impl KeyFinding {
         KeyFinding { code: KeyFinding::IS_UNCERTAIN, stamp: Stamp::ZERO.into() }
     }
 
+    /// Returns the finding with which a leader refuses a `HOLD` while its time is in doubt (L4). To
+    /// the shard's rules, it is just uncertain, because they ignore the stamp of such a finding.
+    pub(crate) fn time_in_doubt() -> KeyFinding {
+        KeyFinding { stamp: Stamp::MAX.into(), ..KeyFinding::uncertain() }
+    }
+
     /// Returns the finding that `event` gives for `request`, or `None` if the event has another key
     /// or is irrelevant to the request. If several events give a finding, the latest one applies.
     pub fn of(request: &LedgerEntry<'_>, event: &JournalEvent<'_>) -> Option<KeyFinding> {

@@ -203,6 +203,20 @@ impl BlockResult {
         }
     }
 
+    /// Replaces the status `old` of each transaction whose index `is_chosen`, if the result has
+    /// notes.
+    pub(crate) fn replace_noted(
+        &mut self,
+        old: TxnStatus,
+        new: TxnStatus,
+        is_chosen: impl Fn(usize) -> bool,
+    ) {
+        let BlockResult::Noted(all) = self else { return };
+        let replace =
+            |(i, (code, note))| (if code == old.code() && is_chosen(i) { new.code() } else { code }, note);
+        *all = all.iter().enumerate().map(replace).collect();
+    }
+
     /// Returns the note of each transaction in order, or nothing if the result has no notes.
     pub fn notes(&self) -> impl Iterator<Item = Option<VoteNote>> + '_ {
         let all = if let BlockResult::Noted(all) = self { Some(all) } else { None };
@@ -250,7 +264,8 @@ pub enum KeyAnswer {
     Pending = 0x52,
     /// The attempt's time limit has passed, so its key may have been forgotten. Also the response
     /// to a `HOLD` whose deadline has passed, and to an attempt that may only look up its key and
-    /// finds nothing.
+    /// finds nothing. For named accounts, only a leader's response has it: for a `HOLD` that is too
+    /// short for its doubt about the time (L4).
     Late = 0x53,
     /// No money is reserved under the key: it never was, or it was released. A request that needs
     /// no reservation gets this response if the key was cancelled, because release 0.2.0 knows no

@@ -1,6 +1,6 @@
 //! Encodes the transactions of a group on named accounts. They all share one block in the log.
 
-use crate::bank::{TxnStatus, VoteNote, command};
+use crate::bank::{KeyAnswer, TxnStatus, VoteNote, command};
 use crate::base::config::rules::Feature;
 use crate::base::types::ShardId;
 use crate::calls::outcome::WriteOutcome;
@@ -80,6 +80,9 @@ impl TxnBlock for NamedTxns {
     /// Returns the cause for which a shard has declined the transaction. Of several causes, the
     /// lowest is reported.
     fn refusal(&self, _: usize, cause: AbortCause, votes: Votes<'_>) -> Option<WriteOutcome> {
+        if cause == AbortCause::Keyed(KeyAnswer::Late) {
+            return Some(WriteOutcome::TimeInDoubt);
+        }
         if cause != AbortCause::Declined {
             return None;
         }

@@ -43,7 +43,7 @@ pub(super) struct Clocks {
     remote: VecMap<NodeId, (u64, Time)>,
     differs: Lasting,
     exceeds_offset: Lasting,
-    puts_off_holds: Lasting,
+    refuses_holds: Lasting,
 }
 
 /// The time since which a check has had a finding without interruption.
@@ -84,18 +84,19 @@ impl Clocks {
         (differences, differs.or(self.exceeds_offset.filter(now, duration, excess)))
     }
 
-    /// Returns a finding if this leader has accepted no reservations for a while.
+    /// Returns a finding if this leader has refused short reservations for a while.
     pub(super) fn check_holds(&mut self, now: Time, shard: &Shard) -> Option<Finding> {
-        let finding = shard.puts_off_holds().then(|| {
+        let finding = (!shard.shortest_hold().is_zero()).then(|| {
             let heard = Vec::from_iter(shard.wall_clocks(now).map(|(server, _)| server));
             let text = format!(
-                "it accepts no new reservations of named accounts, because the clocks of {} disagree, and no other \
-                 server of its cluster reports one; synchronise the clocks with NTP, or start the missing server",
+                "it refuses new reservations of named accounts below {}, because the clocks of {} disagree, and no \
+                 other server of its cluster reports one; synchronise the clocks with NTP, or start the missing server",
+                roughly(shard.shortest_hold()),
                 list(&heard)
             );
             Finding::new(FindingKind::ClockDiffers, text)
         });
-        self.puts_off_holds.filter(now, shard.timeouts().election() * PERSISTENCE, finding)
+        self.refuses_holds.filter(now, shard.timeouts().election() * PERSISTENCE, finding)
     }
 }
 

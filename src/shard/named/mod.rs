@@ -7,6 +7,7 @@ pub(crate) mod copying;
 pub(crate) mod final_reads;
 pub(crate) mod journal;
 pub(crate) mod real_time;
+mod short_holds;
 mod status;
 pub(super) mod turn;
 pub(crate) mod wall_clock;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::short_holds;
 use crate::base::types::{NodeId, Time};
 use crate::shard::{EventChunk, JournalProgress, Shard};
 
@@ -20,12 +21,14 @@ impl Shard {
     /// Whether the clocks that are missing could move [`Shard::agreed_wall_time`] far ahead.
     pub(crate) fn is_time_in_doubt(&self, now: Time) -> bool {
         let clocks = &self.services.wall_clocks;
-        self.agreed_wall_time(now).is_some_and(|wall| clocks.may_be_outvoted(wall, now, &self.settings))
+        self.agreed_wall_time(now)
+            .is_some_and(|wall| !clocks.possible_leap(wall, now, &self.settings).is_zero())
     }
 
-    /// Whether this server leads, and begins no reservations because it cannot tell the time (L4).
-    pub(crate) fn puts_off_holds(&self) -> bool {
-        self.services.wall_clocks.may_leap()
+    /// The shortest reservation that this leader begins. It is zero unless the leader is in doubt
+    /// about the time (L4).
+    pub(crate) fn shortest_hold(&self) -> Duration {
+        short_holds::shortest_ttl(self.services.wall_clocks.doubt())
     }
 
     /// The largest difference between two wall clocks of the cluster.

@@ -4,13 +4,13 @@
 //! more: a wall clock, the files of their journal, and a copy of these files when a shard splits.
 
 use super::journal::{ExcerptRequest, IndexReport, JournalProgress, JournalWork, needs_confirmation};
-use super::wall_clock::put_off_holds;
+use super::short_holds;
 use crate::bank::command::{self, MAX_COPY_BYTES, SplitStep, ValueStats};
 use crate::bank::named::Anchor;
-use crate::bank::{Bank, SlotEffects};
+use crate::bank::{Bank, BlockResult, SlotEffects};
 use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Roster};
-use crate::base::types::{ClientId, NodeId, Slot, Time};
+use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::shard::leadership::LeaderStatus;
@@ -106,9 +106,15 @@ impl Shard {
 
     /// Called when a leader takes a request from its queue for the next slot.
     pub(in crate::shard) fn before_batching(&self, queued: &mut QueuedRequest) {
-        if self.puts_off_holds() {
-            put_off_holds(queued);
+        let shortest = self.shortest_hold();
+        if !shortest.is_zero() {
+            short_holds::mark(queued, shortest);
         }
+    }
+
+    /// Called before a leader answers the requests in `value` with `results`, one for each block.
+    pub(in crate::shard) fn before_answering(value: &Value, results: &mut [BlockResult]) {
+        short_holds::explain(value, results);
     }
 
     /// Returns the reason why another server would be a better leader, if there is one.

@@ -6,8 +6,10 @@
 //! reached. Nothing protects a cluster in which most clocks are wrong.
 //!
 //! That time lags, because readings take a while to arrive, and a stamp must not lag behind its
-//! request (L12). A leader therefore prefers its own clock while the majority has recently
-//! *vouched* for it, by being only a little behind.
+//! request (L12). A leader therefore prefers its own clock while it *trusts* it. The trust begins
+//! when the clock is at most a fixed tolerance ahead of the majority, however slow the disks are.
+//! It ends when the clock leaves the server's timer behind, or when no delay of the readings can
+//! explain its lead.
 //!
 //! A reading that has waited in a socket, for example while the leader was stalled, looks like a
 //! clock that was set back. A reading that lags behind the peer's previous reading, or behind this
@@ -22,22 +24,21 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use crate::bank::Bank;
-use crate::bank::command::{self, Command, KeyFinding};
+use crate::bank::command;
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
-use crate::ledger::{Kind, Stamp};
+use crate::ledger::Stamp;
 use crate::shard::NamedMessage;
 use crate::shard::io::CoreSettings;
 use crate::shard::leadership::LeaderStatus;
-use crate::shard::proposing::requests::{KeySearch, ProposalQueue, QueuedRequest};
+use crate::shard::proposing::requests::ProposalQueue;
 
 /// The number of the receiver's election timeouts for which a reading stays valid. Servers send a
 /// reading once per shortest election timeout.
-const READING_LIFETIME_IN_ELECTIONS: u32 = 5;
-/// The number of configured election timeouts for which a majority vouches for a clock. A clock
-/// hardly drifts in that time, and the readings of a congested network have time to recover.
-const VOUCH_LIFETIME_IN_ELECTIONS: u32 = 100;
+const READING_LIFETIME_IN_ELECTIONS: u32 = 4;
+/// The longest delay of a reading on a congested network, in configured election timeouts.
+const MAX_DELAY_IN_ELECTIONS: u32 = 4;
 /// Two readings agree if they differ by at most this duration or two heartbeat intervals, whichever
 /// is longer.
 const MIN_JITTER: Duration = Duration::from_millis(100);
@@ -51,18 +52,29 @@ struct ClockReading {
     /// The end of the reading's validity. Timeouts that stretch later (P6) do not move it, because
     /// the lifetime bounds the error that a fault of this server's timer can cause.
     expires: Time,
+    /// The time for which the reading may have waited in a socket, for this server's previous turn.
+    waited: Duration,
 }
 
 impl ClockReading {
-    fn new(wall: u64, now: Time, settings: &CoreSettings) -> ClockReading {
-        let lifetime = settings.timeouts.election() * READING_LIFETIME_IN_ELECTIONS;
-        ClockReading { wall, at: now, expires: now + lifetime }
-    }
-
     /// Estimates the time that the clock shows at `now`.
     fn estimate_at(self, now: Time) -> u64 {
-        let passed = u64::try_from(now.since(self.at).as_nanos()).unwrap_or(u64::MAX);
-        self.wall.saturating_add(passed).min(Stamp::MAX_WALL_NANOS)
+        self.plus(now.since(self.at))
+    }
+
+    /// The latest time that a right clock may show at `now`, if the reading was as late as it can
+    /// be. Whatever this server's timer does, that is at most five election timeouts after the
+    /// reading, plus the offset.
+    fn latest_at(self, now: Time, settings: &CoreSettings) -> u64 {
+        let election = settings.configured_timeouts.election();
+        let longest_age = now.since(self.at) + self.waited + election * MAX_DELAY_IN_ELECTIONS;
+        let lifetime = self.expires.since(self.at);
+        self.plus(longest_age.min(lifetime + election) + settings.limits.clock_offset)
+    }
+
+    fn plus(self, time: Duration) -> u64 {
+        let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        self.wall.saturating_add(nanos).min(Stamp::MAX_WALL_NANOS)
     }
 }
 
@@ -73,22 +85,23 @@ pub(crate) struct WallClocks {
     readings: VecMap<NodeId, ClockReading>,
     /// Readings that may be stale, and wait for a confirmation.
     unconfirmed: VecMap<NodeId, ClockReading>,
-    /// The last reading of this server's clock for which a majority has vouched.
-    vouched: Option<ClockReading>,
+    /// While this server trusts its clock, the last reading of it that was within the tolerance.
+    trusted: Option<ClockReading>,
+    /// The beginning of the previous turn.
+    last_turn: Time,
     /// The time at which this server next sends its reading to its peers.
     report_due: Time,
     /// The earliest time at which this leader may next propose to end expired reservations.
     tick_due: Time,
     /// The time for the slots of this turn, if this server leads and knows it.
     agreed: Option<u64>,
-    /// Whether `agreed` would leap forward if the missing readings arrived.
-    may_leap: bool,
+    /// How far `agreed` may leap forward when the missing readings arrive.
+    doubt: Duration,
 }
 
-/// The difference, in nanoseconds, that right clocks may seem to have. A cluster whose messages
-/// take longer than an election timeout cannot elect a leader.
-fn tolerance(settings: &CoreSettings) -> u64 {
-    (settings.timeouts.election() + settings.limits.clock_offset).as_nanos() as u64
+/// The difference that right clocks may seem to have. Slow disks do not stretch it.
+fn tolerance(settings: &CoreSettings) -> Duration {
+    settings.configured_timeouts.election() + settings.limits.clock_offset
 }
 
 impl WallClocks {
@@ -103,18 +116,22 @@ impl WallClocks {
         self.agreed
     }
 
-    /// Whether this turn's wall time may be far too early, because the clocks that this leader
-    /// hears of disagree, and the others are missing. A reservation that began now could end at
-    /// once.
-    pub(crate) fn may_leap(&self) -> bool {
-        self.may_leap
+    /// How much too early this turn's wall time may be, because the clocks that this leader hears
+    /// of disagree, and the others are missing.
+    pub(crate) fn doubt(&self) -> Duration {
+        self.doubt
+    }
+
+    fn new_reading(&self, wall: u64, now: Time, settings: &CoreSettings) -> ClockReading {
+        let lifetime = settings.timeouts.election() * READING_LIFETIME_IN_ELECTIONS;
+        ClockReading { wall, at: now, expires: now + lifetime, waited: now.since(self.last_turn) }
     }
 
     /// Records a reading of this server's clock. If the clock has jumped forward, the machine may
     /// have been suspended with its timers stopped. The other readings are then older than they
     /// seem, and are dropped.
     pub(crate) fn record_own_reading(&mut self, now: Time, wall: u64, settings: &CoreSettings) {
-        let before = self.readings.insert(settings.me, ClockReading::new(wall, now, settings));
+        let before = self.readings.insert(settings.me, self.new_reading(wall, now, settings));
         let leap = before
             .map_or(0, |before| wall.min(Stamp::MAX_WALL_NANOS).saturating_sub(before.estimate_at(now)));
         if Duration::from_nanos(leap) > settings.configured_timeouts.election() {
@@ -132,9 +149,9 @@ impl WallClocks {
         settings: &CoreSettings,
     ) {
         let jitter = MIN_JITTER.max(2 * settings.timeouts.heartbeat()).as_nanos() as u64;
+        let reading = self.new_reading(wall, now, settings);
         let WallClocks { readings, unconfirmed, .. } = self;
         let expected = readings.get(&peer).or(readings.get(&settings.me)).map(|last| last.estimate_at(now));
-        let reading = ClockReading::new(wall, now, settings);
         if expected.is_some_and(|expected| wall.saturating_add(jitter) < expected) {
             let first = unconfirmed
                 .get(&peer)
@@ -152,40 +169,51 @@ impl WallClocks {
         }
         unconfirmed.remove(&peer);
         readings.insert(peer, reading);
-        self.vouch_for_own_clock(now, settings);
     }
 
-    fn vouch_for_own_clock(&mut self, now: Time, settings: &CoreSettings) {
-        let Some(wall) = self.own_time(now, settings) else { return };
-        if self.majority_time(now, settings).is_some_and(|majority| wall <= majority + tolerance(settings)) {
-            let lifetime = settings.configured_timeouts.election() * VOUCH_LIFETIME_IN_ELECTIONS;
-            self.vouched = Some(ClockReading { wall, at: now, expires: now + lifetime });
+    /// Begins or ends the trust in this server's clock. Returns the clock's time while it is
+    /// trusted. `majority` is the latest time that a majority of the clocks has reached.
+    fn check_own_clock(&mut self, now: Time, majority: u64, settings: &CoreSettings) -> Option<u64> {
+        let own = *self.readings.get(&settings.me)?;
+        let time = own.estimate_at(now);
+        if Duration::from_nanos(time.saturating_sub(majority)) <= tolerance(settings) {
+            self.trusted = Some(own);
+            return Some(time);
         }
+
+        // The clock is ahead, or the readings are late. The timer shows whether the clock has been
+        // set since it was found right, and the readings whether both have jumped.
+        let gain = time.saturating_sub(self.trusted?.estimate_at(now));
+        let is_steady = Duration::from_nanos(gain) <= settings.configured_timeouts.election();
+        let may_be_late = |(_, reading): &(NodeId, ClockReading)| time <= reading.latest_at(now, settings);
+        let is_plausible =
+            self.recent(now, settings).filter(may_be_late).count() >= settings.topology.roster().majority();
+
+        self.trusted = self.trusted.filter(|_| is_steady && is_plausible);
+        self.trusted.map(|_| time)
     }
 
-    fn own_time(&self, now: Time, settings: &CoreSettings) -> Option<u64> {
-        self.readings.get(&settings.me).map(|own| own.estimate_at(now))
+    /// Returns how far the majority's time would leap beyond `wall` if the missing clocks were
+    /// ahead of it. A leap within the tolerance counts as none.
+    pub(crate) fn possible_leap(&self, wall: u64, now: Time, settings: &CoreSettings) -> Duration {
+        let mut times: SmallVec<[u64; 8]> = self.times(now, settings).map(|(_, time)| time).collect();
+        times.sort_unstable();
+
+        let latest = times.get(settings.topology.roster().majority() - 1).copied().unwrap_or(wall);
+        let leap = Duration::from_nanos(latest.saturating_sub(wall));
+        if leap > tolerance(settings) { leap } else { Duration::ZERO }
     }
 
-    /// The time on this server's clock, if a majority has vouched for it, and it has not been set
-    /// forward since.
-    fn vouched_time(&self, now: Time, settings: &CoreSettings) -> Option<u64> {
-        let vouched = self.vouched.filter(|vouched| now <= vouched.expires)?;
-        let latest = vouched.estimate_at(now) + settings.configured_timeouts.election().as_nanos() as u64;
-        self.own_time(now, settings).filter(|own| *own <= latest)
-    }
-
-    /// Whether a majority of the clocks may be far ahead of `wall`, counting the missing ones.
-    pub(crate) fn may_be_outvoted(&self, wall: u64, now: Time, settings: &CoreSettings) -> bool {
-        let near = self.times(now, settings).filter(|(_, time)| *time <= wall + tolerance(settings)).count();
-        near < settings.topology.roster().majority()
+    /// Returns the readings that are still valid.
+    fn recent(&self, now: Time, settings: &CoreSettings) -> impl Iterator<Item = (NodeId, ClockReading)> {
+        let me = settings.me;
+        let all = self.readings.iter().map(|(server, last)| (*server, *last));
+        all.filter(move |(server, last)| *server == me || now <= last.expires)
     }
 
     /// Estimates the current wall time of each server of the cluster from recent readings.
     pub(crate) fn times(&self, now: Time, settings: &CoreSettings) -> impl Iterator<Item = (NodeId, u64)> {
-        let me = settings.me;
-        let recent = self.readings.iter().filter(move |(server, last)| **server == me || now <= last.expires);
-        recent.map(move |(server, last)| (*server, last.estimate_at(now)))
+        self.recent(now, settings).map(move |(server, last)| (server, last.estimate_at(now)))
     }
 
     /// The latest time that a majority of the clocks has reached.
@@ -228,9 +256,13 @@ impl WallClocks {
         settings: &CoreSettings,
         queue: &mut ProposalQueue,
     ) {
-        let majority = if role.leads { self.majority_time(now, settings) } else { None };
-        self.agreed = majority.map(|majority| majority.max(self.vouched_time(now, settings).unwrap_or(0)));
-        self.may_leap = self.agreed.is_some_and(|wall| self.may_be_outvoted(wall, now, settings));
+        // A follower checks its clock too, because it may lead next while the readings are late.
+        let majority = self.majority_time(now, settings);
+        let own = majority.and_then(|majority| self.check_own_clock(now, majority, settings));
+        self.last_turn = now;
+
+        self.agreed = majority.max(own).filter(|_| role.leads);
+        self.doubt = self.agreed.map_or(Duration::ZERO, |wall| self.possible_leap(wall, now, settings));
 
         let is_overdue = match (bank.ledger().next_deadline(), self.agreed) {
             (Some(deadline), Some(wall)) => {
@@ -243,27 +275,6 @@ impl WallClocks {
             let mut block = Vec::new();
             command::put_wall_time(&mut block);
             queue.push_upkeep(block);
-        }
-    }
-}
-
-/// Makes the shard vote on each new `HOLD` in `queued` as if the search for its key had failed. Its
-/// coordinator then retries it for a while, and the other entries go ahead.
-pub(super) fn put_off_holds(queued: &mut QueuedRequest) {
-    let blocks = command::blocks(&queued.blocks.0).filter_map(|block| match block {
-        Ok(Command::Ledger(block)) => Some(block),
-        _ => None,
-    });
-    for (index, entry) in blocks.flat_map(|block| block.entries()).enumerate() {
-        if !matches!(entry.kind, Kind::Hold { .. }) {
-            continue;
-        }
-        let KeySearch { indexed_to, findings, .. } = queued.search.get_or_insert_default();
-        indexed_to.get_or_insert(0);
-        match findings.binary_search_by_key(&index, |(other, _)| *other) {
-            Ok(place) if findings[place].1 != KeyFinding::nothing() => {}
-            Ok(place) => findings[place].1 = KeyFinding::uncertain(),
-            Err(place) => findings.insert(place, (index, KeyFinding::uncertain())),
         }
     }
 }

@@ -2,9 +2,11 @@
 //! L11).
 
 use super::*;
+use crate::bank::{KeyAnswer, TxnStatus};
 use crate::coordinator::message::QueryRound;
 use crate::ledger::{self, Account, Amount, Limit, Query, Stamp, Unread};
 use crate::paxos::message::Prepare;
+use crate::shard::leadership::LeaderStatus;
 
 const S3: NodeId = NodeId(3);
 const SECOND: u64 = 1_000_000_000;
@@ -319,14 +321,11 @@ fn a_leader_keeps_to_its_own_clock_while_readings_lag() {
 
 #[test]
 fn a_clock_that_is_set_forward_loses_the_trust_of_its_leader() {
-    let (mut shard, now) = leader_of_three();
-    turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY)]);
-    turn_of_many(&mut shard, now, vec![clock(S1, TODAY + YEAR), clock(S2, TODAY)]);
-
-    let passed = 150 * MILLI;
-    let later = now + Duration::from_nanos(passed);
-    let time = time_of_opening(shard, later, TODAY + YEAR + passed, vec![clock(S2, TODAY + passed)]);
-    assert_eq!(time, TODAY + passed, "L4");
+    for lead_ms in [1000, YEAR / MILLI] {
+        let mut leader = Timekeeper::new();
+        leader.turn(300, 0, 0);
+        assert_eq!(leader.greatest_lead(300, lead_ms, 0), Some(0), "L4");
+    }
 }
 
 #[test]
@@ -388,23 +387,130 @@ fn a_read_waits_for_the_open_slots_that_may_change_its_account() {
     }
 }
 
+/// Returns the statuses with which a leader answers `inputs` in the next slot.
+fn statuses_of(shard: &mut Shard, now: Time, inputs: Vec<Input>) -> Vec<TxnStatus> {
+    turn_of_many(shard, now, inputs);
+    let slot = shard.bank().applied().next();
+    let results = decide(shard, now, slot.0).replies.into_iter().flat_map(|(_, reply)| match reply {
+        ShardResponse::Done { results, .. } => results,
+        _ => Vec::new(),
+    });
+    results.flat_map(|result| result.unpack().expect("statuses")).collect()
+}
+
 #[test]
-fn a_hold_waits_while_a_missing_clock_could_end_it() {
-    let slow = TODAY - 900 * SECOND;
+fn a_hold_is_refused_while_a_missing_clock_could_take_a_tenth_of_its_time() {
     let [from, to] = BOTH.map(account_in);
-    let ttl = Duration::from_secs(600);
-    let hold = |seq| execute(seq, &BOTH[..1], &ledger::Request::hold("k", &from, &to, Amount(5), ttl));
-    let deposit = execute(3, &BOTH[..1], &ledger::Request::deposit("d", &from, Amount(7)));
+    let hold = |seq, key, seconds| {
+        execute(
+            seq,
+            &BOTH[..1],
+            &ledger::Request::hold(key, &from, &to, Amount(5), Duration::from_secs(seconds)),
+        )
+    };
+    let booked = TxnStatus::Committed;
+    let refused = TxnStatus::Keyed(KeyAnswer::Late);
+
+    for (doubt_ms, seconds, expected) in [
+        (900_000, 600, refused),
+        (900, 8, refused),
+        (900, 9, booked),
+        (900, 604_800, booked),
+        (300, 1, booked),
+    ] {
+        let (mut shard, now) = leader_of_three();
+        let deposit = execute(3, &BOTH[..1], &ledger::Request::deposit("d", &from, Amount(7)));
+        let clocks = [clock(S1, TODAY - doubt_ms * MILLI), clock(S2, TODAY)];
+        let inputs = clocks.into_iter().chain([open(), hold(2, "k", seconds), deposit]).collect();
+        assert_eq!(
+            statuses_of(&mut shard, now, inputs),
+            [booked, expected, booked],
+            "L4: {doubt_ms}, {seconds}"
+        );
+    }
+
     let (mut shard, now) = leader_of_three();
+    statuses_of(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY), open(), hold(2, "old", 600)]);
+    let inputs = vec![clock(S2, TODAY + 900 * SECOND), hold(3, "old", 600), hold(4, "new", 600)];
+    assert_eq!(statuses_of(&mut shard, now, inputs), [TxnStatus::Keyed(KeyAnswer::Done), refused]);
+    assert_eq!(statuses_of(&mut shard, now, vec![clock(S3, TODAY), hold(5, "new", 600)]), [booked]);
+}
 
-    turn_of_many(&mut shard, now, vec![clock(S1, slow), clock(S2, TODAY), open(), hold(2), deposit]);
-    decide(&mut shard, now, 1);
-    let info = shard.bank().ledger().account(&from).expect("it is open");
-    assert_eq!((info.balance, info.reserved), (7, 0), "L4: only the hold waits");
+/// A leader whose clock and peers are observed turn by turn.
+struct Timekeeper {
+    shard: Shard,
+    now: Time,
+    true_time: u64,
+}
 
-    turn_of_many(&mut shard, now, vec![clock(S3, TODAY), hold(4)]);
-    decide(&mut shard, now, 2);
-    assert_eq!(shard.bank().ledger().next_deadline(), Some(TODAY + 600 * SECOND));
+impl Timekeeper {
+    fn new() -> Timekeeper {
+        let (shard, now) = leader_of_three();
+        Timekeeper { shard, now, true_time: TODAY }
+    }
+
+    /// Lets `ms` pass, and runs a turn with readings of right clocks that are `late_ms` old, and
+    /// with a clock that is `lead_ms` ahead. Returns the lead of the wall time in milliseconds.
+    fn turn(&mut self, ms: u64, lead_ms: u64, late_ms: u64) -> Option<i64> {
+        self.now = self.now + Duration::from_millis(ms);
+        self.true_time += ms * MILLI;
+
+        let role = LeaderStatus { leads: true, ..self.shard.leader_status(self.now) };
+        let Shard { services, settings, bank, requests, .. } = &mut self.shard;
+        let clocks = &mut services.wall_clocks;
+        clocks.record_own_reading(self.now, self.true_time + lead_ms * MILLI, settings);
+        for peer in [S2, S3] {
+            clocks.record_peer_reading(self.now, peer, self.true_time - late_ms * MILLI, settings);
+        }
+        clocks.end_turn(self.now, role, bank, settings, requests);
+        clocks.agreed().map(|wall| (wall as i64 - self.true_time as i64) / MILLI as i64)
+    }
+
+    /// Returns the greatest lead of the wall time in twenty such turns.
+    fn greatest_lead(&mut self, ms: u64, lead_ms: u64, late_ms: u64) -> Option<i64> {
+        (0..20).filter_map(|_| self.turn(ms, lead_ms, late_ms)).max()
+    }
+
+    fn stretch_timeouts(&mut self) {
+        self.shard.settings.timeouts = self.shard.settings.timeouts.stretched(Duration::from_secs(8));
+    }
+}
+
+#[test]
+fn a_jump_of_both_clocks_of_a_leader_moves_no_stamp() {
+    // The leader may take the jump for a long turn, and stretch its timeouts.
+    for is_stretched in [false, true] {
+        let mut leader = Timekeeper::new();
+        assert_eq!(leader.greatest_lead(300, 0, 0), Some(0));
+
+        leader.now = leader.now + Duration::from_secs(20);
+        if is_stretched {
+            leader.stretch_timeouts();
+        }
+        assert_eq!(leader.greatest_lead(300, 20_000, 0), Some(0), "L4");
+    }
+}
+
+#[test]
+fn slow_disks_do_not_make_a_leader_trust_a_clock_that_is_ahead() {
+    for lead_ms in [1000, 10_000] {
+        let mut leader = Timekeeper::new();
+        leader.stretch_timeouts();
+        assert_eq!(leader.greatest_lead(2000, lead_ms, 0), Some(0), "L4");
+    }
+}
+
+#[test]
+fn a_leader_keeps_its_right_clock_while_readings_wait_for_a_disk_or_a_network() {
+    for (turn_ms, late_ms) in [(300, 800), (4000, 4000)] {
+        let mut leader = Timekeeper::new();
+        leader.turn(300, 0, 0);
+        if turn_ms > 300 {
+            leader.stretch_timeouts();
+        }
+        let leads = Vec::from_iter((0..200).map(|_| leader.turn(turn_ms, 0, late_ms)));
+        assert!(leads.iter().flatten().all(|lead| *lead == 0) && leads[199].is_some(), "L12: {leads:?}");
+    }
 }
 
 #[test]

@@ -12,8 +12,8 @@
 //! * **Files** of the log, the journal and the index get flipped bits and unreadable sectors, or
 //!   are truncated or deleted. The journal's threads lag or stall.
 //! * **Timers** run at half to double speed, and jump by up to 2 s in either direction.
-//! * **Wall clocks** are up to 3 s apart, drift by 10 %, and jump. One server may be wrong by
-//!   years, or a whole cluster 20 years ahead.
+//! * **Wall clocks** are up to 3 s apart, drift by 10 %, and jump, also by up to 20 s together
+//!   with their timers. One server may be wrong by years, or a whole cluster 20 years ahead.
 //! * **Coordinators** crash or pause at any step, and their sessions expire early.
 //! * **Queues**, windows and lock tables are small, and gateways abandon requests.
 //!

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::base::config::Roster;
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId, Time};
-use crate::shard::Input;
+use crate::shard::{Input, NamedMessage, PeerMessage};
 use crate::sim::chaos::Simulation;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
@@ -15,6 +15,7 @@ use crate::sim::world::clock::SimClock;
 
 /// The time on a correct clock when a run begins: 2027-01-01, in microseconds since 1970.
 pub(crate) const EPOCH_US: u64 = 1_798_761_600_000_000;
+const MAX_JOINT_JUMP_US: u64 = 20_000_000;
 const YEAR_US: u64 = 365 * 24 * 3600 * 1_000_000;
 pub(crate) const YEAR_NANOS: u64 = YEAR_US * 1000;
 
@@ -60,6 +61,15 @@ impl World {
     /// The time on the wall clock of a server, in nanoseconds since 1970.
     pub(crate) fn wall_time(&self, id: NodeId) -> Option<u64> {
         self.servers[&id].wall_clock.map(|clock| clock.local(self.now).0 * 1000)
+    }
+
+    /// Tells the checker of the readings of peers' clocks among the inputs of a turn.
+    pub(crate) fn see_clock_readings(&mut self, inputs: &[Input]) {
+        for input in inputs {
+            if let Input::Peer { from, message: PeerMessage::Named(NamedMessage::WallTime(wall)) } = input {
+                self.checker.reading_arrives(*from, self.now, *wall);
+            }
+        }
     }
 
     /// Returns the reading of the wall clock as an input for a server's turn, unless the server's
@@ -108,6 +118,10 @@ impl Simulation {
             return;
         }
         let id = self.any_server();
+        if self.world.rng.one_in(8) {
+            return self.advance_both_clocks(id);
+        }
+
         let now = self.world.now;
         let by_us = self.below(4_000_000) as i64 - 2_000_000;
         let rate = [900_000, 1_000_000, 1_000_000, 1_100_000][self.below(4) as usize];
@@ -116,6 +130,19 @@ impl Simulation {
         if let Some(clock) = &mut self.world.server(id).wall_clock {
             clock.jump(now, by_us);
             clock.run_at(now, rate);
+        }
+    }
+
+    /// Moves a server's wall clock and its timer ahead together, as a hypervisor may. To the server,
+    /// that looks like a pause.
+    fn advance_both_clocks(&mut self, id: NodeId) {
+        let by_us = self.below(MAX_JOINT_JUMP_US) as i64;
+        self.world.note(|| format!("the wall clock of {id} jumps with its timer"));
+        self.world.jump(id, by_us);
+
+        let now = self.world.now;
+        if let Some(clock) = &mut self.world.server(id).wall_clock {
+            clock.jump(now, by_us);
         }
     }
 }

@@ -135,6 +135,7 @@ impl SubmittedOp {
                     WriteOutcome::Aborted(_)
                         | WriteOutcome::Unsupported
                         | WriteOutcome::KeysFull
+                        | WriteOutcome::TimeInDoubt
                         | WriteOutcome::NotReserved
                 )
             )

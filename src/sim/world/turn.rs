@@ -93,6 +93,7 @@ impl World {
             ControlFlow::Continue(inputs) => inputs,
             ControlFlow::Break(at) => return self.wake(Endpoint::Server(id), at),
         };
+        self.see_clock_readings(&inputs);
         inputs.extend(self.read_wall_clock(id));
         let seek_us = self.seek_us;
         let server = self.server(id);
@@ -165,6 +166,9 @@ impl World {
         let lost = |slot| {
             appended.iter().rfind(|(own, _)| disk_damaged && *own == slot).map(|(_, value)| value.clone())
         };
+        for (_, value) in appended.iter().filter(|_| running.shard.replica().is_leader()) {
+            self.checker.leader_stores(running.shard.shard(), value);
+        }
         self.checker.observe(&running.shard, observed, |slot| running.value(slot).or_else(|| lost(slot)));
         // W2: the next record has to say how far slots are decided. Otherwise a recovery would
         // conclude less from the record than it proves.

@@ -20,6 +20,7 @@ fn failures() -> Vec<Failure> {
         Failure::ReversalDiffers(a()),
         Failure::AboveHold,
         Failure::PostedWithoutKey(a()),
+        Failure::TimeInDoubt,
         Failure::Unsupported,
         Failure::ReadUnanswered,
         Failure::Overloaded(None),
@@ -66,6 +67,7 @@ fn is_for_named_accounts(failure: &Failure) -> bool {
         | Failure::KeyConflict(..)
         | Failure::AboveHold
         | Failure::PostedWithoutKey(_)
+        | Failure::TimeInDoubt
         | Failure::Unsupported
         | Failure::Unknown { .. }
         | Failure::ReadUnanswered

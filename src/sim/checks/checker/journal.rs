@@ -91,7 +91,9 @@ impl Checker {
             Command::Ledger(block) => {
                 let is_outdated = block.searched < self.logs[shard.index()].journal.forgotten;
                 let is_uncertain = |finding: &KeyFinding| *finding == KeyFinding::uncertain();
-                let is_hit = |finding: &KeyFinding| finding.as_bytes()[0] != 0;
+                let is_hit = |finding: &KeyFinding| {
+                    finding.as_bytes()[0] != 0 && *finding != KeyFinding::time_in_doubt()
+                };
                 self.coverage.see_if(is_outdated, Seen::KeySearchOutdated);
                 for finding in block.findings.iter().filter(|finding| is_hit(finding)) {
                     self.coverage.see(if is_uncertain(finding) {

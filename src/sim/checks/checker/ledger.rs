@@ -263,8 +263,8 @@ impl Checker {
         if log.bank.ledger().has_buckets() {
             expected.follow_state(&log.bank, wall, before);
         }
-        if self.events[earlier_events..].iter().any(|event| event.until.is_some()) {
-            self.check_start_of_reservation(shard, wall);
+        for until in self.events[earlier_events..].iter().filter_map(|event| event.until) {
+            self.check_start_of_reservation(shard, wall, until);
         }
         done
     }

@@ -1,16 +1,15 @@
 //! Checks that a majority of the cluster's clocks has about reached the wall time in each slot, and
-//! that no reservation begins far before their time (L4).
+//! that no reservation begins much before their time (L4). Both are judged at the moment at which
+//! the slot is proposed, by the manual's bounds, and without asking a server.
 //!
 //! A leader adds the elapsed time to each reading of a clock, and cannot know that the clock was
-//! set back meanwhile. The check therefore credits each clock with the greatest lead over the true
-//! time that it has ever had. A leader whose timer gains also overestimates the elapsed time, by
-//! that gain or the lifetime of a reading, whichever is less. Its own clock may be ahead of all
-//! that by a tolerance.
+//! set meanwhile. The check therefore credits each clock with the greatest or least lead over the
+//! true time that it has ever had. A reading that arrives late counts as a clock that was behind.
 //!
-//! Slow disks prolong the lifetime and the tolerance (P6). The check derives them from the
-//! configured timeout and from the times that the world has charged, by the figures of the manual,
-//! and asks no server.
+//! Slow disks stretch only the bound for a leader whose timer gains (P6). The check derives that
+//! stretch from the times that the world has charged.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::bank::command::{self, Command};
@@ -20,14 +19,13 @@ use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::wall_clocks::YEAR_NANOS;
 
-/// The number of election timeouts for which a reading of a clock is valid.
-const READING_LIFETIME: u32 = 5;
-/// The same for the confirmation of a leader's own clock.
-const CONFIRMATION_LIFETIME: u32 = 100;
-/// The election timeouts by which a leader's own clock may be ahead, beside the configured offset.
-const TOLERANCE: u32 = 2;
-/// No delay of a message, and no clock that is roughly right, makes a wall time lag by this much.
-const GROSS_LAG: Duration = Duration::from_secs(3600);
+/// The configured election timeouts by which a leader's clock may move the wall time ahead, beside
+/// the offset.
+const CLOCK_LEAD_ELECTIONS: u32 = 2;
+/// The stretched election timeouts by which it may do so if the leader's timer gains too.
+const TIMER_LEAD_ELECTIONS: u32 = 5;
+/// A reservation may end early by one part in this many, or by an election timeout and the offset.
+const EARLY_END_PARTS: u32 = 10;
 /// The length of a stretched election timeout, in syncs or in turns.
 const ELECTION_SYNCS: u32 = 12;
 const ELECTION_TURNS: u32 = 3;
@@ -41,6 +39,16 @@ struct ClockReadings {
     last: u64,
     least_lead: u64,
     greatest_lead: u64,
+    /// Like `least_lead`, but also of the readings at their arrival at a peer.
+    least_seen_lead: u64,
+}
+
+/// What the clocks of a cluster showed when its leader first proposed a wall time.
+#[derive(Clone, Copy)]
+struct Proposal {
+    is_reached: bool,
+    /// The time that a majority of the clocks had certainly passed.
+    passed: u64,
 }
 
 /// The faults that a server's timer has shown, and the longest election timeout that its
@@ -49,10 +57,13 @@ struct ClockReadings {
 struct Timer {
     /// The timer's smallest lead over the true time, in microseconds.
     least_lead_us: i64,
+    greatest_lead_us: i64,
     /// The most that the timer has gained on the true time between any two turns.
     greatest_gain: Duration,
+    greatest_loss: Duration,
     /// Whether the timer has ever gained or lost.
     is_faulty: bool,
+    configured_election: Duration,
     longest_election: Duration,
 }
 
@@ -64,6 +75,7 @@ pub(super) struct WallTimes {
     /// The true time of the last reading, in nanoseconds.
     now: u64,
     timers: VecMap<NodeId, Timer>,
+    proposals: BTreeMap<(ShardId, u64), Proposal>,
     /// The wall time in the last slot of each shard that had one.
     logged: VecMap<ShardId, u64>,
 }
@@ -74,30 +86,52 @@ impl WallTimes {
     }
 }
 
+fn wall_time_in(value: &Value) -> Option<u64> {
+    command::blocks(&value.0).find_map(|block| match block {
+        Ok(Command::Ledger(block)) => Some(block.wall),
+        Ok(Command::WallTime(wall) | Command::Split { wall, .. }) => Some(wall),
+        _ => None,
+    })
+}
+
 impl Checker {
     /// Records the reading `wall` of a server's wall clock, taken in a turn at the true time `now`.
     pub(crate) fn wall_clock_shows(&mut self, server: NodeId, now: Time, wall: u64) {
         self.walls.now = now.0 * 1000;
         let lead = wall - self.walls.now;
-        let first = ClockReadings { last: wall, least_lead: lead, greatest_lead: lead };
+        let first =
+            ClockReadings { last: wall, least_lead: lead, greatest_lead: lead, least_seen_lead: lead };
         let shown = self.walls.shown.entry(server).or_insert(first);
 
         self.coverage.see_if(wall < shown.last, Seen::WallClockBack);
         shown.last = wall;
         shown.least_lead = shown.least_lead.min(lead);
         shown.greatest_lead = shown.greatest_lead.max(lead);
+        shown.least_seen_lead = shown.least_seen_lead.min(lead);
+    }
+
+    /// Records that a peer gets the reading `wall` of a server's clock at the true time `now`.
+    pub(crate) fn reading_arrives(&mut self, server: NodeId, now: Time, wall: u64) {
+        if let Some(shown) = self.walls.shown.get_mut(&server) {
+            shown.least_seen_lead = shown.least_seen_lead.min(wall.saturating_sub(now.0 * 1000));
+        }
     }
 
     /// Records the time `local` on a server's timer at the true time `now`, and its configured
     /// election timeout.
     pub(crate) fn timer_shows(&mut self, server: NodeId, now: Time, local: Time, election: Duration) {
         let lead_us = local.0 as i64 - now.0 as i64;
-        let timer =
-            self.walls.timers.entry(server).or_insert(Timer { least_lead_us: lead_us, ..Timer::default() });
+        let first = Timer { least_lead_us: lead_us, greatest_lead_us: lead_us, ..Timer::default() };
+        let timer = self.walls.timers.entry(server).or_insert(first);
+
         timer.is_faulty |= lead_us != timer.least_lead_us;
         timer.least_lead_us = timer.least_lead_us.min(lead_us);
-        let gain = Duration::from_micros(lead_us.abs_diff(timer.least_lead_us));
-        timer.greatest_gain = timer.greatest_gain.max(gain);
+        timer.greatest_lead_us = timer.greatest_lead_us.max(lead_us);
+        let since = |extreme_us: i64| Duration::from_micros(lead_us.abs_diff(extreme_us));
+        timer.greatest_gain = timer.greatest_gain.max(since(timer.least_lead_us));
+        timer.greatest_loss = timer.greatest_loss.max(since(timer.greatest_lead_us));
+
+        timer.configured_election = election;
         timer.longest_election = timer.longest_election.max(election);
     }
 
@@ -118,45 +152,66 @@ impl Checker {
         Duration::from_nanos(greatest - least) <= *offset && timers.values().all(|timer| !timer.is_faulty)
     }
 
-    /// Checks the wall time from which the TTL of a new reservation counts. If a majority of the
-    /// clocks is far ahead of it, the reservation ends as soon as the leader hears of them.
-    pub(super) fn check_start_of_reservation(&self, shard: ShardId, wall: u64) {
+    /// Returns the highest value of `figure` among the timers of a shard's cluster.
+    fn worst_timer(&self, shard: ShardId, figure: fn(&Timer) -> Duration) -> Duration {
+        let timers = self.roster.servers_of(shard).filter_map(|server| self.walls.timers.get(&server));
+        timers.map(figure).max().unwrap_or_default()
+    }
+
+    /// Compares the wall time in a value that the leader of `shard` stores with the clocks, unless
+    /// that time has been proposed before.
+    pub(crate) fn leader_stores(&mut self, shard: ShardId, value: &Value) {
+        let Some(wall) = wall_time_in(value) else { return };
+        if self.walls.proposals.contains_key(&(shard, wall)) {
+            return;
+        }
+
         let clocks = self.roster.servers_of(shard).filter_map(|server| self.walls.shown.get(&server));
-        let ahead = clocks.filter(|clock| clock.least_lead > wall + GROSS_LAG.as_nanos() as u64).count();
+        let mut times = Vec::from_iter(clocks.map(|clock| self.walls.now + clock.least_seen_lead));
+        times.sort_unstable_by(|one, other| other.cmp(one));
+        let passed = times.get(self.roster.majority() - 1).copied().unwrap_or_default();
+
+        let proposal = Proposal { is_reached: self.clocks_have_reached(shard, wall), passed };
+        self.walls.proposals.insert((shard, wall), proposal);
+    }
+
+    /// Checks the wall time at which a reservation begins. If a majority of the clocks is ahead of
+    /// it, the reservation ends that much before `until` once the leader hears of them.
+    pub(super) fn check_start_of_reservation(&self, shard: ShardId, wall: u64, until: u64) {
+        let Some(proposal) = self.walls.proposals.get(&(shard, wall)) else { return };
+        let early = Duration::from_nanos(proposal.passed.saturating_sub(wall));
+        let ttl = Duration::from_nanos(until.saturating_sub(wall));
+
+        let tolerance = self.worst_timer(shard, |timer| timer.configured_election) + self.walls.offset;
+        let bound =
+            tolerance.max(ttl / EARLY_END_PARTS) + self.worst_timer(shard, |timer| timer.greatest_loss);
         assert!(
-            ahead < self.roster.majority(),
-            "L4: {shard} begins a reservation at {wall}, which most of its clocks have long passed"
+            early <= bound,
+            "L4: {shard} begins a reservation of {ttl:?} at {wall}, which is {early:?} too early"
         );
     }
 
     /// Whether a majority of the clocks of the shard's cluster may have shown the time `wall`.
     pub(super) fn clocks_have_reached(&self, shard: ShardId, wall: u64) -> bool {
-        let roster = self.roster;
-        let WallTimes { shown, now, timers, .. } = &self.walls;
-        let clocks = || roster.servers_of(shard).filter_map(|server| shown.get(&server));
-        let timers = || roster.servers_of(shard).filter_map(|server| timers.get(&server));
-        let election = timers().map(|timer| timer.longest_election).max().unwrap_or_default();
-        let gain = timers().map(|timer| timer.greatest_gain).max().unwrap_or_default();
-        let reached = |allowance: Duration| {
-            clocks().filter(|clock| now + clock.greatest_lead + allowance.as_nanos() as u64 >= wall).count()
-        };
+        let by_clock = self.worst_timer(shard, |timer| timer.configured_election) * CLOCK_LEAD_ELECTIONS;
+        let by_timer = self.worst_timer(shard, |timer| timer.longest_election) * TIMER_LEAD_ELECTIONS;
+        let gain = self.worst_timer(shard, |timer| timer.greatest_gain);
+        let bound = (by_clock + gain).min(by_timer) + self.walls.offset;
 
-        let of_readings = gain.min(election * READING_LIFETIME);
-        let of_own_clock = gain.min(election * (READING_LIFETIME + CONFIRMATION_LIFETIME))
-            + election * TOLERANCE
-            + self.walls.offset;
-        reached(of_readings) >= roster.majority()
-            || reached(Duration::ZERO) > 0 && reached(of_own_clock) >= roster.majority()
+        let earliest = wall.saturating_sub(bound.as_nanos() as u64);
+        let clocks = self.roster.servers_of(shard).filter_map(|server| self.walls.shown.get(&server));
+        clocks.filter(|clock| self.walls.now + clock.greatest_lead >= earliest).count()
+            >= self.roster.majority()
     }
 
     /// Checks the wall time in a decided slot, and returns it. Returns `None` if the slot has none.
     pub(super) fn check_wall_time(&mut self, shard: ShardId, value: &Value) -> Option<u64> {
-        let wall = command::blocks(&value.0).find_map(|block| match block {
-            Ok(Command::Ledger(block)) => Some(block.wall),
-            Ok(Command::WallTime(wall) | Command::Split { wall, .. }) => Some(wall),
-            _ => None,
-        })?;
-        let is_reached = self.clocks_have_reached(shard, wall);
+        let wall = wall_time_in(value)?;
+        // A leader may send a value, and die before it stores it.
+        let is_reached = match self.walls.proposals.get(&(shard, wall)) {
+            Some(proposal) => proposal.is_reached,
+            None => self.clocks_have_reached(shard, wall),
+        };
         assert!(
             is_reached,
             "L4: {shard} logs the wall time {wall}, which most of its clocks have not reached"
