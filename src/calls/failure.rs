@@ -248,7 +248,6 @@ impl Failure {
             Failure::Cancelled => Cause::Cancelled.name(),
             Failure::NotReserved => Cause::NotReserved.name(),
             Failure::KeysFull => "keys-full",
-            Failure::TimeInDoubt => "clocks-differ",
             Failure::Unsupported => "older-rules",
             Failure::SessionClosed => "session-closed",
             Failure::SessionFull { .. } => "session-full",

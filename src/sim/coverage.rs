@@ -67,6 +67,7 @@ situations! {
     ClockJumpedForward "a server acted after its clock jumped forward",
     ClockJumpedBack "a server acted after its clock jumped backward",
     WallClockBack "a server found its wall clock set back",
+    HoldTooShort "a reservation was refused, because the clocks disagreed by a tenth of its time (L4)",
     WallClockOutvoted "a slot got its wall time although a clock of the cluster was years ahead (L4)",
     WallTimeFell "a slot had an earlier wall time than the one before it (L4)",
     MessageToLevel4 "a server whose release ends at level 4 received a message",

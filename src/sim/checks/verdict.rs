@@ -126,7 +126,9 @@ fn named_write(submitted: &SubmittedOp) -> Option<Write> {
         Some(Outcome::Write(WriteOutcome::Declined(decline))) => Some(ledger::WriteReply::Declined(*decline)),
         Some(Outcome::Write(WriteOutcome::Aborted(_))) => Some(ledger::WriteReply::Aborted),
         Some(Outcome::Write(WriteOutcome::Unsupported)) => Some(ledger::WriteReply::Unsupported),
-        Some(Outcome::Write(WriteOutcome::Skipped)) => Some(ledger::WriteReply::Unsent),
+        Some(Outcome::Write(WriteOutcome::Skipped | WriteOutcome::TimeInDoubt)) => {
+            Some(ledger::WriteReply::Unsent)
+        }
         Some(other) => panic!("T3: {other:?} is no answer to {request}"),
     };
     Some(Write { request, invoked: submitted.invoked, replied: submitted.answered.zip(reply) })

@@ -516,6 +516,9 @@ impl World {
             (Op::Ledger { .. }, Outcome::Write(WriteOutcome::Declined(decline))) => {
                 self.coverage.see(declined(decline.cause))
             }
+            (Op::Ledger { .. }, Outcome::Write(WriteOutcome::TimeInDoubt)) => {
+                self.coverage.see(Seen::HoldTooShort)
+            }
             (Op::Ledger { .. }, Outcome::Write(WriteOutcome::Unsupported)) => {
                 self.coverage.see(Seen::LedgerUnsupported)
             }

@@ -41,7 +41,9 @@ impl Failures {
     /// Counts `outcome`, the first answer to `op`, if `op` is a transaction and did not commit.
     #[inline]
     pub fn count(&mut self, op: &Op, outcome: &Outcome) {
-        if matches!(outcome, Outcome::Write(WriteOutcome::Skipped)) || !op.is_transaction() {
+        // These outcomes are `BUSY`, and have no counter of their own.
+        let is_busy = matches!(outcome, Outcome::Write(WriteOutcome::Skipped | WriteOutcome::TimeInDoubt));
+        if is_busy || !op.is_transaction() {
             return;
         }
         let Err(failure) = results::of_write(op, outcome, None) else { return };
@@ -134,6 +136,7 @@ mod tests {
         let mut failures = Failures::default();
         failures.count(&op, &Outcome::Write(WriteOutcome::Repeated(crate::ledger::Stamp::ZERO)));
         failures.count(&op, &Outcome::Write(WriteOutcome::Skipped));
+        failures.count(&op, &Outcome::Write(WriteOutcome::TimeInDoubt));
         assert_eq!(failures, Failures::default());
     }
 }
