@@ -72,6 +72,11 @@ impl<T> Tagged<T> {
         all.into_iter().map(|(_, request)| request)
     }
 
+    pub(crate) fn get(&self, tag: u64) -> Option<&T> {
+        let (other, request) = self.entries.get(tag as usize % (1 << INDEX_BITS))?.as_ref()?;
+        (*other == tag).then_some(request)
+    }
+
     /// Prefetches a request that is about to be removed.
     #[inline]
     pub(crate) fn prefetch(&self, tag: u64) {

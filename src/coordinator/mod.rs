@@ -45,6 +45,7 @@ pub(crate) mod sessions;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod trouble;
 
 use smol_str::SmolStr;
 
@@ -64,6 +65,7 @@ pub use message::Detail;
 pub(crate) use order::PipelinePosition;
 pub(crate) use recoverer::{Recoverer, RecoveryInput};
 pub(crate) use sessions::clients::TOUCHES_PER_IDLE_TIMEOUT;
+pub(crate) use trouble::ClusterTrouble;
 
 /// Executes the operations of clients.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

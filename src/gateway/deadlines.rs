@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::base::types::{Reason, Time};
-use crate::coordinator::{Input, Op, Outcome, Unserved, WriteOutcome};
-use crate::gateway::{Gateway, OutcomeRecipient, RequestId, Sockets};
+use crate::base::types::{Reason, ShardId, Time};
+use crate::coordinator::{ClusterTrouble, Input, Op, Outcome, Unserved, WriteOutcome};
+use crate::gateway::{Gateway, OutcomeRecipient, RequestId, Sockets, reads};
 use crate::transport::admin::findings::{Finding, FindingKind};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -81,7 +81,8 @@ impl Gateway {
                 ));
             }
         }
-        self.progress.is_stalled = now.since(oldest.max(self.progress.last)) >= limit / 2;
+        self.progress.is_stalled =
+            now.since(oldest.max(self.progress.last)) >= self.settings.timeouts.gateway_stall();
         if tags.is_empty() {
             return;
         }
@@ -94,7 +95,25 @@ impl Gateway {
         }
     }
 
-    /// Returns a finding if the gateway is stalled.
+    /// See [`Coordinator::trouble_elsewhere`](crate::coordinator::Coordinator::trouble_elsewhere).
+    pub(crate) fn trouble_elsewhere(
+        &self,
+        now: Time,
+        home: ShardId,
+        has_old_locks: bool,
+    ) -> Option<ClusterTrouble> {
+        let is_blocking = |tag| self.pending.get(tag).is_some_and(|pending| reads::is_blocking(&pending.op));
+        self.coordinator.trouble_elsewhere(now, home, has_old_locks, &is_blocking)
+    }
+
+    /// Begins an operation for a client that is gone.
+    #[cfg(test)]
+    pub(crate) fn begin_unread(&mut self, now: Time, op: Op) {
+        let from = OutcomeRecipient::Http(RequestId { token: usize::MAX, number: 0 });
+        self.begin(now, from, op, super::ReplyShape::Single);
+    }
+
+    /// Returns a finding if the gateway is stalled, whatever the cause.
     pub(crate) fn finding(&self) -> Option<Finding> {
         self.progress.is_stalled.then(|| {
             let text = "client requests are waiting, and its gateway has completed none for a long time; \

@@ -255,6 +255,11 @@ impl StatusPublisher {
         }
     }
 
+    /// A lower bound of the time for which the oldest transaction has been in doubt.
+    pub(crate) fn in_doubt_for(&self) -> Duration {
+        self.status.lock().in_doubt_for
+    }
+
     pub(crate) fn publish_growth(&self, growth: GrowthStatus) {
         self.status.lock().growth = Some(growth);
     }

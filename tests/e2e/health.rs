@@ -6,6 +6,8 @@ pub mod clocks;
 mod cold;
 mod journal;
 mod lost_files;
+#[cfg(linux_calls)]
+mod other_clusters;
 mod pages;
 mod prometheus;
 mod requests;

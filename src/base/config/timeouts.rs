@@ -97,6 +97,11 @@ impl Timeouts {
         3 * self.read() + 10 * self.unreachable()
     }
 
+    /// The time without a completed request after which a gateway counts as stalled (Q2).
+    pub(crate) fn gateway_stall(&self) -> Duration {
+        self.answer() / 2
+    }
+
     /// `None` if sessions never expire.
     pub fn session_idle(&self) -> Option<Duration> {
         (self.session_idle_timeout_ms > 0).then(|| Duration::from_millis(self.session_idle_timeout_ms))

@@ -224,7 +224,10 @@ impl Driver {
                 // nothing about the shard.
                 self.links.search(now, index);
             }
-            if self.links[index].servers.has_search_failed(now, self.timeouts_of(index)) {
+            let servers = &self.links[index].servers;
+            if servers.has_search_failed(now, self.timeouts_of(index))
+                || servers.has_found_dead_majority(now, self.timeouts.usual())
+            {
                 self.enter_no_quorum(now, index, clients, out);
             }
         }

@@ -453,6 +453,14 @@ impl ShardLink {
         self.leader().is_none() || self.sent.values().next().is_some_and(is_old)
     }
 
+    /// The time at which the oldest request in flight was sent. Reads are left out if
+    /// `is_blocking` says of their tags that they wait on purpose.
+    pub(crate) fn awaited_since(&self, is_blocking: &dyn Fn(u64) -> bool) -> Option<Time> {
+        let is_awaited = |sent: &&SentRequest| self.read_of(sent).is_some_and(|read| !is_blocking(read.tag));
+        let oldest = [self.sent.values().next(), self.sent_reads.values().find(is_awaited)];
+        oldest.into_iter().flatten().map(|sent| sent.sent_at).min()
+    }
+
     /// Removes and returns a request that was answered or given up.
     pub(crate) fn take_sent(&mut self, request: u64) -> Option<SentRequest> {
         self.sent.remove(&request).or_else(|| self.sent_reads.remove(&request))

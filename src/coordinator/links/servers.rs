@@ -270,6 +270,24 @@ impl ShardServers {
         self.servers.values().all(negative) || waited >= timeouts.unreachable() * SEARCH_LIMIT
     }
 
+    /// Whether the current search has to end because most connections have failed, and the other
+    /// servers say that they have no majority. No answer of a slow disk is awaited then, so this
+    /// takes the `usual` timeouts, and not those that the cluster has stretched (P6).
+    pub(crate) fn has_found_dead_majority(&self, now: Time, usual: &Timeouts) -> bool {
+        let is_due = self.reach == ShardReach::Searching
+            && !self.is_reported_live
+            && now.since(self.search_since) >= usual.election() * 2;
+
+        is_due
+            && self.servers.values().all(|s| s.has_failed || s.no_quorum)
+            && self.servers.values().filter(|s| s.has_failed).count() > self.servers.len() / 2
+    }
+
+    /// Whether a search has ended as *no quorum*, and no leader has answered since.
+    pub(crate) fn was_down(&self) -> bool {
+        self.was_down
+    }
+
     /// When the next probe is due. A known leader needs none before `doubted_from`.
     pub(crate) fn next_probe(&self, doubted_from: Option<Time>) -> Option<Time> {
         match self.leader() {
@@ -297,6 +315,25 @@ mod tests {
         let ms = (0..).find(has_failed).expect("every search ends");
         servers.give_up();
         ms
+    }
+
+    #[test]
+    fn a_search_waits_for_slow_servers_only_while_they_may_answer() {
+        let is_over = |failed: &[NodeId], without_majority: &[NodeId], ms: u64| {
+            let mut servers = ShardServers::new(SERVERS.into_iter(), Time::default());
+            for server in SERVERS {
+                servers.set_connected(server, !failed.contains(&server));
+            }
+            for server in without_majority {
+                servers.probe_refused(Time::default(), *server, &ServerRefusal::NoQuorum);
+            }
+            servers.has_found_dead_majority(Time(1000 * ms), &Timeouts::default())
+        };
+
+        assert_eq!([599, 600].map(|ms| is_over(&SERVERS, &[], ms)), [false, true]);
+        assert!(is_over(&SERVERS[1..], &SERVERS[..1], 600));
+        assert!(!is_over(&SERVERS[1..], &[], 600), "P6: the silent server may lead");
+        assert!(!is_over(&SERVERS[2..], &SERVERS[..2], 600), "P6: two slow servers may find each other");
     }
 
     #[test]

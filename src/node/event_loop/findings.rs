@@ -153,7 +153,18 @@ impl<D: SharedDisk> Node<D> {
             round_trips: self.reports.round_trips.current(now),
             stalls: self.peers.iter().map(|peer| (*peer, state.shard.stall_of(now, *peer))).collect(),
         });
+        self.excuse_other_clusters(&state.shard, now, &mut findings);
         self.publisher.publish_inspection(findings, clocks);
+    }
+
+    /// Keeps the trouble of other clusters from making this server unready (Q14).
+    fn excuse_other_clusters(&mut self, shard: &Shard, now: Time, findings: &mut Vec<Finding>) {
+        let timeouts = &self.conns.context.timeouts;
+        let has_old_locks = self.publisher.in_doubt_for() >= timeouts.election();
+        let trouble = self.gateway.trouble_elsewhere(now, shard.shard(), has_old_locks);
+
+        self.inspection.other_clusters.record(now, trouble);
+        self.inspection.other_clusters.excuse(now, findings, timeouts);
     }
 
     /// Logs each cut (the handover of named accounts in a split) that involves this server's shard,

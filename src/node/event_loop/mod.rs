@@ -42,6 +42,7 @@ mod graceful_shutdown;
 mod journal;
 mod levels;
 mod listing;
+mod other_clusters;
 mod outputs;
 pub(crate) mod placement;
 mod preferred_leaders;
@@ -103,6 +104,7 @@ use completeness::Completeness;
 use findings::Probes;
 use graceful_shutdown::ShutdownState;
 use journal::{JournalThreads, JournalWorkers};
+use other_clusters::OtherClusters;
 use outputs::NodePorts;
 use preferred_leaders::LeaderPreference;
 use reachability::UnreachableReports;
@@ -238,6 +240,7 @@ struct Inspection {
     probes: Option<Probes>,
     completeness: Completeness,
     rejoining: Rejoining,
+    other_clusters: OtherClusters,
     volumes: Volumes,
     was_behind: bool,
     logged_cuts: usize,
@@ -380,6 +383,7 @@ impl<D: SharedDisk> Node<D> {
             probes,
             completeness: Completeness::default(),
             rejoining: Rejoining::default(),
+            other_clusters: OtherClusters::default(),
             volumes: Volumes::new(me, directories.data, cold),
             was_behind: false,
             logged_cuts: 0,

@@ -2,23 +2,29 @@
 
 use super::*;
 use crate::bank::command::{self, SplitStep};
-use crate::bank::{Bank, SlotEffects};
+use crate::bank::{Bank, BlockResult, SlotEffects};
 use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{Timeouts, Topology, limits};
-use crate::base::types::{Ballot, Origin, ShardId, Slot, Value};
+use crate::base::types::{AccountId, Ballot, Origin, Session, ShardId, Slot, Transfer, Value};
+use crate::coordinator::{self, Op};
 use crate::paxos::message::Heartbeat;
 use crate::paxos::{DurableState, Message, Replica};
 use crate::runner::cluster::{IfUnformatted, LoopResources, open_log, prepare};
 use crate::shard::Shard;
 use crate::transport::admin::findings::FindingKind;
+use crate::transport::connections::coordinator_io::CoordinatorLinks;
 use crate::wal::FileDisk;
 
 const ME: NodeId = NodeId(1);
 const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
 
 fn node_in(dir: &std::path::Path) -> (Node<FileDisk>, Poll) {
-    let log = open_log(dir, ME, TOPOLOGY, None, IfUnformatted::Format(1, Origin::Founder)).expect("a log");
-    let context = Context::new(1, TOPOLOGY, Timeouts::default(), Default::default());
+    node_of(TOPOLOGY, dir)
+}
+
+fn node_of(topology: Topology, dir: &std::path::Path) -> (Node<FileDisk>, Poll) {
+    let log = open_log(dir, ME, topology, None, IfUnformatted::Format(1, Origin::Founder)).expect("a log");
+    let context = Context::new(1, topology, Timeouts::default(), Default::default());
     let (poll, waker) = poll_and_waker().expect("a poll");
     let control = crossbeam::channel::never();
     let status = Arc::new(Mutex::new(Status::new(ME)));
@@ -113,4 +119,66 @@ fn a_follower_that_is_far_behind_says_so_and_is_not_ready() {
         let is_reported = findings.iter().any(|one| one.is(FindingKind::Behind) && one.is_unready);
         assert_eq!(is_reported, is_behind, "Q11: {findings:?}");
     }
+}
+
+/// Leaders that answer probes and open one session, but decide no transaction.
+#[derive(Default)]
+struct IdleLeaders {
+    events: Vec<LinkEvent>,
+    has_opened: bool,
+}
+
+impl CoordinatorLinks for IdleLeaders {
+    fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<LinkEvent>> {
+        let response = match request {
+            ShardRequest::Probe { request, .. } => {
+                let ballot = Ballot::new(1, to);
+                ShardResponse::Leading { request, ballot, decided: Slot(1), level: 0, cuts: Vec::new() }
+            }
+            ShardRequest::Submit { request, .. } if !self.has_opened => {
+                self.has_opened = true;
+                let opened = BlockResult::Opened(Session::new(ShardId(to.0), 1));
+                ShardResponse::Done { request, results: vec![opened] }
+            }
+            _ => return Ok(()),
+        };
+        self.events.push(LinkEvent::Response { from: to, response });
+        Ok(())
+    }
+
+    fn connect(&mut self, _: Time, to: NodeId) {
+        self.events.push(LinkEvent::Connected(to));
+    }
+}
+
+/// Returns the second in which S1 becomes unready, while a transfer to `payee` gets no answer.
+fn second_of_stall(payee: u64) -> Option<u64> {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut node, _poll) = node_of(Topology { clusters: 2, accounts: 4, ..TOPOLOGY }, dir.path());
+    let shared = node.state.clone();
+    let state = shared.lock();
+    let mut leaders = IdleLeaders::default();
+
+    let transfer = Transfer { from: AccountId(1), to: AccountId(payee), amount: 1 };
+    node.gateway.begin_unread(Time(0), Op::Transfer(transfer));
+
+    for now in (0..400).map(|tenths| Time(tenths * 100_000)) {
+        for event in std::mem::take(&mut leaders.events) {
+            node.gateway.receive(now, coordinator::Input::Link(event));
+        }
+        node.gateway.turn(now, &mut node.conns, &mut leaders, &state.shard);
+        node.inspect(&state, now);
+
+        let findings = node.publisher.status().findings.clone();
+        if findings.iter().any(|one| one.is(FindingKind::GatewayStalled) && one.is_unready) {
+            return Some(now.0 / 1_000_000);
+        }
+    }
+    None
+}
+
+#[test]
+fn a_stalled_gateway_is_reported_unless_it_waits_for_another_cluster() {
+    assert_eq!(second_of_stall(2), Some(15), "Q2");
+    assert_eq!(second_of_stall(3), None, "Q14");
 }

@@ -175,7 +175,8 @@ impl Finding {
     }
 
     /// Makes the reporter's page `/readyz` fail. One cause must not do that to all servers, unless
-    /// an operator would lose data by assuming that they are ready.
+    /// an operator would lose data by assuming that they are ready. If another cluster can cause
+    /// the finding, `node/event_loop/other_clusters.rs` has to know (Q14).
     pub(crate) fn unready(self) -> Finding {
         Finding { is_unready: true, ..self }
     }
