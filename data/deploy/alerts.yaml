@@ -87,7 +87,7 @@ groups:
           summary: "{{ $labels.server }} reports the fault {{ $labels.kind }}. `bank status` names the cause and the remedy."
           runbook: docs/runbooks.md#bankfault
       - alert: BankWarning
-        expr: shardpaxosbank_findings{severity="warning", kind!~"certificate-expires|clock-differs|disk-filling|cold-slow"} > 0
+        expr: shardpaxosbank_findings{severity="warning", kind!~"certificate-expires|clock-differs|clock-offset|offsets-differ|disk-filling|cold-slow"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -234,6 +234,14 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.server }} differs from those of other servers. Synchronise it with NTP."
           runbook: docs/runbooks.md#bankclockdiffers
+      # A late reading of a clock interrupts the finding, and a rolling restart makes the offsets differ for a while.
+      - alert: BankClockOffset
+        expr: max_over_time(shardpaxosbank_findings{kind=~"clock-offset|offsets-differ"}[2m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.server }} reports {{ $labels.kind }}, so payments of named accounts can appear out of order. `bank status` names the remedy."
+          runbook: docs/runbooks.md#bankclockoffset
       # Prometheus' own clock is the measure, so this also finds a bank whose clocks are all wrong. A scrape may take 10 s.
       - alert: BankClusterClocksWrong
         expr: |

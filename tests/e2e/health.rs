@@ -201,6 +201,8 @@ fn a_healthy_bank_raises_nothing_whatever_strangers_and_clients_get_wrong() {
         FindingKind::ColdSlow,
         FindingKind::CertificateExpires,
         FindingKind::ClockDiffers,
+        FindingKind::ClockOffset,
+        FindingKind::OffsetsDiffer,
     ];
     for (name, severity) in FindingKind::ALL
         .iter()
@@ -449,7 +451,7 @@ fn findings_keep_their_severity_and_all_but_notes_have_a_runbook() {
         let expected = match name {
             "journal-unchecked" | "rejoining" | "short-history" | "timeouts-differ" => Severity::Note,
             "handover-pending" | "level-held" | "users-file-behind" | "users-unconfirmed" => Severity::Note,
-            "clock-offset" => Severity::Note,
+            "clock-offset" | "offsets-differ" => Severity::Warning,
             "behind" | "certificate-expires" | "clock-differs" | "cold-slow" => Severity::Warning,
             "disk-filling" | "inodes-low" | "restart-needed" | "users-file-ignored" => Severity::Warning,
             _ => Severity::Fault,

@@ -229,6 +229,7 @@ impl<D: SharedDisk> Node<D> {
         let counted = state.shard.bank().ledger().joined_clusters();
         findings.extend(self.operator.latest_config.iter().flat_map(|config| config.findings(counted)));
         findings.extend(self.admission.other_timeouts.finding(&self.conns.context.timeouts));
+        findings.extend(self.admission.other_offsets.finding(self.conns.context.clock_offset));
         findings.extend(self.users.iter().flat_map(|users| users.findings(now)));
         if let Some(security) = self.conns.context.security() {
             let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();

@@ -110,7 +110,7 @@ use preferred_leaders::LeaderPreference;
 use reachability::UnreachableReports;
 use rejoining::Rejoining;
 use round_trips::RoundTrips;
-use settings::OtherTimeouts;
+use settings::{OtherOffsets, OtherTimeouts};
 pub use state::NodeState;
 pub(crate) use state::{StateReadError, StateReader};
 use statements::{StatementRequests, Statements};
@@ -224,6 +224,7 @@ struct Admission {
     /// The connections of coordinators whose release does not support splits.
     older_coordinators: BTreeSet<usize>,
     other_timeouts: OtherTimeouts,
+    other_offsets: OtherOffsets,
 }
 
 /// Other servers report these facts, and each inspection evaluates them.
@@ -370,6 +371,7 @@ impl<D: SharedDisk> Node<D> {
             sent_rejections: RecentRejections::default(),
             older_coordinators: BTreeSet::new(),
             other_timeouts: OtherTimeouts::default(),
+            other_offsets: OtherOffsets::default(),
         };
         let is_preferred = conns.context.is_preferred_leader(me);
         let reports = ServerReports {
@@ -739,8 +741,9 @@ impl<D: SharedDisk> Node<D> {
             Received::Capabilities(theirs) => return self.handle_capabilities(token, role, theirs, inputs),
             // Witnesses would tell an old leader that its cluster has gone on.
             Received::Testimony(..) if self.is_cut_off() => return,
-            Received::Testimony(testimony, wall) => {
-                if self.admit_witness(now, token, role, testimony.from, wall) {
+            Received::Testimony(testimony, clock) => {
+                if self.admit_witness(now, token, role, testimony.from, clock.wall) {
+                    self.admission.other_offsets.record(testimony.from, token, clock.offset);
                     self.handle_testimony(state, now, testimony, inputs);
                 }
                 return;
@@ -927,6 +930,7 @@ impl<D: SharedDisk> Node<D> {
 
     fn handle_closed(&mut self, token: usize, role: ConnectionRole, inputs: &mut Vec<Input>) {
         self.admission.other_timeouts.closed(token);
+        self.admission.other_offsets.closed(token);
         self.admission.older_coordinators.remove(&token);
         match role {
             ConnectionRole::Resp | ConnectionRole::Http | ConnectionRole::Caller => {

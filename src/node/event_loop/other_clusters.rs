@@ -75,7 +75,7 @@ fn remote_cause(kind: FindingKind) -> RemoteCause {
         | KeysFull | FileRefused | RestartNeeded | TimeoutsDiffer | UsersFileBehind | UsersFileIgnored
         | CertificateExpires | ShortHistory | DiskFromThePast | ShardFromThePast | ClockDiffers
         | ClockOffset | StampsAhead | CopyFailed | InodesLow | SecondServer | LevelHeld | HandoverPending
-        | Rejoining => RemoteCause::None,
+        | Rejoining | OffsetsDiffer => RemoteCause::None,
     }
 }
 

@@ -99,7 +99,8 @@ impl Ports for NodePorts<'_> {
         let opener = if is_peer { self.opener } else { Opener::Client };
         if let Some(token) = self.conns.dial(self.now, to, opener) {
             let capabilities = self.conns.capabilities;
-            let frame = (capabilities, Some(&testimony), self.clock.wall_time(), testimony.stall);
+            let offset = self.conns.context.clock_offset;
+            let frame = (capabilities, Some(&testimony), self.clock.wall_time(), testimony.stall, offset);
             self.conns.send(token, kind::CAPABILITIES, &frame);
         }
     }

@@ -1,7 +1,8 @@
 //! Applies changed addresses from the configuration file to a running server, and tracks the
-//! timeouts of other servers.
+//! timeouts and clock offsets of other servers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Time};
@@ -57,6 +58,40 @@ impl OtherTimeouts {
     }
 }
 
+/// The `max_clock_offset_ms` of each witness that has announced it, with the token of its
+/// connection. Stamps follow real time only within the smallest offset of a bank (L12).
+#[derive(Default)]
+pub(super) struct OtherOffsets(VecMap<NodeId, (usize, Duration)>);
+
+impl OtherOffsets {
+    /// `offset` is `None` if the release of `server` announces none.
+    pub(super) fn record(&mut self, server: NodeId, token: usize, offset: Option<Duration>) {
+        match offset {
+            Some(offset) => self.0.insert(server, (token, offset)),
+            None => self.0.remove(&server),
+        };
+    }
+
+    pub(super) fn closed(&mut self, token: usize) {
+        self.0.retain(|_, (connection, _)| *connection != token);
+    }
+
+    /// Returns a finding that names one offset that differs from `own`, and the servers with it.
+    pub(super) fn finding(&self, own: Duration) -> Option<Finding> {
+        let theirs = self.0.values().map(|(_, offset)| *offset).find(|offset| *offset != own)?;
+        let servers = self.0.iter().filter(|(_, (_, offset))| *offset == theirs).map(|(server, _)| *server);
+
+        let text = format!(
+            "max_clock_offset_ms is {} here, and {} at {}, so payments of named accounts can appear out of \
+             order; give all servers the same value, and restart the changed ones one by one",
+            own.as_millis(),
+            theirs.as_millis(),
+            name_or_count(&Vec::from_iter(servers))
+        );
+        Some(Finding::new(FindingKind::OffsetsDiffer, text))
+    }
+}
+
 impl<D: SharedDisk> Node<D> {
     /// Records the timeouts of a server that has proved its identity on connection `token`.
     pub(super) fn record_timeouts(&mut self, server: NodeId, token: usize) {
@@ -93,5 +128,28 @@ impl<D: SharedDisk> Node<D> {
         self.conns.context.preferred_leaders.clone_from(&config.preferred_leaders);
         self.reports.preference.is_preferred = self.conns.context.is_preferred_leader(self.me);
         self.operator.latest_config = Some(config);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_differing_offset_is_reported_while_its_server_announces_it() {
+        let own = Duration::from_millis(5);
+        let mut others = OtherOffsets::default();
+        for (server, offset) in
+            [(2, Some(own)), (3, None), (4, Some(Duration::ZERO)), (5, Some(Duration::ZERO))]
+        {
+            others.record(NodeId(server), server.into(), offset);
+        }
+        let text = others.finding(own).expect("L12: a finding").text;
+        assert!(text.starts_with("max_clock_offset_ms is 5 here, and 0 at S4 and S5,"), "{text}");
+
+        // S4 stops, and S5 goes back to an earlier release.
+        others.closed(4);
+        others.record(NodeId(5), 6, None);
+        assert_eq!(others.finding(own), None);
     }
 }

@@ -65,6 +65,7 @@ fn hinders_leader(finding: &Finding, leader: NodeId) -> bool {
         | FindingKind::ShortHistory
         | FindingKind::ClockDiffers
         | FindingKind::ClockOffset
+        | FindingKind::OffsetsDiffer
         | FindingKind::StampsAhead
         | FindingKind::GatewayStalled
         | FindingKind::ConnectionsFull
@@ -110,7 +111,7 @@ mod tests {
             timeouts-differ users-file-behind users-file-ignored users-unconfirmed certificate-expires \
             short-history clock-differs clock-offset stamps-ahead gateway-stalled connections-full \
             copy-failed files-lost inodes-low second-server level-held behind disk-slow handover-pending \
-            rejoining";
+            rejoining offsets-differ";
 
         for kind in FindingKind::ALL {
             let [ends, is_harmless] =

@@ -101,6 +101,8 @@ named_enum! {
         HandoverPending => "handover-pending",
         /// This server has a new disk, and is still fetching its shard (W3).
         Rejoining => "rejoining",
+        /// A connected server has another `max_clock_offset_ms` than this one (L12).
+        OffsetsDiffer => "offsets-differ",
     }
 }
 
@@ -130,11 +132,12 @@ impl FindingKind {
             | FindingKind::DiskFilling
             | FindingKind::ColdSlow
             | FindingKind::Behind
+            | FindingKind::ClockOffset
+            | FindingKind::OffsetsDiffer
             | FindingKind::InodesLow => Severity::Warning,
             FindingKind::UsersFileBehind
             | FindingKind::UsersUnconfirmed
             | FindingKind::LevelHeld
-            | FindingKind::ClockOffset
             | FindingKind::HandoverPending
             | FindingKind::Rejoining => Severity::Note,
             _ => Severity::Fault,

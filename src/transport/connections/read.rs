@@ -269,10 +269,15 @@ fn decode_frame(role: ConnectionRole, Frame { kind, payload }: Frame<'_>) -> Res
             // them.
             match codec::decode_prefix::<Option<Box<Testimony>>>(rest) {
                 Ok((Some(mut testimony), rest)) => {
-                    if let Ok(((_wall, stall), _)) = codec::decode_prefix::<(u64, Duration)>(rest) {
-                        testimony.stall = stall;
+                    let mut clock = WitnessClock::default();
+                    if let Ok((wall, _)) = codec::decode_prefix(rest) {
+                        clock.wall = Some(wall);
                     }
-                    Received::Testimony(testimony, codec::decode_prefix(rest).ok().map(|(wall, _)| wall))
+                    if let Ok(((_wall, stall), rest)) = codec::decode_prefix::<(u64, Duration)>(rest) {
+                        testimony.stall = stall;
+                        clock.offset = codec::decode_prefix(rest).ok().map(|(offset, _)| offset);
+                    }
+                    Received::Testimony(testimony, clock)
                 }
                 Ok((None, rest)) if let Ok((failures, _)) = codec::decode_prefix(rest) => {
                     Received::Failures(failures)
@@ -368,6 +373,15 @@ pub(crate) enum PeerPing {
     Reply(u64),
 }
 
+/// What a witness says about its clock. Earlier releases leave parts of it out.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct WitnessClock {
+    /// Nanoseconds since 1970.
+    pub wall: Option<u64>,
+    /// Its `max_clock_offset_ms`.
+    pub offset: Option<Duration>,
+}
+
 /// One decoded message, or a change of the connection.
 #[derive(Debug)]
 pub(crate) enum Received {
@@ -380,8 +394,8 @@ pub(crate) enum Received {
     Unreachable(Vec<NodeId>),
     LeaderNote(LeaderNote),
     PeerPing(PeerPing),
-    /// A witness's report (W4), with the sender's wall time unless its release sends none.
-    Testimony(Box<Testimony>, Option<u64>),
+    /// A witness's report (W4).
+    Testimony(Box<Testimony>, WitnessClock),
     /// A program reports the transactions that its own coordinator could not commit.
     Failures(Box<Failures>),
     UsersNote(UsersNote),

@@ -51,7 +51,8 @@
 //!
 //! 1. A witness's *testimony* (W4), followed by the sender's wall time as a u64. The time serves
 //!    only to warn of wrong clocks. From version 17, the sender's stall (P6) follows, as seconds
-//!    (u64) and nanoseconds (u32). A secured bank requires a certificate that names the sender.
+//!    (u64) and nanoseconds (u32). From release 0.9.0, its `max_clock_offset_ms` follows in the
+//!    same form. A secured bank requires a certificate that names the sender.
 //! 2. After an empty testimony, the aborted and unknown transactions of `bank run` or the prompt.
 //!    They go to one server, at most ten times a second. A secured bank requires an operator.
 //! 3. After the byte 2, a `UsersNote`. From level 5, a secured server sends the digest of its users

@@ -1,5 +1,6 @@
 //! Servers whose wall clocks are wrong, by means of libfaketime.
 
+use std::fs;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
@@ -8,7 +9,7 @@ use shardpaxosbank::ledger::Stamp;
 
 use super::{Recording, Watched};
 use crate::support::processes::{Guest, name_in};
-use crate::support::run;
+use crate::support::{put, run};
 
 const HOUR: u64 = 3600;
 
@@ -33,6 +34,16 @@ impl Watched {
         self.all.stop(server);
         self.all.launch_as(server, clock(self.all.command(server, "--format")));
         self.all.listens(server);
+    }
+
+    /// Waits until no server reports anything about the offset, and expects no alert then.
+    fn spares_clock_offset(&self) {
+        let is_calm = |now: &Recording| {
+            let kinds = [r#"kind="clock-offset""#, r#"kind="offsets-differ""#];
+            (1..=6).all(|server| kinds.iter().all(|kind| now.metric(server, kind) == 0.0))
+        };
+        let recording = Recording::default().scrape_when(self, "no warning", is_calm);
+        recording.goes_on().spares(r#"alertname="BankClockOffset""#);
     }
 
     /// By how many hours the stamp of a new transaction in D1 is ahead.
@@ -89,4 +100,44 @@ fn interop_a_wrong_clock_is_named_and_so_is_a_cluster_of_them() {
     }
     bank.status_says(1, "S1, S2 and S3: new stamps are 5 h ahead of the clocks");
     bank.status_says(1, "│ C1 ┆ 2 ┆ 0 ┆ 0 ┆");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_clocks_beyond_the_offset_raise_an_alert_until_they_are_synchronised() {
+    let mut bank = Watched::start(2, "max_clock_offset_ms = 5\n");
+    for server in 1..=3 {
+        bank.restart_with_clock(server, |command| with_clock("+0.200", command));
+    }
+    bank.answers(4, &format!("OPEN {}", name_in(&bank.all, 2)), "1");
+
+    bank.status_says(0, "its clock is behind S1, S2 and S3 by more than max_clock_offset_ms (5)");
+    let recording = bank.record_when(4, r#"kind="clock-offset""#, 0.0);
+    recording.fires("BankClockOffset", r#"server="S4",kind="clock-offset""#);
+    recording.spares(r#"alertname="BankWarning",kind="clock-offset""#);
+
+    for server in 1..=3 {
+        bank.restart_with_clock(server, |command| command);
+    }
+    bank.spares_clock_offset();
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_cluster_without_the_offset_of_the_others_raises_an_alert_until_it_has_it() {
+    let mut bank = Watched::new(2, "max_clock_offset_ms = 5\n");
+    let text = fs::read_to_string(&bank.all.path).expect("the configuration");
+    let lacking = put(bank.all.dir.path(), "C2.toml", &text.replace("max_clock", "# max_clock"));
+    bank.all.launch_all(&[1, 2, 3]);
+    let usual = std::mem::replace(&mut bank.all.path, lacking);
+    bank.all.launch_all(&[4, 5, 6]);
+    bank.all.path = usual;
+
+    bank.status_says(0, "Warning at S1, S2 and S3: max_clock_offset_ms is 5 here, and 0 at S4, S5 and S6");
+    bank.status_says(0, "Warning at S4, S5 and S6: max_clock_offset_ms is 0 here, and 5 at S1, S2 and S3");
+    let recording = bank.record_when(4, r#"kind="offsets-differ""#, 0.0);
+    recording.fires("BankClockOffset", r#"server="S4",kind="offsets-differ""#);
+
+    for server in 4..=6 {
+        bank.restart_with(server, &[]);
+    }
+    bank.spares_clock_offset();
 }

@@ -7,7 +7,7 @@ use crate::slow_disk::with_syncs_of;
 
 /// A gateway counts as stalled after 2.25 s, and 16 waiting clients take all its connections.
 const SETTINGS: &str = "[timeouts]\nread_timeout_ms = 500\nunreachable_timeout_ms = 300\n\
-                        [limits]\nconnections = 16";
+                        [limits]\nconnections = 16\n";
 
 /// Slows the syncs of C2 to 1.2 s, and then sends it `signal`. S1 has to stay ready while more
 /// clients than it admits pay into C2.
