@@ -350,6 +350,36 @@ fn quotes_in_a_path_belong_to_a_key_that_has_them() {
 }
 
 #[test]
+fn spaces_around_a_key_in_a_path_cover_both_of_its_forms() {
+    let mut doors = Doors::start();
+    let Stage { payer, shop, .. } = doors.stage();
+    let http = || Http::to(&doors.all.config, GATEWAY);
+    let ask = |method: &str, path: &str| http().ask(&format!("{method} /accounts/{payer}/{path}"));
+    let pay = |key| doors.bank.execute(Request::transfer(key, &payer, &shop, Amount(1)));
+    let transfer = format!(r#""from": "{payer}", "to": "{shop}", "amount": 1"#);
+
+    let payment = format!(r#"POST /transactions {{"transfers": [{{{transfer}}}]}}"#);
+    let by_header = http().keyed(" header  ", &payment).stamp();
+    let as_written = pay("library ").expect("it pays");
+    for (key, stamp) in [("%20header%20%20", by_header.to_string()), ("library%20", as_written.to_string())] {
+        assert_eq!(Answer::of_http(&ask("POST", &format!("keys/{key}/cancel"))), Answer::refused("IDREUSED"));
+        let found = ask("GET", &format!("keys/{key}"));
+        assert!(found.body.to_string().contains(&stamp), "{found:?}");
+    }
+
+    assert!(matches!(Answer::of_http(&ask("POST", "keys/unused%20/cancel")), Answer::Done(_)));
+    for key in ["unused ", "unused"] {
+        assert!(matches!(pay(key), Err(Error::Declined { cause: Cause::Cancelled, .. })), "{key}");
+    }
+
+    for (action, state) in [("post", "posted"), ("void", "voided")] {
+        http().keyed(&format!("{action} "), &format!(r#"POST /holds {{{transfer}, "ttl": 900}}"#)).stamp();
+        ask("POST", &format!("holds/{action}%20/{action}")).stamp();
+        assert_eq!(ask("GET", &format!("holds/{action}%20")).body["state"], state);
+    }
+}
+
+#[test]
 fn an_optional_key_may_be_long() {
     let mut doors = Doors::start();
     let long = "k".repeat(200);

@@ -20,7 +20,7 @@ use crate::protocols::api::events::EventStream;
 use crate::protocols::api::list::EntryPage;
 use crate::protocols::api::problem::Problem;
 use crate::protocols::api::response::{Encoder, Status};
-use crate::protocols::api::routes::{self, QuotedPlans, RequestPlan};
+use crate::protocols::api::routes::{self, AmbiguousPlans, RequestPlan};
 use crate::protocols::api::{OPENAPI_DESCRIPTION, posting};
 
 /// The next thing that the gateway has to do for a request.
@@ -60,10 +60,10 @@ pub(super) enum ExchangeState {
     Events(EventStream),
     /// The lines under the key of a hold are being read.
     Hold(String),
-    /// The lines under a key in quotes are being read, to find out whether the quotes belong to it.
-    Quoted(Box<QuotedPlans>),
-    /// A key is being cancelled with its quotes. This request then cancels it without them.
-    CancellingQuoted(Arc<Request>),
+    /// The lines under a key are being read, to find out whether its quotes or spaces belong to it.
+    AmbiguousKey(Box<AmbiguousPlans>),
+    /// A key is being cancelled with its quotes or spaces. This request then cancels it without them.
+    CancellingLiteral(Arc<Request>),
     /// A write is in progress whose `Idempotency-Key` older rules cannot store in this form.
     Keyed(Arc<Request>),
     /// The shard answered this post, which is in an older form, with the stamp of an earlier one.
@@ -103,24 +103,24 @@ impl Exchange {
 
     fn start(&mut self, plan: RequestPlan) -> ExchangeStep {
         match plan {
-            RequestPlan::Quoted { lookup, plans } => match *plans {
-                QuotedPlans {
+            RequestPlan::AmbiguousKey { lookup, plans } => match *plans {
+                AmbiguousPlans {
                     literal: RequestPlan::Write(mut literal),
-                    unquoted: RequestPlan::Write(unquoted),
+                    as_in_header: RequestPlan::Write(as_in_header),
                 } if literal.kind == Kind::Cancel => {
                     // The response has the stamp of the second request, so only that gets the
                     // header's key.
                     Arc::make_mut(&mut literal).labels.set_request_key("");
-                    self.state = ExchangeState::CancellingQuoted(unquoted);
+                    self.state = ExchangeState::CancellingLiteral(as_in_header);
                     ExchangeStep::Write(literal)
                 }
                 plans => {
                     let read = Read::unlimited(lookup, None).into();
-                    let step = match &plans.unquoted {
+                    let step = match &plans.as_in_header {
                         RequestPlan::Write(request) => ExchangeStep::ReadForWrite(read, request.clone()),
                         _ => ExchangeStep::Read(read),
                     };
-                    self.state = ExchangeState::Quoted(plans.into());
+                    self.state = ExchangeState::AmbiguousKey(plans.into());
                     step
                 }
             },
@@ -192,8 +192,8 @@ impl Exchange {
 
     /// Handles a successful write. `is_replay` is set if an earlier request produced the stamp.
     pub(crate) fn handle_stamp(&mut self, stamp: Stamp, is_replay: bool) -> ExchangeStep {
-        if let ExchangeState::CancellingQuoted(unquoted) = &self.state {
-            return self.write(unquoted.clone());
+        if let ExchangeState::CancellingLiteral(as_in_header) = &self.state {
+            return self.write(as_in_header.clone());
         }
         if is_replay
             && let ExchangeState::Keyed(request) = &self.state
@@ -307,14 +307,16 @@ impl Exchange {
                     Err(problem) => ExchangeStep::Refuse(problem),
                 }
             }
-            ExchangeState::Quoted(_) => {
-                let ExchangeState::Quoted(plans) = std::mem::take(&mut self.state) else { unreachable!() };
+            ExchangeState::AmbiguousKey(_) => {
+                let ExchangeState::AmbiguousKey(plans) = std::mem::take(&mut self.state) else {
+                    unreachable!()
+                };
                 let is_used = page.entries.iter().any(|line| line.kind != EntryKind::Cancel);
-                self.start(if is_used { plans.literal } else { plans.unquoted })
+                self.start(if is_used { plans.literal } else { plans.as_in_header })
             }
             ExchangeState::Plain
             | ExchangeState::Account(_)
-            | ExchangeState::CancellingQuoted(_)
+            | ExchangeState::CancellingLiteral(_)
             | ExchangeState::Keyed(_) => {
                 unreachable!("no entries were asked for")
             }

@@ -61,17 +61,18 @@ pub(super) enum RequestPlan {
     Write(Arc<Request>),
     Account(Account),
     Read(Box<Read>, ExchangeState),
-    /// The key in the path has quotes, which may be part of it. `lookup` finds its uses as written.
-    Quoted {
+    /// The key in the path has quotes or spaces around it, which may be part of it. `lookup` finds
+    /// its uses as written.
+    AmbiguousKey {
         lookup: Query,
-        plans: Box<QuotedPlans>,
+        plans: Box<AmbiguousPlans>,
     },
 }
 
-/// The plans for both readings of a key in quotes.
-pub(super) struct QuotedPlans {
+/// The plans for both readings of an ambiguous key.
+pub(super) struct AmbiguousPlans {
     pub literal: RequestPlan,
-    pub unquoted: RequestPlan,
+    pub as_in_header: RequestPlan,
 }
 
 impl RequestPlan {
@@ -171,11 +172,11 @@ fn handle(mut input: RouteInput<'_>) -> Planned {
     let written = input.segment("{key}")?;
     let (key, literal_key) = keys::in_path(&written);
     input.key = key;
-    let unquoted = handler(&input)?;
-    let Some(key) = literal_key else { return Ok(unquoted) };
-    input.key = key.into();
-    let plans = QuotedPlans { literal: handler(&input)?, unquoted }.into();
-    Ok(RequestPlan::Quoted { lookup: Query::Lookup { account: input.owner()?, key: input.key }, plans })
+    let as_in_header = handler(&input)?;
+    let Some(key) = literal_key else { return Ok(as_in_header) };
+    input.key = key;
+    let plans = AmbiguousPlans { literal: handler(&input)?, as_in_header }.into();
+    Ok(RequestPlan::AmbiguousKey { lookup: Query::Lookup { account: input.owner()?, key: input.key }, plans })
 }
 
 fn find_route(head: &RequestHead, path: &str) -> Result<&'static Route, Problem> {
