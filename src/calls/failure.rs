@@ -136,6 +136,11 @@ pub enum DeclinedRequest {
         has_key: bool,
     },
     Cancel,
+    /// A `POST` without a request key, which no cancellation stops. Below level 8, that includes
+    /// every post over HTTP, whatever its `Idempotency-Key` (A5).
+    UnkeyedPost {
+        hold_owner: Account,
+    },
     /// Any other request with a key. Its owner need not be the account that has declined it.
     Keyed {
         key_owner: Account,
@@ -215,7 +220,10 @@ impl Failure {
     pub(crate) fn key_owner(&self) -> Option<&Account> {
         match self {
             Failure::Declined {
-                request: DeclinedRequest::Reversal { key_owner, .. } | DeclinedRequest::Keyed { key_owner },
+                request:
+                    DeclinedRequest::Reversal { key_owner, .. }
+                    | DeclinedRequest::Keyed { key_owner }
+                    | DeclinedRequest::UnkeyedPost { hold_owner: key_owner },
                 ..
             }
             | Failure::ReversalDiffers(key_owner) => Some(key_owner),

@@ -143,7 +143,7 @@ fn abort_message(reason: Reason, words: &Vocabulary) -> String {
 }
 
 fn decline_message(cause: Cause, account: &Account, request: &DeclinedRequest, words: &Vocabulary) -> String {
-    let Vocabulary { key, open, cancel, .. } = words;
+    let Vocabulary { key, open, void, cancel, .. } = words;
     let retry = cause.retry_advice(words);
     let remedy = match (request, cause) {
         (DeclinedRequest::Cancel, Cause::UnknownAccount) => format!(
@@ -153,7 +153,14 @@ fn decline_message(cause: Cause, account: &Account, request: &DeclinedRequest, w
         (DeclinedRequest::Cancel | DeclinedRequest::Other, _) | (_, Cause::Cancelled) => {
             cause.remedy(None, words)
         }
-        (DeclinedRequest::Keyed { key_owner }, _) => cause.remedy(Some(key_owner), words),
+        (DeclinedRequest::UnkeyedPost { hold_owner }, _) if cause.prevents_payment() => format!(
+            "{retry}cancelling a key does not stop this post, so end the reservation of {hold_owner} with {void}, and \
+             pay in another way only if that succeeds"
+        ),
+        (
+            DeclinedRequest::Keyed { key_owner } | DeclinedRequest::UnkeyedPost { hold_owner: key_owner },
+            _,
+        ) => cause.remedy(Some(key_owner), words),
         (DeclinedRequest::Reversal { key_owner, has_key: true }, _) => format!(
             "{retry}the key of this reversal belongs to {key_owner}, so cancel it there with {cancel} before you \
              refund in another way"

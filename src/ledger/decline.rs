@@ -63,6 +63,7 @@ impl Cause {
 
     /// An earlier attempt may still arrive, so no remedy pays under another key before the first
     /// one is cancelled. A cancellation on any account but the `key_owner` would stop nothing.
+    /// Without a `key_owner`, the remedy has to be safe for every kind of request.
     pub(crate) fn remedy(self, key_owner: Option<&Account>, words: &Vocabulary) -> String {
         let Vocabulary { key, lookup, open, limit, void, cancel, .. } = words;
 
@@ -77,13 +78,25 @@ impl Cause {
             Cause::Exists => format!("{limit} changes that"),
             Cause::NotEmpty => format!("end those with {void}, and bring the balance to 0 first"),
             Cause::Closed | Cause::Frozen | Cause::Insufficient | Cause::Overflow => {
-                let owner = key_owner.map_or("the request's own account", Account::as_str);
-                format!(
-                    "{}the key belongs to {owner}, so cancel it there with {cancel} before you pay in another way",
-                    self.retry_advice(words)
-                )
+                let retry = self.retry_advice(words);
+                match key_owner {
+                    Some(owner) => format!(
+                        "{retry}the key belongs to {owner}, so cancel it there with {cancel} before you pay in another way"
+                    ),
+                    None => format!(
+                        "{retry}pay in another way only after {cancel} has cancelled the request's own {key} on its \
+                         account, or for a post after {void} has ended the reservation; a reversal without its own \
+                         {key} cannot be stopped"
+                    ),
+                }
             }
         }
+    }
+
+    /// Whether the state of an account stands in the way, so that a client may want to pay in
+    /// another way.
+    pub(crate) fn prevents_payment(self) -> bool {
+        matches!(self, Cause::Closed | Cause::Frozen | Cause::Insufficient | Cause::Overflow)
     }
 
     /// Says how the same request can succeed, as the start of a remedy. It is empty if the cause is

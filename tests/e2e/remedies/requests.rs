@@ -220,3 +220,26 @@ fn a_capture_above_its_hold_is_lowered_or_replaced() {
         assert_eq!(balance(&all, &shop), 100, "{steps}");
     }
 }
+
+/// At level 7, the bank does not record the key of a capture, so cancelling that key stops nothing.
+#[test]
+fn a_refused_capture_without_a_recorded_key_is_replaced_after_a_void() {
+    let all = Processes::builder().clusters(3).servers(1).patient().highest_level(7).start();
+    for steps in 0..=2 {
+        let [ann, shop] = ["ann", "shop"].map(|name| format!("{name}{steps}/EUR"));
+        let named = |request: &str| request.replace("ann", &ann).replace("shop", &shop);
+        let setup = ["OPEN ann LIMIT NONE", "OPEN shop", "HOLD ann shop 100 KEY h TTL 3600", "FREEZE shop"];
+        run_all(&all, &setup.map(named));
+        let mut client = Delayed::new(&all, format!("POST /accounts/{ann}/holds/h/post {{}}"), steps);
+
+        let refusal = client.attempt();
+        refusal.assert_refused(422, "FROZEN");
+        assert!(!refusal.body["detail"].to_string().contains("/cancel"), "{refusal:?}");
+        let over_resp = Guest::of(&all, 1).ask(&named("POST ann shop 100 KEY h"));
+        assert!(over_resp.contains("VOID") && !over_resp.contains("with CANCEL"), "{over_resp}");
+        run_all(&all, &[named("UNFREEZE shop")]);
+
+        client.replace(&advised(&refusal, "POST", "/void", &ann, "h"), &payment(&ann, &shop, 100));
+        assert_eq!(balance(&all, &shop), 100, "{steps}");
+    }
+}

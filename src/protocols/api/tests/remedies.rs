@@ -30,7 +30,10 @@ fn failures() -> Vec<Failure> {
 
     let reversal = |has_key| DeclinedRequest::Reversal { key_owner: account("shop/EUR"), has_key };
     let keyed = DeclinedRequest::Keyed { key_owner: account("shop/EUR") };
-    for request in [reversal(true), reversal(false), keyed, DeclinedRequest::Cancel, DeclinedRequest::Other] {
+    let post = DeclinedRequest::UnkeyedPost { hold_owner: account("shop/EUR") };
+    for request in
+        [reversal(true), reversal(false), keyed, post, DeclinedRequest::Cancel, DeclinedRequest::Other]
+    {
         all.extend(Cause::ALL.map(|cause| Failure::Declined {
             cause,
             account: a(),
@@ -124,7 +127,8 @@ fn a_write_is_retried_under_its_key_until_that_is_cancelled() {
             "{detail}"
         );
         if detail.contains("in another way") {
-            assert!(detail.contains("/cancel") || detail.contains("may pay twice"), "{detail}");
+            let safeguards = ["/cancel", "/void", "may pay twice"];
+            assert!(safeguards.iter().any(|words| detail.contains(words)), "{detail}");
         }
     }
 }
