@@ -136,10 +136,10 @@ pub enum DeclinedRequest {
         has_key: bool,
     },
     Cancel,
-    /// A `POST` without a request key, which no cancellation stops. Below level 8, that includes
-    /// every post over HTTP, whatever its `Idempotency-Key` (A5).
-    UnkeyedPost {
-        hold_owner: Account,
+    /// Only a `VOID` stops every attempt of a post. A cancellation misses those without a request
+    /// key, which includes all that were sent over HTTP below level 8 (A5).
+    Post {
+        key_owner: Account,
     },
     /// Any other request with a key. Its owner need not be the account that has declined it.
     Keyed {
@@ -223,7 +223,7 @@ impl Failure {
                 request:
                     DeclinedRequest::Reversal { key_owner, .. }
                     | DeclinedRequest::Keyed { key_owner }
-                    | DeclinedRequest::UnkeyedPost { hold_owner: key_owner },
+                    | DeclinedRequest::Post { key_owner },
                 ..
             }
             | Failure::ReversalDiffers(key_owner) => Some(key_owner),

@@ -153,14 +153,13 @@ fn decline_message(cause: Cause, account: &Account, request: &DeclinedRequest, w
         (DeclinedRequest::Cancel | DeclinedRequest::Other, _) | (_, Cause::Cancelled) => {
             cause.remedy(None, words)
         }
-        (DeclinedRequest::UnkeyedPost { hold_owner }, _) if cause.prevents_payment() => format!(
-            "{retry}cancelling a key does not stop this post, so end the reservation of {hold_owner} with {void}, and \
+        (DeclinedRequest::Post { key_owner }, _) if cause.prevents_payment() => format!(
+            "{retry}cancelling a key may not stop this post, so end the reservation of {key_owner} with {void}, and \
              pay in another way only if that succeeds"
         ),
-        (
-            DeclinedRequest::Keyed { key_owner } | DeclinedRequest::UnkeyedPost { hold_owner: key_owner },
-            _,
-        ) => cause.remedy(Some(key_owner), words),
+        (DeclinedRequest::Keyed { key_owner } | DeclinedRequest::Post { key_owner }, _) => {
+            cause.remedy(Some(key_owner), words)
+        }
         (DeclinedRequest::Reversal { key_owner, has_key: true }, _) => format!(
             "{retry}the key of this reversal belongs to {key_owner}, so cancel it there with {cancel} before you \
              refund in another way"

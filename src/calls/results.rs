@@ -130,14 +130,13 @@ fn refusal(op: &Op, outcome: WriteOutcome) -> Option<Failure> {
 }
 
 fn declined_request(request: &Request) -> DeclinedRequest {
-    let has_key = !request.labels.request_key().is_empty();
-
     if request.labels.reverses().is_some() {
+        let has_key = !request.labels.request_key().is_empty();
         DeclinedRequest::Reversal { key_owner: request.account().clone(), has_key }
     } else if request.kind == Kind::Cancel {
         DeclinedRequest::Cancel
-    } else if request.kind == Kind::Post && !has_key {
-        DeclinedRequest::UnkeyedPost { hold_owner: request.account().clone() }
+    } else if request.kind == Kind::Post {
+        DeclinedRequest::Post { key_owner: request.account().clone() }
     } else if request.key.is_some() {
         DeclinedRequest::Keyed { key_owner: request.account().clone() }
     } else {

@@ -62,7 +62,7 @@ pub(super) enum ExchangeState {
     Hold(String),
     /// The lines under a key are being read, to find out whether its quotes or spaces belong to it.
     AmbiguousKey(Box<AmbiguousPlans>),
-    /// A key is being cancelled with its quotes or spaces. This request then cancels it without them.
+    /// A key is being cancelled as written. This request then cancels its other form.
     CancellingLiteral(Arc<Request>),
     /// A write is in progress whose `Idempotency-Key` older rules cannot store in this form.
     Keyed(Arc<Request>),

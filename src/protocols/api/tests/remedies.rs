@@ -30,7 +30,7 @@ fn failures() -> Vec<Failure> {
 
     let reversal = |has_key| DeclinedRequest::Reversal { key_owner: account("shop/EUR"), has_key };
     let keyed = DeclinedRequest::Keyed { key_owner: account("shop/EUR") };
-    let post = DeclinedRequest::UnkeyedPost { hold_owner: account("shop/EUR") };
+    let post = DeclinedRequest::Post { key_owner: account("shop/EUR") };
     for request in
         [reversal(true), reversal(false), keyed, post, DeclinedRequest::Cancel, DeclinedRequest::Other]
     {
