@@ -238,10 +238,13 @@ impl TimeRaises {
         // One block serves all waiting queries.
         self.wanted = self.wanted.max(time);
         let time = self.wanted;
-        let is_full = view.replica.lacks_space_for_work(now);
-        let is_due = (time > self.proposed && !is_full) || self.retry_at <= now;
+
+        // After an election, every read may need a raise (L12). That ends within one window of
+        // slots, so these raises take little space, and a pause would only prolong it.
+        let is_throttled = view.replica.lacks_space_for_work(now) && !view.replica.may_have_unseen_votes();
+        let is_due = (time > self.proposed && !is_throttled) || self.retry_at <= now;
         if is_due && !view.is_stepping_down {
-            let retry_interval = if is_full {
+            let retry_interval = if is_throttled {
                 view.settings.timeouts.read() / RAISES_PER_READ_TIMEOUT
             } else {
                 view.settings.timeouts.election()

@@ -274,7 +274,11 @@ pub(crate) fn refuse_for_space(
         let is_allowed = spent < space.new_work
             || match urgency(&queued.blocks) {
                 Urgency::NewWork => false,
-                Urgency::Reading => spent + cost + reserve / 4 <= space.shared,
+                // L12: even a balance needs these raises, so the others leave space for them.
+                Urgency::Reading if replica.may_have_unseen_votes() => {
+                    spent + cost + reserve / 4 <= space.shared
+                }
+                Urgency::Reading => spent + cost + reserve / 3 <= space.shared,
                 Urgency::Restriction => spent + cost + reserve / 6 <= space.shared,
                 Urgency::Release => true,
             };

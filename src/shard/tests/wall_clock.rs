@@ -541,6 +541,47 @@ fn a_read_raises_the_time_while_a_server_may_hold_votes_that_the_election_has_no
 }
 
 #[test]
+fn reads_on_full_disks_after_an_election_wait_for_no_timer() {
+    // With the second size, queries of the history have used up their part of the reserve.
+    for free in [limits::RESERVE_BYTES, limits::RESERVE_BYTES * 55 / 100] {
+        let (mut shard, now) = leader_with(vec![(Ballot::new(0, S3), Value::noop())]);
+        turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY), open()]);
+        decide(&mut shard, now, 2);
+
+        // The disk of S3 is full too, so no majority could take over.
+        let full = HeartbeatReply {
+            ballot: Ballot::new(1, S1),
+            round: 0,
+            position: Slot::ZERO,
+            space: Some(free),
+            forgotten_votes: crate::paxos::message::ForgottenVotes::None,
+            incarnation: DISK,
+        };
+        turn(&mut shard, now, Input::Peer { from: S3, message: Message::HeartbeatReply(full).into() });
+        turn(&mut shard, now, Input::FreeSpace(Some(free)));
+
+        for request in 1..=2 * limits::WINDOW_SLOTS {
+            let wall = TODAY + request * MILLI;
+            let must_raise = shard.replica().may_have_unseen_votes();
+            let account = account_in(BOTH[0]);
+            let read = ShardRequest::Account { request, account, settled: None, range_code: 0 };
+            let read = Input::Request { client: ClientId(1), request: read };
+            let mut replies =
+                turn_of_many(&mut shard, now, vec![clock(S1, wall), clock(S2, wall), read]).replies;
+
+            let decided = shard.replica().decided().0;
+            replies.extend(confirm(&mut shard, now, u64::MAX, decided).replies);
+            let proposed = shard.replica().position().0;
+            replies.extend(decide(&mut shard, now, proposed).replies);
+            let is_answered = matches!(replies[..], [(_, ShardResponse::Account { info: Ok(_), .. })]);
+            assert!(is_answered, "read {request} with {free} bytes: {replies:?}");
+            assert_eq!(shard.bank().ledger().time() == wall, must_raise, "L12: {request}");
+        }
+        assert_eq!(shard.replica().position(), Slot(1 + limits::WINDOW_SLOTS));
+    }
+}
+
+#[test]
 fn the_end_of_a_reservation_holds_up_no_request() {
     let (mut shard, now) = leader_of_three();
     let [from, to] = BOTH.map(account_in);
