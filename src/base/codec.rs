@@ -78,6 +78,9 @@ pub(crate) enum WireFeature {
     Pace,
     /// A gateway with a sick disk tells programs to use another one.
     SickGateways,
+    /// A leader refuses a query whose answer does not fit into its send buffer. An older one drops
+    /// the answer.
+    RefusedOverflow,
 }
 
 impl WireFeature {
@@ -90,7 +93,7 @@ impl WireFeature {
             Sequences | Labels | Searches | VersionInStatus | FullLog | LocksInAudit | OpenedLogs => 14,
             Replays | Ballots | HandOver | Locks | WalRecords | Verify => 15,
             RequestKeys | HeldLevels | ParentContact => 16,
-            Pace | SickGateways => 18,
+            Pace | SickGateways | RefusedOverflow => 18,
         }
     }
 

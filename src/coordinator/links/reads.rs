@@ -4,6 +4,10 @@
 //! flight. A narrow window keeps slow reads and long answers from piling up at the leader. It
 //! widens while the answers are short and quick, so that many reads share one heartbeat round.
 //!
+//! Any answer may fill a page, so those of a wide window may overflow the leader's send buffer. A
+//! leader of 0.7.0 or earlier drops them silently. A window therefore widens only for a leader that
+//! is known to refuse such queries instead.
+//!
 //! A query that the shard cannot answer in time is refused at once (Q10). The time between a
 //! shard's last answers predicts how long its queue takes. Only answers that were slow count, so a
 //! burst of cheap queries is never refused.
@@ -22,6 +26,16 @@ const MAX_WINDOW: usize = 64;
 /// The size of the longest answer that widens a window. A window of these fits into half of a
 /// connection's buffer.
 const SHORT_ANSWER_BYTES: usize = CLIENT_BUFFER_BYTES / 2 / MAX_WINDOW;
+
+/// The window for queries with this cost whose answers may all be full pages.
+pub(crate) fn narrowest_window(cost: QueryCost) -> usize {
+    match cost {
+        QueryCost::Lookup => 16,
+        QueryCost::Page => 12,
+        QueryCost::List | QueryCost::Reservations => 3,
+        QueryCost::Sum => 6,
+    }
+}
 
 /// The queries of one [cost](crate::ledger::cost::QueryCost) that await one shard.
 #[derive(Clone, Default, Debug)]
@@ -52,15 +66,11 @@ impl QueryBacklog {
 
     /// The number of queries with this cost that may be in flight.
     pub(crate) fn window(&self, cost: QueryCost) -> usize {
-        let narrowest = match cost {
-            QueryCost::Lookup => 16,
-            QueryCost::Page => 12,
-            QueryCost::List => 3,
+        match cost {
             // Each takes a snapshot on the event loop, however short its answer is.
-            QueryCost::Reservations => return 3,
-            QueryCost::Sum => 6,
-        };
-        MAX_WINDOW.min(narrowest + self.light_answers)
+            QueryCost::Reservations => narrowest_window(cost),
+            _ => MAX_WINDOW.min(narrowest_window(cost) + self.light_answers),
+        }
     }
 
     /// Records an answer of this size to a query that was sent at `sent`.

@@ -3,6 +3,7 @@
 
 use super::GatewayClient;
 use super::wires::{ToGateway, Wires};
+use crate::base::codec::WireFeature;
 use crate::base::config::Settings;
 use crate::base::types::{NodeId, Time};
 use crate::coordinator::message::ShardRequest;
@@ -58,6 +59,10 @@ impl CoordinatorLinks for GatewayOutput {
 
     fn connect(&mut self, _: Time, to: NodeId) {
         self.dials.push(to);
+    }
+
+    fn server_supports(&self, _: NodeId, _: WireFeature) -> bool {
+        true
     }
 }
 
