@@ -525,9 +525,7 @@ impl Gateway {
     #[inline(always)]
     fn begin(&mut self, now: Time, from: OutcomeRecipient, op: Op, form: ReplyShape) {
         self.count_begun(&op);
-        if let Some(count) = self.queries.counter_for(&op) {
-            *count += 1;
-        }
+        self.queries.record_start(&op);
         let tag = self.pending.next_tag();
         let coordinator = &mut self.coordinator;
         let pipeline = match from {
@@ -666,9 +664,7 @@ impl Gateway {
                 timing.durations(&mut self.served).record(now.since(since));
             }
             self.count_ended(&op);
-            if let Some(count) = self.queries.counter_for(&op) {
-                *count -= 1;
-            }
+            self.queries.record_end(&op);
             if !matches!(from, OutcomeRecipient::Nobody) {
                 self.progress.last = now;
                 self.deliver(now, conns, from, &op, form, answer.outcome);

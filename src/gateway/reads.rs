@@ -18,7 +18,7 @@ use crate::calls::failure::{Code, Failure};
 use crate::calls::results::{self, ReadResult};
 use crate::coordinator::{Coordinator, Op, Outcome, PipelinePosition};
 use crate::gateway::client::ClientState;
-use crate::gateway::early_reads::EarlyQuery;
+use crate::gateway::early_reads::{AnswerForecast, EarlyQuery};
 use crate::gateway::follow_ups::HeldRequest;
 use crate::gateway::{Budget, Gateway, OutcomeRecipient, ReplyShape, RequestId, Sockets, own_failures};
 use crate::ledger::cost::QueryCost;
@@ -42,12 +42,16 @@ const QUEUED_ACCOUNT_BYTES: usize = 256;
 /// consumers of the journal cannot starve statements. Queries about specific accounts also have
 /// their own, because they may wait for a lock (Q3), and so have the lookups that payments need
 /// (Q10). All other queries share the fourth.
+///
+/// Each query is also charged for its answer from the moment at which it is sent (Q4).
 pub(super) struct QueryQuotas {
     max_nonblocking: usize,
     nonblocking: usize,
     blocking: usize,
     of_accounts: usize,
     lookups: usize,
+    /// The size that the answers to all non-blocking queries in progress may reach.
+    due_bytes: usize,
 }
 
 impl QueryQuotas {
@@ -62,11 +66,33 @@ impl QueryQuotas {
             blocking: 0,
             of_accounts: 0,
             lookups: 0,
+            due_bytes: 0,
         }
     }
 
+    /// Counts an operation that is passed to the coordinator, if it is a query.
+    #[inline]
+    pub(super) fn record_start(&mut self, op: &Op) {
+        if let Some(count) = self.counter_for(op) {
+            *count += 1;
+            self.due_bytes += due_bytes(op);
+        }
+    }
+
+    #[inline]
+    pub(super) fn record_end(&mut self, op: &Op) {
+        if let Some(count) = self.counter_for(op) {
+            *count -= 1;
+            self.due_bytes -= due_bytes(op);
+        }
+    }
+
+    pub(super) fn due_bytes(&self) -> usize {
+        self.due_bytes
+    }
+
     /// Returns the counter for the kind of `op`, or `None` if it is not a query.
-    pub(super) fn counter_for(&mut self, op: &Op) -> Option<&mut usize> {
+    fn counter_for(&mut self, op: &Op) -> Option<&mut usize> {
         match op {
             Op::Query(query) if query.cost() == QueryCost::Lookup => Some(&mut self.lookups),
             Op::Query(query) if query.accounts().is_some() => Some(&mut self.of_accounts),
@@ -101,14 +127,24 @@ pub(super) fn is_blocking(op: &Op) -> bool {
     matches!(op, Op::Query(query) if matches!(**query, Query::Stream { wait_ms: 1.., .. }))
 }
 
+/// The size that the answer to a query may reach. A consumer that waits for entries is not charged,
+/// because it may wait for ever.
+fn due_bytes(op: &Op) -> usize {
+    match op {
+        Op::Query(query) if !is_blocking(op) => query.max_answer_bytes(),
+        _ => 0,
+    }
+}
+
 /// The unanswered reads of one connection, oldest first.
 #[derive(Default)]
 pub(super) struct ReadQueue {
     pub jobs: VecDeque<QueuedRead>,
     /// The number of replies up to that of the latest write, blocking read or barrier.
     awaited_replies: u64,
-    /// The size of the answers to early queries.
+    /// The size of the answers to early queries, whether they are stored or still expected.
     pub early_bytes: usize,
+    pub forecast: AnswerForecast,
     /// The number of the latest request that may block for a new entry.
     last_blocking: Option<u64>,
     /// The number of accounts that the queued reads name.
@@ -334,9 +370,10 @@ impl Gateway {
         outcome: Outcome,
     ) {
         let Some(client) = self.clients.get_mut(&token) else { return };
+        client.reads.forecast.record(&outcome);
         let Some(job) = client.reads.find(number) else { return };
         job.is_executing = false;
-        if matches!(job.early, EarlyQuery::Sent) {
+        if matches!(job.early, EarlyQuery::Sent(_)) {
             return self.handle_early_outcome(now, from, op, outcome);
         }
 
@@ -509,7 +546,7 @@ mod tests {
         ] {
             for _ in 0..most {
                 assert!(questions.have_room_for(op));
-                *questions.counter_for(op).expect("a question") += 1;
+                questions.record_start(op);
             }
             assert!(!questions.have_room_for(op));
         }

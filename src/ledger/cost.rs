@@ -1,7 +1,10 @@
 //! Cost classes of history queries. When queries compete for a shard's journal reader, their class
-//! decides the order (Q3).
+//! decides the order (Q3). A gateway charges a query for the size of its answer (Q4).
 
-use crate::ledger::{Query, Subject};
+use crate::ledger::{Page, Query, Reading, Subject};
+
+/// The size of an entry with one transfer and a short memo.
+const USUAL_ENTRY_BYTES: usize = 256;
 
 /// The amount of a shard's data that a query may have to read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -34,5 +37,25 @@ impl Query {
             Query::Lookup { .. } | Query::Search(Subject::Original(_), _) => QueryCost::Lookup,
             _ => QueryCost::Page,
         }
+    }
+
+    /// The size that the answer may reach. A small count is no limit, because a single entry may
+    /// fill a page.
+    pub(crate) fn max_answer_bytes(&self) -> usize {
+        match self {
+            Query::Balances { accounts, .. } => Reading::ITEM_BYTES * accounts.len(),
+            _ => Page::MAX_BYTES,
+        }
+    }
+
+    /// The size of an answer that has all the items that the query asks for, if they are of the
+    /// usual size.
+    pub(crate) fn full_answer_bytes(&self) -> usize {
+        let items = match self {
+            Query::Lookup { .. } | Query::Search(Subject::Entry(_) | Subject::Original(_), _) => 1,
+            Query::Search(Subject::Accounts { count, .. } | Subject::Holds { count, .. }, _) => *count,
+            _ => self.selection().map_or(usize::MAX, |selection| selection.count),
+        };
+        items.saturating_mul(USUAL_ENTRY_BYTES).min(self.max_answer_bytes())
     }
 }

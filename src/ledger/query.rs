@@ -376,6 +376,9 @@ pub enum Reading {
 }
 
 impl Reading {
+    /// An upper bound for the size of a balance or a total in a message, without its name.
+    pub(crate) const ITEM_BYTES: usize = 48;
+
     /// The stamp up to which the history in the answer is final.
     pub(crate) fn at(&self) -> Stamp {
         match self {
@@ -390,16 +393,17 @@ impl Reading {
 
     /// An upper bound for the size of the answer's items in a message.
     pub(crate) fn bytes(&self) -> usize {
-        const ITEM: usize = 48;
         let of_entries = |entries: &[Entry]| entries.iter().map(Entry::bytes).sum::<usize>();
         let of_accounts = |accounts: &[ListedAccount]| {
-            accounts.iter().map(|listed| ITEM + listed.account.as_bytes().len()).sum::<usize>()
+            accounts.iter().map(|listed| Reading::ITEM_BYTES + listed.account.as_bytes().len()).sum::<usize>()
         };
 
         match self {
             Reading::Page(page) | Reading::Partial(page, _) => of_entries(&page.entries),
-            Reading::Balances(all) => ITEM * all.balances.len(),
-            Reading::Books(books) => (ITEM + Account::MAX_CURRENCY_BYTES) * books.currencies.len(),
+            Reading::Balances(all) => Reading::ITEM_BYTES * all.balances.len(),
+            Reading::Books(books) => {
+                (Reading::ITEM_BYTES + Account::MAX_CURRENCY_BYTES) * books.currencies.len()
+            }
             Reading::Accounts { accounts, .. } => of_accounts(accounts),
             Reading::List(list) => of_accounts(&list.accounts) + of_entries(&list.holds),
             Reading::Hidden => 0,
