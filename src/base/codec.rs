@@ -17,7 +17,7 @@ use crate::base::types::NodeId;
 /// The first bytes of the first frame on every connection.
 pub(crate) const MAGIC: u64 = u64::from_le_bytes(*b"SHPXBANK");
 /// The newest version of the wire format that this release speaks.
-pub(crate) const VERSION: u32 = 18;
+pub(crate) const VERSION: u32 = 19;
 /// The oldest version that this release speaks. A connection begins in this version, so that
 /// servers of both releases of a rolling upgrade understand it.
 pub(crate) const OLDEST_VERSION: u32 = 11;
@@ -81,6 +81,8 @@ pub(crate) enum WireFeature {
     /// A leader refuses a query whose answer does not fit into its send buffer. An older one drops
     /// the answer.
     RefusedOverflow,
+    /// A server that has dialled a client address accepts the capabilities of the other end.
+    ReturnedCapabilities,
 }
 
 impl WireFeature {
@@ -94,6 +96,7 @@ impl WireFeature {
             Replays | Ballots | HandOver | Locks | WalRecords | Verify => 15,
             RequestKeys | HeldLevels | ParentContact => 16,
             Pace | SickGateways | RefusedOverflow => 18,
+            ReturnedCapabilities => 19,
         }
     }
 
@@ -384,12 +387,12 @@ mod tests {
     fn programs_without_a_common_version_are_refused_with_a_remedy() {
         let old = refusal(8);
         assert!(
-            old.starts_with("it speaks wire version 8, this is 18; release 0.1.0 cannot work with"),
+            old.starts_with("it speaks wire version 8, this is 19; release 0.1.0 cannot work with"),
             "{old}"
         );
         assert!(old.contains("stop all servers and clients"), "{old}");
         let later = refusal(99);
-        assert!(later.starts_with("it speaks wire version 99, this is 18; this is release"), "{later}");
+        assert!(later.starts_with("it speaks wire version 99, this is 19; this is release"), "{later}");
 
         let explained = |reason: &str| {
             let mut payload = Vec::new();

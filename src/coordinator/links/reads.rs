@@ -6,7 +6,7 @@
 //!
 //! Any answer may fill a page, so those of a wide window may overflow the leader's send buffer. A
 //! leader of 0.7.0 or earlier drops them silently. A window therefore widens only for a leader that
-//! is known to refuse such queries instead.
+//! is known to refuse such queries instead, because it has told its wire version.
 //!
 //! A query that the shard cannot answer in time is refused at once (Q10). The time between a
 //! shard's last answers predicts how long its queue takes. Only answers that were slow count, so a

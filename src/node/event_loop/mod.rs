@@ -736,6 +736,7 @@ impl<D: SharedDisk> Node<D> {
             Received::Hello(hello) => return self.handle_hello(now, token, &hello),
             Received::Server(server) => {
                 self.exempt_server(token, server);
+                self.conns.return_capabilities(token);
                 return;
             }
             Received::Capabilities(theirs) => return self.handle_capabilities(token, role, theirs, inputs),

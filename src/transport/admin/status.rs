@@ -214,6 +214,7 @@ impl Status {
             Some(15) => "0.5.0",
             Some(16) => "0.6.0",
             Some(17) => "0.7.0",
+            Some(18) => "0.8.0",
             Some(_) => concat!("later than ", env!("CARGO_PKG_VERSION")),
         }
     }

@@ -271,6 +271,15 @@ impl Conns {
         self.conns.get(&token).is_some_and(|conn| feature.is_in(conn.version))
     }
 
+    /// Tells this end's version to the server that has dialled the connection, if it understands
+    /// that. Its gateway needs the version to choose its windows (Q3).
+    pub(crate) fn return_capabilities(&mut self, token: usize) {
+        if self.supports(token, WireFeature::ReturnedCapabilities) {
+            let capabilities = self.capabilities;
+            self.send(token, kind::CAPABILITIES, &capabilities);
+        }
+    }
+
     /// The audience of the listener that accepted a connection.
     pub(crate) fn audience(&self, token: usize) -> Option<Audience> {
         self.conns.get(&token).map(|c| c.audience)

@@ -306,6 +306,9 @@ fn decode_frame(role: ConnectionRole, Frame { kind, payload }: Frame<'_>) -> Res
             Received::NamedCalls(named::decode_calls(payload).ok_or(ReadError::Malformed(kind))?)
         }
         (ConnectionRole::Admin, kind::ADMIN) => Received::Admin(codec::decode(payload)?),
+        (ConnectionRole::Dialled(_), kind::CAPABILITIES) => {
+            Received::Capabilities(codec::decode_prefix(payload)?.0)
+        }
         (ConnectionRole::Dialled(_), kind::RESPONSE) => Received::Response(codec::decode(payload)?),
         (ConnectionRole::Dialled(_), kind::REJECT) => Received::Reject(codec::decode_rejection(payload)?),
         _ => return Err(ReadError::Misplaced(kind)),

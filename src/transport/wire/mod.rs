@@ -36,6 +36,8 @@
 //! * **17:** the stall after a testimony, and a peer's `LeaderNote`.
 //! * **18:** the pace in a status, a peer's `PeerPing`, the `LeaderNote` of a restart, and a
 //!   gateway's answer `Sick`.
+//! * **19:** a server returns its capabilities to another server that has dialled its client
+//!   address.
 //!
 //! # Splits
 //!
