@@ -5,6 +5,9 @@
 //! thin for that. Here, clients at unequal distances pay and read without waiting for their
 //! answers. The same load shows stamps that contradict real time. Every other bank therefore has
 //! uneven disks, and clocks that differ by up to the configured offset.
+//!
+//! Under that load, the time of a shard soon passes every stamp. The run therefore ends with single
+//! payments in an idle bank, each of which another client reads as soon as it is acknowledged (J4).
 
 use std::time::Duration;
 
@@ -23,8 +26,11 @@ const SEEDS_PER_RUN: u64 = 32;
 const ACCOUNTS: u64 = 6;
 const CLIENTS: u64 = 4;
 const PAYMENTS: u64 = 300;
+const SINGLE_PAYMENTS: u64 = 12;
 const ELECTION_US: u64 = 2_000_000;
 const MAX_DELAY_US: u64 = 3_000;
+/// The delay of a client whose outcomes arrive long after a near client's query.
+const FAR_DELAY_US: u64 = 50_000;
 const MAX_PAUSE_US: u64 = 1_000;
 /// The factor by which the syncs of one cluster are slower, in an uneven bank.
 const SLOWNESS: u64 = 20;
@@ -80,8 +86,39 @@ pub(super) fn run(seed: u64, trace: &TraceSink) -> SeedSummary {
         run.pass_time(rng.below(max_pause_us));
     }
     let quiescence_us = run.await_quiescence();
+
+    read_single_payments(&mut run, clients[0], clients[1]);
+    run.await_quiescence();
     let is_search_complete = run.world.check_transcripts();
     run.summary(seed, quiescence_us, is_search_complete)
+}
+
+/// Lets a distant `writer` pay across shards, and a near `reader` ask for the payer's balance
+/// before the outcome arrives. The query omits the payee's shard, whose vote may have the higher
+/// stamp. It includes a third shard, because a query of one shard uses no reported time.
+fn read_single_payments(run: &mut Simulation, writer: u32, reader: u32) {
+    let placement = run.world.options.topology.placement();
+    let in_shard = |shard| {
+        let mut unused = (ACCOUNTS..).map(account);
+        unused.find(|account| account.home(&placement) == Some(ShardId(shard))).expect("names go everywhere")
+    };
+    let mut accounts = [1, 2, 3].map(in_shard);
+    for account in &accounts {
+        let opening = run.next_submission(Request::open(account, Limit::NONE));
+        run.submit_and_wait(writer, opening);
+    }
+
+    run.world.network.slow_down(Endpoint::Client(writer), FAR_DELAY_US);
+    run.world.network.slow_down(Endpoint::Client(reader), 0);
+    for key in 0..SINGLE_PAYMENTS {
+        accounts.rotate_left(1);
+        let [payer, payee, bystander] = accounts.clone();
+        let payment = run.next_submission(Request::transfer(&key.to_string(), &payer, &payee, Amount(1)));
+        run.submit_and_wait(writer, payment);
+
+        let query = Query::Balances { accounts: vec![payer, bystander], at: None };
+        run.submit_and_wait(reader, Op::Query(query.into()));
+    }
 }
 
 fn account(n: u64) -> Account {
