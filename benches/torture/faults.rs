@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
+use shardpaxosbank::config::Timeouts;
+use shardpaxosbank::internal::sim::bounds;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::Account;
 use shardpaxosbank::types::ShardId;
@@ -16,7 +18,7 @@ use crate::journal::{self, Damage};
 use crate::load::flood::{Flood, long_name};
 use crate::net::{self, Drop};
 use crate::proxy::Mode;
-use crate::servers::{PROXIED, RECOVERY_TIMEOUT, SERVERS, Servers};
+use crate::servers::{PROXIED, SERVERS, Servers};
 
 /// Faults of one server while the others of its cluster are healthy.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -281,7 +283,7 @@ pub fn flood(servers: &mut Servers, shard: ShardId) -> Result<(), String> {
     servers.signal(leader, Signal::STOP)?;
     let sent = TcpStream::connect(Servers::client_address(follower))
         .and_then(|stream| Flood::send(stream, &accounts));
-    let replies = sent.and_then(|flood| flood.replies(RECOVERY_TIMEOUT));
+    let replies = sent.and_then(|flood| flood.replies(bounds::answer(&Timeouts::default())));
     servers.signal(leader, Signal::CONT)?;
     match replies.map_err(|e| format!("Q2: S{follower} does not answer the largest requests: {e}"))? {
         codes if codes.iter().any(|code| code == "-UNKNOWNACCOUNT") => Ok(()),
@@ -293,7 +295,7 @@ pub fn flood(servers: &mut Servers, shard: ShardId) -> Result<(), String> {
 /// network fault, its connections may recover later than those within the cluster.
 fn await_gateway(server: u16, account: &str) -> io::Result<()> {
     let mut stream = TcpStream::connect(Servers::client_address(server))?;
-    stream.set_read_timeout(Some(RECOVERY_TIMEOUT))?;
+    stream.set_read_timeout(Some(bounds::RECOVERY))?;
     let mut replies = BufReader::new(stream.try_clone()?);
 
     let since = Instant::now();
@@ -304,7 +306,7 @@ fn await_gateway(server: u16, account: &str) -> io::Result<()> {
         if reply.starts_with("-UNKNOWNACCOUNT") {
             return Ok(());
         }
-        if since.elapsed() > RECOVERY_TIMEOUT {
+        if since.elapsed() > bounds::RECOVERY {
             return Err(io::Error::other(reply));
         }
         crate::pause(Duration::from_millis(50));

@@ -5,15 +5,16 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use shardpaxosbank::internal::sim::bounds;
 use shardpaxosbank::lab::workload::SplitMix64;
 
-use crate::servers::{RECOVERY_TIMEOUT, Servers};
+use crate::servers::Servers;
 
 /// The events of a file begin behind its header.
 const HEADER_BYTES: u64 = 128;
-/// A server that has run for a while pauses for 32 s after it has checked a full file. A journal of
-/// one file may get three more until its turn comes.
-const SLOW_ROUND: Duration = Duration::from_secs(4 * 32);
+/// The files of a later round of verification. A journal of one file may get three more until its
+/// turn comes.
+const LATER_ROUND_FILES: u32 = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Damage {
@@ -76,8 +77,12 @@ pub fn damage(
         (true, _) => byte_at(&dir, position).ok() != Some(flipped),
         (false, _) => found(servers).is_some_and(|count| count != before),
     };
-    let round = if restarts { Duration::from_secs(all.len() as u64) } else { SLOW_ROUND };
-    let end = Instant::now() + RECOVERY_TIMEOUT + round;
+    let round = if restarts {
+        bounds::VERIFICATION_PER_FILE * all.len() as u32
+    } else {
+        bounds::LATER_VERIFICATION_PER_FILE * LATER_ROUND_FILES
+    };
+    let end = Instant::now() + bounds::RECOVERY + round;
     while !is_noticed(servers) {
         if Instant::now() > end {
             return Err(format!("S{server} does not notice {damage:?} in {}", path.display()));

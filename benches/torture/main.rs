@@ -6,11 +6,8 @@
 //! Exit status: 0 if nothing is wrong, 1 if something is, 2 if the run failed or was too slow to
 //! prove anything.
 //!
-//! Besides the verdict, a run enforces these limits:
-//!
-//! * Everything works again within 40 s of each fault.
-//! * A dead leader stops commits for at most 0.5 s in the median, and 1.5 s at the 99th percentile.
-//! * With one server slowed down, 80 % of the throughput remains.
+//! Besides the verdict, a run enforces the [`bounds`] for the recovery from each fault, for the
+//! pause after a leader's death, and for the throughput beside a throttled server.
 
 mod faults;
 mod fuzz;
@@ -30,6 +27,7 @@ use hdrhistogram::Histogram;
 use rustix::process::Signal;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::metrics::median;
+use shardpaxosbank::internal::sim::bounds;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::ShardId;
 
@@ -38,17 +36,13 @@ use load::record::{Answer, Entry, Record};
 use load::split::Split;
 use load::state::State;
 use load::{CLIENTS, Load, pause, verdict};
-use servers::{CLUSTERS, RECOVERY_TIMEOUT, SERVERS, Servers};
+use servers::{CLUSTERS, SERVERS, Servers};
 
 const ACCOUNTS: u64 = 3000;
 /// Enough accounts to make lock conflicts rare.
 const MANY_ACCOUNTS: u64 = 1_000_000;
 const INITIAL_BALANCE: u64 = 100;
-/// The throughput that must remain while one server is throttled, in per cent.
-const LEAST_LEFT: f64 = 80.0;
-/// After the death of a leader, its shard must commit again within these times in milliseconds: the
-/// median, and the 99th percentile. `LEADERS` deaths are needed for that.
-const LEADER_BAR: (u64, u64) = (500, 1500);
+/// The deaths of leaders that are needed to judge the times of failovers.
 const LEADERS: u64 = 20;
 /// A shard has recovered from a fault when it has committed so many further payments.
 const RECOVERED: u64 = 20;
@@ -153,7 +147,7 @@ fn in_place(
 
 fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, String> {
     servers.heal()?;
-    let load = Load::start(servers.context(), seed, RECOVERY_TIMEOUT)?;
+    let load = Load::start(servers.context(), seed, bounds::RECOVERY)?;
     let mut rng = SplitMix64::new(seed);
     let mut missed = throttle(servers, &load)?;
     load.pace(USUAL_RATE);
@@ -179,7 +173,7 @@ fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, 
     let records = load.end()?;
     servers.heal()?;
     tally.print();
-    let state = State::read(servers.context(), &records, RECOVERY_TIMEOUT)?;
+    let state = State::read(servers.context(), &records, bounds::RECOVERY)?;
     let wrong = verdict::judge(&servers.topology(), &records, &state);
     for (blow, name) in Blow::ALL {
         let mut back: Histogram<u64> = Histogram::new(3).map_err(|e| e.to_string())?;
@@ -199,9 +193,14 @@ fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, 
                  after the clients' start), of {count}",
                 longest / 1000
             );
-            let late = p50 > LEADER_BAR.0 || p99 > LEADER_BAR.1;
+            let late = Duration::from_millis(p50) > bounds::MEDIAN_FAILOVER
+                || Duration::from_millis(p99) > bounds::P99_FAILOVER;
             if blow == Blow::LeaderKilled && count >= LEADERS && late {
-                missed.push(format!("p50 {} ms, p99 {} ms after {name}", LEADER_BAR.0, LEADER_BAR.1));
+                missed.push(format!(
+                    "p50 {} ms, p99 {} ms after {name}",
+                    bounds::MEDIAN_FAILOVER.as_millis(),
+                    bounds::P99_FAILOVER.as_millis()
+                ));
             }
         }
     }
@@ -371,8 +370,8 @@ fn throttle(servers: &mut Servers, load: &Load) -> Result<Vec<String>, String> {
         let who = if leads { "leader" } else { "follower" };
         let median = *median(&shares).expect("a run");
         println!("one throttled {who} leaves {median:.0} % (median of {})", shares.len());
-        if median < LEAST_LEFT {
-            missed.push(format!("{LEAST_LEFT} % with one throttled {who}"));
+        if median < f64::from(bounds::THROTTLED_PERCENT) {
+            missed.push(format!("{} % with one throttled {who}", bounds::THROTTLED_PERCENT));
         }
     }
     Ok(missed)

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::internal::sim::bounds;
 use shardpaxosbank::lab::workload::SplitMix64;
 
 use crate::load::draw::of_same_shard;
@@ -31,12 +32,12 @@ const STEPS: [(usize, usize); 10] = [
 ];
 
 /// The share of the peak that must remain in the last steps, in per cent.
-const LEAST_LEFT: f64 = 80.0;
+const LEAST_LEFT: f64 = bounds::OVERLOADED_PERCENT as f64;
 /// The last steps must have this many times as many requests under way as are needed to reach that
 /// share.
-const TIMES: f64 = 10.0;
+const TIMES: f64 = bounds::OVERLOAD_FACTOR as f64;
 /// Memory counts as constant between equal steps if it differs by less than this factor.
-const FLAT: f64 = 1.1;
+const FLAT: f64 = 1.0 + bounds::MEMORY_GROWTH_PERCENT as f64 / 100.0;
 
 #[derive(Default)]
 struct Counts {

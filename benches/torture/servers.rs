@@ -15,6 +15,7 @@ use shardpaxosbank::internal::admin::status::ServerRole;
 use shardpaxosbank::internal::admin::status::Status;
 use shardpaxosbank::internal::cluster_config::{self, ClusterConfig};
 use shardpaxosbank::internal::net::connections::Context;
+use shardpaxosbank::internal::sim::bounds;
 use shardpaxosbank::types::{NodeId, ShardId};
 
 use crate::load::state::has_journal;
@@ -35,9 +36,6 @@ const CLIENT: u16 = 7100;
 /// hundred megabytes in each shard at full speed. The journal of an hour takes 400 MB more.
 const DISK: &str = "1g";
 const KEEP: &str = "[keep]\nsnapshot_mib = 8\naudit_mib = 32\n";
-
-/// The time in which all servers must recover from any fault.
-pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub struct Servers {
     dir: PathBuf,
@@ -207,7 +205,7 @@ impl Servers {
     ///
     /// # Errors
     ///
-    /// That did not happen within [`RECOVERY_TIMEOUT`], or a server has ended.
+    /// That did not happen within [`bounds::RECOVERY`], or a server has ended.
     pub fn heal(&mut self) -> Result<Duration, String> {
         let since = Instant::now();
         loop {
@@ -232,8 +230,8 @@ impl Servers {
             });
             match ill {
                 None => return Ok(since.elapsed()),
-                Some(ill) if since.elapsed() > RECOVERY_TIMEOUT => {
-                    return Err(format!("after {} s without harm, {ill}", RECOVERY_TIMEOUT.as_secs()));
+                Some(ill) if since.elapsed() > bounds::RECOVERY => {
+                    return Err(format!("after {} s without harm, {ill}", bounds::RECOVERY.as_secs()));
                 }
                 Some(_) => crate::pause(Duration::from_millis(50)),
             }

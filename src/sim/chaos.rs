@@ -3,11 +3,13 @@
 //! (finish all work) within a bounded virtual time.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::base::config::Limits;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId, Value};
 use crate::coordinator::{Detail, Op, Outcome, WriteOutcome};
+use crate::sim::checks::bounds;
 use crate::sim::checks::recovery::Disasters;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::faults::power::StopCause;
@@ -25,8 +27,6 @@ use crate::sim::world::trace::TraceSink;
 use crate::sim::world::{Options, World};
 use crate::trace::Recorder;
 
-/// The virtual time within which the world must become quiescent after it has healed.
-pub(crate) const QUIESCENCE_LIMIT_US: u64 = 60_000_000;
 /// A coordinator with this many unanswered operations gets no further random ones.
 pub(crate) const MAX_OPEN_OPERATIONS: usize = 40;
 
@@ -531,14 +531,14 @@ impl Simulation {
             // disk failure that was armed before the healing may stop the receiver, which then
             // needs all pieces again.
             let snapshot_transfers = 1 + failures(&self.world) - failed_before;
-            let limit_us =
-                QUIESCENCE_LIMIT_US + snapshot_transfers * self.world.max_pieces * 2 * self.plan.steady_us;
+            let pieces_us = snapshot_transfers * self.world.max_pieces * 2 * self.plan.steady_us;
+            let limit = bounds::HEALING + Duration::from_micros(pieces_us);
             let Some(work) = self.world.unfinished_work() else {
                 self.steady_network(FAST_US);
                 return self.world.now.0 - healed.0;
             };
-            let is_in_time = self.world.now.0 <= healed.0 + limit_us;
-            assert!(is_in_time, "not quiescent {} s after healing: {work}", limit_us / 1_000_000);
+            let is_in_time = self.world.now <= healed + limit;
+            assert!(is_in_time, "not quiescent {} s after healing: {work}", limit.as_secs());
         }
     }
 
@@ -579,15 +579,17 @@ impl Simulation {
         }
     }
 
-    /// Waits until the packets that were delayed before the healing have arrived, and four seconds
-    /// more. New connections queue after those packets however often a client retries, and the
-    /// client may still assume that a cluster has no majority.
+    /// Waits until the packets that were delayed before the healing have arrived, and then for
+    /// [`bounds::RECONNECTION`]. New connections queue after those packets however often a client
+    /// retries, and the client may still assume that a cluster has no majority.
     pub(crate) fn await_calm_network(&mut self) {
         let arrived = self.world.network.last_arrival();
         while self.world.now < arrived {
             self.pass_time(500_000);
         }
-        for _ in 0..8 {
+
+        let end = self.world.now + bounds::RECONNECTION;
+        while self.world.now < end {
             self.pass_time(500_000);
         }
     }
@@ -595,7 +597,7 @@ impl Simulation {
     /// Submits `op` and waits for its final answer or a timeout. Returns the outcomes received
     /// until then.
     pub(crate) fn submit_and_wait(&mut self, client: u32, op: Op) -> Vec<Outcome> {
-        let mut end = Time(self.world.now.0 + 5_000_000);
+        let mut end = self.world.now + bounds::HEALED_REQUEST;
         // While some shard has rules without labels, a request with labels first waits for newer
         // rules.
         if matches!(&op, Op::Ledger { request, .. } if request.entry().has_labels())
@@ -620,7 +622,7 @@ impl Simulation {
             let account = AccountId(*topology.placement().first_accounts(shard).start());
             self.world.submit(client, Op::Read(account, Detail::Balance));
         }
-        self.world.run_until(Time(self.world.now.0 + 2_000_000));
+        self.world.run_until(self.world.now + bounds::HEALED_READ);
         let submitted = self.world.clients[&client].submissions.values();
         let bad: Vec<String> = submitted
             .filter(|a| self.world.is_waiting(client, a))
@@ -643,12 +645,12 @@ impl Simulation {
         {
             return;
         }
-        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
+        let end = self.world.now + bounds::HEALING;
         while self.world.checker.sessions() > 0 {
             assert!(
                 self.world.now < end,
                 "T7: sessions are not forgotten, quiescent for {} s: {}",
-                QUIESCENCE_LIMIT_US / 1_000_000,
+                bounds::HEALING.as_secs(),
                 self.world.checker.sessions()
             );
             self.pass_time(50_000);
@@ -664,11 +666,11 @@ impl Simulation {
             (shard, present.filter_map(|id| self.world.wall_time(id)).min().unwrap_or_default())
         };
         let walls: Vec<(ShardId, u64)> = roster.shards().map(reached).collect();
-        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
+        let end = self.world.now + bounds::HEALING;
         while let Some(work) =
             walls.iter().find_map(|(shard, wall)| self.world.checker.unfinished_in_ledger(*shard, *wall))
         {
-            assert!(self.world.now < end, "quiescent for {} s: {work}", QUIESCENCE_LIMIT_US / 1_000_000);
+            assert!(self.world.now < end, "quiescent for {} s: {work}", bounds::HEALING.as_secs());
             self.pass_time(50_000);
         }
     }

@@ -39,6 +39,7 @@ pub(crate) mod world;
 pub use attempt::{SeedViolation, attempt, attempt_recorded, run};
 pub use builder::MemoryBuilder;
 pub use chaos::{SeedSummary, decided_logs, ledger_transcript};
+pub use checks::bounds;
 pub use coverage::{Coverage, Seen};
 pub use plan::Plan;
 pub use world::network::{Endpoint, Weather};

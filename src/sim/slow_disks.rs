@@ -8,22 +8,21 @@
 //! Most runs stay slow to their end. In the others, the disks recover, and so must the timeouts.
 //! Then only a leader's disk becomes slow, and a quicker server must take over.
 
+use std::time::Duration;
+
 use crate::base::config::Timeouts;
 use crate::base::types::{Ballot, Reason, ShardId, Time};
 use crate::coordinator::{Detail, Input, Op, Outcome};
 use crate::sim::chaos::{SeedSummary, Simulation};
+use crate::sim::checks::bounds;
 use crate::sim::plan::Plan;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::trace::TraceSink;
 
 /// One in this many seeds simulates the further bank.
 const SEEDS_PER_RUN: u64 = 16;
-/// The syncs within which a step must end, beside [`STEP_US`]. A recovery after a failover is the
-/// longest step.
-const STEP_SYNCS: u64 = 150;
-const STEP_US: u64 = 10_000_000;
-/// The time after which a server has forgotten its long turns.
-const FORGETTING_US: u64 = 25_000_000;
+/// A pause of the load, which is long enough for a server to forget its long turns.
+const PAUSE_US: u64 = 25_000_000;
 const REQUESTS: usize = 6;
 
 pub(super) fn is_due(seed: u64) -> bool {
@@ -45,7 +44,7 @@ pub(super) fn run(seed: u64, trace: &TraceSink) -> SeedSummary {
     let shards = run.world.options.roster().shards().collect();
     run.world.pass_to_client(client, Input::LiveShards(shards));
     run.check_requests(client);
-    run.check_leaders_stay(client, FORGETTING_US);
+    run.check_leaders_stay(client, PAUSE_US);
     if run.fail_spare_leader() {
         run.check_requests(client);
         run.check_leaders_stay(client, 0);
@@ -60,7 +59,7 @@ pub(super) fn run(seed: u64, trace: &TraceSink) -> SeedSummary {
 
 fn draw_plan(rng: &mut SplitMix64) -> Plan {
     let mut plan = Plan::with_default_settings(rng, |_| true);
-    let slowest_us = Timeouts::MAX_SYNC.as_micros() as u64 >> rng.below(6);
+    let slowest_us = bounds::SLOWEST_SYNC.as_micros() as u64 >> rng.below(6);
     plan.options.sync_us = (slowest_us / (1 + rng.below(3)), slowest_us);
     plan
 }
@@ -68,10 +67,10 @@ fn draw_plan(rng: &mut SplitMix64) -> Plan {
 impl Simulation {
     fn await_step(&mut self, what: &str, is_done: impl Fn(&Simulation) -> bool) {
         let (_, sync_us) = self.world.options.sync_us;
-        let limit_us = STEP_US + STEP_SYNCS * sync_us;
-        let end = Time(self.world.now.0 + limit_us);
+        let limit = bounds::SLOW_WORK + Duration::from_micros(sync_us) * bounds::SLOW_WORK_SYNCS;
+        let end = self.world.now + limit;
         while !is_done(self) {
-            assert!(self.world.now < end, "P6: with syncs of {sync_us} µs, {limit_us} µs pass before {what}");
+            assert!(self.world.now < end, "P6: with syncs of {sync_us} µs, {limit:?} pass before {what}");
             self.pass_time(sync_us);
         }
     }
@@ -140,7 +139,7 @@ impl Simulation {
         // Its syncs take about half an election timeout, so no follower suspects it.
         self.world.options.sync_us = (400, 500);
         self.world.slow_disk(leader, 350);
-        for _ in 0..8 * REQUESTS {
+        for _ in 0..bounds::SLOW_LEADER_TRANSFERS {
             // A leader that waits for its disk may not know yet that it has a successor.
             if latest_leader(self).is_some_and(|id| id != leader && self.world.servers[&id].leads()) {
                 return;
@@ -153,7 +152,12 @@ impl Simulation {
 
     fn check_timeouts_shrink(&mut self) {
         self.world.options.sync_us = (50, 500);
-        self.pass_time(2 * FORGETTING_US);
+        // The turns that have begun are still slow.
+        let turns_end =
+            self.world.servers.values().filter(|server| server.is_up()).map(|server| server.busy_until);
+        let end = turns_end.fold(self.world.now, Time::max) + bounds::TIMEOUTS_RETURN;
+        self.pass_time(end.0 - self.world.now.0);
+
         for running in self.world.servers.values().filter_map(|server| server.running_if_up()) {
             let id = running.shard.id();
             assert_eq!(

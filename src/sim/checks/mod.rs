@@ -8,8 +8,11 @@
 //!
 //! [`pipelines`] checks that pipelined requests take effect in order, and compares their answers
 //! with those of a [`predictor`].
+//!
+//! [`bounds`] has every figure by which a check judges the product.
 
 pub(crate) mod acceptances;
+pub mod bounds;
 pub(crate) mod checker;
 pub(crate) mod listing;
 pub(crate) mod pipelines;

@@ -15,6 +15,7 @@ use crate::ledger::{Account, Entry, EntryKind, ListedAccount, Request, Selection
 use crate::operate::export::ExportFormat;
 use crate::operate::import::import_text;
 use crate::sim::chaos::Simulation;
+use crate::sim::checks::bounds;
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
 use crate::terminal::exit::CommandError;
@@ -26,9 +27,6 @@ const MAX_PIECES: u64 = 4;
 /// The longest interval between two pieces. An imported reservation whose deadline has passed lasts
 /// one second in the copy.
 const MAX_INTERVAL_US: u64 = 2_500_000;
-/// The number of attempts that a program gets in a healed bank. It needs several, because a fault
-/// that was armed before the healing may strike afterwards.
-const HEALTHY_ATTEMPTS: usize = 4;
 
 /// The answers of a bank to a client that retries all requests.
 struct RetryResults {
@@ -167,7 +165,7 @@ impl<'a> BankWithGateways<'a> {
     }
 
     /// Runs `run` as a program of the library, and retries it until it succeeds, as a user would.
-    /// Panics after [`HEALTHY_ATTEMPTS`] failures in the healed bank.
+    /// Panics after [`bounds::HEALED_ATTEMPTS`] failures in the healed bank.
     fn retry_until_success<T, E>(&mut self, run: impl Fn(&Bank) -> Result<T, E> + Clone + Send + 'static) -> T
     where
         T: Send + 'static,
@@ -196,7 +194,7 @@ impl<'a> BankWithGateways<'a> {
                         self.run.world.seek_us = 0;
                     }
                     assert!(
-                        healthy_attempts < HEALTHY_ATTEMPTS,
+                        healthy_attempts < bounds::HEALED_ATTEMPTS,
                         "L9: a copy fails in a healthy bank: {error}"
                     );
                 }

@@ -25,6 +25,7 @@ use crate::client::Bank;
 use crate::coordinator::{Op, Outcome, PipelineId, PipelineMode, WriteOutcome};
 use crate::ledger::{Cause, Decline, Request, Stamp};
 use crate::ledger::{Kind, PostKey};
+use crate::sim::checks::bounds;
 use crate::sim::checks::predictor::Predictor;
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
@@ -59,7 +60,22 @@ enum BurstExchange {
 struct Burst {
     steps: Vec<CustomerStep>,
     began: u64,
+    sent: Time,
     exchange: BurstExchange,
+}
+
+impl Burst {
+    /// Checks that the gateway is not late with the next reply (Q2). A program of the library gives
+    /// up by itself.
+    fn check_deadline(&self, world: &World) {
+        let since = match &self.exchange {
+            BurstExchange::Resp(pipeline) => pipeline.heard,
+            BurstExchange::Http(_) => self.sent,
+            BurstExchange::Library(_) => return,
+        };
+        let limit = bounds::answer(&world.options.timeouts);
+        assert!(world.now <= since + limit, "Q2: a customer has had no reply for {limit:?} since {since:?}");
+    }
 }
 
 /// A step with its answer, and the logical times at which its burst began and ended.
@@ -179,7 +195,7 @@ impl Customer {
                 BurstExchange::Library(Program::start(world, self.rng.next_u64(), 0, run).into())
             }
         };
-        self.burst = Some(Burst { steps, began, exchange });
+        self.burst = Some(Burst { steps, began, sent: world.now, exchange });
     }
 
     fn draw_burst(&mut self) -> Vec<CustomerStep> {
@@ -390,6 +406,10 @@ impl GatewayClient for Customer {
             && let Some(burst) = self.burst.take()
         {
             self.take_answers(world, burst, answers);
+        }
+
+        if let Some(burst) = &self.burst {
+            burst.check_deadline(world);
         }
     }
 

@@ -12,10 +12,11 @@ use crate::gateway::{Budget, Gateway};
 use crate::protocols::api::decoder::{Decoded, Decoder};
 use crate::protocols::resp;
 use crate::shard::Shard;
+use crate::sim::checks::bounds;
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
+use crate::sim::world::World;
 use crate::sim::world::network::Endpoint;
-use crate::sim::world::{SPIN_LIMIT, World};
 use crate::transport::connections::coordinator_io::CoordinatorLinks;
 
 const GATEWAYS: usize = 2;
@@ -213,7 +214,7 @@ impl Host {
         let deadline = self.gateway.next_deadline().map_or(idle, |at| at.min(idle));
         self.next_turn = if self.gateway.has_more(wires) { now } else { deadline };
         self.spinning = if self.next_turn <= now && !has_input { self.spinning + 1 } else { 0 };
-        assert!(self.spinning < SPIN_LIMIT, "the gateway K{} spins at {now:?}", self.id);
+        assert!(self.spinning < bounds::SPINNING_TURNS, "the gateway K{} spins at {now:?}", self.id);
     }
 
     /// Decodes a message as the event loop of a server does, and passes it to the gateway.

@@ -28,7 +28,8 @@ mod wires;
 
 use crate::base::config::Limits;
 use crate::base::types::Time;
-use crate::sim::chaos::{QUIESCENCE_LIMIT_US, SeedSummary, Simulation};
+use crate::sim::chaos::{SeedSummary, Simulation};
+use crate::sim::checks::bounds;
 use crate::sim::faults::wall_clocks::WallFaults;
 use crate::sim::plan::{Plan, Swarm};
 use crate::sim::workload::SplitMix64;
@@ -124,9 +125,10 @@ fn serve_customers(run: &mut Simulation, rng: &mut SplitMix64) -> Vec<Customer> 
     }
     run.heal();
     gateways.heal();
-    let end = Time(run.world.now.0 + 2 * QUIESCENCE_LIMIT_US);
+
+    let end = run.world.now + bounds::HEALING;
     while customers.iter().any(Customer::is_waiting) {
-        assert!(run.world.now < end, "Q2: a client of a gateway still waits long after healing");
+        assert!(run.world.now < end, "P6: a client of a gateway still waits long after healing");
         gateways.run_for(&mut run.world, STEP_US, &mut customers);
         run.pass_time(0);
     }

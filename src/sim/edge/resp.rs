@@ -3,6 +3,7 @@
 use super::answers::CustomerAnswer;
 use super::steps::{CustomerStep, ReadStep};
 use super::wires::{ToClient, ToGateway, Wires};
+use crate::base::types::Time;
 use crate::base::types::Transfer;
 use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
 use crate::ledger::{Direction, Kind, NamedTransfer, Request};
@@ -14,13 +15,15 @@ pub(super) struct RespPipeline {
     /// The bytes received so far of the next reply.
     received: Vec<u8>,
     answers: Vec<CustomerAnswer>,
+    /// The time of the last reply, or that of the requests if none has come.
+    pub heard: Time,
 }
 
 impl RespPipeline {
     pub(super) fn send(wires: &mut Wires, connection: usize, steps: &[CustomerStep]) -> RespPipeline {
         let lines: String = steps.iter().map(|step| words(step) + "\r\n").collect();
         wires.send(connection, ToGateway::Resp(lines.into()));
-        RespPipeline { connection, received: Vec::new(), answers: Vec::new() }
+        RespPipeline { connection, received: Vec::new(), answers: Vec::new(), heard: wires.now }
     }
 
     /// Reads the replies that have arrived. Returns the answers to all steps once each has a reply
@@ -37,6 +40,7 @@ impl RespPipeline {
                 let mut after_reply = rest;
                 let Ok(reply) = read_reply(&mut after_reply) else { break };
                 self.answers.push(interpret(step, &reply));
+                self.heard = wires.now;
                 rest = after_reply;
             }
             self.received = rest.to_vec();

@@ -9,6 +9,7 @@ use super::wires::{ToClient, Wires};
 use super::{GatewayClient, http};
 use crate::base::types::Time;
 use crate::ledger::{Account, Amount, Limit, Request};
+use crate::sim::checks::bounds;
 use crate::sim::world::World;
 
 /// The lines of each statement.
@@ -103,6 +104,12 @@ impl GatewayClient for Shop {
             }
             false
         });
+
+        if let Some(since) = self.waits_since() {
+            let is_in_time = world.now <= since + bounds::answer(&world.options.timeouts);
+            assert!(is_in_time, "Q2: the shop's request of {since:?} gets no answer");
+        }
+
         while let Some((job, interval_us, due)) = self.schedule.iter_mut().find(|(.., due)| *due <= world.now)
         {
             due.0 += *interval_us;

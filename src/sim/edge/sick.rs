@@ -7,6 +7,8 @@
 //! it allows only what the *configured* timeouts need. Any other request may be slow, but must
 //! succeed.
 
+use std::time::Duration;
+
 use super::STEP_US;
 use super::gateways::Gateways;
 use super::shop::{Attempt, Job, Shop};
@@ -18,6 +20,7 @@ use crate::ledger::Account;
 use crate::net::redial::REDIAL_BACKOFF;
 use crate::shard::{DiskSpeed, Shard};
 use crate::sim::chaos::{SeedSummary, Simulation};
+use crate::sim::checks::bounds;
 use crate::sim::faults::power::StopCause;
 use crate::sim::faults::wall_clocks::WallFaults;
 use crate::sim::plan::Plan;
@@ -28,15 +31,6 @@ use crate::sim::world::trace::TraceSink;
 /// One in this many seeds simulates the further bank.
 const SEEDS_PER_RUN: u64 = 16;
 const SECOND_US: u64 = 1_000_000;
-/// The time in which servers measure a sick disk twice, and a cluster that needs it settles.
-const SETTLING_US: u64 = 15 * SECOND_US;
-/// The time after which a gateway has answered or given up every request.
-const ANSWER_US: u64 = 31 * SECOND_US;
-/// The time within which other clusters notice that one has lost its quick majority. Their
-/// recoverers may abort the payments of that time.
-const NOTICE_US: u64 = 2 * SECOND_US + MARGIN_US;
-/// The time that quick servers may take for a request or an election, beside any timeout.
-const MARGIN_US: u64 = 200_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Sickness {
@@ -91,11 +85,11 @@ pub(in crate::sim) fn run(seed: u64, trace: &TraceSink) -> SeedSummary {
 fn run_case(seed: u64, case: Case, trace: &TraceSink) -> SeedSummary {
     let mut bank = SickBank::start(&mut SplitMix64::new(seed ^ 0x51c4), case, trace);
     bank.fall_sick();
-    bank.pass_time(SETTLING_US);
+    bank.pass_time(bounds::SICKNESS_REPORT.as_micros() as u64);
     bank.check_reports();
 
     bank.open_shops();
-    bank.check_payments(2 * SECOND_US, MARGIN_US);
+    bank.check_payments(2 * SECOND_US, bounds::QUICK_WORK);
     if case.sickness == Sickness::Recovered {
         bank.recover();
     }
@@ -245,7 +239,7 @@ impl SickBank {
             self.run.world.slow_disk(server, 1);
         }
         // The turns that have begun are still slow.
-        self.check_payments(5 * SECOND_US, MARGIN_US);
+        self.check_payments(5 * SECOND_US, bounds::QUICK_WORK);
     }
 
     /// Checks that exactly the sick servers report that, and know whether their cluster needs them.
@@ -275,29 +269,30 @@ impl SickBank {
     }
 
     /// Lets `length_us` pass, and checks that all payments of that time succeed. Those of the first
-    /// shop may take `limit_us`, unless its payer lacks a quick majority.
-    fn check_payments(&mut self, length_us: u64, limit_us: u64) {
-        self.check_payments_since(self.now(), length_us, limit_us);
+    /// shop may take `limit`, unless its payer lacks a quick majority.
+    fn check_payments(&mut self, length_us: u64, limit: Duration) {
+        self.check_payments_since(self.now(), length_us, limit);
     }
 
     /// Like [`SickBank::check_payments`], and includes the payments from `begun` on.
-    fn check_payments_since(&mut self, begun: Time, length_us: u64, limit_us: u64) {
+    fn check_payments_since(&mut self, begun: Time, length_us: u64, limit: Duration) {
         self.pass_time(length_us);
         let end = self.now();
         while self.shops.iter().filter_map(Shop::waits_since).any(|since| since <= end) {
-            assert!(self.now().0 < end.0 + ANSWER_US, "Q2: a request of the shop gets no answer");
             self.pass_time(STEP_US);
         }
 
+        let answer = bounds::answer(&Timeouts::default());
+        // Until they notice a slow cluster, the recoverers of the others may abort payments.
         let first = match self.has_quick_majority(self.payer) {
-            true => (begun, limit_us),
-            false => (Time(begun.0 + NOTICE_US), ANSWER_US),
+            true => (begun, limit),
+            false => (begun + bounds::SLOWNESS_NOTICE + bounds::QUICK_WORK, answer),
         };
-        for (shop, (begun, limit_us)) in self.shops.iter().zip([first, (begun, ANSWER_US)]) {
-            let is_late = |one: &&Attempt| one.served.is_none_or(|served| served.0 > one.sent.0 + limit_us);
+        for (shop, (begun, limit)) in self.shops.iter().zip([first, (begun, answer)]) {
+            let is_late = |one: &&Attempt| one.served.is_none_or(|served| served > one.sent + limit);
             let mut attempts = shop.attempts.iter().filter(|one| (begun..=end).contains(&one.sent));
             if let Some(late) = attempts.find(is_late) {
-                panic!("P6: {late:?} is not served within {limit_us} µs in {:?}", self.case);
+                panic!("P6: {late:?} is not served within {limit:?} in {:?}", self.case);
             }
         }
     }
@@ -305,18 +300,18 @@ impl SickBank {
     fn check_failover(&mut self) {
         let leader = self.leader(self.payer);
         let failed_at = self.now();
-        let timers_us = if self.case.failure == Failure::LeaderDies {
+        let timers = if self.case.failure == Failure::LeaderDies {
             self.kill(leader);
             // The leader's last frames may arrive after the first refusal. Real servers dial again.
             self.pass_time(REDIAL_BACKOFF.as_micros() as u64);
             self.run.world.refuse_peers(leader);
-            0
+            Duration::ZERO
         } else {
             self.hang(leader);
-            2 * Timeouts::default().election_timeout_ms * 1000
+            Timeouts::default().election() * bounds::FAILOVER_TIMEOUTS
         };
         // A sick server needs that long to come back with a campaign of its own.
-        self.check_payments_since(failed_at, 8 * SECOND_US, timers_us + MARGIN_US);
+        self.check_payments_since(failed_at, 8 * SECOND_US, timers + bounds::QUICK_WORK);
     }
 
     fn check_leader_stays(&mut self) {
@@ -324,7 +319,7 @@ impl SickBank {
         let before = ballot(self);
         let follower = self.any_quick_follower(self.payer);
         self.hang(follower);
-        self.check_payments(8 * SECOND_US, MARGIN_US);
+        self.check_payments(8 * SECOND_US, bounds::QUICK_WORK);
         assert_eq!(ballot(self), before, "P6: a leader with a live majority has changed in {:?}", self.case);
     }
 
@@ -344,11 +339,11 @@ impl SickBank {
         self.gateways.move_to(&mut self.run.world, hosts);
 
         self.pass_time(STEP_US);
-        let limit_us = 2 * Timeouts::default().in_doubt_timeout_ms * 1000 + MARGIN_US;
-        self.pass_time(limit_us);
+        let limit = Timeouts::default().in_doubt() * bounds::ORPHAN_TIMEOUTS + bounds::QUICK_WORK;
+        self.pass_time(limit.as_micros() as u64);
         let is_over = !self.in_doubt().iter().any(|id| orphans.contains(id));
-        assert!(is_over, "P6: a dead gateway's locks last over {limit_us} µs in {:?}", self.case);
-        self.check_payments(SECOND_US, MARGIN_US);
+        assert!(is_over, "P6: a dead gateway's locks last over {limit:?} in {:?}", self.case);
+        self.check_payments(SECOND_US, bounds::QUICK_WORK);
     }
 }
 

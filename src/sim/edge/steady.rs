@@ -8,6 +8,8 @@
 //! Half of the runs have slow reads and bursts of statements. The others have servers at unequal
 //! distances, one of which gets a new disk. All have the usual faults, and a leader that hangs.
 
+use std::time::Duration;
+
 use super::STEP_US;
 use super::gateways::Gateways;
 use super::shop::{Attempt, Job, STATEMENT_LINES, Shop};
@@ -15,6 +17,7 @@ use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, ShardId, Slot, Time};
 use crate::coordinator::Op;
 use crate::sim::chaos::{SeedSummary, Simulation};
+use crate::sim::checks::bounds;
 use crate::sim::faults::wall_clocks::WallFaults;
 use crate::sim::plan::Plan;
 use crate::sim::workload::SplitMix64;
@@ -26,10 +29,6 @@ const SEEDS_PER_RUN: u64 = 32;
 const SECOND_US: u64 = 1_000_000;
 /// The time over which latencies are judged.
 const PERIOD_US: u64 = 2 * SECOND_US;
-/// The time within which the bank must be back to normal. It lets the admitted requests end.
-const RECOVERY_US: u64 = 40 * SECOND_US;
-/// A normal latency is at most twice the undisturbed one, plus this time.
-const MARGIN_US: u64 = 200_000;
 const BURST: usize = 60;
 /// These statements wait long enough to be sent again, and are still answered in time.
 const STALLED_BURST: usize = 8;
@@ -147,10 +146,14 @@ impl LoadedBank {
     fn watch_period(&mut self) -> Vec<Attempt> {
         let first = self.shop.attempts.len();
         self.pass_time(PERIOD_US);
+        self.await_answers(first)
+    }
+
+    /// Returns the requests from the index `first` until now, once they are answered.
+    fn await_answers(&mut self, first: usize) -> Vec<Attempt> {
         let period = first..self.shop.attempts.len();
         let end = self.now();
         while self.shop.waits_since().is_some_and(|since| since <= end) {
-            assert!(self.now().0 < end.0 + RECOVERY_US, "Q2: a request of the shop gets no answer");
             self.pass_time(STEP_US);
         }
         self.shop.attempts[period].to_vec()
@@ -158,17 +161,17 @@ impl LoadedBank {
 
     /// Describes a request that has failed or was too slow, if there is one.
     fn find_slow(&self, attempts: &[Attempt], jobs: &[Job]) -> Option<String> {
-        let latency_us = |attempt: &Attempt| attempt.served.map(|served| served.0 - attempt.sent.0);
+        let latency = |attempt: &Attempt| attempt.served.map(|served| served.since(attempt.sent));
         // A capture takes four round trips to a far leader, and may wait for a free slot.
-        let distance_us =
-            self.leader().map_or(0, |leader| 6 * self.round_trips_us[usize::from(leader.0) - 1]);
+        let round_trip_us = self.leader().map_or(0, |leader| self.round_trips_us[usize::from(leader.0) - 1]);
+        let distance = Duration::from_micros(round_trip_us) * bounds::REQUEST_ROUND_TRIPS;
+
         jobs.iter().find_map(|job| {
-            let usual_us = self.undisturbed.iter().filter(|one| one.job == *job).filter_map(latency_us).max();
-            let limit_us =
-                2 * usual_us.expect("the undisturbed bank serves every job") + MARGIN_US + distance_us;
-            let is_slow =
-                |one: &&Attempt| one.job == *job && latency_us(one).is_none_or(|took| took > limit_us);
-            attempts.iter().find(is_slow).map(|slow| format!("{slow:?} is not served within {limit_us} µs"))
+            let usual = self.undisturbed.iter().filter(|one| one.job == *job).filter_map(latency).max();
+            let usual = usual.expect("the undisturbed bank serves every job");
+            let limit = usual * bounds::LATENCY_FACTOR + bounds::QUICK_WORK + distance;
+            let is_slow = |one: &&Attempt| one.job == *job && latency(one).is_none_or(|took| took > limit);
+            attempts.iter().find(is_slow).map(|slow| format!("{slow:?} is not served within {limit:?}"))
         })
     }
 
@@ -186,14 +189,20 @@ impl LoadedBank {
     }
 
     fn await_normal(&mut self, after: &str) {
-        let end = Time(self.now().0 + RECOVERY_US);
+        let end = self.now() + bounds::RECOVERY;
+        let lag_us = (Timeouts::default().election() * bounds::LAG_TIMEOUTS).as_micros() as u64;
         loop {
             self.run.pass_time(0);
             let is_last = self.now() > end;
             let decided = self.run.world.checker.decided(SHARD);
-            let attempts = self.watch_period();
+            let first = self.shop.attempts.len();
+            self.pass_time(lag_us);
+            let lagging = self.find_lagging(decided);
+
+            self.pass_time(PERIOD_US - lag_us);
+            let attempts = self.await_answers(first);
             let slow = self.find_slow(&attempts, &[Job::Payment, Job::Hold, Job::Capture, Job::Statement]);
-            match (slow, self.find_lagging(decided)) {
+            match (slow, lagging) {
                 (None, None) => return,
                 (_, Some(server)) => assert!(!is_last, "Q11: {server} does not catch up after {after}"),
                 (Some(slow), _) => assert!(!is_last, "Q10: long after {after}, {slow}"),
@@ -205,8 +214,8 @@ impl LoadedBank {
     fn stall_reports(&mut self) {
         let leader = self.leader().expect("a normal bank has a leader");
         let timeouts = Timeouts::default();
-        let length = timeouts.read() + timeouts.unreachable();
-        self.run.world.stall_reports(leader, length.as_micros() as u64 + MARGIN_US);
+        let length = timeouts.read() + timeouts.unreachable() + bounds::QUICK_WORK;
+        self.run.world.stall_reports(leader, length.as_micros() as u64);
     }
 
     /// Checks that a burst of statements delays no payment, and that each is executed once.
@@ -225,7 +234,10 @@ impl LoadedBank {
         let served = self.shop.attempts[first..].iter().filter(is_served).count();
         let executed = self.run.world.executed_reports - executed_before;
         // One statement may be under way at each end, and one copy may cross its answer.
-        assert!(executed <= served + 3, "Q10: {executed} statements were executed, and {served} were served");
+        assert!(
+            executed <= served + bounds::SPARE_STATEMENTS,
+            "Q10: {executed} statements were executed, and {served} were served"
+        );
     }
 
     /// Checks that payments resume as soon as a hung leader has a successor.
@@ -243,11 +255,11 @@ impl LoadedBank {
             self.pass_time(STEP_US);
         }
         let elected = self.now();
-        let limit_us = MARGIN_US + 5 * far_us;
-        self.pass_time(limit_us);
+        let limit = bounds::QUICK_WORK + Duration::from_micros(far_us) * bounds::RESUMING_ROUND_TRIPS;
+        self.pass_time(limit.as_micros() as u64);
         let has_resumed =
             self.shop.attempts.iter().any(|one| one.job == Job::Payment && one.served >= Some(elected));
-        assert!(has_resumed, "Q12: no payment is served {limit_us} µs after the hung {hung} has a successor");
+        assert!(has_resumed, "Q12: no payment is served {limit:?} after the hung {hung} has a successor");
         self.await_normal("a hung leader");
     }
 

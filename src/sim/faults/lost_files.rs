@@ -5,7 +5,8 @@
 
 use crate::base::config::rules::LEVEL_OF_0_5;
 use crate::base::types::{NodeId, Slot, Time};
-use crate::sim::chaos::{QUIESCENCE_LIMIT_US, Simulation};
+use crate::sim::chaos::Simulation;
+use crate::sim::checks::bounds;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::damage::FileDamage;
 use crate::sim::world::server::{DiskFault, SimServer};
@@ -49,7 +50,7 @@ impl Simulation {
             self.harm_files(*id, per_thousand);
         }
         let client = self.any_client().filter(|_| self.chance(500));
-        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
+        let end = self.world.now + bounds::HEALING;
         let topology = self.world.options.topology;
         for step in 0.. {
             if let Some(client) = client.filter(|_| step < 30) {

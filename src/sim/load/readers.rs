@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::base::types::{NodeId, Reason, ShardId, Time};
+use crate::base::types::{NodeId, Reason, ShardId};
 use crate::coordinator::{Op, Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::ledger::{
     Account, Filter, ListCursor, Query, Reading, Request, Selection, Stamp, Subject, Unread,
 };
-use crate::sim::chaos::{QUIESCENCE_LIMIT_US, Simulation};
+use crate::sim::chaos::Simulation;
+use crate::sim::checks::bounds;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::wall_clocks::YEAR_NANOS;
 use crate::sim::world::World;
@@ -223,9 +224,9 @@ impl Simulation {
             roster.shards().filter(|shard| self.world.has_every_part(*shard)).collect();
         let servers = complete.iter().flat_map(|shard| roster.servers_of(*shard));
         let servers: Vec<NodeId> = servers.filter(|id| self.world.servers[id].is_up()).collect();
-        // The thread that writes a journal scans one file per second for damage.
+        // The files are so small that every round of their verification is as quick as the first.
         let files = servers.iter().map(|id| self.world.journal_file_count(*id)).max().unwrap_or_default();
-        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US + 2 * files * 1_000_000);
+        let end = self.world.now + bounds::HEALING + bounds::VERIFICATION_PER_FILE * files as u32;
         while let Some(work) = servers.iter().find_map(|id| self.world.unfinished_journal(*id)) {
             assert!(self.world.now < end, "long after healing: {work}");
             self.pass_time(250_000);
@@ -275,7 +276,7 @@ impl Simulation {
     /// Retries an operation until it succeeds or finds no free session, because its first attempts
     /// may come across damage. Panics with the number `rule` after a timeout.
     fn retry_until_success(&mut self, rule: &str, client: u32, mut op: impl FnMut(&mut Simulation) -> Op) {
-        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
+        let end = self.world.now + bounds::HEALING;
         loop {
             let op = op(self);
             match self.submit_and_wait(client, op.clone()).last() {

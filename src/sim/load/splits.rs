@@ -13,7 +13,8 @@ use crate::base::vec_map::VecMap;
 use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::ledger::{Account, Limit, Request};
 use crate::shard::Input;
-use crate::sim::chaos::{QUIESCENCE_LIMIT_US, Simulation};
+use crate::sim::chaos::Simulation;
+use crate::sim::checks::bounds;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::wall_clocks::WallFaults;
 use crate::sim::plan::Plan;
@@ -223,7 +224,7 @@ impl Simulation {
     /// Drives `split` to its end. Returns false if faults have destroyed a part of a journal that
     /// the split needs.
     fn finish_split(&mut self, split: PlannedSplit) -> bool {
-        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
+        let end = self.world.now + bounds::HEALING;
         let finished = self.operator.finished;
         let mut steps = 0;
         while self.operator.finished == finished {
@@ -281,7 +282,7 @@ impl Simulation {
         let crashes = self.world.coverage.count(Seen::Crashed);
         let op = self.next_submission(Request::open(&account, Limit::ZERO));
         let tag = self.world.submit(client, op);
-        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
+        let end = self.world.now + bounds::HEALING;
         while self.world.clients[&client].submissions[&tag].outcomes.is_empty() && self.world.now < end {
             self.pass_time(10_000);
         }

@@ -8,13 +8,11 @@ use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardResponse;
 use crate::paxos::Message;
 use crate::shard::{NamedMessage, PeerMessage};
+use crate::sim::checks::bounds;
 use crate::sim::world::network::{Endpoint, Packet};
 
 /// A peer's message is dropped if it would wait longer than this, as when a send buffer is full.
 const MAX_WAIT_US: u64 = 3_000_000;
-/// The most copies of one answer that may wait for a link (Q7). Timeouts that double, duplicated
-/// requests and restarts cause a few.
-const MAX_COPIES: usize = 24;
 
 /// What an answer with many bytes begins with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,7 +74,7 @@ impl Bandwidth {
             link.answers.push_back((link.free_at, from, answer));
             let copies = link.answers.iter().filter(|(_, sender, other)| (*sender, *other) == (from, answer));
             assert!(
-                copies.count() <= MAX_COPIES,
+                copies.count() <= bounds::ANSWER_COPIES,
                 "Q7: copies of {answer:?} from {from} flood the link to {to}"
             );
         }

@@ -13,10 +13,11 @@ use crate::coordinator::{
     ReadOutcome, Unserved, WriteOutcome,
 };
 use crate::ledger::Cause;
+use crate::sim::checks::bounds;
 use crate::sim::coverage::Seen;
 use crate::sim::world::clock::SimClock;
 use crate::sim::world::network::{Endpoint, Packet};
-use crate::sim::world::{Options, SPIN_LIMIT, World, text};
+use crate::sim::world::{Options, World, text};
 use crate::trace;
 
 /// The size of a request without its blocks, roughly.
@@ -342,7 +343,7 @@ impl World {
             client.spinning = 0;
         }
         assert!(
-            client.spinning < SPIN_LIMIT,
+            client.spinning < bounds::SPINNING_TURNS,
             "K{id} spins: its deadline {deadline:?} never moves at {now:?}"
         );
         let me = Endpoint::Client(id);

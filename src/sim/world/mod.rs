@@ -46,8 +46,6 @@ use crate::wal::{DirectoryIdentity, Retention, Wal};
 
 /// The time that a connection attempt waits for an answer.
 const CONNECT_TIMEOUT_US: u64 = 300_000;
-/// The maximum number of consecutive turns that an expired deadline may cause.
-pub(crate) const SPIN_LIMIT: u32 = 50;
 
 /// The id of a connection that is gone; responses to it are dropped. Real connections are numbered
 /// from 1 on.

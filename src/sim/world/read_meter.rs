@@ -4,8 +4,8 @@
 use std::cell::Cell;
 
 use crate::base::config::Limits;
-use crate::base::config::limits::{READ_SLOTS, RECORD_BYTES};
 use crate::base::types::NodeId;
+use crate::sim::checks::bounds;
 
 /// A read needs no seek if it begins at most this far after the previous one in its file.
 const READ_AHEAD_BYTES: u64 = 128 * 1024;
@@ -37,9 +37,11 @@ impl Reads {
         let Reads { calls, bytes, largest, outside_log, .. } = *self;
         assert!(outside_log == 0, "Q6: the event loop of {id} waits for {outside_log} reads outside its log");
         let slots = calls.div_ceil(2);
-        let share = limits.catch_up_bytes as u64 + 2 * largest + slots * RECORD_BYTES;
+        let share = limits.catch_up_bytes as u64
+            + bounds::TURN_EXTRA_VALUES * largest
+            + slots * bounds::SLOT_OVERHEAD_BYTES;
         assert!(
-            slots <= READ_SLOTS as u64 && bytes <= share,
+            slots <= bounds::TURN_SLOTS && bytes <= share,
             "Q6: one turn of {id} makes {calls} reads of {bytes} bytes, and its share is {share} bytes"
         );
     }

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::base::vec_map::VecMap;
+use crate::sim::checks::bounds;
 use crate::sim::world::network::{Endpoint, Packet};
 
 /// The maximum number of events in one run. A run that needs more is in a livelock.
 fn events_limit(servers: usize) -> u64 {
-    // In a large bank, most events are heartbeats.
-    (200_000 * servers as u64).max(3_000_000)
+    (bounds::LIVELOCK_EVENTS_PER_SERVER * servers as u64).max(bounds::LIVELOCK_EVENTS)
 }
 
 pub(crate) enum WorldEvent {

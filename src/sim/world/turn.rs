@@ -10,6 +10,7 @@ use crate::base::types::{NodeId, Origin, Slot, Time, Value};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ServerRefusal, ShardResponse};
 use crate::shard::{self, Input, PeerMessage, drive};
+use crate::sim::checks::bounds;
 use crate::sim::checks::checker::Observed;
 use crate::sim::coverage::Seen;
 use crate::sim::world::disk::{FaultyLog, OverwriteFault};
@@ -17,14 +18,7 @@ use crate::sim::world::network::{Endpoint, Packet};
 use crate::sim::world::outbox::{Outbox, Sent, TimedOutput};
 use crate::sim::world::server::SimServer;
 use crate::sim::world::situations::{BeforeTurn, LogFiles};
-use crate::sim::world::text;
-use crate::sim::world::{SPIN_LIMIT, World};
-
-/// The number of consecutive turns without input in which a server may read its log.
-const READING_LIMIT: u32 = 10_000;
-/// The reads with which the census checks one file. A snapshot takes the most: its header, and
-/// those of its first and last piece.
-const CENSUS_READS: u64 = 3;
+use crate::sim::world::{World, text};
 
 impl SimServer {
     /// Takes the inputs of a turn, including a timer that is due. If there is nothing to do, breaks
@@ -50,7 +44,7 @@ impl SimServer {
     /// as spinning only once they outnumber the slots of any run.
     fn count_reading(&mut self, has_read: bool) {
         self.reading = if has_read && self.spinning > 0 { self.reading + 1 } else { 0 };
-        if (1..READING_LIMIT).contains(&self.reading) {
+        if (1..bounds::READING_TURNS).contains(&self.reading) {
             self.spinning -= 1;
         }
     }
@@ -70,7 +64,10 @@ impl SimServer {
             self.spinning = 0;
         }
         let id = self.id;
-        assert!(self.spinning < SPIN_LIMIT, "{id} spins: its deadline {wake:?} never moves at {now:?}");
+        assert!(
+            self.spinning < bounds::SPINNING_TURNS,
+            "{id} spins: its deadline {wake:?} never moves at {now:?}"
+        );
         wake
     }
 }
@@ -228,7 +225,7 @@ impl World {
             meter.reset();
             let loss = drive::check_files(local, &mut running.shard, &mut running.wal);
             assert!(
-                meter.reads().calls <= CENSUS_READS,
+                meter.reads().calls <= bounds::CENSUS_READS,
                 "Q6: the census of {id} reads several files in a turn"
             );
             loss

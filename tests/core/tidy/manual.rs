@@ -198,6 +198,114 @@ fn threads_with_a_fixed_name_are_listed() {
     );
 }
 
+const BOUNDS_PAGE: &str = "docs/internals/testing.md";
+
+/// A constant by which a judge measures the product.
+struct Bound<'a> {
+    name: &'a str,
+    /// The value as the manual writes it, such as `1,500 ms`.
+    figure: String,
+    /// The rule or section with which its comment begins.
+    rule: &'a str,
+}
+
+fn bounds_in(source: &str) -> Vec<Bound<'_>> {
+    let mut bounds = Vec::new();
+    let mut comment = None;
+    for line in source.lines() {
+        if let Some(text) = line.strip_prefix("/// ") {
+            comment.get_or_insert(text);
+            continue;
+        }
+
+        let rule = comment.take().and_then(|text| text.split(':').next()).unwrap_or_default();
+        let Some((_, constant)) = line.split_once("const ").filter(|_| line.starts_with("pub")) else {
+            continue;
+        };
+        let (name, rest) = constant.split_once(':').expect("a constant has a type");
+        let (_, value) = rest.split_once("= ").expect("a bound fits on one line");
+        bounds.push(Bound { name, figure: figure_of(value.trim_end_matches(';')), rule });
+    }
+    bounds
+}
+
+fn figure_of(value: &str) -> String {
+    let (number, unit) = match value.trim_end_matches(')').split_once('(') {
+        Some(("Duration::from_secs", number)) => (number, " s"),
+        Some(("Duration::from_millis", number)) => (number, " ms"),
+        _ => (value, ""),
+    };
+
+    let mut digits = number.replace('_', "");
+    assert!(digits.parse::<u64>().is_ok(), "{value} is no plain number or duration");
+    for position in (1..digits.len()).rev().skip(2).step_by(3) {
+        digits.insert(position, ',');
+    }
+    digits + unit
+}
+
+/// The paragraphs under the heading with the anchor `wanted`, each as one line.
+fn paragraphs<'a>(text: &'a str, wanted: &'a str) -> impl Iterator<Item = String> {
+    let is_wanted =
+        move |block: &str| block.starts_with('#') && anchor(block.trim_start_matches('#').trim()) == wanted;
+    let section = text.split("\n\n").skip_while(move |block| !is_wanted(block)).skip(1);
+    section
+        .take_while(|block| !block.starts_with('#'))
+        .map(|block| block.replace("\n  ", " ").replace('\n', " "))
+}
+
+/// Whether `figure` stands between the name of a bound and the name before it.
+fn states_bound(paragraph: &str, name: &str, figure: &str) -> bool {
+    let Some((before, _)) = paragraph.split_once(&format!("(`{name}`)")) else { return false };
+    let phrase = before.rsplit("`)").next().unwrap_or_default().replace('*', "");
+    format!(" {phrase}").contains(&format!(" {figure} "))
+}
+
+fn check_bounds(source: &str, pages: &BTreeMap<String, String>) -> Vec<String> {
+    let table = pages[BOUNDS_PAGE].lines().skip_while(|line| *line != "## Bounds").skip(1);
+    let mut rows: Vec<&str> =
+        table.take_while(|line| !line.starts_with('#')).filter(|line| line.starts_with("| `")).collect();
+
+    let mut complaints = Vec::new();
+    for Bound { name, figure, rule } in bounds_in(source) {
+        let start = format!("| `{name}` | {figure} | [{rule}](");
+        let Some(index) = rows.iter().position(|row| row.starts_with(&start)) else {
+            complaints.push(format!("{BOUNDS_PAGE} lacks the row {start}...) |"));
+            continue;
+        };
+
+        let link = rows.remove(index)[start.len()..].trim_end_matches(") |");
+        let (file, section) = link.split_once('#').unwrap_or((link, ""));
+        let page = pages.get(&resolve(BOUNDS_PAGE, file)).map_or("", String::as_str);
+        if !paragraphs(page, section).any(|paragraph| states_bound(&paragraph, name, &figure)) {
+            complaints.push(format!("{link} does not say: {figure} ... (`{name}`)"));
+        }
+    }
+
+    complaints.extend(rows.iter().map(|row| format!("no constant agrees with the row {row}")));
+    complaints
+}
+
+#[test]
+fn bounds_of_judges_equal_the_manual() {
+    let source = fs::read_to_string(root().join("src/sim/checks/bounds.rs")).expect("the bounds");
+    assert_clean(check_bounds(&source, &pages()));
+}
+
+#[test]
+fn bounds_that_differ_from_the_manual_are_found() {
+    let source = "/// P6: a wait.\npub const WAIT: Duration = Duration::from_millis(1500);";
+    let page = "## P6\n\nIt takes 1,500 ms (`WAIT`).\n\n## Bounds\n\n| `WAIT` | 1,500 ms | [P6](#p6) |";
+    let complaints =
+        |source: &str, page: &str| check_bounds(source, &[(BOUNDS_PAGE.into(), page.into())].into()).len();
+
+    assert_eq!(complaints(source, page), 0);
+    assert_eq!(complaints(&source.replace("1500", "2500"), page), 2);
+    assert_eq!(complaints(&source.replace("P6", "Q2"), page), 2);
+    assert_eq!(complaints(source, &page.replace("takes 1,", "takes 11,")), 1);
+    assert_eq!(complaints("", page), 1);
+}
+
 #[test]
 fn broken_links_are_found() {
     let page = |name: &str, text: &str| (name.to_string(), text.to_string());

@@ -44,6 +44,7 @@ const PURE: &[&str] = &[
     "shard",
     "protocols::resp",
     "operate::reconcile",
+    "sim::checks::bounds",
     "sim::serializability",
 ];
 /// The exceptions within [`PURE`].

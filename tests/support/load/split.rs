@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use shardpaxosbank::internal::sim::bounds;
+
 use super::pause;
 
 /// The pause before the command is run again.
 const BACKOFF: Duration = Duration::from_millis(200);
 /// The seconds without progress after which the command gives up.
 const WAIT_SECONDS: &str = "20";
-/// The attempts that remain once no more harm is done.
-const CALM_ATTEMPTS: usize = 3;
 
 /// A split in progress.
 pub struct Split {
@@ -58,7 +58,7 @@ fn insist(mut command: Command, is_calm: &AtomicBool) -> Result<usize, String> {
         if output.status.success() {
             return Ok(attempts);
         }
-        if calm_attempts == CALM_ATTEMPTS {
+        if calm_attempts == bounds::SPLIT_ATTEMPTS {
             return Err(format!("the split fails without harm: {}", String::from_utf8_lossy(&output.stderr)));
         }
         pause(BACKOFF);

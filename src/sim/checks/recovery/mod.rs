@@ -17,6 +17,7 @@ use crate::base::types::{NodeId, ShardId, Slot, Value};
 use crate::operate::reconcile::{
     Irreconcilable, Reconciled, Reconciliation, RecoveryItem, Survivor, extend_in_memory,
 };
+use crate::sim::checks::bounds;
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
@@ -180,8 +181,9 @@ fn check_recovery(world: &mut World, logs: &[SurvivingLog], old_submissions: u64
     if !is_overruled {
         numbered::check(world, &shards, &recovered);
     }
+    let earliest_end = (SECONDS + bounds::RESERVATION_GRACE.as_secs()) * 1_000_000_000;
     for end in recovered.banks.iter().filter_map(|bank| bank.ledger().next_deadline()) {
-        assert!(end > SECONDS * 1_000_000_000, "R5: a reservation ends before its POST can be repeated");
+        assert!(end >= earliest_end, "R5: a reservation ends before its POST can be repeated");
     }
     splits::check(world, &shards, &recovered.banks);
     named::check(world, &shards, recovered, old_submissions, is_overruled);

@@ -4,10 +4,11 @@
 
 use super::MAX_PIPELINES;
 use crate::base::config::rules::Feature;
-use crate::base::types::{ShardId, Time};
+use crate::base::types::ShardId;
 use crate::coordinator::{PipelineId, PipelineMode};
 use crate::ledger::{Account, Amount, Limit, Request};
-use crate::sim::chaos::{QUIESCENCE_LIMIT_US, Simulation};
+use crate::sim::chaos::Simulation;
+use crate::sim::checks::bounds;
 
 const PIPELINE: PipelineId = PipelineId { number: MAX_PIPELINES + 1, mode: PipelineMode::Overlapping };
 /// The time for which the payee's shard stalls, which is longer than a round trip in the healed
@@ -59,7 +60,7 @@ impl Simulation {
             let op = self.next_submission(request);
             tags.push(self.world.submit_in(client, Some(PIPELINE), op));
         }
-        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
+        let end = self.world.now + bounds::HEALING;
         while tags.iter().any(|tag| self.world.clients[&client].submissions[tag].outcomes.is_empty()) {
             assert!(self.world.now < end, "O1: a pipeline hangs in a healthy world");
             self.pass_time(1_000);

@@ -10,9 +10,10 @@ use super::model::{AccountChange, AccountChanges};
 use super::{AnsweredQuery, AppliedTransaction, Broken, Transactions, home_at, owner_at};
 use crate::base::config::BucketMap;
 use crate::ledger::{
-    Account, Direction, Entry, EntryKind, Kind, ListCursor, ListedAccount, Page, Query, Reading, Request,
+    Account, Direction, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Request,
     Selection, Stamp, State, Subject, Totals, Unread,
 };
+use crate::sim::checks::bounds;
 
 /// The past of a bank, in the order of stamps.
 pub(super) struct Past<'a> {
@@ -134,7 +135,7 @@ impl Past<'_> {
             (_, Reading::Page(page)) => {
                 let mut expected = self.entries(query, at);
                 if page.is_truncated {
-                    let is_long = expected.iter().map(Entry::bytes).sum::<usize>() > Page::MAX_BYTES;
+                    let is_long = expected.iter().map(Entry::bytes).sum::<usize>() > bounds::PAGE_BYTES;
                     ensure!(
                         is_long && !page.entries.is_empty(),
                         "J4",
