@@ -40,6 +40,12 @@ pub const RESUMING_ROUND_TRIPS: u32 = 5;
 
 /// P6: the longest sync with which a cluster keeps its leader.
 pub const SLOWEST_SYNC: Duration = Duration::from_secs(2);
+/// P6: the syncs to which a slow disk stretches an election timeout.
+pub const ELECTION_SYNCS: u32 = 12;
+/// P6: the turns to which a slow event loop stretches it.
+pub const ELECTION_TURNS: u32 = 3;
+/// P6: the longest stretched election timeout.
+pub const LONGEST_ELECTION: Duration = Duration::from_secs(24);
 /// P6: the syncs within which a slow bank answers a request, or finishes the work left by faults.
 pub const SLOW_WORK_SYNCS: u32 = 150;
 /// P6: the time that it may take beside those syncs.
@@ -81,6 +87,15 @@ pub const REQUEST_ROUND_TRIPS: u32 = 6;
 pub const SPARE_STATEMENTS: usize = 3;
 /// Q11: the election timeouts within which a server that keeps up has a decided slot.
 pub const LAG_TIMEOUTS: u32 = 4;
+
+// ---- Clocks -------------------------------------------------------------------------------------
+
+/// L4: the configured election timeouts by which one wall clock may move the time ahead.
+pub const CLOCK_LEAD_TIMEOUTS: u32 = 2;
+/// L4: the stretched election timeouts by which it may do so if its server's timer gains too.
+pub const TIMER_LEAD_TIMEOUTS: u32 = 5;
+/// L4: the share of its TTL by which a reservation may end early, after a doubt about the time.
+pub const EARLY_END_PERCENT: u32 = 10;
 
 // ---- The journal --------------------------------------------------------------------------------
 

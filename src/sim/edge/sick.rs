@@ -150,6 +150,16 @@ impl SickBank {
             Shop::between([account("guest", payee), account("hotel", third)]),
         ];
 
+        // L4: no slowness may make a leader believe its clock, if that is seconds ahead.
+        if rng.one_in(2) {
+            let roster = run.world.options.roster();
+            for shard in roster.shards() {
+                let server = roster.servers_of(shard).nth(rng.below(case.servers.into()) as usize);
+                let ahead_us = SECOND_US + rng.below(9 * SECOND_US);
+                run.world.set_wall_clock(server.expect("a server of the cluster"), ahead_us as i64);
+            }
+        }
+
         let client = run.world.add_client();
         run.pass_time(2 * SECOND_US);
         for request in shops.iter().flat_map(Shop::openings) {

@@ -15,22 +15,10 @@ use std::time::Duration;
 use crate::bank::command::{self, Command};
 use crate::base::types::{NodeId, ShardId, Time, Value};
 use crate::base::vec_map::VecMap;
+use crate::sim::checks::bounds;
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::wall_clocks::YEAR_NANOS;
-
-/// The configured election timeouts by which a leader's clock may move the wall time ahead, beside
-/// the offset.
-const CLOCK_LEAD_ELECTIONS: u32 = 2;
-/// The stretched election timeouts by which it may do so if the leader's timer gains too.
-const TIMER_LEAD_ELECTIONS: u32 = 5;
-/// A reservation may end early by one part in this many, or by an election timeout and the offset.
-const EARLY_END_PARTS: u32 = 10;
-/// The length of a stretched election timeout, in syncs or in turns.
-const ELECTION_SYNCS: u32 = 12;
-const ELECTION_TURNS: u32 = 3;
-/// No slowness stretches an election timeout beyond this.
-const LONGEST_ELECTION: Duration = Duration::from_secs(24);
 
 /// The last reading of a server's wall clock, and the range of its lead over the true time, in
 /// nanoseconds.
@@ -137,7 +125,8 @@ impl Checker {
 
     /// Records the length of a server's turn, and that of a sync on its disk.
     pub(crate) fn turn_took(&mut self, server: NodeId, turn: Duration, sync: Duration) {
-        let election = (turn * ELECTION_TURNS).max(sync * ELECTION_SYNCS).min(LONGEST_ELECTION);
+        let election =
+            (turn * bounds::ELECTION_TURNS).max(sync * bounds::ELECTION_SYNCS).min(bounds::LONGEST_ELECTION);
         if let Some(timer) = self.walls.timers.get_mut(&server) {
             timer.longest_election = timer.longest_election.max(election);
         }
@@ -183,8 +172,8 @@ impl Checker {
         let ttl = Duration::from_nanos(until.saturating_sub(wall));
 
         let tolerance = self.worst_timer(shard, |timer| timer.configured_election) + self.walls.offset;
-        let bound =
-            tolerance.max(ttl / EARLY_END_PARTS) + self.worst_timer(shard, |timer| timer.greatest_loss);
+        let bound = tolerance.max(ttl * bounds::EARLY_END_PERCENT / 100)
+            + self.worst_timer(shard, |timer| timer.greatest_loss);
         assert!(
             early <= bound,
             "L4: {shard} begins a reservation of {ttl:?} at {wall}, which is {early:?} too early"
@@ -193,8 +182,9 @@ impl Checker {
 
     /// Whether a majority of the clocks of the shard's cluster may have shown the time `wall`.
     pub(super) fn clocks_have_reached(&self, shard: ShardId, wall: u64) -> bool {
-        let by_clock = self.worst_timer(shard, |timer| timer.configured_election) * CLOCK_LEAD_ELECTIONS;
-        let by_timer = self.worst_timer(shard, |timer| timer.longest_election) * TIMER_LEAD_ELECTIONS;
+        let by_clock =
+            self.worst_timer(shard, |timer| timer.configured_election) * bounds::CLOCK_LEAD_TIMEOUTS;
+        let by_timer = self.worst_timer(shard, |timer| timer.longest_election) * bounds::TIMER_LEAD_TIMEOUTS;
         let gain = self.worst_timer(shard, |timer| timer.greatest_gain);
         let bound = (by_clock + gain).min(by_timer) + self.walls.offset;
 
