@@ -83,11 +83,12 @@ pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
         return conclude(&runner, &file, result);
     }
     let result = run_all(&mut runner, &file, first_set, figures, args.json);
+    let succeeds = result.is_ok() && file.left_out.is_empty() && runner.describe_unknown().is_none();
     // If a set has failed, the page shows the sets before that one.
     let written = match runner.write_trace() {
         Err(e) => Err(EarlyExit::Failed(e)),
         // Suggestions would hide the reason why a run does not succeed.
-        Ok(Some(page)) if result.is_ok() && !args.json && check_complete(&runner, &file).is_ok() => {
+        Ok(Some(page)) if succeeds && !args.json => {
             print::line(tour::ending(page, is_tour)).map_err(EarlyExit::from)
         }
         Ok(Some(page)) => {
@@ -127,32 +128,32 @@ fn create_runner(
 /// Converts the result of a run into the exit code or the error of the command. Every exit code but
 /// 0 comes with its reason, which is printed last.
 fn conclude(runner: &Runner, file: &SetFile, result: Result<(), EarlyExit>) -> Result<Exit, CommandError> {
-    match result {
-        Ok(()) => {}
-        Err(EarlyExit::Output(e)) if e.kind() == ErrorKind::BrokenPipe => {}
-        Err(EarlyExit::Output(e)) => {
-            return Err(CommandError::failure(e).about("standard output cannot be written"));
-        }
-        Err(EarlyExit::Failed(e)) if e.exit == Exit::Interrupted => return Err(e),
+    let ended = match result {
+        Ok(()) => check_left_out(file),
+        Err(EarlyExit::Output(e)) if e.kind() == ErrorKind::BrokenPipe => check_left_out(file),
+        Err(EarlyExit::Output(e)) => Err(CommandError::failure(e).about("standard output cannot be written")),
+        Err(EarlyExit::Failed(e)) if e.exit == Exit::Interrupted => Err(e),
         // Transactions may have run, so this is no usage error, whatever caused it.
-        Err(EarlyExit::Failed(e)) => return Err(CommandError::failure(e)),
+        Err(EarlyExit::Failed(e)) => Err(CommandError::failure(e)),
+    };
+
+    match (ended, runner.describe_unknown()) {
+        (Ok(()), None) => Ok(Exit::Success),
+        (Ok(()), Some(unknown)) => Err(CommandError::new(Exit::Unknown, unknown)),
+        (Err(error), None) => Err(error),
+        (Err(error), Some(unknown)) => {
+            print::note(format_args!("warning: {unknown}"));
+            Err(error)
+        }
     }
-    check_complete(runner, file)?;
-    Ok(Exit::Success)
 }
 
-/// Fails if a set was left out, or if an outcome is still unknown.
-fn check_complete(runner: &Runner, file: &SetFile) -> Result<(), CommandError> {
-    if !file.left_out.is_empty() {
-        let sets = layout::joined(file.left_out.iter().map(|set| format!("set {}", set.number)));
-        return Err(CommandError::failure(format!(
-            "the run has left out {sets}, for servers that the bank lacks"
-        )));
+fn check_left_out(file: &SetFile) -> Result<(), CommandError> {
+    if file.left_out.is_empty() {
+        return Ok(());
     }
-    match runner.describe_unknown() {
-        Some(unknown) => Err(CommandError::new(Exit::Unknown, unknown)),
-        None => Ok(()),
-    }
+    let sets = layout::joined(file.left_out.iter().map(|set| format!("set {}", set.number)));
+    Err(CommandError::failure(format!("the run has left out {sets}, for servers that the bank lacks")))
 }
 
 /// A run whose servers are up.

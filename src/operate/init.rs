@@ -54,15 +54,19 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     }
     durable::create(&path, 0o666, |mut file| file.write_all(text.as_bytes()))
         .or_usage(cannot_be("created", &path))?;
+    if !args.config_only {
+        format_founders(&args.dir, cluster_id, args.topology, args.topology.roster().servers())
+            .inspect_err(|_| remove_unfinished(args, &path))?;
+    }
     if args.tls {
         create_certificates(&path)?;
     }
+
     let servers = count(args.topology.roster().server_count() as u64, "server");
     if args.config_only {
         let advice = "format each directory where its server runs: `bank node --format`";
         return Ok(format!("Created {shown} for {servers}; {advice}"));
     }
-    format_founders(&args.dir, cluster_id, args.topology, args.topology.roster().servers())?;
     let has_remote_hosts = !args.hosts.iter().all(|host| is_local(host));
     let advice = match has_remote_hosts && !args.tls {
         true => "\nAnybody who reaches these hosts can move all the money; `bank init --tls` protects a bank",
@@ -70,6 +74,16 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     };
     let up = format!("bank up {}", configuration::argument(&path));
     Ok(format!("Created {shown} and directories for {servers}; start the bank with `{up}`{advice}"))
+}
+
+/// Removes the configuration and the directories that a failed `bank init` has just created. They
+/// would make the next attempt fail.
+fn remove_unfinished(args: &InitArgs, config: &Path) {
+    for server in args.topology.roster().servers() {
+        // The failure may have come before this directory.
+        let _ = std::fs::remove_dir_all(server_dir(&args.dir, server));
+    }
+    let _ = std::fs::remove_file(config);
 }
 
 /// Whether `host` is one of the usual names of the loopback address. Other names of this machine,

@@ -103,7 +103,7 @@ fn arguments(command: &SetCommand) -> Value {
 
 fn resolved(late: &Resolved) -> Value {
     let listed = late.command.listed_transfers();
-    let row = json!({"set": late.set, "n": late.n, "kind": kind_of(&listed)});
+    let row = json!({"set": late.set, "n": late.n, "kind": kind_of(&listed), "key": late.command.key()});
     merge([row, transfers(&listed), scope(late.scope), outcome(late.outcome)])
 }
 

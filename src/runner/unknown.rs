@@ -37,14 +37,24 @@ impl CommittedKeys {
     }
 }
 
-/// Whether the bank takes `later` for a retry of `earlier`. It does not compare their TTLs.
+/// Whether the bank takes `later` for a retry of `earlier`. It does not compare TTLs, and remembers
+/// a post like any other payment.
 fn is_retry(earlier: &SetCommand, later: &SetCommand) -> bool {
     let (SetCommand::Keyed(earlier), SetCommand::Keyed(later)) = (earlier, later) else { return false };
     let is_same_action = match (&earlier.action, &later.action) {
         (Action::Hold { transfer: first, .. }, Action::Hold { transfer: second, .. }) => first == second,
+        (first @ (Action::Pay(_) | Action::Post(_)), second @ (Action::Pay(_) | Action::Post(_))) => {
+            first.transfers() == second.transfers()
+        }
         (first, second) => first == second,
     };
     earlier.key == later.key && is_same_action
+}
+
+/// Whether a retry of a committed `row` is certain to succeed. That of a `HOLD` fails once the
+/// reservation has ended.
+fn stays_committed(row: &SetCommand) -> bool {
+    !matches!(row, SetCommand::Keyed(keyed) if matches!(keyed.action, Action::Hold { .. }))
 }
 
 impl Runner {
@@ -73,7 +83,7 @@ impl Runner {
         }
 
         self.unknown_transfers.insert(tag, UnknownTransfer { set, n: row.n, command: row.command.clone() });
-        if has_committed {
+        if has_committed && stays_committed(&row.command) {
             self.resolve_row(tag, RowOutcome::Committed);
         }
     }

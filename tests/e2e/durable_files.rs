@@ -104,4 +104,5 @@ fn only_a_servers_data_needs_a_directory_that_can_be_synced() {
         let refused = in_shared_folder(line);
         assert!(refused.code != Some(0) && refused.err.contains("on a local disk"), "{line}: {refused:?}");
     }
+    in_shared_folder("init whole --config-only").with_code(0);
 }

@@ -404,7 +404,7 @@ fn bank_up_names_a_server_that_is_disconnected() {
     let local = Processes::builder().accounts(1000).balance(10).up();
     admin::ask(&context_of(&local.config), NodeId(2), &AdminCommand::Fail).expect("S2 answers");
     let said = local.run("up", &[]).with_code(1).err;
-    assert!(said.contains("S2 is cut off (failed: "), "{said}");
+    assert!(said.contains("S2 is not ready (failed: "), "{said}");
     local.run("down", &[]).with_code(0);
 
     // S3 runs with two peers swapped, in a bank that takes no admin commands.
@@ -418,7 +418,7 @@ fn bank_up_names_a_server_that_is_disconnected() {
         Running::start(bank(&[&["node", "--config", &wrong, "--server", "S3"], &place[..]].concat()));
     s3.line().expect("it listens");
     let said = local.run("up", &[]).with_code(1).err;
-    assert!(said.contains("S3 is cut off (") && !said.contains("S1 is cut off"), "{said}");
+    assert!(said.contains("S3 is not ready (") && !said.contains("S1 is not ready"), "{said}");
     s3.kill();
     local.run("up", &[]).with_code(0);
 }

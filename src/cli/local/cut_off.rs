@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Waits until every server takes part in its cluster or is catching up, for at most
 /// [`LEADER_TIMEOUT`]. It does not wait for servers that an operator has disconnected. Returns one
-/// line for each server that is still cut off.
+/// line for each server that is still not ready.
 pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
     let begun = Instant::now();
     let mut servers: Vec<NodeId> = context.roster().servers().collect();
@@ -24,7 +24,7 @@ pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
         if begun.elapsed() > LEADER_TIMEOUT
             || cut_off.iter().all(|(_, (cause, _))| *cause == Cause::Disconnected)
         {
-            let line = |(server, (_, why))| format!("{server} is cut off ({why}); `bank status` says more");
+            let line = |(server, (_, why))| format!("{server} is not ready ({why}); `bank status` says more");
             return cut_off.into_iter().map(line).collect();
         }
         servers = cut_off.into_iter().map(|(server, _)| server).collect();

@@ -206,9 +206,12 @@ pub(crate) fn resolved(all: &[Resolved], letters: Letters) -> String {
     }
     let mut table = Grid::new(["set", "n", "transaction", "scope", "outcome"]).right([0, 1]).wrapping();
     for late in all {
-        let what = letters.written(&late.command.listed_transfers()).into();
+        let what = match &late.command {
+            SetCommand::FailCoordinator(_, transfers) => letters.written(transfers),
+            row => row.written(letters),
+        };
         let set = late.set.map_or("typed".into(), GridCell::from);
-        table.add([set, late.n.into(), what, scope(late.scope), outcome(late.outcome)]);
+        table.add([set, late.n.into(), what.into(), scope(late.scope), outcome(late.outcome)]);
     }
     let note = match all.iter().any(|late| late.is_of_earlier_bank) {
         true => {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::bank::command::{self, SplitStep};
 use crate::bank::{Bank, BlockResult, SlotEffects};
+use crate::base::codec::WireFeature;
 use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{Timeouts, Topology, limits};
 use crate::base::types::{AccountId, Ballot, Origin, Session, ShardId, Slot, Transfer, Value};
@@ -129,6 +130,10 @@ struct IdleLeaders {
 }
 
 impl CoordinatorLinks for IdleLeaders {
+    fn server_supports(&self, _: NodeId, _: WireFeature) -> bool {
+        true
+    }
+
     fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<LinkEvent>> {
         let response = match request {
             ShardRequest::Probe { request, .. } => {

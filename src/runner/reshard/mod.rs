@@ -86,8 +86,12 @@ impl Runner {
         self.barrier(true).map_err(before_any_move)?;
         let outages = self.servers.health().outages();
         let why = "only a majority of each cluster knows what it has decided";
-        Ok((!outages.is_empty())
-            .then(|| format!("{why}; `recover` brings servers back\n{}", outages.join("\n"))))
+        Ok((!outages.is_empty()).then(|| {
+            format!(
+                "{why}; `recover` brings servers back, as does a row such as `R(S2)`\n{}",
+                outages.join("\n")
+            )
+        }))
     }
 
     /// Makes `moves`, to which there is no [obstacle](Runner::obstacle_to). If the new bank cannot

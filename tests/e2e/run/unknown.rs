@@ -34,15 +34,22 @@ fn a_keyed_row_without_a_majority_aborts_unless_its_key_has_paid() {
     let sets = [
         ("(1, 2, 60) KEY rent; (1, 2, 60) KEY rent; (1, 2, 3) KEY food", NO_MAJORITY),
         ("(1, 2, 60) KEY rent; (1, 2, 3) KEY food; HOLD (3, 4, 5) KEY room TTL 600", ALL),
-        ("(1, 2, 3) KEY food; POST (3, 4, 5) KEY room; HOLD (3, 4, 5) KEY room TTL 900", NO_MAJORITY),
+        ("(1, 2, 3) KEY food; POST (3, 4, 5) KEY room", NO_MAJORITY),
+        ("POST (3, 4, 5) KEY room", ALL),
+        ("(3, 4, 5) KEY room; HOLD (3, 4, 5) KEY room TTL 900", NO_MAJORITY),
+        ("(3, 4, 5) KEY room; HOLD (3, 4, 5) KEY room TTL 900", ALL),
     ];
     let ran = run_sets(dir.path(), &sets, &["--json"]).with_code(0);
     let expected = [
         "no-quorum, no-quorum, no-quorum",
         "insufficient-balance, committed, committed",
-        "unknown, no-quorum, unknown, committed, committed",
+        "unknown, no-quorum, committed",
+        "committed",
+        "unknown, unknown, committed",
+        "committed, id-reused, id-reused",
     ];
     assert_eq!(outcomes(&ran), expected);
+    assert_eq!(ran.sets()[2]["resolved"][0]["key"], "food");
 }
 
 /// An earlier run may have paid under the same key.
@@ -75,6 +82,13 @@ fn a_run_with_an_unknown_row_ends_with_the_row_and_its_remedy() {
         "error: row 2 of set 1, (1, 2, 6), is still unknown; `heal` would resolve it"
     );
     assert!(!ran.out.contains("Try next"), "{ran:?}");
+
+    let with_foreign_set = [sets[0], ("(1)", "[S1, S11, S21]")];
+    let ran = run_sets(dir.path(), &with_foreign_set, &[]).with_code(1);
+    assert!(
+        ran.err.contains("(1, 2, 6), is still unknown") && last_line(&ran).contains("left out"),
+        "{ran:?}"
+    );
 }
 
 #[test]
