@@ -83,6 +83,8 @@ pub(crate) enum WireFeature {
     RefusedOverflow,
     /// A server that has dialled a client address accepts the capabilities of the other end.
     ReturnedCapabilities,
+    /// A program understands that a hold was refused because clocks disagree.
+    TimeInDoubt,
 }
 
 impl WireFeature {
@@ -96,7 +98,7 @@ impl WireFeature {
             Replays | Ballots | HandOver | Locks | WalRecords | Verify => 15,
             RequestKeys | HeldLevels | ParentContact => 16,
             Pace | SickGateways | RefusedOverflow => 18,
-            ReturnedCapabilities => 19,
+            ReturnedCapabilities | TimeInDoubt => 19,
         }
     }
 

@@ -56,9 +56,9 @@ pub enum Error {
     /// The key was empty or longer than 128 bytes. Nothing was sent.
     #[error("the key has {bytes} bytes, but must have 1 to {MAX_KEY_BYTES}")]
     KeyLength { bytes: usize },
-    /// The bank cannot store another key at present, or follows the rules of a release that is too
-    /// old; the text says which. This call did nothing, but an earlier call may have used the key,
-    /// so retry with the same key.
+    /// The bank cannot store another key at present, follows the rules of a release that is too
+    /// old, or cannot time a reservation because its clocks disagree; the text says which. This
+    /// call did nothing, but an earlier call may have used the key, so retry with the same key.
     #[error("{0}")]
     KeyRefused(String),
     /// No money is reserved under the key: it was never reserved, has been released, or the

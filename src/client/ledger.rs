@@ -27,7 +27,8 @@ impl Bank {
     /// its key.
     ///
     /// [`Error::UnknownKey`] if the outcome was still unknown at the timeout; [`Error::Denied`];
-    /// [`Error::KeyRefused`] if a server runs an older release; [`Error::Broken`].
+    /// [`Error::KeyRefused`] if a server runs an older release, or its clocks are too far apart for
+    /// a hold; [`Error::Broken`].
     pub fn execute(&self, request: Request) -> Result<Stamp, Error> {
         self.execute_all([request]).remove(0)
     }

@@ -166,8 +166,18 @@ impl Gateway {
             login.redact(&mut outcome);
         }
         let obstacle = self.obstacle(now, op, &outcome);
-        let result = CallResult::done(outcome, obstacle);
+        let result = CallResult::done(known_to_program(conns, token, outcome), obstacle);
         conns.answer_call(token, CallAnswer { call: CallId::Op(tag), result });
+    }
+}
+
+/// Replaces an outcome that the program on connection `token` could not decode.
+pub(super) fn known_to_program(conns: &dyn Sockets, token: usize, outcome: Outcome) -> Outcome {
+    match outcome {
+        Outcome::Write(WriteOutcome::TimeInDoubt) if !conns.supports(token, WireFeature::TimeInDoubt) => {
+            WriteOutcome::Unknown.into()
+        }
+        outcome => outcome,
     }
 }
 

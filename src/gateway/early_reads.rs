@@ -27,7 +27,7 @@ const MAX_EARLY_BYTES: usize = 1024 * 1024;
 const MAX_STORED_BYTES: usize = 2 * MAX_EARLY_BYTES;
 /// An answer up to this size is short.
 const SHORT_ANSWER_BYTES: usize = 32 * 1024;
-/// A short read starts early only while the answers that are due to the gateway cannot exceed this
+/// A short read starts early only while the answers that are due from its shard cannot exceed this
 /// size.
 const MAX_DUE_BYTES: usize = 16 * 1024 * 1024;
 /// The same for a long read. These pages keep a leader busy, so further ones would only delay the
@@ -82,7 +82,7 @@ fn answer_bytes(outcome: &Outcome) -> Option<usize> {
 }
 
 /// Whether an early query with an answer of the `expected` size may join the `early_bytes` of its
-/// connection, and the `due_bytes` of its gateway.
+/// connection, and the `due_bytes` of its shard.
 fn has_room_for_answer(expected: usize, early_bytes: usize, due_bytes: usize) -> bool {
     let max_due = if expected <= SHORT_ANSWER_BYTES { MAX_DUE_BYTES } else { MAX_DUE_BYTES_FOR_LONG };
     early_bytes + expected <= MAX_EARLY_BYTES && due_bytes < max_due
@@ -113,8 +113,8 @@ impl Gateway {
             // The answer to the read of a reversal is not stored. Its write has limits of its own.
             let is_stored = job.read.follow_up().is_none();
             let expected = if is_stored { client.reads.forecast.bytes_for(job.read.query()) } else { 0 };
-            if is_stored && !has_room_for_answer(expected, client.reads.early_bytes, self.queries.due_bytes())
-            {
+            let due_bytes = self.queries.due_bytes(job.read.query(), self.coordinator.map());
+            if is_stored && !has_room_for_answer(expected, client.reads.early_bytes, due_bytes) {
                 return;
             }
 
@@ -167,14 +167,14 @@ mod tests {
     use crate::coordinator::Coordinator;
     use crate::ledger::grammar::{self, Command};
     use crate::ledger::read::Read;
-    use crate::ledger::{Entry, EntryKind, Reading, Stamp};
+    use crate::ledger::{Account, Entry, EntryKind, Reading, Stamp};
     use crate::transport::connections::login::Login;
 
     const NOW: Time = Time(0);
     const LONG: &str = "STATEMENT a/EUR COUNT 1000";
 
     fn gateway() -> Gateway {
-        let topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
+        let topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
         let coordinator = Coordinator::hosted(topology, topology.unmoved(), Timeouts::default(), NOW);
         Gateway::new(coordinator, Settings::default())
     }
@@ -245,7 +245,9 @@ mod tests {
     #[test]
     fn queries_of_programs_are_charged_unless_they_wait_for_entries() {
         let consumer = read("XREAD BLOCK 0 STREAMS journal 0").next_query(std::time::Duration::ZERO);
-        for (op, started) in [(query(LONG), 0), (query("FIND order"), 0), (Op::Query(consumer.into()), 5)] {
+        for (op, started) in
+            [(query(LONG), 0), (query("LOOKUP a/EUR KEY k"), 0), (Op::Query(consumer.into()), 5)]
+        {
             let mut gateway = gateway();
             for tag in 0..8 {
                 let program = OutcomeRecipient::Program { token: 2, tag };
@@ -253,6 +255,20 @@ mod tests {
             }
             assert_eq!(pipeline(&mut gateway, 1, &[], LONG), started, "Q4: {op:?}");
         }
+    }
+
+    #[test]
+    fn queries_that_wait_for_one_shard_delay_no_reads_of_another() {
+        let mut gateway = gateway();
+        let home = |name: &str| name.parse::<Account>().expect("a name").home_in(gateway.coordinator.map());
+        let other =
+            (0..).map(|n| format!("b{n}/EUR")).find(|name| home(name) != home("a/EUR")).expect("a name");
+
+        let waiting = [format!("STATEMENT {other}"), format!("BALANCES a/EUR {other}"), "FIND order".into()];
+        for (tag, line) in (0..300).zip(waiting.iter().cycle()) {
+            gateway.begin(NOW, OutcomeRecipient::Program { token: 2, tag }, query(line), ReplyShape::Single);
+        }
+        assert_eq!(pipeline(&mut gateway, 1, &[], "LOOKUP a/EUR KEY k"), MAX_EARLY_READS, "Q3");
     }
 
     #[test]

@@ -525,8 +525,8 @@ impl Gateway {
     #[inline(always)]
     fn begin(&mut self, now: Time, from: OutcomeRecipient, op: Op, form: ReplyShape) {
         self.count_begun(&op);
-        self.queries.record_start(&op);
         let tag = self.pending.next_tag();
+        self.queries.record_start(tag, &op, self.coordinator.map());
         let coordinator = &mut self.coordinator;
         let pipeline = match from {
             OutcomeRecipient::Resp(request) => Some(request.pipeline()),
@@ -664,7 +664,7 @@ impl Gateway {
                 timing.durations(&mut self.served).record(now.since(since));
             }
             self.count_ended(&op);
-            self.queries.record_end(&op);
+            self.queries.record_end(answer.tag, &op);
             if !matches!(from, OutcomeRecipient::Nobody) {
                 self.progress.last = now;
                 self.deliver(now, conns, from, &op, form, answer.outcome);

@@ -13,7 +13,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::types::Time;
+use crate::base::config::BucketMap;
+use crate::base::types::{ShardId, Time};
+use crate::base::vec_map::VecMap;
 use crate::calls::failure::{Code, Failure};
 use crate::calls::results::{self, ReadResult};
 use crate::coordinator::{Coordinator, Op, Outcome, PipelinePosition};
@@ -50,8 +52,11 @@ pub(super) struct QueryQuotas {
     blocking: usize,
     of_accounts: usize,
     lookups: usize,
-    /// The size that the answers to all non-blocking queries in progress may reach.
-    due_bytes: usize,
+    /// The size that the answers to the non-blocking queries in progress may reach, by their
+    /// [shard](shard_of). The queries that wait for a shard in trouble delay no others (Q3).
+    due_bytes: VecMap<Option<ShardId>, usize>,
+    /// The shard to which each of these queries was charged, by its tag. A split may come between.
+    charged: foldhash::HashMap<u64, Option<ShardId>>,
 }
 
 impl QueryQuotas {
@@ -66,29 +71,37 @@ impl QueryQuotas {
             blocking: 0,
             of_accounts: 0,
             lookups: 0,
-            due_bytes: 0,
+            due_bytes: VecMap::new(),
+            charged: Default::default(),
         }
     }
 
     /// Counts an operation that is passed to the coordinator, if it is a query.
     #[inline]
-    pub(super) fn record_start(&mut self, op: &Op) {
-        if let Some(count) = self.counter_for(op) {
-            *count += 1;
-            self.due_bytes += due_bytes(op);
+    pub(super) fn record_start(&mut self, tag: u64, op: &Op, map: &BucketMap) {
+        let Some(count) = self.counter_for(op) else { return };
+        *count += 1;
+
+        if let Some(query) = charged_query(op) {
+            let shard = shard_of(query, map);
+            self.charged.insert(tag, shard);
+            *self.due_bytes.entry(shard).or_default() += query.max_answer_bytes();
         }
     }
 
     #[inline]
-    pub(super) fn record_end(&mut self, op: &Op) {
-        if let Some(count) = self.counter_for(op) {
-            *count -= 1;
-            self.due_bytes -= due_bytes(op);
+    pub(super) fn record_end(&mut self, tag: u64, op: &Op) {
+        let Some(count) = self.counter_for(op) else { return };
+        *count -= 1;
+
+        if let Some((query, shard)) = charged_query(op).zip(self.charged.remove(&tag)) {
+            *self.due_bytes.entry(shard).or_default() -= query.max_answer_bytes();
         }
     }
 
-    pub(super) fn due_bytes(&self) -> usize {
-        self.due_bytes
+    /// The size that the answers which are due from the same shard as that to `query` may reach.
+    pub(super) fn due_bytes(&self, query: &Query, map: &BucketMap) -> usize {
+        self.due_bytes.get(&shard_of(query, map)).copied().unwrap_or(0)
     }
 
     /// Returns the counter for the kind of `op`, or `None` if it is not a query.
@@ -127,13 +140,19 @@ pub(super) fn is_blocking(op: &Op) -> bool {
     matches!(op, Op::Query(query) if matches!(**query, Query::Stream { wait_ms: 1.., .. }))
 }
 
-/// The size that the answer to a query may reach. A consumer that waits for entries is not charged,
-/// because it may wait for ever.
-fn due_bytes(op: &Op) -> usize {
+/// Returns the query of an operation that is charged for its answer. A consumer that waits for
+/// entries is not, because it may wait for ever.
+fn charged_query(op: &Op) -> Option<&Query> {
     match op {
-        Op::Query(query) if !is_blocking(op) => query.max_answer_bytes(),
-        _ => 0,
+        Op::Query(query) if !is_blocking(op) => Some(query),
+        _ => None,
     }
+}
+
+/// Returns the shard that answers `query`, or `None` if it may need several.
+fn shard_of(query: &Query, map: &BucketMap) -> Option<ShardId> {
+    let (first, others) = query.accounts()?.split_first()?;
+    first.home_in(map).filter(|home| others.iter().all(|other| other.home_in(map) == Some(*home)))
 }
 
 /// The unanswered reads of one connection, oldest first.
@@ -537,6 +556,7 @@ mod tests {
         let op = |line| Op::Query(Arc::new(read(line).next_query(Duration::ZERO)));
         let blocked = op("XREAD BLOCK 0 STREAMS journal 0");
         let prompt = op("XREAD STREAMS journal 0");
+        let map = crate::base::config::Topology::default().placement().founding_map();
         let mut questions = QueryQuotas::within(Budget::default());
         for (op, most) in [
             (&blocked, QueryQuotas::MAX_BLOCKING),
@@ -544,9 +564,9 @@ mod tests {
             (&op("STATEMENT a/EUR"), QueryQuotas::MAX_OF_ACCOUNTS),
             (&op("LOOKUP a/EUR KEY card"), QueryQuotas::MAX_LOOKUPS),
         ] {
-            for _ in 0..most {
+            for tag in 0..most as u64 {
                 assert!(questions.have_room_for(op));
-                questions.record_start(op);
+                questions.record_start(tag, op, &map);
             }
             assert!(!questions.have_room_for(op));
         }

@@ -189,7 +189,7 @@ fn parse_action(
 }
 
 impl Action {
-    pub(super) fn transfers(&self) -> &[Transfer] {
+    pub(crate) fn transfers(&self) -> &[Transfer] {
         match self {
             Action::Pay(transfers) => transfers,
             Action::Hold { transfer, .. } | Action::Post(transfer) => slice::from_ref(transfer),

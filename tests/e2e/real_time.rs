@@ -139,6 +139,9 @@ fn interop_a_hold_beside_a_slow_clock_lasts_its_time_or_is_not_booked() {
     book(&mut guest, &format!("DEPOSIT {ann} 10 KEY wages"));
     let reply = guest.ask(&hold);
     assert!(reply.starts_with("-BUSY the clocks of this account's cluster disagree"), "{reply}");
+    let typed = ["client", "--config", &all.path, "hold", &ann.to_string(), "world/EUR", "5", "ttl", "600"];
+    let refused = run(&[&typed[..], &["key", "card"]].concat()).with_code(1);
+    assert!(format!("{}{}", refused.out, refused.err).contains("cluster disagree"), "{refused:?}");
     book(&mut guest, &format!("HOLD {ann} world/EUR 5 KEY hotel TTL 604800"));
     let cause = "because the clocks of S1 and S2 disagree";
     let status = eventually(cause, || Some(status_of(&all)).filter(|status| status.contains(cause)));

@@ -20,12 +20,8 @@ pub(crate) enum FrozenOutcome {
     Forgotten,
     Found(Found),
     NoAnswer,
-    FullBalance {
-        balance: u64,
-        reserved: u64,
-    },
+    FullBalance { balance: u64, reserved: u64 },
     History(Statement),
-    /// Named accounts have no limit on keys, so for them this stands for `TimeInDoubt`.
     KeysFull,
     NotReserved,
     Unsupported,
@@ -38,6 +34,7 @@ pub(crate) enum FrozenOutcome {
     Repeated(Stamp),
     Skipped,
     Sequence(Vec<FrozenStep>),
+    TimeInDoubt,
 }
 
 /// The outcome of one transaction of a sequence. It is a separate type so that a decoder cannot
@@ -50,6 +47,7 @@ pub(crate) enum FrozenStep {
     Unsupported,
     Skipped,
     Unknown,
+    TimeInDoubt,
 }
 
 impl FrozenOutcome {
@@ -60,7 +58,7 @@ impl FrozenOutcome {
             FrozenOutcome::SessionFull => WriteOutcome::SessionFull.into(),
             FrozenOutcome::Closed => WriteOutcome::Closed.into(),
             FrozenOutcome::Forgotten => WriteOutcome::Forgotten.into(),
-            FrozenOutcome::KeysFull if matches!(op, Op::Ledger { .. }) => WriteOutcome::TimeInDoubt.into(),
+            FrozenOutcome::TimeInDoubt => WriteOutcome::TimeInDoubt.into(),
             FrozenOutcome::KeysFull => WriteOutcome::KeysFull.into(),
             FrozenOutcome::NotReserved => WriteOutcome::NotReserved.into(),
             FrozenOutcome::Stamped(stamp) => WriteOutcome::Stamped(stamp).into(),
@@ -97,7 +95,8 @@ impl From<Outcome> for FrozenOutcome {
             Outcome::Write(WriteOutcome::SessionFull) => FrozenOutcome::SessionFull,
             Outcome::Write(WriteOutcome::Closed) => FrozenOutcome::Closed,
             Outcome::Write(WriteOutcome::Forgotten) => FrozenOutcome::Forgotten,
-            Outcome::Write(WriteOutcome::KeysFull | WriteOutcome::TimeInDoubt) => FrozenOutcome::KeysFull,
+            Outcome::Write(WriteOutcome::KeysFull) => FrozenOutcome::KeysFull,
+            Outcome::Write(WriteOutcome::TimeInDoubt) => FrozenOutcome::TimeInDoubt,
             Outcome::Write(WriteOutcome::NotReserved) => FrozenOutcome::NotReserved,
             Outcome::Write(WriteOutcome::Stamped(stamp)) => FrozenOutcome::Stamped(stamp),
             Outcome::Write(WriteOutcome::Declined(decline)) => FrozenOutcome::Declined(decline),
@@ -132,6 +131,7 @@ impl From<WriteOutcome> for FrozenStep {
             WriteOutcome::Aborted(reason) => FrozenStep::Aborted(reason),
             WriteOutcome::Unsupported => FrozenStep::Unsupported,
             WriteOutcome::Skipped => FrozenStep::Skipped,
+            WriteOutcome::TimeInDoubt => FrozenStep::TimeInDoubt,
             _ => FrozenStep::Unknown,
         }
     }
@@ -146,6 +146,7 @@ impl From<FrozenStep> for WriteOutcome {
             FrozenStep::Aborted(reason) => WriteOutcome::Aborted(reason),
             FrozenStep::Unsupported => WriteOutcome::Unsupported,
             FrozenStep::Skipped => WriteOutcome::Skipped,
+            FrozenStep::TimeInDoubt => WriteOutcome::TimeInDoubt,
             FrozenStep::Unknown => WriteOutcome::Unknown,
         }
     }

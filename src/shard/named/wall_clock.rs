@@ -8,8 +8,8 @@
 //! That time lags, because readings take a while to arrive, and a stamp must not lag behind its
 //! request (L12). A leader therefore prefers its own clock while it *trusts* it. The trust begins
 //! when the clock is at most a fixed tolerance ahead of the majority, however slow the disks are.
-//! It ends when the clock leaves the server's timer behind, or when no delay of the readings can
-//! explain its lead.
+//! It ends when the clock leaves the server's timer behind, when no delay of the readings can
+//! explain its lead, or when that lead lasts.
 //!
 //! A reading that has waited in a socket, for example while the leader was stalled, looks like a
 //! clock that was set back. A reading that lags behind the peer's previous reading, or behind this
@@ -37,6 +37,9 @@ use crate::shard::proposing::requests::ProposalQueue;
 /// The number of the receiver's election timeouts for which a reading stays valid. Servers send a
 /// reading once per shortest election timeout.
 const READING_LIFETIME_IN_ELECTIONS: u32 = 4;
+/// The number of election timeouts after which a server that has not found its clock right again
+/// ends its trust. The readings of a congested network have recovered by then.
+const TRUST_LIFETIME_IN_ELECTIONS: u32 = 100;
 /// The longest delay of a reading on a congested network, in configured election timeouts.
 const MAX_DELAY_IN_ELECTIONS: u32 = 4;
 /// Two readings agree if they differ by at most this duration or two heartbeat intervals, whichever
@@ -183,6 +186,8 @@ impl WallClocks {
 
         // The clock is ahead, or the readings are late. The timer shows whether the clock has been
         // set since it was found right, and the readings whether both have jumped.
+        let lifetime = settings.timeouts.election() * TRUST_LIFETIME_IN_ELECTIONS;
+        self.trusted = self.trusted.filter(|trusted| now.since(trusted.at) <= lifetime);
         let gain = time.saturating_sub(self.trusted?.estimate_at(now));
         let is_steady = Duration::from_nanos(gain) <= settings.configured_timeouts.election();
         let may_be_late = |(_, reading): &(NodeId, ClockReading)| time <= reading.latest_at(now, settings);

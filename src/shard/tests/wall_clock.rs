@@ -492,6 +492,16 @@ fn a_jump_of_both_clocks_of_a_leader_moves_no_stamp() {
 }
 
 #[test]
+fn a_lead_that_late_readings_could_explain_is_not_trusted_for_ever() {
+    let mut leader = Timekeeper::new();
+    leader.turn(300, 0, 0);
+    leader.now = leader.now + Duration::from_millis(800);
+
+    let leads = Vec::from_iter((0..110).map(|_| leader.turn(300, 800, 0)));
+    assert_eq!((leads[50], leads[109]), (Some(800), Some(0)), "L4");
+}
+
+#[test]
 fn slow_disks_do_not_make_a_leader_trust_a_clock_that_is_ahead() {
     for lead_ms in [1000, 10_000] {
         let mut leader = Timekeeper::new();
@@ -508,8 +518,8 @@ fn a_leader_keeps_its_right_clock_while_readings_wait_for_a_disk_or_a_network() 
         if turn_ms > 300 {
             leader.stretch_timeouts();
         }
-        let leads = Vec::from_iter((0..200).map(|_| leader.turn(turn_ms, 0, late_ms)));
-        assert!(leads.iter().flatten().all(|lead| *lead == 0) && leads[199].is_some(), "L12: {leads:?}");
+        let leads = Vec::from_iter((0..90).map(|_| leader.turn(turn_ms, 0, late_ms)));
+        assert!(leads.iter().flatten().all(|lead| *lead == 0) && leads[89].is_some(), "L12: {leads:?}");
     }
 }
 

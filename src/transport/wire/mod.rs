@@ -37,7 +37,7 @@
 //! * **18:** the pace in a status, a peer's `PeerPing`, the `LeaderNote` of a restart, and a
 //!   gateway's answer `Sick`.
 //! * **19:** a server returns its capabilities to another server that has dialled its client
-//!   address.
+//!   address, and a gateway's outcome `TimeInDoubt`.
 //!
 //! # Splits
 //!
