@@ -133,8 +133,8 @@ impl Simulation {
         }
     }
 
-    /// Moves a server's wall clock and its timer ahead together, as a hypervisor may. To the server,
-    /// that looks like a pause.
+    /// Moves a server's wall clock and its timer ahead together, as a hypervisor may. To the
+    /// server, that looks like a pause.
     fn advance_both_clocks(&mut self, id: NodeId) {
         let by_us = self.below(MAX_JOINT_JUMP_US) as i64;
         self.world.note(|| format!("the wall clock of {id} jumps with its timer"));

@@ -83,8 +83,10 @@ fn a_run_with_an_unknown_row_ends_with_the_row_and_its_remedy() {
     );
     assert!(!ran.out.contains("Try next"), "{ran:?}");
 
-    let with_foreign_set = [sets[0], ("(1)", "[S1, S11, S21]")];
-    let ran = run_sets(dir.path(), &with_foreign_set, &[]).with_code(1);
+    let all = "[n1, n2, n3, n4, n5, n6, n7, n8, n9]";
+    let foreign = "2,(1),\"[n1, n11, n21]\"";
+    let text = format!("1,(1),\"{all}\"\n{foreign}\n3,partition [n1] [n2] [n3],\"{all}\"\n,\"(1, 2, 6)\"\n");
+    let ran = run(&["run", &put(dir.path(), "foreign.csv", &text)]).with_code(1);
     assert!(
         ran.err.contains("(1, 2, 6), is still unknown") && last_line(&ran).contains("left out"),
         "{ran:?}"
