@@ -110,12 +110,15 @@ impl Running {
 
     /// Waits for a line on standard error that contains `part`, and returns it.
     pub fn complains_of(&mut self, part: &str) -> String {
+        let mut others = Vec::new();
         loop {
             let line = self.err.recv_timeout(LIMIT);
-            let line = line.unwrap_or_else(|e| panic!("no word of {part:?} on standard error: {e}"));
+            let line =
+                line.unwrap_or_else(|e| panic!("no word of {part:?} on standard error ({e}): {others:?}"));
             if line.contains(part) {
                 return line;
             }
+            others.push(line);
         }
     }
 

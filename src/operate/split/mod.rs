@@ -159,6 +159,8 @@ fn run(
                     continue;
                 }
                 has_just_checked = false;
+                let [copied, total] = [args.child, args.parent].map(|shard| shards[shard.index()].position);
+                progress.show_short_copy(next, copied, total, Instant::now());
                 progress.observe(next, Instant::now());
                 if let NextStep::Propose(shard, step) = next {
                     leaders.propose(shard, step);

@@ -54,6 +54,8 @@ pub(super) struct SplitProgress {
     last_gain: Instant,
     next_line: Instant,
     bar: Option<ProgressBar>,
+    /// Whether the last step was to begin the copy.
+    has_just_begun: bool,
 }
 
 impl SplitProgress {
@@ -66,6 +68,7 @@ impl SplitProgress {
             last_gain: now,
             next_line: now,
             bar: None,
+            has_just_begun: false,
         }
     }
 
@@ -100,6 +103,15 @@ impl SplitProgress {
                     self.child, self.parent
                 ));
             }
+        }
+    }
+
+    /// Shows a copy that has begun and caught up between two polls. `next` is the step after it.
+    pub(super) fn show_short_copy(&mut self, next: NextStep, copied: u64, total: u64, now: Instant) {
+        let stage = SplitStage::of(next);
+        let had_begun = std::mem::replace(&mut self.has_just_begun, stage == SplitStage::Following);
+        if had_begun && !matches!(stage, SplitStage::Following | SplitStage::Copying { .. }) {
+            self.show_copy(copied.min(total), total, now);
         }
     }
 
