@@ -50,7 +50,7 @@ fn trouble_of(
 ) -> Option<ClusterTrouble> {
     let usual = timeouts.usual();
     let is_slow = timeouts.of(link.shard) != usual;
-    let is_late = |since: Time| is_slow || now.since(since) >= usual.election();
+    let is_late = |since: Time| is_slow || now.since(since) >= usual.lateness();
 
     let servers = &link.servers;
     let is_searching = servers.reach == ShardReach::Searching && !link.was_idle;

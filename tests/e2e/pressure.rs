@@ -32,30 +32,49 @@ fn the_largest_backlog_survives_a_change_of_leader() {
     open(&mut Guest::of(&all, gateway), "second/EUR");
 }
 
-/// With these timeouts, the coordinator takes longer to find that D2 has no leader than the
-/// gateway waits.
+/// With these, a coordinator takes longer to find that a shard has no leader than its gateway
+/// waits.
+const LONG_ELECTIONS: &str =
+    "[timeouts]\nelection_timeout_ms = 8000\nread_timeout_ms = 1000\nunreachable_timeout_ms = 500";
+
+fn is_stalled(status: &Status) -> bool {
+    status.findings.iter().any(|finding| finding.is(FindingKind::GatewayStalled) && finding.is_unready)
+}
+
 #[cfg_attr(feature = "full", test)]
-fn a_gateway_without_progress_is_not_ready_and_answers_in_time() {
-    let all = Processes::builder()
-        .clusters(2)
-        .servers(1)
-        .settings(
-            "[timeouts]\nelection_timeout_ms = 8000\nread_timeout_ms = 1000\nunreachable_timeout_ms = 500",
-        )
-        .start();
+fn a_gateway_that_waits_for_a_frozen_cluster_stays_ready_and_answers_in_time() {
+    let all = Processes::builder().clusters(2).servers(1).settings(LONG_ELECTIONS).start();
     let mut guest = Guest::of(&all, 1);
-    let has_finding = |status: &Status| {
-        status.findings.iter().any(|finding| finding.is(FindingKind::GatewayStalled) && finding.is_unready)
-    };
-    let is_stalled = || all.status(1).as_ref().is_some_and(has_finding);
     all.process(2).signal(libc::SIGSTOP);
+
     guest.send("TRANSFER 11 12 1");
-    eventually("Q2: the finding", || is_stalled().then_some(()));
+    eventually("the request", || all.status(1).filter(|status| status.metrics.served.under_way > 0));
+    eventually("the end of the search", || {
+        let status = all.status(1)?;
+        assert!(!is_stalled(&status), "Q14");
+        (status.metrics.served.under_way == 0).then_some(())
+    });
     assert!(guest.reply().starts_with("-UNKNOWN"));
-    let ready = eventually("the end of the search", || all.status(1).filter(|status| !has_finding(status)));
-    assert_eq!(ready.metrics.served.under_way, 0, "Q2: giving a request up is no progress");
+
     all.process(2).signal(libc::SIGCONT);
-    eventually("service", || (guest.ask("BALANCE 13") == ":100" && !is_stalled()).then_some(()));
+    eventually("service", || (guest.ask("BALANCE 13") == ":100").then_some(()));
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_gateway_without_progress_in_its_own_cluster_is_not_ready_and_answers_in_time() {
+    let all = Processes::builder().settings(LONG_ELECTIONS).start();
+    let mut guest = Guest::of(&all, 1);
+    eventually("service", || (guest.ask("TRANSFER 1 2 1") == "+OK").then_some(()));
+    let is_reported = || all.status(1).as_ref().is_some_and(is_stalled);
+    let signal_peers = |signal| [2, 3].map(|server| all.process(server).signal(signal));
+
+    signal_peers(libc::SIGSTOP);
+    guest.send("TRANSFER 1 2 1");
+    eventually("Q2: the finding", || is_reported().then_some(()));
+    assert!(guest.reply().starts_with("-UNKNOWN"));
+
+    signal_peers(libc::SIGCONT);
+    eventually("service", || (guest.ask("BALANCE 3") == ":100" && !is_reported()).then_some(()));
 }
 
 /// Each read waits for a lock until its timeout, and all of them take longer than one request may.

@@ -102,6 +102,12 @@ impl Timeouts {
         self.answer() / 2
     }
 
+    /// The wait after which another cluster counts as late (Q14). It ends well before a stall,
+    /// however long the election timeout is.
+    pub(crate) fn lateness(&self) -> Duration {
+        self.election().min(self.gateway_stall() / 4)
+    }
+
     /// `None` if sessions never expire.
     pub fn session_idle(&self) -> Option<Duration> {
         (self.session_idle_timeout_ms > 0).then(|| Duration::from_millis(self.session_idle_timeout_ms))

@@ -160,7 +160,7 @@ impl<D: SharedDisk> Node<D> {
     /// Keeps the trouble of other clusters from making this server unready (Q14).
     fn excuse_other_clusters(&mut self, shard: &Shard, now: Time, findings: &mut Vec<Finding>) {
         let timeouts = &self.conns.context.timeouts;
-        let has_old_locks = self.publisher.in_doubt_for() >= timeouts.election();
+        let has_old_locks = self.publisher.in_doubt_for() >= timeouts.lateness();
         let trouble = self.gateway.trouble_elsewhere(now, shard.shard(), has_old_locks);
 
         self.inspection.other_clusters.record(now, trouble);

@@ -156,8 +156,8 @@ impl CoordinatorLinks for IdleLeaders {
     }
 }
 
-/// Returns the second in which S1 becomes unready, while a transfer to `payee` gets no answer.
-fn second_of_stall(payee: u64) -> Option<u64> {
+/// Returns the seconds at which S1 is unready, while a transfer to `payee` gets no answer.
+fn seconds_of_stall(payee: u64) -> Vec<u64> {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut node, _poll) = node_of(Topology { clusters: 2, accounts: 4, ..TOPOLOGY }, dir.path());
     let shared = node.state.clone();
@@ -167,6 +167,7 @@ fn second_of_stall(payee: u64) -> Option<u64> {
     let transfer = Transfer { from: AccountId(1), to: AccountId(payee), amount: 1 };
     node.gateway.begin_unread(Time(0), Op::Transfer(transfer));
 
+    let mut seconds = Vec::new();
     for now in (0..400).map(|tenths| Time(tenths * 100_000)) {
         for event in std::mem::take(&mut leaders.events) {
             node.gateway.receive(now, coordinator::Input::Link(event));
@@ -176,14 +177,15 @@ fn second_of_stall(payee: u64) -> Option<u64> {
 
         let findings = node.publisher.status().findings.clone();
         if findings.iter().any(|one| one.is(FindingKind::GatewayStalled) && one.is_unready) {
-            return Some(now.0 / 1_000_000);
+            seconds.push(now.0 / 1_000_000);
         }
     }
-    None
+    seconds.dedup();
+    seconds
 }
 
 #[test]
 fn a_stalled_gateway_is_reported_unless_it_waits_for_another_cluster() {
-    assert_eq!(second_of_stall(2), Some(15), "Q2");
-    assert_eq!(second_of_stall(3), None, "Q14");
+    assert_eq!(seconds_of_stall(2), Vec::from_iter(15..40), "Q2: giving a request up is no progress");
+    assert_eq!(seconds_of_stall(3), [0; 0], "Q14");
 }
