@@ -94,6 +94,15 @@ impl Coordinator {
         Coordinator { front: self.front.with_fixed_accounts(), ..self }
     }
 
+    /// Declares that the servers are threads of this process. A lost connection is then no sign
+    /// that this coordinator has slept while their time went on.
+    pub(crate) fn with_servers_in_process(mut self) -> Coordinator {
+        for link in self.driver.links.iter_mut() {
+            link.is_in_process = true;
+        }
+        self
+    }
+
     /// Adds the clusters that were added after the bank was created. Call this before the first
     /// step.
     pub fn with_roster(self, roster: Roster, now: Time) -> Coordinator {

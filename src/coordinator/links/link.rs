@@ -150,6 +150,9 @@ pub(crate) struct ShardLink {
     pub(super) next_cut_probe: Time,
     /// The number of connections to servers of this shard that have been lost.
     pub lost_connections: u64,
+    /// Whether the servers are threads of this process. They sleep whenever the coordinator does, so
+    /// their lost connections do not count (B4).
+    pub is_in_process: bool,
     tasks: BTreeMap<TaskId, TaskKind>,
     /// Tasks that wait to be sent, ordered by kind and then by age.
     ready: BTreeSet<(TaskKind, TaskId)>,
@@ -197,6 +200,7 @@ impl ShardLink {
             is_slow: false,
             next_cut_probe: Time::default(),
             lost_connections: 0,
+            is_in_process: false,
             tasks: BTreeMap::new(),
             ready: BTreeSet::new(),
             histories: 0,
@@ -524,7 +528,7 @@ impl ShardLink {
             // The server may come back with an older release.
             self.wide_server.0.take_if(|wide| *wide == server);
             // A failed attempt to connect is not a loss.
-            self.lost_connections += u64::from(self.servers.is_connected(server));
+            self.lost_connections += u64::from(self.servers.is_connected(server) && !self.is_in_process);
         }
         self.servers.set_connected(server, connected);
     }

@@ -134,7 +134,8 @@ impl CoordinatorThread {
         number: u32,
     ) -> io::Result<CoordinatorThread> {
         let tap = recorder.map(|recorder| (recorder, Actor::Coordinator(number)));
-        CoordinatorThread::spawn(context, Coordinator::with_fixed_accounts, tap)
+        let adapt = |coordinator: Coordinator| coordinator.with_fixed_accounts().with_servers_in_process();
+        CoordinatorThread::spawn(context, adapt, tap)
     }
 
     fn spawn(

@@ -412,6 +412,14 @@ fn a_leader_with_a_slow_disk_leads_in_the_status_and_lets_accounts_move() {
     assert_eq!(outcomes.last().expect("outcomes"), "1 | (6) | — | balance 13");
 }
 
+/// A disconnected server closes every new connection, which must not look like a suspended machine.
+#[cfg_attr(feature = "full", test)]
+fn a_keyed_row_commits_beside_a_disconnected_server_and_a_slow_leader() {
+    let story = Story::typed(3, "F(S2); (2, 3, 4) KEY rent");
+    let outcomes = story.outcomes(&[Pace::SlowServer(Duration::from_millis(350))]);
+    assert!(outcomes.last().is_some_and(|line| line.ends_with("committed")), "{outcomes:?}");
+}
+
 /// Plays typed commands, and returns the fates of their unknown rows.
 fn fates(servers: u64, commands: &str) -> Vec<String> {
     let outcomes = Story::typed(servers, &format!("{commands}; total")).outcomes(&quick_paces());
