@@ -39,6 +39,7 @@ impl Shard {
 
         let timeouts = stalls.timeouts(now, &self.settings);
         self.recoverer.set_timeouts(&timeouts);
+        self.recovery_timers.shrink_to(now, &timeouts);
         self.settings.timeouts = *timeouts.of(self.settings.shard);
         self.settings.cluster_timeouts = timeouts;
     }

@@ -74,6 +74,15 @@ impl InDoubtTracker {
         }
     }
 
+    /// Moves all later deadlines to `latest`.
+    pub(crate) fn limit_deadlines(&mut self, latest: Time) {
+        while let Some((_, id)) = self.deadlines.last().copied().filter(|(deadline, _)| *deadline > latest) {
+            self.deadlines.pop_last();
+            self.groups.get_mut(&id).expect("T4: each deadline has its run").deadline = latest;
+            self.deadlines.insert((latest, id));
+        }
+    }
+
     /// The longest time for which a transaction was in doubt recently.
     pub(crate) fn longest_recent(&self) -> Duration {
         self.longest

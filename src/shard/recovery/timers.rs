@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::bank::command::TxnRange;
 use crate::bank::{Bank, SlotEffects};
+use crate::base::config::ClusterTimeouts;
 use crate::base::types::Time;
 use crate::coordinator::RecoveryInput;
 use crate::shard::io::CoreSettings;
@@ -58,6 +59,11 @@ impl RecoveryTimers {
         for range in &effects.tally.resolved {
             self.in_doubt.remove_decided(now, *range, undisturbed);
         }
+    }
+
+    /// Shortens the timers that run for longer than any timer that starts `now` (P6).
+    pub(crate) fn shrink_to(&mut self, now: Time, timeouts: &ClusterTimeouts) {
+        self.in_doubt.limit_deadlines(now + timeouts.longest().in_doubt() * 2);
     }
 
     /// Removes and returns the expired timers. The caller passes each to

@@ -132,6 +132,26 @@ fn another_cluster_stretches_only_its_own_timeouts_and_only_while_its_majority_i
     assert_eq!(*shard.cluster_timeouts().longest(), usual, "the reports have expired");
 }
 
+/// One slow sync must not keep accounts locked for a minute after the disk is quick again.
+#[test]
+fn the_timer_of_a_transaction_in_doubt_shrinks_with_the_timeouts() {
+    for (next_sync_ms, recovers) in [(1, true), (2000, false)] {
+        let (mut shard, now) = alone();
+        shard.record_turn(now, Duration::ZERO, Some(Timeouts::MAX_SYNC));
+
+        let id = TxnId { session: Session::new(ShardId(2), 1), seq: 1 };
+        let transfer = Transfer { from: AccountId(1), to: AccountId(3), amount: 1 };
+        let mut blocks = Vec::new();
+        command::put_prepare(&mut blocks, TxnRange::one(id), [ShardId(1), ShardId(2)], &[transfer]);
+        let request = ShardRequest::Submit { request: 1, blocks: Value::from_slice(&blocks) };
+        turn(&mut shard, now, Input::Request { client: ClientId(1), request });
+        shard.record_turn(now, Duration::ZERO, Some(Duration::from_millis(next_sync_ms)));
+
+        let out = turn(&mut shard, now + Timeouts::default().in_doubt() * 2, Input::Timer { random: 1 });
+        assert_eq!(out.events.contains(&Event::Recovering { id }), recovers);
+    }
+}
+
 /// Returns the times at which S1 campaigns in a minute without any promise. Its own syncs take
 /// `sync_ms`. S3 is quick, and S2, which grants all pre-votes, has the stall `stall_ms`.
 fn campaign_times(sync_ms: u64, stall_ms: u64) -> Vec<Duration> {
