@@ -68,12 +68,17 @@ impl Burst {
     /// Checks that the gateway is not late with the next reply (Q2). A program of the library gives
     /// up by itself.
     fn check_deadline(&self, world: &World) {
-        let since = match &self.exchange {
-            BurstExchange::Resp(pipeline) => pipeline.heard,
-            BurstExchange::Http(_) => self.sent,
+        let (since, answered) = match &self.exchange {
+            BurstExchange::Resp(pipeline) => (pipeline.heard, pipeline.answered()),
+            BurstExchange::Http(_) => (self.sent, 0),
             BurstExchange::Library(_) => return,
         };
-        let limit = bounds::answer(&world.options.timeouts);
+        // A list of accounts takes one query for each shard.
+        let queries = match self.steps.get(answered) {
+            Some(CustomerStep::Read(ReadStep::Accounts(_))) => world.options.roster().clusters(),
+            _ => 1,
+        };
+        let limit = bounds::answer(&world.options.timeouts) * u32::from(queries);
         assert!(world.now <= since + limit, "Q2: a customer has had no reply for {limit:?} since {since:?}");
     }
 }

@@ -26,6 +26,11 @@ impl RespPipeline {
         RespPipeline { connection, received: Vec::new(), answers: Vec::new(), heard: wires.now }
     }
 
+    /// The number of steps that have a reply.
+    pub(super) fn answered(&self) -> usize {
+        self.answers.len()
+    }
+
     /// Reads the replies that have arrived. Returns the answers to all steps once each has a reply
     /// or the connection is closed.
     pub(super) fn poll(&mut self, wires: &mut Wires, steps: &[CustomerStep]) -> Option<Vec<CustomerAnswer>> {
