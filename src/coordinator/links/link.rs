@@ -150,8 +150,8 @@ pub(crate) struct ShardLink {
     pub(super) next_cut_probe: Time,
     /// The number of connections to servers of this shard that have been lost.
     pub lost_connections: u64,
-    /// Whether the servers are threads of this process. They sleep whenever the coordinator does, so
-    /// their lost connections do not count (B4).
+    /// Whether the servers are threads of this process. They sleep whenever the coordinator does,
+    /// so their lost connections do not count (B4).
     pub is_in_process: bool,
     tasks: BTreeMap<TaskId, TaskKind>,
     /// Tasks that wait to be sent, ordered by kind and then by age.
