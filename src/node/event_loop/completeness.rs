@@ -128,7 +128,7 @@ mod tests {
                 JournalFacts { progress, forgotten, is_complete: missing_bytes == 0 && indexed >= forgotten };
             let finding = self.check(Time::default() + Duration::from_secs(seconds), facts)?;
             assert!(finding.is_unready, "{finding:?}");
-            FindingKind::ALL.into_iter().find(|kind| finding.is(*kind))
+            FindingKind::from_name(&finding.kind)
         }
     }
 

@@ -9,7 +9,7 @@ use crate::base::types::Time;
 use crate::coordinator::ClusterTrouble;
 use crate::transport::admin::findings::{Finding, FindingKind};
 
-/// What a server remembers of the trouble that other clusters have given its gateway.
+/// The recent trouble that other clusters have caused for this server's gateway.
 #[derive(Default)]
 pub(super) struct OtherClusters {
     last_late: Option<Time>,
@@ -35,7 +35,7 @@ impl OtherClusters {
         self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
 
         findings.retain_mut(|finding| {
-            let Some(kind) = FindingKind::ALL.into_iter().find(|kind| finding.is(*kind)) else { return true };
+            let Some(kind) = FindingKind::from_name(&finding.kind) else { return true };
             match remote_cause(kind) {
                 RemoteCause::None => true,
                 RemoteCause::Waiting => !is_recent(self.last_late),

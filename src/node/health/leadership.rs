@@ -36,7 +36,7 @@ pub(crate) fn leads(status: &Status, now: Duration) -> bool {
 /// Whether a `finding` of the `leader` means that its shard is not served.
 fn hinders_leader(finding: &Finding, leader: NodeId) -> bool {
     // The kinds of a later release say nothing against the role that the server reports.
-    let Some(kind) = FindingKind::ALL.into_iter().find(|kind| finding.is(*kind)) else { return false };
+    let Some(kind) = FindingKind::from_name(&finding.kind) else { return false };
 
     match kind {
         // A leader that only cannot reach its own client address hands over if that also holds for
