@@ -33,15 +33,23 @@ fn parsed(text: &str) -> SetFile {
     parse_text(text).unwrap_or_else(|why| panic!("{why}\n{text}"))
 }
 
+/// Writes the `columns` of a table in every order, and with every separator.
+fn every_layout(table: &[[&str; 5]], columns: &[usize]) -> Vec<String> {
+    let mut texts = Vec::new();
+    for order in orders(columns) {
+        for (separator, quote) in [(",", "\""), (",", ""), (";", ""), ("\t", "")] {
+            texts.push(lines(table, &order, separator, quote).join("\n"));
+        }
+    }
+    texts
+}
+
 #[test]
 fn the_header_decides_for_every_order_of_columns() {
     for (columns, rows) in [(&[0, 1, 2, 3, 4][..], 6), (&[0, 1, 2], 6), (&[0, 1], 6), (&[1, 2, 3], 4)] {
         let expected = parsed(&lines(&TABLE[..rows], columns, ",", "\"").join("\n"));
-        for order in orders(columns) {
-            for (separator, quote) in [(",", "\""), (",", ""), (";", ""), ("\t", "")] {
-                let text = lines(&TABLE[..rows], &order, separator, quote).join("\n");
-                assert_eq!(parsed(&text), expected, "{text}");
-            }
+        for text in every_layout(&TABLE[..rows], columns) {
+            assert_eq!(parsed(&text), expected, "{text}");
         }
     }
 }
@@ -158,11 +166,8 @@ fn sender_receiver_and_amount_may_have_columns_in_every_order() {
         [(&[0, 1, 2, 3, 4][..], &[0, 1, 4][..], 7), (&[0, 1, 2, 3], &[0, 1], 7), (&[1, 2, 3, 4], &[1, 4], 5)]
     {
         let expected = parsed(&lines(&MERGED_TABLE[..rows], merged, ",", "\"").join("\n"));
-        for order in orders(spread) {
-            for (separator, quote) in [(",", "\""), (",", ""), (";", ""), ("\t", "")] {
-                let text = lines(&SPREAD_TABLE[..rows], &order, separator, quote).join("\n");
-                assert_eq!(parsed(&text), expected, "{text}");
-            }
+        for text in every_layout(&SPREAD_TABLE[..rows], spread) {
+            assert_eq!(parsed(&text), expected, "{text}");
         }
     }
 }
