@@ -30,8 +30,8 @@ const SHORT_ANSWER_BYTES: usize = 32 * 1024;
 /// A short read starts early only while the answers that are due from its shard cannot exceed this
 /// size.
 const MAX_DUE_BYTES: usize = 16 * 1024 * 1024;
-/// The same for a long read. These pages keep a leader busy, so further ones would only delay the
-/// reads of other clients.
+/// A long read has this lower limit. Its pages keep a leader busy, so further ones would only delay
+/// the reads of other clients.
 const MAX_DUE_BYTES_FOR_LONG: usize = 8 * Page::MAX_BYTES;
 
 #[derive(Default)]

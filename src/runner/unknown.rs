@@ -40,7 +40,9 @@ impl CommittedKeys {
 /// Whether the bank takes `later` for a retry of `earlier`. It does not compare TTLs, and remembers
 /// a post like any other payment.
 fn is_retry(earlier: &SetCommand, later: &SetCommand) -> bool {
-    let (SetCommand::Keyed(earlier), SetCommand::Keyed(later)) = (earlier, later) else { return false };
+    let SetCommand::Keyed(earlier) = earlier else { return false };
+    let SetCommand::Keyed(later) = later else { return false };
+
     let is_same_action = match (&earlier.action, &later.action) {
         (Action::Hold { transfer: first, .. }, Action::Hold { transfer: second, .. }) => first == second,
         (first @ (Action::Pay(_) | Action::Post(_)), second @ (Action::Pay(_) | Action::Post(_))) => {

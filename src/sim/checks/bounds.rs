@@ -101,7 +101,7 @@ pub const EARLY_END_PERCENT: u32 = 10;
 
 /// J2: the time for each file of a journal in which a server that has just started finds damage.
 pub const VERIFICATION_PER_FILE: Duration = Duration::from_secs(1);
-/// J2: the same for each full file in later rounds.
+/// J2: the time for each full file in which later rounds find damage.
 pub const LATER_VERIFICATION_PER_FILE: Duration = Duration::from_secs(32);
 /// J4: the bytes of entries up to which a shard truncates no page.
 pub const PAGE_BYTES: usize = 200_000;
@@ -116,7 +116,7 @@ pub const HEALED_ATTEMPTS: usize = 4;
 pub const READING_TURNS: u32 = 10_000;
 /// The simulator: the events at which a run counts as a livelock.
 pub const LIVELOCK_EVENTS: u64 = 3_000_000;
-/// The simulator: the same for each server of a large bank, where most events are heartbeats.
+/// The simulator: the events for each server of a large bank, where most events are heartbeats.
 pub const LIVELOCK_EVENTS_PER_SERVER: u64 = 200_000;
 
 // ---- Real servers -------------------------------------------------------------------------------

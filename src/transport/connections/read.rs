@@ -376,7 +376,7 @@ pub(crate) enum PeerPing {
     Reply(u64),
 }
 
-/// What a witness says about its clock. Earlier releases leave parts of it out.
+/// A witness's report about its clock. Earlier releases omit some of the fields.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct WitnessClock {
     /// Nanoseconds since 1970.

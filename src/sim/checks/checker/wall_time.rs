@@ -31,7 +31,7 @@ struct ClockReadings {
     least_seen_lead: u64,
 }
 
-/// What the clocks of a cluster showed when its leader first proposed a wall time.
+/// The readings of a cluster's clocks when its leader first proposed a wall time.
 #[derive(Clone, Copy)]
 struct Proposal {
     is_reached: bool,
