@@ -266,9 +266,9 @@ struct OperatorRequests {
 struct DeferredWork<D> {
     statement_requests: StatementRequests,
     statements: Statements<D>,
-    /// Inputs that report requests to other clusters which could not be sent. The core gets them in
-    /// the next turn.
-    unsent: Vec<LinkEvent>,
+    /// Events of the links to other clusters, such as a request that could not be sent. The core
+    /// gets them in the next turn.
+    link_events: Vec<LinkEvent>,
     /// When the old parts of the log are removed next.
     retire_at: Time,
 }
@@ -403,7 +403,7 @@ impl<D: SharedDisk> Node<D> {
         let deferred = DeferredWork {
             statement_requests: StatementRequests::default(),
             statements,
-            unsent: Vec::new(),
+            link_events: Vec::new(),
             retire_at: now + RETIRE_INTERVAL,
         };
 
@@ -564,7 +564,7 @@ impl<D: SharedDisk> Node<D> {
     /// Returns the timeout for the next `poll`.
     fn timeout(&self, state: &NodeState<D>) -> Duration {
         let now = self.clock.now();
-        let work = state.shard.has_backlog() || state.wal.has_work() || !self.deferred.unsent.is_empty();
+        let work = state.shard.has_backlog() || state.wal.has_work() || !self.deferred.link_events.is_empty();
         let backlog = !self.operator.is_disconnected
             && (work
                 || self.journal.has_work()
@@ -606,7 +606,7 @@ impl<D: SharedDisk> Node<D> {
         if state.shard.next_deadline() <= now {
             inputs.push(Input::Timer { random: rand::random() });
         }
-        inputs.extend(self.deferred.unsent.drain(..).map(Input::Remote));
+        inputs.extend(self.deferred.link_events.drain(..).map(Input::Remote));
         let mut ports = NodePorts {
             now,
             opener: self.opener,
@@ -614,7 +614,7 @@ impl<D: SharedDisk> Node<D> {
             conns: &mut self.conns,
             gateway: &mut self.gateway,
             turn: self.publisher.turn(),
-            unsent: &mut self.deferred.unsent,
+            link_events: &mut self.deferred.link_events,
             statement_requests: &mut self.deferred.statement_requests,
             me: self.me,
             clock: self.clock,

@@ -28,8 +28,8 @@ pub(super) struct NodePorts<'a> {
     pub conns: &'a mut Conns,
     pub gateway: &'a mut Gateway,
     pub turn: &'a mut TurnLog,
-    /// Collects the inputs that report requests to other clusters which could not be sent.
-    pub unsent: &'a mut Vec<LinkEvent>,
+    /// Collects what the core has to learn in its next turn about its links to other clusters.
+    pub link_events: &'a mut Vec<LinkEvent>,
     pub statement_requests: &'a mut StatementRequests,
     /// The time at which the sockets were last flushed, which is when the sync of this turn began.
     pub flushed: Time,
@@ -89,7 +89,7 @@ impl Ports for NodePorts<'_> {
     fn remote(&mut self, to: NodeId, request: message::ShardRequest) {
         match self.conns.send_request(to, &request) {
             Ok(()) => self.turn.messages_out += 1,
-            Err(failure) => self.unsent.push(*failure),
+            Err(failure) => self.link_events.push(*failure),
         }
     }
 
@@ -106,6 +106,11 @@ impl Ports for NodePorts<'_> {
     }
 
     fn connect(&mut self, to: NodeId) {
+        // The server also dials for other purposes, so the core may have missed the start of a
+        // connection. It would wait for another one as long as this one lasts (T4).
+        if self.conns.has_announced(to) {
+            self.link_events.push(LinkEvent::Connected(to));
+        }
         self.conns.dial(self.now, to, Opener::Client);
     }
 

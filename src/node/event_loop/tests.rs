@@ -1,4 +1,4 @@
-//! The requests that a server passes on to its core. Its loop does not run, and it has no sockets.
+//! The requests that a server passes on to its core. Its loop does not run by itself.
 
 use super::*;
 use crate::bank::command::{self, SplitStep};
@@ -188,4 +188,55 @@ fn seconds_of_stall(payee: u64) -> Vec<u64> {
 fn a_stalled_gateway_is_reported_unless_it_waits_for_another_cluster() {
     assert_eq!(seconds_of_stall(2), Vec::from_iter(15..40), "Q2: giving a request up is no progress");
     assert_eq!(seconds_of_stall(3), [0; 0], "Q14");
+}
+
+const REMOTE: NodeId = NodeId(2);
+
+/// A server whose bank has a second cluster. The listener stands in for that cluster's server.
+fn node_beside_listener(dir: &std::path::Path) -> (Node<FileDisk>, Poll, std::net::TcpListener) {
+    let (mut node, poll) = node_of(Topology { clusters: 2, accounts: 4, ..TOPOLOGY }, dir);
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = crate::net::address::Address::from(listener.local_addr().expect("an address"));
+    node.conns.context.addresses.insert(REMOTE, crate::net::context::Endpoints::from(address));
+    (node, poll, listener)
+}
+
+/// Runs turns until `is_done`.
+fn run_until(node: &mut Node<FileDisk>, poll: &mut Poll, is_done: impl Fn(&Node<FileDisk>) -> bool) {
+    let state = node.state.clone();
+    let mut buffers = TurnBuffers::new();
+    let begun = std::time::Instant::now();
+    while !is_done(node) {
+        assert!(begun.elapsed() < Duration::from_secs(60), "the server gets no further");
+        wait(poll, &mut buffers.events, Duration::from_millis(10)).expect("events");
+        node.take_turn(&mut state.lock(), &mut buffers).expect("a turn");
+    }
+}
+
+#[test]
+fn a_core_that_has_missed_a_connection_learns_of_it_when_it_asks_for_one() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut node, mut poll, _listener) = node_beside_listener(dir.path());
+    node.operator.is_disconnected = true;
+    node.conns.dial(node.clock.now(), REMOTE, Opener::Client);
+    run_until(&mut node, &mut poll, |node| node.conns.has_announced(REMOTE));
+
+    let now = node.clock.now();
+    let mut link_events = Vec::new();
+    let mut ports = NodePorts {
+        now,
+        me: ME,
+        clock: node.clock,
+        opener: node.opener,
+        lost_peers: &[],
+        conns: &mut node.conns,
+        gateway: &mut node.gateway,
+        turn: node.publisher.turn(),
+        link_events: &mut link_events,
+        statement_requests: &mut node.deferred.statement_requests,
+        flushed: now,
+    };
+    drive::Ports::connect(&mut ports, REMOTE);
+
+    assert_eq!(link_events, [LinkEvent::Connected(REMOTE)], "T4");
 }

@@ -238,6 +238,11 @@ impl Conns {
         self.dials.get(&server)?.token
     }
 
+    /// Whether a connection to `server` is open, and has been reported as established.
+    pub(crate) fn has_announced(&self, server: NodeId) -> bool {
+        self.dialled(server).and_then(|token| self.conns.get(&token)).is_some_and(|conn| conn.is_announced)
+    }
+
     /// Returns the earliest time at which a failed connection to one of `servers` may be retried.
     /// Other servers are dialled on demand.
     pub(crate) fn redial_due(&self, servers: &[NodeId]) -> Option<Time> {
