@@ -13,6 +13,10 @@ This query finds the payments under a key that your application has sent, includ
 
     SELECT stamp FROM entries
     WHERE type IN ('transfer', 'post') AND account = ? AND coalesce(request_key, key) = ?;
+
+The metadata of an entry is a JSON object, or NULL:
+
+    SELECT stamp FROM entries WHERE json_extract(metadata, '$.invoice') = '903';
 """
 
 import argparse
@@ -33,7 +37,7 @@ TRY_AGAIN = {"BUSY", "NOQUORUM", "UNAVAILABLE"}
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS entries (
     stamp TEXT PRIMARY KEY, type TEXT NOT NULL, account TEXT, key TEXT, memo TEXT, date TEXT, user TEXT,
-    ref TEXT, request_key TEXT, reverses TEXT
+    ref TEXT, request_key TEXT, reverses TEXT, metadata TEXT
 );
 CREATE TABLE IF NOT EXISTS transfers (
     stamp TEXT, place INTEGER, payer TEXT NOT NULL, payee TEXT NOT NULL, amount INTEGER NOT NULL,
@@ -43,7 +47,7 @@ CREATE TABLE IF NOT EXISTS restores (stamp TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS progress (cursor TEXT NOT NULL);
 INSERT INTO progress SELECT '0' WHERE NOT EXISTS (SELECT * FROM progress);
 """
-FIELDS = ("type", "account", "key", "memo", "date", "user", "ref", "request_key", "reverses")
+FIELDS = ("type", "account", "key", "memo", "date", "user", "ref", "request_key", "reverses", "metadata")
 
 Entry = tuple[str, dict[str, str]]
 
@@ -77,7 +81,7 @@ def store(db: sqlite3.Connection, entries: list[Entry]) -> str:
         if fields["type"] == "restore" and rewind(db, stamp, fields["backup"]):
             return fields["backup"]
         columns = [fields.get(name) for name in FIELDS]
-        db.execute("INSERT INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", [stamp, *columns])
+        db.execute("INSERT INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", [stamp, *columns])
         # The transfers of other entries only say what is reserved or released.
         if fields["type"] in ("transfer", "post"):
             for place, one in enumerate(json.loads(fields["transfers"])):

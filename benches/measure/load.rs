@@ -1,5 +1,6 @@
 //! Helpers that start a bank of named accounts, put it under load, and summarise latencies.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::client::Bank;
@@ -29,6 +30,24 @@ pub fn connect(servers: &ThreadFleet) -> Bank {
 
 pub fn execute(bank: &Bank, requests: impl IntoIterator<Item = Request>) -> Vec<Stamp> {
     bank.execute_all(requests).into_iter().map(|result| result.expect("it takes effect")).collect()
+}
+
+/// Executes a request for each number, in batches from several threads.
+pub fn send_batches(
+    bank: &Bank,
+    numbers: Range<usize>,
+    request: impl Fn(usize, &mut SplitMix64) -> Request + Sync,
+) {
+    let send = |first: usize| {
+        let mut random = SplitMix64::new(first as u64);
+        execute(bank, (first..numbers.end.min(first + BATCH)).map(|number| request(number, &mut random)));
+    };
+    std::thread::scope(|scope| {
+        for sender in 0..SENDERS {
+            let firsts = numbers.clone().step_by(BATCH).skip(sender).step_by(SENDERS);
+            scope.spawn(move || firsts.for_each(send));
+        }
+    });
 }
 
 pub fn open(bank: &Bank, kind: &str, count: usize) -> Vec<Account> {

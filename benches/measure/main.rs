@@ -5,6 +5,7 @@ mod backup;
 mod count;
 mod endurance;
 mod load;
+mod metadata;
 mod restart;
 mod searches;
 mod split;
@@ -44,6 +45,11 @@ enum Measurement {
     Counted { load: String },
     /// Memory and disk use over 50 million transfers.
     Endurance,
+    /// The rate of transfers with metadata, and searches by it.
+    Metadata {
+        #[arg(default_value_t = 1_000_000)]
+        entries: usize,
+    },
     /// The time that a server takes to start.
     Restart,
     /// Lists, sums and references in a large bank.
@@ -75,6 +81,7 @@ fn main() {
         Measurement::Count { only } => count::run(&only),
         Measurement::Counted { load } => count::run_counted(&load),
         Measurement::Endurance => endurance::run(),
+        Measurement::Metadata { entries } => metadata::run(entries),
         Measurement::Restart => restart::run(),
         Measurement::Searches { accounts, entries, clusters } => searches::run(accounts, entries, clusters),
         Measurement::Split { accounts, entries } => split::run(accounts, entries),

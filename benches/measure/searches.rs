@@ -14,7 +14,7 @@ use shardpaxosbank::internal::runner::cluster::Fleet;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, AccountCursor, Amount, HoldCursor, Request, Selection};
 
-use crate::load::{BATCH, SENDERS, connect, execute, open, pick, print_latencies, start, timed, transfer};
+use crate::load::{connect, open, pick, print_latencies, send_batches, start, timed, transfer};
 
 const PAGE: usize = 100;
 const QUESTIONS: usize = 1000;
@@ -24,30 +24,16 @@ const DAY: Duration = Duration::from_secs(86_400);
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
 pub fn add_entries(bank: &Bank, accounts: &[Account], numbers: std::ops::Range<usize>, orders: usize) {
-    let send = |first: usize| {
-        let mut random = SplitMix64::new(first as u64);
-        let request = |number: usize| {
-            let from = pick(accounts, &mut random);
-            match number {
-                _ if number % 1000 == 1 => {
-                    Request::hold(&number.to_string(), from, &from.world(), Amount(1), DAY)
-                }
-                _ if number.is_multiple_of(10) => {
-                    transfer(from, accounts, &mut random).reference(&order(number / 10, orders))
-                }
-                _ => transfer(from, accounts, &mut random),
+    send_batches(bank, numbers, |number, random| {
+        let from = pick(accounts, random);
+        match number {
+            _ if number % 1000 == 1 => {
+                Request::hold(&number.to_string(), from, &from.world(), Amount(1), DAY)
             }
-        };
-        execute(bank, (first..numbers.end.min(first + BATCH)).map(request));
-    };
-    std::thread::scope(|scope| {
-        for sender in 0..SENDERS {
-            let firsts = numbers.clone().step_by(BATCH).skip(sender).step_by(SENDERS);
-            scope.spawn(move || {
-                for first in firsts {
-                    send(first);
-                }
-            });
+            _ if number.is_multiple_of(10) => {
+                transfer(from, accounts, random).reference(&order(number / 10, orders))
+            }
+            _ => transfer(from, accounts, random),
         }
     });
 }

@@ -85,6 +85,8 @@ pub(crate) enum WireFeature {
     ReturnedCapabilities,
     /// A program understands that a hold was refused because clocks disagree.
     TimeInDoubt,
+    /// Calls and answers with sections of tagged fields, and searches by metadata.
+    Sections,
 }
 
 impl WireFeature {
@@ -98,7 +100,7 @@ impl WireFeature {
             Replays | Ballots | HandOver | Locks | WalRecords | Verify => 15,
             RequestKeys | HeldLevels | ParentContact => 16,
             Pace | SickGateways | RefusedOverflow => 18,
-            ReturnedCapabilities | TimeInDoubt => 19,
+            ReturnedCapabilities | TimeInDoubt | Sections => 19,
         }
     }
 

@@ -11,6 +11,15 @@ pub(crate) fn encoded_bytes(number: u64) -> usize {
     (number | 1).ilog2() as usize / 7 + 1
 }
 
+/// Appends a length to `out`.
+pub(crate) fn put(out: &mut Vec<u8>, mut length: usize) {
+    while length >= 0x80 {
+        out.push(length as u8 | 0x80);
+        length >>= 7;
+    }
+    out.push(length as u8);
+}
+
 /// Writes to the end of a vector, into space that was allocated in advance.
 pub(crate) struct VarintWriter<'a> {
     /// The space that is still free.

@@ -4,7 +4,7 @@
 //! ```text
 //! entry      head, [extras], [hash], then the owner's name, the key, the user and the memo, then
 //!            [length u8 and reference], [reversed stamp or key of a post],
-//!            [length u8 and request key], and the transfers
+//!            [length u8 and request key], [length u16 and section], and the transfers
 //! transfer   [index u16], the lengths of both names u8, the amount as a varint, then
 //!            the names of sender and receiver
 //! ```
@@ -14,6 +14,9 @@
 //! *list*, a request of several transfers, stores the index of each transfer and the hash of the
 //! whole request. It needs them because below level 6 a shard gets only the transfers that concern
 //! it.
+//!
+//! The [section](crate::ledger::section) has all optional fields that are newer than the request
+//! key. It exists from level 9 on.
 
 use std::mem::offset_of;
 
@@ -26,9 +29,10 @@ use crate::base::hash::sha256;
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, ShardId, Transfer};
 use crate::base::varint::{self, VarintWriter};
 use crate::ledger::reversal::is_reversal_key;
+use crate::ledger::section::{Section, Tag};
 use crate::ledger::{
-    Account, Amount, Date, Direction, Entry, EntryKind, Kind, Labels, Limit, Link, NamedTransfer, Request,
-    Stamp, is_world,
+    Account, Amount, Date, Direction, Entry, EntryKind, Kind, Labels, Limit, Link, NamedTransfer, Pairs,
+    Request, Stamp, is_world,
 };
 
 /// The fixed-size beginning of an entry. The `*_bytes` fields are the lengths of the texts.
@@ -70,7 +74,9 @@ const HAS_LINK: u16 = 0x4000;
 const IS_REPLAYED: u16 = 0x2000;
 /// Used from level 8 on.
 const HAS_REQUEST_KEY: u16 = 0x1000;
-const LABEL_FLAGS: u16 = HAS_REFERENCE | HAS_LINK | HAS_REQUEST_KEY;
+/// Used from level 9 on.
+const HAS_SECTION: u16 = 0x0800;
+const LABEL_FLAGS: u16 = HAS_REFERENCE | HAS_LINK | HAS_REQUEST_KEY | HAS_SECTION;
 const MEMO_FLAGS: u16 = LABEL_FLAGS | IS_REPLAYED;
 const MAX_LABEL_BYTES: usize =
     1 + Request::MAX_REFERENCE_BYTES + size_of::<StampRecord>() + 1 + MAX_KEY_BYTES;
@@ -83,9 +89,9 @@ const MAX_TRANSFER_HEAD_BYTES: usize = size_of::<U16>() + 2 + varint::MAX_BYTES;
 /// The maximum length of a user's name in an entry.
 const MAX_USER_BYTES: usize = 64;
 
-/// An upper bound for the size of an entry with a single transfer. It determines how a snapshot is
-/// divided into parts, so it must never change. It leaves enough space for labels, because such an
-/// entry needs neither a hash nor its owner's name.
+/// An upper bound for the size of an entry with a single transfer and without a section. It
+/// determines how a snapshot is divided into parts, so it must never change. It leaves enough space
+/// for the other labels, because such an entry needs neither a hash nor its owner's name.
 pub(crate) const MAX_SINGLE_ENTRY_BYTES: usize = MAX_HEAD_BYTES
     + MAX_TRANSFER_HEAD_BYTES
     + 3 * Account::MAX_BYTES
@@ -105,6 +111,7 @@ fn encode_kind(kind: Kind) -> (u8, u64) {
         Kind::Freeze(direction) => (8, direction as u64),
         Kind::Unfreeze => (9, 0),
         Kind::Close => (10, 0),
+        Kind::Metadata => (11, 0),
     }
 }
 
@@ -121,6 +128,7 @@ fn decode_kind(code: u8, argument: u64) -> Option<Kind> {
         (8, direction) => Kind::Freeze(*Direction::ALL.get(usize::try_from(direction).ok()?)?),
         (9, 0) => Kind::Unfreeze,
         (10, 0) => Kind::Close,
+        (11, 0) => Kind::Metadata,
         _ => return None,
     })
 }
@@ -145,6 +153,8 @@ pub struct LedgerEntry<'a> {
     /// The key that the client has chosen, if `key` is not its choice (L10). It is empty if there
     /// is none.
     pub request_key: &'a [u8],
+    /// The size of the section, which directly precedes the transfers.
+    section_bytes: u16,
     pub date: Option<Date>,
     /// The hash of the whole request, if the request is a list of several transfers.
     list_hash: Option<&'a U128>,
@@ -186,10 +196,11 @@ impl<'a> LedgerEntry<'a> {
         let key = text(head.key_bytes.into())?;
         let user = text(head.user_bytes.into())?;
         let memo = text(extras.memo_bytes.get() & !MEMO_FLAGS)?;
-        let (reference, link, request_key) = match extras.memo_bytes.get() & LABEL_FLAGS {
-            0 => Default::default(),
-            flags => take_labels(rest, flags)?,
-        };
+        let StoredLabels { reference, link, request_key, section_bytes } =
+            match extras.memo_bytes.get() & LABEL_FLAGS {
+                0 => Default::default(),
+                flags => take_labels(rest, flags)?,
+            };
         let transfers = *rest;
         if account.is_empty() && list_hash.is_none() {
             account = take_transfer(rest, false)?.owner();
@@ -211,6 +222,7 @@ impl<'a> LedgerEntry<'a> {
             reference,
             link,
             request_key,
+            section_bytes,
             date,
             list_hash,
             transfers,
@@ -242,17 +254,71 @@ impl<'a> LedgerEntry<'a> {
         self.link.map(|stored| Link::from_stored(stored.get()))
     }
 
-    /// Whether the entry has a reference, a link or a request key, which need at least
+    /// Whether the entry has a reference, a link, a request key or a section, which need at least
     /// [`Feature::Labels`].
     #[inline]
     pub(crate) fn has_labels(&self) -> bool {
-        !self.reference.is_empty() || self.link.is_some() || !self.request_key.is_empty()
+        !self.reference.is_empty()
+            || self.link.is_some()
+            || !self.request_key.is_empty()
+            || self.has_section()
+    }
+
+    #[inline]
+    pub(crate) fn has_section(&self) -> bool {
+        self.section_bytes > 0
+    }
+
+    #[inline]
+    pub(crate) fn section(&self) -> Section<'a> {
+        let end = self.bytes.len() - self.transfers.len();
+        Section(&self.bytes[end - usize::from(self.section_bytes)..end])
+    }
+
+    /// The size of the section with its length.
+    #[inline]
+    fn framed_section_bytes(&self) -> usize {
+        flag_if(self.has_section(), size_of::<U16>() + usize::from(self.section_bytes))
+    }
+
+    /// Returns a copy of the encoded entry with another section, which may be empty.
+    pub(crate) fn with_section(&self, section: &[u8]) -> Vec<u8> {
+        let mut out =
+            self.bytes[..self.bytes.len() - self.transfers.len() - self.framed_section_bytes()].to_vec();
+        put_section(&mut out, section);
+        out.extend_from_slice(self.transfers);
+        set_length(&mut out);
+
+        assert!(self.has_section(), "only an entry with a section has the flags for another one");
+        let (extras, _) =
+            Extras::mut_from_prefix(&mut out[size_of::<EntryHeader>()..]).expect("it has a section");
+        extras
+            .memo_bytes
+            .set(extras.memo_bytes.get() & !HAS_SECTION | flag_if(!section.is_empty(), HAS_SECTION));
+        out
+    }
+
+    #[inline]
+    pub(crate) fn metadata(&self) -> Pairs<'a> {
+        Pairs(self.section().get(Tag::Metadata))
+    }
+
+    /// For an edit in the journal: the metadata that its account had before.
+    pub(crate) fn earlier_metadata(&self) -> Pairs<'a> {
+        Pairs(self.section().get(Tag::EarlierMetadata))
+    }
+
+    /// Whether the rules of `level` know everything in the entry (L13).
+    pub(crate) fn is_known_at(&self, level: u32) -> bool {
+        self.feature().is_in(level) && self.section().is_known_at(level)
     }
 
     /// The newest feature that a shard needs in order to decode the entry.
     #[inline]
     pub(crate) fn feature(&self) -> Feature {
-        if !self.request_key.is_empty() {
+        if self.has_section() {
+            self.section().feature().unwrap_or(Feature::Metadata)
+        } else if !self.request_key.is_empty() {
             Feature::RequestKeys
         } else if self.is_replayed {
             Feature::Replays
@@ -263,15 +329,19 @@ impl<'a> LedgerEntry<'a> {
         }
     }
 
-    /// Returns the labels, or `None` if a text is not valid UTF-8.
+    /// Returns the labels of the request, or `None` if they are malformed.
     #[inline]
     pub(crate) fn labels(&self) -> Option<Labels> {
         if !self.has_labels() {
             return Some(Labels::default());
         }
-        let mut labels = Labels::new(str::from_utf8(self.reference).ok()?, self.link());
-        if !self.request_key.is_empty() {
-            labels.set_request_key(str::from_utf8(self.request_key).ok()?);
+
+        let section = Some(self.section()).filter(|section| section.is_well_formed())?;
+        let later = section.after(Tag::LAST_WITH_OWN_FORM);
+        let reference = str::from_utf8(self.reference).ok()?;
+        let mut labels = Labels::join(reference, self.link(), str::from_utf8(self.request_key).ok()?, later);
+        if self.kind == Kind::Metadata {
+            labels.set(Tag::EarlierMetadata, &[]);
         }
         Some(labels)
     }
@@ -288,10 +358,10 @@ impl<'a> LedgerEntry<'a> {
     }
 
     /// Returns the hash by which a retry is recognised. It covers the transfers of all shards, but
-    /// not the key or the texts.
+    /// not the key or the texts. An edit of metadata consists of its pairs.
     pub(crate) fn request_hash(&self) -> u128 {
-        self.list_hash
-            .map_or_else(|| hash_request(self.kind, self.is_forced, self.transfers), |hash| hash.get())
+        let contents = if self.kind == Kind::Metadata { self.metadata().0 } else { self.transfers };
+        self.list_hash.map_or_else(|| hash_request(self.kind, self.is_forced, contents), |hash| hash.get())
     }
 
     /// Whether the request is a single transfer that is not forced.
@@ -356,6 +426,18 @@ impl<'a> LedgerEntry<'a> {
         })
     }
 
+    /// Like [`LedgerEntry::is_valid`], for the entry of an event, to which its shard may have added
+    /// a field.
+    pub(crate) fn is_valid_in_event(&self) -> bool {
+        if self.kind != Kind::Metadata || !self.has_section() {
+            return self.is_valid();
+        }
+
+        let request = self.with_section(&self.section().with(Tag::EarlierMetadata, &[]));
+        self.earlier_metadata().is_valid()
+            && LedgerEntry::decode(&request).is_some_and(|entry| entry.is_valid())
+    }
+
     /// Returns `None` unless the transfers are valid, in order, and as many as the kind allows.
     #[inline]
     fn check_transfers(&self) -> Option<CheckedTransfers> {
@@ -387,13 +469,27 @@ impl<'a> LedgerEntry<'a> {
     #[inline]
     fn has_valid_labels(&self) -> bool {
         if !self.has_labels() {
-            return true;
+            return self.kind != Kind::Metadata;
         }
 
         is_text(self.reference, Request::MAX_REFERENCE_BYTES)
             && is_text(self.request_key, MAX_KEY_BYTES)
             && (self.request_key.is_empty() || self.kind.allows_request_key(self.request_key == self.key))
-            && (self.kind.max_transfers() > 1 || self.bytes.len() <= MAX_SINGLE_ENTRY_BYTES)
+            && (self.kind.max_transfers() > 1
+                || self.bytes.len() - self.framed_section_bytes() <= MAX_SINGLE_ENTRY_BYTES)
+            && self.has_valid_section()
+    }
+
+    /// Whether a request can have each field of the section.
+    pub(crate) fn has_valid_section(&self) -> bool {
+        let is_edit = self.kind == Kind::Metadata;
+        let is_valid = |(number, bytes)| match Tag::of(number) {
+            Some(Tag::Metadata) => Pairs(bytes).is_valid() && (is_edit || !Pairs(bytes).has_removals()),
+            Some(Tag::Reference | Tag::Link | Tag::RequestKey | Tag::EarlierMetadata) | None => false,
+        };
+
+        let section = self.section();
+        section.is_well_formed() && section.fields().all(is_valid) && !(is_edit && self.metadata().is_empty())
     }
 
     /// A single transfer determines its owner (L5). Any other request may name any account but
@@ -422,6 +518,7 @@ impl<'a> LedgerEntry<'a> {
             + self.key.len()
             + self.memo.len()
             + flag_if(!self.reference.is_empty(), 1 + self.reference.len())
+            + self.framed_section_bytes()
             + 2
             + varint::encoded_bytes(transfer.amount)
             + transfer.from.len()
@@ -484,15 +581,38 @@ fn is_text(text: &[u8], max: usize) -> bool {
     text.is_empty() || text.len() <= max && (text.is_ascii() || str::from_utf8(text).is_ok())
 }
 
-/// Takes the reference, the link and the request key.
-fn take_labels<'a>(rest: &mut &'a [u8], flags: u16) -> Option<(&'a [u8], Option<&'a StampRecord>, &'a [u8])> {
+/// The labels of an entry, decoded in place.
+#[derive(Default)]
+struct StoredLabels<'a> {
+    reference: &'a [u8],
+    link: Option<&'a StampRecord>,
+    request_key: &'a [u8],
+    section_bytes: u16,
+}
+
+fn take_labels<'a>(rest: &mut &'a [u8], flags: u16) -> Option<StoredLabels<'a>> {
     let take_text = |rest: &mut &'a [u8], flag: u16| {
         let length = if flags & flag == 0 { 0 } else { *take::<u8>(rest).filter(|length| **length > 0)? };
         rest.split_off(..length.into())
     };
     let reference = take_text(rest, HAS_REFERENCE)?;
     let link = if flags & HAS_LINK == 0 { None } else { Some(take(rest)?) };
-    Some((reference, link, take_text(rest, HAS_REQUEST_KEY)?))
+    let request_key = take_text(rest, HAS_REQUEST_KEY)?;
+
+    let mut section_bytes = 0;
+    if flags & HAS_SECTION != 0 {
+        section_bytes = take::<U16>(rest).map(|length| length.get()).filter(|length| *length > 0)?;
+        rest.split_off(..section_bytes.into())?;
+    }
+    Some(StoredLabels { reference, link, request_key, section_bytes })
+}
+
+fn put_section(out: &mut Vec<u8>, section: &[u8]) {
+    if !section.is_empty() {
+        let length = u16::try_from(section.len()).expect("the request was checked");
+        out.extend_from_slice(&length.to_le_bytes());
+        out.extend_from_slice(section);
+    }
 }
 
 fn put_label(out: &mut Vec<u8>, text: &str) {
@@ -594,7 +714,8 @@ pub(crate) fn set_dry_run(entry: &mut [u8]) {
 pub(crate) fn entry_bytes(request: &Request, user: &str) -> usize {
     let texts = request.account.as_bytes().len() + request.key.as_ref().map_or(0, |key| key.len());
     let transfers = request.transfers.len() * MAX_TRANSFER_HEAD_BYTES + request.names_bytes();
-    let labels = if request.labels.is_empty() { 0 } else { MAX_LABEL_BYTES };
+    let labels =
+        if request.labels.is_empty() { 0 } else { MAX_LABEL_BYTES + request.labels.section().0.len() };
     MAX_HEAD_BYTES + texts + user.len() + request.memo.len() + labels + transfers
 }
 
@@ -624,9 +745,11 @@ pub fn put_entry(
     let reference = request.labels.reference();
     let link = request.labels.link().map(Link::to_stored);
     let request_key = request.labels.request_key();
+    let Section(section) = request.labels.later_fields();
     let label_flags = flag_if(!reference.is_empty(), HAS_REFERENCE)
         | flag_if(link.is_some(), HAS_LINK)
-        | flag_if(!request_key.is_empty(), HAS_REQUEST_KEY);
+        | flag_if(!request_key.is_empty(), HAS_REQUEST_KEY)
+        | flag_if(!section.is_empty(), HAS_SECTION);
     let replay_flag = flag_if(request.is_replayed, IS_REPLAYED);
     let extras = Extras {
         memo_bytes: U16::new(memo_bytes as u16 | label_flags | replay_flag),
@@ -660,6 +783,7 @@ pub fn put_entry(
         out.extend_from_slice(StampRecord::from(stamp).as_bytes());
     }
     put_label(out, request_key);
+    put_section(out, section);
     for (index, transfer) in transfers {
         if !is_list || is_included(transfer) {
             EntryTransfer::of(index, transfer).put(out, is_list);

@@ -292,6 +292,7 @@ impl From<Cause> for Code {
             Cause::NotEmpty => Code::NotEmpty,
             Cause::Insufficient => Code::Insufficient,
             Cause::Overflow => Code::Overflow,
+            Cause::MetadataFull => Code::Invalid,
         }
     }
 }

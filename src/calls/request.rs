@@ -30,7 +30,7 @@ pub struct EncodedRequest {
 struct EntrySummary {
     offset: u16,
     pays: bool,
-    names_bytes: u32,
+    text_bytes: u32,
 }
 
 impl EncodedRequest {
@@ -38,11 +38,8 @@ impl EncodedRequest {
     pub fn new(request: &Request) -> EncodedRequest {
         let mut bytes = Vec::with_capacity(entry_bytes(request, ""));
         put_entry(&mut bytes, request, "", |_| true);
-        let summary = EntrySummary {
-            offset: 0,
-            pays: request.kind().pays(),
-            names_bytes: request.names_bytes() as u32,
-        };
+        let summary =
+            EntrySummary { offset: 0, pays: request.kind().pays(), text_bytes: text_bytes(request) as u32 };
         EncodedRequest { pack: Value(bytes.into()), summary }
     }
 
@@ -77,11 +74,17 @@ impl EncodedRequest {
         self.summary.pays
     }
 
-    /// The size of all names in the transfers.
+    /// The size of the parts that can make a request large: the names in its transfers, and its
+    /// section.
     #[inline]
-    pub(crate) fn names_bytes(&self) -> usize {
-        self.summary.names_bytes as usize
+    pub(crate) fn text_bytes(&self) -> usize {
+        self.summary.text_bytes as usize
     }
+}
+
+#[inline]
+fn text_bytes(request: &Request) -> usize {
+    request.names_bytes() + request.labels.later_fields().0.len()
 }
 
 impl From<Request> for EncodedRequest {
@@ -123,7 +126,7 @@ impl RequestPacker {
     /// Adds a request that has passed [`Request::check`].
     #[inline]
     pub(crate) fn push(&mut self, request: &Request) {
-        self.begin_entry(entry_bytes(request, ""), request.kind().pays(), request.names_bytes());
+        self.begin_entry(entry_bytes(request, ""), request.kind().pays(), text_bytes(request));
         put_entry(&mut self.pack, request, "", |_| true);
     }
 
@@ -135,12 +138,13 @@ impl RequestPacker {
     #[inline]
     pub(crate) fn push_untrusted(&mut self, entry: &LedgerEntry<'_>) -> Option<bool> {
         if let Some(transfer) = entry.checked_single_transfer() {
-            self.begin_entry(entry.bytes.len(), entry.kind.pays(), transfer.from.len() + transfer.to.len());
+            let text_bytes = transfer.from.len() + transfer.to.len() + entry.section().0.len();
+            self.begin_entry(entry.bytes.len(), entry.kind.pays(), text_bytes);
             self.pack.extend_from_slice(entry.bytes);
             return Some(true);
         }
         let request = entry.read_request()?;
-        let is_valid = request.check().is_ok();
+        let is_valid = entry.has_valid_section() && request.check().is_ok();
         if is_valid {
             self.push(&request);
         }
@@ -148,7 +152,7 @@ impl RequestPacker {
     }
 
     #[inline]
-    fn begin_entry(&mut self, max_bytes: usize, pays: bool, names_bytes: usize) {
+    fn begin_entry(&mut self, max_bytes: usize, pays: bool, text_bytes: usize) {
         if self.pack.len() + max_bytes > PACK_BYTES {
             self.end_pack();
         }
@@ -156,7 +160,7 @@ impl RequestPacker {
         self.summaries.push(EntrySummary {
             offset: self.pack.len() as u16,
             pays,
-            names_bytes: names_bytes as u32,
+            text_bytes: text_bytes as u32,
         });
     }
 

@@ -64,8 +64,8 @@ impl Bank {
         merged
     }
 
-    /// Returns the balance, limit and state of a named account. The read is linearizable, except
-    /// for `world`, whose parts in the shards are read one by one.
+    /// Returns the balance, limit, state and metadata of a named account. The read is
+    /// linearizable, except for `world`, whose parts in the shards are read one by one.
     ///
     /// # Errors
     ///

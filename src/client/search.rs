@@ -6,8 +6,8 @@ use crate::client::{Bank, Error};
 use crate::ledger::read::Read;
 use crate::ledger::reversal::{Irreversible, Reversal};
 use crate::ledger::{
-    AccountCursor, Books, Entry, Filter, HoldCursor, Invalid, Listed, ListedAccount, Query, Reading, Request,
-    Selection, Stamp, Subject,
+    AccountCursor, Books, Entry, Filter, HoldCursor, Invalid, Listed, ListedAccount, Metadata, Query,
+    Reading, Request, Selection, Stamp, Subject,
 };
 
 impl Bank {
@@ -83,7 +83,23 @@ impl Bank {
     /// [`Error::Invalid`] if the length of `reference` is invalid, and otherwise the same as for
     /// [`Bank::journal`].
     pub fn find(&self, reference: &str, selection: Selection) -> Result<Vec<Entry>, Error> {
-        Ok(self.all_pages(checked(Subject::Reference { text: reference.into(), selection })?)?.entries)
+        Ok(self.all_pages(checked(Subject::reference(reference, selection))?)?.entries)
+    }
+
+    /// Like [`Bank::find`], for the entries whose [metadata](Request::metadata) has all of `pairs`.
+    /// [`AccountCursor::metadata`] finds accounts.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if `pairs` is empty or exceeds a limit, and otherwise the same as for
+    /// [`Bank::journal`].
+    pub fn search(&self, pairs: &Metadata, selection: Selection) -> Result<Vec<Entry>, Error> {
+        if pairs.is_empty() {
+            return Err(Invalid::Syntax("a search needs at least one pair of metadata".into()).into());
+        }
+
+        let subject = Subject::Entries { reference: String::new(), pairs: pairs.clone(), selection };
+        Ok(self.all_pages(checked(subject)?)?.entries)
     }
 
     /// Returns the entry with this stamp, limited to the parts that the user may see.

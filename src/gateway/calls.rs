@@ -166,7 +166,8 @@ impl Gateway {
             login.redact(&mut outcome);
         }
         let obstacle = self.obstacle(now, op, &outcome);
-        let result = CallResult::done(known_to_program(conns, token, outcome), obstacle);
+        let result = CallResult::done(known_to_program(conns, token, outcome), obstacle)
+            .for_peer(conns.supports(token, WireFeature::Sections));
         conns.answer_call(token, CallAnswer { call: CallId::Op(tag), result });
     }
 }

@@ -78,12 +78,14 @@ const MAX_NAMES_BYTES: usize = 64 * 1024 * 1024;
 /// An operation whose account names take at most this many bytes is small.
 const SMALL_NAMES_BYTES: usize = 1024;
 
-/// Returns the size in bytes of the account names or account numbers in an operation.
+/// Returns the size in bytes of the account names or account numbers in an operation, and of its
+/// metadata.
 fn names_bytes(op: &Op) -> usize {
     match op {
-        Op::Ledger { request, .. } => request.names_bytes(),
+        Op::Ledger { request, .. } => request.text_bytes(),
         Op::Query(query) => {
-            query.accounts().unwrap_or_default().iter().map(|account| account.as_bytes().len()).sum()
+            let names = query.accounts().unwrap_or_default().iter().map(|account| account.as_bytes().len());
+            names.sum::<usize>() + query.pairs().0.len()
         }
         op => size_of_val(op.transfers()),
     }

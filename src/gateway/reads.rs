@@ -474,7 +474,7 @@ impl Gateway {
                 };
             }
             Reading::List(list) => match read.collect(list) {
-                Some(page) => reading::list(&page),
+                Some(page) => reading::list(&page, read.is_with_metadata),
                 None => return self.due_reads.push(token),
             },
             Reading::Balances(all) => reading::balances(read.query().accounts().unwrap_or(&[]), &all),

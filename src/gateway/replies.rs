@@ -26,7 +26,7 @@ pub(super) fn of_success(op: &Op, form: ReplyShape, success: Success) -> Result<
 fn of_read(form: ReplyShape, fetched: ReadResult) -> Result<Reply, Failure> {
     Ok(match fetched {
         ReadResult::Account(info) if form == ReplyShape::Array => {
-            let texts = info.fields().into_iter().flat_map(|(name, value)| [name.into(), value]);
+            let texts = info.fields().flat_map(|(name, value)| [name.into(), value]);
             Reply::Array(texts.map(bulk).collect())
         }
         // The balance of the account `world` may be too large for a RESP integer.

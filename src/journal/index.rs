@@ -1,4 +1,4 @@
-//! The index of a journal, by idempotency key, by account, by reference and by time.
+//! The index of a journal, by idempotency key, by account, by reference, by metadata and by time.
 //!
 //! Each sealed file of the journal gets a [`SortedRun`], and eight runs of one tier are merged into
 //! one run of the next tier. The runs cover the journal from its beginning without a gap. They are

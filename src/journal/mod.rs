@@ -47,6 +47,7 @@ mod files;
 mod index;
 mod keeper;
 mod lookup;
+mod metadata;
 mod name_order;
 mod order;
 mod ownership;

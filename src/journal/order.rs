@@ -16,8 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::recent_index::RecentIndex;
 use super::run::{self, FilterProbe, Neighbours, PageCache};
 use super::view::{EventSource, JournalView, ReadFailure};
-use crate::bank::named::{EventLine, IndexRecord, JournalEvent, LATE_NANOS, Topic, index_hash};
-use crate::ledger::{Entry, EntryKind, Page, Scope, Selection, Stamp, reversal};
+use crate::bank::named::{
+    EventLine, IndexRecord, JournalEvent, LATE_NANOS, Topic, index_hash, pair_hash, reference_hash,
+};
+use crate::ledger::{Entry, EntryKind, Page, Pairs, Scope, Selection, Stamp, reversal};
 use crate::wal::Disk;
 
 /// The number of events that [`OrderedReader::precedes_import`] searches for a payment.
@@ -30,29 +32,43 @@ pub(super) enum EventFilter<'a> {
     All,
     /// The events of the account with this position (its index in the shard) and this name.
     Account(u32, &'a [u8]),
-    /// The events with a reference, as far as `scope` lets a user see them.
-    Reference { hash: u64, text: &'a [u8], scope: &'a Scope },
+    Search(&'a EntrySearch<'a>),
+}
+
+/// Selects the events that have a reference and some pairs of metadata, as far as `scope` lets a
+/// user see them.
+pub(super) struct EntrySearch<'a> {
+    /// The reference and its hash, if the search names one.
+    reference: Option<(&'a [u8], u64)>,
+    pairs: Pairs<'a>,
+    scope: &'a Scope,
+    /// The index lists each of the events under all of these.
+    topics: Vec<Topic>,
+}
+
+impl<'a> EntrySearch<'a> {
+    pub(super) fn new(reference: &'a str, pairs: Pairs<'a>, scope: &'a Scope) -> EntrySearch<'a> {
+        let hash = reference_hash(reference.as_bytes());
+        let of_pairs = pairs.values().map(pair_hash).map(Topic::Pair);
+        let topics = hash.map(Topic::Reference).into_iter().chain(of_pairs).collect();
+        EntrySearch { reference: hash.map(|hash| (reference.as_bytes(), hash)), pairs, scope, topics }
+    }
+
+    fn matches(&self, event: &JournalEvent<'_>) -> bool {
+        let Some(entry) = &event.entry else { return false };
+        let has_reference =
+            |(text, hash)| entry.reference == text || event.details.held_reference == Some(hash);
+        self.reference.is_none_or(has_reference) && entry.metadata().includes(self.pairs)
+    }
 }
 
 impl EventFilter<'_> {
-    /// Returns the topic under which the index lists the events, or `None` for all events.
-    fn topic(self) -> Option<Topic> {
-        match self {
-            EventFilter::All => None,
-            EventFilter::Account(account, _) => Some(Topic::Account(account)),
-            EventFilter::Reference { hash, .. } => Some(Topic::Reference(hash)),
-        }
-    }
-
     fn matches(self, event: &JournalEvent<'_>, line: Option<EventLine>) -> bool {
         match self {
             // G9: the cut of a split is an event, but not an entry.
             EventFilter::All => event.cut().is_none(),
             EventFilter::Account(..) => line.is_some(),
-            EventFilter::Reference { hash, text, .. } => {
-                event.entry.is_some_and(|entry| entry.reference == text)
-                    || event.details.held_reference == Some(hash)
-            }
+            EventFilter::Search(search) => search.matches(event),
         }
     }
 
@@ -113,6 +129,35 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         self.last_between(IndexRecord::new(topic, 0), IndexRecord::new(topic, end), end)
     }
 
+    /// Returns the position of the first event at or after `from` that has all `topics`. Each topic
+    /// skips to its next event in turn, so the rarest one sets the pace.
+    fn next_with_all(&mut self, topics: &[Topic], mut from: u64) -> Result<Option<u64>, ReadFailure> {
+        let mut agreed = 0;
+        for topic in topics.iter().cycle() {
+            let Some(position) = self.next(*topic, from)? else { break };
+            agreed = if position == from { agreed + 1 } else { 1 };
+            from = position;
+            if agreed == topics.len() {
+                return Ok(Some(position));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Like [`Self::next_with_all`], for the last event before `end`.
+    fn previous_with_all(&mut self, topics: &[Topic], mut end: u64) -> Result<Option<u64>, ReadFailure> {
+        let mut agreed = 0;
+        for topic in topics.iter().cycle() {
+            let Some(position) = self.previous(*topic, end)? else { break };
+            agreed = if position + 1 == end { agreed + 1 } else { 1 };
+            end = position + 1;
+            if agreed == topics.len() {
+                return Ok(Some(position));
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns the event position in the last record of `low..high`. The caller guarantees that it
     /// is before `end`, so later runs are skipped.
     fn last_between(
@@ -169,10 +214,11 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
     ) -> Result<(), ReadFailure> {
         let mut is_late = false;
         loop {
-            let next = match filter.topic() {
+            let next = match filter {
                 _ if is_late => self.next(Topic::Late, from)?,
-                Some(topic) => self.next(topic, from)?,
-                None => (from < self.head).then_some(from),
+                EventFilter::Account(account, _) => self.next(Topic::Account(account), from)?,
+                EventFilter::Search(search) => self.next_with_all(&search.topics, from)?,
+                EventFilter::All => (from < self.head).then_some(from),
             };
             let Some(position) = next else { return Ok(()) };
             let event = self.source.event(position)?;
@@ -374,9 +420,10 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         })?;
         let mut end = if is_reversed { start } else { 0 };
         while end > 0 {
-            let previous = match filter.topic() {
-                Some(topic) => self.previous(topic, end)?,
-                None => Some(self.source.before(end)?),
+            let previous = match filter {
+                EventFilter::Account(account, _) => self.previous(Topic::Account(account), end)?,
+                EventFilter::Search(search) => self.previous_with_all(&search.topics, end)?,
+                EventFilter::All => Some(self.source.before(end)?),
             };
             let Some(position) = previous else { break };
             let event = self.source.event(position)?;
@@ -435,8 +482,8 @@ impl PageBuilder<'_> {
         }
         let only = if let EventFilter::Account(_, name) = self.filter { Some(name) } else { None };
         let entry = Entry { change: line.map(|line| line.change), ..event.to_entry(only)? };
-        let visible = if let EventFilter::Reference { scope, .. } = self.filter {
-            scope.view(entry)
+        let visible = if let EventFilter::Search(search) = self.filter {
+            search.scope.view(entry)
         } else {
             Some(entry)
         };

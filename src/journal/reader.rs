@@ -17,15 +17,16 @@ use crossbeam::channel::{Receiver, Select, Sender, bounded, unbounded};
 use super::cold::ColdForwarder;
 use super::keeper::{JournalOutput, KeeperJob};
 use super::lookup::{self, KeyLookup, LookupResult};
+use super::metadata::Holders;
 use super::name_order::NameOrder;
-use super::order::{EventFilter, OrderedReader, TimeMark};
+use super::order::{EntrySearch, EventFilter, OrderedReader, TimeMark};
 use super::ownership::Ownership;
 use super::recent_index::RecentIndex;
 use super::scans::Candidates;
 use super::view::{EventSource, JournalView, OpenFiles, ReadFailure};
 use super::{MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS, excerpt, scans};
 use crate::bank::command::{KeyFinding, LedgerEntry};
-use crate::bank::named::{Topic, index_hash, reference_hash, usage_index_hash};
+use crate::bank::named::{Topic, index_hash, usage_index_hash};
 use crate::base::types::ShardId;
 use crate::coordinator::message::{QueryRoundAnswer, ServerRefusal, ShardResponse};
 use crate::ledger::cost::QueryCost;
@@ -481,6 +482,13 @@ fn search<D: Disk>(
         Subject::Accounts { cursor, count } => {
             let first = cursor.next.item.unwrap_or(0).try_into().unwrap_or(u32::MAX);
             let selects = |name: &Account| cursor.filter.selects(name) && scope.covers(name);
+            let holders;
+            let mut candidates = candidates;
+            if !cursor.pairs.is_empty() && !candidates.are_few() {
+                let start = journal.start_of(task.at.nanos())?;
+                holders = Holders::find(journal, &task.metadata, cursor.pairs.pairs(), start, progress)?;
+                candidates = Candidates::Holders(&holders);
+            }
             Reading::List(scans::accounts(journal, task, shard, first, *count, candidates, selects)?)
         }
         Subject::Holds { cursor, count } => {
@@ -495,13 +503,10 @@ fn search<D: Disk>(
             let selects = |name: &Account| filter.selects(name) && !name.is_world() && scope.covers(name);
             Reading::Books(scans::add_up(journal, task, shard, progress, candidates, selects)?)
         }
-        Subject::Reference { text, selection } => {
-            let hash = reference_hash(text.as_bytes()).unwrap_or_default();
-            Reading::Page(journal.page(
-                EventFilter::Reference { hash, text: text.as_bytes(), scope },
-                Ownership::of(task, shard).narrow(*selection),
-                task.at,
-            )?)
+        Subject::Entries { reference, pairs, selection } => {
+            let search = EntrySearch::new(reference, pairs.pairs(), scope);
+            let selection = Ownership::of(task, shard).narrow(*selection);
+            Reading::Page(journal.page(EventFilter::Search(&search), selection, task.at)?)
         }
         Subject::HeldTexts(keys) => Reading::Page(held_texts(journal, keys, task.at)?),
         // The coordinator applies the user's scope, once it has the transfers of all shards.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::metadata::{Holders, metadata_at};
 use super::order::OrderedReader;
 use super::ownership::Ownership;
 use super::view::ReadFailure;
@@ -9,7 +10,7 @@ use crate::bank::named::{AccountRow, AccountRows, Topic};
 use crate::base::hash::DenseMap;
 use crate::base::types::ShardId;
 use crate::ledger::{
-    Account, Bookmark, Books, Limit, List, ListedAccount, Page, Scope, Stamp, State, Totals,
+    Account, Bookmark, Books, Labels, Limit, List, ListedAccount, Page, Scope, Stamp, State, Totals,
 };
 use crate::shard::JournalReadTask;
 use crate::wal::Disk;
@@ -25,9 +26,16 @@ pub(super) enum Candidates<'a> {
     All,
     /// The positions that the [index of names](super::name_order) has found, in ascending order.
     Found(&'a [u32]),
+    /// The accounts that the index of metadata has found.
+    Holders(&'a Holders<'a>),
 }
 
 impl<'a> Candidates<'a> {
+    /// Whether looking at each of them costs no more than a page.
+    pub(super) fn are_few(self) -> bool {
+        matches!(self, Candidates::Found(positions) if positions.len() <= List::MAX_ITEMS)
+    }
+
     /// Returns the candidates from the position `first` on, each with its position.
     fn iter_from(
         self,
@@ -39,6 +47,9 @@ impl<'a> Candidates<'a> {
             Candidates::Found(positions) => {
                 let rest = &positions[positions.partition_point(|position| *position < first)..];
                 Box::new(rest.iter().map(|position| (rows.get(*position), *position)))
+            }
+            Candidates::Holders(holders) => {
+                Box::new(holders.iter_from(first).map(|position| (rows.get(position), position)))
             }
         }
     }
@@ -105,7 +116,8 @@ pub(super) fn add_up<D: Disk>(
 }
 
 /// Lists at most `count` of the accounts that `selects` accepts, from the index `first` on, as they
-/// were at the stamp of the query. Closed accounts are included, and `world` is not.
+/// were at the stamp of the query, and as many as fit into one message. They have the metadata that
+/// the query names. Closed accounts are included, and `world` is not.
 pub(super) fn accounts<D: Disk>(
     journal: &mut OrderedReader<'_, D>,
     task: &JournalReadTask,
@@ -119,15 +131,28 @@ pub(super) fn accounts<D: Disk>(
     let at = task.at;
     let start = journal.start_of(task.at.nanos())?;
     let opened = candidates.iter_from(&task.rows, first).take_while(|(row, _)| owned.had_been_opened(row));
-    let mut rows =
+    let rows =
         opened.filter(|(row, _)| selects(&row.name) && owned.includes(&row.name) && !row.name.is_world());
+
     let mut list = List::empty(at);
-    for (row, position) in rows.by_ref().take(count.min(List::MAX_ITEMS)) {
+    let mut bytes = 0;
+    for (row, position) in rows {
+        let metadata = metadata_at(journal, &task.metadata, position, at, start)?;
+        if !metadata.pairs().includes(task.query.pairs()) {
+            continue;
+        }
+        if list.accounts.len() == count.min(List::MAX_ITEMS) || bytes >= Page::MAX_BYTES {
+            list.next = Some(Bookmark { shard, item: Some(position.into()) });
+            break;
+        }
+
         let (limit, state) = terms(journal, position, at, start)?;
         let balance = journal.balance(position, at, start)?;
-        list.accounts.push(ListedAccount { account: row.name.clone(), balance, limit, state });
+        let labels = Labels::of_metadata(metadata.pairs());
+        let account = ListedAccount { account: row.name.clone(), balance, limit, state, labels };
+        bytes += account.bytes();
+        list.accounts.push(account);
     }
-    list.next = rows.next().map(|(_, position)| Bookmark { shard, item: Some(position.into()) });
     Ok(list)
 }
 

@@ -11,7 +11,7 @@ use crate::base::glob;
 use crate::base::hash::crc32c;
 use crate::base::types::{ShardId, named_enum};
 use crate::ledger::invalid::excerpt;
-use crate::ledger::{Invalid, Limit, Stamp};
+use crate::ledger::{Invalid, Labels, Limit, Metadata, Stamp};
 
 /// The name, without its currency, of the accounts through which money enters and leaves the bank.
 const WORLD: &str = "world";
@@ -260,6 +260,8 @@ impl State {
 }
 
 /// An account at one point in time. Amounts are in minor units.
+///
+/// The form that serde gives it is frozen, and lacks the [metadata](AccountInfo::metadata).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AccountInfo {
@@ -270,28 +272,50 @@ pub struct AccountInfo {
     pub state: State,
     /// The stamp at which the account was opened. It is [`Stamp::ZERO`] for `world`.
     pub opened: Stamp,
+    #[serde(skip)]
+    pub(crate) labels: Labels,
 }
 
 impl AccountInfo {
     /// `world` before any money has passed through it.
-    pub(crate) const WORLD: AccountInfo =
-        AccountInfo { balance: 0, reserved: 0, limit: Limit::NONE, state: State::Open, opened: Stamp::ZERO };
+    pub(crate) fn world() -> AccountInfo {
+        AccountInfo {
+            balance: 0,
+            reserved: 0,
+            limit: Limit::NONE,
+            state: State::Open,
+            opened: Stamp::ZERO,
+            labels: Labels::default(),
+        }
+    }
+
+    pub fn metadata(&self) -> Metadata {
+        self.labels.metadata().into()
+    }
 
     /// The balance without reserved money. A debit may take this amount plus the overdraft limit.
     pub fn available(&self) -> i128 {
         self.balance - self.reserved
     }
 
-    /// The names and values that `ACCOUNT` shows.
-    pub(crate) fn fields(&self) -> [(&'static str, String); 6] {
-        [
+    /// The names and values that `ACCOUNT` shows. The metadata is JSON.
+    pub(crate) fn fields(&self) -> impl Iterator<Item = (&'static str, String)> + use<> {
+        let metadata = self.labels.metadata_text().map(|text| ("metadata", text));
+        let fixed = [
             ("balance", self.balance.to_string()),
             ("reserved", self.reserved.to_string()),
             ("available", self.available().to_string()),
             ("limit", self.limit.to_string()),
             ("state", self.state.to_string()),
             ("opened", self.opened.to_string()),
-        ]
+        ];
+        fixed.into_iter().chain(metadata)
+    }
+
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        let mut object = self.fields().collect();
+        self.labels.add_to_json(&mut object);
+        object
     }
 }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::hash::crc32c::crc32c;
 use crate::base::types::ShardId;
 use crate::ledger::invalid::excerpt;
-use crate::ledger::{Account, Filter, Invalid, Stamp};
+use crate::ledger::{Account, Filter, Invalid, Metadata, Stamp};
 
 /// The position at which a list continues.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -33,18 +33,27 @@ impl Default for Bookmark {
 }
 
 /// A list of accounts, and how far it has been read. The default starts a list of all current
-/// accounts. Its text form is the cursor of `ACCOUNTS`.
+/// accounts. Its text form is the cursor of `ACCOUNTS`. Store a cursor in that form, because the
+/// one that serde gives it is frozen, and lacks the [metadata](AccountCursor::metadata).
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct AccountCursor {
     pub(crate) filter: Filter,
     pub(crate) next: Bookmark,
+    #[serde(skip)]
+    pub(crate) pairs: Metadata,
 }
 
 impl AccountCursor {
-    /// Parses the cursor `text`, and checks that `given` does not contradict it. Without a text,
-    /// starts a list with the filter `given`.
-    pub(crate) fn resume(text: Option<&str>, given: Filter) -> Result<AccountCursor, Invalid> {
-        let Some(text) = text else { return Ok(AccountCursor { filter: given, next: Bookmark::default() }) };
+    /// Parses the cursor `text`, and checks that neither the filter `given` nor `pairs` contradict
+    /// it. Without a text, starts a list with these.
+    pub(crate) fn resume(
+        text: Option<&str>,
+        given: Filter,
+        pairs: Metadata,
+    ) -> Result<AccountCursor, Invalid> {
+        let Some(text) = text else {
+            return Ok(AccountCursor { filter: given, next: Bookmark::default(), pairs });
+        };
         let cursor: AccountCursor = text.parse()?;
         check_same(
             "prefix",
@@ -53,6 +62,7 @@ impl AccountCursor {
         )?;
         check_same("currency", given.currency.as_ref(), cursor.filter.currency.as_ref())?;
         check_same("time", given.at, cursor.filter.at)?;
+        check_same("metadata", Some(&pairs).filter(|pairs| !pairs.is_empty()), Some(&cursor.pairs))?;
         Ok(cursor)
     }
 
@@ -68,6 +78,12 @@ impl AccountCursor {
     pub fn currency(mut self, currency: &str) -> AccountCursor {
         self.filter.currency = Some(currency.into());
         self
+    }
+
+    /// Lists only the accounts whose metadata has this pair, and those of earlier calls.
+    #[must_use]
+    pub fn metadata(self, name: &str, value: &str) -> AccountCursor {
+        AccountCursor { pairs: self.pairs.with(name, value), ..self }
     }
 
     /// Lists the accounts as they were at the stamp `at`.
@@ -109,7 +125,9 @@ impl HoldCursor {
 impl fmt::Display for AccountCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Filter { prefix, currency, at } = &self.filter;
-        f.write_str(&encode(self.next, &[&text(at), &text(currency), prefix]))
+        let pairs = (!self.pairs.is_empty()).then(|| self.pairs.to_string());
+        let fields = [text(at), text(currency), prefix.clone()].into_iter().chain(pairs);
+        f.write_str(&encode(self.next, &Vec::from_iter(fields)))
     }
 }
 
@@ -117,11 +135,15 @@ impl FromStr for AccountCursor {
     type Err = Invalid;
 
     fn from_str(cursor: &str) -> Result<AccountCursor, Invalid> {
-        let parsed = decode(cursor).and_then(|(next, [at, currency, prefix])| {
-            Some(AccountCursor {
-                filter: Filter { prefix, currency: optional(&currency)?, at: optional(&at)? },
-                next,
-            })
+        let parsed = decode(cursor).and_then(|(next, fields)| {
+            let ([at, currency, prefix], rest) = fields.split_first_chunk()?;
+            let pairs = match rest {
+                [] => Metadata::default(),
+                [pairs] => serde_json::from_str(pairs).ok()?,
+                _ => return None,
+            };
+            let filter = Filter { prefix: prefix.clone(), currency: optional(currency)?, at: optional(at)? };
+            Some(AccountCursor { filter, next, pairs })
         });
         parsed.ok_or_else(|| no_cursor(cursor, "accounts"))
     }
@@ -129,7 +151,7 @@ impl FromStr for AccountCursor {
 
 impl fmt::Display for HoldCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&encode(self.next, &[&text(&self.payer)]))
+        f.write_str(&encode(self.next, &[text(&self.payer)]))
     }
 }
 
@@ -137,8 +159,10 @@ impl FromStr for HoldCursor {
     type Err = Invalid;
 
     fn from_str(cursor: &str) -> Result<HoldCursor, Invalid> {
-        let parsed =
-            decode(cursor).and_then(|(next, [payer])| Some(HoldCursor { payer: optional(&payer)?, next }));
+        let parsed = decode(cursor).and_then(|(next, fields)| {
+            let [payer] = &fields[..] else { return None };
+            Some(HoldCursor { payer: optional(payer)?, next })
+        });
         parsed.ok_or_else(|| no_cursor(cursor, "holds"))
     }
 }
@@ -155,17 +179,17 @@ fn check_same<T: PartialEq>(keyword: &str, given: Option<T>, fixed: Option<T>) -
 
 /// Encodes a cursor with one field on each line. A checksum keeps a damaged cursor from silently
 /// skipping items.
-fn encode(next: Bookmark, filter: &[&str]) -> String {
+fn encode(next: Bookmark, filter: &[String]) -> String {
     let lines = format!("{}\n{}\n{}", next.shard.0, text(&next.item), filter.join("\n"));
     URL_SAFE_NO_PAD.encode([lines.as_bytes(), &crc32c(lines.as_bytes()).to_le_bytes()].concat())
 }
 
-fn decode<const FIELDS: usize>(cursor: &str) -> Option<(Bookmark, [String; FIELDS])> {
+fn decode(cursor: &str) -> Option<(Bookmark, Vec<String>)> {
     let bytes = URL_SAFE_NO_PAD.decode(cursor).ok()?;
     let (lines, _) = bytes.split_last_chunk().filter(|(lines, sum)| crc32c(lines).to_le_bytes() == **sum)?;
     let mut lines = str::from_utf8(lines).ok()?.split('\n');
     let next = Bookmark { shard: ShardId(lines.next()?.parse().ok()?), item: optional(lines.next()?)? };
-    Some((next, lines.map(String::from).collect::<Vec<_>>().try_into().ok()?))
+    Some((next, lines.map(String::from).collect()))
 }
 
 fn text(field: &Option<impl ToString>) -> String {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::named_enum;
-use crate::ledger::{Account, Vocabulary};
+use crate::ledger::{Account, Metadata, Vocabulary};
 
 named_enum! {
     /// Why the bank did nothing for a request. If several causes apply, the first in this order is
@@ -32,6 +32,8 @@ named_enum! {
         Insufficient = 9 => "insufficient-balance",
         /// The balance would not fit into 64 signed bits.
         Overflow = 10 => "overflow",
+        /// After the edit, the metadata of the account would exceed its limits.
+        MetadataFull = 11 => "metadata-full",
     }
 }
 
@@ -58,6 +60,7 @@ impl Cause {
             Cause::NotEmpty => "has a balance or reservations",
             Cause::Insufficient => "has too little available",
             Cause::Overflow => "would have a balance beyond 64 bits",
+            Cause::MetadataFull => "would have too much metadata",
         }
     }
 
@@ -76,6 +79,11 @@ impl Cause {
             Cause::NotReserved => "it never had one, or that was voided or has ended".into(),
             Cause::UnknownAccount => format!("check the spelling, or open it with {open}"),
             Cause::Exists => format!("{limit} changes that"),
+            Cause::MetadataFull => format!(
+                "an account has at most {} pairs, with {} bytes together; remove some names, or shorten their values",
+                Metadata::MAX_PAIRS,
+                Metadata::MAX_BYTES
+            ),
             Cause::NotEmpty => format!("end those with {void}, and bring the balance to 0 first"),
             Cause::Closed | Cause::Frozen | Cause::Insufficient | Cause::Overflow => {
                 let retry = self.retry_advice(words);

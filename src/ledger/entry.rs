@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::base::types::named_enum;
 use crate::ledger::labels::Annex;
-use crate::ledger::{Account, Date, Limit, NamedTransfer, Request, Stamp, State};
+use crate::ledger::{Account, Date, Limit, Metadata, NamedTransfer, Request, Stamp, State};
 
 named_enum! {
     /// The kinds of things that happen to named accounts.
@@ -27,6 +27,8 @@ named_enum! {
         Close => "close",
         /// The bank was restored from a backup, or recovered: see [`Entry::backup`].
         Restore => "restore",
+        /// The metadata of an account was edited. [`Entry::metadata`] has the changes.
+        Metadata => "metadata",
     }
 }
 
@@ -42,6 +44,8 @@ impl EntryKind {
 ///
 /// A *line* is an entry of one account's statement. It has only the transfers of that account, and
 /// its [`change`](Entry::change) and [`balance`](Entry::balance).
+///
+/// The form that serde gives it is frozen, and lacks the [metadata](Entry::metadata).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Entry {
@@ -63,7 +67,8 @@ pub struct Entry {
     pub(crate) annex: Annex,
     /// The expiry of the reservation that this entry makes, in nanoseconds since 1970.
     pub until: Option<u64>,
-    /// The new limit, if the entry opens an account or changes its limit.
+    /// The new limit, if the entry opens an account or changes its limit. An edit of metadata has
+    /// the limit that the account keeps.
     pub limit: Option<Limit>,
     /// The new state, if the entry freezes, unfreezes or closes an account.
     pub state: Option<State>,
@@ -130,13 +135,20 @@ impl Entry {
         self.annex.labels.request_key()
     }
 
+    /// The [metadata](Request::metadata) of the request. Posts, voids, expiries and reversals
+    /// inherit none.
+    pub fn metadata(&self) -> Metadata {
+        self.annex.labels.metadata().into()
+    }
+
     /// The stamp of the entry that this one [undoes](crate::client::Bank::reverse).
     pub fn reverses(&self) -> Option<Stamp> {
         self.annex.labels.reverses()
     }
 
     /// The names and texts of the fields that are not empty, as `XRANGE` and `STATEMENT` list them
-    /// after the stamp. The transfers are JSON, and `until` is a time in RFC 3339.
+    /// after the stamp. The transfers and the metadata are JSON, and `until` is a time in RFC
+    /// 3339.
     pub fn fields(&self) -> Vec<(&'static str, String)> {
         self.field_texts().map(|(name, text)| (name, text.into_owned())).collect()
     }
@@ -155,13 +167,14 @@ impl Entry {
             ("transfers", (!self.transfers.is_empty()).then(transfers).unwrap_or_default().into()),
             ("memo", self.memo.as_str().into()),
             ("ref", self.reference().into()),
+            ("metadata", text(self.annex.labels.metadata_text())),
             ("reverses", text(self.reverses())),
             ("date", text(self.date)),
             ("user", self.user.as_str().into()),
             ("forced", text(self.is_forced.then_some(true))),
             ("replayed", text(self.annex.is_replayed.then_some(true))),
             ("until", self.until.map(|nanos| Stamp::last_of(nanos).to_rfc3339()).unwrap_or_default().into()),
-            ("limit", text(self.limit)),
+            ("limit", text(self.limit.filter(|_| self.kind != EntryKind::Metadata))),
             ("state", text(self.state)),
             ("direction", text(self.annex.direction)),
             ("backup", text(self.backup)),
@@ -176,6 +189,7 @@ impl Entry {
         let times = [("stamp", self.stamp.to_string()), ("time", self.stamp.to_rfc3339())];
         let field = |(name, text): (&'static str, String)| match name {
             "transfers" => (name, self.transfers_as_json()),
+            "metadata" => (name, self.metadata().to_json()),
             "forced" | "replayed" => (name, true.into()),
             _ => (name, text.into()),
         };
@@ -204,7 +218,8 @@ impl Entry {
             _ if self.annex.labels.is_empty() => self.memo.len(),
             _ => self.memo.len() + Annex::label_bytes(self.reference().len()),
         };
-        FIELDS + account + self.key.len() + self.user.len() + texts + transfers + self.annex.flag_bytes()
+        let annex = self.annex.flag_bytes() + self.annex.labels.later_fields().0.len();
+        FIELDS + account + self.key.len() + self.user.len() + texts + transfers + annex
     }
 
     /// Copies the memo and the reference of `other`, each only if this entry has none.

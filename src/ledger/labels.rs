@@ -1,20 +1,18 @@
-//! The *labels* of a transaction: its reference, its request key (L10), and either the stamp of the
-//! entry that it reverses or its [`PostKey`].
+//! The *labels* of a transaction or an account: its optional fields, as one [`Section`]. A
+//! transaction may have a reference, a request key (L10), metadata, and either the stamp of the
+//! entry that it reverses or its [`PostKey`]. An account may have metadata.
 
-use smol_str::SmolStr;
+use std::fmt;
 
-use crate::ledger::{Direction, PostKey, Stamp};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Most transactions have no labels, so they are boxed and take one word.
-#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Labels(Option<Box<LabelFields>>);
+use crate::base::types::{ShardId, Value};
+use crate::ledger::section::{Section, Tag, field_bytes, put_field};
+use crate::ledger::{Direction, Metadata, Pairs, PostKey, Stamp};
 
-#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-struct LabelFields {
-    reference: SmolStr,
-    link: Option<Link>,
-    request_key: SmolStr,
-}
+/// A well-formed section. Most transactions have an empty one, which takes no allocation.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Labels(Box<[u8]>);
 
 /// The label that ties a transaction to another request. A post reverses nothing, so there is at
 /// most one.
@@ -25,6 +23,8 @@ pub(crate) enum Link {
 }
 
 impl Link {
+    const BYTES: usize = size_of::<u64>() + size_of::<u16>();
+
     /// Encodes the link as a stamp, which logs, journals and frames hold in ten bytes. A
     /// [`PostKey`] becomes a value above all real stamps.
     pub(crate) fn to_stored(self) -> Stamp {
@@ -37,40 +37,114 @@ impl Link {
     pub(crate) fn from_stored(stored: Stamp) -> Link {
         PostKey::from_stored(stored).map_or(Link::Reverses(stored), Link::PostKey)
     }
+
+    fn to_bytes(self) -> [u8; Link::BYTES] {
+        let stamp = self.to_stored();
+        let mut bytes = [0; Link::BYTES];
+        let (nanos, shard) = bytes.split_at_mut(size_of::<u64>());
+        nanos.copy_from_slice(&stamp.nanos().to_le_bytes());
+        shard.copy_from_slice(&stamp.shard().0.to_le_bytes());
+        bytes
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Option<Link> {
+        let (nanos, shard) = bytes.split_first_chunk()?;
+        let shard = ShardId(u16::from_le_bytes(shard.try_into().ok()?));
+        Some(Link::from_stored(Stamp::new(u64::from_le_bytes(*nanos), shard)))
+    }
 }
 
 impl Labels {
     #[inline]
     pub(crate) fn new(reference: &str, link: Option<Link>) -> Labels {
-        let fields = || LabelFields { reference: reference.into(), link, ..LabelFields::default() };
-        Labels((!reference.is_empty() || link.is_some()).then(|| fields().into()))
+        Labels::join(reference, link, "", Section::default())
     }
 
-    fn edit(&mut self, change: impl FnOnce(&mut LabelFields)) {
-        let mut fields = self.0.take().map(|fields| *fields).unwrap_or_default();
-        change(&mut fields);
-        self.0 = (fields != LabelFields::default()).then(|| fields.into());
+    /// Joins the fields that have their own forms in a stored entry, and the `later` ones.
+    pub(crate) fn join(reference: &str, link: Option<Link>, request_key: &str, later: Section<'_>) -> Labels {
+        let link = link.map(Link::to_bytes);
+        let fields = [
+            (Tag::Reference, reference.as_bytes()),
+            (Tag::Link, link.as_ref().map_or(&[][..], |bytes| bytes)),
+            (Tag::RequestKey, request_key.as_bytes()),
+        ];
+
+        let size: usize = fields.iter().map(|(_, bytes)| field_bytes(bytes)).sum();
+        let mut out = Vec::with_capacity(size + later.0.len());
+        for (tag, bytes) in fields {
+            put_field(&mut out, tag as u8, bytes);
+        }
+        out.extend_from_slice(later.0);
+        Labels(out.into())
+    }
+
+    /// Returns the labels of an account.
+    pub(crate) fn of_metadata(metadata: Pairs<'_>) -> Labels {
+        Labels(Section::default().with(Tag::Metadata, metadata.0).into())
     }
 
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_none()
+        self.0.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn section(&self) -> Section<'_> {
+        Section(&self.0)
+    }
+
+    /// The fields that a stored entry keeps in its section, and that releases before 0.9.0 lack.
+    #[inline]
+    pub(crate) fn later_fields(&self) -> Section<'_> {
+        self.section().after(Tag::LAST_WITH_OWN_FORM)
+    }
+
+    /// Returns a copy without the [later fields](Labels::later_fields).
+    pub(crate) fn without_later_fields(&self) -> Labels {
+        Labels(self.0[..self.0.len() - self.later_fields().0.len()].into())
+    }
+
+    /// Sets a field, or removes it if `bytes` is empty.
+    pub(crate) fn set(&mut self, tag: Tag, bytes: &[u8]) {
+        self.0 = self.section().with(tag, bytes).into();
+    }
+
+    #[inline]
+    fn text(&self, tag: Tag) -> &str {
+        if self.is_empty() { "" } else { str::from_utf8(self.section().get(tag)).unwrap_or_default() }
     }
 
     #[inline]
     pub(crate) fn reference(&self) -> &str {
-        self.0.as_deref().map_or("", |fields| &fields.reference)
+        self.text(Tag::Reference)
     }
 
     #[inline]
     pub(crate) fn link(&self) -> Option<Link> {
-        self.0.as_deref().and_then(|fields| fields.link)
+        Link::from_bytes(self.section().get(Tag::Link))
     }
 
     /// The request key, which is empty if there is none.
     #[inline]
     pub(crate) fn request_key(&self) -> &str {
-        self.0.as_deref().map_or("", |fields| &fields.request_key)
+        self.text(Tag::RequestKey)
+    }
+
+    #[inline]
+    pub(crate) fn metadata(&self) -> Pairs<'_> {
+        Pairs(self.section().get(Tag::Metadata))
+    }
+
+    /// The metadata as a JSON object on one line, unless there is none.
+    pub(crate) fn metadata_text(&self) -> Option<String> {
+        (!self.metadata().is_empty()).then(|| Metadata::from(self.metadata()).to_string())
+    }
+
+    /// Adds the field `metadata` to a JSON object, unless there is none.
+    pub(crate) fn add_to_json(&self, object: &mut serde_json::Value) {
+        if !self.metadata().is_empty() {
+            object["metadata"] = Metadata::from(self.metadata()).to_json();
+        }
     }
 
     #[inline]
@@ -83,21 +157,61 @@ impl Labels {
     }
 
     pub(crate) fn set_reference(&mut self, reference: &str) {
-        self.edit(|fields| fields.reference = reference.into());
+        self.set(Tag::Reference, reference.as_bytes());
     }
 
     pub(crate) fn set_request_key(&mut self, key: &str) {
-        self.edit(|fields| fields.request_key = key.into());
+        self.set(Tag::RequestKey, key.as_bytes());
+    }
+
+    pub(crate) fn set_metadata(&mut self, metadata: &Metadata) {
+        self.set(Tag::Metadata, metadata.pairs().0);
     }
 
     /// Sets the link to the reversed entry. It replaces any link, including a post key.
     pub(crate) fn set_reverses(&mut self, reverses: Option<Stamp>) {
-        self.edit(|fields| fields.link = reverses.map(Link::Reverses));
+        self.set_link(reverses.map(Link::Reverses));
     }
 
     /// Sets the link to a post key. It replaces any link, including a reversed entry.
     pub(crate) fn set_post_key(&mut self, key: Option<PostKey>) {
-        self.edit(|fields| fields.link = key.map(Link::PostKey));
+        self.set_link(key.map(Link::PostKey));
+    }
+
+    fn set_link(&mut self, link: Option<Link>) {
+        self.set(Tag::Link, link.map(Link::to_bytes).as_ref().map_or(&[], |bytes| bytes));
+    }
+}
+
+impl fmt::Debug for Labels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut map = f.debug_map();
+        for (number, bytes) in self.section().fields() {
+            match Tag::of(number) {
+                Some(Tag::Link) => map.entry(&Tag::Link, &self.link()),
+                Some(tag @ Tag::Metadata) => map.entry(&tag, &Metadata::from(Pairs(bytes))),
+                Some(tag) => map.entry(&tag, &String::from_utf8_lossy(bytes)),
+                None => map.entry(&number, &bytes),
+            };
+        }
+        map.finish()
+    }
+}
+
+impl Serialize for Labels {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+/// Keeps the fields that only a later release knows.
+impl<'de> Deserialize<'de> for Labels {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Labels, D::Error> {
+        let Value(bytes) = Value::deserialize(deserializer)?;
+        if !Section(&bytes).is_well_formed() {
+            return Err(serde::de::Error::custom("a malformed section"));
+        }
+        Ok(Labels(bytes[..].into()))
     }
 }
 
@@ -123,7 +237,7 @@ impl Annex {
         size_of::<u16>() * (flags + self.labels.request_key().len())
     }
 
-    /// An upper bound for the bytes that labels with a reference of this size take in a frame.
+    /// An upper bound for the bytes that a link and a reference of this size take in a frame.
     pub(super) fn label_bytes(reference_bytes: usize) -> usize {
         const STAMP_AND_SEPARATORS: usize = 30;
         size_of::<u16>() * (STAMP_AND_SEPARATORS + reference_bytes)

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::config::rules::Feature;
 use crate::base::types::{MAX_KEY_BYTES, ShardId};
-use crate::ledger::{Account, Entry, Limit, List, Scope, Stamp, State, Subject};
+use crate::ledger::{Account, Entry, Labels, Limit, List, Metadata, Pairs, Scope, Stamp, State, Subject};
 
 /// A part of a statement or of the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -246,10 +246,16 @@ impl Query {
         Some(subject.filter()?.prefix.as_str()).filter(|prefix| !prefix.is_empty())
     }
 
+    /// The pairs of metadata that the query searches for.
+    pub(crate) fn pairs(&self) -> Pairs<'_> {
+        if let Query::Search(subject, _) = self { subject.pairs() } else { Pairs::default() }
+    }
+
     /// The feature that a shard needs to answer the query.
     pub(crate) fn feature(&self) -> Feature {
         match self {
             Query::Search(Subject::HeldTexts(_), _) => Feature::HeldTexts,
+            Query::Search(subject, _) if !subject.pairs().is_empty() => Feature::Metadata,
             Query::Search(..) => Feature::Searches,
             _ => Feature::NamedAccounts,
         }
@@ -264,7 +270,7 @@ impl Query {
         match *self {
             Query::Statement { selection, .. }
             | Query::Stream { selection, .. }
-            | Query::Search(Subject::Reference { selection, .. }, _) => Some(selection),
+            | Query::Search(Subject::Entries { selection, .. }, _) => Some(selection),
             Query::Search(Subject::Entry(stamp) | Subject::Original(stamp), _) => {
                 Some(Selection::ALL.from(stamp).to(stamp))
             }
@@ -277,7 +283,7 @@ impl Query {
         match self {
             Query::Statement { selection, .. }
             | Query::Stream { selection, .. }
-            | Query::Search(Subject::Reference { selection, .. }, _) => Some(selection),
+            | Query::Search(Subject::Entries { selection, .. }, _) => Some(selection),
             _ => None,
         }
     }
@@ -332,6 +338,8 @@ pub struct Totals {
 }
 
 /// An account as it was at some stamp.
+///
+/// The form that serde gives it is frozen, and lacks the [metadata](ListedAccount::metadata).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ListedAccount {
@@ -339,10 +347,21 @@ pub struct ListedAccount {
     pub balance: i128,
     pub limit: Limit,
     pub state: State,
+    #[serde(skip)]
+    pub(crate) labels: Labels,
 }
 
 impl ListedAccount {
     pub(crate) const FIELDS: [&str; 4] = ["account", "balance", "limit", "state"];
+
+    pub fn metadata(&self) -> Metadata {
+        self.labels.metadata().into()
+    }
+
+    /// An upper bound for the size of the account in a message.
+    pub(crate) fn bytes(&self) -> usize {
+        Reading::ITEM_BYTES + self.account.as_bytes().len() + self.labels.section().0.len()
+    }
 
     /// The text of each of the [fields](ListedAccount::FIELDS).
     pub(crate) fn texts(&self) -> [String; 4] {
@@ -350,7 +369,9 @@ impl ListedAccount {
     }
 
     pub(crate) fn to_json(&self) -> serde_json::Value {
-        ListedAccount::FIELDS.into_iter().zip(self.texts()).collect()
+        let mut object = ListedAccount::FIELDS.into_iter().zip(self.texts()).collect();
+        self.labels.add_to_json(&mut object);
+        object
     }
 }
 
@@ -394,9 +415,8 @@ impl Reading {
     /// An upper bound for the size of the answer's items in a message.
     pub(crate) fn bytes(&self) -> usize {
         let of_entries = |entries: &[Entry]| entries.iter().map(Entry::bytes).sum::<usize>();
-        let of_accounts = |accounts: &[ListedAccount]| {
-            accounts.iter().map(|listed| Reading::ITEM_BYTES + listed.account.as_bytes().len()).sum::<usize>()
-        };
+        let of_accounts =
+            |accounts: &[ListedAccount]| accounts.iter().map(ListedAccount::bytes).sum::<usize>();
 
         match self {
             Reading::Page(page) | Reading::Partial(page, _) => of_entries(&page.entries),

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use crate::ledger::follow_up::{FollowUp, Posting};
 use crate::ledger::reversal::Reversal;
-use crate::ledger::{Entry, Invalid, List, Listed, Page, Query, Request, Selection, Stamp, Subject};
+use crate::ledger::{
+    Entry, Invalid, List, Listed, ListedAccount, Page, Query, Request, Selection, Stamp, Subject,
+};
 
 /// The name of the stream that has the entries of the whole bank.
 pub(crate) const JOURNAL: &str = "journal";
@@ -18,6 +20,8 @@ pub(crate) const JOURNAL: &str = "journal";
 const MAX_ENTRIES: usize = 10_000;
 /// The maximum size of the entries in one reply. Only large transactions reach it.
 const MAX_BYTES: usize = 32_000_000;
+/// A page of a list ends at this size, which only items with much metadata reach.
+const FULL_LIST_BYTES: usize = 2_000_000;
 /// The longest time for which one query waits for new entries. Between two queries, the caller
 /// checks that its client is still connected.
 pub(crate) const MAX_WAIT_MS: u64 = 1000;
@@ -40,6 +44,8 @@ pub struct Read {
     /// The items of a list so far.
     list: List,
     follow_up: Option<FollowUp>,
+    /// Whether a Redis client has asked for the metadata of listed accounts.
+    pub(crate) is_with_metadata: bool,
 }
 
 /// The error for a reply that would exceed the limits. Such a reply is refused instead of
@@ -75,6 +81,7 @@ impl Read {
             is_limited: false,
             list: List::empty(Stamp::ZERO),
             follow_up: None,
+            is_with_metadata: false,
         }
     }
 
@@ -93,6 +100,7 @@ impl Read {
     /// Creates the read of `REVERSE`, which fetches the entry to reverse.
     pub(crate) fn reversing(reversal: Reversal) -> Result<Read, Invalid> {
         Request::check_texts(&reversal.memo, &reversal.reference)?;
+        reversal.metadata.pairs().check()?;
         if let Some(key) = &reversal.request_key {
             Request::check_chosen_key(key)?;
         }
@@ -150,9 +158,14 @@ impl Read {
     }
 
     /// Adds one shard's part of a list. Returns the page once it is full and the next item is
-    /// known. So only the last page is short, and only the last page has no cursor.
+    /// known. So only the last page has no cursor, and no other one is short unless it is heavy.
     pub(crate) fn collect(&mut self, List { at, accounts, holds, next }: List) -> Option<Listed> {
-        let is_complete = |left: usize| next.is_none_or(|next| left == 0 && next.item.is_some());
+        self.bytes +=
+            accounts.iter().map(ListedAccount::bytes).chain(holds.iter().map(Entry::bytes)).sum::<usize>();
+        let is_heavy = self.bytes >= FULL_LIST_BYTES;
+        let is_complete =
+            |left: usize| next.is_none_or(|next| (left == 0 || is_heavy) && next.item.is_some());
+
         match &mut self.query {
             Query::Search(Subject::Accounts { cursor, count }, _) => {
                 *count = count.saturating_sub(accounts.len());

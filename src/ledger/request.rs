@@ -9,7 +9,9 @@ use smol_str::SmolStr;
 
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 use crate::ledger::labels::Labels;
-use crate::ledger::{Account, Amount, Date, Direction, Invalid, Limit, Mention, currency_of, reversal};
+use crate::ledger::{
+    Account, Amount, Date, Direction, Invalid, Limit, Mention, Metadata, currency_of, reversal,
+};
 
 /// A movement of money between two named accounts of one currency.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -63,6 +65,8 @@ pub enum Kind {
     Freeze(Direction),
     Unfreeze,
     Close,
+    /// Sets and removes names in the metadata of the account.
+    Metadata,
 }
 
 impl Kind {
@@ -79,6 +83,7 @@ impl Kind {
             Kind::Freeze(_) => "freeze",
             Kind::Unfreeze => "unfreeze",
             Kind::Close => "close",
+            Kind::Metadata => "metadata",
         }
     }
 
@@ -254,6 +259,12 @@ impl Request {
         Request::new(Kind::Close, account)
     }
 
+    /// Edits the metadata of an account. [`Request::metadata`] sets a name, and
+    /// [`Request::remove_metadata`] removes one. All other names keep their values.
+    pub fn edit_metadata(account: &Account) -> Request {
+        Request::new(Kind::Metadata, account)
+    }
+
     /// Adds a transfer to the transaction, such as the fee of a payment or of a [`Request::post`].
     pub fn and_transfer(mut self, from: &Account, to: &Account, amount: Amount) -> Request {
         self.transfers.push(NamedTransfer::new(from, to, amount));
@@ -303,6 +314,24 @@ impl Request {
     /// as the number of an order. It need not be unique, and a retry may have a different one.
     pub fn reference(mut self, reference: &str) -> Request {
         self.labels.set_reference(reference);
+        self
+    }
+
+    /// Adds a pair to the [metadata](Metadata), by which
+    /// [`Bank::search`](crate::client::Bank::search) finds the entry. An opening and an
+    /// [edit](Request::edit_metadata) also give the pair to their account. Except for an edit, a
+    /// retry may have different metadata, which is ignored.
+    pub fn metadata(self, name: &str, value: &str) -> Request {
+        self.change_metadata(name, Some(value))
+    }
+
+    /// Makes an [edit](Request::edit_metadata) remove a name. The account need not have it.
+    pub fn remove_metadata(self, name: &str) -> Request {
+        self.change_metadata(name, None)
+    }
+
+    fn change_metadata(mut self, name: &str, value: Option<&str>) -> Request {
+        self.labels.set_metadata(&Metadata::from(self.labels.metadata()).with_change(name, value));
         self
     }
 
@@ -399,9 +428,23 @@ impl Request {
             (kind, _) if self.is_forced && !kind.pays() && !self.blocks_key() => {
                 syntax("only transfers can be forced")
             }
+            (Kind::Metadata, _) if self.labels.metadata().is_empty() => {
+                syntax("an edit of metadata sets or removes at least one name")
+            }
             _ if self.labels.is_empty() => Request::check_texts(&self.memo, ""),
-            _ => self.check_request_key().and(Request::check_texts(&self.memo, self.labels.reference())),
+            _ => self.check_labels(),
         }
+    }
+
+    fn check_labels(&self) -> Result<(), Invalid> {
+        self.check_request_key()?;
+        Request::check_texts(&self.memo, self.labels.reference())?;
+
+        let metadata = self.labels.metadata();
+        if self.kind != Kind::Metadata && metadata.has_removals() {
+            return Err(Invalid::Syntax("only an edit of an account's metadata removes names".into()));
+        }
+        metadata.check()
     }
 
     fn check_request_key(&self) -> Result<(), Invalid> {
@@ -464,7 +507,7 @@ impl Request {
     }
 }
 
-/// Describes the request for people, without its memo, date and reference.
+/// Describes the request for people, without its memo, date, reference and metadata.
 impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.kind.name())?;

@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 
 use crate::base::hash::sha256;
 use crate::ledger::{
-    Account, Date, Entry, EntryKind, Kind, Labels, Link, NamedTransfer, Reading, Request, Stamp,
+    Account, Date, Entry, EntryKind, Kind, Labels, Link, Metadata, NamedTransfer, Reading, Request, Stamp,
 };
 
 /// The prefix of a reversal's key. The form of these keys must never change: banks store them, and
@@ -45,6 +45,7 @@ pub(crate) struct Reversal {
     pub reference: SmolStr,
     /// The key that the client has chosen, if any (L10).
     pub request_key: Option<SmolStr>,
+    pub metadata: Metadata,
 }
 
 /// The reason why an entry cannot be reversed.
@@ -75,6 +76,7 @@ impl Reversal {
             date: None,
             reference: SmolStr::default(),
             request_key: None,
+            metadata: Metadata::default(),
         }
     }
 
@@ -91,6 +93,7 @@ impl Reversal {
         let reference = if self.reference.is_empty() { entry.reference() } else { &self.reference };
         let mut labels = Labels::new(reference, Some(Link::Reverses(self.stamp)));
         labels.set_request_key(self.request_key.as_deref().unwrap_or_default());
+        labels.set_metadata(&self.metadata);
         Ok(Request { memo: self.memo.clone(), date: self.date, is_forced: self.is_forced, labels, ..request })
     }
 }

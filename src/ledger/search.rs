@@ -1,12 +1,13 @@
-//! *Searches*: the queries that find accounts, reservations and entries. They need level 6.
+//! *Searches*: the queries that find accounts, reservations and entries. They need level 6, and
+//! level 9 if they name metadata.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ledger::account::is_currency;
 use crate::ledger::invalid::excerpt;
 use crate::ledger::{
-    Account, AccountCursor, Bookmark, Entry, HoldCursor, Invalid, ListedAccount, Query, Request, Scope,
-    Selection, Stamp,
+    Account, AccountCursor, Bookmark, Entry, HoldCursor, Invalid, ListedAccount, Metadata, Pairs, Query,
+    Request, Scope, Selection, Stamp,
 };
 
 /// Selects accounts by their names, and sets the stamp at which their balances are read.
@@ -42,7 +43,7 @@ impl Filter {
 }
 
 /// The things that a search looks for.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Subject {
     /// At most `count` accounts of one shard, without `world`.
     Accounts { cursor: AccountCursor, count: usize },
@@ -53,8 +54,9 @@ pub enum Subject {
     Books(Filter),
     /// Like `Books`, without `world`.
     Sum(Filter),
-    /// The entries that have the reference `text`.
-    Reference { text: String, selection: Selection },
+    /// The entries that have all `pairs` in their metadata, and the `reference`. One of the two may
+    /// be empty.
+    Entries { reference: String, pairs: Metadata, selection: Selection },
     /// The entry with this stamp.
     Entry(Stamp),
     /// Like `Entry`, for the entry that a reversal undoes. If the user may not see all of its
@@ -66,10 +68,31 @@ pub enum Subject {
 }
 
 impl Subject {
-    pub(crate) fn check(&self) -> Result<(), Invalid> {
+    /// The entries that have a reference.
+    pub(crate) fn reference(text: impl Into<String>, selection: Selection) -> Subject {
+        Subject::Entries { reference: text.into(), pairs: Metadata::default(), selection }
+    }
+
+    /// The pairs that the metadata of each result has.
+    pub(crate) fn pairs(&self) -> Pairs<'_> {
         match self {
-            Subject::Reference { text, .. } if !(1..=Request::MAX_REFERENCE_BYTES).contains(&text.len()) => {
-                Err(Invalid::reference_length(text.len()))
+            Subject::Entries { pairs, .. } => pairs.pairs(),
+            Subject::Accounts { cursor, .. } => cursor.pairs.pairs(),
+            _ => Pairs::default(),
+        }
+    }
+
+    pub(crate) fn check(&self) -> Result<(), Invalid> {
+        self.pairs().check()?;
+        match self {
+            _ if self.pairs().has_removals() => {
+                Err(Invalid::Syntax("a search needs a value for each name; give it one".into()))
+            }
+            Subject::Entries { reference, pairs, .. }
+                if reference.len() > Request::MAX_REFERENCE_BYTES
+                    || reference.is_empty() && pairs.is_empty() =>
+            {
+                Err(Invalid::reference_length(reference.len()))
             }
             Subject::HeldTexts(keys) if keys.len() > Query::MAX_ACCOUNTS => {
                 Err(Invalid::Syntax("this query names more captures than a page can hold; name fewer".into()))

@@ -10,6 +10,7 @@
 
 use std::io::{self, BufRead};
 
+use crate::ledger::Labels;
 use crate::operate::conversions::may_be_converted;
 use crate::set_file::cell::is_formula_error;
 
@@ -39,6 +40,11 @@ pub(crate) fn cell(text: &str) -> String {
 /// [`Cell::unescape_word`] reverts that.
 pub(crate) fn export_cell(text: &str) -> String {
     escaped_cell(text, may_be_converted(text))
+}
+
+/// Returns the cell with some metadata as a JSON object, which is empty if there is none.
+pub(crate) fn metadata_cell(labels: &Labels) -> String {
+    cell(&labels.metadata_text().unwrap_or_default())
 }
 
 fn escaped_cell(text: &str, is_converted: bool) -> String {

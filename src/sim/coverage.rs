@@ -225,6 +225,7 @@ situations! {
     DeclinedNotEmpty "a request was declined because its account was not empty",
     DeclinedInsufficient "a request was declined because of its account's limit (L1)",
     DeclinedOverflow "a request was declined because a balance would not fit into 64 bits (L1)",
+    DeclinedMetadataFull "an edit was declined because its account would have too much metadata (L13)",
     // Journals and their indexes.
     JournalTorn "a power failure lost or tore unsynced events (J2)",
     KeeperFailed "a failed write or sync of a journal or an index stopped a server",

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::config::limits::CLIENT_BUFFER_BYTES;
-use crate::base::config::rules::{LEVEL_OF_0_2, LEVEL_OF_0_3, LEVEL_OF_0_5};
+use crate::base::config::rules::{LEVEL_OF_0_2, LEVEL_OF_0_3, LEVEL_OF_0_5, LEVEL_OF_0_6};
 use crate::base::config::{Limits, Locks, Timeouts, Topology};
 use crate::base::types::AccountId;
 use crate::sim::faults::wall_clocks::WallFaults;
@@ -202,6 +202,9 @@ impl Plan {
         }
         if seed % 7 == 3 {
             plan.options.releases = plan.options.releases.with_old_level(LEVEL_OF_0_5);
+        }
+        if seed % 7 == 5 {
+            plan.options.releases = plan.options.releases.with_old_level(LEVEL_OF_0_6);
         }
         plan.choose_splits();
         if rng.one_in(2) {

@@ -119,7 +119,7 @@ fn check_named(user: &User, request: &LedgerEntry<'_>) -> Result<(), MissingRigh
     }
     match request.kind {
         Kind::Open(_) => check_account("open", request.account),
-        Kind::Limit(_) | Kind::Freeze(_) | Kind::Unfreeze | Kind::Close => {
+        Kind::Limit(_) | Kind::Freeze(_) | Kind::Unfreeze | Kind::Close | Kind::Metadata => {
             check_account("change", request.account)
         }
         _ if request.blocks_key() => check_account("change", request.account),

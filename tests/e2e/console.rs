@@ -142,11 +142,24 @@ fn the_lists_are_shown(browser: &mut Browser, guest: &mut Guest) {
     click(browser, "#holds td:last-child a");
     shows(browser, "#found", "The reference <b>&order");
     shows(browser, "#found tbody", "holds10/USD");
+    metadata_is_shown_and_found(browser, guest);
     for width in [390, 1280] {
         let screen = json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false});
         browser.call("Emulation.setDeviceMetricsOverride", screen);
         browser.until(&format!("innerWidth === {width} && books.scrollWidth <= books.clientWidth"));
     }
+}
+
+fn metadata_is_shown_and_found(browser: &mut Browser, guest: &mut Guest) {
+    guest.stamp("METADATA s21/USD META tier gold META note <img>&=%");
+    browser.until("(input => (input.value = 'tier=gold', input.dispatchEvent(new Event('input'))))(document.querySelector('#with'))");
+    shows(browser, "#accounts tbody tr", "s21/USD");
+    shows(browser, "#accounts tbody tr", "note = <img>&=%");
+
+    click(browser, "#accounts td:last-child a");
+    shows(browser, "#found", "The metadata note=");
+    shows(browser, "#found tbody", "metadatas21/USD");
+    browser.until("document.querySelector('main img') === null");
 }
 
 /// The account has two lines and the balance 2^53 + 1, and the page shows it.

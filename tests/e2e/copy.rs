@@ -11,7 +11,7 @@ use shardpaxosbank::ledger::{
     Account, Amount, Direction, Entry, EntryKind, Kind, Limit, Request, Selection, Stamp, Unread,
 };
 
-use crate::import::{export, import_text, old_lines, sorted_accounts};
+use crate::import::{export, import_text, old_lines, sorted_accounts, sorted_rows};
 use crate::recover::recover_from;
 use crate::support::processes::{Processes, name_in};
 use crate::support::{LIMIT, eventually, run};
@@ -368,9 +368,7 @@ fn a_random_history_that_is_copied_in_pieces_answers_as_the_original() {
     assert!(again.out.contains(" 0 new, ") && !again.err.contains("warning"), "{again:?}");
 
     let assert_same_accounts = || {
-        let mut rows: Vec<String> = exported(&["--accounts"]).lines().skip(1).map(String::from).collect();
-        rows.sort();
-        assert_eq!(sorted_accounts(&second), rows);
+        assert_eq!(sorted_accounts(&second), sorted_rows(&exported(&["--accounts"])));
     };
     assert_same_accounts();
     for (one, other) in payments(&original).iter().zip(payments(&copy)) {

@@ -54,7 +54,7 @@ fn names_keys_and_memos_survive_an_export_and_an_import() {
 
     let files = |all| [export(all, &["--accounts"]), export(all, &[])];
     let [listed, transfers] = files(&first);
-    assert!(listed.contains(&format!("\n'=1+1/EUR,-{},none,open\n", 6 * large.0)), "{listed}");
+    assert!(listed.contains(&format!("\n'=1+1/EUR,-{},none,open,\n", 6 * large.0)), "{listed}");
     for cell in transfers.split([',', ';', '\t', '\r', '\n']) {
         assert!(!cell.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']), "{cell:?}");
     }
@@ -63,7 +63,7 @@ fn names_keys_and_memos_survive_an_export_and_an_import() {
         run(&[&["import", "--config", &second.path, &file], flags].concat()).with_code(0);
     };
     import(&["--accounts"], &listed);
-    assert!(transfers.ends_with(",2,,\n"), "legs are numbered: {transfers}");
+    assert!(transfers.ends_with(",2,,,\n"), "legs are numbered: {transfers}");
     import(&[], &transfers);
     let unstamped = |all, csv: String| {
         let times = |entry: &Value| ["stamp", "time"].map(|name| entry[name].as_str().expect(name)).join(",");
@@ -117,10 +117,11 @@ fn request_keys_of_captures_and_refunds_survive_a_csv_export_and_an_import() {
 
     let csv = export(&first, &[]);
     let ends = [",request_key\n", ",\"'=parcel,1\"\n", ",'007\n"];
-    for text in [&csv, &import_text(&first, &csv, &["--dry-run"]).with_code(0).out] {
+    let without_metadata = csv.replace(",metadata\n", ",\n").replace(",\n", "\n");
+    for text in [&without_metadata, &import_text(&first, &csv, &["--dry-run"]).with_code(0).out] {
         assert_eq!(ends.map(|end| text.matches(end).count()), [1, 2, 2], "{text}");
     }
-    let older = ends.iter().fold(csv.clone(), |text, end| text.replace(end, "\n"));
+    let older = ends.iter().fold(without_metadata, |text, end| text.replace(end, "\n"));
     for (file, keeps_keys) in [(&csv, true), (&older, false)] {
         let second = Processes::builder().clusters(3).servers(1).start();
         import_text(&second, file, &["--open-missing=none"]).with_code(0);
@@ -276,7 +277,7 @@ fn interop_the_warehouse_joins_captures_and_refunds_by_their_own_keys() {
     for request in ["OPEN a/EUR LIMIT 9", "OPEN b/EUR", "HOLD a/EUR b/EUR 5 KEY card TTL 3600 REF order-1"] {
         guest.stamp(request);
     }
-    let captured = guest.stamp("POST a/EUR b/EUR 5 HOLD card KEY capture");
+    let captured = guest.stamp("POST a/EUR b/EUR 5 HOLD card KEY capture META invoice =903");
     let refunded = guest.stamp(&format!("REVERSE {captured} KEY refund"));
     let sql = |statement: &str| {
         let script = "import sqlite3, sys\nwith sqlite3.connect(sys.argv[1]) as db:\n    \
@@ -293,7 +294,9 @@ fn interop_the_warehouse_joins_captures_and_refunds_by_their_own_keys() {
             "SELECT stamp, account, coalesce(request_key, key), ref FROM entries WHERE type IN ('transfer', 'post')",
         );
         assert_eq!(paid, format!("{captured} a/EUR capture order-1\n{refunded} b/EUR refund order-1\n"));
-        for column in ["ref", "request_key", "reverses"] {
+        let found = sql("SELECT stamp FROM entries WHERE json_extract(metadata, '$.invoice') = '=903'");
+        assert_eq!(found, format!("{captured}\n"));
+        for column in ["ref", "request_key", "reverses", "metadata"] {
             sql(&format!("ALTER TABLE entries DROP COLUMN {column}"));
         }
     }

@@ -56,7 +56,12 @@ pub(crate) fn export(all: &Processes, flags: &[&str]) -> String {
 }
 
 pub(crate) fn sorted_accounts(all: &Processes) -> Vec<String> {
-    let mut rows: Vec<String> = export(all, &["--accounts"]).lines().skip(1).map(String::from).collect();
+    sorted_rows(&export(all, &["--accounts"]))
+}
+
+/// The rows of an export of accounts. Those without metadata end with their state.
+pub(crate) fn sorted_rows(csv: &str) -> Vec<String> {
+    let mut rows: Vec<String> = csv.lines().skip(1).map(|row| row.trim_end_matches(',').into()).collect();
     rows.sort();
     rows
 }

@@ -90,6 +90,13 @@ fn write(name: &str, stage: &Stage, bank: &Bank) -> Write {
         "unfreeze" => {
             (format!("UNFREEZE {a}"), (format!("POST /accounts/{a}/unfreeze"), Request::unfreeze(a)))
         }
+        "metadata" => {
+            let http = format!(r#"POST /accounts/{a}/metadata {{"metadata":{{"tier":"gold"}}}}"#);
+            (
+                format!("METADATA {a} META tier gold"),
+                (http, Request::edit_metadata(a).metadata("tier", "gold")),
+            )
+        }
         "close" => (format!("CLOSE {e}"), (format!("POST /accounts/{e}/close"), Request::close(e))),
         _ => panic!("nothing checks the keys of the write {name}"),
     };

@@ -48,6 +48,7 @@ mod local;
 mod logs;
 mod lost_answers;
 mod make;
+mod metadata;
 mod order;
 mod past;
 mod perf;

@@ -35,6 +35,7 @@ TIMEOUT_SECONDS = 120
 SPLITS = REFERENCES = 6
 REPLAYS = POST_KEYS = 7
 MOVES = REQUEST_KEYS = 8
+METADATA = 9
 
 # Every shard gets some of these accounts, also the added one.
 CUSTOMERS = [f"{name}/USD" for name in ["alice", "bob", "carol", "dave", "erin", "frank", "grace", "heidi"]]
@@ -197,6 +198,10 @@ class Story:
             self.post_over_http(path, f"first-{part}", 200)
             self.post_over_http(path, f"second-{part}", 409)
 
+        if self.level >= METADATA:
+            write(f"TRANSFER {grace} {heidi} 4 KEY tagged# META invoice 903 META part {part}")
+            write(f"METADATA {heidi} META part {part} UNSET trial KEY edit#")
+
         if self.level >= REQUEST_KEYS:
             write(f"HOLD {grace} {dave} 20 KEY hotel# TTL 3600")
             stamp = write(f"POST {grace} {dave} 11 HOLD hotel# KEY capture#")
@@ -219,6 +224,8 @@ class Story:
             reads += ["STATEMENT imported/CHF"]
         if self.level >= REQUEST_KEYS:
             reads += ["LOOKUP grace/USD KEY capture-early", "LOOKUP bob/USD KEY release-late"]
+        if self.level >= METADATA:
+            reads += ["SEARCH META invoice 903", "ACCOUNTS META part late WITHMETA"]
         return reads
 
     def expected(self, client: Client) -> dict[str, object]:

@@ -16,7 +16,8 @@ use super::users::records_contribution;
 use super::{Bank, Lock, NewerRules, TxnLock, UserRecords};
 use crate::bank::ImageError;
 use crate::bank::named::{
-    AccountRow, Anchor, KeyUseRecord, NamedReservation, SplitState, StoredLock, rows_contribution,
+    AccountRow, Anchor, KeyUseRecord, MetadataRecord, NamedReservation, SplitState, StoredLock,
+    rows_contribution,
 };
 use crate::bank::numbered::balances::NumberedBalances;
 use crate::bank::numbered::keys::{ExpiryClock, KeyEntry};
@@ -98,6 +99,8 @@ pub(crate) enum ImagePart {
     /// The accounts outside their ranges (B6). They are stored after all balances, and before
     /// everything that refers to accounts.
     Moved(BTreeMap<AccountId, ShardId>),
+    /// The metadata of some named accounts, in the order of their rows.
+    NamedMetadata(Vec<MetadataRecord>),
 }
 
 /// The variant index of [`ImagePart::Rules`]. In the encoding, the level comes directly after it.
@@ -179,6 +182,9 @@ impl ImagePart {
             ImagePart::Users(records) => records_contribution(records),
             ImagePart::SplitState(split_state) => split_state.contribution(),
             ImagePart::Moved(homes) => StateTable::contribution(&MovedAccounts::new(homes.clone())),
+            ImagePart::NamedMetadata(all) => {
+                all.iter().map(MetadataRecord::contribution).collect::<DigestSum>().sum()
+            }
         }
     }
 }
@@ -238,6 +244,12 @@ impl From<Vec<KeyUseRecord>> for ImagePart {
 impl From<Vec<NamedReservation>> for ImagePart {
     fn from(all: Vec<NamedReservation>) -> ImagePart {
         ImagePart::NamedReservations(all)
+    }
+}
+
+impl From<Vec<MetadataRecord>> for ImagePart {
+    fn from(all: Vec<MetadataRecord>) -> ImagePart {
+        ImagePart::NamedMetadata(all)
     }
 }
 
@@ -317,14 +329,28 @@ impl Bank {
     }
 
     /// Returns the tables in the order in which an image stores them.
-    pub(in crate::bank) fn tables(&self) -> [&dyn AnyTable; 11] {
+    pub(in crate::bank) fn tables(&self) -> [&dyn AnyTable; 12] {
         let Participant { sessions, locks, notes, .. } = &self.participant;
         let (expired, known) = sessions.tables();
         let (rows, named_keys, holds) = self.ledger().tables();
         let reservations = self.reservations().table();
         let moved = self.account_map().moved();
         let keys = &self.keys().table;
-        [moved, expired, reservations, known, rows, named_keys, holds, locks, keys, notes, &self.users]
+        let metadata = self.ledger().metadata();
+        [
+            moved,
+            expired,
+            reservations,
+            known,
+            rows,
+            named_keys,
+            holds,
+            locks,
+            keys,
+            notes,
+            &self.users,
+            metadata,
+        ]
     }
 
     /// Returns the few parts that an image stores before the tables. Apart from the first two, a
@@ -431,6 +457,7 @@ impl Bank {
             ImagePart::NamedAccounts(first, rows) => named.restore_accounts(first, &rows)?,
             ImagePart::NamedKeys(uses) => named.restore_keys(&uses)?,
             ImagePart::NamedReservations(all) => named.restore_reservations(all)?,
+            ImagePart::NamedMetadata(all) => named.restore_metadata(all)?,
             ImagePart::Lock(id, record) => {
                 let lock = numbered.plain_lock(record).ok_or(ImageError::Lock(id))?;
                 if !numbered.restore_lock(&lock) {

@@ -274,10 +274,10 @@ fn an_image_of_a_later_release_is_not_called_damaged() {
     let bytes = pieces(&image).concat();
     let at = bytes.windows(rules.len()).position(|found| found == rules).expect("the bank has rules");
 
-    let later = [&[14, 0, 0, 0, 6, 0, 0, 0, 9, 0, 0, 0][..], &[7; 6], &[4, 0, 0, 0], &[99; 4]].concat();
+    let later = [&[14, 0, 0, 0, 6, 0, 0, 0, 99, 0, 0, 0][..], &[7; 6], &[4, 0, 0, 0], &[99; 4]].concat();
     let piece = [&bytes[..at], &later, &bytes[at + rules.len()..]].concat();
     let cut = SnapshotInfo { bytes: piece.len() as u64, ..image.info() };
-    let needed = NewerRules { level: 9, release: None };
+    let needed = NewerRules { level: 99, release: None };
     assert_eq!(taken(cut, &[piece], topology(20)), Err(ImageError::NewerRules(needed)));
 
     let old = Limits { highest_level: 0, ..Limits::default() };

@@ -97,6 +97,10 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
         if !self.ledger.accepts(block) {
             return Err(KeyAnswer::Moved.into());
         }
+        // L13: the leader refuses such an entry. Executing it would drop a field in silence.
+        if entry.has_section() && !entry.is_known_at(self.rules.level) {
+            return Err(Reason::InvalidAmount.into());
+        }
         self.ledger.end_if_overdue(block.wall, resolved, self.events);
         match self.ledger.plan(block, entry, resolved, &block.findings[index], self.rules, &mut self.plan) {
             Ok(_) if entry.is_dry_run() => {

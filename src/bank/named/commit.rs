@@ -9,7 +9,7 @@ use super::keys::{
 use super::plan::{LedgerPlan, OwnKey};
 use super::{Ledger, LedgerLock, NamedLeg, NamedReservation, ResolvedEntry};
 use crate::bank::command::LedgerEntry;
-use crate::base::types::{ShardId, Value};
+use crate::base::types::ShardId;
 use crate::ledger::{Account, Kind, Limit, Stamp, State};
 
 /// The maximum number of overdue reservations that one block ends, not counting those whose keys
@@ -38,13 +38,21 @@ impl Ledger {
             (Kind::Open(limit), _, Some(position)) => {
                 return self.retry_lost_opening(stamp, entry, position, limit, events);
             }
-            (Kind::Open(limit), ..) => legs.push(NamedLeg::on(self.open(entry.account, limit, stamp))),
+            (Kind::Open(limit), ..) => {
+                let position = self.open(entry.account, limit, stamp);
+                self.metadata.edit(position, stamp, entry.metadata());
+                legs.push(NamedLeg::on(position));
+            }
+            (Kind::Metadata, _, Some(position)) => {
+                self.commit_edit(stamp, entry, key, position, events);
+                return stamp;
+            }
             (Kind::Hold { seconds }, Some(OwnKey { hash, owner, .. }), Some(payer)) => {
                 // The deadline follows the wall time, because another shard with a wrong clock may
                 // have raised this shard's time (L4).
                 let deadline = wall + seconds * NANOS_PER_SECOND;
                 until = Some(deadline);
-                let entry = Value::from_slice(entry.bytes);
+                let entry = NamedReservation::kept_of(entry);
                 self.reserve(NamedReservation {
                     key: hash,
                     owner,

@@ -96,7 +96,8 @@ pub struct EventDetails {
     pub key: Option<u64>,
     /// The wall time at which the reservation ends, if the event creates a reservation.
     pub until: Option<u64>,
-    /// The limit and the state of the account after the event, if the event sets either of them.
+    /// The limit and the state of the account after the event, if the event sets either of them or
+    /// edits the metadata.
     pub terms: Option<(Limit, State)>,
     /// For a restore: the time up to which all shards of the copy were settled.
     pub backup: Option<u64>,
@@ -323,6 +324,7 @@ impl<'a> JournalEvent<'a> {
             Some(Kind::Freeze(_)) => EntryKind::Freeze,
             Some(Kind::Unfreeze) => EntryKind::Unfreeze,
             Some(Kind::Close) => EntryKind::Close,
+            Some(Kind::Metadata) => EntryKind::Metadata,
         }
     }
 
@@ -334,7 +336,9 @@ impl<'a> JournalEvent<'a> {
         let EventDetails { until, terms, backup, .. } = self.details;
         let mut entry = Entry { until, backup: backup.map(Stamp::last_of), ..Entry::new(self.stamp, kind) };
         match kind {
-            EntryKind::Open | EntryKind::Limit => entry.limit = terms.map(|(limit, _)| limit),
+            EntryKind::Open | EntryKind::Limit | EntryKind::Metadata => {
+                entry.limit = terms.map(|(limit, _)| limit)
+            }
             _ => entry.state = terms.map(|(_, state)| state),
         }
         let Some(request) = self.entry else { return Some(entry) };

@@ -4,6 +4,7 @@
 //! decode the event for them.
 
 use super::events::{EventHeader, JournalEvent, reference_hash};
+use super::metadata::pair_hash;
 use super::request_keys::usage_index_hash;
 use crate::bank::command::LedgerEntry;
 
@@ -20,7 +21,8 @@ pub(crate) enum Topic {
     Key(u64),
     /// The event has a line of the account with this index in the shard.
     Account(u32),
-    /// The event sets the limit or the state of the account with this index in the shard.
+    /// The event sets the limit, the state or the metadata of the account with this index in the
+    /// shard.
     Terms(u32),
     /// The event was applied long after its stamp.
     Late,
@@ -31,6 +33,10 @@ pub(crate) enum Topic {
     Time(u64),
     /// The event has or inherits a reference with this hash.
     Reference(u64),
+    /// The metadata of the event has a pair with this hash.
+    Pair(u64),
+    /// The event is an edit by which an account has lost a pair with this hash.
+    LostPair(u64),
 }
 
 /// A topic and the position of an event. Records sort by topic, and then by position.
@@ -53,7 +59,9 @@ impl IndexRecord {
             Topic::Late => (1, u64::MAX),
             Topic::Restore => (1, u64::MAX - 1),
             Topic::Time(time) => (2, time),
-            Topic::Reference(hash) => (3, hash),
+            // A reader compares the texts, so these may share their numbers.
+            Topic::Reference(hash) | Topic::Pair(hash) => (3, hash),
+            Topic::LostPair(hash) => (3, !hash),
         };
         IndexRecord(
             kind << IndexRecord::KIND_SHIFT
@@ -122,6 +130,15 @@ pub(super) fn list_event(
     let reference = entry.and_then(|entry| reference_hash(entry.reference));
     if let Some(reference) = reference.or(event.details.held_reference) {
         list(Topic::Reference(reference));
+    }
+    if let Some(entry) = entry.filter(|entry| entry.has_section()) {
+        let metadata = entry.metadata();
+        for pair in metadata.values() {
+            list(Topic::Pair(pair_hash(pair)));
+        }
+        for pair in entry.earlier_metadata().lost_by(metadata) {
+            list(Topic::LostPair(pair_hash(pair)));
+        }
     }
     for account in accounts {
         list(Topic::Account(account));

@@ -15,7 +15,7 @@ use super::{Ledger, NamedLeg};
 use crate::bank::command::{self, LedgerEntry, Parent};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::vec_map::VecMap;
-use crate::ledger::{Account, Kind, Limit, Mention, Request, Stamp, State, is_world};
+use crate::ledger::{Account, Kind, Limit, Mention, Metadata, Request, Stamp, State, is_world};
 
 /// The reason why a lost side cannot be applied to a shard.
 pub(crate) enum LostSideError {
@@ -127,13 +127,36 @@ impl Ledger {
             row.limit = limit;
             row.opening = OpeningLimit::with(limit);
         });
-        let request = Request { kind: Kind::Limit(limit), ..entry.to_request() };
+        let mut request = Request { kind: Kind::Limit(limit), ..entry.to_request() };
+        request.labels.set_metadata(&Metadata::default());
         let info = self.info(position);
         let details =
             EventDetails { is_stand_in: true, terms: Some((limit, info.state)), ..EventDetails::default() };
         self.record_request_key(entry, stamp);
         self.emit(stamp, details, &encode(&request, entry.user), &[NamedLeg::on(position)], events);
+        self.restore_lost_metadata(entry, position, events);
         info.opened
+    }
+
+    /// Gives an account the metadata of its retried `OPEN`, by an edit. Names that it has got since
+    /// the recovery keep their values.
+    fn restore_lost_metadata(&mut self, opening: &LedgerEntry<'_>, position: u32, events: &mut EventBuffer) {
+        let merged = opening.metadata().edited(self.metadata.of(position));
+        if opening.metadata().is_empty() || merged.pairs().check().is_err() {
+            return;
+        }
+
+        let mut request = Request::edit_metadata(&self.accounts.get(position).name);
+        request.labels.set_metadata(&merged);
+        let bytes = encode(&request, opening.user);
+        let stamp = self.next_stamp(0);
+        self.commit_edit(
+            stamp,
+            &LedgerEntry::decode(&bytes).expect("it was just encoded"),
+            None,
+            position,
+            events,
+        );
     }
 
     /// Blocks the key of a partial transaction: every later request with it is refused as if the

@@ -34,6 +34,7 @@ mod keys;
 mod locked_keys;
 mod look_ahead;
 mod lost;
+mod metadata;
 mod plan;
 mod prepared;
 mod recent_keys;
@@ -59,6 +60,7 @@ pub use keys::index_hash;
 pub(crate) use keys::index_hashes;
 pub(super) use look_ahead::ResolvedEntry;
 pub(crate) use lost::LostSideError;
+pub(crate) use metadata::{MetadataRecord, MetadataTable, pair_hash};
 pub(super) use plan::NamedLeg;
 pub(super) use prepared::StoredLock;
 pub use prepared::{LedgerLock, PreparedBlock};
@@ -73,7 +75,7 @@ use crate::bank::tables::ImpossibleState;
 use crate::bank::tables::hash_table::HashTable;
 use crate::base::config::Placement;
 use crate::base::types::ShardId;
-use crate::ledger::{Account, AccountInfo, Stamp, bucket_of};
+use crate::ledger::{Account, AccountInfo, Labels, Stamp, bucket_of};
 use accounts::AccountTable;
 use claims::ClaimTable;
 use recent_keys::{KeyUseLog, RecentKeys};
@@ -94,6 +96,7 @@ pub struct Ledger {
     accounts: AccountTable,
     keys: RecentKeys,
     reservations: NamedReservationTable,
+    metadata: MetadataTable,
     /// Derived from the locks and the reservations.
     claims: ClaimTable,
 }
@@ -110,6 +113,7 @@ impl Ledger {
             accounts: AccountTable::default(),
             keys: RecentKeys::default(),
             reservations: NamedReservationTable::default(),
+            metadata: MetadataTable::default(),
             claims: ClaimTable::default(),
         }
     }
@@ -228,7 +232,8 @@ impl Ledger {
         let AccountRow { ref name, balance, limit, state, opened, .. } = *self.accounts.get(position);
         let opener = || self.map().home_at(opened, || bucket_of(name.as_bytes()));
         let opened = if name.is_world() { Stamp::ZERO } else { Stamp::new(opened, opener()) };
-        AccountInfo { balance, reserved: self.claims.of(position).reserved, limit, state, opened }
+        let labels = Labels::of_metadata(self.metadata.of(position));
+        AccountInfo { balance, reserved: self.claims.of(position).reserved, limit, state, opened, labels }
     }
 
     /// The number of transactions in doubt that lock an account.
@@ -296,6 +301,10 @@ impl Ledger {
 
     pub(super) fn restore_keys(&mut self, uses: &[KeyUseRecord]) -> Result<(), ImpossibleState> {
         self.keys.restore(uses)
+    }
+
+    pub(super) fn restore_metadata(&mut self, all: Vec<MetadataRecord>) -> Result<(), ImpossibleState> {
+        self.metadata.restore(all, self.accounts.len())
     }
 
     pub(super) fn restore_reservations(&mut self, all: Vec<NamedReservation>) -> Result<(), ImpossibleState> {

@@ -433,14 +433,17 @@ impl Planning<'_> {
         Ok(debit.position)
     }
 
-    /// Checks a request that changes the limit or the state of an account, or that only cancels a
-    /// key.
+    /// Checks a request that changes the limit, the state or the metadata of an account, or that
+    /// only cancels a key.
     fn check_account_change(&self, position: u32) -> Result<NamedLeg, PlanRefusal> {
         let row = self.ledger.accounts.get(position);
         let claim = self.ledger.claims.of(position);
         match self.entry.kind {
             Kind::Cancel => Ok(NamedLeg::on(position)),
             _ if row.state == State::Closed => Err(Cause::Closed.into()),
+            Kind::Metadata if !self.ledger.has_room_for_edit(position, self.entry.metadata()) => {
+                Err(Cause::MetadataFull.into())
+            }
             Kind::Close if claim.locks > 0 => Err(PlanRefusal::Contended),
             Kind::Close if row.balance != 0 || claim.reserved > 0 => Err(Cause::NotEmpty.into()),
             _ => Ok(NamedLeg::on(position)),

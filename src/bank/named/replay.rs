@@ -97,7 +97,7 @@ impl Ledger {
     ) -> Result<(), CopyFault> {
         // A shard copies only from level 6 on.
         let is_supported =
-            |event: &JournalEvent<'_>| event.entry.is_none_or(|entry| entry.feature().is_in(level));
+            |event: &JournalEvent<'_>| event.entry.is_none_or(|entry| entry.is_known_at(level));
         let mut all = JournalEvent::all(bytes).take_while(is_supported).fuse().peekable();
         while all.peek().is_some() {
             let next: SmallVec<[JournalEvent<'_>; Ledger::LOOK_AHEAD]> =
@@ -227,7 +227,7 @@ impl Ledger {
         Ok(other)
     }
 
-    /// Sets the limit and the state of the account, if the event has them.
+    /// Sets the limit, the state and the metadata of the account, if the event has them.
     fn replay_terms(&mut self, event: &JournalEvent<'_>, entry: &LedgerEntry<'_>) -> Result<(), CopyFault> {
         let Some((limit, state)) = event.details.terms else { return Ok(()) };
         let position = event.positions().next().ok_or(CopyFault::Differs)?;
@@ -242,6 +242,7 @@ impl Ledger {
             row.limit = limit;
             row.state = state;
         });
+        self.replay_metadata(position, event.stamp, entry);
         Ok(())
     }
 
@@ -271,7 +272,7 @@ impl Ledger {
             let owner = self.accounts.find(entry.account).ok_or(CopyFault::Differs)?;
             let transfer = entry.transfers().next().ok_or(CopyFault::Differs)?;
             let payer = self.accounts.find(transfer.from).ok_or(CopyFault::Differs)?;
-            let entry = Value::from_slice(entry.bytes);
+            let entry = NamedReservation::kept_of(entry);
             self.reserve(NamedReservation { key, owner, payer, until, is_posting: false, entry });
         }
         let (contents, purpose) = if event.details.is_expiry {

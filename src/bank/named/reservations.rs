@@ -25,11 +25,20 @@ pub(crate) struct NamedReservation {
     /// Whether a transaction in doubt spends the reservation, so that only its outcome can end it
     /// (B4).
     pub(super) is_posting: bool,
-    /// The encoded entry of the `HOLD`.
+    /// The encoded entry of the `HOLD`, without its section.
     pub(super) entry: Value,
 }
 
 impl NamedReservation {
+    /// Returns the bytes that a reservation keeps of its `HOLD`. Nothing inherits the section.
+    pub(super) fn kept_of(hold: &LedgerEntry<'_>) -> Value {
+        if hold.has_section() {
+            Value::from_slice(&hold.with_section(&[]))
+        } else {
+            Value::from_slice(hold.bytes)
+        }
+    }
+
     pub(super) fn entry(&self) -> LedgerEntry<'_> {
         LedgerEntry::decode(&self.entry.0).expect("P4: a reservation keeps a checked entry")
     }
@@ -40,7 +49,9 @@ impl NamedReservation {
 
     /// Whether this reservation is valid in a shard that has `accounts` rows.
     pub(super) fn is_possible(&self, accounts: u32) -> bool {
-        let is_hold = |entry: LedgerEntry<'_>| matches!(entry.kind, Kind::Hold { .. }) && entry.is_valid();
+        let is_hold = |entry: LedgerEntry<'_>| {
+            matches!(entry.kind, Kind::Hold { .. }) && entry.is_valid() && !entry.has_section()
+        };
         self.owner.max(self.payer) < accounts && LedgerEntry::decode(&self.entry.0).is_some_and(is_hold)
     }
 }

@@ -180,13 +180,11 @@ impl Ledger {
         self.has_range(block.range_code) && (block.is_local() || !is_paused)
     }
 
-    /// Returns a checksum of the rows, the number of open reservations and the journal's hash. The
-    /// journal alone determines these, even while transactions are in doubt.
+    /// Returns a checksum of the accounts, the number of open reservations and the journal's hash.
+    /// The journal alone determines these, even while transactions are in doubt.
     pub(super) fn checksum(&self) -> u64 {
-        bytes_contribution(
-            contribution_of(self.rows().contribution(), self.open_reservations() as u64),
-            &self.head.hash,
-        )
+        let accounts = self.rows().contribution().wrapping_add(self.metadata.contribution());
+        bytes_contribution(contribution_of(accounts, self.open_reservations() as u64), &self.head.hash)
     }
 
     /// Like [`Ledger::checksum`], but also covers the contents of the reservations. They are fully

@@ -53,6 +53,8 @@ pub(crate) const USER: u64 = 27;
 pub(crate) const SPLIT_STATE: u64 = 28;
 /// The table of moved accounts.
 pub(crate) const MOVED: u64 = 29;
+/// The metadata of a named account.
+pub(crate) const NAMED_METADATA: u64 = 30;
 
 #[inline]
 pub(crate) fn contribution(tag: u64, key: u64, value: u64) -> u64 {

@@ -11,13 +11,14 @@ use crate::base::types::named_enum;
 ///
 /// Every shard begins at level 0, the rules of log format 7, so old logs keep their meaning. Each
 /// later level adds some [`Feature`]s.
-pub const HIGHEST_LEVEL: u32 = 8;
+pub const HIGHEST_LEVEL: u32 = 9;
 
 /// The levels of earlier releases, for tests and for the simulator, which runs them side by side.
 pub(crate) const LEVEL_OF_0_2: u32 = 4;
 pub(crate) const LEVEL_OF_0_3: u32 = 5;
 pub(crate) const LEVEL_OF_0_4: u32 = 6;
 pub(crate) const LEVEL_OF_0_5: u32 = 7;
+pub(crate) const LEVEL_OF_0_6: u32 = 8;
 
 /// A capability that a shard has from a certain level of its rules on. Code tests for a feature,
 /// and only [`Feature::level`] knows the numbers.
@@ -98,6 +99,9 @@ pub(crate) enum Feature {
     MovedAccounts,
     /// A pipeline can send reads through the log, and outcomes with the last vote (O6, O7).
     LoggedReads,
+    /// An entry can have a section of tagged fields, and transactions and accounts can have
+    /// metadata (L13).
+    Metadata,
 }
 
 impl Feature {
@@ -119,7 +123,10 @@ impl Feature {
             | HeldTexts
             | ColdFileReports
             | SteadyConfirmations => LEVEL_OF_0_5,
-            RequestKeys | AboveHold | InheritedFloors | StampChecks | MovedAccounts | LoggedReads => 8,
+            RequestKeys | AboveHold | InheritedFloors | StampChecks | MovedAccounts | LoggedReads => {
+                LEVEL_OF_0_6
+            }
+            Metadata => 9,
         }
     }
 

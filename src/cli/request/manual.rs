@@ -6,8 +6,8 @@ use crate::ledger::grammar::usage::{Access, Arg, REQUESTS, Usage};
 
 /// The help text that applies to all requests of named accounts.
 pub const NOTES: &str = "A named account such as alice/EUR ends in its currency, and amounts are whole minor \
-    units, such as cents. A write may end with MEMO text, REF text and DATE 2026-11-30. If it lacks a \
-    KEY of its own, one is made up and shown.";
+    units, such as cents. A write may end with MEMO text, REF text, DATE 2026-11-30 and META name \
+    value. If it lacks a KEY, one is made up and shown.";
 
 /// The help text that applies to all requests about the past.
 pub const READING_NOTES: &str = "A time is a stamp, Unix milliseconds, a day in UTC such as 2026-11-30, or a \

@@ -17,6 +17,7 @@ use std::sync::Arc;
 pub use manual::{Keyword, MANUAL, ManualPage, NOTES, READING_NOTES, summary};
 pub(crate) use words::split;
 
+use crate::base::types::text::json_line;
 use crate::calls::failure::Failure;
 use crate::calls::results::{self, ReadResult, Success};
 use crate::cli::answer;
@@ -108,7 +109,7 @@ impl TypedRequest {
     pub(super) fn describe(&self, op: &Op, result: Result<Success, Failure>) -> Result<String, CommandError> {
         match (&self.command, result) {
             (Command::Account(_), Ok(Success::Read(ReadResult::Account(info)))) if self.is_json => {
-                Ok(serde_json::Value::from_iter(info.fields()).to_string())
+                Ok(json_line(&info.to_json()))
             }
             (Command::Account(_), Ok(Success::Read(ReadResult::Account(info)))) => {
                 Ok(stack(info.fields().map(|(name, value)| format!("{name:11}{value}"))))

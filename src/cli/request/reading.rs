@@ -106,9 +106,13 @@ fn account_table(accounts: &[ListedAccount]) -> String {
     if accounts.is_empty() {
         return "no accounts".into();
     }
-    let mut table = Grid::new(ListedAccount::FIELDS).right([1, 2]).bare();
+
+    let has_metadata = accounts.iter().any(|account| !account.labels.is_empty());
+    let header = ListedAccount::FIELDS.into_iter().chain(has_metadata.then_some("metadata"));
+    let mut table = Grid::new(header).right([1, 2]).bare();
     for account in accounts {
-        table.add(account.texts().map(|text| escaped(&text)));
+        let metadata = has_metadata.then(|| account.labels.metadata_text().unwrap_or_default());
+        table.add(account.texts().map(|text| escaped(&text)).into_iter().chain(metadata));
     }
     table.to_string()
 }
@@ -135,7 +139,7 @@ fn entry_table(entries: &[Entry]) -> String {
 }
 
 /// Returns the lines that describe an entry: its kind with its account, and then one line for each
-/// transfer and each other field.
+/// transfer, each pair of metadata and each other field.
 fn details(entry: &Entry) -> Vec<String> {
     let mut lines = vec![entry.kind.to_string()];
     for (name, text) in entry.fields() {
@@ -143,6 +147,10 @@ fn details(entry: &Entry) -> Vec<String> {
             "type" | "change" | "balance" => {}
             "account" => lines[0] += &format!(" {text}"),
             "forced" | "replayed" => lines.push(name.into()),
+            "metadata" => lines.extend(entry.metadata().changes().map(|change| match change {
+                (name, Some(value)) => format!("meta {name} = {value}"),
+                (name, None) => format!("unset {name}"),
+            })),
             "transfers" => {
                 lines.extend(
                     entry

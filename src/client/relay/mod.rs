@@ -177,6 +177,7 @@ fn is_safe_to_retry(op: &Op, outcome: &Outcome) -> bool {
 /// are requests that an import marks as replayed, and not the relay's own.
 fn version_of(entry: LedgerEntry<'_>) -> u32 {
     let feature = match entry.feature() {
+        _ if entry.has_section() => WireFeature::Sections,
         Feature::RequestKeys => WireFeature::RequestKeys,
         Feature::Replays => WireFeature::Replays,
         Feature::Labels => WireFeature::Labels,
@@ -192,6 +193,7 @@ fn first_version(op: &Op) -> u32 {
             named::entries(&calls.0).map(version_of).fold(WireFeature::Sequences.version(), u32::max)
         }
         Op::Ledger { request, .. } => version_of(request.entry()),
+        Op::Query(query) if query.feature() == Feature::Metadata => WireFeature::Sections.version(),
         Op::Query(query) if matches!(**query, Query::Search(..)) => WireFeature::Searches.version(),
         Op::Account(_) | Op::NamedBalance(_) | Op::Query(_) => WireFeature::NamedAccounts.version(),
         Op::Keyed { owner: Some(_), .. } | Op::Keyed { request: NumberedRequest::Cancel(_), .. } => {

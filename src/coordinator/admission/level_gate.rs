@@ -149,10 +149,11 @@ pub(crate) fn await_level(
     if below().next().is_none() || is_current && is_optional {
         return Ok(());
     }
-    // HTTP does without a request key during an upgrade, so it should learn of that at once. Only a
-    // shard that has just been created is about to leave its level.
-    let is_settled =
-        feature == Feature::RequestKeys && below().all(|link| link.level.has(Feature::NamedAccounts));
+    // HTTP does without a request key during an upgrade, so it should learn of that at once, and a
+    // held level may lack metadata for weeks. Only a shard that has just been created is about to
+    // leave its level.
+    let is_refused_at_once = matches!(feature, Feature::RequestKeys | Feature::Metadata);
+    let is_settled = is_refused_at_once && below().all(|link| link.level.has(Feature::NamedAccounts));
     if is_current && (is_overdue || is_settled) {
         return Err(NotAdmitted::OlderRules);
     }
@@ -167,7 +168,7 @@ pub(crate) fn await_level(
     for shard in below().map(|link| link.shard).collect::<Vec<_>>() {
         // Each operation that needs this level requires a report from after its arrival, so probe
         // at once instead of waiting for the next interval.
-        if feature.level() == Feature::WholeEntries.level() || feature == Feature::RequestKeys {
+        if feature.level() == Feature::WholeEntries.level() || is_refused_at_once {
             links[shard.index()].level.hurry(now, unsent.first_probe);
         }
         ask_for_level(now, shard, feature, links, timeouts, out);

@@ -64,7 +64,7 @@ impl AccountReads {
             return Some(change.answer.into());
         }
         let shards = shards_of_account(&account, &map);
-        let read = AccountRead { account, change, map, missing: shards.len(), world: AccountInfo::WORLD };
+        let read = AccountRead { account, change, map, missing: shards.len(), world: AccountInfo::world() };
         self.0.insert(tag, read);
         for shard in shards.iter() {
             if !links.add_read(now, tag, *shard, ReadKind::Account) {
@@ -97,7 +97,7 @@ impl AccountReads {
             }
             // A shard has no part of `world` before its first account of that currency.
             (answer @ (Ok(_) | Err(Reason::UnknownAccount)), None) if read.account.is_world() => {
-                let part = answer.unwrap_or(AccountInfo::WORLD);
+                let part = answer.unwrap_or(AccountInfo::world());
                 read.world.balance += part.balance;
                 read.world.reserved += part.reserved;
                 read.missing -= 1;

@@ -152,10 +152,16 @@ impl NamedTxn {
     }
 
     /// Records that the idempotency key is used, so the request is a duplicate and cannot take
-    /// effect. The reference of a duplicate is ignored, so it is dropped, and with it the need for
-    /// newer rules.
+    /// effect. The reference and the metadata of a duplicate are ignored, so they are dropped, and
+    /// with them the need for newer rules.
     pub(crate) fn note_used_key(&mut self) {
-        self.request = self.request.decode().reference("").into();
+        let mut request = self.request.decode().reference("");
+        // L13: an edit consists of its metadata, and a replayed post may pay under a used key.
+        if request.kind != Kind::Metadata && !request.is_replayed {
+            request.labels = request.labels.without_later_fields();
+        }
+
+        self.request = request.into();
         self.feature = self.request.entry().feature();
         self.has_used_key = true;
     }

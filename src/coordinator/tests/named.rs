@@ -86,7 +86,7 @@ fn a_refusal_counts_only_if_the_shard_of_the_key_has_looked_at_it() {
 fn a_freeze_and_its_repetition_are_answered_when_the_account_is_settled() {
     let stamp = Stamp::new(5, ShardId(1));
     let answers = [
-        (Ok(Box::new(AccountInfo::WORLD)), Outcome::Write(WriteOutcome::Repeated(stamp))),
+        (Ok(Box::new(AccountInfo::world())), Outcome::Write(WriteOutcome::Repeated(stamp))),
         (Err(Reason::LockContention), Outcome::Write(WriteOutcome::Unknown)),
     ];
     for (status, (info, outcome)) in
@@ -111,9 +111,9 @@ fn a_freeze_and_its_repetition_are_answered_when_the_account_is_settled() {
 
 #[test]
 fn world_is_the_sum_of_its_parts() {
-    let part = |balance| Ok(Box::new(AccountInfo { balance, ..AccountInfo::WORLD }));
+    let part = |balance| Ok(Box::new(AccountInfo { balance, ..AccountInfo::world() }));
     let sum = |balance| {
-        Outcome::Read(ReadOutcome::Account(Box::new(AccountInfo { balance, ..AccountInfo::WORLD })))
+        Outcome::Read(ReadOutcome::Account(Box::new(AccountInfo { balance, ..AccountInfo::world() })))
     };
     for (parts, outcome) in [
         ([part(-5), part(2)], sum(-3)),

@@ -305,7 +305,7 @@ fn the_stream_and_a_reference_have_each_entry_once_and_no_cut() {
     assert_eq!(seen, bank.stamps, "G9");
     let backwards = bank.entries(Query::Stream { selection: Selection::ALL.reversed(), wait_ms: 0 });
     assert!(stamps(&backwards).iter().rev().eq(&seen), "G9");
-    let found = bank.entries(Subject::Reference { text: "deposit".into(), selection: Selection::ALL });
+    let found = bank.entries(Subject::reference("deposit", Selection::ALL));
     assert_eq!(stamps(&found), seen[bank.accounts.len()..], "G9");
     let cut = bank.map().cuts()[0];
     assert_eq!(bank.entries(Subject::Entry(Stamp::new(cut.nanos, cut.parent))), [], "G9");

@@ -5,6 +5,7 @@ mod cold;
 mod cuts;
 mod files;
 mod keys;
+mod metadata;
 mod reading;
 mod searches;
 mod writing;

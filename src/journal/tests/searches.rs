@@ -14,7 +14,7 @@ fn hold(key: &str) -> ledger::Request {
 }
 
 impl Server {
-    fn entries(&mut self, subject: Subject) -> Vec<Entry> {
+    pub(super) fn entries(&mut self, subject: Subject) -> Vec<Entry> {
         page(self.read(subject.into(), None)).entries
     }
 
@@ -23,7 +23,7 @@ impl Server {
         Reversal::of(stamp).request(&original).expect("it has moved money")
     }
 
-    fn list(&mut self, subject: Subject) -> Listed {
+    pub(super) fn list(&mut self, subject: Subject) -> Listed {
         let mut read = Read::search(subject).expect("a valid search");
         let answer = self.read(read.query().clone(), read.query().at());
         let Some(Ok(Reading::List(list))) = answer else { panic!("{answer:?}") };
@@ -50,7 +50,7 @@ fn a_reference_finds_reservations_and_their_ends_also_through_a_new_index() {
     });
     for mut server in [server, restarted] {
         let mut find = |text: &str, selection| -> Vec<String> {
-            let found = server.entries(Subject::Reference { text: text.into(), selection });
+            let found = server.entries(Subject::reference(text, selection));
             assert!(found.iter().all(|entry| entry.reference() == text), "{found:?}");
             found.iter().map(|entry| format!("{} {}", entry.kind, entry.memo)).collect()
         };
@@ -272,7 +272,7 @@ fn a_scope_hides_other_accounts_and_their_transfers() {
     server.done(&hold("card").reference("order"));
     server.done(&pay("pay", &own(0), &own(2)).and_transfer(&own(0), &own(1), Amount(7)).reference("order"));
     for subject in [
-        Subject::Reference { text: "order".into(), selection: Selection::ALL },
+        Subject::reference("order", Selection::ALL),
         Subject::Accounts { cursor: AccountCursor::default(), count: 9 },
         Subject::Holds { cursor: HoldCursor::default(), count: 9 },
         Subject::Sum(Filter::default()),

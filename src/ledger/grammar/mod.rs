@@ -21,7 +21,7 @@ use crate::ledger::grammar::word::is_word;
 use crate::ledger::invalid::excerpt;
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
-use crate::ledger::{Account, Amount, Direction, Invalid, Kind, Limit, NamedTransfer, Request};
+use crate::ledger::{Account, Amount, Direction, Invalid, Kind, Limit, Metadata, NamedTransfer, Request};
 
 named_enum! {
     /// The first word of a request.
@@ -42,6 +42,7 @@ named_enum! {
         Freeze => "freeze",
         Unfreeze => "unfreeze",
         Close => "close",
+        Metadata => "metadata",
         Account => "account",
         History => "history",
         Statement => "statement",
@@ -49,6 +50,7 @@ named_enum! {
         Books => "books",
         Lookup => "lookup",
         Find => "find",
+        Search => "search",
         Accounts => "accounts",
         Holds => "holds",
         Sum => "sum",
@@ -74,7 +76,7 @@ impl Verb {
         format!("{} {}", usage.name.to_uppercase(), usage.named_form())
     }
 
-    /// Whether the request only reads, and so takes no memo, date or reference.
+    /// Whether the request only reads, and so takes no memo, date, reference or metadata.
     fn is_read(self) -> bool {
         self.usage().access != Access::Write
     }
@@ -148,6 +150,9 @@ struct Words<'a> {
     rest: &'a [&'a [u8]],
 }
 
+/// A name of metadata and its value. An edit removes a name that has none.
+type PairWords<'a> = (&'a [u8], Option<&'a [u8]>);
+
 /// The options after the fixed part of a request.
 #[derive(Default)]
 struct RequestOptions<'a> {
@@ -159,6 +164,7 @@ struct RequestOptions<'a> {
     date: Option<&'a [u8]>,
     limit: Option<&'a [u8]>,
     ttl: Option<&'a [u8]>,
+    metadata: Vec<PairWords<'a>>,
     directions: [bool; 2],
     is_forced: bool,
     /// Sender, receiver and amount of each transfer of `TRANSACT`.
@@ -193,6 +199,7 @@ impl<'a> Words<'a> {
                     Verb::Freeze => Request::freeze(&account, Direction::Both),
                     Verb::Unfreeze => Request::unfreeze(&account),
                     Verb::Close => Request::close(&account),
+                    Verb::Metadata => Request::edit_metadata(&account),
                     _ => Request::new(Kind::Transfer, &account),
                 }
             }
@@ -222,7 +229,8 @@ impl<'a> Words<'a> {
         let memo = utf8(options.memo.unwrap_or_default(), "MEMO")?;
         let reference = utf8(options.reference.unwrap_or_default(), "REF")?;
         let date = options.date.map(|date| text(date).parse()).transpose()?;
-        Ok(Reversal { stamp, is_forced: options.is_forced, memo, date, reference, request_key })
+        let metadata = metadata(&options.metadata)?;
+        Ok(Reversal { stamp, is_forced: options.is_forced, memo, date, reference, request_key, metadata })
     }
 
     fn with_world(&mut self, account: Account) -> Result<Request, Invalid> {
@@ -268,14 +276,20 @@ impl<'a> Words<'a> {
         if let Some(reference) = options.reference {
             request.labels.set_reference(&utf8(reference, "REF")?);
         }
+        if !options.metadata.is_empty() {
+            request.labels.set_metadata(&metadata(&options.metadata)?);
+        }
         Ok(())
     }
 
     fn numbered(&mut self, account: &[u8]) -> Result<Command, Invalid> {
         let account = number(account)?;
         let options = self.options()?;
-        if options.memo.or(options.date).or(options.reference).is_some() || options.is_forced {
-            return Err(syntax("only named accounts, such as alice/EUR, take MEMO, DATE, REF and FORCE"));
+        let has_texts = options.memo.or(options.date).or(options.reference).is_some();
+        if has_texts || !options.metadata.is_empty() || options.is_forced {
+            return Err(syntax(
+                "only named accounts, such as alice/EUR, take MEMO, DATE, REF, META and FORCE",
+            ));
         }
         if options.hold.is_some() {
             return Err(numbered::no_request_key());
@@ -323,7 +337,12 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// Reads an option that has no value, or a transfer.
+    /// Reads the name and the value after `META`.
+    fn pair(&mut self) -> Result<PairWords<'a>, Invalid> {
+        Ok((self.next("the name after META")?, Some(self.next("the value after META and its name")?)))
+    }
+
+    /// Reads an option that has no value or may be repeated.
     fn other_option(&mut self, word: &[u8], options: &mut RequestOptions<'a>) -> Result<(), Invalid> {
         match self.verb {
             Verb::Transfer | Verb::Withdraw | Verb::Transact | Verb::Reverse if is_word(word, "FORCE") => {
@@ -339,12 +358,22 @@ impl<'a> Words<'a> {
                 let words = [self.next("a sender")?, self.next("a receiver")?, self.next("an amount")?];
                 options.transfers.push(words);
             }
+            Verb::Metadata if is_word(word, "UNSET") => {
+                options.metadata.push((self.next("the name after UNSET")?, None))
+            }
+            _ if is_word(word, "META") => options.metadata.push(self.pair()?),
             _ if is_word(word, "ID") => {
                 return Err(syntax("this request takes no ID; give it a KEY of its own"));
             }
             _ if options.memo.is_some() => {
                 return Err(syntax(&format!(
                     "{}, and a MEMO with spaces needs quotes",
+                    self.unexpected(word)
+                )));
+            }
+            _ if !options.metadata.is_empty() => {
+                return Err(syntax(&format!(
+                    "{}; each pair has its own META, and a text with spaces needs quotes",
                     self.unexpected(word)
                 )));
             }
@@ -433,6 +462,10 @@ fn text(word: &[u8]) -> std::borrow::Cow<'_, str> {
 fn utf8(word: &[u8], what: &str) -> Result<SmolStr, Invalid> {
     let wrong = |_| syntax(&format!("a {what} is text in UTF-8, and '{}' is not; convert it", excerpt(word)));
     str::from_utf8(word).map(SmolStr::new).map_err(wrong)
+}
+
+fn metadata(pairs: &[PairWords<'_>]) -> Result<Metadata, Invalid> {
+    Metadata::from_bytes(pairs.to_vec())
 }
 
 fn syntax(text: &str) -> Invalid {

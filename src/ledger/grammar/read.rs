@@ -156,7 +156,7 @@ impl<'a> Words<'a> {
     }
 
     /// Consumes the next word if it is `keyword`. Returns whether it was.
-    fn skip(&mut self, keyword: &str) -> bool {
+    pub(super) fn skip(&mut self, keyword: &str) -> bool {
         self.rest.first().is_some_and(|word| is_word(word, keyword)) && self.rest.split_off_first().is_some()
     }
 }

@@ -1,14 +1,15 @@
 //! Parses the requests that find accounts, reservations and entries.
 
 use super::read::{parse_at, parse_count, time};
-use super::{Verb, Words, text, utf8};
+use super::{PairWords, Verb, Words, is_word, metadata, syntax, text, utf8};
 use crate::ledger::read::Read;
 use crate::ledger::{AccountCursor, Filter, HoldCursor, Invalid, Moment, Selection, Stamp, Subject};
 
 impl<'a> Words<'a> {
     pub(super) fn search(mut self) -> Result<Read, Invalid> {
         Read::search(match self.verb {
-            Verb::Accounts => self.accounts()?,
+            Verb::Accounts => return self.accounts(),
+            Verb::Search => self.entries()?,
             Verb::Holds => self.holds()?,
             Verb::Find => self.find()?,
             Verb::Sum => {
@@ -22,11 +23,24 @@ impl<'a> Words<'a> {
         })
     }
 
-    fn accounts(&mut self) -> Result<Subject, Invalid> {
-        let [prefix, currency, at, count, cursor] =
-            self.last_values(["PREFIX", "CURRENCY", "AT", "COUNT", "CURSOR"])?;
-        let cursor = AccountCursor::resume(cursor.map(text).as_deref(), filter(prefix, currency, at)?)?;
-        Ok(Subject::Accounts { cursor, count: parse_count(count)? })
+    fn accounts(&mut self) -> Result<Read, Invalid> {
+        let mut values = [None; 5];
+        let mut pairs = Vec::new();
+        let mut is_with_metadata = false;
+        while !self.rest.is_empty() {
+            self.values_and_pairs(["PREFIX", "CURRENCY", "AT", "COUNT", "CURSOR"], &mut values, &mut pairs)?;
+            match self.rest.split_off_first() {
+                Some(word) if !is_word(word, "WITHMETA") => return Err(self.unexpected(word)),
+                word => is_with_metadata |= word.is_some(),
+            }
+        }
+
+        let [prefix, currency, at, count, cursor] = values;
+        let filter = filter(prefix, currency, at)?;
+        let cursor = AccountCursor::resume(cursor.map(text).as_deref(), filter, metadata(&pairs)?)?;
+        let mut read = Read::search(Subject::Accounts { cursor, count: parse_count(count)? })?;
+        read.is_with_metadata = is_with_metadata;
+        Ok(read)
     }
 
     fn holds(&mut self) -> Result<Subject, Invalid> {
@@ -37,10 +51,47 @@ impl<'a> Words<'a> {
     }
 
     fn find(&mut self) -> Result<Subject, Invalid> {
-        let text = utf8(self.next("the reference")?, "reference")?.into();
-        let [from, count] = self.last_values(["FROM", "COUNT"])?;
-        let from = from.map(time).transpose()?.map_or(Stamp::ZERO, Moment::start);
-        Ok(Subject::Reference { text, selection: Selection::ALL.from(from).count(parse_count(count)?) })
+        let reference = self.next("the reference")?;
+        let [from, count] =
+            self.last_values(["FROM", "COUNT"]).map_err(|invalid| match is_word(reference, "META") {
+                true => syntax("FIND takes a reference; to find metadata, write SEARCH META name value"),
+                false => invalid,
+            })?;
+        Ok(Subject::reference(utf8(reference, "reference")?, selection(from, count)?))
+    }
+
+    fn entries(&mut self) -> Result<Subject, Invalid> {
+        let mut values = [None; 3];
+        let mut pairs = Vec::new();
+        self.values_and_pairs(["REF", "FROM", "COUNT"], &mut values, &mut pairs)?;
+        if let Some(word) = self.rest.first() {
+            return Err(self.unexpected(word));
+        }
+
+        let [reference, from, count] = values;
+        let pairs = metadata(&pairs)?;
+        if pairs.is_empty() {
+            return Err(self.missing("META"));
+        }
+        let reference = utf8(reference.unwrap_or_default(), "REF")?.into();
+        Ok(Subject::Entries { reference, pairs, selection: selection(from, count)? })
+    }
+
+    /// Reads the values of `keywords` and the pairs after `META`, in any order, up to another word.
+    fn values_and_pairs<const N: usize>(
+        &mut self,
+        keywords: [&str; N],
+        values: &mut [Option<&'a [u8]>; N],
+        pairs: &mut Vec<PairWords<'a>>,
+    ) -> Result<(), Invalid> {
+        let mut options = Vec::from_iter(keywords.into_iter().zip(values));
+        loop {
+            self.values(&mut options)?;
+            if !self.skip("META") {
+                return Ok(());
+            }
+            pairs.push(self.pair()?);
+        }
     }
 
     /// Reads the values of `keywords`, and refuses any other word in the rest of the request.
@@ -54,4 +105,9 @@ impl<'a> Words<'a> {
 fn filter(prefix: Option<&[u8]>, currency: Option<&[u8]>, at: Option<&[u8]>) -> Result<Filter, Invalid> {
     let prefix = utf8(prefix.unwrap_or_default(), "PREFIX")?.into();
     Ok(Filter { prefix, currency: currency.map(|currency| text(currency).into()), at: parse_at(at)? })
+}
+
+fn selection(from: Option<&[u8]>, count: Option<&[u8]>) -> Result<Selection, Invalid> {
+    let from = from.map(time).transpose()?.map_or(Stamp::ZERO, Moment::start);
+    Ok(Selection::ALL.from(from).count(parse_count(count)?))
 }

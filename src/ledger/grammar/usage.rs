@@ -68,6 +68,9 @@ const VIEW: Arg =
 const MEMO: Arg = for_names(&Optional(&After("MEMO", &Text("text"))));
 const DATE: Arg = for_names(&Optional(&After("DATE", &Text("day"))));
 const REF: Arg = for_names(&Optional(&After("REF", &Text("text"))));
+const PAIRS: Arg = Many(&All("pairs", &[Word("META"), Text("name"), Text("value")]));
+const META: Arg = for_names(&Optional(&PAIRS));
+const UNSET: Arg = Optional(&Many(&All("names", &[Word("UNSET"), Text("name")])));
 const FORCE: Arg = for_names(&Optional(&Word("FORCE")));
 const LIMIT: Arg = OneOf("limit", &[Number("n"), Word("NONE")]);
 const DIRECTION: Arg = Optional(&OneOf("direction", &[Word("IN"), Word("OUT")]));
@@ -84,14 +87,14 @@ const CURRENCY: Arg = Optional(&After("CURRENCY", &Text("code")));
 const CURSOR: Arg = Optional(&After("CURSOR", &Text("next")));
 
 /// Every write of named accounts takes these options, so the syntax in messages leaves them out.
-const COMMON_OPTIONS: [Arg; 3] = [MEMO, DATE, REF];
+const COMMON_OPTIONS: [Arg; 4] = [MEMO, DATE, REF, META];
 
 /// The requests of the [grammar](super) come first, in the order of their verbs.
 pub(crate) const REQUESTS: &[Usage] = &[
     Usage::new(
         "transfer",
         Write,
-        &[FROM, TO, AMOUNT, IDENTITY, FORCE, MEMO, DATE, REF],
+        &[FROM, TO, AMOUNT, IDENTITY, FORCE, MEMO, DATE, REF, META],
         "Move money within one currency, at most once under one key or id",
     )
     .example(r#"transfer alice/EUR bob/EUR 300 KEY order-1 MEMO "rent for May""#),
@@ -105,85 +108,92 @@ pub(crate) const REQUESTS: &[Usage] = &[
     Usage::new(
         "open",
         Write,
-        &[ACCOUNT, Optional(&After("LIMIT", &LIMIT)), MEMO, DATE, REF],
+        &[ACCOUNT, Optional(&After("LIMIT", &LIMIT)), MEMO, DATE, REF, META],
         "Open an account, with an overdraft up to its limit",
     )
     .example("open alice/EUR LIMIT 500"),
-    Usage::new("deposit", Write, &[ACCOUNT, AMOUNT, KEY, MEMO, DATE, REF], "Bring money into the bank")
+    Usage::new("deposit", Write, &[ACCOUNT, AMOUNT, KEY, MEMO, DATE, REF, META], "Bring money into the bank")
         .example("deposit alice/EUR 5000 KEY salary-5"),
     Usage::new(
         "withdraw",
         Write,
-        &[ACCOUNT, AMOUNT, KEY, FORCE, MEMO, DATE, REF],
+        &[ACCOUNT, AMOUNT, KEY, FORCE, MEMO, DATE, REF, META],
         "Take money out of the bank",
     )
     .example("withdraw alice/EUR 2000 KEY payout-1"),
     Usage::new(
         "transact",
         Write,
-        &[ACCOUNT, KEY, HOLD, Optional(&After("POST", &TRANSFER)), TRANSFERS, FORCE, MEMO, DATE, REF],
+        &[ACCOUNT, KEY, HOLD, Optional(&After("POST", &TRANSFER)), TRANSFERS, FORCE, MEMO, DATE, REF, META],
         "Make up to 1000 transfers of named or of numbered accounts, all or none",
     )
     .example("transact a/EUR KEY k TRANSFER a/EUR b/EUR 95 TRANSFER a/EUR fees/EUR 5"),
     Usage::new(
         "hold",
         Write,
-        &[FROM, TO, AMOUNT, KEY, After("TTL", &Number("seconds")), MEMO, DATE, REF],
+        &[FROM, TO, AMOUNT, KEY, After("TTL", &Number("seconds")), MEMO, DATE, REF, META],
         "Reserve money for a transfer, until it is posted, voided or its time is over",
     )
     .example("hold alice/EUR bob/EUR 500 KEY table-4 TTL 60"),
     Usage::new(
         "post",
         Write,
-        &[FROM, TO, AMOUNT, HOLD, KEY, MEMO, DATE, REF],
+        &[FROM, TO, AMOUNT, HOLD, KEY, MEMO, DATE, REF, META],
         "Spend reserved money, and release the rest",
     )
     .example("post alice/EUR bob/EUR 450 HOLD table-4 KEY bill-4"),
-    Usage::new("void", Write, &[PAYER, HOLD, KEY, MEMO, DATE, REF], "Release reserved money")
+    Usage::new("void", Write, &[PAYER, HOLD, KEY, MEMO, DATE, REF, META], "Release reserved money")
         .example("void alice/EUR KEY table-4"),
     Usage::new(
         "cancel",
         Write,
-        &[ACCOUNT, KEY, MEMO, DATE, REF],
+        &[ACCOUNT, KEY, MEMO, DATE, REF, META],
         "Cancel an unused key of a named or numbered account",
     )
     .example("cancel alice/EUR KEY order-2"),
     Usage::new(
         "reverse",
         Write,
-        &[Text("stamp"), Optional(&KEY), FORCE, MEMO, DATE, REF],
+        &[Text("stamp"), Optional(&KEY), FORCE, MEMO, DATE, REF, META],
         "Undo all transfers of an entry, at most once",
     )
     .example("reverse 1798236286123-145600000002 KEY refund-1"),
     Usage::new(
         "limit",
         Write,
-        &[ACCOUNT, LIMIT, Optional(&KEY), MEMO, DATE, REF],
+        &[ACCOUNT, LIMIT, Optional(&KEY), MEMO, DATE, REF, META],
         "Change the overdraft of an account",
     )
     .example("limit alice/EUR 10000"),
     Usage::new(
         "freeze",
         Write,
-        &[ACCOUNT, DIRECTION, Optional(&KEY), MEMO, DATE, REF],
+        &[ACCOUNT, DIRECTION, Optional(&KEY), MEMO, DATE, REF, META],
         "Stop the credits of an account, its debits, or both",
     )
     .example("freeze alice/EUR OUT"),
     Usage::new(
         "unfreeze",
         Write,
-        &[ACCOUNT, Optional(&KEY), MEMO, DATE, REF],
+        &[ACCOUNT, Optional(&KEY), MEMO, DATE, REF, META],
         "Lift every freeze of an account",
     )
     .example("unfreeze alice/EUR"),
     Usage::new(
         "close",
         Write,
-        &[ACCOUNT, Optional(&KEY), MEMO, DATE, REF],
+        &[ACCOUNT, Optional(&KEY), MEMO, DATE, REF, META],
         "Close an empty account permanently",
     )
     .example("close alice/EUR"),
-    Usage::new("account", Read, &[ACCOUNT], "Show the money, limit and state of an account")
+    Usage::new(
+        "metadata",
+        Write,
+        &[ACCOUNT, Optional(&PAIRS), UNSET, Optional(&KEY), MEMO, DATE, REF],
+        "Set and remove names in the metadata of an account",
+    )
+    .example("metadata alice/EUR META tier gold UNSET trial"),
+    Usage::new("account", Read, &[ACCOUNT], "Show the money, limit, state and metadata of an account")
         .example("account alice/EUR"),
     Usage::new(
         "history",
@@ -222,9 +232,16 @@ pub(crate) const REQUESTS: &[Usage] = &[
     )
     .example("find order-17"),
     Usage::new(
+        "search",
+        ReadBooks,
+        &[PAIRS, Optional(&After("REF", &Text("text"))), SINCE, COUNT],
+        "List the entries whose metadata has all of some pairs",
+    )
+    .example("search META invoice 903"),
+    Usage::new(
         "accounts",
         ReadBooks,
-        &[Optional(&PREFIX), CURRENCY, AT, COUNT, CURSOR],
+        &[Optional(&PREFIX), CURRENCY, Optional(&PAIRS), AT, COUNT, CURSOR, Optional(&Word("WITHMETA"))],
         "List named accounts with their balances, in pages",
     )
     .example("accounts PREFIX seller: COUNT 20"),

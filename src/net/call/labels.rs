@@ -1,7 +1,8 @@
-//! The frozen wire layouts of requests and entries of named accounts. Release 0.3.0 froze them
-//! without fields for labels (a reference, a link to another entry, and a request key) and for the
+//! The wire layouts of requests and entries of named accounts for peers below version 19. Release
+//! 0.3.0 froze them without fields for a reference, a link to another entry, a request key and the
 //! flag of a replayed request. These values are packed into other fields, so that messages without
-//! them keep their bytes.
+//! them keep their bytes. Newer peers get [sections](super::sections) instead, so nothing is ever
+//! added here.
 //!
 //! ```text
 //! labels    the link as a stamp, a space, the reference
@@ -15,7 +16,7 @@
 //! The link is the stamp of a reversed transaction. In a `POST`, it may instead be the hash of the
 //! idempotency key, which lies beyond all stamps and is written with a leading `#`.
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use smallvec::SmallVec;
 use smol_str::{SmolStr, format_smolstr};
 
@@ -55,6 +56,10 @@ impl Serialize for Request {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Request { kind, account, transfers, key, memo, date, is_forced, is_replayed, labels } =
             self.clone();
+        if !labels.later_fields().0.is_empty() {
+            return Err(ser::Error::custom("the serde form of a request has no place for metadata"));
+        }
+
         let mut account = match labels.is_empty() {
             true => account.as_str().into(),
             false => format_smolstr!("{account}\n{}", encode_labels(&labels)),
@@ -120,7 +125,7 @@ impl From<&Annex> for FrozenAnnex {
             _ => {}
         }
         numbers.extend(annex.labels.request_key().bytes().map(|byte| u16::from_be_bytes([KEY_BYTE, byte])));
-        if !annex.labels.is_empty() {
+        if annex.labels.section() != annex.labels.later_fields() {
             numbers.push(SEPARATOR);
             numbers.extend(encode_labels(&annex.labels).encode_utf16());
         }

@@ -9,7 +9,7 @@ use crate::base::codec::encode_as;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers, TxnId, Value, decode_small};
 use crate::calls::{Detail, Intent, NumberedRequest, Op};
 use crate::ledger::{Account, Query, Request};
-use crate::net::call::{Call, CallId};
+use crate::net::call::{Call, CallId, named};
 
 #[derive(Debug, Serialize, Deserialize)]
 enum FrozenOp<'a> {
@@ -62,6 +62,8 @@ enum FrozenOp<'a> {
         calls: Value,
         stops_at_refusal: bool,
     },
+    /// `Ledger` as one [compact call](named), for a request that has a section.
+    Entry(Value),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -133,6 +135,9 @@ impl<'a> From<&'a Op> for FrozenOp<'a> {
                     Some(account) => FrozenOp::KeyedBy { account, key, transfers, intent },
                 }
             }
+            Op::Ledger { request, .. } if request.entry().has_section() => {
+                FrozenOp::Entry(named::encode_sequence(std::iter::once(request)).0)
+            }
             Op::Ledger { request, .. } => FrozenOp::Ledger { request: Box::new(request.decode()) },
             Op::Transfer(transfer) => FrozenOp::Transfer(*transfer),
             Op::Open => FrozenOp::Open,
@@ -186,6 +191,7 @@ impl FrozenOp<'_> {
             }
             FrozenOp::Ledger { request } if request.check().is_ok() => Op::ledger(request),
             FrozenOp::Ledger { .. } => return None,
+            FrozenOp::Entry(call) => named::decode_calls(&call.0)?.pop()?.1?.into(),
             FrozenOp::Transfer(transfer) => Op::Transfer(transfer),
             FrozenOp::Open => Op::Open,
             FrozenOp::WithClientId { id, transfer } => Op::WithClientId { id, transfer },

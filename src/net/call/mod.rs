@@ -8,6 +8,8 @@ mod labels;
 pub(crate) mod layout;
 pub(crate) mod named;
 pub(crate) mod outcome;
+pub(crate) mod sections;
+mod subject;
 
 use serde::{Deserialize, Serialize};
 
@@ -100,6 +102,14 @@ impl CallResult {
                 CallResult::Denied(format!("{} {}", Code::Copied, Unread::Copied))
             }
             outcome => CallResult::Done(outcome.into(), obstacle),
+        }
+    }
+
+    /// Chooses the layout for a program that `has_sections`, or for an older one.
+    pub(crate) fn for_peer(self, has_sections: bool) -> CallResult {
+        match self {
+            CallResult::Done(outcome, obstacle) => CallResult::Done(outcome.for_peer(has_sections), obstacle),
+            other => other,
         }
     }
 

@@ -7,6 +7,7 @@ use crate::base::types::{Reason, Session};
 use crate::calls::statement::Statement;
 use crate::calls::{ControlOutcome, Found, Op, Outcome, ReadOutcome, ShardReach, Unserved, WriteOutcome};
 use crate::ledger::{AccountInfo, Decline, Reading, Stamp, Unread};
+use crate::net::call::sections::{TaggedAccount, TaggedReading, adapt_to_older_peer};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum FrozenOutcome {
@@ -35,6 +36,8 @@ pub(crate) enum FrozenOutcome {
     Skipped,
     Sequence(Vec<FrozenStep>),
     TimeInDoubt,
+    TaggedAccount(TaggedAccount),
+    TaggedRead(Box<TaggedReading>),
 }
 
 /// The outcome of one transaction of a sequence. It is a separate type so that a decoder cannot
@@ -51,6 +54,22 @@ pub(crate) enum FrozenStep {
 }
 
 impl FrozenOutcome {
+    /// Chooses the layout for a program that `has_sections`, or for an older one.
+    pub(super) fn for_peer(self, has_sections: bool) -> FrozenOutcome {
+        match self {
+            FrozenOutcome::Account(info) if has_sections => FrozenOutcome::TaggedAccount(info.into()),
+            FrozenOutcome::Read(result) => match *result {
+                Ok(reading) if has_sections => FrozenOutcome::TaggedRead(Box::new(reading.into())),
+                Ok(mut reading) => {
+                    adapt_to_older_peer(&mut reading);
+                    FrozenOutcome::Read(Box::new(Ok(reading)))
+                }
+                Err(why) => FrozenOutcome::Read(Box::new(Err(why))),
+            },
+            other => other,
+        }
+    }
+
     #[inline(always)]
     pub(crate) fn into_outcome_of(self, op: &Op) -> Outcome {
         match self {
@@ -72,6 +91,8 @@ impl FrozenOutcome {
             FrozenOutcome::History(statement) => ReadOutcome::History(statement).into(),
             FrozenOutcome::Account(info) => ReadOutcome::Account(info).into(),
             FrozenOutcome::Read(result) => ReadOutcome::Query(result).into(),
+            FrozenOutcome::TaggedAccount(tagged) => ReadOutcome::Account(tagged.into()).into(),
+            FrozenOutcome::TaggedRead(tagged) => ReadOutcome::Query(Box::new(Ok((*tagged).into()))).into(),
             FrozenOutcome::Opened(session) => ControlOutcome::Opened(session).into(),
             FrozenOutcome::Confirmed(reaches) => ControlOutcome::Confirmed(reaches).into(),
             FrozenOutcome::Idle => ControlOutcome::Idle.into(),

@@ -41,10 +41,10 @@ pub(super) fn finding<D: SharedDisk>(state: &NodeState<D>) -> Option<Finding> {
     let level = state.wal.held_level()?.max(state.shard.bank().rules().level);
     (level < state.shard.limits().highest_level).then(|| {
         let missing = if Feature::RequestKeys.is_in(level) {
-            ""
+            ", so requests with metadata are refused"
         } else {
-            ", so the idempotency key of a capture or a refund cannot be looked up, and cancelling it does \
-             not stop the payment"
+            ", so the idempotency key of a capture or a refund cannot be looked up, cancelling it does not \
+             stop the payment, and requests with metadata are refused"
         };
         let text = format!("level {level} is held{missing}; `bank raise-level` makes the upgrade final");
         Finding::new(FindingKind::LevelHeld, text)

@@ -2,7 +2,7 @@
 
 use super::gateway_links::OWN_GATEWAY;
 use crate::base::clock::{Clock, uptime};
-use crate::base::codec::{Opener, kind};
+use crate::base::codec::{Opener, WireFeature, kind};
 use crate::base::config::Rules;
 use crate::base::config::limits::CLIENT_BUFFER_BYTES;
 use crate::base::types::{ClientId, NodeId, Time};
@@ -16,6 +16,7 @@ use crate::shard::witness::Testimony;
 use crate::shard::{self, DetectedRollback, Notice, PeerMessage, Shard};
 use crate::transport::admin::status::{Won, lost_slots_message};
 use crate::transport::connections::Conns;
+use crate::transport::wire::response_for;
 use crate::wal::CommitStats;
 
 /// The [`Ports`] through which the core's output leaves during one turn.
@@ -40,9 +41,10 @@ const MAX_READING_BYTES: usize = CLIENT_BUFFER_BYTES / 8 * 5;
 
 /// Replaces the answer to a query with a refusal if the connection has too many `queued_bytes`. A
 /// wide window of long answers would otherwise leave no space for votes (Q3). Those that are queued
-/// narrow the coordinator's window before it asks again.
+/// narrow the coordinator's window before it asks again. An account with metadata is long, too.
 fn fit(response: message::ShardResponse, queued_bytes: usize) -> message::ShardResponse {
-    if queued_bytes < MAX_READING_BYTES || response.reading().is_none() {
+    let has_metadata = matches!(&response, message::ShardResponse::Account { info: Ok(info), .. } if !info.labels.is_empty());
+    if queued_bytes < MAX_READING_BYTES || response.reading().is_none() && !has_metadata {
         return response;
     }
     message::ShardResponse::Refused { request: response.number(), why: message::ServerRefusal::Busy }
@@ -59,7 +61,9 @@ pub(super) fn respond(
 ) -> bool {
     if to != OWN_GATEWAY {
         let token = to.0 as usize;
-        return conns.send(token, kind::RESPONSE, &fit(response, conns.queued_bytes(token)));
+        let response = fit(response, conns.queued_bytes(token));
+        let has_sections = conns.supports(token, WireFeature::Sections);
+        return conns.send(token, kind::RESPONSE, &response_for(response, has_sections));
     }
     gateway.receive(now, LinkEvent::Response { from: me, response }.into());
     true

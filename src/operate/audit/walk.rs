@@ -280,7 +280,7 @@ impl JournalWalk {
 
 /// Whether a correct bank could have written `event`: its entry, if it has one, is valid.
 fn is_possible(event: &JournalEvent<'_>) -> bool {
-    event.entry.is_none_or(|entry| entry.is_valid())
+    event.entry.is_none_or(|entry| entry.is_valid_in_event())
 }
 
 /// Returns the difference to report for `copy` if no copy has `part` intact.

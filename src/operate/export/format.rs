@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::ExportSubject;
 use crate::base::types::text;
 use crate::ledger::{Account, Entry, ListedAccount, NamedTransfer};
-use crate::operate::csv::{cell, export_cell};
+use crate::operate::csv::{cell, export_cell, metadata_cell};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExportFormat {
@@ -22,9 +22,9 @@ impl ExportFormat {
     pub(super) fn header(self, subject: &ExportSubject) -> &'static str {
         match (self, subject) {
             (ExportFormat::Csv, ExportSubject::Journal(_)) => {
-                "stamp,time,type,account,key,from,to,amount,date,memo,user,leg,ref,request_key\n"
+                "stamp,time,type,account,key,from,to,amount,date,memo,user,leg,ref,request_key,metadata\n"
             }
-            (ExportFormat::Csv, ExportSubject::Accounts { .. }) => "account,balance,limit,state\n",
+            (ExportFormat::Csv, ExportSubject::Accounts { .. }) => "account,balance,limit,state,metadata\n",
             (ExportFormat::Json, _) => "",
         }
     }
@@ -47,9 +47,11 @@ impl ExportFormat {
     }
 
     pub(super) fn account(self, listed: &ListedAccount) -> String {
-        let ListedAccount { account, balance, limit, state } = listed;
+        let ListedAccount { account, balance, limit, state, labels } = listed;
         match self {
-            ExportFormat::Csv => format!("{},{balance},{limit},{state}\n", cell(account.as_str())),
+            ExportFormat::Csv => {
+                format!("{},{balance},{limit},{state},{}\n", cell(account.as_str()), metadata_cell(labels))
+            }
             ExportFormat::Json => json_line(&listed.to_json()),
         }
     }
@@ -64,10 +66,11 @@ fn transfer_rows(entry: &Entry) -> String {
         [account, &entry.key, &entry.memo, &entry.user, entry.reference(), entry.request_key()]
             .map(export_cell);
     let date = entry.date.map(|date| date.to_string()).unwrap_or_default();
+    let metadata = metadata_cell(&entry.annex.labels);
     let row = |(NamedTransfer { from, to, amount }, leg): (&NamedTransfer, usize)| {
         let [from, to] = [from, to].map(|account| cell(account.as_str()));
         format!(
-            "{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user},{leg},{reference},{request_key}\n"
+            "{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user},{leg},{reference},{request_key},{metadata}\n"
         )
     };
     entry.transfers.iter().zip(1..).map(row).collect()

@@ -30,8 +30,8 @@ use super::source::InputFile;
 use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
 use crate::ledger::{
-    Account, Direction, EntryKind, Invalid, Kind, Labels, Link, Moment, NamedTransfer, PostKey, Request,
-    Stamp, State,
+    Account, Direction, EntryKind, Invalid, Kind, Labels, Link, Metadata, Moment, NamedTransfer, PostKey,
+    Request, Stamp, State,
 };
 use crate::operate::csv::is_blank;
 use crate::set_file::cell::excerpt;
@@ -60,6 +60,7 @@ struct EntryFields {
     memo: SmolStr,
     #[serde(rename = "ref")]
     reference: SmolStr,
+    metadata: Metadata,
     reverses: Option<SmolStr>,
     post_key: Option<SmolStr>,
     date: Option<SmolStr>,
@@ -183,6 +184,7 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
         }),
         EntryKind::Unfreeze => Kind::Unfreeze,
         EntryKind::Close => Kind::Close,
+        EntryKind::Metadata => Kind::Metadata,
     };
     let mut request = Request {
         key: fields.key,
@@ -204,6 +206,7 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
         });
     }
     request.labels.set_request_key(&fields.request_key);
+    request.labels.set_metadata(&fields.metadata);
     if let Some(text) = &fields.post_key {
         request.labels.set_post_key(Some(PostKey::from_text(text).ok_or_else(|| unknown("post_key", text))?));
     }

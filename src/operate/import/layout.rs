@@ -24,6 +24,7 @@ named_enum! {
         Memo => "memo",
         Ref => "ref",
         RequestKey => "request_key",
+        Metadata => "metadata",
         Leg => "leg",
         Debit => "debit",
         Credit => "credit",
@@ -182,7 +183,7 @@ impl CsvLayout {
     pub(super) fn columns(&self) -> impl Iterator<Item = Column> {
         let is_two_sided = !self.lists_accounts && !self.is_one_sided();
         Column::ALL.into_iter().filter(move |column| match column {
-            Column::Currency => true,
+            Column::Currency | Column::Metadata => true,
             Column::Key | Column::Amount | Column::Date | Column::Memo | Column::Ref => !self.lists_accounts,
             Column::From | Column::To => is_two_sided,
             Column::Account => !is_two_sided || self.key_columns.is_none(),

@@ -6,13 +6,12 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::time::SystemTime;
 
-use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, format_smolstr};
 
 use super::replays::Post;
 use super::source::BUFFER_BYTES;
-use crate::base::codec;
 use crate::base::types::MAX_RESERVATION_SECONDS;
+use crate::calls::entry::{LedgerEntry, put_entry};
 use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
 use crate::ledger::{Account, Kind, Request, Stamp};
 use crate::terminal::print::layout::count;
@@ -33,10 +32,18 @@ impl FileKind {
 }
 
 /// A request, and the line on which its first row begins.
-#[derive(Serialize, Deserialize)]
 pub(super) struct ImportStep {
     pub line: usize,
     pub request: Request,
+}
+
+/// Decodes a step of the plan's file: its line, and its request as an entry.
+fn decode_step(bytes: &[u8]) -> Option<ImportStep> {
+    let (line, entry) = bytes.split_first_chunk()?;
+    Some(ImportStep {
+        line: usize::from_le_bytes(*line),
+        request: LedgerEntry::decode(entry)?.read_request()?,
+    })
 }
 
 /// Returns the idempotency key for an exported entry that has none.
@@ -68,6 +75,7 @@ pub(super) struct ImportPlan {
     pub left_out: Vec<ImportStep>,
     pub has_references: bool,
     pub has_request_keys: bool,
+    pub has_metadata: bool,
     /// Whether the keys come from the contents of the rows.
     pub derives_keys: bool,
     /// The encoded steps, each prefixed with its length.
@@ -96,6 +104,7 @@ impl ImportPlan {
             left_out: Vec::new(),
             has_references: false,
             has_request_keys: false,
+            has_metadata: false,
             derives_keys: false,
             file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?),
             encoded: Vec::new(),
@@ -127,8 +136,10 @@ impl ImportPlan {
         self.reversals.extend(request.labels.reverses().map(|stamp| (stamp, request.clone())));
         self.has_references |= !request.labels.reference().is_empty();
         self.has_request_keys |= !request.labels.request_key().is_empty();
+        self.has_metadata |= !request.labels.metadata().is_empty();
         self.encoded.clear();
-        codec::encode(step, &mut self.encoded);
+        self.encoded.extend_from_slice(&line.to_le_bytes());
+        put_entry(&mut self.encoded, request, "", |_| true);
         self.written += 1;
         self.file.write_all(&(self.encoded.len() as u32).to_le_bytes())?;
         self.file.write_all(&self.encoded)
@@ -212,7 +223,8 @@ impl StepReader<'_> {
             self.input.read_exact(&mut length)?;
             self.encoded.resize(u32::from_le_bytes(length) as usize, 0);
             self.input.read_exact(&mut self.encoded)?;
-            let mut step: ImportStep = codec::decode(&self.encoded).map_err(io::Error::other)?;
+            let mut step =
+                decode_step(&self.encoded).ok_or_else(|| io::Error::other("the plan is damaged"))?;
             if let Kind::Hold { seconds } = &mut step.request.kind
                 && let Some(expiry) = self.plan.expiries.get(&step.line)
             {

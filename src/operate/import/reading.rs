@@ -12,7 +12,7 @@ use super::source::{InputFile, SAVE_AS_UTF8};
 use super::survey::{CsvSurvey, inexact_digits, sign_of_direction};
 use super::table::CsvHeader;
 use crate::base::types::MAX_KEY_BYTES;
-use crate::ledger::{Account, Amount, Date, Invalid, Limit, NamedTransfer};
+use crate::ledger::{Account, Amount, Date, Invalid, Limit, Metadata, NamedTransfer, Pairs, Request};
 use crate::operate::csv::{CsvRow, is_digits, is_spreadsheet_value};
 use crate::set_file::cell::excerpt;
 use crate::terminal::print::layout::joined;
@@ -69,6 +69,22 @@ impl<'s> RowParser<'s> {
 
     pub(super) fn text<'a>(&self, row: &'a CsvRow, column: Column) -> &'a str {
         &self.header.cell(row, column).text
+    }
+
+    /// Gives `request` the metadata of a row, if that has any.
+    pub(super) fn add_metadata(&self, row: &CsvRow, request: &mut Request) -> Result<(), ImportMistake> {
+        let text = self.text(row, Column::Metadata);
+        if text.is_empty() {
+            return Ok(());
+        }
+
+        let metadata: Metadata = serde_json::from_str(text).map_err(|why| {
+            let why = why.to_string().replace(" at line 1 column ", " at character ");
+            let remedy = r#"write it as {"invoice":"903"}, or add --column metadata="#;
+            self.cell_mistake(row, Column::Metadata, format!("cannot be read: {why}; {remedy}"))
+        })?;
+        request.labels.set_metadata(&Pairs::default().edited(metadata.pairs()));
+        Ok(())
     }
 
     /// Returns the mistake for a cell. `what` continues a sentence about the cell.

@@ -8,7 +8,7 @@ use super::mistake::{ImportMistake, Mistakes};
 use super::plan::{ImportPlan, ImportStep, stamp_in};
 use super::{ImportArgs, UNREADABLE};
 use crate::client::{Bank, Error, Executed};
-use crate::ledger::{Date, Entry, EntryKind, Selection, Stamp};
+use crate::ledger::{Date, Entry, EntryKind, Metadata, Selection, Stamp};
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::print::layout::count;
 
@@ -110,6 +110,10 @@ impl DuplicateChecker {
         let reference = request.labels.reference();
         if !reference.is_empty() && entry.reference() != reference {
             differences.push(format!("reference ({:?}, here {reference:?})", entry.reference()));
+        }
+        let metadata = Metadata::from(request.labels.metadata());
+        if !metadata.is_empty() && entry.metadata() != metadata {
+            differences.push(format!("set of metadata ({}, here {metadata})", entry.metadata()));
         }
         if !differences.is_empty() {
             let what = format!(

@@ -169,7 +169,9 @@ impl PlanBuilder<'_> {
         {
             self.remarks.lost_states.push(format!("{account} is {state}"));
         }
-        self.push(&ImportStep { line: row.line, request: Request::open(&account, limit) })
+        let mut request = Request::open(&account, limit);
+        self.parser.add_metadata(row, &mut request)?;
+        self.push(&ImportStep { line: row.line, request })
     }
 
     /// Adds a row of transfers. Rows form one transaction only if they are adjacent, have the same
@@ -225,6 +227,7 @@ impl PlanBuilder<'_> {
         if !parser.text(row, Column::RequestKey).is_empty() {
             step.request.labels.set_request_key(parser.key(row, Column::RequestKey)?);
         }
+        parser.add_metadata(row, &mut step.request)?;
         match key {
             Some(key) => step.request.key = Some(key.into()),
             None => self.derive_key(&mut step, row, header_line)?,
@@ -312,6 +315,12 @@ impl PlanBuilder<'_> {
             (_, "") => {}
             ("", key) => request.labels.set_request_key(key),
             (first, other) if first != other => return differs(Column::RequestKey),
+            _ => {}
+        }
+        match (request.labels.metadata(), part.labels.metadata()) {
+            (_, other) if other.is_empty() => {}
+            (first, other) if first.is_empty() => request.labels.set_metadata(&other.into()),
+            (first, other) if first != other => return differs(Column::Metadata),
             _ => {}
         }
         request.date = request.date.or(part.date);

@@ -9,6 +9,7 @@ use super::layout::{Column, CsvLayout};
 use super::mistake::ImportMistake;
 use super::source::InputFile;
 use crate::ledger::Account;
+use crate::ledger::ListedAccount;
 use crate::operate::csv::{Cell, CsvRow, RowError, RowReader, SEPARATORS};
 use crate::set_file::text::plain;
 use crate::terminal::print::layout::joined;
@@ -23,7 +24,7 @@ const OLD_EXPORT: [&str; 11] =
     ["stamp", "time", "type", "account", "key", "from", "to", "amount", "date", "memo", "user"];
 /// The columns that later releases have added. Rows appended to an older export have them,
 /// although its header does not.
-const ADDED_TO_EXPORT: [&str; 3] = ["leg", "ref", "request_key"];
+const ADDED_TO_EXPORT: [&str; 4] = ["leg", "ref", "request_key", "metadata"];
 
 /// A row, interpreted as the header of a CSV file.
 pub(super) struct CsvHeader {
@@ -113,6 +114,9 @@ impl CsvHeader {
                 }
                 // Other programs may mean something else by this name.
                 None if column == Column::RequestKey && !header.is_export() => None,
+                None if column == Column::Metadata && !header.is_export() && !header.is_exported_list() => {
+                    None
+                }
                 // In a file from another program, a column with this name often holds the keys.
                 None if column == Column::Ref && header.indexes_of(Column::Key.name()).is_empty() => None,
                 // Fees are read only with `--column`: they change the amounts, and thus the keys
@@ -255,6 +259,11 @@ impl CsvHeader {
     /// Whether the header begins with the columns that `bank export` writes.
     pub(super) fn is_export(&self) -> bool {
         self.names.get(..OLD_EXPORT.len()).is_some_and(|names| names == OLD_EXPORT)
+    }
+
+    /// Whether the header begins with the columns that `bank export --accounts` writes.
+    fn is_exported_list(&self) -> bool {
+        self.names.get(..ListedAccount::FIELDS.len()).is_some_and(|names| names == ListedAccount::FIELDS)
     }
 
     /// For the header of an older export: the further columns that appended rows may have.

@@ -223,7 +223,8 @@ impl Exchange {
         let ExchangeState::Account(account) = &self.state else {
             unreachable!("only one route reads an account")
         };
-        let object: Value = [("account", account.to_string())].into_iter().chain(info.fields()).collect();
+        let mut object: Value = [("account", account.to_string())].into_iter().chain(info.fields()).collect();
+        info.labels.add_to_json(&mut object);
         self.respond(&object.to_string())
     }
 

@@ -10,10 +10,18 @@ use std::str::FromStr;
 use smallvec::SmallVec;
 
 use crate::base::types::digits;
-use crate::ledger::Moment;
 use crate::ledger::grammar::word::show;
+use crate::ledger::{Metadata, Moment};
 use crate::protocols::api::json::{JsonValue, Member};
 use crate::protocols::api::problem::Problem;
+
+/// The field with the metadata of a write. In a URL, each pair is a parameter `metadata[NAME]`.
+const METADATA: &str = "metadata";
+
+/// Returns the name in a parameter `metadata[NAME]`.
+fn name_in_brackets(parameter: &str) -> Option<&str> {
+    parameter.strip_prefix(METADATA)?.strip_prefix('[')?.strip_suffix(']')
+}
 
 /// The part of a request that contains the fields.
 #[derive(Clone, Copy)]
@@ -37,7 +45,10 @@ impl<'a> RequestFields<'a> {
         known: &[&[&str]],
     ) -> Result<RequestFields<'a>, Problem> {
         let fields = RequestFields { source, members };
-        let is_known = |name: &str| known.iter().any(|names| names.contains(&name));
+        let is_known = |name: &str| {
+            let is_pair = matches!(source, FieldSource::Query) && name_in_brackets(name).is_some();
+            known.iter().any(|names| names.contains(if is_pair { &METADATA } else { &name }))
+        };
         let Some((name, _)) = members.iter().find(|(name, _)| !is_known(name)) else { return Ok(fields) };
         let known = known.concat().join(", ");
         let remedy =
@@ -173,6 +184,45 @@ impl<'a> RequestFields<'a> {
         let halves = self.text(name)?.and_then(|text| text.rsplit_once(' '));
         let repaired = halves.and_then(|(time, zone)| format!("{time}+{zone}").parse().ok());
         if repaired.is_some() { Ok(repaired) } else { self.get(name) }
+    }
+
+    /// Reads the metadata of a body. A name with the value null is removed if this `is_edit`, and
+    /// is otherwise treated as absent.
+    pub(super) fn metadata(&self, is_edit: bool) -> Result<Metadata, Problem> {
+        let members = match self.value(METADATA)? {
+            None | Some(JsonValue::Null) => return Ok(Metadata::default()),
+            Some(JsonValue::Object(members)) => members,
+            Some(_) => {
+                return Err(self.invalid(METADATA, r#"it must be an object, such as {"invoice": "903"}"#));
+            }
+        };
+
+        let mut list = Vec::with_capacity(members.len());
+        for (name, value) in members {
+            match value {
+                JsonValue::Text(text) => list.push((&**name, Some(&**text))),
+                JsonValue::Null if is_edit => list.push((name, None)),
+                JsonValue::Null => {}
+                _ => {
+                    let field = format!("{METADATA}.{}", show(name.as_bytes()));
+                    return Err(self.invalid(&field, "it must be a string; put it in quotes"));
+                }
+            }
+        }
+        Metadata::from_list(list).map_err(|why| self.invalid(METADATA, why))
+    }
+
+    /// Reads the pairs that a URL searches for.
+    pub(super) fn pairs(&self) -> Result<Metadata, Problem> {
+        if self.has(METADATA) {
+            return Err(self.invalid(METADATA, "it needs a name; write metadata[invoice]=903"));
+        }
+
+        let pairs = self.members.iter().filter_map(|(parameter, value)| match value {
+            JsonValue::Text(text) => Some((name_in_brackets(parameter)?, Some(&**text))),
+            _ => None,
+        });
+        Metadata::from_list(pairs).map_err(|why| self.invalid(METADATA, why))
     }
 
     /// Reads a list of objects, whose fields must have `known` names. An absent or null list is

@@ -8,13 +8,15 @@
 use std::borrow::Cow;
 
 use crate::calls::failure::{Code, Failure};
+use crate::ledger::grammar::Verb;
 use crate::ledger::grammar::word::{is_word, number};
 
 /// The maximum number of arguments of a request, including its name, except where [`MAX_LIST_ARGS`]
 /// applies.
 pub(crate) const MAX_ARGS: usize = 16;
-/// The maximum number of arguments of `TRANSACT` and `BALANCES`. It exceeds the longest valid list,
-/// so that a slightly too long list gets an error reply and keeps its connection.
+/// The maximum number of arguments of a request about accounts, which may list transfers, accounts
+/// or metadata. It exceeds the longest valid list, so that a slightly too long list gets an error
+/// reply and keeps its connection.
 pub(crate) const MAX_LIST_ARGS: usize = 8192;
 /// The maximum size of a valid argument, except in the requests of `ledger::grammar`, which have
 /// their own limits. A longer one gets an error reply.
@@ -41,7 +43,7 @@ pub enum ProtocolError {
     /// The number of arguments is not a decimal number.
     #[error("invalid multibulk length")]
     InvalidCount,
-    #[error("more than {MAX_ARGS} arguments, or {MAX_LIST_ARGS} for TRANSACT and BALANCES")]
+    #[error("more than {MAX_ARGS} arguments, or {MAX_LIST_ARGS} for a request about accounts")]
     TooManyArguments,
     #[error("a request of more than {MAX_REQUEST_BYTES} bytes")]
     RequestTooLong,
@@ -130,7 +132,7 @@ fn take_array<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, EarlyStop> {
     let mut args = Vec::with_capacity(count.min(MAX_ARGS));
     for _ in 0..count {
         args.push(take_bulk(rest)?);
-        if count > MAX_ARGS && !takes_list(args[0]) {
+        if count > MAX_ARGS && args.len() == 1 && !takes_list(args[0]) {
             return Err(ProtocolError::TooManyArguments.into());
         }
     }
@@ -138,7 +140,7 @@ fn take_array<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, EarlyStop> {
 }
 
 fn takes_list(name: &[u8]) -> bool {
-    is_word(name, "TRANSACT") || is_word(name, "BALANCES")
+    Verb::of(name).is_some()
 }
 
 fn take_bulk<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], EarlyStop> {

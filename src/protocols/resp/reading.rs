@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use crate::ledger::read::JOURNAL;
-use crate::ledger::{Account, Balances, Books, Entry, Listed};
+use crate::ledger::{Account, Balances, Books, Entry, Listed, ListedAccount};
 use crate::protocols::resp::codec::{Protocol, Reply, put_bulk, put_length};
 
 fn bulk(text: impl ToString) -> Reply {
@@ -34,11 +34,14 @@ pub(crate) fn sums(Books { at, currencies }: &Books) -> Reply {
 }
 
 /// Encodes the cursor of the next page (or null), and the accounts or reservations of this page.
-pub(crate) fn list(page: &Listed) -> Reply {
+/// Clients read the row of an account by position, so it has the metadata only on request.
+pub(crate) fn list(page: &Listed, is_with_metadata: bool) -> Reply {
+    let row = |account: &ListedAccount| {
+        let metadata = is_with_metadata.then(|| account.metadata().to_string());
+        Reply::Array(account.texts().into_iter().chain(metadata).map(bulk).collect())
+    };
     let items = match page {
-        Listed::Accounts(accounts, _) => {
-            accounts.iter().map(|one| Reply::Array(one.texts().map(bulk).into())).collect()
-        }
+        Listed::Accounts(accounts, _) => accounts.iter().map(row).collect(),
         Listed::Holds(holds, _) => holds.iter().map(stream_entry).collect(),
     };
     Reply::Array(vec![page.next().map_or(Reply::Null, bulk), Reply::Array(items)])

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bank::command;
-use crate::bank::named::{AccountRows, Ledger, OpenHolds};
+use crate::bank::named::{AccountRows, Ledger, MetadataTable, OpenHolds};
 use crate::base::config::BucketMap;
 use crate::base::types::{ClientId, Time};
 use crate::coordinator::message::{QueryRound, QueryRoundAnswer};
@@ -42,6 +42,7 @@ pub(crate) struct JournalReadTask {
     pub rows: AccountRows,
     /// The open reservations, if the query searches them. Otherwise empty.
     pub holds: OpenHolds,
+    pub metadata: MetadataTable,
     /// The cuts in the journal, at each of which a split moved buckets to another shard.
     pub map: BucketMap,
     /// The position of the end of the journal.
@@ -172,6 +173,7 @@ impl HistoryQuery {
             positions,
             rows,
             holds,
+            metadata: ledger.metadata().clone(),
             map,
             head,
             tail,

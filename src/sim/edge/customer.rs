@@ -28,6 +28,7 @@ use crate::ledger::{Kind, PostKey};
 use crate::sim::checks::bounds;
 use crate::sim::checks::predictor::Predictor;
 use crate::sim::coverage::Seen;
+use crate::sim::load::metadata;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
 use crate::sim::world::clients::SubmittedOp;
@@ -165,6 +166,7 @@ impl Customer {
             if let CustomerStep::Write(request) = step {
                 *submissions += 1;
                 request.memo = submissions.to_string().into();
+                metadata::add(request, *submissions, world.checker.lowest_level());
                 if self.protocol == CustomerProtocol::Http
                     && !Feature::RequestKeys.is_in(world.checker.lowest_level())
                 {

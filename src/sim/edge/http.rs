@@ -70,9 +70,12 @@ fn format_write(request: &Request) -> String {
         Kind::Open(limit) => (account, json!({"limit": limit.to_string()})),
         Kind::Limit(limit) => (format!("{account}/limit"), json!({"limit": limit.to_string()})),
         Kind::Freeze(direction) => (format!("{account}/freeze"), json!({"direction": direction.to_string()})),
-        Kind::Unfreeze | Kind::Close => (format!("{account}/{}", request.kind.name()), json!({})),
+        Kind::Unfreeze | Kind::Close | Kind::Metadata => {
+            (format!("{account}/{}", request.kind.name()), json!({}))
+        }
     };
     body["memo"] = request.memo.as_str().into();
+    request.labels.add_to_json(&mut body);
     let body = body.to_string();
     let method = if matches!(request.kind, Kind::Open(_)) { "PUT" } else { "POST" };
 

@@ -7,7 +7,7 @@ use crate::base::types::Reason;
 use crate::calls::failure::Failure;
 use crate::client::{Bank, Error, Executed};
 use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
-use crate::ledger::{AccountCursor, Cause, Filter, HoldCursor, Kind, Request, Selection};
+use crate::ledger::{AccountCursor, Cause, Filter, HoldCursor, Kind, Metadata, Request, Selection};
 
 /// The size of a page, which exceeds the number of accounts and reservations of any customer.
 const PAGE: usize = 100;
@@ -58,6 +58,9 @@ fn run_one(bank: &Bank, step: &CustomerStep) -> CustomerAnswer {
                 },
                 Some(Err(error)) => return of_read_error(error),
             };
+            let metadata = Metadata::from(expected.labels.metadata());
+            let request =
+                metadata.iter().fold(request, |request, (name, value)| request.metadata(name, value));
             of_write(expected, bank.execute(request).map(|stamp| Executed::new(stamp, false)))
         }
         CustomerStep::Numbered(Op::Read(account, _)) => {
@@ -130,7 +133,11 @@ fn numbers(bank: &Bank, read: &ReadStep) -> Result<Vec<i128>, Error> {
         }
         ReadStep::Sum(prefix) => vec![bank.sum(prefix, None)?.1.values().sum()],
         ReadStep::Accounts(prefix) => {
-            let cursor = AccountCursor::resume(None, Filter { prefix: prefix.clone(), ..Filter::default() })?;
+            let cursor = AccountCursor::resume(
+                None,
+                Filter { prefix: prefix.clone(), ..Filter::default() },
+                Metadata::default(),
+            )?;
             let (accounts, _) = bank.list_accounts(&cursor, PAGE)?;
             let mut balances: Vec<i128> = accounts.iter().map(|listed| listed.balance).collect();
             balances.sort_unstable();

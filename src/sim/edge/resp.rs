@@ -6,7 +6,7 @@ use super::wires::{ToClient, ToGateway, Wires};
 use crate::base::types::Time;
 use crate::base::types::Transfer;
 use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
-use crate::ledger::{Direction, Kind, NamedTransfer, Request};
+use crate::ledger::{Direction, Kind, Metadata, NamedTransfer, Request};
 use crate::protocols::resp::Reply;
 use crate::protocols::resp::reply_reader::read_reply;
 
@@ -60,7 +60,9 @@ impl RespPipeline {
 
 fn words(step: &CustomerStep) -> String {
     match step {
-        CustomerStep::Write(request) => format!("{} MEMO {}", write_words(request), request.memo),
+        CustomerStep::Write(request) => {
+            format!("{} MEMO {}{}", write_words(request), request.memo, metadata_words(request))
+        }
         CustomerStep::Numbered(Op::Read(account, _)) => format!("BALANCE {account}"),
         CustomerStep::Numbered(Op::Keyed { owner, key, request }) => {
             let key = String::from_utf8_lossy(key);
@@ -81,6 +83,14 @@ fn words(step: &CustomerStep) -> String {
         CustomerStep::Read(ReadStep::Sum(prefix)) => format!("SUM PREFIX {prefix}"),
         CustomerStep::Read(ReadStep::Accounts(prefix)) => format!("ACCOUNTS PREFIX {prefix}"),
     }
+}
+
+fn metadata_words(request: &Request) -> String {
+    let words = |change| match change {
+        (name, Some(value)) => format!(" META {name} {value}"),
+        (name, None) => format!(" UNSET {name}"),
+    };
+    Metadata::from(request.labels.metadata()).changes().map(words).collect()
 }
 
 fn write_words(request: &Request) -> String {

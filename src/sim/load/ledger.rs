@@ -7,6 +7,7 @@ use crate::base::config::rules::Feature;
 use crate::coordinator::Op;
 use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Request, State};
 use crate::sim::chaos::Simulation;
+use crate::sim::load::metadata;
 use crate::sim::serializability::ledger::reversal_of;
 
 /// The number of latest requests from which clients often pick one to revisit.
@@ -64,6 +65,9 @@ impl Simulation {
                 Some(request) => return self.submit_request(client, request),
                 None => return,
             },
+            50..52 | 96.. if Feature::Metadata.is_in(self.world.checker.lowest_level()) => {
+                metadata::edit(&account, self.ledger.submissions).key(&self.new_key())
+            }
             42..52 => self.draw_account_change(&account),
             52..60 => match self.end_reservation() {
                 Some(request) => request,
@@ -105,6 +109,7 @@ impl Simulation {
         if (self.ledger.submissions + 1).is_multiple_of(interval) {
             request = request.reference(self.ledger.reference());
         }
+        metadata::add(&mut request, self.ledger.submissions, self.world.checker.lowest_level());
         if self.is_replay_due(&request) {
             request = request.replayed();
         }

@@ -8,6 +8,7 @@ pub(crate) mod client_ids;
 pub(crate) mod hold_lists;
 pub(crate) mod keys;
 pub(crate) mod ledger;
+pub(crate) mod metadata;
 pub(crate) mod pipelines;
 pub(crate) mod readers;
 pub(crate) mod splits;

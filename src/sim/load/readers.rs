@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Reason, ShardId};
 use crate::coordinator::{Op, Outcome, ReadOutcome, Unserved, WriteOutcome};
+use crate::ledger::AccountCursor;
 use crate::ledger::{
     Account, Filter, ListCursor, Query, Reading, Request, Selection, Stamp, Subject, Unread,
 };
@@ -13,6 +15,7 @@ use crate::sim::chaos::Simulation;
 use crate::sim::checks::bounds;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::wall_clocks::YEAR_NANOS;
+use crate::sim::load::metadata;
 use crate::sim::world::World;
 
 /// The number of old requests that are retried at the end of a run.
@@ -121,10 +124,24 @@ impl World {
 impl Simulation {
     /// Submits a query of a random kind, about `account` if the query needs one.
     pub(crate) fn submit_random_query(&mut self, client: u32, account: Account) {
+        let has_metadata = Feature::Metadata.is_in(self.world.checker.lowest_level());
         let query = match self.below(20) {
+            4 if has_metadata => {
+                let reference =
+                    if self.world.rng.one_in(4) { self.ledger.reference().into() } else { String::new() };
+                let pairs = metadata::pairs(self.below(72));
+                Subject::Entries { reference, pairs, selection: self.any_selection() }.into()
+            }
+            5 | 14 if has_metadata => {
+                let mut cursor =
+                    AccountCursor { pairs: metadata::pairs(self.below(72)), ..AccountCursor::default() };
+                cursor.filter.at = self.perhaps_stamp();
+                cursor.next.shard =
+                    ShardId(1 + self.below(self.world.options.topology.clusters.into()) as u16);
+                Subject::Accounts { cursor, count: Query::MAX_ACCOUNTS }.into()
+            }
             0..6 => Query::Statement { account, selection: self.any_selection() },
-            6 => Subject::Reference { text: self.ledger.reference().into(), selection: self.any_selection() }
-                .into(),
+            6 => Subject::reference(self.ledger.reference(), self.any_selection()).into(),
             7..10 => Query::Stream { selection: self.any_selection(), wait_ms: 0 },
             10 => Subject::Books(Filter { at: self.perhaps_stamp(), ..Filter::default() }).into(),
             11..15 => {

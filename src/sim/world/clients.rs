@@ -585,6 +585,7 @@ fn declined(cause: Cause) -> Seen {
         Cause::NotEmpty => Seen::DeclinedNotEmpty,
         Cause::Insufficient => Seen::DeclinedInsufficient,
         Cause::Overflow => Seen::DeclinedOverflow,
+        Cause::MetadataFull => Seen::DeclinedMetadataFull,
     }
 }
 

@@ -22,6 +22,7 @@ use crate::shard::witness::Testimony;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::bandwidth::Bandwidth;
+use crate::transport::wire::response_for;
 
 /// An end of a link.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -73,8 +74,15 @@ impl Packet {
         where
             T: serde::Serialize + serde::de::DeserializeOwned + PartialEq + fmt::Debug,
         {
+            check_sent_as(message, message);
+        }
+
+        fn check_sent_as<T>(message: &T, sent: &impl serde::Serialize)
+        where
+            T: serde::de::DeserializeOwned + PartialEq + fmt::Debug,
+        {
             let mut bytes = Vec::new();
-            codec::encode(message, &mut bytes);
+            codec::encode(sent, &mut bytes);
             assert_eq!(
                 codec::decode::<T>(&bytes).ok().as_ref(),
                 Some(message),
@@ -83,13 +91,16 @@ impl Packet {
             let truncated = codec::decode::<T>(&bytes[..bytes.len() - 1]);
             assert!(truncated.is_err(), "P2: a truncated message was decoded as {truncated:?}");
         }
+
         match self {
             Packet::Peer(message) => check(message),
             Packet::Testimony(testimony) => {
                 check(&(Testimony { stall: Duration::ZERO, ..*testimony.clone() }, testimony.stall))
             }
             Packet::Request(_, request) | Packet::Late(request) => check(request),
-            Packet::Response(_, response) => check(response),
+            Packet::Response(_, response) => {
+                check_sent_as(response, &response_for(ShardResponse::clone(response), true))
+            }
             _ => {}
         }
     }

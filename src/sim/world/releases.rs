@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::bank::command::{self, Command, Intent};
+use crate::bank::command::{self, Command, Intent, LedgerEntry};
 use crate::base::config::rules::{Feature, HIGHEST_LEVEL, LEVEL_OF_0_2, LEVEL_OF_0_3, LEVEL_OF_0_4};
 use crate::base::config::{Limits, Locks, Timeouts};
 use crate::base::types::{NodeId, Time, Value};
@@ -156,14 +156,7 @@ impl World {
                 assert!(is_of_founder, "G11: {id} knows only level {level}, and hears of {session}");
             }
         }
-        if let Packet::Request(_, ShardRequest::Submit { blocks, .. }) = packet {
-            let has_request_key = |block| matches!(block, Command::Ledger(block) if block.entries().any(|entry| !entry.request_key.is_empty()));
-            assert!(
-                Feature::RequestKeys.is_in(level)
-                    || !command::blocks(&blocks.0).flatten().any(has_request_key),
-                "P4: {id} knows only level {level}, and gets {packet:?}"
-            );
-        }
+        assert!(!needs_newer_fields(packet, level), "P4: {id} knows only level {level}, and gets {packet:?}");
         assert!(
             Feature::Replays.is_in(level) || !needs_more_than_level_6(packet),
             "P4: {id} knows only level {level}, and gets {packet:?}"
@@ -197,6 +190,24 @@ impl World {
         };
         assert!(!is_too_new, "P4: {id} knows only level {level}, and gets {packet:?}");
         self.coverage.see_if(level == LEVEL_OF_0_2, Seen::MessageToLevel4);
+    }
+}
+
+/// Whether a packet has request keys or metadata that a server with `level` cannot decode.
+fn needs_newer_fields(packet: &Packet, level: u32) -> bool {
+    let is_new = |entry: LedgerEntry<'_>| {
+        !entry.request_key.is_empty() && !Feature::RequestKeys.is_in(level)
+            || entry.has_section() && !Feature::Metadata.is_in(level)
+    };
+    match packet {
+        Packet::Request(_, ShardRequest::Submit { blocks, .. }) => command::blocks(&blocks.0)
+            .flatten()
+            .any(|block| matches!(block, Command::Ledger(block) if block.entries().any(is_new))),
+        Packet::Request(
+            _,
+            ShardRequest::Books { ask: QueryRound::Time(query) | QueryRound::Read { query, .. }, .. },
+        ) => query.feature() == Feature::Metadata && !Feature::Metadata.is_in(level),
+        _ => false,
     }
 }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::types::Reason;
 use crate::calls::results;
 use crate::coordinator::{Op, Outcome, WriteOutcome};
+use crate::ledger::Cause;
 
 /// The reasons for which a transaction aborts, besides those of [`Reason`].
 const OTHER_REASONS: [&str; 11] = [
@@ -84,6 +85,8 @@ fn reasons() -> impl Iterator<Item = &'static str> {
 }
 
 fn index_of(reason: &str) -> usize {
+    // The wire has no counter for this reason, so it shares that of the other full account.
+    let reason = if reason == Cause::MetadataFull.name() { Cause::Overflow.name() } else { reason };
     reasons().position(|name| name == reason).expect("every reason has a counter")
 }
 
@@ -120,7 +123,7 @@ mod tests {
 
     #[test]
     fn every_refusal_of_a_named_account_has_a_counter() {
-        use crate::ledger::{Cause, Decline, Request};
+        use crate::ledger::{Decline, Request};
         let op = Op::ledger(Request::void("k", &"a/EUR".parse().expect("a name")));
         let special = [Decline::ABOVE_HOLD, Decline::POSTED_WITHOUT_KEY];
         for decline in Cause::ALL.map(Decline::from).into_iter().chain(special) {

@@ -37,7 +37,8 @@
 //! * **18:** the pace in a status, a peer's `PeerPing`, the `LeaderNote` of a restart, and a
 //!   gateway's answer `Sick`.
 //! * **19:** a server returns its capabilities to another server that has dialled its client
-//!   address, and a gateway's outcome `TimeInDoubt`.
+//!   address, a gateway's outcome `TimeInDoubt`, and the sections of entries and accounts.
+//!   Metadata and its searches need level 9.
 //!
 //! # Splits
 //!
@@ -71,3 +72,4 @@ mod requests;
 mod tests;
 
 pub(crate) use admin::report_for;
+pub(crate) use requests::response_for;

@@ -13,7 +13,8 @@ use crate::calls::statement::Statement;
 use crate::coordinator::message::{
     Detail, QueryRound, QueryRoundAnswer, ServerRefusal, ShardRequest, ShardResponse,
 };
-use crate::ledger::{Account, AccountInfo, Stamp, Unread};
+use crate::ledger::{Account, AccountInfo, Reading, Stamp, Unread};
+use crate::net::call::sections::{TaggedAccount, TaggedReading, adapt_to_older_peer};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FrozenRequest {
@@ -171,6 +172,44 @@ pub(super) enum FrozenResponse<'a> {
         level: u32,
         cuts: Vec<Cut>,
     },
+    /// `Account` with the section of the account.
+    TaggedAccount {
+        request: u64,
+        account: TaggedAccount,
+    },
+    /// `Books` with the sections of its items.
+    TaggedBooks {
+        request: u64,
+        reading: TaggedReading,
+    },
+}
+
+/// A response in the layout for one coordinator.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Outgoing {
+    Plain(ShardResponse),
+    Tagged(FrozenResponse<'static>),
+}
+
+/// Chooses the layout for a coordinator that `has_sections`, or for an older one.
+pub(crate) fn response_for(mut response: ShardResponse, has_sections: bool) -> impl Serialize {
+    if let ShardResponse::Books { request, told } = &mut response
+        && let Ok(QueryRoundAnswer::Reading(reading)) = &mut **told
+    {
+        if has_sections {
+            let reading = std::mem::replace(reading, Reading::Hidden).into();
+            return Outgoing::Tagged(FrozenResponse::TaggedBooks { request: *request, reading });
+        }
+        adapt_to_older_peer(reading);
+    }
+
+    match response {
+        ShardResponse::Account { request, info: Ok(info) } if has_sections => {
+            Outgoing::Tagged(FrozenResponse::TaggedAccount { request, account: info.into() })
+        }
+        other => Outgoing::Plain(other),
+    }
 }
 
 encode_as!(ShardRequest => FrozenRequest);
@@ -341,6 +380,13 @@ impl From<FrozenResponse<'_>> for ShardResponse {
             FrozenResponse::Clock { request, now, is_full } => ShardResponse::Clock { request, now, is_full },
             FrozenResponse::Key { request, is_used } => ShardResponse::Key { request, is_used },
             FrozenResponse::Account { request, info } => ShardResponse::Account { request, info },
+            FrozenResponse::TaggedAccount { request, account } => {
+                ShardResponse::Account { request, info: Ok(account.into()) }
+            }
+            FrozenResponse::TaggedBooks { request, reading } => ShardResponse::Books {
+                request,
+                told: Box::new(Ok(QueryRoundAnswer::Reading(reading.into()))),
+            },
             FrozenResponse::Moved { request, cuts } => ShardResponse::Moved { request, cuts },
             FrozenResponse::Journal { request, position, bytes, boundary } => {
                 ShardResponse::Journal { request, position, bytes, boundary }

@@ -115,9 +115,19 @@ impl Recorded {
             .replace("CallAnswer { tag: 18446744073709551615", "CallAnswer { call: Ping")
             .replace("CallAnswer { tag: 18446744073709551614", "CallAnswer { call: Role")
             .replace("CallAnswer { tag:", "CallAnswer { call:")
+            .replace("Search(Reference { text:", "Search(Entries { reference:")
             .replace("is_cut:", "is_truncated:")
             .replace("Done(Settled,", "Done(Idle,")
             .replace("Done(Statement(", "Done(History(");
+        // Labels print only the fields that they have.
+        let wrappers = [
+            "Labels(None)",
+            "Labels(Some((",
+            "\", None)))",
+            "Labels(Some(LabelFields { reference:",
+            "link: None, request_key:",
+        ];
+        let printed = wrappers.iter().fold(printed, |text, wrapper| text.replace(wrapper, " "));
         for word in words(&printed) {
             assert!(own.any(|other| other == word), "{word} is missing in\n{text}\nof\n{}", self.printed);
         }

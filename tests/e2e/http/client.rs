@@ -184,7 +184,9 @@ fn assert_described(request: &str, response: &Response) {
     assert!(schema.is_object(), "{request}: {response:?}");
     let mut schemas = DESCRIPTION["components"]["schemas"].clone();
     for (_, one) in schemas.as_object_mut().into_iter().flatten() {
-        one["additionalProperties"] = false.into();
+        if one.get("additionalProperties").is_none() {
+            one["additionalProperties"] = false.into();
+        }
     }
     schema["components"]["schemas"] = schemas;
     if !response.body.is_null() {

@@ -43,14 +43,19 @@ fn a_search_shows_only_the_accounts_of_its_user() {
     let accounts = NAMES.map(|name| name.parse::<Account>().expect("a name"));
     let execute = |request: Request| boss.execute(request).expect("it takes effect");
     for (n, account) in accounts.iter().enumerate() {
-        execute(Request::open(account, Limit::NONE));
+        execute(Request::open(account, Limit::NONE).metadata("tier", "gold"));
         execute(
             Request::hold("card", account, &accounts[n ^ 2], Amount(1), Duration::from_secs(3600))
                 .reference("held"),
         );
     }
     let payment = Request::transfer("pay", &accounts[0], &accounts[2], Amount(5));
-    let paid = execute(payment.and_transfer(&accounts[1], &accounts[3], Amount(7)).reference("paid"));
+    let paid = execute(
+        payment
+            .and_transfer(&accounts[1], &accounts[3], Amount(7))
+            .reference("paid")
+            .metadata("invoice", "903"),
+    );
     let cursor = boss.list_accounts(&AccountCursor::default(), 1).expect("a page").1.expect("a cursor");
 
     for (user, flags, places) in USERS {
@@ -83,6 +88,12 @@ fn a_search_shows_only_the_accounts_of_its_user() {
             [own.len(); 3],
             "U3: {user}"
         );
+        assert_eq!(
+            [&said("ACCOUNTS META tier gold")[1], &said("SEARCH META tier gold")].map(length),
+            [own.len(); 2],
+            "U3: {user}"
+        );
+        assert_eq!(said("SEARCH META invoice 903"), said("FIND paid COUNT 1"), "U3: {user}");
         let rest = said(&format!("ACCOUNTS CURSOR {cursor}"));
         assert_eq!(
             length(&rest[1]),
@@ -101,7 +112,9 @@ fn a_search_shows_only_the_accounts_of_its_user() {
             assert!(matches!(bank.reverse(paid), Err(Error::Denied(_))), "L8: {user}");
         }
     }
-    let requests = format!("ACCOUNTS\nHOLDS\nSUM PREFIX a\nFIND paid\nBOOKS AT 0\nREVERSE {paid}\n");
+    let requests = format!(
+        "ACCOUNTS\nHOLDS\nSUM PREFIX a\nFIND paid\nSEARCH META invoice 903\nBOOKS AT 0\nREVERSE {paid}\n"
+    );
     let replies = Encrypted::of(&all, "shop").ask(&requests);
     assert!(replies.iter().all(|reply| reply.starts_with("-NOPERM")), "{replies:?}");
 }

@@ -105,8 +105,8 @@ fn locks_outlive_a_change_of_the_rules() {
 fn the_level_never_sinks_and_unknown_rules_stop_the_server() {
     let (mut log, _) = shared();
     let mut old = log.bank.clone();
-    log.bank.highest_level = 9;
-    let later = Rules { level: 9, locks: Locks::Shared };
+    log.bank.highest_level = 99;
+    let later = Rules { level: 99, locks: Locks::Shared };
     assert_eq!(change_rules(&mut log, later), TxnStatus::Done);
     assert_eq!((change_rules(&mut log, SHARED), log.bank.rules()), (TxnStatus::Invalid, later));
     let mut bytes = Vec::new();
@@ -115,6 +115,6 @@ fn the_level_never_sinks_and_unknown_rules_stop_the_server() {
     // The blocks after the new rules may be unreadable for this release.
     bytes.extend([0; 7]);
     old.apply(old.applied().next(), &Value(bytes.into()), &mut effects);
-    let why = effects.newer_rules.expect("this server does not know level 9").to_string();
+    let why = effects.newer_rules.expect("this server does not know level 99").to_string();
     assert!(why.contains("9.0.0"), "{why}");
 }

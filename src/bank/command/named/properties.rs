@@ -2,7 +2,7 @@
 //! accounts.
 
 use crate::bank::command::{Command, GuardBlock};
-use crate::base::config::rules::Feature;
+use crate::base::config::rules::{Feature, HIGHEST_LEVEL};
 use crate::base::types::ShardId;
 use crate::ledger::Kind;
 
@@ -38,6 +38,12 @@ impl<'a> Command<'a> {
                     && block.entries().any(|entry| !entry.request_key.is_empty()) =>
             {
                 "request keys"
+            }
+            Command::Ledger(block)
+                if level < HIGHEST_LEVEL
+                    && block.entries().any(|entry| !entry.section().is_known_at(level)) =>
+            {
+                "metadata"
             }
             Command::Ledger(block) if lacks(Feature::Splits) && block.range_code > 0 => "splits",
             Command::Close { added: 1.., .. } if lacks(Feature::Splits) => "splits",

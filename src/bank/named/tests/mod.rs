@@ -3,6 +3,7 @@
 
 mod keys;
 mod limits;
+mod metadata;
 mod prepared;
 mod replays;
 mod request_keys;

@@ -72,7 +72,7 @@ pub(crate) fn past() -> String {
 
 fn forms(title: &str, reads_past: bool, notes: &str) -> String {
     let forms = MANUAL.iter().filter(|page| page.reads_past == reads_past).map(|page| fold(&page.usage()));
-    format!("{}\n\n{}", stack([Tone::Title.paint(title)].into_iter().chain(forms)), fold(notes))
+    stack([Tone::Title.paint(title)].into_iter().chain(forms).chain([fold(notes)]))
 }
 
 /// Returns the usage of a command without its options and long arguments.

@@ -88,7 +88,7 @@ pub(super) fn look_up(context: &Context, servers: &[NodeId], target: &SearchTarg
     };
     match fetch(op)? {
         ReadResult::Found(found) => Ok(ConsoleAnswer::plain(found.to_string().into())),
-        ReadResult::Account(info) => Ok(ConsoleAnswer::plain(info.fields().into_iter().collect())),
+        ReadResult::Account(info) => Ok(ConsoleAnswer::plain(info.to_json())),
         _ => Err(results::mismatched_answer()),
     }
 }

@@ -13,15 +13,15 @@ use crate::calls::results::mismatched_answer;
 use crate::coordinator::Op;
 use crate::ledger::read::Read;
 use crate::ledger::{
-    Account, AccountCursor, Entry, EntryKind, Filter, HoldCursor, Invalid, Listed, Query, Reading, Scope,
-    Selection, Stamp, Subject, reversal,
+    Account, AccountCursor, Entry, EntryKind, Filter, HoldCursor, Invalid, Listed, Metadata, Query, Reading,
+    Scope, Selection, Stamp, Subject, reversal,
 };
 
 /// The number of rows on a page of a statement or a list.
 const PAGE_ROWS: usize = 10;
 const LATEST_ENTRIES: usize = 10;
-/// The maximum number of entries that the page shows for one reference.
-const MAX_REFERENCED_ENTRIES: usize = 100;
+/// The maximum number of entries that the page shows for one search.
+const MAX_FOUND_ENTRIES: usize = 100;
 /// The maximum number of transfers that a list shows for each entry.
 const LISTED_TRANSFERS: usize = 3;
 /// The number of intervals in the chart of a balance.
@@ -39,9 +39,12 @@ pub(super) enum LedgerLookup {
     /// The entry with this stamp.
     Stamp(Stamp),
     Reference(String),
-    /// A page of the accounts with a prefix.
+    /// The entries with some pairs of metadata.
+    Metadata(Metadata),
+    /// A page of the accounts with a prefix and some pairs of metadata.
     Accounts {
         prefix: String,
+        pairs: Metadata,
         cursor: Option<String>,
     },
     Holds {
@@ -62,6 +65,7 @@ impl LedgerLookup {
             LedgerLookup::Key(..) => "key",
             LedgerLookup::Stamp(_) => "stamp",
             LedgerLookup::Reference(_) => "ref",
+            LedgerLookup::Metadata(_) => "meta",
             LedgerLookup::Accounts { .. } => "accounts",
             LedgerLookup::Holds { .. } => "holds",
             LedgerLookup::Books => "books",
@@ -82,6 +86,7 @@ impl LedgerLookup {
             // and need the permission for the whole bank.
             LedgerLookup::Books
             | LedgerLookup::Reference(_)
+            | LedgerLookup::Metadata(_)
             | LedgerLookup::Accounts { .. }
             | LedgerLookup::Holds { .. } => Query::Books,
         }))
@@ -123,16 +128,11 @@ impl LedgerLookup {
                     rows: Some(Vec::from_iter(entry.map(|entry| EntryRow::complete(entry, reversal)))),
                 })
             }
-            LedgerLookup::Reference(text) => {
-                let selection = Selection::ALL.count(MAX_REFERENCED_ENTRIES + 1);
-                let mut found = entries(gateway, Subject::Reference { text, selection }.into())?;
-                let is_truncated = found.len() > MAX_REFERENCED_ENTRIES;
-                found.truncate(MAX_REFERENCED_ENTRIES);
-                Ok(ConsoleAnswer::list(found, json!({"is_cut": is_truncated})))
-            }
-            LedgerLookup::Accounts { prefix, cursor } => {
-                let cursor =
-                    AccountCursor::resume(cursor.as_deref(), Filter { prefix, ..Filter::default() })?;
+            LedgerLookup::Reference(text) => find(gateway, text, Metadata::default()),
+            LedgerLookup::Metadata(pairs) => find(gateway, String::new(), pairs),
+            LedgerLookup::Accounts { prefix, pairs, cursor } => {
+                let filter = Filter { prefix, ..Filter::default() };
+                let cursor = AccountCursor::resume(cursor.as_deref(), filter, pairs)?;
                 list(gateway, Subject::Accounts { cursor, count: PAGE_ROWS })
             }
             LedgerLookup::Holds { cursor } => list(
@@ -218,6 +218,7 @@ impl EntryRow {
         object["more"] = self.more.into();
         object["stamp"] = entry.stamp.to_string().into();
         object["transfers"] = entry.transfers_as_json();
+        entry.annex.labels.add_to_json(&mut object);
         match self.reversal {
             Ok(None) => {}
             Ok(Some(stamp)) => object["reversed_by"] = stamp.to_string().into(),
@@ -248,6 +249,15 @@ fn entries(gateway: QueryFn<'_>, query: Query) -> Result<Vec<Entry>, Failure> {
     }
 }
 
+/// Fetches the first entries that have a reference or some metadata.
+fn find(gateway: QueryFn<'_>, reference: String, pairs: Metadata) -> ConsoleResult {
+    let selection = Selection::ALL.count(MAX_FOUND_ENTRIES + 1);
+    let mut found = entries(gateway, Subject::Entries { reference, pairs, selection }.into())?;
+    let is_truncated = found.len() > MAX_FOUND_ENTRIES;
+    found.truncate(MAX_FOUND_ENTRIES);
+    Ok(ConsoleAnswer::list(found, json!({"is_cut": is_truncated})))
+}
+
 /// Returns the complete entry with `stamp`, if there is one.
 fn entry_at(gateway: QueryFn<'_>, stamp: Stamp) -> Result<Option<Entry>, Failure> {
     Ok(entries(gateway, Query::Stream { selection: Selection::ALL.from(stamp).to(stamp), wait_ms: 0 })?.pop())
@@ -274,7 +284,8 @@ fn list(gateway: QueryFn<'_>, subject: Subject) -> ConsoleResult {
     Ok(match page {
         Listed::Accounts(accounts, _) => {
             let rows: Vec<_> = accounts.iter().map(|account| account.texts()).collect();
-            ConsoleAnswer::plain(json!({"rows": rows, "next": next}))
+            let metadata: Vec<_> = accounts.iter().map(|account| account.metadata()).collect();
+            ConsoleAnswer::plain(json!({"rows": rows, "metadata": metadata, "next": next}))
         }
         Listed::Holds(holds, _) => ConsoleAnswer::list(holds, json!({"next": next})),
     })

@@ -6,7 +6,7 @@ use super::books::LedgerLookup;
 use crate::base::types::{AccountId, MAX_KEY_BYTES, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::{Detail, Op};
-use crate::ledger::{Account, AccountCursor, HoldCursor, Moment, Request, Stamp};
+use crate::ledger::{Account, AccountCursor, HoldCursor, Metadata, Moment, Request, Stamp};
 use crate::transport::connections::login::{Denied, Login};
 
 /// The searches in the query string of a URL.
@@ -54,12 +54,19 @@ pub(super) enum Malformed {
     Key,
     #[error("a reference has 1 to {} bytes", Request::MAX_REFERENCE_BYTES)]
     Reference,
+    #[error(
+        "metadata is written as invoice=903, with & between pairs; a name has 1 to {} characters, and a value \
+         up to {}",
+        Metadata::MAX_NAME_CHARS,
+        Metadata::MAX_VALUE_CHARS
+    )]
+    Metadata,
     #[error("a list continues with the cursor of its last page")]
     Cursor,
     #[error("a statement ends at a stamp, or with a day such as 2026-11-30")]
     Time,
     #[error(
-        "the parameters are account, txn, named, statement, to, curve, owner, key, stamp, ref, accounts, prefix, holds, books and latest"
+        "the parameters are account, txn, named, statement, to, curve, owner, key, stamp, ref, meta, accounts, prefix, with, holds, books and latest"
     )]
     Parameter,
 }
@@ -102,14 +109,17 @@ impl ConsoleSearch {
                     SearchTarget::Ledger(LedgerLookup::Reference(value.clone()))
                 }
                 "ref" => return Err(Malformed::Reference),
+                "meta" if value.is_empty() => return Err(Malformed::Metadata),
+                "meta" => SearchTarget::Ledger(LedgerLookup::Metadata(pairs(value)?)),
                 "accounts" => SearchTarget::Ledger(LedgerLookup::Accounts {
                     prefix: parts.get("prefix").cloned().unwrap_or_default(),
+                    pairs: pairs(parts.get("with").map_or("", String::as_str))?,
                     cursor: cursor::<AccountCursor>(value)?,
                 }),
                 "holds" => SearchTarget::Ledger(LedgerLookup::Holds { cursor: cursor::<HoldCursor>(value)? }),
                 "books" => SearchTarget::Ledger(LedgerLookup::Books),
                 "latest" => SearchTarget::Ledger(LedgerLookup::Latest),
-                "to" | "owner" | "prefix" => continue,
+                "to" | "owner" | "prefix" | "with" => continue,
                 _ => return Err(Malformed::Parameter),
             });
         }
@@ -142,6 +152,18 @@ fn cursor<T: FromStr>(text: &str) -> Result<Option<String>, Malformed> {
     }
     text.parse::<T>().map_err(|_| Malformed::Cursor)?;
     Ok(Some(text.into()))
+}
+
+/// Parses pairs such as `invoice=903&channel=web`, in which percent escapes stand for `=` and `&`.
+fn pairs(text: &str) -> Result<Metadata, Malformed> {
+    let mut list = Vec::new();
+    for pair in text.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').ok_or(Malformed::Metadata)?;
+        list.push((decode(name), decode(value)));
+    }
+
+    let list = list.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
+    Metadata::from_list(list).map_err(|_| Malformed::Metadata)
 }
 
 /// Decodes percent escapes such as `%3A`. An invalid escape is left unchanged.

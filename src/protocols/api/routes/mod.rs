@@ -17,22 +17,23 @@ use crate::protocols::api::response::Status;
 use crate::protocols::api::{PREFIX, guards, json, keys};
 
 /// The fields that every write accepts in addition to those of its route.
-pub(super) const COMMON_WRITE_FIELDS: &[&str] = &["memo", "date", "ref"];
+pub(super) const COMMON_WRITE_FIELDS: &[&str] = &["memo", "date", "ref", "metadata"];
 
-pub(super) static ROUTES: [Route; 24] = [
+pub(super) static ROUTES: [Route; 25] = [
     post("/transactions", &["transfers", "account", "force"], writes::transact).creating(),
-    get("/transactions", &["ref", "from", "limit", "cursor"], reads::find),
+    get("/transactions", &["ref", "metadata", "from", "limit", "cursor"], reads::find),
     get("/transactions/{stamp}", &[], reads::entry),
     post("/transactions/{stamp}/reverse", &["force"], writes::reverse).creating(),
     post("/holds", &["from", "to", "amount", "ttl"], writes::hold).creating(),
     get("/holds", &["account", "limit", "cursor"], reads::holds),
-    get("/accounts", &["prefix", "currency", "at", "limit", "cursor"], reads::accounts),
+    get("/accounts", &["prefix", "currency", "metadata", "at", "limit", "cursor"], reads::accounts),
     put("/accounts/{name}/{currency}", &["limit"], writes::open).creating(),
     get("/accounts/{name}/{currency}", &[], |input| input.account().map(RequestPlan::Account)),
     post("/accounts/{name}/{currency}/limit", &["limit"], writes::limit),
     post("/accounts/{name}/{currency}/freeze", &["direction"], writes::freeze),
     post("/accounts/{name}/{currency}/unfreeze", &[], writes::unfreeze),
     post("/accounts/{name}/{currency}/close", &[], writes::close),
+    post("/accounts/{name}/{currency}/metadata", &[], writes::edit_metadata),
     get("/accounts/{name}/{currency}/holds/{key}", &[], reads::hold),
     post(
         "/accounts/{name}/{currency}/holds/{key}/post",

@@ -38,11 +38,17 @@ pub(super) fn hold(input: &RouteInput<'_>) -> Planned {
     Ok(RequestPlan::query(Query::Lookup { account: input.owner()?, key }, view))
 }
 
-/// Lists the entries with a reference.
+/// Lists the entries with a reference, with some pairs of metadata, or with both.
 pub(super) fn find(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
-    let text = fields.require("ref", RequestFields::get)?;
-    let page = entry_page(fields, &format!("ref={text}"))?;
-    search(Subject::Reference { text, selection: page.selection() }, ExchangeState::Page(page))
+    let pairs = fields.pairs()?;
+    if pairs.is_empty() && !fields.has("ref") {
+        return Err(fields.invalid("ref", "it is missing; add it, or a pair such as metadata[invoice]=903"));
+    }
+
+    let reference: String = fields.get("ref")?.unwrap_or_default();
+    let list = if pairs.is_empty() { format!("ref={reference}") } else { format!("{pairs}{reference}") };
+    let page = entry_page(fields, &list)?;
+    search(Subject::Entries { reference, pairs, selection: page.selection() }, ExchangeState::Page(page))
 }
 
 pub(super) fn entry(input: &RouteInput<'_>) -> Planned {
@@ -109,7 +115,7 @@ pub(super) fn sum(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
 }
 
 pub(super) fn accounts(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
-    let cursor = AccountCursor::resume(fields.text("cursor")?, filter(fields)?)?;
+    let cursor = AccountCursor::resume(fields.text("cursor")?, filter(fields)?, fields.pairs()?)?;
     search(Subject::Accounts { cursor, count: limit(fields)? }, ExchangeState::Plain)
 }
 
@@ -149,9 +155,10 @@ fn entry_page(fields: &RequestFields<'_>, subject: &str) -> Result<EntryPage, Pr
     let list = crc32c(subject.as_bytes());
     let Cursor(rest, cursor_list) = fields.get("cursor")?.unwrap_or(Cursor(all, list));
     if cursor_list != list {
-        return Err(
-            fields.invalid("cursor", "it continues another list; keep the path and ref of the first page")
-        );
+        return Err(fields.invalid(
+            "cursor",
+            "it continues another list; keep the path, ref and metadata of the first page",
+        ));
     }
     if is_reversed.is_some_and(|is_reversed| is_reversed != rest.is_reversed) {
         return Err(fields

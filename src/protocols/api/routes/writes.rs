@@ -70,6 +70,7 @@ pub(super) fn reverse(input: &RouteInput<'_>) -> Planned {
         date: fields.get("date")?,
         reference: fields.get("ref")?.unwrap_or_default(),
         request_key: own_key(input).map(Into::into),
+        metadata: fields.metadata(false)?,
     })?;
     Ok(RequestPlan::Read(read.into(), ExchangeState::Plain))
 }
@@ -94,6 +95,10 @@ pub(super) fn unfreeze(input: &RouteInput<'_>) -> Planned {
 
 pub(super) fn close(input: &RouteInput<'_>) -> Planned {
     write(input, Request::close(&input.account()?))
+}
+
+pub(super) fn edit_metadata(input: &RouteInput<'_>) -> Planned {
+    write(input, Request::edit_metadata(&input.account()?))
 }
 
 pub(super) fn void(input: &RouteInput<'_>) -> Planned {
@@ -133,6 +138,9 @@ fn complete(input: &RouteInput<'_>, mut request: Request) -> Result<Request, Pro
     }
     if let Some(reference) = fields.text("ref")? {
         request.labels.set_reference(reference);
+    }
+    if fields.has("metadata") {
+        request.labels.set_metadata(&fields.metadata(request.kind == Kind::Metadata)?);
     }
     request.check()?;
     Ok(request)

@@ -148,7 +148,7 @@ fn no_field_or_parameter_is_ignored() {
         };
         for name in route.names.iter().chain(COMMON_WRITE_FIELDS).chain(&["other"]) {
             let mut all: Vec<String> = route.names.iter().copied().filter_map(valid).collect();
-            all.push(if is_read { format!("{name}=&{name}=") } else { format!(r#""{name}":{{}}"#) });
+            all.push(if is_read { format!("{name}=&{name}=") } else { format!(r#""{name}":[{{}}]"#) });
             let rest =
                 if is_read { format!("?{}", all.join("&")) } else { format!(" {{{}}}", all.join(",")) };
             let said = refusal(&format!("{} {path}{rest}", route.method), WRITE);

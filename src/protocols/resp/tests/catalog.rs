@@ -19,6 +19,8 @@ fn spellings(arg: Arg) -> Vec<String> {
         Arg::Text("stream" | "journal") => vec!["journal".into()],
         Arg::Text("time" | "start" | "end" | "stamp") => vec!["1798236286123-145600000002".into()],
         Arg::Text("code") => vec!["EUR".into()],
+        // A request lists each name of metadata once.
+        Arg::Text("name") => vec!["name#".into()],
         Arg::Text(_) => vec!["D1-2:7".into()],
         Arg::ByKind { .. } => spellings(arg.widest()),
         Arg::Word(word) => vec![word.into()],
@@ -43,14 +45,20 @@ fn ask(line: &str) -> String {
 fn every_described_form_is_accepted() {
     for (_, request) in all() {
         for rest in spellings(Arg::All("", request.args)) {
+            let rest = String::from_iter(
+                rest.split_inclusive('#').enumerate().map(|(n, part)| part.replace('#', &n.to_string())),
+            );
             let line = format!("{} {rest}", request.name);
             let numbered = line.replace("a/EUR", "1").replace("b/EUR", "2");
             let is_accepted = [&line, &numbered].iter().any(|line| parse(&words(line)).is_ok());
             // Only named accounts take these options, and they need a key. A list needs a transfer.
-            let has_options = ["FORCE", "MEMO", "DATE", "REF"].iter().any(|option| line.contains(option));
+            let has_options =
+                ["FORCE", "MEMO", "DATE", "REF", "META"].iter().any(|option| line.contains(option));
             let lacks_key = request.name == "transfer" && has_options && !line.contains("KEY");
             let is_empty = request.name == "transact" && !line.contains("b/EUR");
             let lacks_post = request.name == "transact" && line.contains("HOLD") && !line.contains("POST");
+            let is_empty = is_empty
+                || request.name == "metadata" && !["META", "UNSET"].iter().any(|word| line.contains(word));
             // Only a reply has a valid cursor.
             assert_eq!(
                 is_accepted,

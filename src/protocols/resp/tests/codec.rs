@@ -118,7 +118,7 @@ fn what_is_no_request_is_refused() {
 fn an_error_becomes_the_last_reply() {
     let table = [
         (ProtocolError::InvalidCount, "invalid multibulk length"),
-        (ProtocolError::TooManyArguments, "more than 16 arguments, or 8192 for TRANSACT and BALANCES"),
+        (ProtocolError::TooManyArguments, "more than 16 arguments, or 8192 for a request about accounts"),
         (ProtocolError::ExpectedBulk(b'*'), "expected '$', got '*'"),
         (ProtocolError::ExpectedBulk(b'\n'), "expected '$', got '\\n'"),
         (ProtocolError::InvalidLength, "invalid bulk length"),

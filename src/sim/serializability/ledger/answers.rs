@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::model::is_retry_of;
+use super::model::{ModelMetadata, is_retry_of};
 use super::states::States;
 use super::{
     AnsweredRead, AppliedTransaction, Broken, ReadAnswer, Transactions, Transcript, Write, WriteReply,
@@ -172,6 +172,11 @@ impl AnswerChecker<'_> {
                     info.limit.amount().is_some_and(|limit| left < -i128::from(limit.0))
                 }
                 (Cause::Overflow, _) => left < i64::MIN.into() || left + info.reserved > i64::MAX.into(),
+                (Cause::MetadataFull, _) => {
+                    let mut metadata = ModelMetadata::of(&info.metadata());
+                    metadata.apply(request);
+                    request.kind == Kind::Metadata && !metadata.fits()
+                }
                 _ => false,
             }
         };

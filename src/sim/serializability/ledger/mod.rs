@@ -298,9 +298,15 @@ impl Transcript {
         ensure!(found == expected, "T2", "{request} at {stamp} is in {found:?} instead of {expected:?}");
         for (shard, event) in events {
             let own = request.transfers.iter().filter(|transfer| homes(transfer).contains(&Some(*shard)));
-            let part = Request { transfers: own.cloned().collect(), ..request.clone() };
+            let mut whole = request.clone();
+            if transaction.is_expiry {
+                // L13: an expiry inherits no metadata.
+                whole.labels = request.labels.without_later_fields();
+            }
+
+            let part = Request { transfers: own.cloned().collect(), ..whole.clone() };
             ensure!(
-                event.request == part || event.request == *request,
+                event.request == part || event.request == whole,
                 "L2",
                 "{shard} has {} for {request} at {stamp}",
                 event.request

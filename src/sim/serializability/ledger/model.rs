@@ -14,7 +14,8 @@ use crate::base::config::{BucketMap, Topology};
 use crate::base::types::ShardId;
 use crate::base::vec_map::VecMap;
 use crate::ledger::{
-    Account, AccountInfo, Amount, Direction, Kind, Limit, NamedTransfer, Request, Stamp, State,
+    Account, AccountInfo, Amount, Direction, Kind, Labels, Limit, Metadata, NamedTransfer, Request, Stamp,
+    State,
 };
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
@@ -54,6 +55,39 @@ pub(super) struct AccountChange {
 
 pub(super) type AccountChanges = BTreeMap<AccountPart, AccountChange>;
 
+/// The metadata of an account.
+#[derive(Clone, Default)]
+pub(super) struct ModelMetadata(BTreeMap<String, String>);
+
+impl ModelMetadata {
+    pub(super) fn of(metadata: &Metadata) -> ModelMetadata {
+        ModelMetadata(metadata.iter().map(|(name, value)| (name.into(), value.into())).collect())
+    }
+
+    pub(super) fn fits(&self) -> bool {
+        let bytes: usize = self.0.iter().map(|(name, value)| name.len() + value.len()).sum();
+        self.0.len() <= Metadata::MAX_PAIRS && bytes <= Metadata::MAX_BYTES
+    }
+
+    /// Applies a request of the account. Only an opening and an edit change anything.
+    pub(super) fn apply(&mut self, request: &Request) {
+        if !matches!(request.kind, Kind::Open(_) | Kind::Metadata) {
+            return;
+        }
+        for (name, value) in Metadata::from(request.labels.metadata()).changes() {
+            match value {
+                Some(value) => self.0.insert(name.into(), value.into()),
+                None => self.0.remove(name),
+            };
+        }
+    }
+
+    pub(super) fn labels(&self) -> Labels {
+        let metadata = self.0.iter().fold(Metadata::default(), |all, (name, value)| all.with(name, value));
+        Labels::of_metadata(metadata.pairs())
+    }
+}
+
 /// An account other than `world`.
 #[derive(Clone)]
 struct Holder {
@@ -63,6 +97,7 @@ struct Holder {
     terms: Vec<(Stamp, AccountTerms)>,
     /// The stamp of the last forced or replayed debit, which may exceed the limit.
     last_forced: Stamp,
+    metadata: ModelMetadata,
 }
 
 impl Holder {
@@ -113,7 +148,11 @@ pub(super) fn is_retry_of(request: &Request, earlier: &Request) -> bool {
             memo: "".into(),
             date: None,
             is_replayed: false,
-            labels: Default::default(),
+            labels: if kind == Kind::Metadata {
+                Labels::of_metadata(request.labels.metadata())
+            } else {
+                Labels::default()
+            },
             ..request.clone()
         }
     };
@@ -196,7 +235,7 @@ impl NamedAccountsModel {
     pub fn account(&self, account: &Account) -> Option<AccountInfo> {
         if account.is_world() {
             let balance = self.worlds.get(account).copied().unwrap_or_default();
-            return Some(AccountInfo { balance, ..AccountInfo::WORLD });
+            return Some(AccountInfo { balance, ..AccountInfo::world() });
         }
         let holder @ &Holder { balance, reserved, .. } = self.holders.get(account)?;
         let terms = holder.present_terms();
@@ -206,6 +245,7 @@ impl NamedAccountsModel {
             limit: terms.limit,
             state: terms.state(),
             opened: holder.terms[0].0,
+            labels: holder.metadata.labels(),
         })
     }
 
@@ -226,11 +266,14 @@ impl NamedAccountsModel {
         let mut changes = AccountChanges::new();
         self.use_request_key(stamp, request)?;
         if let Kind::Open(limit) = request.kind {
+            let mut metadata = ModelMetadata::default();
+            metadata.apply(request);
             let new = Holder {
                 balance: 0,
                 reserved: 0,
                 terms: vec![(stamp, AccountTerms::open(limit))],
                 last_forced: Stamp::ZERO,
+                metadata,
             };
             ensure!(
                 self.holders.insert(request.account.clone(), new).is_none(),
@@ -411,6 +454,7 @@ impl NamedAccountsModel {
                 ..before
             },
             Kind::Unfreeze => AccountTerms::open(before.limit),
+            Kind::Metadata => before,
             Kind::Close => {
                 ensure!(
                     (*balance, *reserved) == (0, 0),
@@ -437,6 +481,8 @@ impl NamedAccountsModel {
             *self.worlds.entry(account.clone()).or_default() += change.balance;
             return Ok(());
         };
+        holder.metadata.apply(request);
+        ensure!(holder.metadata.fits(), "L13", "{request} at {stamp} leaves too much metadata");
         holder.balance += change.balance;
         holder.reserved += change.reserved;
         holder.terms.extend(change.terms.map(|terms| (stamp, terms)));

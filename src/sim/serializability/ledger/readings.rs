@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use super::model::{AccountChange, AccountChanges};
+use super::model::{AccountChange, AccountChanges, ModelMetadata};
 use super::{AnsweredQuery, AppliedTransaction, Broken, Transactions, home_at, owner_at};
 use crate::base::config::BucketMap;
 use crate::ledger::{
-    Account, Direction, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Request,
-    Selection, Stamp, State, Subject, Totals, Unread,
+    Account, Direction, Entry, EntryKind, Kind, Labels, ListCursor, ListedAccount, Metadata, Query, Reading,
+    Request, Selection, Stamp, State, Subject, Totals, Unread,
 };
 use crate::sim::checks::bounds;
 
@@ -53,6 +53,7 @@ pub fn expected_kind(kind: Kind) -> EntryKind {
         Kind::Freeze(_) => EntryKind::Freeze,
         Kind::Unfreeze => EntryKind::Unfreeze,
         Kind::Close => EntryKind::Close,
+        Kind::Metadata => EntryKind::Metadata,
     }
 }
 
@@ -65,6 +66,10 @@ fn select<T>(all: impl Iterator<Item = (Stamp, T)>, selection: Selection, settle
     }
     taken.truncate(count);
     taken
+}
+
+fn has_all(metadata: &Metadata, pairs: &Metadata) -> bool {
+    pairs.iter().all(|(name, value)| metadata.get(name) == Some(value))
 }
 
 impl Past<'_> {
@@ -179,6 +184,15 @@ impl Past<'_> {
                 let follows = |next: ListCursor| (next.shard.0, next.position) == (first.shard.0 + 1, 0);
                 ensure!(next.map_or_else(is_last, follows), "J4", "{query:?} continues at {next:?}");
             }
+            (Query::Search(Subject::Accounts { cursor, .. }, _), Reading::List(list)) => {
+                let mut expected = self.listing(ListCursor { shard: cursor.next.shard, position: 0 }, at);
+                expected.retain(|account| has_all(&account.metadata(), &cursor.pairs));
+                ensure!(
+                    list.accounts == expected,
+                    "J12",
+                    "{query:?} at {at} gives {list:?}, not {expected:?}"
+                );
+            }
             _ => return Err(Broken { rule: "J4", text: format!("{reading:?} is no answer to {query:?}") }),
         }
         Ok(())
@@ -205,7 +219,13 @@ impl Past<'_> {
                 return all.into_iter().map(|(stamp, ())| self.entry(stamp, None)).collect();
             }
             Query::Search(subject, _) if let Some(selection) = query.selection() => {
-                let is_sought = |(_, entry): &(Stamp, Entry)| !matches!(subject, Subject::Reference { text, .. } if text != entry.reference());
+                let is_sought = |(_, entry): &(Stamp, Entry)| match subject {
+                    Subject::Entries { reference, pairs, .. } => {
+                        (reference.is_empty() || reference == entry.reference())
+                            && has_all(&entry.metadata(), pairs)
+                    }
+                    _ => true,
+                };
                 let all = self.transactions.keys().map(|stamp| (*stamp, self.entry(*stamp, None)));
                 return select(all.filter(is_sought), selection, at)
                     .into_iter()
@@ -248,10 +268,13 @@ impl Past<'_> {
         let mut entry = Entry::new(stamp, transaction.entry_kind());
         entry.account = Some(request.account.clone());
         entry.key = request.key.as_deref().unwrap_or("").into();
-        if entry.kind != EntryKind::Expire || !request.labels.is_empty() {
+        entry.annex.labels = request.labels.clone();
+        if *is_expiry {
+            entry.annex.labels.set_metadata(&Metadata::default());
+        }
+        if !is_expiry || !entry.annex.labels.is_empty() {
             entry.memo = request.memo.to_string();
         }
-        entry.annex.labels = request.labels.clone();
         if !is_expiry {
             entry.date = request.date;
             entry.is_forced = request.is_forced;
@@ -283,6 +306,7 @@ impl Past<'_> {
         let terms = self.changes[&stamp].values().find_map(|change| change.terms);
         match request.kind {
             Kind::Open(limit) | Kind::Limit(limit) => entry.limit = Some(limit),
+            Kind::Metadata => entry.limit = terms.map(|terms| terms.limit),
             _ => entry.state = terms.map(|terms| terms.state()),
         }
         if let Kind::Freeze(direction) = request.kind {
@@ -301,6 +325,17 @@ impl Past<'_> {
         all
     }
 
+    /// Returns the metadata that the opening and the edits up to `at` have given an account.
+    fn labels_of(&self, account: &Account, at: Stamp) -> Labels {
+        let mut metadata = ModelMetadata::default();
+        for (_, AppliedTransaction { request, .. }) in self.transactions.range(..=at) {
+            if request.account == *account {
+                metadata.apply(request);
+            }
+        }
+        metadata.labels()
+    }
+
     /// Returns all accounts of a shard, in the order in which they were opened. In every run they
     /// fit on one page.
     fn listing(&self, first: ListCursor, at: Stamp) -> Vec<ListedAccount> {
@@ -313,7 +348,8 @@ impl Past<'_> {
             let until_then = self.changes_of(&account).take_while(|(stamp, _)| *stamp <= at);
             let terms = until_then.filter_map(|(_, change)| change.terms).last()?;
             let balance = self.balance(&account, at);
-            Some(ListedAccount { account, balance, limit: terms.limit, state: terms.state() })
+            let labels = self.labels_of(&account, at);
+            Some(ListedAccount { account, balance, limit: terms.limit, state: terms.state(), labels })
         };
         self.transactions.values().filter(opens).filter_map(listed).collect()
     }

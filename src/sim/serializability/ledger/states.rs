@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::model::{AccountChange, AccountChanges};
+use super::model::{AccountChange, AccountChanges, ModelMetadata};
 use super::{AccountPart, AppliedEvent, Broken, ReadAnswer, Transactions, owner_at};
 use crate::base::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Kind, Stamp};
@@ -25,12 +25,12 @@ pub(super) struct States {
 
 /// Returns the state of an account before its first event. Only `world` exists then.
 fn at_first(account: &Account) -> Option<AccountInfo> {
-    account.is_world().then_some(AccountInfo::WORLD)
+    account.is_world().then_some(AccountInfo::world())
 }
 
 /// Appends the state of an account after `event`, and returns its balance.
 fn push_state(states: &mut Vec<StateAfter>, event: &AppliedEvent, change: &AccountChange) -> i128 {
-    let mut info = states.last().map_or(AccountInfo::WORLD, |last| last.info.clone());
+    let mut info = states.last().map_or(AccountInfo::world(), |last| last.info.clone());
     info.balance += change.balance;
     info.reserved += change.reserved;
     if let Some(terms) = change.terms {
@@ -39,6 +39,11 @@ fn push_state(states: &mut Vec<StateAfter>, event: &AppliedEvent, change: &Accou
     }
     if matches!(event.request.kind, Kind::Open(_)) {
         info.opened = event.stamp;
+    }
+    if matches!(event.request.kind, Kind::Open(_) | Kind::Metadata) {
+        let mut metadata = ModelMetadata::of(&info.metadata());
+        metadata.apply(&event.request);
+        info.labels = metadata.labels();
     }
     states.push_mut(StateAfter { decided_at: event.decided_at, stamp: event.stamp, info }).info.balance
 }
