@@ -70,8 +70,6 @@ pub(crate) enum WireFeature {
     Verify,
     /// Calls with a request key.
     RequestKeys,
-    /// A server can hold its level, and ends that on request.
-    HeldLevels,
     /// The child of a split reports whether it hears from its parent.
     ParentContact,
     /// A status includes the server's timeouts and round trips, and peers answer pings.
@@ -98,7 +96,7 @@ impl WireFeature {
             NamedAccounts | KeyOperations | Tallies | LedgerFigures | Users => 13,
             Sequences | Labels | Searches | VersionInStatus | FullLog | LocksInAudit | OpenedLogs => 14,
             Replays | Ballots | HandOver | Locks | WalRecords | Verify => 15,
-            RequestKeys | HeldLevels | ParentContact => 16,
+            RequestKeys | ParentContact => 16,
             Pace | SickGateways | RefusedOverflow => 18,
             ReturnedCapabilities | TimeInDoubt | Sections => 19,
         }

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::base::codec::WireFeature;
+use crate::base::codec::{VERSION, WireFeature};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::types::NodeId;
 use crate::base::vec_map::VecMap;
@@ -85,11 +85,7 @@ pub fn raise_level(path: &Path, is_confirmed: bool) -> Result<String, CommandErr
         return Err(CommandError::usage(why));
     }
     for server in context.roster().servers() {
-        let status = status_of(&statuses, server, "nothing was changed, because every server must be up")?;
-        if !status.supports(WireFeature::HeldLevels) {
-            let why = format!("{server} runs release {}; upgrade every server first", status.release());
-            return Err(CommandError::failure(why));
-        }
+        check_release(status_of(&statuses, server, "nothing was changed, because every server must be up")?)?;
     }
     let has_risen = |statuses: &Statuses| {
         statuses.values().all(|status| status.as_ref().is_ok_and(|status| status.level >= HIGHEST_LEVEL))
@@ -110,6 +106,19 @@ pub fn raise_level(path: &Path, is_confirmed: bool) -> Result<String, CommandErr
         "the level is no longer held, and rises as soon as each cluster works\n{}",
         poll::look(context).1.verdict()
     )))
+}
+
+/// Refuses a server of an earlier release. It would hold back its own cluster, while the others
+/// rise beyond return.
+fn check_release(status: &Status) -> Result<(), CommandError> {
+    if status.wire_version.is_some_and(|newest| newest < VERSION) {
+        return Err(CommandError::failure(format!(
+            "{} runs release {}, so nothing was changed; upgrade every server first",
+            status.server,
+            status.release()
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the status of a server. `advice` ends the error message if the server is down.
@@ -137,5 +146,20 @@ fn poll_until(context: &Context, is_done: impl Fn(&Statuses) -> bool) -> Statuse
             return statuses;
         }
         std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::codec::OLDEST_VERSION;
+
+    #[test]
+    fn no_level_is_raised_while_a_server_runs_any_earlier_release() {
+        for version in OLDEST_VERSION..=VERSION + 1 {
+            let mut status = Status::new(NodeId(6));
+            status.wire_version = Some(version);
+            assert_eq!(check_release(&status).is_ok(), version >= VERSION, "{version}");
+        }
     }
 }
