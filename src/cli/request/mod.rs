@@ -52,7 +52,8 @@ impl TypedRequest {
     pub fn parse(words: &[String]) -> Option<Result<TypedRequest, Invalid>> {
         let (words, is_json) = words::flags_to_keywords(words);
         let parsed = grammar::parse(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
-        let checked = parsed
+        let checked = words::check_pairs(&words)
+            .and(parsed)
             .map(|command| TypedRequest { command, is_json })
             .and_then(|typed| typed.check().map(|()| typed));
         Some(checked.map_err(|mistake| punctuation_error(&words, &mistake).unwrap_or(mistake)))

@@ -2,6 +2,7 @@
 
 use super::{MANUAL, ManualPage};
 use crate::ledger::Invalid;
+
 use crate::set_file::keyed::QUOTES;
 
 /// The flags with a value that only requests for numbered accounts have. Their values must not be
@@ -44,7 +45,32 @@ fn count_values(word: &str) -> Option<usize> {
     keywords.find(|keyword| keyword.word.eq_ignore_ascii_case(word)).map(|keyword| keyword.values.len())
 }
 
-/// Replaces flags by their keywords, and moves them after the request's operands. The value after a
+/// Returns the number of words after `word` that are text, whatever they look like.
+fn count_texts(word: &str) -> usize {
+    if word.eq_ignore_ascii_case("META") { 2 } else { count_values(word).unwrap_or(0) }
+}
+
+/// Refuses a pair that is typed as `META name=value`. The grammar would store it under a wrong
+/// name, which no entry can correct.
+pub(super) fn check_pairs(words: &[&str]) -> Result<(), Invalid> {
+    let operands = words.first().and_then(|name| ManualPage::of(name)).map_or(0, |page| page.operands.len());
+    let mut rest = words.get(1 + operands..).unwrap_or_default();
+    while let [word, after @ ..] = rest {
+        if word.eq_ignore_ascii_case("META")
+            && let Some((name, value)) = after.first().and_then(|name| name.split_once('='))
+        {
+            return Err(Invalid::Syntax(format!(
+                "a space separates a name and its value; write META {} {}",
+                name.escape_debug(),
+                value.escape_debug()
+            )));
+        }
+        rest = after.get(count_texts(word)..).unwrap_or_default();
+    }
+    Ok(())
+}
+
+/// Replaces flags by their keywords, and moves them after the request's operands. A value after a
 /// plain keyword is never taken for a flag, and neither is anything after `--`. The `bool` says
 /// whether `--json` was given to a request that supports it.
 pub(super) fn flags_to_keywords(words: &[String]) -> (Vec<&str>, bool) {
@@ -77,8 +103,8 @@ pub(super) fn flags_to_keywords(words: &[String]) -> (Vec<&str>, bool) {
             let is_operand = page.is_some_and(|page| {
                 page.operands.get(plain.len() - 2).is_some_and(|name| name == "reference")
             });
-            if !is_operand && count_values(word) == Some(1) {
-                plain.extend(rest.next());
+            if !is_operand {
+                plain.extend(rest.by_ref().take(count_texts(word)));
             }
         }
     }
@@ -113,6 +139,18 @@ mod tests {
     }
 
     #[test]
+    fn a_pair_with_an_equals_sign_in_its_name_is_refused() {
+        let check = |line: &str| check_pairs(&Vec::from_iter(line.split(' ')));
+        for line in ["close a META x=1 y=2", "close a memo meta META n v meta x=1", "search meta x=1"] {
+            assert!(check(line).is_err_and(|why| why.to_string().ends_with("write META x 1")), "{line}");
+        }
+        for line in ["close a META url a=b", "close a META meta a=b", "metadata a UNSET a=b", "find meta a=b"]
+        {
+            assert_eq!(check(line), Ok(()), "{line}");
+        }
+    }
+
+    #[test]
     fn flags_become_keywords_behind_the_operands() {
         for (line, expected) in [
             ("hold --ttl=9 a --key k=1 b 5", "hold a b 5 ttl 9 key k=1"),
@@ -126,6 +164,9 @@ mod tests {
             ("balances --json a b --at 0", "balances a at 0 b"),
             ("lookup a key --json", "lookup a key --json"),
             ("close a --json", "close a --json"),
+            ("close a meta --key --help --key k", "close a key k meta --key --help"),
+            ("search META a --json --json", "search META a --json"),
+            ("find meta --count 3", "find meta count 3"),
             ("xread streams journal $ --block=0", "xread block 0 streams journal $"),
             ("balance --consistency local --reserved 7", "balance 7 --consistency local --reserved"),
         ] {
