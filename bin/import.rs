@@ -26,8 +26,9 @@ safe to run again. It keeps a copy of the file in $TMPDIR.
 A statement may have the columns debit, credit, direction and balance. Its
 running balances are checked, unless --column balance= is given. Fees are read
 only with --column fee=NAME. Without a column named key, references are read
-only with --column ref=NAME. Request keys are read from the output of
-`bank export`, and from other files only with --column request_key=NAME.";
+only with --column ref=NAME. Request keys and metadata are read from the output
+of `bank export`, and from other files only with --column request_key=NAME and
+--column metadata=NAME. Metadata is a JSON object.";
 
 const LAYOUT: &str = "Layout of a CSV file";
 

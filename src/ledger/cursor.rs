@@ -62,7 +62,7 @@ impl AccountCursor {
         )?;
         check_same("currency", given.currency.as_ref(), cursor.filter.currency.as_ref())?;
         check_same("time", given.at, cursor.filter.at)?;
-        check_same("metadata", Some(&pairs).filter(|pairs| !pairs.is_empty()), Some(&cursor.pairs))?;
+        check_same("metadata filter", Some(&pairs).filter(|pairs| !pairs.is_empty()), Some(&cursor.pairs))?;
         Ok(cursor)
     }
 

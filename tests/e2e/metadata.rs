@@ -218,6 +218,23 @@ fn metadata_survives_an_export_and_an_import() {
 }
 
 #[test]
+fn an_import_says_which_metadata_it_does_not_store() {
+    let all = Processes::builder().servers(1).patient().start();
+    let file = |names: &[&str]| {
+        let rows = names.iter().map(|name| format!("{name}/EUR,0,\"{{\"\"tier\"\":\"\"gold\"\"}}\"\n"));
+        format!("account,limit,Metadata\n{}", String::from_iter(rows))
+    };
+
+    let unread = import_text(&all, &file(&["old"]), &["--accounts"]).with_code(0).err;
+    assert!(unread.contains("add --column metadata=metadata"), "{unread}");
+
+    let flags = ["--accounts", "--column", "metadata=Metadata"];
+    let unapplied = import_text(&all, &file(&["old", "new"]), &flags).with_code(0).err;
+    assert!(unapplied.contains("not applied to the 1 account that"), "{unapplied}");
+    assert_eq!(sorted_accounts(&all), [r#"new/EUR,0,0,open,"{""tier"":""gold""}""#, "old/EUR,0,0,open"]);
+}
+
+#[test]
 fn metadata_survives_a_split_a_backup_and_a_restore() {
     let mut all = Processes::builder().servers(1).added_clusters(1).patient().start();
     fill(&connect(&all.path));

@@ -245,7 +245,7 @@ fn execute(
         },
     );
     replays.report(args);
-    duplicate_check.report(args);
+    duplicate_check.report(args, plan.contents);
     if let Some(warning) = out_of_order.warning() {
         args.warn(&warning);
     }

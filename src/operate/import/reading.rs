@@ -39,6 +39,12 @@ impl<'s> RowParser<'s> {
         if !others.is_empty() {
             notes.push(format!("these columns are ignored: {others}"));
         }
+        if self.layout.name_of(Column::Metadata).is_none()
+            && let Some(name) =
+                self.header.unused_columns().find(|name| name.eq_ignore_ascii_case("metadata"))
+        {
+            notes.push(format!("to store the metadata of the rows, add --column metadata={name}"));
+        }
         if let Some(line) = self.source.first_non_utf8_line {
             notes.push(format!("line {line} is not UTF-8, so the file is read as Windows-1252"));
         }

@@ -5,10 +5,10 @@
 //! more likely a new payment under an old idempotency key, which must not be dropped silently.
 
 use super::mistake::{ImportMistake, Mistakes};
-use super::plan::{ImportPlan, ImportStep, stamp_in};
+use super::plan::{FileKind, ImportPlan, ImportStep, stamp_in};
 use super::{ImportArgs, UNREADABLE};
 use crate::client::{Bank, Error, Executed};
-use crate::ledger::{Date, Entry, EntryKind, Metadata, Selection, Stamp};
+use crate::ledger::{Date, Entry, EntryKind, Kind, Metadata, Selection, Stamp};
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::print::layout::count;
 
@@ -27,6 +27,8 @@ pub(super) struct DuplicateChecker {
     duplicates: usize,
     compared: usize,
     differences: Mistakes,
+    /// The number of rows with metadata whose accounts were open already.
+    tagged_accounts: u64,
 }
 
 /// The fastest way of reading entries that has not failed yet.
@@ -47,11 +49,18 @@ impl DuplicateChecker {
             duplicates: 0,
             compared: 0,
             differences: Mistakes::default(),
+            tagged_accounts: 0,
         }
     }
 
     /// Compares the payments among `steps` that the bank reported as duplicates.
     pub(super) fn add(&mut self, steps: &[ImportStep], results: &[Result<Executed, Error>]) {
+        for (ImportStep { request, .. }, result) in steps.iter().zip(results) {
+            let is_tagged = matches!(request.kind, Kind::Open(_)) && !request.labels.metadata().is_empty();
+            self.tagged_accounts +=
+                u64::from(is_tagged && result.as_ref().is_ok_and(|done| done.is_repeated));
+        }
+
         let repeated = steps.iter().zip(results).filter_map(|(step, result)| match result {
             Ok(executed) if executed.is_repeated && step.request.kind.pays() => Some((executed.stamp, step)),
             _ => None,
@@ -126,11 +135,18 @@ impl DuplicateChecker {
         }
     }
 
-    pub(super) fn report(self, args: &ImportArgs) {
+    pub(super) fn report(self, args: &ImportArgs, contents: FileKind) {
         let advice = "nothing was booked for such a row; if it is a new payment, import it from a separate \
                       file, under a new key in a column `key`";
         if let Err(differences) = self.differences.with_advice(Some(advice.into())).into_result() {
             args.warn(&differences.to_string());
+        }
+        if self.tagged_accounts > 0 && contents == FileKind::Accounts {
+            args.warn(&format!(
+                "the metadata in this file was not applied to the {} that the bank had already; \
+                 `bank client metadata` edits that of an open account",
+                count(self.tagged_accounts, "account")
+            ));
         }
         if self.compared < self.duplicates {
             let rest = count((self.duplicates - self.compared) as u64, "transaction");

@@ -293,7 +293,7 @@ impl PlanBuilder<'_> {
         let part = step.request;
         let differs = |column| {
             let what = format!(
-                "differs from an earlier row of the transaction of line {first_line}; give its rows one {column}"
+                "differs from an earlier row of the transaction of line {first_line}; give its rows the same {column}"
             );
             Err(parser.cell_mistake(row, column, what))
         };
