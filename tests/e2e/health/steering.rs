@@ -5,7 +5,8 @@ use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use super::journal::SERVERS;
 use super::*;
 
-const OLD_LEVEL: u32 = HIGHEST_LEVEL - 1;
+/// The level of release 0.5.0.
+const OLD_LEVEL: u32 = 7;
 
 impl Watched {
     /// A slow machine may cause elections at any time, so this repeats the command.

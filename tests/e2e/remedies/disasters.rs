@@ -14,7 +14,7 @@ use shardpaxosbank::ledger::{Account, Amount, Limit, NamedTransfer, Request, Sta
 
 use super::{balance, with_bank_installed};
 use crate::export::restore;
-use crate::import::{export, import_text, sorted_accounts};
+use crate::import::{export, import_text, sorted_accounts, sorted_rows};
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, Running, data, eventually, put, run};
 
@@ -104,10 +104,7 @@ fn interop_a_backup_and_its_journal_give_the_balances_of_any_later_stamp() {
     let (held, capture, last) = hold_during(&all, &ann, &shop, &mut pay);
     await_entry(&file, pay("mistake"));
     job.kill();
-    let mut expected = Vec::from_iter(
-        export(&all, &["--accounts", "--at", &last.to_string()]).lines().skip(1).map(String::from),
-    );
-    expected.sort();
+    let expected = sorted_rows(&export(&all, &["--accounts", "--at", &last.to_string()]));
     assert_eq!(fs::read_to_string(&file).expect("a file"), export(&all, &["--json"]));
     await_deadline(held);
 
