@@ -3,6 +3,7 @@
 use std::thread;
 
 use serde_json::json;
+use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 
 use super::client::{Http, encode};
 use super::{funded, hold, payment};
@@ -114,8 +115,8 @@ fn a_post_from_before_level_8_keeps_its_key() {
     assert!(refusal.starts_with("-ERR a cluster still follows"), "{refusal}");
     let post = format!("POST /accounts/{name}/holds/card/post");
     let paid = http.keyed("one", &post).stamp();
-    for level in [7, 8] {
-        for server in (1..=3).filter(|_| level == 8) {
+    for level in [7, HIGHEST_LEVEL] {
+        for server in (1..=3).filter(|_| level == HIGHEST_LEVEL) {
             all.stop(server);
             all.launch(server);
         }

@@ -40,7 +40,9 @@ fn largest_form(name: &str, paid: &str) -> String {
         "history" => "1 COUNT 1000",
         "statement" => "a/EUR COUNT 1000",
         "balances" => &"a/EUR ".repeat(1000),
+        "metadata" => "c/EUR META tier gold",
         "find" => "order COUNT 1000",
+        "search" => "META channel web COUNT 1000",
         "accounts" | "holds" => "COUNT 1000",
         "sum" => "a",
         "xrange" => "journal - +",
@@ -77,6 +79,7 @@ fn every_route(paid: &str) -> Vec<String> {
         "PUT /accounts/d/EUR",
         "GET /accounts/a/EUR",
         r#"POST /accounts/d/EUR/limit {"limit":1}"#,
+        r#"POST /accounts/d/EUR/metadata {"metadata":{"tier":"gold"}}"#,
         "POST /accounts/d/EUR/freeze",
         "POST /accounts/d/EUR/unfreeze",
         "POST /accounts/d/EUR/close",
@@ -106,7 +109,7 @@ fn fill(guest: &mut Guest) -> String {
     guest.stamp("OPEN b/EUR");
     for key in 0..1010 {
         guest.send(&format!("OPEN user{key}/EUR"));
-        guest.send(&format!("HOLD a/EUR b/EUR 1 TTL 900 KEY {key} REF order"));
+        guest.send(&format!("HOLD a/EUR b/EUR 1 TTL 900 KEY {key} REF order META channel web"));
     }
     assert!((0..2020).all(|_| !guest.reply().starts_with('-')));
     guest.stamp("TRANSFER a/EUR b/EUR 1 KEY paid").to_string()
