@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use shardpaxosbank::internal::operate::import::{
     CsvLayout, DateOrder, Decimals, ImportArgs, Renamed, SkippedRows, parse_currency,
 };
@@ -33,14 +33,15 @@ of `bank export`, and from other files only with --column request_key=NAME and
 const LAYOUT: &str = "Layout of a CSV file";
 
 #[derive(Args)]
-#[command(after_help = FILE_HELP)]
+#[command(after_help = FILE_HELP, group = ArgGroup::new("reads_statements").multiple(true))]
 pub struct Import {
     /// The CSV file, or the output of `bank export --json`.
     file: PathBuf,
     /// Open the accounts of a file with the column account, and optionally limit.
     #[arg(long)]
     accounts: bool,
-    /// Check the file and print its rows as they are understood. This needs no bank.
+    /// Check the file and print its rows as they are understood. This needs no bank, except with
+    /// --undo.
     #[arg(long)]
     dry_run: bool,
     /// List refused rows instead of stopping at the first one. This is much faster.
@@ -50,9 +51,16 @@ pub struct Import {
     /// none.
     #[arg(long, value_name = "LIMIT", conflicts_with = "accounts")]
     open_missing: Option<Limit>,
-    /// Book rows although an import with other flags seems to have booked them.
+    /// Book rows although an import with other flags has booked them.
     #[arg(long, conflicts_with = "accounts")]
     allow_similar_rows: bool,
+    /// Reverse the payments that imports have made from the rows of the file, whatever their flags
+    /// were. With --dry-run, print the reversals.
+    #[arg(long, group = "reads_statements", conflicts_with_all = ["accounts", "until"])]
+    undo: bool,
+    /// Let --undo override overdraft limits and freezes.
+    #[arg(long, requires = "undo")]
+    force: bool,
     /// Leave out the entries of a JSON export that follow this stamp or time. With '(' before it,
     /// leave out that stamp too.
     #[arg(long, value_name = "TIME", conflicts_with = "accounts")]
@@ -73,10 +81,10 @@ pub struct Import {
     #[arg(long, value_name = "CODE", value_parser = parse_currency, help_heading = LAYOUT)]
     currency: Option<String>,
     /// Book rows that have only one account against this one, such as world.
-    #[arg(long, value_name = "NAME", conflicts_with = "accounts", help_heading = LAYOUT)]
+    #[arg(long, value_name = "NAME", group = "reads_statements", conflicts_with = "accounts", help_heading = LAYOUT)]
     counter_account: Option<String>,
     /// The account of the rows that --counter-account applies to, if the file does not name it.
-    #[arg(long, value_name = "NAME", requires = "counter_account", conflicts_with = "accounts", help_heading = LAYOUT)]
+    #[arg(long, value_name = "NAME", requires = "reads_statements", conflicts_with = "accounts", help_heading = LAYOUT)]
     statement_of: Option<String>,
     /// Make each key from the row's accounts, amount, date and memo, and from these columns.
     #[arg(long, value_name = "NAMES", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
@@ -125,6 +133,8 @@ impl Import {
             keeps_going: self.keep_going,
             is_dry_run: self.dry_run,
             allows_similar_rows: self.allow_similar_rows,
+            is_undo: self.undo,
+            is_forced: self.force,
             until: self.until.map(Moment::end),
         }
     }

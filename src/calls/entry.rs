@@ -28,7 +28,8 @@ use crate::base::config::rules::Feature;
 use crate::base::hash::sha256;
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, ShardId, Transfer};
 use crate::base::varint::{self, VarintWriter};
-use crate::ledger::reversal::is_reversal_key;
+use crate::ledger::fingerprint::{Fingerprint, RowHash};
+use crate::ledger::reversal::{is_reversal_key, original_hash_in};
 use crate::ledger::section::{Section, Tag};
 use crate::ledger::{
     Account, Amount, Date, Direction, Entry, EntryKind, Kind, Labels, Limit, Link, NamedTransfer, Pairs,
@@ -303,6 +304,14 @@ impl<'a> LedgerEntry<'a> {
         Pairs(self.section().get(Tag::Metadata))
     }
 
+    /// The hashes by which an import finds the entry: that of its row, and for an undo also that of
+    /// the key which it has undone (L14).
+    pub(crate) fn import_hashes(&self) -> impl Iterator<Item = RowHash> + use<> {
+        let print = Fingerprint::decode(self.section().get(Tag::Fingerprint));
+        let undone = print.filter(|print| print.is_undo()).and_then(|_| original_hash_in(self.key));
+        print.map(|print| print.row).into_iter().chain(undone)
+    }
+
     /// For an edit in the journal: the metadata that its account had before.
     pub(crate) fn earlier_metadata(&self) -> Pairs<'a> {
         Pairs(self.section().get(Tag::EarlierMetadata))
@@ -485,6 +494,9 @@ impl<'a> LedgerEntry<'a> {
         let is_edit = self.kind == Kind::Metadata;
         let is_valid = |(number, bytes)| match Tag::of(number) {
             Some(Tag::Metadata) => Pairs(bytes).is_valid() && (is_edit || !Pairs(bytes).has_removals()),
+            Some(Tag::Fingerprint) => {
+                matches!(self.kind, Kind::Transfer | Kind::Cancel) && Fingerprint::decode(bytes).is_some()
+            }
             Some(Tag::Reference | Tag::Link | Tag::RequestKey | Tag::EarlierMetadata) | None => false,
         };
 

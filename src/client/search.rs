@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::client::{Bank, Error};
+use crate::ledger::fingerprint::RowHash;
 use crate::ledger::read::Read;
 use crate::ledger::reversal::{Irreversible, Reversal};
 use crate::ledger::{
@@ -100,6 +101,11 @@ impl Bank {
 
         let subject = Subject::Entries { reference: String::new(), pairs: pairs.clone(), selection };
         Ok(self.all_pages(checked(subject)?)?.entries)
+    }
+
+    /// Returns the entries that imports have made from these rows, and their reversals (L14).
+    pub(crate) fn imported_from(&self, rows: Vec<RowHash>) -> Result<Vec<Entry>, Error> {
+        Ok(self.all_pages(checked(Subject::Imported { rows, selection: Selection::ALL })?)?.entries)
     }
 
     /// Returns the entry with this stamp, limited to the parts that the user may see.

@@ -19,6 +19,7 @@ use super::view::{EventSource, JournalView, ReadFailure};
 use crate::bank::named::{
     EventLine, IndexRecord, JournalEvent, LATE_NANOS, Topic, index_hash, pair_hash, reference_hash,
 };
+use crate::ledger::fingerprint::{self, RowHash};
 use crate::ledger::{Entry, EntryKind, Page, Pairs, Scope, Selection, Stamp, reversal};
 use crate::wal::Disk;
 
@@ -404,14 +405,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
     ) -> Result<Page, ReadFailure> {
         let selection = selection.to(selection.to.min(settled));
         let Selection { from, to, is_reversed, .. } = selection;
-        let mut builder = PageBuilder {
-            selection,
-            filter,
-            entries: BTreeMap::new(),
-            inheriting: BTreeSet::new(),
-            bytes: 0,
-            is_truncated: false,
-        };
+        let mut builder = PageBuilder::new(selection, filter);
         let origin = if is_reversed { to } else { from.previous() };
         let start = self.start_of(origin.nanos())?;
         self.look_ahead(filter, start, to, |event, line| {
@@ -430,7 +424,56 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
             builder.offer(&event, filter.line(&event)).ok_or(ReadFailure::Event(position))?;
             end = if event.shard_time < builder.selection.from.nanos() { 0 } else { position };
         }
-        let is_truncated = builder.is_truncated && builder.entries.len() < selection.count;
+        let mut page = self.finish(builder, settled)?;
+        if let EventFilter::Account(account, _) = filter
+            && !page.entries.is_empty()
+        {
+            // The balances in the events follow the order of application, so they are recomputed in
+            // the order of stamps.
+            let mut balance = self.balance(account, origin, start)?;
+            for entry in &mut page.entries {
+                let change = entry.change.unwrap_or_default();
+                entry.balance = Some(if is_reversed { balance } else { balance + change });
+                balance += if is_reversed { -change } else { change };
+            }
+        }
+        Ok(page)
+    }
+
+    /// Like [`Self::page`], for the entries whose fingerprints name one of `rows`.
+    pub(super) fn page_of_rows(
+        &mut self,
+        rows: &[RowHash],
+        scope: &Scope,
+        selection: Selection,
+        settled: Stamp,
+    ) -> Result<Page, ReadFailure> {
+        let visible = EntrySearch::new("", Pairs::default(), scope);
+        let selection = selection.to(selection.to.min(settled));
+        let mut builder = PageBuilder::new(selection, EventFilter::Search(&visible));
+
+        // Events are read in the order of the journal, in which those of one file lie together.
+        let mut found = BTreeMap::new();
+        for row in rows {
+            let mut end = self.head;
+            while let Some(position) = self.previous(Topic::Key(fingerprint::index_hash(row)), end)? {
+                found.entry(position).or_insert_with(Vec::new).push(row);
+                end = position;
+            }
+        }
+
+        for (position, rows) in found {
+            let event = self.source.event(position)?;
+            if event.entry.is_some_and(|entry| entry.import_hashes().any(|hash| rows.contains(&&hash))) {
+                builder.offer(&event, None).ok_or(ReadFailure::Event(position))?;
+            }
+        }
+        self.finish(builder, settled)
+    }
+
+    /// Completes the entries that `builder` has kept, and puts them into the order of their page.
+    fn finish(&mut self, builder: PageBuilder<'_>, settled: Stamp) -> Result<Page, ReadFailure> {
+        let is_truncated = builder.is_truncated && builder.entries.len() < builder.selection.count;
         let mut entries: Vec<Entry> = builder.entries.into_values().collect();
         for entry in &mut entries {
             self.complete_from_hold(entry, builder.inheriting.contains(&entry.stamp))?;
@@ -440,20 +483,9 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
                 entry.annex.labels.set_reverses(None);
             }
         }
-        if is_reversed {
+
+        if builder.selection.is_reversed {
             entries.reverse();
-        }
-        if let EventFilter::Account(account, _) = filter
-            && !entries.is_empty()
-        {
-            // The balances in the events follow the order of application, so they are recomputed in
-            // the order of stamps.
-            let mut balance = self.balance(account, origin, start)?;
-            for entry in &mut entries {
-                let change = entry.change.unwrap_or_default();
-                entry.balance = Some(if is_reversed { balance } else { balance + change });
-                balance += if is_reversed { -change } else { change };
-            }
         }
         Ok(Page { entries, settled, is_truncated })
     }
@@ -472,7 +504,18 @@ struct PageBuilder<'a> {
     is_truncated: bool,
 }
 
-impl PageBuilder<'_> {
+impl<'a> PageBuilder<'a> {
+    fn new(selection: Selection, filter: EventFilter<'a>) -> PageBuilder<'a> {
+        PageBuilder {
+            selection,
+            filter,
+            entries: BTreeMap::new(),
+            inheriting: BTreeSet::new(),
+            bytes: 0,
+            is_truncated: false,
+        }
+    }
+
     /// Adds the entry of `event` if it belongs on the page. Returns `None` if the event is
     /// malformed.
     fn offer(&mut self, event: &JournalEvent<'_>, line: Option<EventLine>) -> Option<()> {

@@ -508,6 +508,10 @@ fn search<D: Disk>(
             let selection = Ownership::of(task, shard).narrow(*selection);
             Reading::Page(journal.page(EventFilter::Search(&search), selection, task.at)?)
         }
+        Subject::Imported { rows, selection } => {
+            let selection = Ownership::of(task, shard).narrow(*selection);
+            Reading::Page(journal.page_of_rows(rows, scope, selection, task.at)?)
+        }
         Subject::HeldTexts(keys) => Reading::Page(held_texts(journal, keys, task.at)?),
         // The coordinator applies the user's scope, once it has the transfers of all shards.
         Subject::Entry(stamp) | Subject::Original(stamp) => {

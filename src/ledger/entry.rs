@@ -169,6 +169,7 @@ impl Entry {
             ("ref", self.reference().into()),
             ("metadata", text(self.annex.labels.metadata_text())),
             ("reverses", text(self.reverses())),
+            ("fingerprint", text(self.annex.labels.fingerprint())),
             ("date", text(self.date)),
             ("user", self.user.as_str().into()),
             ("forced", text(self.is_forced.then_some(true))),

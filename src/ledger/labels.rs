@@ -1,12 +1,14 @@
 //! The *labels* of a transaction or an account: its optional fields, as one [`Section`]. A
-//! transaction may have a reference, a request key (L10), metadata, and either the stamp of the
-//! entry that it reverses or its [`PostKey`]. An account may have metadata.
+//! transaction may have a reference, a request key (L10), metadata, a [`Fingerprint`], and either
+//! the stamp of the entry that it reverses or its [`PostKey`]. An account may have metadata.
 
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use zerocopy::IntoBytes;
 
 use crate::base::types::{ShardId, Value};
+use crate::ledger::fingerprint::Fingerprint;
 use crate::ledger::section::{Section, Tag, field_bytes, put_field};
 use crate::ledger::{Direction, Metadata, Pairs, PostKey, Stamp};
 
@@ -135,6 +137,14 @@ impl Labels {
         Pairs(self.section().get(Tag::Metadata))
     }
 
+    pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
+        Fingerprint::decode(self.section().get(Tag::Fingerprint))
+    }
+
+    pub(crate) fn set_fingerprint(&mut self, print: Option<Fingerprint>) {
+        self.set(Tag::Fingerprint, print.as_ref().map_or(&[], IntoBytes::as_bytes));
+    }
+
     /// The metadata as a JSON object on one line, unless there is none.
     pub(crate) fn metadata_text(&self) -> Option<String> {
         (!self.metadata().is_empty()).then(|| Metadata::from(self.metadata()).to_string())
@@ -190,6 +200,7 @@ impl fmt::Debug for Labels {
             match Tag::of(number) {
                 Some(Tag::Link) => map.entry(&Tag::Link, &self.link()),
                 Some(tag @ Tag::Metadata) => map.entry(&tag, &Metadata::from(Pairs(bytes))),
+                Some(Tag::Fingerprint) => map.entry(&Tag::Fingerprint, &self.fingerprint()),
                 Some(tag) => map.entry(&tag, &String::from_utf8_lossy(bytes)),
                 None => map.entry(&number, &bytes),
             };

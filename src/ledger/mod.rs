@@ -27,6 +27,7 @@ pub(crate) mod cost;
 mod cursor;
 mod decline;
 mod entry;
+pub(crate) mod fingerprint;
 pub(crate) mod follow_up;
 pub(crate) mod grammar;
 mod invalid;

@@ -256,6 +256,7 @@ impl Query {
         match self {
             Query::Search(Subject::HeldTexts(_), _) => Feature::HeldTexts,
             Query::Search(subject, _) if !subject.pairs().is_empty() => Feature::Metadata,
+            Query::Search(Subject::Imported { .. }, _) => Feature::Metadata,
             Query::Search(..) => Feature::Searches,
             _ => Feature::NamedAccounts,
         }
@@ -270,7 +271,9 @@ impl Query {
         match *self {
             Query::Statement { selection, .. }
             | Query::Stream { selection, .. }
-            | Query::Search(Subject::Entries { selection, .. }, _) => Some(selection),
+            | Query::Search(Subject::Entries { selection, .. } | Subject::Imported { selection, .. }, _) => {
+                Some(selection)
+            }
             Query::Search(Subject::Entry(stamp) | Subject::Original(stamp), _) => {
                 Some(Selection::ALL.from(stamp).to(stamp))
             }
@@ -283,7 +286,9 @@ impl Query {
         match self {
             Query::Statement { selection, .. }
             | Query::Stream { selection, .. }
-            | Query::Search(Subject::Entries { selection, .. }, _) => Some(selection),
+            | Query::Search(Subject::Entries { selection, .. } | Subject::Imported { selection, .. }, _) => {
+                Some(selection)
+            }
             _ => None,
         }
     }

@@ -440,6 +440,10 @@ impl Request {
         self.check_request_key()?;
         Request::check_texts(&self.memo, self.labels.reference())?;
 
+        if self.labels.fingerprint().is_some() && !matches!(self.kind, Kind::Transfer | Kind::Cancel) {
+            return Err(Invalid::Syntax("only a transfer or a cancellation has a fingerprint".into()));
+        }
+
         let metadata = self.labels.metadata();
         if self.kind != Kind::Metadata && metadata.has_removals() {
             return Err(Invalid::Syntax("only an edit of an account's metadata removes names".into()));

@@ -88,12 +88,18 @@ impl Reversal {
             Reading::Partial(..) => return Err(Irreversible::Partial(self.stamp)),
             _ => return Err(Irreversible::Hidden),
         };
-        let entry = page.entries.first().ok_or(Irreversible::NoEntry(self.stamp))?;
+        self.undoing(page.entries.first().ok_or(Irreversible::NoEntry(self.stamp))?)
+    }
+
+    /// Builds the reversing transaction from the original, which must have all its transfers.
+    pub(crate) fn undoing(&self, entry: &Entry) -> Result<Request, Irreversible> {
         let request = undo(entry).ok_or(Irreversible::MovesNoMoney(entry.kind))?;
         let reference = if self.reference.is_empty() { entry.reference() } else { &self.reference };
         let mut labels = Labels::new(reference, Some(Link::Reverses(self.stamp)));
         labels.set_request_key(self.request_key.as_deref().unwrap_or_default());
         labels.set_metadata(&self.metadata);
+        // L14: an import must see that the payment of its row has gone back.
+        labels.set_fingerprint(entry.annex.labels.fingerprint().map(|print| print.for_reversal(false)));
         Ok(Request { memo: self.memo.clone(), date: self.date, is_forced: self.is_forced, labels, ..request })
     }
 }
@@ -119,6 +125,17 @@ fn short_hash(text: &str) -> String {
     URL_SAFE_NO_PAD.encode(&sha256::of(&[text.as_bytes()])[..HASH_BYTES])
 }
 
+/// Returns the first hash in the key that reverses the entry of `account` and `key`.
+pub(crate) fn original_hash(account: &Account, key: &str) -> [u8; HASH_BYTES] {
+    *sha256::of(&[account.as_bytes(), b"\n", key.as_bytes()]).first_chunk().expect("the whole hash is longer")
+}
+
+/// Returns the [`original_hash`] in the key of a reversal.
+pub(crate) fn original_hash_in(key: &[u8]) -> Option<[u8; HASH_BYTES]> {
+    let digits = key.get(KEY_PREFIX.len()..STEM_BYTES).filter(|_| is_reversal_key(key))?;
+    URL_SAFE_NO_PAD.decode(digits).ok()?.try_into().ok()
+}
+
 /// Returns an account whose statement has the original of a valid reversal, and the [`key_stem`] of
 /// that original. The payer is preferred, because a customer has fewer lines than a shop.
 pub(crate) fn trace_of_original(reversal: &Request) -> (&Account, &str) {
@@ -128,7 +145,8 @@ pub(crate) fn trace_of_original(reversal: &Request) -> (&Account, &str) {
 
 /// Returns the beginning of the key that the reversal of `entry` has.
 pub(crate) fn key_stem(entry: &Entry) -> Option<String> {
-    Some(format!("{KEY_PREFIX}{}", short_hash(&format!("{}\n{}", entry.account.as_ref()?, entry.key))))
+    let hash = original_hash(entry.account.as_ref()?, &entry.key);
+    Some(format!("{KEY_PREFIX}{}", URL_SAFE_NO_PAD.encode(hash)))
 }
 
 fn complete_key(stem: &str, request: &Request) -> String {

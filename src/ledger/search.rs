@@ -1,9 +1,10 @@
 //! *Searches*: the queries that find accounts, reservations and entries. They need level 6, and
-//! level 9 if they name metadata.
+//! level 9 if they name metadata or imported rows.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ledger::account::is_currency;
+use crate::ledger::fingerprint::RowHash;
 use crate::ledger::invalid::excerpt;
 use crate::ledger::{
     Account, AccountCursor, Bookmark, Entry, HoldCursor, Invalid, ListedAccount, Metadata, Pairs, Query,
@@ -57,6 +58,9 @@ pub enum Subject {
     /// The entries that have all `pairs` in their metadata, and the `reference`. One of the two may
     /// be empty.
     Entries { reference: String, pairs: Metadata, selection: Selection },
+    /// The entries whose fingerprints name one of these rows, and the undos of the keys with these
+    /// [hashes](super::reversal::original_hash) (L14).
+    Imported { rows: Vec<RowHash>, selection: Selection },
     /// The entry with this stamp.
     Entry(Stamp),
     /// Like `Entry`, for the entry that a reversal undoes. If the user may not see all of its
@@ -96,6 +100,9 @@ impl Subject {
             }
             Subject::HeldTexts(keys) if keys.len() > Query::MAX_ACCOUNTS => {
                 Err(Invalid::Syntax("this query names more captures than a page can hold; name fewer".into()))
+            }
+            Subject::Imported { rows, .. } if rows.len() > Query::MAX_ACCOUNTS => {
+                Err(Invalid::Syntax("this query names more rows than a page can hold; name fewer".into()))
             }
             _ => self.filter().map_or(Ok(()), Filter::check),
         }

@@ -21,6 +21,7 @@ pub(crate) enum Tag {
     Metadata = 4,
     /// The metadata that an account had before an edit. Its shard adds this field to the event.
     EarlierMetadata = 5,
+    Fingerprint = 6,
 }
 
 impl Tag {
@@ -28,7 +29,8 @@ impl Tag {
     /// them, which every level shares.
     pub(crate) const LAST_WITH_OWN_FORM: Tag = Tag::RequestKey;
 
-    const ALL: [Tag; 5] = [Tag::Reference, Tag::Link, Tag::RequestKey, Tag::Metadata, Tag::EarlierMetadata];
+    const ALL: [Tag; 6] =
+        [Tag::Reference, Tag::Link, Tag::RequestKey, Tag::Metadata, Tag::EarlierMetadata, Tag::Fingerprint];
 
     pub(crate) fn of(number: u8) -> Option<Tag> {
         Tag::ALL.into_iter().find(|tag| *tag as u8 == number)
@@ -39,7 +41,7 @@ impl Tag {
         match self {
             Tag::Reference | Tag::Link => Feature::Labels,
             Tag::RequestKey => Feature::RequestKeys,
-            Tag::Metadata | Tag::EarlierMetadata => Feature::Metadata,
+            Tag::Metadata | Tag::EarlierMetadata | Tag::Fingerprint => Feature::Metadata,
         }
     }
 }

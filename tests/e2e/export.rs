@@ -63,7 +63,7 @@ fn names_keys_and_memos_survive_an_export_and_an_import() {
         run(&[&["import", "--config", &second.path, &file], flags].concat()).with_code(0);
     };
     import(&["--accounts"], &listed);
-    assert!(transfers.ends_with(",2,,,\n"), "legs are numbered: {transfers}");
+    assert!(transfers.ends_with(",2,,,,\n"), "legs are numbered: {transfers}");
     import(&[], &transfers);
     let unstamped = |all, csv: String| {
         let times = |entry: &Value| ["stamp", "time"].map(|name| entry[name].as_str().expect(name)).join(",");
@@ -117,7 +117,7 @@ fn request_keys_of_captures_and_refunds_survive_a_csv_export_and_an_import() {
 
     let csv = export(&first, &[]);
     let ends = [",request_key\n", ",\"'=parcel,1\"\n", ",'007\n"];
-    let without_metadata = csv.replace(",metadata\n", ",\n").replace(",\n", "\n");
+    let without_metadata = csv.replace(",metadata,fingerprint\n", "\n").replace(",,\n", "\n");
     for text in [&without_metadata, &import_text(&first, &csv, &["--dry-run"]).with_code(0).out] {
         assert_eq!(ends.map(|end| text.matches(end).count()), [1, 2, 2], "{text}");
     }

@@ -6,6 +6,7 @@
 mod disasters;
 mod imports;
 mod requests;
+mod undo;
 
 use std::path::Path;
 use std::process::Command;

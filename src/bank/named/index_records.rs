@@ -7,6 +7,7 @@ use super::events::{EventHeader, JournalEvent, reference_hash};
 use super::metadata::pair_hash;
 use super::request_keys::usage_index_hash;
 use crate::bank::command::LedgerEntry;
+use crate::ledger::fingerprint;
 
 /// An event is *late* if it was applied more than this many nanoseconds after its stamp, by the
 /// shard's time.
@@ -132,6 +133,10 @@ pub(super) fn list_event(
         list(Topic::Reference(reference));
     }
     if let Some(entry) = entry.filter(|entry| entry.has_section()) {
+        // Nearly all rows that an import asks for are new, which the filter of keys answers.
+        for hash in entry.import_hashes() {
+            list(Topic::Key(fingerprint::index_hash(&hash)));
+        }
         let metadata = entry.metadata();
         for pair in metadata.values() {
             list(Topic::Pair(pair_hash(pair)));

@@ -144,7 +144,7 @@ fn details(entry: &Entry) -> Vec<String> {
     let mut lines = vec![entry.kind.to_string()];
     for (name, text) in entry.fields() {
         match name {
-            "type" | "change" | "balance" => {}
+            "type" | "change" | "balance" | "fingerprint" => {}
             "account" => lines[0] += &format!(" {text}"),
             "forced" | "replayed" => lines.push(name.into()),
             "metadata" => lines.extend(entry.metadata().changes().map(|change| match change {

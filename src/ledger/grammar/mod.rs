@@ -164,6 +164,7 @@ struct RequestOptions<'a> {
     date: Option<&'a [u8]>,
     limit: Option<&'a [u8]>,
     ttl: Option<&'a [u8]>,
+    fingerprint: Option<&'a [u8]>,
     metadata: Vec<PairWords<'a>>,
     directions: [bool; 2],
     is_forced: bool,
@@ -279,6 +280,9 @@ impl<'a> Words<'a> {
         if !options.metadata.is_empty() {
             request.labels.set_metadata(&metadata(&options.metadata)?);
         }
+        if let Some(print) = options.fingerprint {
+            request.labels.set_fingerprint(Some(text(print).parse()?));
+        }
         Ok(())
     }
 
@@ -290,6 +294,9 @@ impl<'a> Words<'a> {
             return Err(syntax(
                 "only named accounts, such as alice/EUR, take MEMO, DATE, REF, META and FORCE",
             ));
+        }
+        if options.fingerprint.is_some() {
+            return Err(syntax("only named accounts, such as alice/EUR, take FINGERPRINT"));
         }
         if options.hold.is_some() {
             return Err(numbered::no_request_key());
@@ -314,6 +321,7 @@ impl<'a> Words<'a> {
                 _ if is_word(word, "DATE") => &mut options.date,
                 _ if is_word(word, "REF") => &mut options.reference,
                 Verb::Open if is_word(word, "LIMIT") => &mut options.limit,
+                Verb::Cancel if is_word(word, "FINGERPRINT") => &mut options.fingerprint,
                 Verb::Hold if is_word(word, "TTL") => &mut options.ttl,
                 Verb::Post | Verb::Void | Verb::Transact if is_word(word, "HOLD") => &mut options.hold,
                 _ => {

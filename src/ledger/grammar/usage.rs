@@ -70,6 +70,7 @@ const DATE: Arg = for_names(&Optional(&After("DATE", &Text("day"))));
 const REF: Arg = for_names(&Optional(&After("REF", &Text("text"))));
 const PAIRS: Arg = Many(&All("pairs", &[Word("META"), Text("name"), Text("value")]));
 const META: Arg = for_names(&Optional(&PAIRS));
+const FINGERPRINT: Arg = for_names(&Optional(&After("FINGERPRINT", &Text("row"))));
 const UNSET: Arg = Optional(&Many(&All("names", &[Word("UNSET"), Text("name")])));
 const FORCE: Arg = for_names(&Optional(&Word("FORCE")));
 const LIMIT: Arg = OneOf("limit", &[Number("n"), Word("NONE")]);
@@ -147,7 +148,7 @@ pub(crate) const REQUESTS: &[Usage] = &[
     Usage::new(
         "cancel",
         Write,
-        &[ACCOUNT, KEY, MEMO, DATE, REF, META],
+        &[ACCOUNT, KEY, FINGERPRINT, MEMO, DATE, REF, META],
         "Cancel an unused key of a named or numbered account",
     )
     .example("cancel alice/EUR KEY order-2"),

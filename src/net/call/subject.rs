@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::base::codec::encode_as;
+use crate::ledger::fingerprint::RowHash;
 use crate::ledger::{Account, AccountCursor, Filter, HoldCursor, Metadata, Selection, Stamp, Subject};
 
 #[derive(Serialize, Deserialize)]
@@ -39,6 +40,10 @@ enum FrozenSubject<'a> {
         pairs: Cow<'a, Metadata>,
         selection: Selection,
     },
+    Imported {
+        rows: Cow<'a, [RowHash]>,
+        selection: Selection,
+    },
 }
 
 encode_as!(Subject => FrozenSubject);
@@ -64,6 +69,9 @@ impl<'a> From<&'a Subject> for FrozenSubject<'a> {
                 pairs: Borrowed(pairs),
                 selection: *selection,
             },
+            Subject::Imported { rows, selection } => {
+                FrozenSubject::Imported { rows: Borrowed(rows), selection: *selection }
+            }
             Subject::Holds { cursor, count } => {
                 FrozenSubject::Holds { cursor: Borrowed(cursor), count: *count }
             }
@@ -91,6 +99,9 @@ impl From<FrozenSubject<'_>> for Subject {
                 Subject::Entries { reference: reference.into_owned(), pairs: pairs.into_owned(), selection }
             }
             FrozenSubject::Holds { cursor, count } => Subject::Holds { cursor: cursor.into_owned(), count },
+            FrozenSubject::Imported { rows, selection } => {
+                Subject::Imported { rows: rows.into_owned(), selection }
+            }
             FrozenSubject::Books(filter) => Subject::Books(filter.into_owned()),
             FrozenSubject::Sum(filter) => Subject::Sum(filter.into_owned()),
             FrozenSubject::Entry(stamp) => Subject::Entry(stamp),

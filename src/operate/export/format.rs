@@ -22,7 +22,7 @@ impl ExportFormat {
     pub(super) fn header(self, subject: &ExportSubject) -> &'static str {
         match (self, subject) {
             (ExportFormat::Csv, ExportSubject::Journal(_)) => {
-                "stamp,time,type,account,key,from,to,amount,date,memo,user,leg,ref,request_key,metadata\n"
+                "stamp,time,type,account,key,from,to,amount,date,memo,user,leg,ref,request_key,metadata,fingerprint\n"
             }
             (ExportFormat::Csv, ExportSubject::Accounts { .. }) => "account,balance,limit,state,metadata\n",
             (ExportFormat::Json, _) => "",
@@ -67,10 +67,11 @@ fn transfer_rows(entry: &Entry) -> String {
             .map(export_cell);
     let date = entry.date.map(|date| date.to_string()).unwrap_or_default();
     let metadata = metadata_cell(&entry.annex.labels);
+    let fingerprint = entry.annex.labels.fingerprint().map(|print| print.to_string()).unwrap_or_default();
     let row = |(NamedTransfer { from, to, amount }, leg): (&NamedTransfer, usize)| {
         let [from, to] = [from, to].map(|account| cell(account.as_str()));
         format!(
-            "{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user},{leg},{reference},{request_key},{metadata}\n"
+            "{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user},{leg},{reference},{request_key},{metadata},{fingerprint}\n"
         )
     };
     entry.transfers.iter().zip(1..).map(row).collect()

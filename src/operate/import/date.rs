@@ -34,6 +34,12 @@ pub enum DateOrder {
     MonthFirst,
 }
 
+impl DateOrder {
+    pub(super) fn flag(self) -> &'static str {
+        if self == DateOrder::DayFirst { "--day-first" } else { "--month-first" }
+    }
+}
+
 /// The reason why a cell is not a date. The messages continue a sentence about the cell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum DateError {
@@ -62,6 +68,36 @@ pub(super) enum DateError {
 enum DateMeaning {
     Certain(Date),
     ByOrder { day_first: Option<Date>, month_first: Option<Date> },
+}
+
+/// A date as its cell alone shows it, without a flag or the other dates of the file.
+pub(super) struct WrittenDate {
+    /// The date, or the earlier one if its day and month can be swapped.
+    pub unordered: Date,
+    /// If they can be swapped: a number of two bits that says how the cell has written them.
+    pub spelling: Option<u8>,
+}
+
+impl WrittenDate {
+    /// Returns `None` also for plain digits, which may be an amount or an id.
+    pub(super) fn of(text: &str) -> Option<WrittenDate> {
+        let marks = text.bytes().filter(|byte| !byte.is_ascii_alphanumeric()).count();
+        let digits = text.bytes().filter(u8::is_ascii_digit).count();
+        if marks < 2 || digits < 3 {
+            return None;
+        }
+
+        let (date, needs_order) = match meaning(text, true).ok()? {
+            DateMeaning::Certain(date) => (date, false),
+            DateMeaning::ByOrder { day_first, month_first } => (day_first.or(month_first)?, true),
+        };
+        let code = date.code();
+        let swapped = Date::new(code / 10_000, code % 100, code / 100 % 100).filter(|other| *other != date);
+        Some(WrittenDate {
+            unordered: swapped.filter(|other| other.code() < code).unwrap_or(date),
+            spelling: swapped.map(|other| u8::from(needs_order) << 1 | u8::from(other.code() < code)),
+        })
+    }
 }
 
 /// Parses the dates of a file. It holds the order of day and month, as the user gives it or as the
@@ -97,13 +133,7 @@ impl DateParser {
         }
     }
 
-    /// Returns the orders that no observed date rules out.
-    pub(super) fn possible_orders(&self) -> impl Iterator<Item = DateOrder> {
-        let day_first = self.month_first.is_none().then_some(DateOrder::DayFirst);
-        day_first.into_iter().chain(self.day_first.is_none().then_some(DateOrder::MonthFirst))
-    }
-
-    fn order(&self) -> Result<DateOrder, DateError> {
+    pub(super) fn order(&self) -> Result<DateOrder, DateError> {
         match (self.given, self.day_first, self.month_first) {
             (Some(order), ..) => Ok(order),
             (None, Some(_), None) => Ok(DateOrder::DayFirst),
@@ -169,7 +199,7 @@ fn meaning(text: &str, allows_short_year: bool) -> Result<DateMeaning, DateError
 /// Returns the number of a month, given its digits or at least three letters of its English name.
 fn month_of(text: &str) -> Option<u32> {
     let is_named = |name: &&str| text.len() >= 3 && name.starts_with(text);
-    digits(text).or_else(|| Some(MONTHS.iter().position(is_named)? as u32 + 1))
+    digits(text).filter(|_| text.len() <= 2).or_else(|| Some(MONTHS.iter().position(is_named)? as u32 + 1))
 }
 
 fn year_of(text: &str) -> Option<u32> {
@@ -264,7 +294,19 @@ mod tests {
             (&["46115", "46115.5"], Serial),
             (&["2026-04-02 22:00 CST", "2026-04-03 1:00 PM +02:00"], Zone),
             (&["30/11/26"], ShortYear),
-            (&["2026-02-30", "2026-30-11", "31/31/2026", "03042026", "2026-11", "today", "12:00"], NoDate),
+            (
+                &[
+                    "2026-02-30",
+                    "2026-30-11",
+                    "31/31/2026",
+                    "010.09.2024",
+                    "03042026",
+                    "2026-11",
+                    "today",
+                    "12:00",
+                ],
+                NoDate,
+            ),
         ] {
             for text in texts {
                 assert_eq!(parse(text, &[], None), Err(error), "{text}");

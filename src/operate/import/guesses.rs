@@ -37,7 +37,7 @@ fn synonyms(column: Column) -> &'static str {
         Credit => "creditam* credits deposit* paidin moneyin inflow haben crédit",
         Direction => "*",
         Limit => "creditlimit overdraft*",
-        Ref | RequestKey | Metadata | Leg | State | Fee | Balance => "",
+        Ref | RequestKey | Metadata | Fingerprint | Leg | State | Fee | Balance => "",
     }
 }
 

@@ -61,6 +61,7 @@ struct EntryFields {
     #[serde(rename = "ref")]
     reference: SmolStr,
     metadata: Metadata,
+    fingerprint: Option<SmolStr>,
     reverses: Option<SmolStr>,
     post_key: Option<SmolStr>,
     date: Option<SmolStr>,
@@ -207,6 +208,7 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
     }
     request.labels.set_request_key(&fields.request_key);
     request.labels.set_metadata(&fields.metadata);
+    request.labels.set_fingerprint(fields.fingerprint.map(|print| print.parse()).transpose()?);
     if let Some(text) = &fields.post_key {
         request.labels.set_post_key(Some(PostKey::from_text(text).ok_or_else(|| unknown("post_key", text))?));
     }

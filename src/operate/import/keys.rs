@@ -10,8 +10,8 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::plan::ImportStep;
 use crate::base::hash::sha256;
-use crate::ledger::{Date, NamedTransfer};
-use crate::operate::csv::is_digits;
+use crate::base::types::{MAX_KEY_BYTES, digits};
+use crate::ledger::{Account, Date, NamedTransfer};
 
 /// The number of bytes of a row's hash that go into its key.
 const DIGEST_BYTES: usize = 15;
@@ -66,24 +66,40 @@ fn stem_of_digest(digest: [u8; DIGEST_BYTES]) -> SmolStr {
     format_smolstr!("r{}", Base64Display::new(&digest, &URL_SAFE_NO_PAD))
 }
 
-/// Returns the [`stem`] of the keys that equal rows derive. `memo` has only [`stable_letters`].
-pub(super) fn derived_stem(
-    transfer: &NamedTransfer,
-    date: Option<Date>,
-    memo: &[u8],
-    cells: &[&str],
-) -> SmolStr {
-    stem_of_digest(digest(transfer, date, memo.iter().copied(), cells.iter().copied()))
+/// Returns the two parts of a derived key: that of its row's contents, and its number.
+fn split_derived(key: &str) -> Option<(&str, u64)> {
+    let (stem, number) =
+        key.split_once(':').filter(|(stem, _)| stem.starts_with('r') && stem.len() == STEM_BYTES)?;
+    Some((stem, digits(number)?))
 }
 
-/// Returns a derived key without the number of its row, and any other key unchanged.
-pub(super) fn stem(key: &str) -> &str {
-    match key.split_once(':') {
-        Some((stem, number)) if stem.starts_with('r') && stem.len() == STEM_BYTES && is_digits(number) => {
-            stem
-        }
-        _ => key,
+pub(super) fn is_derived(key: &str) -> bool {
+    split_derived(key).is_some()
+}
+
+/// Returns the key that the next equal row derives.
+pub(super) fn with_next_number(key: &str) -> SmolStr {
+    let (stem, number) = split_derived(key).expect("the key is derived");
+    format_smolstr!("{stem}:{}", number + 1)
+}
+
+/// Returns the key under which a row is booked again after its earlier payments have gone back.
+/// Its own key is generation 1. A key that would be too long begins with a hash instead.
+pub(super) fn successor(key: &str, generation: u32) -> SmolStr {
+    let successor = format_smolstr!("{key}~{generation}");
+    if successor.len() <= MAX_KEY_BYTES {
+        return successor;
     }
+
+    let hash = *sha256::of(&[key.as_bytes()]).first_chunk().expect("a hash is longer than a digest");
+    format_smolstr!("{}~{generation}", stem_of_digest(hash))
+}
+
+/// A hash of a key and its owner.
+pub(super) type KeyHash = u128;
+
+pub(super) fn key_hash(owner: Option<&Account>, key: &str) -> KeyHash {
+    sha256::truncate(sha256::of(&[owner.map_or(&[][..], Account::as_bytes), b"\n", key.as_bytes()]))
 }
 
 /// Returns the ASCII digits and letters of a memo, in lower case. Everything else is left out,

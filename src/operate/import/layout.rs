@@ -25,6 +25,7 @@ named_enum! {
         Ref => "ref",
         RequestKey => "request_key",
         Metadata => "metadata",
+        Fingerprint => "fingerprint",
         Leg => "leg",
         Debit => "debit",
         Credit => "credit",
@@ -187,7 +188,9 @@ impl CsvLayout {
             Column::Key | Column::Amount | Column::Date | Column::Memo | Column::Ref => !self.lists_accounts,
             Column::From | Column::To => is_two_sided,
             Column::Account => !is_two_sided || self.key_columns.is_none(),
-            Column::Leg | Column::RequestKey => is_two_sided && self.key_columns.is_none(),
+            Column::Leg | Column::RequestKey | Column::Fingerprint => {
+                is_two_sided && self.key_columns.is_none()
+            }
             Column::Debit | Column::Credit | Column::Direction | Column::Fee | Column::Balance => {
                 self.is_one_sided()
             }

@@ -10,7 +10,7 @@
 //!   columns that may matter. After a mistake, `proposal` searches for flags that fit the file.
 //! * For JSON lines, `journal` turns each entry into the request that created it.
 //!
-//! Then `dry_run` prints the plan, or the plan is prepared for the bank. `other_flags` and
+//! Then `dry_run` prints the plan, or the plan is prepared for the bank. `records` and
 //! `replays` look for payments that an earlier import has booked in another form, `point_in_time`
 //! adapts a journal that continues a backup, and `accounts` looks for missing accounts.
 //!
@@ -30,12 +30,12 @@ mod journal;
 mod keys;
 mod layout;
 mod mistake;
-mod other_flags;
 mod out_of_order;
 mod plan;
 mod point_in_time;
 mod proposal;
 mod reading;
+mod records;
 mod repetitions;
 mod replays;
 mod requests;
@@ -56,6 +56,7 @@ use crossbeam::channel::{Receiver, never};
 
 use crate::base::shell::shell_word;
 use crate::client::Bank;
+use crate::client::cluster_config::ClusterConfig;
 use crate::ledger::{Limit, Request, Stamp};
 use crate::node::health::poll::is_down;
 use crate::operate::configuration::{self, advise_start};
@@ -91,8 +92,12 @@ pub struct ImportArgs {
     pub keeps_going: bool,
     /// Whether to print the requests instead of sending them.
     pub is_dry_run: bool,
-    /// Whether to book rows that look like payments of an import with other flags.
+    /// Whether to book rows that an import with other flags has booked.
     pub allows_similar_rows: bool,
+    /// Whether to reverse the payments of the file's rows instead of booking them.
+    pub is_undo: bool,
+    /// Whether these reversals override limits and freezes.
+    pub is_forced: bool,
     /// The last stamp of a journal that is imported.
     pub until: Option<Stamp>,
 }
@@ -116,12 +121,15 @@ impl ImportArgs {
         let [account, key] =
             [request.account.as_str(), request.key.as_deref().unwrap_or_default()].map(shell_word);
 
+        let print =
+            request.labels.fingerprint().map(|print| format!(" FINGERPRINT {print}")).unwrap_or_default();
+
         // Scripts for earlier releases look for `bank client cancel`. After `--`, the flag
         // `--config` would be a word of the request.
         if request.account.as_str().starts_with("--") {
-            format!("{} cancel -- {account} KEY {key}", self.command("client"))
+            format!("{} cancel -- {account} KEY {key}{print}", self.command("client"))
         } else {
-            self.command(&format!("client cancel {account} KEY {key}"))
+            self.command(&format!("client cancel {account} KEY {key}{print}"))
         }
     }
 
@@ -143,6 +151,10 @@ impl ImportArgs {
 /// after a signal.
 pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     let name = args.file.display();
+    if args.is_undo {
+        return undo(args).map_err(|e| e.about(&name));
+    }
+
     args.layout.check().map_err(CommandError::usage)?;
     let config = if args.is_dry_run { None } else { Some(configuration::load(&args.config)?) };
     let source = InputFile::open(&args.file).or_usage(&name)?;
@@ -162,17 +174,30 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
         }
         return Ok(exit);
     };
-    if is_down(&config.context) {
-        return Err(CommandError::usage(advise_start(&config.context, &args.config)));
-    }
-    let bank = Bank::start(&config, None).map_err(CommandError::usage)?;
-    other_flags::check(&bank, &source, &plan, args).map_err(|e| e.about(&name))?;
+    let bank = connect(&config, args)?;
+    plan.add_fingerprints(&source, &args.layout).or_usage(&name)?;
     drop(source);
 
     let tally = execute(&bank, &mut plan, args, interrupt_or_exit).map_err(|e| e.about(&name))?;
     let total = plan.contents.format_count(plan.total());
     print::remark(Tone::Good.paint(format!("the bank has the {total} of {name}: {tally}")));
     Ok(Exit::Success)
+}
+
+fn connect(config: &ClusterConfig, args: &ImportArgs) -> Result<Bank, CommandError> {
+    if is_down(&config.context) {
+        return Err(CommandError::usage(advise_start(&config.context, &args.config)));
+    }
+    Bank::start(config, None).map_err(CommandError::usage)
+}
+
+fn undo(args: &ImportArgs) -> Result<Exit, CommandError> {
+    let config = configuration::load(&args.config)?;
+    let source = InputFile::open(&args.file).map_err(CommandError::usage)?;
+    if journal::is_json(&source).map_err(CommandError::usage)? {
+        return Err(CommandError::usage("is a journal, and --undo takes the CSV file of an earlier import"));
+    }
+    records::undo::undo(&connect(&config, args)?, &source, args)
 }
 
 fn plan_of(source: &InputFile, layout: &CsvLayout, until: Option<Stamp>) -> Result<ImportPlan, Mistakes> {
@@ -205,12 +230,14 @@ fn execute(
     args: &ImportArgs,
     watch: fn() -> Result<Receiver<()>, CommandError>,
 ) -> Result<ImportTally, CommandError> {
+    let cancellations = records::check::check(bank, plan, args)?;
     let known = repetitions::lines_from_this_bank(bank, plan)?;
     point_in_time::check_end(bank, plan, &known)?;
     point_in_time::continue_backup(bank, plan, args)?;
     plan.skip_known(known);
     let mut replays = Replays::prepare(bank, plan, args).or_usage(UNREADABLE)?;
     accounts::prepare(bank, &plan.needed_accounts(), args)?;
+    records::check::cancel(bank, cancellations)?;
     let mut duplicate_check = DuplicateChecker::new(bank.with_timeout(CHECK_TIMEOUT));
     let mut out_of_order = OutOfOrder::default();
     let mut totals = ImportTotals::default();

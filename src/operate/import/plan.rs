@@ -8,12 +8,19 @@ use std::time::SystemTime;
 
 use smol_str::{SmolStr, format_smolstr};
 
+use super::date::{DateOrder, DateParser};
+use super::keys::KeyHash;
+use super::layout::CsvLayout;
+use super::reading::account_in;
+use super::records::rows::{self, Row};
 use super::replays::Post;
-use super::source::BUFFER_BYTES;
+use super::source::{BUFFER_BYTES, InputFile};
 use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::calls::entry::{LedgerEntry, put_entry};
-use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
+use crate::ledger::fingerprint::Fingerprint;
+use crate::ledger::reversal::{PARTIAL_KEY_PREFIX, is_reversal_key};
 use crate::ledger::{Account, Kind, Request, Stamp};
+use crate::operate::csv::RowError;
 use crate::terminal::print::layout::count;
 
 /// The kind of items that a file lists.
@@ -76,8 +83,26 @@ pub(super) struct ImportPlan {
     pub has_references: bool,
     pub has_request_keys: bool,
     pub has_metadata: bool,
+    /// Whether the file itself has fingerprints, as an export may.
+    pub has_fingerprints: bool,
     /// Whether the keys come from the contents of the rows.
     pub derives_keys: bool,
+    /// For a CSV file whose steps get the fingerprints of their rows: its separator.
+    pub separator: Option<u8>,
+    /// The order of day and month in the file, if a flag or a date shows it.
+    pub date_order: Option<DateOrder>,
+    /// The sorted lines of the rows that `--skip-rows` leaves out.
+    pub left_out_lines: Vec<usize>,
+    /// If the keys derive from one column: each line with the key that its cell would be.
+    pub ids: Vec<(usize, KeyHash)>,
+    /// All rows of the file, once [`ImportPlan::add_fingerprints`] has read them.
+    pub rows: Vec<Row>,
+    /// The keys that steps have instead of those in the file, by their lines.
+    pub other_keys: HashMap<usize, SmolStr>,
+    /// The value of `--statement-of`.
+    statement_of: Option<String>,
+    /// Whether the bank refuses fingerprints, so that no step has one.
+    is_unrecorded: bool,
     /// The encoded steps, each prefixed with its length.
     file: BufWriter<File>,
     encoded: Vec<u8>,
@@ -105,7 +130,16 @@ impl ImportPlan {
             has_references: false,
             has_request_keys: false,
             has_metadata: false,
+            has_fingerprints: false,
             derives_keys: false,
+            separator: None,
+            date_order: None,
+            left_out_lines: Vec::new(),
+            ids: Vec::new(),
+            rows: Vec::new(),
+            other_keys: HashMap::new(),
+            statement_of: None,
+            is_unrecorded: false,
             file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?),
             encoded: Vec::new(),
             written: 0,
@@ -137,6 +171,7 @@ impl ImportPlan {
         self.has_references |= !request.labels.reference().is_empty();
         self.has_request_keys |= !request.labels.request_key().is_empty();
         self.has_metadata |= !request.labels.metadata().is_empty();
+        self.has_fingerprints |= request.labels.fingerprint().is_some();
         self.encoded.clear();
         self.encoded.extend_from_slice(&line.to_le_bytes());
         put_entry(&mut self.encoded, request, "", |_| true);
@@ -151,6 +186,23 @@ impl ImportPlan {
         self.skipped.sort_unstable();
         self.file.flush()?;
         Ok(self)
+    }
+
+    /// Gives each step the fingerprint of its first row.
+    pub(super) fn add_fingerprints(
+        &mut self,
+        source: &InputFile,
+        layout: &CsvLayout,
+    ) -> Result<(), RowError> {
+        if let Some(separator) = self.separator {
+            self.rows = rows::read(source, separator, &DateParser::new(self.date_order))?;
+            self.statement_of.clone_from(&layout.statement_of);
+        }
+        Ok(())
+    }
+
+    pub(super) fn drop_fingerprints(&mut self) {
+        self.is_unrecorded = true;
     }
 
     /// Marks the steps of `lines` as done, because the bank already has them.
@@ -200,7 +252,15 @@ impl ImportPlan {
         let mut file = self.file.get_ref();
         file.rewind()?;
         let input = BufReader::with_capacity(BUFFER_BYTES, file);
-        Ok(StepReader { plan: self, input, encoded: Vec::new(), chunk: Vec::new(), now: SystemTime::now() })
+        Ok(StepReader {
+            plan: self,
+            input,
+            encoded: Vec::new(),
+            chunk: Vec::new(),
+            now: SystemTime::now(),
+            rows: &self.rows,
+            statement: None,
+        })
     }
 }
 
@@ -212,9 +272,33 @@ pub(super) struct StepReader<'a> {
     chunk: Vec<ImportStep>,
     /// The time from which the remaining duration of an open reservation is measured.
     now: SystemTime,
+    /// The rows from that of the last step on.
+    rows: &'a [Row],
+    /// The account of the last step's statement, and a fingerprint that names it.
+    statement: Option<(Account, Fingerprint)>,
 }
 
 impl StepReader<'_> {
+    /// Returns the fingerprint of a step's row. A reversal gets none, because it would hide from
+    /// the record of its original.
+    fn fingerprint(&mut self, ImportStep { line, request }: &ImportStep) -> Option<Fingerprint> {
+        self.rows = &self.rows[self.rows.iter().take_while(|row| row.line < *line).count()..];
+        let print = self.rows.first().filter(|row| row.line == *line)?.print;
+        if is_reversal_key(request.key.as_deref()?.as_bytes()) {
+            return None;
+        }
+
+        let Some(name) = &self.plan.statement_of else {
+            return Some(if request.transfers.len() > 1 { print.with_legs() } else { print });
+        };
+        let currency = request.account.currency();
+        if self.statement.as_ref().is_none_or(|(account, _)| account.currency() != currency) {
+            let account = account_in(name, Some(currency)).ok()?;
+            self.statement = Some((account.clone(), print.in_statement_of(&account)));
+        }
+        self.statement.as_ref().map(|(_, model)| print.in_statement_like(*model))
+    }
+
     /// Returns the next step that is to be sent, or `None` at the end. A reservation that the
     /// journal leaves open gets its remaining duration.
     pub(super) fn read(&mut self) -> io::Result<Option<ImportStep>> {
@@ -232,6 +316,14 @@ impl StepReader<'_> {
                 *seconds = (left.as_secs() + 1).min(MAX_RESERVATION_SECONDS);
             }
             if self.plan.sends(step.line) {
+                if self.plan.is_unrecorded {
+                    step.request.labels.set_fingerprint(None);
+                } else if let Some(print) = self.fingerprint(&step) {
+                    step.request.labels.set_fingerprint(Some(print));
+                }
+                if let Some(key) = self.plan.other_keys.get(&step.line) {
+                    step.request.key = Some(key.clone());
+                }
                 return Ok(Some(step));
             }
         }

@@ -93,6 +93,17 @@ impl<'s> RowParser<'s> {
         Ok(())
     }
 
+    /// Gives `request` the fingerprint that a row of an export has, if any.
+    pub(super) fn add_fingerprint(&self, row: &CsvRow, request: &mut Request) -> Result<(), ImportMistake> {
+        let text = self.text(row, Column::Fingerprint);
+        if !text.is_empty() {
+            let what = "is not as the export has written it; export it again, or add --column fingerprint=";
+            let print = text.parse().map_err(|_| self.cell_mistake(row, Column::Fingerprint, what))?;
+            request.labels.set_fingerprint(Some(print));
+        }
+        Ok(())
+    }
+
     /// Returns the mistake for a cell. `what` continues a sentence about the cell.
     pub(super) fn cell_mistake(&self, row: &CsvRow, column: Column, what: impl Display) -> ImportMistake {
         let what = format!("the {column} {} {what}", excerpt(self.text(row, column)));

@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use super::balances::BalanceChecker;
-use super::keys::{DerivedKeys, KeyUses, Reuse};
+use super::keys::{DerivedKeys, KeyUses, Reuse, key_hash};
 use super::layout::{Column, CsvLayout, SkippedRows};
 use super::mistake::{Culprit, ImportMistake, MAX_LISTED, Mistakes, Occurrences, repeats};
 use super::plan::{FileKind, ImportPlan, ImportStep};
@@ -151,6 +151,7 @@ impl PlanBuilder<'_> {
     /// Skips a row that matches `--skip-rows`.
     fn skip(&mut self, row: &CsvRow, header_line: usize) {
         self.remarks.skipped.add(|| format!("line {} is left out by --skip-rows", row.line));
+        self.plan.left_out_lines.push(row.line);
         self.remarks.found_values.extend(self.parser.header.skips(row));
         self.skipped_legs.add(self.parser, row);
         // The row need not be valid. If it has moved money, the next balance still shows a gap.
@@ -228,6 +229,7 @@ impl PlanBuilder<'_> {
             step.request.labels.set_request_key(parser.key(row, Column::RequestKey)?);
         }
         parser.add_metadata(row, &mut step.request)?;
+        parser.add_fingerprint(row, &mut step.request)?;
         match key {
             Some(key) => step.request.key = Some(key.into()),
             None => self.derive_key(&mut step, row, header_line)?,
@@ -252,6 +254,10 @@ impl PlanBuilder<'_> {
         self.plan.derives_keys = true;
         let (key, first) = self.derived_keys.derive(step, self.parser.header.key_cells(row));
         step.request.key = Some(key);
+        if let [id] = Vec::from_iter(self.parser.header.key_cells(row))[..] {
+            self.plan.ids.push((row.line, key_hash(Some(&step.request.account), id)));
+        }
+
         if first < header_line && !self.parser.layout.allows_equal_rows {
             return Err(ImportMistake::at(
                 row.line,
@@ -422,6 +428,10 @@ impl PlanBuilder<'_> {
         }
         mistakes.into_result()?;
         remarks.add_to(&mut plan, parser);
+        plan.date_order = parser.survey.dates.order().ok();
+        // The rows of an export have the fingerprints of the original bank, or none.
+        let has_own_rows = !parser.layout.lists_accounts && !parser.header.is_export();
+        plan.separator = has_own_rows.then_some(parser.header.separator);
         Ok(plan.finish(copies)?)
     }
 }

@@ -178,8 +178,8 @@ fn retry_advice(plan: &ImportPlan, keeps_going: bool) -> String {
     advice
 }
 
-/// Like [`explain`], but a refused row with a derived key gets a remedy that leaves the file as it
-/// is, and the command that cancels the row.
+/// Like [`explain`], but a refused row whose key depends on the flags gets a remedy that leaves the
+/// file as it is, and the command that cancels the row.
 fn explain_step(
     plan: &ImportPlan,
     step: &ImportStep,
@@ -188,7 +188,9 @@ fn explain_step(
 ) -> (Exit, String, String) {
     let (exit, usual, condition) = explain(error, args);
     let (cause, account) = match error {
-        Error::Declined { cause, account } if plan.derives_keys => (cause, account),
+        Error::Declined { cause, account } if plan.derives_keys || args.layout.may_change_keys() => {
+            (cause, account)
+        }
         _ => return (exit, usual, condition),
     };
     let cancel = format!("cancel the row with `{}`", args.cancel_command(&step.request));
@@ -223,15 +225,6 @@ pub(super) fn explain(error: &Error, args: &ImportArgs) -> (Exit, String, String
                 cause,
                 format!("once `{}` shows no cluster that is down", args.command("status")),
             );
-        }
-        Error::Declined { cause: Cause::KeyReused, account }
-            if args.layout.is_one_sided() && args.layout.key_columns.is_none() =>
-        {
-            format!(
-                "{account} has used this key for another request; nothing was done: an import with other flags may have \
-                 booked this row; if they were wrong, import it under new keys, {}, and follow the advice of that run",
-                args.layout.flags_to_derive_from_ids()
-            )
         }
         Error::Declined { cause: Cause::KeyReused, account } => {
             format!(

@@ -24,7 +24,7 @@ const OLD_EXPORT: [&str; 11] =
     ["stamp", "time", "type", "account", "key", "from", "to", "amount", "date", "memo", "user"];
 /// The columns that later releases have added. Rows appended to an older export have them,
 /// although its header does not.
-const ADDED_TO_EXPORT: [&str; 4] = ["leg", "ref", "request_key", "metadata"];
+const ADDED_TO_EXPORT: [&str; 5] = ["leg", "ref", "request_key", "metadata", "fingerprint"];
 
 /// A row, interpreted as the header of a CSV file.
 pub(super) struct CsvHeader {
@@ -113,7 +113,9 @@ impl CsvHeader {
                     Some(header.width() + index)
                 }
                 // Other programs may mean something else by this name.
-                None if column == Column::RequestKey && !header.is_export() => None,
+                None if matches!(column, Column::RequestKey | Column::Fingerprint) && !header.is_export() => {
+                    None
+                }
                 None if column == Column::Metadata && !header.is_export() && !header.is_exported_list() => {
                     None
                 }
@@ -194,7 +196,7 @@ impl CsvHeader {
         {
             let hint = if layout.lists_accounts { "" } else { ", or use --accounts for a list of accounts" };
             format!(
-                "no header was found; put a row that names the columns {} above the data, give their names with --column{hint}",
+                "no row names the columns {}; put such a header above the data, give the file's own names with --column{hint}",
                 joined(&missing)
             )
         } else if !missing.is_empty() {

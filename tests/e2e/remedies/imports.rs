@@ -6,7 +6,7 @@ use crate::support::processes::{Guest, Processes};
 use crate::support::{Ran, run};
 
 /// Imports a statement in euros. The flags are separated by spaces.
-fn import_statement(all: &Processes, file: &str, account: &str, flags: &str) -> Ran {
+pub(super) fn import_statement(all: &Processes, file: &str, account: &str, flags: &str) -> Ran {
     let flags = format!("--open-missing none --decimals 2 --statement-of {account} {flags}");
     import_text(all, file, &Vec::from_iter(flags.split_whitespace()))
 }
@@ -20,12 +20,12 @@ fn advised<'a>(ran: &'a Ran, words: &str) -> &'a str {
 
 /// Expects a refusal, runs the commands that it prints, and repeats the import.
 #[track_caller]
-fn correct(all: &Processes, file: &str, account: &str, flags: &str) {
+pub(super) fn correct(all: &Processes, file: &str, account: &str, flags: &str) {
     paste(&import_statement(all, file, account, flags).with_code(2).out).with_code(0);
     import_statement(all, file, account, flags).with_code(0);
 }
 
-const PLAIN: &str = "--counter-account world --column memo=Description --derive-keys";
+pub(super) const PLAIN: &str = "--counter-account world --column memo=Description --derive-keys";
 
 #[test]
 fn flags_that_a_warning_advises_book_no_row_again() {
@@ -47,6 +47,7 @@ fn flags_that_a_warning_advises_book_no_row_again() {
 
         for _ in 0..2 {
             paste(&refusal.out).with_code(0);
+            assert_eq!(balance(&all, &account), 0);
             import_statement(&all, file, &account, &flags).with_code(0);
             assert_eq!(balance(&all, &account), after);
         }
@@ -72,36 +73,49 @@ fn a_row_may_get_the_key_of_another_one() {
 }
 
 #[test]
-fn a_statement_with_ids_is_corrected_under_derived_keys() {
+fn a_statement_with_ids_is_corrected_under_the_successors_of_its_keys() {
     let all = Processes::builder().clusters(3).servers(1).patient().start();
-    let file = "Id,Date,Amount,Fee\na7,2026-11-02,40.00,1.00\na8,2026-11-03,5.00,0.00\n";
+    let long = "x".repeat(128);
+    let file = format!("Id,Date,Amount,Fee\n{long},2026-11-02,40.00,1.00\na8,2026-11-03,5.00,0.00\n");
     let flags = "--counter-account world --column key=Id";
-    import_statement(&all, file, "me/EUR", flags).with_code(0);
+    import_statement(&all, &file, "me/EUR", flags).with_code(0);
 
-    let with_fee = format!("{flags} --column fee=Fee");
-    let refusal = import_statement(&all, file, "me/EUR", &with_fee);
-    let advice = "with --column key= --derive-keys=Id in place of --column key=Id";
-    assert!(refusal.err.contains(advice), "{refusal:?}");
-    correct(&all, file, "me/EUR", &with_fee.replace("key=Id", "key= --derive-keys=Id"));
+    correct(&all, &file, "me/EUR", &format!("{flags} --column fee=Fee"));
     assert_eq!(balance(&all, "me/EUR"), 4400);
+    assert!(export(&all, &[]).contains(",a8~2,"));
 }
 
 #[test]
 fn a_cancelled_row_stays_cancelled_under_other_flags() {
     let all = Processes::builder().clusters(3).servers(1).patient().start();
-    let file = "Date,Description,Amount,Fee\n2026-11-02,Rent,-40.00,1.00\n";
+    let file = "Id,Date,Description,Amount,Fee\nt1,2026-11-02,Rent,-40.00,1.00\n";
+    let with_ids = "--counter-account world --column key=Id";
     let mut guest = Guest::of(&all, 1);
-    guest.stamp("OPEN me/EUR");
-    let refusal = import_statement(&all, file, "me/EUR", PLAIN);
-    let (_, advice) =
-        refusal.err.split_once("cancel the row with `").unwrap_or_else(|| panic!("{refusal:?}"));
-    paste(advice.split('`').next().expect("a command")).with_code(0);
-    guest.stamp("LIMIT me/EUR NONE");
 
-    let flags = format!("{PLAIN} --column fee=Fee");
-    paste(&import_statement(&all, file, "me/EUR", &flags).with_code(2).out).with_code(0);
-    import_statement(&all, file, "me/EUR", &flags);
-    assert_eq!(balance(&all, "me/EUR"), 0);
+    for (number, (first, is_advised)) in
+        [(PLAIN, true), (with_ids, true), (with_ids, false)].into_iter().enumerate()
+    {
+        let account = format!("me{number}/EUR");
+        guest.stamp(&format!("OPEN {account}"));
+        let refusal = import_statement(&all, file, &account, first);
+        let (_, advice) =
+            refusal.err.split_once("cancel the row with `").unwrap_or_else(|| panic!("{refusal:?}"));
+        if is_advised {
+            paste(advice.split('`').next().expect("a command")).with_code(0);
+        } else {
+            guest.stamp(&format!("CANCEL {account} KEY t1"));
+        }
+        guest.stamp(&format!("LIMIT {account} NONE"));
+
+        for flags in [
+            "--counter-account world --derive-keys=Id --column fee=Fee",
+            "--counter-account bank --derive-keys --column debit=Amount",
+            "--counter-account world --derive-keys --allow-similar-rows",
+        ] {
+            import_statement(&all, file, &account, flags).with_code(1);
+            assert_eq!(balance(&all, &account), 0, "L14: {first}, then {flags}");
+        }
+    }
 }
 
 #[test]
@@ -166,12 +180,15 @@ fn no_change_of_flags_books_a_row_again() {
             import_statement(&all, file, &account, earlier).with_code(0);
 
             let refusal = import_statement(&all, file, &account, later);
+            let changes_only_keys = from == "--derive-keys";
             assert_eq!(
-                (refusal.code, refusal.out.lines().count()),
-                (Some(2), 3),
+                refusal.code,
+                Some(if changes_only_keys { 0 } else { 2 }),
                 "{earlier}\n{later}\n{refusal:?}"
             );
-            paste(&refusal.out).with_code(0);
+            if !changes_only_keys {
+                paste(&refusal.out).with_code(0);
+            }
             import_statement(&all, file, &account, later).with_code(0);
             assert_eq!(balance(&all, &account), balance(&all, &clean), "{earlier}\n{later}");
         }
@@ -186,10 +203,10 @@ fn other_decimals_are_noticed_in_a_list_of_transfers() {
     let flags = ["--derive-keys", "--open-missing", "0", "--keep-going"];
     import_text(&all, &file, &flags).with_code(0);
 
-    for decimals in ["1", "2"] {
+    for decimals in ["1", "6"] {
         let refusal =
             import_text(&all, &file, &[&flags[..], &["--decimals", decimals]].concat()).with_code(2);
-        assert_eq!((refusal.out.lines().count(), balance(&all, "world/EUR")), (120, -3000));
+        assert_eq!((refusal.out.lines().count(), balance(&all, "world/EUR")), (1, -3000));
     }
 }
 
@@ -215,11 +232,8 @@ fn further_payments_of_the_same_day_are_booked() {
     }
     import_statement(&all, &file("Coffee,-3.50"), "you/EUR", PLAIN).with_code(0);
 
-    // A refund looks like its charge with the other sign.
-    let refusal = import_statement(&all, &file("Tea,3.50"), "me/EUR", PLAIN).with_code(2);
-    let flags = format!("{PLAIN} --{}", advised(&refusal, "further payments, add --"));
-    for flags in [&flags, &flags, PLAIN] {
-        import_statement(&all, &file("Tea,3.50"), "me/EUR", flags).with_code(0);
+    for _ in 0..2 {
+        import_statement(&all, &file("Tea,3.50"), "me/EUR", PLAIN).with_code(0);
     }
     assert_eq!([balance(&all, "me/EUR"), balance(&all, "you/EUR")], [-750, -350]);
 }
@@ -234,7 +248,7 @@ fn a_pending_row_that_was_booked_can_be_taken_back() {
 
     let second = import_statement(&all, file, "me/EUR", &flags).with_code(0);
     let (_, warning) =
-        second.err.split_once("line 3 is left out now").unwrap_or_else(|| panic!("{second:?}"));
+        second.err.split_once("line 3: this row is left out now").unwrap_or_else(|| panic!("{second:?}"));
     paste(warning.split('`').nth(1).expect("a command")).with_code(0);
     assert_eq!(balance(&all, "me/EUR"), -900);
 }

@@ -268,7 +268,7 @@ fn a_mistake_of_the_whole_file_is_named() {
         (b"PK\x03\x04", "an Excel workbook"),
         (b"\xff\xfe\0\0k\0\0\0", "is UTF-32"),
         (b"\xff\xfek\0e", "is damaged or incomplete UTF-16"),
-        (b"account,limit\na/E,0\n", "line 1: no header was found"),
+        (b"account,limit\na/E,0\n", "line 1: no row names the columns"),
         (b"Title\nkey;from;to;sum\n", "line 2: the header lacks amount"),
         (b"key,from,to,amount,Amount\n", "line 1: two columns are called amount"),
         (b"a,a/E,b/E,1\nkey,from,to,amount\n", "line 1: this row is above the header of line 2"),

@@ -18,6 +18,7 @@ fn spellings(arg: Arg) -> Vec<String> {
         Arg::Text("day") => vec!["2026-11-30".into()],
         Arg::Text("stream" | "journal") => vec!["journal".into()],
         Arg::Text("time" | "start" | "end" | "stamp") => vec!["1798236286123-145600000002".into()],
+        Arg::Text("row") => vec!["fAAAAAAAAAAAAAAAAAAAAAAAA".into()],
         Arg::Text("code") => vec!["EUR".into()],
         // A request lists each name of metadata once.
         Arg::Text("name") => vec!["name#".into()],
