@@ -42,6 +42,28 @@ impl Bank {
         Ok(self.all_pages(Query::Lookup { account: not_world(account)?, key: key.into() })?.entries)
     }
 
+    /// Like [`Bank::lookup_key`] for many valid keys, whose queries are under way together. Only
+    /// the first page of each answer is returned.
+    #[cfg(feature = "server")]
+    pub(crate) fn lookup_keys<'a, K: AsRef<str>>(
+        &self,
+        keys: impl IntoIterator<Item = (&'a Account, K)>,
+    ) -> Vec<Result<Vec<Entry>, Error>> {
+        let query = |(account, key): (&Account, K)| Query::Lookup {
+            account: account.clone(),
+            key: key.as_ref().into(),
+        };
+        let ops = Vec::from_iter(keys.into_iter().map(|key| Op::Query(Arc::new(query(key)))));
+        let entries = |result| match &result {
+            ReadResult::Query(reading) if let Reading::Page(page) = &**reading => page.entries.clone(),
+            _ => unreachable!("a gateway answers a lookup with a page"),
+        };
+
+        let results = self
+            .call(&ops, self.deadline().into(), |op, outcome, _| crate::calls::results::of_read(op, outcome));
+        results.into_iter().map(|result| result.map(entries)).collect()
+    }
+
     /// Returns the entries of the whole bank, in the order of their stamps. Every server returns
     /// the same sequence, so a consumer only has to remember the stamp of the last entry. Read a
     /// large journal in several calls, with [`Selection::count`] and [`Selection::after`].

@@ -15,6 +15,7 @@ use std::str::FromStr;
 use crossbeam::channel::bounded;
 
 use crate::client::Bank;
+use crate::client::config_reload::ReloadedConfig;
 use crate::ledger::{Date, Entry, Invalid, Moment, Stamp};
 use crate::node::health::poll::is_down;
 use crate::operate::configuration::{self, advise_start};
@@ -110,7 +111,10 @@ pub fn export(args: &ExportArgs) -> Result<Exit, CommandError> {
     if !range.is_some_and(|range| range.is_followed) && is_down(&config.context) {
         return Err(CommandError::usage(advise_start(&config.context, &args.config)));
     }
-    let bank = Bank::start(&config, None).map_err(CommandError::usage)?;
+    // The servers may move while an export follows the journal.
+    let file = args.config.is_file().then(|| ReloadedConfig::open(&args.config)).transpose();
+    let file = file.map_err(CommandError::usage)?.and_then(|(_, file)| file);
+    let bank = Bank::start(&config, file).map_err(CommandError::usage)?;
     let (send, events) = bounded(1);
     let read = move || ExportReader::new(bank, format, send).run(subject);
     std::thread::Builder::new().spawn(read).or_usage("no thread can read from the bank")?;

@@ -50,7 +50,7 @@ pub(super) enum ExportStop {
     #[error(
         "the bank was restored from a backup at {}, so entries that were exported before may be gone, \
          and others may be missing\n\
-         keep a copy of JSON output, which can bring them back (docs/operating/point-in-time.md)\n\
+         keep a copy of JSON output, from which `bank import` can bring them back\n\
          to follow this bank, delete all rows after the stamp {backup} from earlier output, then continue with --from '({backup}'",
         .at.to_rfc3339()
     )]

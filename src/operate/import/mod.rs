@@ -232,7 +232,7 @@ fn execute(
 ) -> Result<ImportTally, CommandError> {
     let cancellations = records::check::check(bank, plan, args)?;
     let known = repetitions::lines_from_this_bank(bank, plan)?;
-    point_in_time::check_end(bank, plan, &known)?;
+    point_in_time::check_end(bank, plan, &known, args)?;
     point_in_time::continue_backup(bank, plan, args)?;
     plan.skip_known(known);
     let mut replays = Replays::prepare(bank, plan, args).or_usage(UNREADABLE)?;

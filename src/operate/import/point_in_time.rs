@@ -7,23 +7,40 @@ use super::plan::ImportPlan;
 use super::{ImportArgs, UNREADABLE};
 use crate::bank::RESTART_ALLOWANCE;
 use crate::client::{Bank, Error};
-use crate::ledger::{Request, Selection, Stamp};
+use crate::ledger::{Entry, Request, Selection, Stamp};
 use crate::terminal::exit::{CommandError, ResultExt};
 
-/// Fails if the bank already has a line from after `--until`. `known` are the lines that it has
-/// with their original stamps.
-pub(super) fn check_end(bank: &Bank, plan: &ImportPlan, known: &[usize]) -> Result<(), CommandError> {
+const NOTHING_IS_REMOVED: &str = "an import removes nothing; restore a backup from before that time, and import the \
+                                  file there, or use `bank restore --until`";
+
+/// Fails if the bank already has an entry from after `--until`, whether the file has it or not.
+/// `known` are the lines that it has with their original stamps.
+pub(super) fn check_end(
+    bank: &Bank,
+    plan: &ImportPlan,
+    known: &[usize],
+    args: &ImportArgs,
+) -> Result<(), CommandError> {
     for step in &plan.left_out {
         if known.binary_search(&step.line).is_ok() || has_booked(bank, &step.request).or_usage(UNREADABLE)? {
             return Err(CommandError::usage(format!(
-                "line {}: the bank already has this entry of {}, which is after --until, and an import removes \
-                 nothing; restore a backup from before that time, and import the file there",
+                "line {}: the bank already has this entry of {}, which is after --until, and {NOTHING_IS_REMOVED}",
                 step.line,
                 plan.stamp_of(step).to_rfc3339()
             )));
         }
     }
-    Ok(())
+
+    // The stamps of another bank, and those that an earlier run has got, say nothing about the file.
+    let Some(until) = args.until.filter(|_| !known.is_empty()) else { return Ok(()) };
+    let next = entry_after(bank, until).or_usage(UNREADABLE)?;
+    match next.filter(|entry| entry.backup.is_none() && !entry.annex.is_replayed) {
+        Some(Entry { stamp, .. }) => Err(CommandError::usage(format!(
+            "the bank already has the entry {stamp} of {}, which is after --until, and {NOTHING_IS_REMOVED}",
+            stamp.to_rfc3339()
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn has_booked(bank: &Bank, request: &Request) -> Result<bool, Error> {
@@ -68,8 +85,14 @@ pub(super) fn continue_backup(
 /// Returns the end of the backup from which the bank was restored, if that has lost the entry with
 /// the stamp `lost`. The stream then continues this stamp with the entry of the restore (J5).
 fn backup_before(bank: &Bank, lost: Stamp) -> Result<Option<Stamp>, Error> {
-    match bank.journal(Selection::ALL.after(lost).count(1)) {
-        Ok(entries) => Ok(entries.first().and_then(|entry| entry.backup).filter(|backup| *backup < lost)),
+    Ok(entry_after(bank, lost)?.and_then(|entry| entry.backup).filter(|backup| *backup < lost))
+}
+
+/// Returns the entry with which the stream continues `stamp`, if there is one that this user may
+/// read.
+fn entry_after(bank: &Bank, stamp: Stamp) -> Result<Option<Entry>, Error> {
+    match bank.journal(Selection::ALL.after(stamp).count(1)) {
+        Ok(entries) => Ok(entries.into_iter().next()),
         Err(Error::Unread(why)) if !why.is_temporary() => Ok(None),
         Err(Error::Denied(_)) => Ok(None),
         Err(error) => Err(error),

@@ -18,6 +18,9 @@ use crate::terminal::print::progress::counter;
 
 type RequestResults = Vec<Result<Executed, Error>>;
 
+/// The number of keys that are looked up in one pipeline.
+const LOOKUPS_AT_ONCE: usize = 256;
+
 const ALTERED: &str = "an earlier import has booked these payments with FORCE or as another type, so they are not \
                        booked again; the bank refuses a retry of them although they are paid, and REVERSE may not \
                        know an earlier refund; import into a new bank to fix that";
@@ -66,27 +69,30 @@ impl<'a> Replays<'a> {
         let mut lines = Vec::new();
         let mut unreadable = HashSet::new();
         let bar = counter("checking reservation");
-        for Post { line, stamp, account } in &plan.posts {
-            if !plan.sends(*line) || unreadable.contains(account) {
-                continue;
-            }
-            let key = key_of(*stamp);
-            match self.bank.lookup_key(account, &key) {
-                Ok(entries) if entries.iter().any(|entry| entry.kind == EntryKind::Transfer) => {
-                    self.altered
-                        .add(|| format!("{account} has the post of line {line} under the key {key:?}"));
-                    lines.push(*line);
+        for posts in plan.posts.chunks(LOOKUPS_AT_ONCE) {
+            let is_due = |post: &&Post| plan.sends(post.line) && !unreadable.contains(&post.account);
+            let posts = Vec::from_iter(posts.iter().filter(is_due));
+            let found = self.bank.lookup_keys(posts.iter().map(|post| (&post.account, key_of(post.stamp))));
+            bar.inc(posts.len() as u64);
+
+            for (Post { line, stamp, account }, found) in posts.into_iter().zip(found) {
+                match found {
+                    Ok(entries) if entries.iter().any(|entry| entry.kind == EntryKind::Transfer) => {
+                        let key = key_of(*stamp);
+                        self.altered
+                            .add(|| format!("{account} has the post of line {line} under the key {key:?}"));
+                        lines.push(*line);
+                    }
+                    Ok(_) => {}
+                    Err(Error::Declined { .. }) => _ = unreadable.insert(account),
+                    // Without that check, a replay might pay a second time.
+                    Err(Error::Denied(_)) => {
+                        self.obstacle.get_or_insert_with(|| format!("this user may not read {account}"));
+                        unreadable.insert(account);
+                    }
+                    Err(error) => return Err(error),
                 }
-                Ok(_) => {}
-                Err(Error::Declined { .. }) => _ = unreadable.insert(account),
-                // Without that check, a replay might pay a second time.
-                Err(Error::Denied(_)) => {
-                    self.obstacle.get_or_insert_with(|| format!("this user may not read {account}"));
-                    unreadable.insert(account);
-                }
-                Err(error) => return Err(error),
             }
-            bar.inc(1);
         }
         bar.finish_and_clear();
         plan.skip_known(lines);
