@@ -1,16 +1,18 @@
 //! The arguments of `bank backup` and `bank restore`.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use shardpaxosbank::client::config_file::CERTIFICATES;
 use shardpaxosbank::internal::exit::{CommandError, Exit};
-use shardpaxosbank::internal::operate::backup::{self, RestoreArgs};
+use shardpaxosbank::internal::operate::backup::{self, FollowArgs, RestoreArgs};
+use shardpaxosbank::ledger::Moment;
 
 use crate::{BankOperand, cluster_id, config_file};
 
 const USAGE: &str = "\
-bank backup [--config <BANK>] --to <DIR>
+bank backup [--config <BANK>] --to <DIR> [--follow]
        bank backup <DIRS>... --to <DIR>
        bank backup verify <DIR>";
 
@@ -22,6 +24,11 @@ Meanwhile it needs memory for the state of each shard. The directory needs room
 for three more copies of the states, for all fetched data, and for two copies of
 the newest journal entries. Only one backup can write there at a time, but you
 can verify or restore the previous one.
+
+With --follow, it keeps running, and adds each transaction of named accounts
+within three seconds. It waits through outages, and exits with 2 if the servers
+belong to another bank, or to a restored one. Other backups can update the same
+directory meanwhile.
 
 The second form reads data directories, whether their servers run or not. It
 includes cluster.toml if that is next to them. It does not clear the alert
@@ -51,6 +58,13 @@ pub struct Backup {
     /// exit code is still 1. It never replaces an earlier backup.
     #[arg(long, requires = "to")]
     salvage: bool,
+    /// Keep the backup complete up to a recent stamp, until the command is stopped.
+    #[arg(long, requires = "to", conflicts_with_all = ["dirs", "salvage"])]
+    follow: bool,
+    /// With --follow: the age at which the image of numbered accounts and users is renewed, such
+    /// as 90s or 1h.
+    #[arg(long, value_name = "TIME", requires = "follow", default_value = "5m", value_parser = humantime::parse_duration)]
+    renew_after: Duration,
     /// Do not clear the alert BankBackupOld. A job does that with --report, after its other steps.
     #[arg(long, requires = "to", conflicts_with = "dirs")]
     no_report: bool,
@@ -63,10 +77,13 @@ impl Backup {
     /// Makes a backup, or verifies one. With `--to`, the word `verify` is just the name of a
     /// directory.
     pub fn run(self) -> Result<Exit, CommandError> {
-        let Backup { dirs, config, to, salvage, no_report, report } = self;
+        let Backup { dirs, config, to, salvage, follow, renew_after, no_report, report } = self;
         let config = BankOperand { bank: None, config }.path();
         match (&dirs[..], to) {
             _ if let Some(dir) = report => backup::report_backup(&config, &dir),
+            ([], Some(to)) if follow => {
+                backup::follow(&FollowArgs { config, to, renewal_interval: renew_after, reports: !no_report })
+            }
             ([], Some(to)) => backup::backup_servers(&config, &to, salvage, !no_report),
             (dirs, Some(to)) => backup::backup(dirs, &to, salvage),
             ([word, dir], None) if word == Path::new("verify") => backup::verify(dir),
@@ -85,6 +102,10 @@ pub struct Restore {
     /// server.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
+    /// Restore the named accounts as they were at this stamp or time, without any later entry. With
+    /// '(' before it, leave out that stamp too.
+    #[arg(long, value_name = "TIME")]
+    until: Option<Moment>,
     /// The new bank's cluster id, 32 hexadecimal digits; random by default. If you reuse the old
     /// id, stop all old servers first, and never start them again. If one was still running when
     /// the new ones started, restore again.
@@ -107,7 +128,8 @@ pub struct Restore {
 
 impl Restore {
     pub fn run(self) -> Result<Exit, CommandError> {
-        let Restore { backup, to, cluster_id, certificates, servers, moves } = self;
-        backup::restore(&RestoreArgs { from: backup, to, cluster_id, certificates, servers, moves })
+        let Restore { backup, to, until, cluster_id, certificates, servers, moves } = self;
+        let until = until.map(Moment::end);
+        backup::restore(&RestoreArgs { from: backup, to, cluster_id, certificates, servers, moves, until })
     }
 }

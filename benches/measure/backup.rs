@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use shardpaxosbank::client::{Bank, config_file};
 use shardpaxosbank::config::{Settings, Topology};
 use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
@@ -24,12 +25,13 @@ const PROBE_EVERY: Duration = Duration::from_millis(1);
 /// backup in as much again.
 const REST: Duration = Duration::from_secs(5);
 
-fn configuration(servers: &ThreadFleet) -> String {
-    let context = servers.context();
+/// Returns the text of `cluster.toml` for servers in this process.
+pub fn configuration(context: &Context) -> String {
     let addresses = context.addresses.iter().map(|(server, at)| format!("{server} = \"{}\"\n", at.client));
     format!(
-        "cluster_id = \"{:032x}\"\nclusters = 1\nservers_per_cluster = 3\naccounts = 10\ninitial_balance = 0\n[servers]\n{}",
+        "cluster_id = \"{:032x}\"\nclusters = {}\nservers_per_cluster = 3\naccounts = 10\ninitial_balance = 0\n[servers]\n{}",
         context.cluster_id,
+        context.topology.clusters,
         addresses.collect::<String>()
     )
 }
@@ -93,7 +95,7 @@ pub fn run(accounts: u64, transfers: u64) {
     let data = DataDir::temporary().expect("a directory");
     let dir = data.path().to_path_buf();
     let mut servers = ThreadFleet::start(TOPOLOGY, Settings::default(), data).expect("the servers start");
-    fs::write(dir.join("cluster.toml"), configuration(&servers)).expect("a file");
+    fs::write(dir.join("cluster.toml"), configuration(servers.context())).expect("a file");
     let config = config_file::load(&dir.join("cluster.toml")).expect("a sound configuration");
     let bank = Bank::connect_to(&config).expect("a connection").with_timeout(Duration::from_secs(600));
     execute(&bank, accounts, |number| Request::open(&account(number), Limit::NONE));

@@ -4,6 +4,7 @@
 mod backup;
 mod count;
 mod endurance;
+mod follow;
 mod load;
 mod metadata;
 mod restart;
@@ -45,6 +46,11 @@ enum Measurement {
     Counted { load: String },
     /// Memory and disk use over 50 million transfers.
     Endurance,
+    /// The age and the cost of a followed backup, and its restore.
+    Follow {
+        #[arg(default_value_t = 10_000_000)]
+        transfers: usize,
+    },
     /// The rate of transfers with metadata, and searches by it.
     Metadata {
         #[arg(default_value_t = 1_000_000)]
@@ -81,6 +87,7 @@ fn main() {
         Measurement::Count { only } => count::run(&only),
         Measurement::Counted { load } => count::run_counted(&load),
         Measurement::Endurance => endurance::run(),
+        Measurement::Follow { transfers } => follow::run(transfers),
         Measurement::Metadata { entries } => metadata::run(entries),
         Measurement::Restart => restart::run(),
         Measurement::Searches { accounts, entries, clusters } => searches::run(accounts, entries, clusters),

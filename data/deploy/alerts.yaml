@@ -225,6 +225,14 @@ groups:
         annotations:
           summary: "The bank has no backup from the last three hours, or none at all."
           runbook: docs/runbooks.md#bankbackupold
+      # The series is 0 in a bank that was never followed.
+      - alert: BankFollowedBackupOld
+        expr: time() - max(shardpaxosbank_followed_backup_timestamp_seconds != 0) > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The followed backup stands still, so a loss of disks would lose everything since."
+          runbook: docs/runbooks.md#bankfollowedbackupold
 
       # ---- clocks ----
       - alert: BankClockDiffers

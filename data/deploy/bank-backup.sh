@@ -6,7 +6,8 @@
 #   bank-backup.sh CONFIG DIR
 #
 # Generations are hard links, so each takes only the space of the states and of the newest file of each journal.
-# KEEP_HOURLY and KEEP_DAILY set their numbers. A backup that fails removes none of them.
+# KEEP_HOURLY and KEEP_DAILY set their numbers. A backup that fails removes none of them. `bank backup --follow` may write
+# to DIR/latest at the same time. A generation has none of the events that it has added since the last image.
 #
 # If a shared file is damaged, the generations get the copy that the backup has fetched again. One that is still damaged is
 # renamed to NAME.TIME.damaged, and the job fails. Only a job that succeeds clears the alert BankBackupOld.
@@ -23,14 +24,32 @@ for count in "$keep_hourly" "$keep_daily"; do
 done
 umask 077
 
-# keep FOLDER NAME COUNT makes a generation unless it exists, and removes all but the newest COUNT of its folder.
+is_followed() {
+    [ -d "$dir/latest/followed" ]
+}
+
+# link_backup BACKUP COPY relies on a backup that never changes a file in place. It replaces the file, so links keep the old
+# contents.
+link_backup() (
+    if is_followed; then
+        exec 9>>"$dir/latest/lock"
+        flock 9
+    fi
+    mkdir "$2"
+    for file in "$1"/*; do
+        case ${file##*/} in
+        lock | followed) ;;
+        *) cp -al "$file" "$2" ;;
+        esac
+    done
+)
+
+# keep FOLDER NAME COUNT [BACKUP] makes a generation unless it exists, and removes all but the newest COUNT of its folder.
 keep() {
     mkdir -p "$1"
     rm -rf "$1/.partial" "$1/.expired"
     if [ ! -e "$1/$2" ]; then
-        # A backup never changes a file in place. It replaces the file, so links keep the old contents.
-        cp -al "$dir/latest" "$1/.partial"
-        rm -f "$1/.partial/lock"
+        link_backup "${4:-$dir/latest}" "$1/.partial"
         sync -f "$1"
         mv "$1/.partial" "$1/$2"
     fi
@@ -81,11 +100,16 @@ mend() {
 
 now=$(date -u +%Y-%m-%dT%H%M%SZ)
 release=$(bank --version)
-# The earlier release may be unable to restore what this one writes. Its job updates `latest`, but not `release`.
+# The earlier release may be unable to restore what this one writes. Its job updates the last backup, but not `release`. A
+# follower updates `latest` too, so the newest generation then stands for the job's last backup.
+last=$dir/latest
+if is_followed; then
+    last=$(printf '%s\n' "$dir"/hourly/[0-9]*Z | tail -n 1)
+fi
 checks_all=
-if [ -e "$dir/latest/backup.json" ]; then
-    if [ "$(cat "$dir/release" 2>/dev/null)" != "$release" ] || [ -n "$(find "$dir/latest/backup.json" -newer "$dir/release")" ]; then
-        keep "$dir/before-upgrade" "$now" "$keep_upgrades"
+if [ -e "$last/backup.json" ]; then
+    if [ "$(cat "$dir/release" 2>/dev/null)" != "$release" ] || [ -n "$(find "$last/backup.json" -newer "$dir/release")" ]; then
+        keep "$dir/before-upgrade" "$now" "$keep_upgrades" "$last"
         echo "kept the last backup of the earlier release as $dir/before-upgrade/$now"
         echo "$release" >"$dir/release"
         checks_all=yes
@@ -110,6 +134,8 @@ fi
 
 keep "$dir/hourly" "$now" "$keep_hourly"
 keep "$dir/daily" "${now%T*}" "$keep_daily"
+# A follower may have renewed `latest` since this job did.
+touch "$dir/release"
 echo "kept as $dir/hourly/$now"
 [ -z "$has_lost" ] || exit 1
 bank backup --config "$config" --report "$dir/latest"

@@ -35,6 +35,14 @@ spec:
             app: bank-backup
         spec:
           restartPolicy: Never
+          # The volume is attached to one node at a time, so all pods that use it run on the same one.
+          affinity:
+            podAffinity:
+              requiredDuringSchedulingIgnoredDuringExecution:
+                - topologyKey: kubernetes.io/hostname
+                  labelSelector:
+                    matchLabels:
+                      app: bank-backup
           securityContext:
             runAsNonRoot: true
             runAsUser: 999

@@ -1,7 +1,9 @@
 # Restores the backup of kubernetes-backup.yaml into the volumes of kubernetes.yaml. The pod below makes the new
 # directories, for which its node needs room. The old ones stay on their volumes as `server.TIME`. kubernetes.yaml needs
-# one replica for each server of the backup.
+# one replica for each server of the backup. Leave out the lines about bank-follow unless you use kubernetes-follow.yaml.
+# To return to an earlier moment, add --until to `bank restore`.
 #
+#   kubectl scale deployment bank-follow --replicas 0
 #   kubectl patch cronjob bank-backup -p '{"spec":{"suspend":true}}'
 #   kubectl patch statefulset bank -p '{"spec":{"template":{"spec":{"containers":[{"name":"bank","args":["sleep 3600"]}]}}}}'
 #   kubectl delete pod -l app=bank
@@ -23,6 +25,7 @@
 #
 #   kubectl exec bank-restore -- mv -T /backup/latest /backup/restored.$now && kubectl delete pod bank-restore
 #   kubectl patch cronjob bank-backup -p '{"spec":{"suspend":false}}'
+#   kubectl scale deployment bank-follow --replicas 1
 apiVersion: v1
 kind: Pod
 metadata:

@@ -85,6 +85,8 @@ pub(crate) enum WireFeature {
     TimeInDoubt,
     /// Calls and answers with sections of tagged fields, and searches by metadata.
     Sections,
+    /// A backup can follow the journal, and a status says how far it has got.
+    Following,
 }
 
 impl WireFeature {
@@ -98,7 +100,7 @@ impl WireFeature {
             Replays | Ballots | HandOver | Locks | WalRecords | Verify => 15,
             RequestKeys | ParentContact => 16,
             Pace | SickGateways | RefusedOverflow => 18,
-            ReturnedCapabilities | TimeInDoubt | Sections => 19,
+            ReturnedCapabilities | TimeInDoubt | Sections | Following => 19,
         }
     }
 

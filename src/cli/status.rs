@@ -14,7 +14,7 @@ use crate::node::health::text::BankHealth;
 use crate::node::http;
 use crate::operate::configuration::{self, advise_start};
 use crate::terminal::exit::{CommandError, Exit, after_output, deliver};
-use crate::terminal::print::layout::{Grid, GridCell, NONE, Tone, duration, fold, joined};
+use crate::terminal::print::layout::{Grid, GridCell, NONE, Tone, duration, fold, joined, whole_seconds};
 use crate::terminal::{print, signals};
 use crate::transport::admin::connection::AskError;
 use crate::transport::admin::status::{ServerRole, Status};
@@ -22,6 +22,8 @@ use crate::transport::connections::Context;
 
 /// The interval between two overviews of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// A followed backup that is older causes a warning, like the alert `BankFollowedBackupOld`.
+const MAX_FOLLOWED_AGE: Duration = Duration::from_secs(60);
 
 /// The output format of `bank status`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,11 +78,22 @@ fn to_text(
     let servers = to_table(statuses, |server| context.roster().shard_of(server).0);
     let parts = [fold(&health.verdict())]
         .into_iter()
+        .chain(followed_backup(statuses))
         .chain(release_table(statuses))
         .chain([health.table(&context.account_map())])
         .chain(health.ledger_table())
         .chain(health.share_table());
     parts.chain([servers]).collect::<Vec<_>>().join("\n")
+}
+
+/// Returns a line with the age of the followed backup, if the bank has one.
+fn followed_backup(statuses: &VecMap<NodeId, StatusResult>) -> Option<String> {
+    let age = statuses.values().flatten().filter_map(Status::followed_backup_age).min()?;
+    let text = format!("the followed backup is {} old", whole_seconds(age));
+    if age <= MAX_FOLLOWED_AGE {
+        return Some(text);
+    }
+    Some(Tone::Unsure.paint(fold(&format!("warning: {text}; see why `bank backup --follow` stands still"))))
 }
 
 /// Returns a table of the servers' releases and levels, if they are not all the same. A server

@@ -277,6 +277,12 @@ impl StatusPublisher {
         self.status.lock().last_backup = seconds;
     }
 
+    /// Publishes the time up to which a followed backup is complete, unless another one is further.
+    pub(crate) fn publish_followed_backup(&self, seconds: u64) {
+        let mut status = self.status.lock();
+        status.followed_backup = status.followed_backup.max(seconds);
+    }
+
     /// Publishes the reason why the server has stopped permanently.
     pub(crate) fn publish_stopped(&self, error: &io::Error) {
         let mut status = self.status.lock();

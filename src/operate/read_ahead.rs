@@ -16,7 +16,7 @@ use crate::transport::admin::connection::{AdminConnection, AskError};
 
 /// The most requests for pieces, values or hashes of a log that are under way.
 pub(super) const MAX_LOG_REQUESTS: usize = CLIENT_BUFFER_BYTES / CATCH_UP_BYTES;
-const MAX_EXTENTS: usize = CLIENT_BUFFER_BYTES / Extent::MAX_BYTES as usize;
+pub(super) const MAX_EXTENTS: usize = CLIENT_BUFFER_BYTES / Extent::MAX_BYTES as usize;
 
 /// Returns the commands that read the first few parts of `extent`.
 pub(super) fn reads_of(extent: Extent) -> Vec<AdminCommand> {

@@ -16,12 +16,16 @@ use crate::terminal::exit::{CommandError, Exit, ResultExt};
 ///
 /// A thread or a pipe cannot be created.
 pub(crate) fn on_termination(mut react: impl FnMut() + Send + 'static) -> Result<(), CommandError> {
+    on_signal(move |_| react())
+}
+
+fn on_signal(mut react: impl FnMut(i32) + Send + 'static) -> Result<(), CommandError> {
     let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
     let handled = Signals::new([SIGINT, SIGTERM].into_iter().chain(hangup));
     let watched = handled.and_then(|mut signals| {
         let watch = move || {
-            for _ in signals.forever() {
-                react();
+            for signal in signals.forever() {
+                react(signal);
             }
         };
         std::thread::Builder::new().name("signals".into()).spawn(watch).map(drop)
@@ -54,6 +58,23 @@ pub(crate) fn interrupt_or_exit() -> Result<Receiver<()>, CommandError> {
         }
     })?;
     Ok(interrupt)
+}
+
+/// Like [`interrupt_or_exit`], for a service. The channel receives its exit code, which is a
+/// success only if somebody has stopped it on purpose, and not after SIGHUP.
+///
+/// # Errors
+///
+/// See [`on_termination`].
+pub(crate) fn service_stop() -> Result<Receiver<Exit>, CommandError> {
+    let (send, stop) = bounded(1);
+    on_signal(move |signal| {
+        let exit = if signal == SIGHUP { Exit::Interrupted } else { Exit::Success };
+        if send.try_send(exit).is_err_and(|e| e.is_full()) {
+            std::process::exit(Exit::Interrupted as i32);
+        }
+    })?;
+    Ok(stop)
 }
 
 fn is_ignored(signal: i32) -> bool {

@@ -1,14 +1,18 @@
 //! `bank backup` of a bank under load and of a killed one, `bank restore`, and the errors of both.
 
 mod damage;
+mod followed;
 mod generations;
 mod journal;
+#[cfg(linux_calls)]
+mod moments;
 mod moves;
 mod network;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -16,7 +20,7 @@ use std::thread;
 use shardpaxosbank::client::{AccountId, Bank, Error, Found, Transfer, TxnId};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
-use shardpaxosbank::ledger::Account;
+use shardpaxosbank::ledger::{Account, Stamp};
 
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{
@@ -41,6 +45,39 @@ fn fetched_bytes(config: &str, to: &Path) -> [usize; 2] {
     let said = fetch(config, to).with_code(0).out;
     let number = |before: &str| said.split(before).next()?.rsplit(' ').next()?.parse().ok();
     [" bytes of states", " bytes of journals"].map(|words| number(words).expect("a number"))
+}
+
+fn verify(copy: &Path) -> Ran {
+    run(&["backup", "verify", &text(copy)])
+}
+
+/// The stamp up to which a command says that a backup has everything.
+fn up_to(said: &str) -> Stamp {
+    let stamp = said.split_once("up to the stamp ").and_then(|(_, rest)| rest.lines().next()?.parse().ok());
+    stamp.unwrap_or_else(|| panic!("no stamp in {said}"))
+}
+
+fn follow_command(config: &str, to: &Path, flags: &[&str]) -> Command {
+    bank(&[&["backup", "--config", config, "--to", &text(to), "--follow"], flags].concat())
+}
+
+/// Starts `command`, and waits until it follows the bank.
+fn following(command: Command) -> Running {
+    let mut follower = Running::start(command);
+    while let Some(line) = follower.line() {
+        if line.starts_with("following the bank") {
+            return follower;
+        }
+    }
+    panic!("{:?}", follower.finish())
+}
+
+/// Waits until a followed backup is complete up to `stamp`. Returns the stamp that it has reached.
+fn await_stamp(copy: &Path, stamp: Stamp) -> Stamp {
+    eventually("a stamp in the backup", || {
+        let said = verify(copy).with_code(0).out;
+        said.contains("up to the stamp").then(|| up_to(&said)).filter(|reached| *reached >= stamp)
+    })
 }
 
 fn restore(from: &Path, to: &Path) -> Ran {

@@ -76,8 +76,11 @@ pub(crate) enum NewBankError {
 /// Fails if a shard has too few session numbers left, is missing, or does not have its side of a
 /// cut.
 pub(crate) fn begin_restored(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>>, NewBankError> {
-    begin(banks, seconds, Prolonging::IfEndingSoon, |shards| shards.finish_in_doubt())
-        .map(|(events, ())| events)
+    let (events, ()) = begin(banks, seconds, Prolonging::IfEndingSoon, |shards| {
+        shards.expect_lost_sides(false);
+        shards.finish_in_doubt();
+    })?;
+    Ok(events)
 }
 
 /// The additions of a reshard to the journals and logs of the old bank.
@@ -100,6 +103,7 @@ pub(crate) fn begin_resharded(
     prolonging: Prolonging,
 ) -> Result<Resharded, NewBankError> {
     let (events, slots) = begin(banks, seconds, prolonging, |shards| {
+        shards.expect_lost_sides(false);
         shards.reshard(moves).map(|()| std::mem::take(&mut shards.slots))
     })?;
     Ok(Resharded { events, slots: slots? })
@@ -150,7 +154,7 @@ fn begin<T>(
     let owners = banks.iter().filter(|bank| bank.accounts.named.has_buckets());
     let settled = owners.map(|bank| bank.accounts.named.all_settled()).min().unwrap_or_default();
     let outage_starts: Vec<u64> = banks.iter().map(|bank| bank.accounts.named.all_settled()).collect();
-    let repaired = repair(&mut StoppedShards { banks, events: &mut events, slots: Vec::new() });
+    let repaired = repair(&mut StoppedShards::new(banks, &mut events));
     raise_times(banks, seconds, settled, &outage_starts, prolonging, &mut events);
     let issuers: Vec<ShardSessions> = banks.iter().map(|bank| bank.participant.sessions.clone()).collect();
     for Participant { sessions, locks, rules, notes, .. } in

@@ -11,7 +11,7 @@ use crate::bank::named::{CopyFault, EventBuffer, JournalEvent, Ledger, LostSideE
 use crate::bank::{BlockResult, Fingerprint, TxnLock, TxnStatus, VoteNote};
 use crate::base::config::Rules;
 use crate::base::types::records::Records;
-use crate::base::types::{AccountId, Session, ShardId, TxnId, Value};
+use crate::base::types::{AccountId, Session, ShardId, Slot, TxnId, Value};
 use crate::ledger::{Account, Stamp};
 
 /// The states of all shards in order, and the encoded events that have been added to the journal of
@@ -23,7 +23,11 @@ pub(crate) struct StoppedShards<'a> {
     pub(super) slots: Vec<(ShardId, Value)>,
 }
 
-impl StoppedShards<'_> {
+impl<'a> StoppedShards<'a> {
+    pub(crate) fn new(banks: &'a mut [Bank], events: &'a mut [Vec<u8>]) -> StoppedShards<'a> {
+        StoppedShards { banks, events, slots: Vec::new() }
+    }
+
     pub(crate) fn banks(&self) -> &[Bank] {
         self.banks
     }
@@ -190,16 +194,65 @@ impl Bank {
     /// If the shard has no buckets, empties its ledger, which is then only a copy of its parent's.
     pub(crate) fn drop_copy(&mut self) {
         if !self.accounts.named.has_buckets() {
-            let joined = self.accounts.named.joined_clusters();
-            self.accounts.named = Ledger::new(self.topology.placement(), self.shard);
-            self.accounts.named.set_joined_clusters(joined);
+            self.clear_ledger();
         }
     }
 
-    /// Applies events that this shard has lost, and that a shard related to it by splits has kept
-    /// (G10). Only the last event may be a cut. `bucket` is this shard's first bucket. The keys of
-    /// the events before the journal position `forgotten` are removed from the state, as they are
-    /// in the related shard.
+    /// Empties the ledger and aborts its transactions in doubt, so that a journal can be replayed
+    /// from its start.
+    pub(crate) fn clear_ledger(&mut self) {
+        self.abort_votes_until(u64::MAX);
+
+        let joined = self.accounts.named.joined_clusters();
+        self.accounts.named = Ledger::new(self.topology.placement(), self.shard);
+        self.accounts.named.set_joined_clusters(joined);
+    }
+
+    /// Notes that the ledger has every event up to the time `settled`. A vote up to that time that
+    /// still holds its lock was therefore aborted.
+    pub(crate) fn settle_until(&mut self, settled: u64) {
+        self.abort_votes_until(settled);
+
+        let ledger = &mut self.accounts.named;
+        ledger.set_settled(ledger.complete_until().max(settled), settled);
+    }
+
+    /// Chooses the time up to which the restore of this shard counts its history as unchanged (J5).
+    /// The stamps of the new bank follow `latest`.
+    pub(crate) fn set_unchanged_until(&mut self, unchanged: u64, latest: u64) {
+        self.accounts.named.set_settled(unchanged, latest);
+    }
+
+    /// Raises the rules to `level`, unless they have reached it. A shard without any slot gets its
+    /// rules from [`StoppedShards::align`] instead.
+    pub(crate) fn raise_level(&mut self, level: u32) {
+        let rules = self.rules();
+        if rules.level < level && self.applied > Slot::ZERO {
+            self.apply_block(|out| {
+                command::put_level(out, Rules { level, ..rules }, env!("CARGO_PKG_VERSION"))
+            });
+        }
+    }
+
+    fn abort_votes_until(&mut self, time: u64) {
+        let locks = self.participant.locks.iter().filter_map(|(id, lock)| Some((id, lock.ledger()?)));
+        let ended = Vec::from_iter(locks.filter(|(_, lock)| lock.vote.nanos() <= time).map(|(id, _)| id));
+        for id in ended {
+            self.apply_block(|out| put_outcome(out, id, None, false, None));
+        }
+    }
+
+    /// Applies a slot with one block, which must cause no event.
+    fn apply_block(&mut self, put: impl FnOnce(&mut Vec<u8>)) {
+        let mut bytes = Vec::new();
+        put(&mut bytes);
+        self.apply(self.applied.next(), &Value(bytes.into()), &mut SlotEffects::default());
+    }
+
+    /// Applies events that this shard has lost, and that a backup or a shard related to it by
+    /// splits has kept (G10). Only the last event may be a cut. `bucket` is this shard's first
+    /// bucket. The keys of the events before the journal position `forgotten` are removed from the
+    /// state.
     pub(crate) fn apply_lost_events(
         &mut self,
         events: &[u8],
@@ -209,9 +262,7 @@ impl Bank {
         // The events already include the effects of these locks, so abort the locks here. The
         // recovery commits the locks that other shards hold (R2).
         for id in self.locks_ended_by(events) {
-            let mut abort = Vec::new();
-            put_outcome(&mut abort, id, None, false, None);
-            self.apply(self.applied.next(), &Value(abort.into()), &mut SlotEffects::default());
+            self.apply_block(|out| put_outcome(out, id, None, false, None));
         }
         self.accounts.named.apply_lost_events(events, bucket)?;
         self.accounts.named.forget_keys(forgotten);

@@ -265,6 +265,38 @@ impl<'a> JournalEvent<'a> {
         CutRecord::read_from_suffix(body).ok().map(|(_, record)| record)
     }
 
+    /// Returns the cut of an intact event, if it is one. Other events are not decoded.
+    pub(crate) fn cut_in(frame: &[u8]) -> Option<Cut> {
+        if frame[LENGTH] == CUT { JournalEvent::decode(frame)?.cut() } else { None }
+    }
+
+    /// Encodes the event again, with other balances in its lines. `before` returns the balance that
+    /// the account at a row position has before the event.
+    pub(super) fn with_balances(&self, before: impl Fn(u32) -> i128) -> Vec<u8> {
+        let JournalEvent { stamp, shard_time, shard_settled, details, entry, .. } = *self;
+        let header = EventHeader { stamp, shard_time, shard_settled, details };
+        let lines =
+            self.lines().map(|line| EventLine { balance: before(line.position) + line.change, ..line });
+
+        let mut buffer = EventBuffer::default();
+        buffer.encode(header, entry.map_or(&[], |entry| entry.bytes), Vec::from_iter(lines).into_iter());
+        buffer.seal(Anchor::default().hash);
+        buffer.bytes
+    }
+
+    /// Returns the number of bytes up to the end of the first cut, or of all events if there is no
+    /// cut.
+    pub(crate) fn length_through_cut(events: &[u8]) -> usize {
+        let mut length = 0;
+        while let Some(event) = JournalEvent::frame(&events[length..]) {
+            length += event.len();
+            if JournalEvent::cut_in(event).is_some() {
+                break;
+            }
+        }
+        length
+    }
+
     /// Returns one line for each account of this shard that the event concerns, in the order in
     /// which the request mentions them.
     pub fn lines(&self) -> impl Iterator<Item = EventLine> + use<'a> {

@@ -46,6 +46,20 @@ impl Ledger {
         self.claims.lost_vote.map_or(self.time, |vote| vote - 1)
     }
 
+    /// Makes the ledger count as settled up to the time `settled` and no further, until it no
+    /// longer [expects lost sides](Ledger::expect_lost_sides). New stamps follow `latest`.
+    pub(in crate::bank) fn set_settled(&mut self, settled: u64, latest: u64) {
+        self.raise_time(latest.max(settled));
+        self.claims.lost_vote = Some(settled + 1);
+    }
+
+    /// Encodes `event` as it would be without the events before it that this ledger lacks (J14).
+    /// Returns `None` if the ledger lacks one of its accounts.
+    pub(crate) fn rebase(&self, event: &JournalEvent<'_>) -> Option<Vec<u8>> {
+        let has_accounts = event.positions().all(|position| position < self.accounts.len());
+        has_accounts.then(|| event.with_balances(|position| self.accounts.get(position).balance))
+    }
+
     /// Applies `events` from the journal of the shard that owns `bucket`. Only the last event may
     /// be a cut (G10).
     pub(in crate::bank) fn apply_lost_events(&mut self, events: &[u8], bucket: u16) -> Result<(), CopyFault> {

@@ -120,8 +120,22 @@ impl JournalFileHeader {
     }
 }
 
-pub(super) fn file_name(position: u64) -> String {
+pub(crate) fn file_name(position: u64) -> String {
     format!("{PREFIX}{position:016x}")
+}
+
+/// Returns the header of a file that begins at `start`, and is not sealed.
+pub(crate) fn open_header(start: Anchor) -> Vec<u8> {
+    JournalFileHeader { start: Some(start), ..JournalFileHeader::default() }.encode()
+}
+
+/// Returns the positions at which the journal files of a directory begin, in order.
+pub(crate) fn positions(disk: &impl Disk) -> io::Result<Vec<u64>> {
+    let position_of = |name: &String| {
+        let position = u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()?;
+        (*name == file_name(position)).then_some(position)
+    };
+    Ok(disk.list()?.iter().filter_map(position_of).collect())
 }
 
 /// Opens a file. Returns `None` if it is missing or broken. Running out of file descriptors or
@@ -182,13 +196,11 @@ pub(super) fn unfinished(name: &str) -> String {
 /// because it is most likely a good file that was copied in by hand.
 pub(super) fn read_headers(disk: &impl Disk) -> io::Result<BTreeMap<u64, JournalFileHeader>> {
     let mut headers = BTreeMap::new();
-    for name in disk.list()? {
-        let position = name.strip_prefix(PREFIX).and_then(|digits| u64::from_str_radix(digits, 16).ok());
-        let Some(position) = position.filter(|position| name == file_name(*position)) else { continue };
+    for position in positions(disk)? {
         let header = JournalFileHeader::read(disk, position)?;
         if header.start.is_none()
             && let Some(denied) =
-                disk.open(&name).err().filter(|e| e.kind() == io::ErrorKind::PermissionDenied)
+                disk.open(&file_name(position)).err().filter(|e| e.kind() == io::ErrorKind::PermissionDenied)
         {
             return Err(denied);
         }

@@ -4,13 +4,15 @@
 //! operators. Its listener stays open, so others see their connections closed at once, whereas a
 //! real network failure would leave them without an answer.
 
+use std::time::Duration;
+
 use crossbeam::channel::{Sender, TryRecvError};
 
 use crate::bank::command::SplitStep;
 use crate::base::codec::{OLDEST_VERSION, kind};
 use crate::base::types::{NodeId, Slot, Time, Transfer, TxnId};
 use crate::base::vec_map::VecMap;
-use crate::journal::AuditRequest;
+use crate::journal::{AuditRequest, JournalRange};
 use crate::net::refusals;
 use crate::node::event_loop::listing::ListingJob;
 use crate::node::event_loop::state::{NodeState, ReadProgress};
@@ -18,7 +20,7 @@ use crate::node::event_loop::{Control, Node};
 use crate::shard::{Input, Shard};
 use crate::trace::TraceEventKind;
 use crate::transport::admin::activity::{Activity, LISTED_IN_DOUBT};
-use crate::transport::admin::backup::{BackupAnswer, BackupRequest};
+use crate::transport::admin::backup::{BackupAnswer, BackupRequest, JournalHead};
 use crate::transport::admin::command::{AdminCommand, AdminReport, refusal_if_disputed};
 use crate::transport::admin::growth::SplitReport;
 use crate::transport::connections::login::Login;
@@ -269,6 +271,18 @@ impl<D: SharedDisk> Node<D> {
                     );
                 }
             },
+            AdminCommand::Backup(BackupRequest::Head { followed }) => {
+                let seconds = Duration::from_nanos(followed).as_secs();
+                self.publisher.publish_followed_backup(seconds);
+                self.operator.audits.store_followed(seconds, state.wal.disk());
+                refusal_if_disputed(&state.shard).unwrap_or_else(|| {
+                    AdminReport::Backup(BackupAnswer::Head(JournalHead::of(&state.shard, now)))
+                })
+            }
+            AdminCommand::Backup(BackupRequest::Events { position, length }) => {
+                let range = JournalRange::of(&state.shard, position, length);
+                return self.operator.audits.submit_events(reply, range, state.wal.disk());
+            }
             AdminCommand::Backup(question) => {
                 return self.operator.audits.submit_backup(reply, question, state.wal.disk());
             }

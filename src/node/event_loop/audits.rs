@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crossbeam::channel::Receiver;
+use crossbeam::channel::{Receiver, bounded};
 use mio::Waker;
 
 use super::admin::ReportDestination;
@@ -13,22 +13,27 @@ use super::backups;
 use super::listing::Listed;
 use crate::base::types::{NodeId, Value};
 use crate::base::vec_map::VecMap;
-use crate::journal::{AuditAnswer, AuditPages, AuditRequest, AuditedState};
+use crate::journal::{AuditAnswer, AuditPages, AuditRequest, AuditedState, JournalRange};
 use crate::net::security::users;
 use crate::shard::Shard;
 use crate::support::worker::{ResultSender, Worker};
-use crate::transport::admin::backup::BackupRequest;
+use crate::transport::admin::backup::{BackupAnswer, BackupRequest};
 use crate::transport::admin::command::{AdminReport, wal_report};
 use crate::transport::connections::Context;
 use crate::wal::{Disk, SharedDisk};
 
 /// The maximum number of queued requests. An audit or a backup has a few under way.
 const MAX_QUEUED_REQUESTS: usize = 64;
+/// The seconds by which a followed backup advances before its time is stored again.
+const FOLLOWED_STEP: u64 = 10;
 
 enum AuditThreadRequest {
     /// A request of an audit, with a copy of the shard's state if the request begins an audit.
     Audit(AuditRequest, Option<Box<AuditedState>>),
     Backup(BackupRequest),
+    Events(JournalRange),
+    /// Store the time up to which a followed backup is complete, in seconds since 1970.
+    Followed(u64),
     Listing(Box<Listed>),
     WalReport,
 }
@@ -45,12 +50,14 @@ pub(super) struct Audits {
     /// The path of `users.toml`, in a secured bank.
     users: Option<PathBuf>,
     worker: Worker<AuditJob, (ReportDestination, AdminReport)>,
+    /// The time of a followed backup that was last passed to the thread.
+    stored_followed: u64,
 }
 
 impl Audits {
     pub(super) fn new(me: NodeId, waker: Arc<Waker>, context: &Context) -> Audits {
         let users = context.security().map(|security| security.dir().join(users::FILE));
-        Audits { me, users, worker: Worker::new(Some(me), "audits", waker) }
+        Audits { me, users, worker: Worker::new(Some(me), "audits", waker), stored_followed: 0 }
     }
 
     /// Passes a request of an audit to the thread. [`Audits::next_report`] later returns its
@@ -83,6 +90,24 @@ impl Audits {
         disk: &impl SharedDisk,
     ) {
         self.enqueue(reply, AuditThreadRequest::Backup(request), disk);
+    }
+
+    pub(super) fn submit_events(
+        &mut self,
+        reply: ReportDestination,
+        range: JournalRange,
+        disk: &impl SharedDisk,
+    ) {
+        self.enqueue(reply, AuditThreadRequest::Events(range), disk);
+    }
+
+    /// Stores the time up to which a followed backup is complete, if it has advanced enough.
+    pub(super) fn store_followed(&mut self, seconds: u64, disk: &impl SharedDisk) {
+        if seconds >= self.stored_followed + FOLLOWED_STEP {
+            self.stored_followed = seconds;
+            let (nobody, _) = bounded(1);
+            self.enqueue(ReportDestination::Channel(nobody), AuditThreadRequest::Followed(seconds), disk);
+        }
     }
 
     pub(super) fn submit_listing(
@@ -146,6 +171,13 @@ fn run(
                     }
                     AuditThreadRequest::Backup(request) => {
                         backups::answer(disk, users, request, log).map(AdminReport::Backup)
+                    }
+                    AuditThreadRequest::Events(range) => range
+                        .read(disk)
+                        .map(|bytes| AdminReport::Backup(BackupAnswer::Bytes(Value(bytes.into())))),
+                    AuditThreadRequest::Followed(seconds) => {
+                        backups::record_followed_backup(disk, seconds);
+                        Ok(AdminReport::Done)
                     }
                     AuditThreadRequest::Listing(listed) => Ok(listed.finish(disk)),
                     AuditThreadRequest::WalReport => Ok(wal_report(me, disk)),

@@ -1,7 +1,7 @@
 //! Answers the requests of `bank backup`, on the thread for audits.
 //!
-//! The time of the last backup is stored in the name of an empty file, so that its metric survives
-//! a restart.
+//! The times of the last backup and of a followed backup are stored in the names of empty files, so
+//! that their metrics survive a restart.
 
 use std::io;
 use std::path::Path;
@@ -16,6 +16,8 @@ use crate::wal::{Disk, FrozenDisk, FrozenFile, Overlay, SharedDisk, freeze, read
 
 /// The prefix of the name of the file that records the time of the last backup.
 const LAST_BACKUP_PREFIX: &str = "backup-";
+/// The same for the time up to which a followed backup is complete.
+const FOLLOWED_PREFIX: &str = "followed-";
 /// The maximum number of journal files that one answer lists.
 const PAGE_FILES: usize = 8192;
 
@@ -74,30 +76,51 @@ pub(super) fn answer(
             })
         }
         BackupRequest::Done { age } => BackupAnswer::Noted(record_backup(disk, age)),
+        BackupRequest::Head { .. } | BackupRequest::Events { .. } => {
+            unreachable!("the event loop takes these answers from its state")
+        }
     })
 }
 
 /// Returns the start time of the last backup in seconds since 1970, or 0 if the server has no
 /// record of one.
 pub(crate) fn last_backup(disk: &impl Disk) -> u64 {
-    disk.list().unwrap_or_default().iter().filter_map(|name| time_in(name)).max().unwrap_or(0)
+    stored_time(disk, LAST_BACKUP_PREFIX)
 }
 
-fn time_in(name: &str) -> Option<u64> {
-    name.strip_prefix(LAST_BACKUP_PREFIX)?.parse().ok()
+/// Like [`last_backup`], for the time up to which a followed backup is complete.
+pub(super) fn followed_backup(disk: &impl Disk) -> u64 {
+    stored_time(disk, FOLLOWED_PREFIX)
+}
+
+pub(super) fn record_followed_backup(disk: &impl Disk, seconds: u64) {
+    store_time(disk, FOLLOWED_PREFIX, seconds);
 }
 
 /// Records a complete backup that began `age` ago. Returns its start time in seconds since 1970.
 fn record_backup(disk: &impl Disk, age: Duration) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let seconds = now.saturating_sub(age).as_secs();
-    let name = format!("{LAST_BACKUP_PREFIX}{seconds}");
-    let stored = disk.list().and_then(|names| match names.iter().find(|name| time_in(name).is_some()) {
-        Some(earlier) => disk.rename(earlier, &name),
-        None => disk.create(&name).map(drop),
-    });
+    store_time(disk, LAST_BACKUP_PREFIX, seconds);
+    seconds
+}
+
+fn time_in(name: &str, prefix: &str) -> Option<u64> {
+    name.strip_prefix(prefix)?.parse().ok()
+}
+
+fn stored_time(disk: &impl Disk, prefix: &str) -> u64 {
+    disk.list().unwrap_or_default().iter().filter_map(|name| time_in(name, prefix)).max().unwrap_or(0)
+}
+
+fn store_time(disk: &impl Disk, prefix: &str, seconds: u64) {
+    let name = format!("{prefix}{seconds}");
+    let stored =
+        disk.list().and_then(|names| match names.iter().find(|name| time_in(name, prefix).is_some()) {
+            Some(earlier) => disk.rename(earlier, &name),
+            None => disk.create(&name).map(drop),
+        });
     if let Err(e) = stored {
         log::warn!("the time of the last backup is lost at the next restart: {e}");
     }
-    seconds
 }

@@ -350,6 +350,7 @@ impl<D: SharedDisk> Node<D> {
         let gateway_waker = waker.clone();
         let audits = Audits::new(me, waker.clone(), &context);
         status.lock().last_backup = last_backup(wal.disk());
+        status.lock().followed_backup = backups::followed_backup(wal.disk());
         let data = directories.data.clone().unwrap_or_default();
         let cold =
             Volume::of(wal.disk(), data, wal.identity(), directories.cold, context.security().is_some())

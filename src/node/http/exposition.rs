@@ -254,6 +254,11 @@ impl ServerCollector {
             "When the last complete backup over the network began, in seconds since 1970; 0 if none is known",
             self.status.last_backup,
         )?;
+        page.gauge(
+            "followed_backup_timestamp_seconds",
+            "Up to when a followed backup is complete, in seconds since 1970; 0 if none is known",
+            self.status.followed_backup,
+        )?;
         page.counter("damage_found", "Faults found on the disk", metrics.damage_found)?;
         page.counter(
             "values_rewritten",

@@ -258,6 +258,7 @@ pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value 
         "journal": status.ledger.as_ref().map(describe_journal),
         "clock_difference_s": status.ledger.as_ref().map(describe_clocks),
         "pace": status.pace.as_ref().map(describe_pace),
+        "followed_backup_age_s": status.followed_backup_age().map(|age| age.as_secs()),
         "disputed": status.disputed,
         "in_doubt": status.in_doubt,
         "queued": status.queued,

@@ -16,7 +16,6 @@ use std::{fs, io};
 use indicatif::ProgressBar;
 
 use super::logged_events::LoggedEvents;
-use super::manifest::BackupHistory;
 use super::place::LayeredDir;
 use crate::bank::named::{Anchor, JournalEvent};
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
@@ -153,6 +152,19 @@ impl VerifiedJournal {
         }
     }
 
+    pub(super) fn head(&self) -> Anchor {
+        self.head
+    }
+
+    /// Drops the events after `anchor`, which must be one of this journal.
+    pub(super) fn truncate(&mut self, anchor: Anchor) {
+        self.parts.retain(|part| part.start.position < anchor.position);
+        if let Some(last) = self.parts.last_mut() {
+            last.end = anchor;
+        }
+        self.head = anchor;
+    }
+
     /// Returns the name of a server whose files have an intact event that differs from this
     /// journal's event at the same position.
     pub(super) fn differing_server(&mut self) -> Result<Option<String>, CommandError> {
@@ -199,14 +211,28 @@ impl VerifiedJournal {
         Ok(())
     }
 
-    /// Passes each part with its events to `take`, in order. `what` labels the progress bar.
-    pub(crate) fn read(
+    /// Passes the events from the position `from` on to `take`, one part at a time. `what` labels
+    /// the progress bar.
+    pub(crate) fn read_after(
         &mut self,
+        from: u64,
+        what: &'static str,
+        mut take: impl FnMut(&[u8]) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        self.read_parts(from, what, |part, events| {
+            take(&events[from.saturating_sub(part.start.position) as usize..])
+        })
+    }
+
+    /// Passes each part that ends after the position `from` to `take`, with its events.
+    fn read_parts(
+        &mut self,
+        from: u64,
         what: &'static str,
         mut take: impl FnMut(JournalPart, &[u8]) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        let bar = bar(self.head.position, what);
-        for part in self.parts.clone() {
+        let bar = bar(self.head.position.saturating_sub(from), what);
+        for part in self.parts.clone().into_iter().filter(|part| part.end.position > from) {
             take(part, &self.events(part)?)?;
             bar.inc(part.bytes());
         }
@@ -233,7 +259,7 @@ impl VerifiedJournal {
             let piece = EventChunk { start, end, bytes: Value::from_slice(bytes) };
             targets.iter_mut().try_for_each(|files| files.write(&piece)).or_failure(FAILED)
         };
-        self.read("copying a journal", |part, events| write(part.start, part.end, events))?;
+        self.read_parts(0, "copying a journal", |part, events| write(part.start, part.end, events))?;
         write(self.head, self.head.follow(following, u64::MAX), following)?;
         targets.iter_mut().try_for_each(Files::seal).or_failure(FAILED)
     }
@@ -262,16 +288,20 @@ pub(super) enum FetchError {
 }
 
 /// Verifies a journal, and passes each of its backup files to `store`, the last one first. Unlike
-/// [`VerifiedJournal`], this reads each event only once, from the first copy that has it. `earlier`
-/// describes the previous backup, which the journal must continue.
+/// [`VerifiedJournal`], this reads each event only once, from the first copy that has it. The
+/// journal must pass the anchors `earlier`, which the backup has had before.
+///
+/// It stops at the first file that begins at or before the position `trusted`, which must precede
+/// those anchors, and returns the start of that file.
 pub(super) fn fetch(
     copies: &mut [JournalCopy],
     head: Anchor,
-    earlier: Option<&BackupHistory>,
+    earlier: &[Anchor],
+    trusted: u64,
     file_bytes: u64,
     mut store: impl FnMut(FileSpan, &[u8]) -> io::Result<()>,
-) -> Result<(), FetchError> {
-    if earlier.is_some_and(|earlier| earlier.journal_bytes > head.position) {
+) -> Result<u64, FetchError> {
+    if earlier.iter().any(|earlier| earlier.position > head.position) {
         return Err(FetchError::OtherHistory);
     }
     // The journal is read backwards. `end` is the end of the next file to store, and `later` holds
@@ -286,9 +316,10 @@ pub(super) fn fetch(
             break;
         };
         let within = part.start.position + 1..=part.end.position;
-        if let Some(earlier) = earlier.filter(|earlier| within.contains(&earlier.journal_bytes))
-            && !earlier.journal_ends_at(part.start.follow(&events, earlier.journal_bytes))
-        {
+        let is_missed = |earlier: &Anchor| {
+            within.contains(&earlier.position) && *earlier != part.start.follow(&events, earlier.position)
+        };
+        if earlier.iter().any(is_missed) {
             return Err(FetchError::OtherHistory);
         }
         for start in file_starts(part, &events, file_bytes) {
@@ -302,11 +333,14 @@ pub(super) fn fetch(
         events.append(&mut later);
         later = events;
         bar.inc(part.bytes());
+        if end.position <= trusted {
+            break;
+        }
     }
     bar.finish_and_clear();
     match lost {
         Some(part) => Err(FetchError::Lost(Lost::new(part, copies).into())),
-        None => Ok(()),
+        None => Ok(end.position),
     }
 }
 
@@ -412,10 +446,7 @@ mod tests {
         let mut copies: Vec<_> = disks.iter().map(copy).collect();
         let target = MemDisk::new();
         let mut files = Files::open(target.clone(), FILE_BYTES).expect("a disk");
-        let journal_bytes = earlier.position;
-        let journal_hash = crate::base::types::text::hex(&earlier.hash);
-        let earlier = BackupHistory { restoration: 0, decided_slot: 0, journal_bytes, journal_hash };
-        fetch(&mut copies, piece(0..12).end, Some(&earlier), FILE_BYTES, |span, bytes| {
+        fetch(&mut copies, piece(0..12).end, &[earlier], 0, FILE_BYTES, |span, bytes| {
             files.store(span, bytes)
         })?;
         Ok(target)
@@ -444,6 +475,21 @@ mod tests {
             assert!(matches!(fetched(&[&overruled, &server], other), Err(FetchError::OtherHistory)));
         }
         assert!(matches!(fetched(&[&disk(&[0, 7])], earlier), Err(FetchError::Lost(_))));
+    }
+
+    #[test]
+    fn a_renewal_reads_nothing_before_the_files_that_it_trusts() {
+        let server = disk(&[0, 20]);
+        server.remove(&name(0)).expect("a file");
+        let mut stored = Vec::new();
+        let store = |span: FileSpan, _: &[u8]| {
+            stored.push(span.file_name());
+            Ok(())
+        };
+
+        let mut copies = [JournalCopy::on_disk("S".into(), server)];
+        let kept = fetch(&mut copies, piece(0..20).end, &[piece(0..16).end], 1400, FILE_BYTES, store);
+        assert_eq!((kept.ok(), stored), (Some(1400), vec![name(18), name(14)]));
     }
 
     #[test]

@@ -17,6 +17,7 @@ use crate::base::hash::crc32c;
 use crate::base::os::whole;
 use crate::base::types::text::hex;
 use crate::base::types::{ShardId, Slot};
+use crate::ledger::Stamp;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::transport::admin::backup_log::LogHash;
 use crate::wal::Disk;
@@ -104,14 +105,9 @@ pub(super) struct BackupHistory {
 
 impl BackupHistory {
     /// The last decided slot, and the end of the journal at that slot.
-    fn decided(&self) -> Option<(Slot, Anchor)> {
+    pub(super) fn decided(&self) -> Option<(Slot, Anchor)> {
         let hash = parse_hash(&self.journal_hash)?;
         Some((Slot(self.decided_slot), Anchor { position: self.journal_bytes, hash }))
-    }
-
-    /// Whether `place` is exactly the end of the journal at `decided_slot`, in position and hash.
-    pub(super) fn journal_ends_at(&self, place: Anchor) -> bool {
-        (self.journal_bytes, &self.journal_hash) == (place.position, &hex(&place.hash))
     }
 }
 
@@ -134,7 +130,7 @@ fn parse_hash(hex: &str) -> Option<[u8; 32]> {
     Some(hash)
 }
 
-fn crc(part: &impl Serialize) -> u32 {
+pub(super) fn crc(part: &impl Serialize) -> u32 {
     crc32c::crc32c(&serde_json::to_vec(part).expect("a manifest has only numbers, texts and lists"))
 }
 
@@ -205,7 +201,7 @@ impl Manifest {
     /// The last slot of `shard` that was known to be decided, and the end of the journal at that
     /// slot, if the release that wrote the backup recorded them.
     pub(super) fn decided(&self, shard: ShardId) -> Option<(Slot, Anchor)> {
-        self.details.as_ref()?.histories[shard.index()].decided()
+        self.details.as_ref()?.histories.get(shard.index())?.decided()
     }
 
     /// The snapshot and log from which the state of `shard` was built, if the release that wrote
@@ -219,10 +215,14 @@ impl Manifest {
     }
 
     /// Returns a line that says how recent the backup is, or an empty string if the release that
-    /// wrote it did not record that.
-    pub(super) fn describe(&self) -> String {
+    /// wrote it did not record that. `followed` is the stamp up to which it has been followed.
+    pub(super) fn describe(&self, followed: Option<Stamp>) -> String {
         let Some(ManifestDetails { made_at, up_to, .. }) = &self.details else { return String::new() };
-        let up_to = up_to.as_ref().map(|stamp| format!(", with every transaction up to the stamp {stamp}"));
-        crate::terminal::print::escape_hidden(&format!("made at {made_at}{}\n", up_to.unwrap_or_default()))
+        let until = followed.map(|stamp| format!(" and followed until {}", stamp.to_rfc3339()));
+        let up_to = followed.map(|stamp| stamp.to_string()).or_else(|| up_to.clone());
+        let up_to = up_to.map(|stamp| format!(", with every transaction up to the stamp {stamp}"));
+
+        let line = format!("made at {made_at}{}{}\n", until.unwrap_or_default(), up_to.unwrap_or_default());
+        crate::terminal::print::escape_hidden(&line)
     }
 }

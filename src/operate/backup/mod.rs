@@ -10,14 +10,17 @@
 //! ```
 //!
 //! A backup that is updated in place also has a `lock` file, and may have the directories that
-//! `place` describes.
+//! `place` describes. One that follows the bank has the directory that `followed` describes.
 
 mod config_tables;
 pub mod copy;
 pub(crate) mod currencies;
+mod follow;
+pub(crate) mod followed;
 pub(crate) mod journal;
 mod logged_events;
 mod manifest;
+mod moment;
 mod network;
 mod place;
 mod remote;
@@ -37,6 +40,8 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use self::copy::{BackupStates, DiskSource, ReadOptions};
+pub use self::follow::{FollowArgs, follow};
+use self::followed::Followed;
 use self::journal::{Lost, VerifiedJournal};
 pub(crate) use self::journal::{journal_dir, journal_disk};
 use self::logged_events::LoggedEvents;
@@ -58,6 +63,7 @@ use crate::base::os::durable;
 use crate::base::os::whole::{self, SizeLimit};
 use crate::base::types::text::hex;
 use crate::client::cluster_config;
+use crate::journal::JournalCopy;
 use crate::ledger::Stamp;
 use crate::net::security::users::{self, Users};
 use crate::operate::configuration;
@@ -230,7 +236,7 @@ fn write_files(
     let content = ManifestContent { format, cluster_id, topology, shards, left_out };
     let manifest = Manifest::new(content, ManifestDetails { made_at, up_to, files, histories }, lineages);
     create(&to.join(MANIFEST), |mut file| writeln!(file, "{}", serde_json::to_string_pretty(&manifest)?))?;
-    Ok(describe(&manifest, banks))
+    Ok(describe_shards(&manifest, banks) + &currencies::describe(banks) + &manifest.describe(None))
 }
 
 /// Returns the text of `users.toml` from the users in the states, if the bank stores its users. Any
@@ -244,8 +250,8 @@ fn users_in(banks: &[Bank]) -> Option<String> {
     users.are_stored_in_bank().then(|| users.to_text())
 }
 
-/// Returns the description of a backup for the user.
-fn describe(manifest: &Manifest, banks: &[Bank]) -> String {
+/// Returns a line about the image of each shard.
+fn describe_shards(manifest: &Manifest, banks: &[Bank]) -> String {
     let mut text = String::new();
     for (ShardFile { shard, slot, digest, bytes, .. }, bank) in manifest.content.shards.iter().zip(banks) {
         text += &format!(
@@ -258,7 +264,7 @@ fn describe(manifest: &Manifest, banks: &[Bank]) -> String {
             journal => format!(", a journal of {journal} bytes\n"),
         };
     }
-    text + &currencies::describe(banks) + &manifest.describe()
+    text
 }
 
 /// Assembles and verifies the journal of `shard` up to `head`, from the servers' directories and
@@ -275,7 +281,7 @@ pub(crate) fn assemble_journal(
             .is_ok_and(|(identity, _)| identity.topology.roster().shard_of(identity.server) == shard)
     };
     let shard_dirs: Vec<&Path> = dirs.iter().map(PathBuf::as_path).filter(is_of_shard).collect();
-    let in_backups = || backups.iter().map(|backup| journal::in_backup(&backup.dir, shard)).collect();
+    let in_backups = || backups.iter().flat_map(|backup| backup.copies(shard)).collect();
     VerifiedJournal::of_servers(&shard_dirs, in_backups, &events.into(), head)
 }
 
@@ -289,12 +295,14 @@ pub(crate) struct GivenBackup {
     /// For each shard: the last slot that was known to be decided, and the end of the journal at
     /// that slot.
     pub decided: Vec<(Slot, Anchor)>,
+    pub followed: Option<Followed>,
 }
 
 impl GivenBackup {
     pub(crate) fn read(dir: &Path) -> Result<GivenBackup, CommandError> {
-        let StoredBackup { manifest, banks, .. } = read_backup(dir)?;
+        let (StoredBackup { manifest, banks, .. }, followed) = read_followed_backup(dir)?;
         Ok(GivenBackup {
+            followed,
             dir: dir.into(),
             made_at: manifest.made_at(),
             decided: with_shards(&banks)
@@ -303,6 +311,11 @@ impl GivenBackup {
             cluster_id: manifest.content.cluster_id,
             banks,
         })
+    }
+
+    fn copies(&self, shard: ShardId) -> impl Iterator<Item = JournalCopy> {
+        let followed = self.followed.iter().flat_map(move |followed| followed.copies(shard));
+        [journal::in_backup(&self.dir, shard)].into_iter().chain(followed)
     }
 }
 
@@ -328,6 +341,19 @@ pub(crate) fn read_backup(from: &Path) -> Result<StoredBackup, CommandError> {
             Err(e) => return Err(e),
         }
     }
+}
+
+/// Like [`read_backup`], and also opens the followed part, if the backup has one.
+fn read_followed_backup(from: &Path) -> Result<(StoredBackup, Option<Followed>), CommandError> {
+    let followed = Followed::open(from)?;
+    let mut backup = read_backup(from)?;
+    if let Some(followed) = &followed {
+        followed.progress.check_origin(from, &backup.manifest)?;
+        if let Some(newer) = followed.configuration_since(backup.manifest.made_at()) {
+            backup.settings.configuration = Some(newer.clone());
+        }
+    }
+    Ok((backup, followed))
 }
 
 fn read_file(backup: &Path, name: &str, limit: SizeLimit) -> Result<Vec<u8>, CommandError> {

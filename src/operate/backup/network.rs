@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::copy::{self, BackupStates, Base, DiskSource, ReadOptions};
+use super::followed::Followed;
 use super::journal::{self, FetchError, files_in, journal_dir};
 use super::logged_events::LoggedEvents;
 use super::manifest::{BackupHistory, Manifest, find_manifest};
@@ -49,6 +50,26 @@ const UNREPORTED: &str = "no server could be notified of this backup, so their m
 /// previous backup. A backup that lacks decided slots is written only with `salvage`, and the
 /// command fails even then. With `reports`, the servers are told of a complete backup.
 pub fn backup_servers(path: &Path, to: &Path, salvage: bool, reports: bool) -> Result<Exit, CommandError> {
+    let (text, left_out) = update(path, to, UpdateOptions { salvage, reports, verifies_all: true })?;
+    Ok(finish(&text, &left_out))
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct UpdateOptions {
+    pub salvage: bool,
+    pub reports: bool,
+    /// Whether the journal files of the previous backup are read, and fetched again if they are
+    /// damaged. Otherwise the backup costs only what is new.
+    pub verifies_all: bool,
+}
+
+/// Does the work of [`backup_servers`]. Returns the description of the backup, and of its gaps.
+pub(super) fn update(
+    path: &Path,
+    to: &Path,
+    options: UpdateOptions,
+) -> Result<(String, Vec<String>), CommandError> {
+    let UpdateOptions { salvage, reports, verifies_all } = options;
     let made_at = SystemTime::now();
     let begun = Instant::now();
     let config = configuration::load(path)?;
@@ -63,6 +84,12 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool, reports: bool) -> R
         servers,
         backup_dir: BackupDir::open(to)?,
         histories: previous_histories(&config, to)?,
+        // A damaged followed part must not keep the rest of the backup from being updated.
+        followed: Followed::open(to)
+            .ok()
+            .flatten()
+            .filter(|followed| followed.progress.cluster_id == id_of(&config)),
+        verifies_all,
     };
     if statuses.iter().any(|status| status.ledger.is_some_and(|ledger| ledger.journal.length > 0)) {
         settle(&config);
@@ -89,7 +116,7 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool, reports: bool) -> R
     if reports && backup.left_out.is_empty() && !announce(&network_backup.servers, begun.elapsed()) {
         print::note(format_args!("warning: {UNREPORTED}"));
     }
-    Ok(finish(&(text + &network_backup.describe()), &backup.left_out))
+    Ok((text + &network_backup.describe(), backup.left_out))
 }
 
 /// Tells the servers of the configuration at `path` that `dir` has a complete backup of their bank.
@@ -214,14 +241,18 @@ fn settle(config: &ClusterConfig) {
 }
 
 /// Returns the error for a backup in `dir` that must not be replaced.
-fn refuse_to_replace(dir: &Path, why: impl std::fmt::Display) -> CommandError {
+pub(super) fn refuse_to_replace(dir: &Path, why: impl std::fmt::Display) -> CommandError {
     CommandError::usage(format!("{why}; that backup is left unchanged, so name another directory"))
         .about(dir.display())
 }
 
+fn id_of(config: &ClusterConfig) -> String {
+    format!("{:032x}", config.context.cluster_id)
+}
+
 /// Returns the shard histories of the backup in `dir`, or `None` if there is no backup. Fails if
 /// the backup is of another bank or of an earlier release.
-fn previous_histories(
+pub(super) fn previous_histories(
     config: &ClusterConfig,
     dir: &Path,
 ) -> Result<Option<Vec<BackupHistory>>, CommandError> {
@@ -229,8 +260,7 @@ fn previous_histories(
         return Ok(None);
     }
     let Manifest { content, details, .. } = Manifest::read(dir)?;
-    let cluster_id = format!("{:032x}", config.context.cluster_id);
-    if (&content.cluster_id, content.topology) != (&cluster_id, config.context.topology) {
+    if (&content.cluster_id, content.topology) != (&id_of(config), config.context.topology) {
         let other = print::escape_hidden(&content.cluster_id);
         return Err(refuse_to_replace(
             dir,
@@ -247,6 +277,9 @@ struct NetworkBackup {
     backup_dir: BackupDir,
     /// The shard histories of the previous backup, if there is one.
     histories: Option<Vec<BackupHistory>>,
+    /// The followed events, as they were before any log was read.
+    followed: Option<Followed>,
+    verifies_all: bool,
 }
 
 impl NetworkBackup {
@@ -342,21 +375,24 @@ impl NetworkBackup {
     /// last events.
     fn fetch_journal(&self, shard: ShardId, head: Anchor, events: &LoggedEvents) -> Result<(), CommandError> {
         let [old, new] = [&self.backup_dir.dir, &self.backup_dir.partial].map(|dir| journal_dir(dir, shard));
-        let earlier = self.histories.as_ref().and_then(|histories| histories.get(shard.index()));
+        let earlier = self.earlier_ends(shard);
+        let first_end = earlier.iter().map(|end| end.position).min().filter(|_| !self.verifies_all);
         let mut attempts = 1..JOURNAL_ATTEMPTS;
         // The journal files of an idle shard lack its newest events. The previous backup has them,
         // unless it is damaged, in which case a second attempt takes them from the servers' memory.
         let mut needs_tails = false;
         loop {
             let mut copies = vec![events.to_copy(), files_in(&old), files_in(&new)];
+            copies.extend(self.followed.iter().flat_map(|followed| followed.copies(shard)));
             for server in self.servers.iter().filter(|server| server.shard == shard) {
                 copies.push(if needs_tails { server.journal_with_tail() } else { server.journal() });
             }
             let mut update = JournalFileUpdate::begin(&old, &new).or_failure(cannot_be("written", &new))?;
+            let trusted = first_end.map_or(0, |end| update.whole_before(end));
             let store = |span, bytes: &[u8]| update.store(span, bytes);
             let has_failed = |copy: &JournalCopy| copy.failure.is_some();
-            return match journal::fetch(&mut copies, head, earlier, JOURNAL_FILE_BYTES, store) {
-                Ok(()) => update.finish().or_failure(cannot_be("written", &new)),
+            return match journal::fetch(&mut copies, head, &earlier, trusted, JOURNAL_FILE_BYTES, store) {
+                Ok(kept_before) => update.finish(kept_before).or_failure(cannot_be("written", &new)),
                 Err(FetchError::Lost(_)) if !needs_tails => {
                     needs_tails = true;
                     continue;
@@ -374,6 +410,15 @@ impl NetworkBackup {
                 Err(FetchError::Unwritable(e)) => Err(e).or_failure(cannot_be("written", &new)),
             };
         }
+    }
+
+    /// Returns the ends of the decided events that the backup has of `shard` so far (J6).
+    fn earlier_ends(&self, shard: ShardId) -> Vec<Anchor> {
+        let history = self.histories.as_ref().and_then(|histories| histories.get(shard.index()));
+        let followed = self.followed.as_ref().and_then(|followed| followed.progress.shard(shard));
+
+        let decided = history.and_then(BackupHistory::decided).map(|(_, end)| end);
+        decided.into_iter().chain(followed.map(|followed| followed.end)).collect()
     }
 
     fn describe(&self) -> String {

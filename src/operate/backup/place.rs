@@ -10,10 +10,11 @@
 //! are then moved to their final paths; if that is interrupted, the following backup finishes it.
 //! An empty file in `next` marks a file that is to be removed.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::followed;
 use super::manifest::MANIFEST;
 use super::target::{LOST_AND_FOUND, PARTIAL, seal};
 use crate::base::os::{dirs, durable, flush};
@@ -58,7 +59,7 @@ impl BackupDir {
             return Err(CommandError::usage(what).about(dir.display()));
         }
         durable::create_private_dirs(dir).or_usage(cannot_be("made", dir))?;
-        let lock = FileDisk::open_backup(dir).map_err(|e| match e.kind() {
+        let lock = lock(dir).map_err(|e| match e.kind() {
             io::ErrorKind::ResourceBusy => {
                 CommandError::usage("another backup is being written there; wait until it has finished")
                     .about(dir.display())
@@ -98,6 +99,19 @@ impl BackupDir {
     fn move_next(&self) -> io::Result<()> {
         let next = self.dir.join(NEXT);
         if next.exists() { merge(&next, &self.dir) } else { Ok(()) }
+    }
+}
+
+/// Locks the directory of a backup. If the backup is followed, this waits for the lock, because its
+/// renewals and a scheduled job must take turns.
+fn lock(dir: &Path) -> io::Result<FileDisk> {
+    loop {
+        match FileDisk::open_backup(dir) {
+            Err(e) if e.kind() == io::ErrorKind::ResourceBusy && followed::directory(dir).is_dir() => {
+                File::options().write(true).open(dir.join(FileDisk::LOCK))?.lock()?;
+            }
+            locked => return locked,
+        }
     }
 }
 

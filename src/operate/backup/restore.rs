@@ -6,22 +6,29 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::journal::{VerifiedJournal, journal_dir};
+use super::journal::VerifiedJournal;
+use super::manifest::Manifest;
+use super::moment::{Moment, Source};
 use super::settings::OldSettings;
 use super::target::fill;
-use super::{StoredBackup, currencies, describe, find_manifest, finish, read_backup, unusable, with_shards};
+use super::{
+    StoredBackup, currencies, describe_shards, find_manifest, finish, read_followed_backup, unusable,
+    with_shards,
+};
 use crate::bank::{self, Bank, NewBankError, Prolonging, StateImage};
 use crate::base::config::{Move, MovedAccounts, Topology, limits};
-use crate::base::types::{Origin, ShardId, Slot, Time};
+use crate::base::types::{Origin, Slot, Time};
 use crate::ledger::Stamp;
 use crate::operate::init::format_founders;
+use crate::operate::reconcile::RecoveryItem;
 use crate::runner::cluster::server_dir;
 use crate::runner::reshard::file::MovesFile;
 use crate::shard::drive::{self, ServerConfig, VerifiedImage};
 use crate::shard::numbered::key_limit::keys_in_use;
 use crate::shard::witness::Memory;
 use crate::terminal::exit::{CommandError, Exit, ResultExt};
-use crate::terminal::print::layout::{count, joined};
+use crate::terminal::print;
+use crate::terminal::print::layout::{count, joined, whole_seconds};
 use crate::wal::{DirectoryIdentity, Disk, ExpectedIdentity, FileDisk, Wal};
 
 /// Arguments of `bank restore`.
@@ -37,6 +44,8 @@ pub struct RestoreArgs {
     pub servers: Option<u16>,
     /// A file of numbered accounts to move to other shards.
     pub moves: Option<PathBuf>,
+    /// The last stamp that the named accounts keep, or `None` for everything.
+    pub until: Option<Stamp>,
 }
 
 /// `bank restore`: creates the data directories of all servers, and their configuration, from a
@@ -54,28 +63,28 @@ pub fn restore(args: &RestoreArgs) -> Result<Exit, CommandError> {
 /// restore would, and writes nothing.
 pub fn verify(from: &Path) -> Result<Exit, CommandError> {
     find_manifest(from)?;
-    let checked = read_backup(from).and_then(|StoredBackup { manifest, topology, mut banks, .. }| {
-        let text = describe(&manifest, &banks);
-        begin_anew(from, &topology, &mut banks, None)?;
-        Ok(finish(&format!("{text}all files are intact"), &manifest.content.left_out))
-    });
+    let checked =
+        read_followed_backup(from).and_then(|(StoredBackup { manifest, topology, banks, .. }, followed)| {
+            let source = Source { dir: from, manifest: &manifest, followed: followed.as_ref() };
+            let images = describe_shards(&manifest, &banks);
+            let made = manifest.describe(source.followed.and(source.complete_stamp(&banks)));
+
+            let mut moment = source.end(banks)?;
+            let named = currencies::describe(&moment.banks);
+            begin_anew(from, &topology, &mut moment, None)?;
+            Ok(finish(&format!("{images}{named}{made}all files are intact"), &manifest.content.left_out))
+        });
     Ok(checked.unwrap_or_else(|e| e.report_plain()))
 }
 
-/// Verifies the journals of a backup, and turns its states into those of a new bank. Returns each
-/// shard's journal, and the events that the restore appends to it.
+/// Turns the states of a backup into those of a new bank, and adds the events of the restore.
 fn begin_anew(
     from: &Path,
     topology: &Topology,
-    banks: &mut [Bank],
+    Moment { banks, events, .. }: &mut Moment,
     moves: Option<&MovesFile>,
-) -> Result<(Vec<VerifiedJournal>, Vec<Vec<u8>>), CommandError> {
-    let verify = |(shard, bank): (ShardId, &Bank)| {
-        let journal = VerifiedJournal::in_backup(from, shard, bank.ledger().head());
-        journal.map_err(|lost| unusable(&journal_dir(from, shard), lost))
-    };
-    let journals = with_shards(banks).map(verify).collect::<Result<_, _>>()?;
-    let events = match moves {
+) -> Result<(), CommandError> {
+    let added = match moves {
         None => bank::begin_restored(banks, seconds_now()).or_failure(from.display())?,
         Some(file) => {
             match bank::begin_resharded(banks, seconds_now(), &file.moves, Prolonging::IfEndingSoon) {
@@ -84,28 +93,41 @@ fn begin_anew(
             }
         }
     };
-    currencies::check(topology, banks).map_err(|e| unusable(from, e))?;
-    Ok((journals, events))
+    for (events, added) in events.iter_mut().zip(added) {
+        events.extend(added);
+    }
+    currencies::check(topology, banks).map_err(|e| unusable(from, e))
 }
 
 fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, CommandError> {
-    let RestoreArgs { from, to, cluster_id, certificates, servers, .. } = args;
+    let RestoreArgs { from, to, cluster_id, certificates, servers, until, .. } = args;
     let cluster_id = cluster_id.unwrap_or_else(rand::random);
-    let StoredBackup { manifest, mut topology, mut banks, settings } = read_backup(from)?;
+    let (StoredBackup { manifest, mut topology, banks, settings }, followed) = read_followed_backup(from)?;
     let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
+
+    let source = Source { dir: from, manifest: &manifest, followed: followed.as_ref() };
+    let complete = source.complete_stamp(&banks);
+    let mut moment = match *until {
+        Some(until) => source.at(banks, until)?,
+        None => source.end(banks)?,
+    };
+
     if let Some(servers) = servers.filter(|servers| *servers != topology.servers_per_cluster) {
         topology.servers_per_cluster = servers;
         // W3: the server numbers change, so the records of replaced disks would refer to the wrong
         // servers.
-        for bank in &mut banks {
+        for bank in &mut moment.banks {
             bank.forget_replaced_disks();
         }
     }
-    let (journals, events) = begin_anew(from, &topology, &mut banks, moves)?;
+    begin_anew(from, &topology, &mut moment, moves)?;
+
+    let Moment { banks, journals, events, items } = moment;
     let settings = OldSettings { certificates: certificates.clone(), ..settings };
     let moved = moves.map_or(String::new(), |file| describe_moves(&file.moves, &banks, settings.key_limit()));
     let instructions =
         NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(to)?;
+
     let mut text = String::new();
     for ((shard, bank), (slot, before)) in with_shards(&banks).zip(copied) {
         let now = bank.digest();
@@ -113,9 +135,53 @@ fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, 
         let digests = format!("digest {before:016x}, with new session numbers {now:016x}");
         text += &format!("{shard}: slot {slot}, {digests}, equal at {servers}\n");
     }
-    let named = currencies::describe(&banks);
-    let made = manifest.describe();
-    Ok(finish(&format!("{text}{named}{moved}{made}{instructions}"), &manifest.content.left_out))
+    text += &currencies::describe(&banks);
+    text += &moved;
+    text += &manifest.describe(source.followed.and(complete));
+    if until.is_some() || followed.is_some() {
+        text += &describe_moment(&manifest, &banks, *until);
+        text += &describe_items(&items, complete);
+    }
+    Ok(finish(&(text + &instructions), &manifest.content.left_out))
+}
+
+/// Says from when the accounts are, if the named accounts are not those of the images.
+fn describe_moment(manifest: &Manifest, banks: &[Bank], until: Option<Stamp>) -> String {
+    let mut text = String::new();
+    if let Some(until) = until {
+        text += &format!("the named accounts are those of {}, without any later entry\n", until.to_rfc3339());
+    }
+    if let Some(made_at) = manifest.made_at() {
+        text += &format!(
+            "numbered accounts and users are those of the image of {}, which is {} old\n",
+            humantime::format_rfc3339_seconds(made_at),
+            whole_seconds(made_at.elapsed().unwrap_or_default())
+        );
+    }
+    for (shard, _) in with_shards(banks).filter(|(_, bank)| !bank.ledger().has_buckets()) {
+        text += &format!("{shard} begins without accounts, because it had none yet; repeat `bank split`\n");
+    }
+    text
+}
+
+/// Reports what the restore has done about the transactions after the stamp `complete`.
+fn describe_items(items: &[RecoveryItem], complete: Option<Stamp>) -> String {
+    let (completed, others): (Vec<_>, Vec<_>) =
+        items.iter().partition(|item| matches!(item, RecoveryItem::Completed(..)));
+    let mut text = String::new();
+    if !completed.is_empty() {
+        let sides = count(completed.len() as u64, "side");
+        text += &format!("completed: {sides} of the last transactions, from the journals of other shards\n");
+    }
+    for item in &others {
+        text += &print::escape_hidden(&format!("{item}\n"));
+    }
+    if let Some(complete) = complete.filter(|_| !others.is_empty()) {
+        text += &format!(
+            "the shards end at different times; for a bank without such lines, add --until {complete}\n"
+        );
+    }
+    text
 }
 
 fn describe_moves(moves: &[Move], banks: &[Bank], key_limit: usize) -> String {
@@ -291,7 +357,7 @@ fn restored_digest(dir: &Path, expected: ExpectedIdentity) -> Result<u64, Comman
 mod tests {
     use super::*;
     use crate::bank::SlotEffects;
-    use crate::base::types::Value;
+    use crate::base::types::{ShardId, Value};
 
     #[test]
     fn only_the_clusters_that_count_get_milestones() {

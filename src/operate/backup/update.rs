@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
 
+use crate::bank::named::Anchor;
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::journal::{FileSpan, Files, Inventory, StoredFile};
 use crate::wal::{Disk, FileDisk};
@@ -49,16 +50,37 @@ impl JournalFileUpdate {
         if self.new.has(span, bytes) { Ok(()) } else { self.new.store(span, bytes) }
     }
 
+    /// Returns the start of the last old file that begins before the position `limit`, as far as
+    /// the headers and sizes of the old files show no gap. Their contents are not read.
+    pub(super) fn whole_before(&self, limit: u64) -> u64 {
+        let mut end = Anchor::default();
+        let mut last = 0;
+        for file in Inventory::of(&self.old_disk).unwrap_or_default().files {
+            if file.position >= limit || file.start != Some(end) {
+                break;
+            }
+            last = file.position;
+            let Some(seal) = file.end.filter(|seal| seal.position == file.positions().end) else { break };
+            end = seal;
+        }
+        last
+    }
+
     /// Removes the leftovers of an earlier attempt, and creates an empty marker for each old file
-    /// that is to be removed.
-    pub(super) fn finish(self) -> io::Result<()> {
+    /// that is to be removed. The old files before the position `kept_before` stay.
+    pub(super) fn finish(self, kept_before: u64) -> io::Result<()> {
         let JournalFileUpdate { old_disk: old, new_disk: new, kept, written, .. } = self;
         for name in new.list()?.iter().filter(|name| !written.contains(*name)) {
             new.remove(name)?;
         }
         let is_obsolete = |name: &String| !kept.contains(name) && !written.contains(name);
         let present = Inventory::of(&old).unwrap_or_default().files;
-        for name in present.iter().map(StoredFile::name).filter(is_obsolete) {
+        for name in present
+            .iter()
+            .filter(|file| file.position >= kept_before)
+            .map(StoredFile::name)
+            .filter(is_obsolete)
+        {
             new.create(&name).map(drop)?;
         }
         // Remove the lock file, so that nobody copies it into the directory of a server.

@@ -136,14 +136,12 @@ impl Reconciliation {
             are_complete[shard.index()] = false;
         }
         let repair = |shards: &mut StoppedShards<'_>| -> Result<i128, Irreconcilable> {
-            let level = if shards.banks().iter().any(|bank| bank.ledger().open_reservations() > 0) {
+            let has_reservations = shards.banks().iter().any(|bank| bank.ledger().open_reservations() > 0);
+            shards.align(if has_reservations {
                 Feature::ProlongedReservations.level()
-            } else if repairs.adds_events() {
-                Feature::Recoveries.level()
             } else {
-                0
-            };
-            shards.align(level);
+                repairs.level()
+            });
             repairs.reopen_and_commit_locks(shards, &mut items);
             changes.end_locks(shards);
             items.extend(aborted_for_lost_votes(&are_complete, shards.banks()));
@@ -164,6 +162,27 @@ impl Reconciliation {
         let surplus = surplus?;
         check_currencies(&banks)?;
         Ok(Reconciled { banks, events, are_complete, items, surplus })
+    }
+
+    /// Adds the missing sides of named accounts, for a restore. The numbered accounts must be
+    /// consistent already. The shards are not a new bank yet, and count as settled as before.
+    pub(crate) fn add_missing_sides(self) -> Result<Reconciled, Irreconcilable> {
+        let Reconciliation { mut banks, are_complete, named, .. } = self;
+        let settled = Vec::from_iter(banks.iter().map(|bank| bank.ledger().all_settled()));
+        let mut items = Vec::new();
+        let repairs = named.plan_repairs(&banks, &mut items)?;
+
+        let mut events = vec![Vec::new(); banks.len()];
+        let mut shards = StoppedShards::new(&mut banks, &mut events);
+        shards.align(repairs.level());
+        repairs.reopen_and_commit_locks(&mut shards, &mut items);
+        shards.finish_in_doubt();
+        repairs.add_lost_sides(&mut shards, &mut items)?;
+
+        for (bank, settled) in banks.iter_mut().zip(settled) {
+            bank.set_unchanged_until(settled, settled);
+        }
+        Ok(Reconciled { banks, events, are_complete, items, surplus: 0 })
     }
 }
 

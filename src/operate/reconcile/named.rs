@@ -13,6 +13,7 @@ use crate::bank::command::{self, LedgerEntry};
 use crate::bank::named::{JournalEvent, LostSideError};
 use crate::bank::{Bank, StoppedShards, TxnStatus};
 use crate::base::config::BucketMap;
+use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, TxnId, Value};
 use crate::base::vec_map::VecMap;
 use crate::ledger::{Account, Stamp, bucket_of, is_world};
@@ -196,9 +197,12 @@ impl Repairs {
         self.unfinished.iter().flat_map(|txn| &txn.lacking).copied()
     }
 
-    /// Whether any shard gets events that do not result from committing a lock.
-    pub(super) fn adds_events(&self) -> bool {
-        self.unfinished.iter().any(|txn| !txn.lacking.is_empty() || txn.blocked_in.is_some())
+    /// Returns the level that the shards need for the events that do not result from committing a
+    /// lock, or 0 if there are none.
+    pub(super) fn level(&self) -> u32 {
+        let adds_events =
+            self.unfinished.iter().any(|txn| !txn.lacking.is_empty() || txn.blocked_in.is_some());
+        if adds_events { Feature::Recoveries.level() } else { 0 }
     }
 
     /// Reopens the accounts that shards have lost and that the missing sides need. Then commits the

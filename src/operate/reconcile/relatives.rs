@@ -96,7 +96,7 @@ impl Donor {
                 && matches!(result, Ok(true))
                 && !has_parted(bank)
             {
-                let (batch, rest) = events.split_at(length_through_cut(events));
+                let (batch, rest) = events.split_at(JournalEvent::length_through_cut(events));
                 events = rest;
                 if first.shard_time < time {
                     result = forked(first.shard_time);
@@ -107,15 +107,6 @@ impl Donor {
         })?;
         result
     }
-}
-
-/// Returns the number of bytes up to the end of the first cut, or of all events if there is no cut.
-fn length_through_cut(events: &[u8]) -> usize {
-    let before: usize = JournalEvent::all(events)
-        .take_while(|event| event.cut().is_none())
-        .map(|event| event.bytes.len())
-        .sum();
-    before + JournalEvent::length(&events[before..]).unwrap_or(0)
 }
 
 /// Merges the cuts of all journals, and checks that a single bank can have made them.

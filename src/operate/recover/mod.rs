@@ -22,6 +22,7 @@ use crate::client::cluster_config;
 use crate::node::health::poll::listens;
 use crate::operate::backup::copy::DiskSource;
 use crate::operate::backup::copy::remains::{self, Remains};
+use crate::operate::backup::followed::Followed;
 use crate::operate::backup::journal::{Lost, VerifiedJournal};
 use crate::operate::backup::restore::{NewBank, describe_time, seconds_now};
 use crate::operate::backup::settings::OldSettings;
@@ -103,8 +104,9 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
             .map_err(|lost| NoJournal::of(shard, &lost))
     };
     let difference_to: Vec<_> = args.difference_to.iter().copied().map(AccountId).collect();
+    let followed = Vec::from_iter(backups.iter().filter_map(|backup| backup.followed.as_ref()));
     let RecoveredBank { banks, journals, events, summary, items } =
-        plan(&identity, &sources, &mut remains, &journal, &difference_to)?;
+        plan(&identity, &sources, &mut remains, &followed, &journal, &difference_to)?;
     let newer_backup = newer_backup.filter(|_| remains.iter().any(|shard| !shard.is_complete));
     let lines = summary.into_iter().chain(items.iter().map(RecoveryItem::to_string)).chain(newer_backup);
     if deliver(print::escape_hidden(&lines.collect::<Vec<_>>().join("\n")), Exit::Success) != Exit::Success {
@@ -173,16 +175,17 @@ fn plan<D: Disk, F: Fn() -> D>(
     identity: &DirectoryIdentity,
     sources: &[DiskSource<F>],
     remains: &mut Vec<Remains>,
+    followed: &[&Followed],
     journal: FindJournal<'_>,
     difference_to: &[AccountId],
 ) -> Result<RecoveredBank, CommandError> {
-    let mut survivors = Survivors::read(identity, remains, journal)?;
+    let mut survivors = Survivors::read(identity, remains, followed, journal)?;
     let extensions = match reconcile::extend(&mut survivors.states, &mut survivors.journals[..]) {
         Ok(extensions) => extensions,
         Err(why) => {
             drop(survivors.states);
             shorten(remains, survivors.journals, &[], &why)?;
-            return plan(identity, sources, remains, journal, difference_to);
+            return plan(identity, sources, remains, followed, journal, difference_to);
         }
     };
     let (survivors, mut journals) = survivors.extended(&extensions, remains, journal)?;
@@ -214,7 +217,7 @@ fn plan<D: Disk, F: Fn() -> D>(
             Ok(reconciled) => reconciled,
             Err(why) => {
                 shorten(remains, journals, &extensions, &why)?;
-                return plan(identity, sources, remains, journal, difference_to);
+                return plan(identity, sources, remains, followed, journal, difference_to);
             }
         };
     if surplus != 0 {

@@ -12,7 +12,7 @@ use crate::operate::backup::GivenBackup;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::copy::slots;
 use crate::operate::reconcile::Extension;
-use crate::terminal::print::layout::count;
+use crate::terminal::print::layout::{count, whole_seconds};
 use crate::wal::FileDisk;
 
 /// The tolerance for comparing the times of backups. Servers record them by their own clocks, in
@@ -25,6 +25,18 @@ pub(super) fn describe(remains: &Remains, time: u64) -> String {
     let shard = remains.shard();
     let last = remains.last();
     let source = remains.source();
+    if let Some(backup) = remains.followed_in.as_ref().filter(|_| !remains.is_complete) {
+        let end = Stamp::last_of(time);
+        let slots = match last {
+            Slot::ZERO => "has no slot left".into(),
+            _ => format!("reaches slot {last}, from {source}"),
+        };
+        return format!(
+            "{shard}: {slots}; its named accounts continue with the followed events in {backup}, and end at {end}, \
+             {}; later transactions are lost, and so are those of numbered accounts after that slot",
+            end.to_rfc3339()
+        );
+    }
     if last == Slot::ZERO {
         return format!(
             "{shard}: nothing is left; if it had accounts, its acknowledged transactions since the split are lost; \
@@ -96,7 +108,7 @@ pub(super) fn prolongations(banks: &[Bank], events: &[Vec<u8>]) -> Vec<String> {
         };
         let Some(first_end) = bank.ledger().next_deadline() else { continue };
         let reservations = count(bank.ledger().open_reservations() as u64, "reservation");
-        let time = humantime::format_duration(Duration::from_secs(Duration::from_nanos(nanos).as_secs()));
+        let time = whole_seconds(Duration::from_nanos(nanos));
         let first_end = Stamp::last_of(first_end).to_rfc3339();
         lines.push(format!(
             "prolonged: D{number} adds {time} to {reservations}; repeat lost POSTs before {first_end}"

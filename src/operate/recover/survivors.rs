@@ -3,8 +3,10 @@
 
 use super::FindJournal;
 use crate::bank::named::Anchor;
+use crate::base::config::BucketMap;
 use crate::base::types::ShardId;
 use crate::operate::backup::copy::remains::Remains;
+use crate::operate::backup::followed::{Followed, Standing, catch_up};
 use crate::operate::backup::journal::VerifiedJournal;
 use crate::operate::reconcile::{Extension, Irreconcilable, Journals, Survivor};
 use crate::shard::EventChunk;
@@ -24,20 +26,23 @@ pub(super) struct Survivors {
 }
 
 impl Survivors {
-    /// Reads the state and the journal of each of `remains`. Appends blank remains for the clusters
-    /// that have joined, but of which nothing is left.
+    /// Reads the state and the journal of each of `remains`, and continues them with the `followed`
+    /// events of backups. Appends blank remains for the clusters that have joined, but of which
+    /// nothing is left.
     pub(super) fn read(
         identity: &DirectoryIdentity,
         remains: &mut Vec<Remains>,
+        followed: &[&Followed],
         find: FindJournal<'_>,
     ) -> Result<Survivors, CommandError> {
         let mut all = Survivors::default();
+        let mut map = identity.topology.placement().founding_map();
         while let Some(shard_remains) = remains.get_mut(all.states.len()) {
             let shard = shard_remains.shard();
             let (mut state, logged) = shard_remains.state()?;
             let ledger = state.bank.ledger();
             all.copies.extend(ledger.copy_status().map(|copy| (shard, copy.parent.shard, ledger.head())));
-            let journal = match find(shard, &state.bank, logged.clone()) {
+            let mut journal = match find(shard, &state.bank, logged.clone()) {
                 Ok(mut journal) => {
                     shard_remains.compare_journal(&mut journal)?;
                     journal
@@ -50,6 +55,11 @@ impl Survivors {
                 }
                 Err(e) => return Err(e.into()),
             };
+            for followed in followed {
+                continue_with(followed, shard_remains, &mut state, &mut journal, &map)?;
+            }
+            map.learn(state.bank.ledger().map().cuts());
+
             let missing = remains.len() as u16 + 1..=state.bank.ledger().joined_clusters();
             remains.extend(missing.map(|number| Remains::blank(identity.topology, ShardId(number))));
             all.states.push(state);
@@ -95,6 +105,28 @@ impl Survivors {
     }
 }
 
+/// Gives a shard the events that a backup has followed beyond its last state (J14). `map` has the
+/// cuts of all earlier shards.
+fn continue_with(
+    followed: &Followed,
+    remains: &mut Remains,
+    state: &mut Survivor,
+    journal: &mut VerifiedJournal,
+    map: &BucketMap,
+) -> Result<(), CommandError> {
+    let shard = remains.shard();
+    let was_copying = state.bank.ledger().copy_status().is_some_and(|copy| copy.fault.is_none());
+    let standing = followed.extend_journal(shard, journal, || remains.certain_head())?;
+    catch_up(followed, shard, &mut state.bank, journal, standing, map)?;
+
+    if standing != Standing::Contained {
+        // A child that merely had not finished copying has lost nothing.
+        state.is_complete &= was_copying;
+        remains.followed_in = Some(followed.backup().display().to_string());
+    }
+    Ok(())
+}
+
 fn unreadable(shard: ShardId, e: CommandError) -> Irreconcilable {
     Irreconcilable::Unreadable(e.about(shard).message)
 }
@@ -105,8 +137,8 @@ impl Journals for [VerifiedJournal] {
     }
 
     fn read(&mut self, shard: ShardId, from: u64, mut take: impl FnMut(&[u8])) -> Result<(), Irreconcilable> {
-        let read = self[shard.index()].read("replaying a journal", |part, events| {
-            take(events.get(from.saturating_sub(part.start.position) as usize..).unwrap_or_default());
+        let read = self[shard.index()].read_after(from, "replaying a journal", |events| {
+            take(events);
             Ok(())
         });
         read.map_err(|e| unreadable(shard, e))

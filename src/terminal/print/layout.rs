@@ -370,6 +370,11 @@ pub(crate) fn duration(duration: Duration) -> String {
     }
 }
 
+/// A duration that may be long, such as `2h 5m 1s`.
+pub(crate) fn whole_seconds(duration: Duration) -> String {
+    humantime::format_duration(Duration::from_secs(duration.as_secs())).to_string()
+}
+
 pub(crate) fn bytes(bytes: u64) -> String {
     match bytes {
         0..1_000 => format!("{bytes} B"),

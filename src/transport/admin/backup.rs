@@ -6,8 +6,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::base::types::Value;
+use crate::bank::named::Anchor;
+use crate::base::config::Cut;
+use crate::base::types::{Time, Value};
 use crate::journal::StoredFile;
+use crate::shard::Shard;
 use crate::transport::admin::backup_log::{LogAnswer, LogRequest};
 use crate::wal::FrozenFile;
 
@@ -33,6 +36,13 @@ pub enum BackupRequest {
     Done { age: Duration },
     /// A request about the log of the last `Freeze`. Release 0.3.0 does not support it.
     Log(LogRequest),
+    /// Requests the end of the journal, and reports that a followed backup is complete up to the
+    /// time `followed`, in nanoseconds since 1970. This request and the next need
+    /// [`WireFeature::Following`](crate::base::codec::WireFeature::Following).
+    Head { followed: u64 },
+    /// Reads bytes of the journal, whether they are in a file yet or not. The answer is shorter if
+    /// the server lacks some.
+    Events { position: u64, length: u32 },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -47,6 +57,40 @@ pub enum BackupAnswer {
     /// server's clock.
     Noted(u64),
     Log(LogAnswer),
+    Head(JournalHead),
+}
+
+/// The end of the journal in one state of a server, and what else a followed backup needs to know
+/// about that state. Times are in nanoseconds since 1970.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub struct JournalHead {
+    pub end: Anchor,
+    /// The journal up to `end` has every event of the shard up to this time.
+    pub settled: u64,
+    /// The session number with which the shard began after the bank's last restore, or 0.
+    pub restoration: u64,
+    pub level: u32,
+    /// The cuts in which this shard has given buckets away.
+    pub cuts: Vec<Cut>,
+    /// The time to which the shard can advance, unless it lacks clocks or disk space for that.
+    pub wall: Option<u64>,
+    pub is_leader: bool,
+}
+
+impl JournalHead {
+    pub(crate) fn of(shard: &Shard, now: Time) -> JournalHead {
+        let bank = shard.bank();
+        let ledger = bank.ledger();
+        JournalHead {
+            end: ledger.head(),
+            settled: if ledger.has_buckets() { ledger.all_settled() } else { 0 },
+            restoration: bank.sessions().floor(shard.shard()),
+            level: bank.rules().level,
+            cuts: ledger.map().cuts().iter().filter(|cut| cut.parent == shard.shard()).copied().collect(),
+            wall: shard.agreed_wall_time(now).filter(|_| shard.replica().has_space()),
+            is_leader: shard.replica().is_leader(),
+        }
+    }
 }
 
 pub(crate) fn fingerprint(bytes: &[u8]) -> [u8; 32] {

@@ -44,7 +44,15 @@ pub enum AskError {
 /// text, so this name serves as its error code in all releases.
 pub(crate) const ALLOW_ADMIN: &str = "allow_admin";
 
+/// The words with which a server of any release rejects a program of another bank.
+const OTHER_BANK: &str = "but has reached a server of the bank";
+
 impl AskError {
+    /// Whether the server belongs to another bank than the configuration.
+    pub(crate) fn is_of_other_bank(&self) -> bool {
+        matches!(self, AskError::Refused(why) if why.contains(OTHER_BANK))
+    }
+
     /// Whether the server accepts no admin commands. It checks that only after it has found that
     /// the configurations agree.
     pub(crate) fn is_admin_disabled(&self) -> bool {

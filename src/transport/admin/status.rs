@@ -1,7 +1,7 @@
 //! The status that a server publishes once per turn of its event loop, behind a mutex that no
 //! thread holds across a system call.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -72,6 +72,10 @@ pub struct Status {
     /// The time at which the last backup over the network began, in seconds since 1970, or 0.
     #[serde(skip)]
     pub last_backup: u64,
+    /// The time up to which a followed backup is complete, in seconds since 1970, or 0. Sent
+    /// separately from the status. Servers up to release 0.8.0 send none.
+    #[serde(skip)]
+    pub followed_backup: u64,
     #[serde(skip)]
     pub volumes: VolumeStatus,
     /// The number of accounts in the whole bank. `own_accounts` is the number in this shard. Other
@@ -217,6 +221,13 @@ impl Status {
             Some(18) => "0.8.0",
             Some(_) => concat!("later than ", env!("CARGO_PKG_VERSION")),
         }
+    }
+
+    /// The time since the moment up to which a followed backup is complete, by this machine's
+    /// clock, if the server knows of one.
+    pub(crate) fn followed_backup_age(&self) -> Option<Duration> {
+        let complete = UNIX_EPOCH.checked_add(Duration::from_secs(self.followed_backup))?;
+        (self.followed_backup > 0).then(|| complete.elapsed().unwrap_or_default())
     }
 
     /// Whether the server speaks only the oldest version, that of release 0.2.0.

@@ -139,6 +139,16 @@ pub(super) enum FrozenReport {
     /// With [`SplitReport::hears_parent`].
     SplitWithContact(SplitReport, bool),
     StatusWithPace(Box<Status>, Vec<Finding>, Option<LedgerStatus>, u32, Option<Box<GrowthStatus>>, Pace),
+    /// The `u64` is [`Status::followed_backup`].
+    StatusWithBackup(
+        Box<Status>,
+        Vec<Finding>,
+        Option<LedgerStatus>,
+        u32,
+        Option<Box<GrowthStatus>>,
+        Pace,
+        u64,
+    ),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -188,7 +198,11 @@ fn status_for(version: u32, mut status: Box<Status>) -> FrozenReport {
     if WireFeature::VersionInStatus.is_in(version) {
         let growth = status.growth.take().map(Box::new);
         let own_version = status.wire_version.unwrap_or(VERSION);
+        let followed = status.followed_backup;
         match status.pace.take().filter(|_| WireFeature::Pace.is_in(version)) {
+            Some(pace) if followed > 0 && WireFeature::Following.is_in(version) => {
+                FrozenReport::StatusWithBackup(status, findings, ledger, own_version, growth, pace, followed)
+            }
             Some(pace) => FrozenReport::StatusWithPace(status, findings, ledger, own_version, growth, pace),
             None => FrozenReport::StatusWithVersion(status, findings, ledger, own_version, growth),
         }
@@ -250,6 +264,10 @@ impl From<FrozenReport> for AdminReport {
                 status.growth = growth.map(|growth| *growth);
                 status.pace = Some(pace);
                 status_report(status, findings, ledger, version)
+            }
+            FrozenReport::StatusWithBackup(mut status, findings, ledger, version, growth, pace, followed) => {
+                status.followed_backup = followed;
+                FrozenReport::StatusWithPace(status, findings, ledger, version, growth, pace).into()
             }
             FrozenReport::Log(listing) => {
                 AdminReport::Log(Box::new(CommittedLogReport { listing, ..CommittedLogReport::default() }))

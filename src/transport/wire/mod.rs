@@ -37,8 +37,9 @@
 //! * **18:** the pace in a status, a peer's `PeerPing`, the `LeaderNote` of a restart, and a
 //!   gateway's answer `Sick`.
 //! * **19:** a server returns its capabilities to another server that has dialled its client
-//!   address, a gateway's outcome `TimeInDoubt`, and the sections of entries and accounts.
-//!   Metadata and its searches need level 9.
+//!   address, a gateway's outcome `TimeInDoubt`, the sections of entries and accounts, a backup's
+//!   requests `Head` and `Events`, and its time in a status. Metadata and its searches need level
+//!   9.
 //!
 //! # Splits
 //!

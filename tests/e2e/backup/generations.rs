@@ -81,7 +81,7 @@ fn a_restore_makes_three_servers_of_one() {
     }
 }
 
-fn run_job(bank: &str, dir: &Path) -> Ran {
+pub(super) fn run_job(bank: &str, dir: &Path) -> Ran {
     let programs = Path::new(env!("CARGO_BIN_EXE_bank")).parent().expect("a folder").display();
     let path = format!("{programs}:{}", std::env::var("PATH").expect("a path"));
     let mut command = Command::new(data("deploy/bank-backup.sh"));
@@ -89,7 +89,7 @@ fn run_job(bank: &str, dir: &Path) -> Ran {
     Running::start(command).finish()
 }
 
-fn generations(folder: &Path) -> Vec<PathBuf> {
+pub(super) fn generations(folder: &Path) -> Vec<PathBuf> {
     let mut all: Vec<PathBuf> =
         fs::read_dir(folder).expect("a folder").flatten().map(|one| one.path()).collect();
     all.sort();

@@ -4,23 +4,13 @@ use std::fs;
 
 use serde_json::Value;
 use shardpaxosbank::internal::wal::FileDisk;
-use shardpaxosbank::ledger::{Amount, Limit, Request, Stamp};
+use shardpaxosbank::ledger::{Amount, Limit, Request};
 
 use super::*;
 
 use crate::support::local::Stops;
 use crate::support::ports::base_port;
 use crate::support::programs::traced;
-
-fn verify(copy: &Path) -> Ran {
-    run(&["backup", "verify", &text(copy)])
-}
-
-/// The stamp up to which a command says that a backup has everything.
-fn up_to(said: &str) -> Stamp {
-    let stamp = said.split_once("up to the stamp ").and_then(|(_, rest)| rest.lines().next()?.parse().ok());
-    stamp.unwrap_or_else(|| panic!("no stamp in {said}"))
-}
 
 fn manifest(copy: &Path) -> Value {
     serde_json::from_slice(&fs::read(copy.join("backup.json")).expect("a file")).expect("JSON")

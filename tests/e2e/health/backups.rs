@@ -1,8 +1,8 @@
-//! The alert on the age of the last backup.
+//! The alerts on the ages of the last backup and of a followed one.
 
 use super::*;
 
-const SERIES: &str = "backup_timestamp_seconds";
+const SERIES: &str = "shardpaxosbank_backup_timestamp_seconds";
 
 /// Lets an hour and a quarter pass.
 fn later(recording: Recording) -> Recording {
@@ -25,4 +25,36 @@ fn a_bank_without_a_recent_backup_is_noticed() {
     let recording = later(Recording::of(&bank));
     recording.spares(r#"alertname="BankBackupOld""#);
     later(later(recording)).fires("BankBackupOld", "");
+}
+
+#[test]
+fn a_followed_backup_that_stands_still_is_noticed_after_a_restart() {
+    const FOLLOWED: &str = "followed_backup_timestamp_seconds";
+    let mut bank = Watched::start(1, "");
+    Recording::of(&bank).only(FOLLOWED).spares(r#"alertname="BankFollowedBackupOld""#);
+
+    let copy = bank.all.dir.path().join("copy").display().to_string();
+    let mut follower = Running::start(crate::support::bank(&[
+        "backup",
+        "--config",
+        &bank.all.path,
+        "--to",
+        &copy,
+        "--follow",
+    ]));
+    let is_stored = || {
+        fs::read_dir(bank.all.place(1))
+            .expect("a directory")
+            .flatten()
+            .any(|file| file.file_name().to_string_lossy().starts_with("followed-"))
+    };
+    eventually("the time of the followed backup", || is_stored().then_some(()));
+    follower.kill();
+
+    for server in 1..=3 {
+        bank.all.kill(server);
+    }
+    bank.all.launch_all(&[1, 2, 3]);
+    eventually("the stored time", || (bank.metric(1, FOLLOWED) > 0.0).then_some(()));
+    Recording::of(&bank).only(FOLLOWED).fires("BankFollowedBackupOld", "");
 }

@@ -16,7 +16,7 @@ use super::{balance, with_bank_installed};
 use crate::export::restore;
 use crate::import::{export, import_text, sorted_accounts, sorted_rows};
 use crate::support::processes::{Guest, Processes, name_in};
-use crate::support::{LIMIT, Running, data, eventually, put, run};
+use crate::support::{LIMIT, Running, eventually, put, run};
 
 /// Starts a bank with a customer who has no limit, and a shop in another shard.
 fn customer_and_shop() -> (Processes, String, String) {
@@ -73,7 +73,8 @@ fn a_capture_that_a_restore_has_lost_is_retried() {
 }
 
 fn follow(all: &Processes, file: &Path) -> Running {
-    let mut command = with_bank_installed(data("deploy/bank-journal.sh"));
+    let mut command =
+        with_bank_installed(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/remedies/bank-journal.sh"));
     command.arg(&all.path).arg(file);
     Running::start(command)
 }
@@ -111,8 +112,12 @@ fn interop_a_backup_and_its_journal_give_the_balances_of_any_later_stamp() {
     restore(&mut all, &copy);
     all.begins();
     let journal = fs::read_to_string(&file).expect("a file");
-    let too_early = import_text(&all, &journal, &["--until", &early.to_string()]).with_code(2);
-    assert!(too_early.err.contains("restore a backup from before that time"), "{too_early:?}");
+    // The bank has a later entry, even if the file ends before it.
+    let head: String = journal.split_inclusive('\n').take_while(|line| !line.contains("kept")).collect();
+    for file in [&journal, &head] {
+        let too_early = import_text(&all, file, &["--until", &early.to_string()]).with_code(2);
+        assert!(too_early.err.contains("restore a backup from before that time"), "{too_early:?}");
+    }
     let tail: String = journal.split_inclusive('\n').skip_while(|line| !line.contains("refund")).collect();
     for (file, has_gap) in [(&tail, true), (&journal, false)] {
         let ran = import_text(&all, file, &["--until", &last.to_string()]).with_code(0);

@@ -36,7 +36,7 @@ pub(crate) fn deposit(key: &str, to: usize, amount: u64) -> Request {
 /// A transaction on which all participants have voted.
 pub(crate) struct Voted {
     range: TxnRange,
-    shards: Vec<ShardId>,
+    pub shards: Vec<ShardId>,
     pub stamp: Option<Stamp>,
     commits: bool,
 }

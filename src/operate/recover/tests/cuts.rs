@@ -36,7 +36,7 @@ fn try_recover_with(bank: &Growing, failure: Option<bool>) -> Result<(Growing, S
         assemble_journal(&[], &[], shard, bank.ledger().head(), events)
             .map_err(|lost| NoJournal::of(shard, &lost))
     };
-    let mut recovered = plan(&identity, &sources, &mut remains, &journal, &[])?;
+    let mut recovered = plan(&identity, &sources, &mut remains, &[], &journal, &[])?;
     for (shard, bank) in (1..).map(ShardId).zip(&recovered.banks) {
         let mut image = bank.image(1 << 20);
         let mut incoming = IncomingImage::new(image.info(), &FOUNDED, shard).expect("a likely size");

@@ -223,7 +223,7 @@ impl History {
                 .map_err(|lost| NoJournal::of(shard, &lost))
         };
         let difference_to: Vec<_> = difference_to.iter().copied().map(AccountId).collect();
-        plan(&identity, &sources, &mut remains, &journal, &difference_to)
+        plan(&identity, &sources, &mut remains, &[], &journal, &difference_to)
     }
 }
 
@@ -231,11 +231,11 @@ impl RecoveredBank {
     fn whole_journals(&mut self) -> Vec<Vec<u8>> {
         let whole = |(journal, added): (&mut VerifiedJournal, &Vec<u8>)| {
             let mut bytes = Vec::new();
-            let add = |_, events: &[u8]| {
+            let add = |events: &[u8]| {
                 bytes.extend_from_slice(events);
                 Ok(())
             };
-            journal.read("", add).expect("it is in memory");
+            journal.read_after(0, "", add).expect("it is in memory");
             [bytes, added.clone()].concat()
         };
         self.journals.iter_mut().zip(&self.events).map(whole).collect()

@@ -78,6 +78,7 @@ impl History {
             dir: "copy".into(),
             cluster_id: format!("{:032x}", 7),
             made_at: None,
+            followed: None,
             banks: self.banks.clone(),
             decided: decided.iter().map(|bank| (bank.applied(), bank.ledger().head())).collect(),
         }
@@ -102,7 +103,7 @@ impl History {
             assemble_journal(&[], &[], shard, bank.ledger().head(), events)
                 .map_err(|lost| NoJournal::of(shard, &lost))
         };
-        plan(&identity, &sources, &mut remains, &journal, &[])
+        plan(&identity, &sources, &mut remains, &[], &journal, &[])
     }
 }
 

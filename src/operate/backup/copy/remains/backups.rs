@@ -5,6 +5,7 @@
 
 use super::Remains;
 use crate::bank::Bank;
+use crate::bank::named::Anchor;
 use crate::base::types::Slot;
 use crate::operate::backup::GivenBackup;
 use crate::operate::backup::copy::AssembledLog;
@@ -66,6 +67,7 @@ impl Remains {
         if slot > self.last() || differs && !outranks_backup {
             self.continue_from(cluster, bank, decided)?;
             self.backup = Some(name);
+            self.decided_in_backup = decided_head;
         } else if differs {
             self.differing.insert(name);
         } else {
@@ -104,6 +106,12 @@ impl Remains {
     fn state_at(&self, slot: Slot) -> Result<Option<Bank>, CommandError> {
         let is_reached = (self.log.base.applied()..=self.last()).contains(&slot);
         is_reached.then(|| self.log.at(slot).map(|(bank, _)| bank)).transpose()
+    }
+
+    /// Returns the end of the events that depend on no undecided vote.
+    pub(crate) fn certain_head(&self) -> Result<Anchor, CommandError> {
+        let state = self.state_at(self.certain.min(self.last()))?;
+        Ok(state.map_or(self.decided_in_backup, |bank| bank.ledger().head()))
     }
 
     /// Checks that the journal of the last state continues the journals of all sources. Later calls

@@ -40,6 +40,10 @@ pub(crate) struct Remains {
     pub remembered: Slot,
     /// The last slot up to which the log depends on no undecided vote, not even on one in a backup.
     certain: Slot,
+    /// The end of the decided events of the backup from whose state the log starts.
+    decided_in_backup: Anchor,
+    /// The name of the backup whose followed events continue the log, if any.
+    pub followed_in: Option<String>,
     /// The ends of the sources' journals that have yet to be compared with the journal of this log.
     journal_ends: Vec<JournalEnd>,
     /// The sources that differ from the log, but perhaps only by votes that were overruled.
@@ -59,6 +63,8 @@ impl Remains {
             known: Slot::ZERO,
             remembered: Slot::ZERO,
             certain: Slot::ZERO,
+            decided_in_backup: Anchor::default(),
+            followed_in: None,
             journal_ends: Vec::new(),
             differing: BTreeSet::new(),
             truncation: None,

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Appends each new entry of a bank's journal to FILE, as a line of JSON. It continues where FILE ends, and runs until it is
-# stopped. With a backup, the file recovers the bank to any later point in time; see docs/operating/point-in-time.md.
+# stopped. Release 0.8.0 shipped this script, and installed copies must keep working.
 #
 #   bank-journal.sh CONFIG FILE
 set -eu

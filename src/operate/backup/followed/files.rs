@@ -1,0 +1,92 @@
+//! Appends followed events to journal files, and removes the files that a backup has absorbed.
+//!
+//! The files are never sealed, because the hash in `progress.json` verifies the last one, and the
+//! header of each file verifies the one before. A file may go on beyond the start of the next one,
+//! whose bytes then count.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use super::{directory, events_dir};
+use crate::bank::named::Anchor;
+use crate::base::config::limits::JOURNAL_FILE_BYTES;
+use crate::base::os::{durable, flush};
+use crate::base::types::ShardId;
+use crate::journal::{file_name, open_header, positions};
+use crate::wal::FileDisk;
+use crate::wal::bulk::write_cached;
+
+/// The writer of one shard's followed events. After an error, it must not be used again.
+pub(in crate::operate::backup) struct Appender {
+    dir: PathBuf,
+    /// The file that is being written, and its length.
+    file: Option<(File, u64)>,
+    is_synced: bool,
+}
+
+impl Appender {
+    /// Prepares to continue the journal of `shard` at `position`, and removes the files from there
+    /// on. The first events begin a new file, so nothing that a reader relies on is written again.
+    pub(in crate::operate::backup) fn at(
+        backup: &Path,
+        shard: ShardId,
+        position: u64,
+    ) -> io::Result<Appender> {
+        let dir = events_dir(backup, shard);
+        for start in starts(&dir)?.into_iter().filter(|start| *start >= position) {
+            durable::remove(&dir.join(file_name(start)))?;
+        }
+        Ok(Appender { dir, file: None, is_synced: true })
+    }
+
+    /// Appends whole events that begin at `start`, without syncing them.
+    pub(in crate::operate::backup) fn append(&mut self, start: Anchor, events: &[u8]) -> io::Result<()> {
+        if self.file.as_ref().is_none_or(|(_, length)| *length >= JOURNAL_FILE_BYTES) {
+            self.sync()?;
+            self.file = Some(self.begin_file(start)?);
+        }
+
+        let (file, length) = self.file.as_mut().expect("it was just begun");
+        write_cached(file, events, *length)?;
+        *length += events.len() as u64;
+        self.is_synced = false;
+        Ok(())
+    }
+
+    pub(in crate::operate::backup) fn sync(&mut self) -> io::Result<()> {
+        if let Some((file, _)) = self.file.as_ref().filter(|_| !self.is_synced) {
+            flush::data(file)?;
+        }
+        self.is_synced = true;
+        Ok(())
+    }
+
+    fn begin_file(&self, start: Anchor) -> io::Result<(File, u64)> {
+        let path = self.dir.join(file_name(start.position));
+        let header = open_header(start);
+        durable::create_private_dirs(&self.dir)?;
+        durable::create(&path, 0o600, |mut file| file.write_all(&header))?;
+        Ok((File::options().write(true).open(path)?, header.len() as u64))
+    }
+}
+
+fn starts(dir: &Path) -> io::Result<Vec<u64>> {
+    if dir.exists() { positions(&FileDisk::open_read_only(dir)) } else { Ok(Vec::new()) }
+}
+
+/// Removes the files of `shard` that end at or before the position `absorbed`, up to which the
+/// backup's own journal is decided. The last file stays. Returns `false`, and removes nothing,
+/// while somebody reads the backup.
+pub(in crate::operate::backup) fn prune(backup: &Path, shard: ShardId, absorbed: u64) -> io::Result<bool> {
+    let readers = File::open(directory(backup))?;
+    if matches!(readers.try_lock(), Err(fs::TryLockError::WouldBlock)) {
+        return Ok(false);
+    }
+
+    let dir = events_dir(backup, shard);
+    for pair in starts(&dir)?.windows(2).filter(|pair| pair[1] <= absorbed) {
+        fs::remove_file(dir.join(file_name(pair[0])))?;
+    }
+    Ok(true)
+}
