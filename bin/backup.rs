@@ -7,7 +7,7 @@ use clap::Args;
 use shardpaxosbank::client::config_file::CERTIFICATES;
 use shardpaxosbank::internal::exit::{CommandError, Exit};
 use shardpaxosbank::internal::operate::backup::{self, FollowArgs, RestoreArgs};
-use shardpaxosbank::ledger::Moment;
+use shardpaxosbank::ledger::{Moment, Stamp};
 
 use crate::{BankOperand, cluster_id, config_file};
 
@@ -129,7 +129,7 @@ pub struct Restore {
 impl Restore {
     pub fn run(self) -> Result<Exit, CommandError> {
         let Restore { backup, to, until, cluster_id, certificates, servers, moves } = self;
-        let until = until.map(Moment::end);
+        let until = until.map(Moment::end).filter(|end| *end != Stamp::MAX);
         backup::restore(&RestoreArgs { from: backup, to, cluster_id, certificates, servers, moves, until })
     }
 }

@@ -144,7 +144,12 @@ fn compare_rates(dir: &Path, load: &mut Load, transfers: usize) {
 /// Restores the backup into single servers, and starts them.
 fn restore(dir: &Path, what: &str, flags: &str) {
     let written = timed(|| run_in(dir, &format!("restore copy --to again --servers 1{flags}")));
-    let ready = timed(|| run_in(dir, "up again"));
+    let ready = timed(|| {
+        run_in(dir, "up again");
+        while !bank_in(dir, "status again").status().expect("bank starts").success() {
+            thread::sleep(10 * SAMPLE_EVERY);
+        }
+    });
     run_in(dir, "down again");
     fs::remove_dir_all(dir.join("again")).expect("a directory");
     println!("a restore of {what} takes {written:.1?}, and its servers are ready after {ready:.1?} more");

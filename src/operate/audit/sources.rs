@@ -19,7 +19,7 @@ use crate::journal::cold::reported_error;
 use crate::journal::{AuditAnswer, AuditRequest, AuditedState, JournalCopy};
 use crate::ledger::Account;
 use crate::node::health::poll::{look, poll_while_settling};
-use crate::operate::backup::{StoredBackup, find_manifest, journal_dir, journal_disk, read_backup};
+use crate::operate::backup::{StoredBackup, find_manifest, journal_dir, journal_disk, read_for_audit};
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::data_dirs::{read_shard_and_memory, servers};
 use crate::operate::read_ahead::{ReadAhead, reads_of};
@@ -308,7 +308,7 @@ impl AuditSources {
 
     fn of_backup(backup: &Path) -> Result<AuditSources, CommandError> {
         find_manifest(backup)?;
-        let StoredBackup { topology, banks, .. } = read_backup(backup)?;
+        let StoredBackup { topology, banks, .. } = read_for_audit(backup)?;
         let mut found = Vec::new();
         for (shard, bank) in (1..).map(ShardId).zip(banks) {
             let name = journal_dir(backup, shard).display().to_string();

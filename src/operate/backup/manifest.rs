@@ -218,7 +218,8 @@ impl Manifest {
     /// wrote it did not record that. `followed` is the stamp up to which it has been followed.
     pub(super) fn describe(&self, followed: Option<Stamp>) -> String {
         let Some(ManifestDetails { made_at, up_to, .. }) = &self.details else { return String::new() };
-        let until = followed.map(|stamp| format!(" and followed until {}", stamp.to_rfc3339()));
+        let until = followed.map(Stamp::to_rfc3339).filter(|time| time > made_at);
+        let until = until.map(|time| format!(" and followed until {time}"));
         let up_to = followed.map(|stamp| stamp.to_string()).or_else(|| up_to.clone());
         let up_to = up_to.map(|stamp| format!(", with every transaction up to the stamp {stamp}"));
 

@@ -329,7 +329,7 @@ pub(crate) struct StoredBackup {
 
 /// Reads a backup except for its journals, and verifies the checksums and digests of what it reads
 /// (P4).
-pub(crate) fn read_backup(from: &Path) -> Result<StoredBackup, CommandError> {
+fn read_backup(from: &Path) -> Result<StoredBackup, CommandError> {
     loop {
         let manifest = Manifest::read(from)?;
         match read_states(from, &manifest).and_then(|banks| Ok((banks, read_settings(from, &manifest)?))) {
@@ -341,6 +341,29 @@ pub(crate) fn read_backup(from: &Path) -> Result<StoredBackup, CommandError> {
             Err(e) => return Err(e),
         }
     }
+}
+
+/// Like [`read_backup`], for an audit. It verifies the followed events too, and says that the audit
+/// ends before them.
+pub(crate) fn read_for_audit(from: &Path) -> Result<StoredBackup, CommandError> {
+    let (backup, followed) = read_followed_backup(from)?;
+    let mut bytes = 0;
+    if let Some(followed) = followed {
+        for shard in (1..).map(ShardId).take(followed.shards()) {
+            let in_image = backup.banks.get(shard.index()).map_or(0, |bank| bank.ledger().head().position);
+            bytes += followed
+                .journal(shard)?
+                .map_or(0, |journal| journal.head().position.saturating_sub(in_image));
+        }
+    }
+
+    if bytes > 0 {
+        crate::terminal::print::note(format_args!(
+            "note: {bytes} bytes of followed events after the backup's image are intact, but not audited; to audit \
+             them, restore the backup"
+        ));
+    }
+    Ok(backup)
 }
 
 /// Like [`read_backup`], and also opens the followed part, if the backup has one.

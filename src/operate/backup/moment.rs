@@ -21,6 +21,8 @@ pub(super) struct Moment {
     pub events: Vec<Vec<u8>>,
     /// The changes to transactions of which only some shards were followed far enough.
     pub items: Vec<RecoveryItem>,
+    /// For a chosen stamp: the last entry that stays, and the first one that does not.
+    pub boundary: [Option<Stamp>; 2],
 }
 
 /// A backup whose manifest and images have been read.
@@ -48,7 +50,8 @@ impl Source<'_> {
     pub(super) fn end(&self, mut banks: Vec<Bank>) -> Result<Moment, CommandError> {
         let (mut journals, standings) = self.journals(&mut banks)?;
         let Some(followed) = self.followed else {
-            return Ok(Moment { events: vec![Vec::new(); banks.len()], banks, journals, items: Vec::new() });
+            let events = vec![Vec::new(); banks.len()];
+            return Ok(Moment { banks, journals, events, items: Vec::new(), boundary: [None; 2] });
         };
 
         let mut map = self.manifest.content.topology.placement().founding_map();
@@ -76,7 +79,13 @@ impl Source<'_> {
 
         // These concern an earlier restore, which has reported them.
         reconciled.items.retain(|item| !matches!(item, RecoveryItem::Unmatched(..)));
-        Ok(Moment { banks: reconciled.banks, journals, events: reconciled.events, items: reconciled.items })
+        Ok(Moment {
+            banks: reconciled.banks,
+            journals,
+            events: reconciled.events,
+            items: reconciled.items,
+            boundary: [None; 2],
+        })
     }
 
     /// Returns the shards with the named accounts as they were after the stamp `until`.
@@ -95,6 +104,8 @@ impl Source<'_> {
         let unchanged = rewound.iter().map(|shard| shard.unchanged_until).min().unwrap_or_default();
         let followed = with_shards(&banks).filter_map(|(shard, _)| self.followed?.settled(shard));
         let latest = rewound.iter().map(|shard| shard.latest).chain(followed).max().unwrap_or_default();
+        let last_kept = rewound.iter().filter_map(|shard| shard.last_kept).max();
+        let first_dropped = rewound.iter().filter_map(|shard| shard.first_dropped).min();
         let mut events = Vec::from_iter(rewound.into_iter().map(|shard| shard.late_events));
 
         // G11: a child that loses its cut may be founded again, so its sessions end.
@@ -110,7 +121,7 @@ impl Source<'_> {
         for bank in &mut banks {
             bank.set_unchanged_until(unchanged, latest);
         }
-        Ok(Moment { banks, journals, events, items: Vec::new() })
+        Ok(Moment { banks, journals, events, items: Vec::new(), boundary: [last_kept, first_dropped] })
     }
 
     fn check_reaches(&self, banks: &[Bank], until: Stamp) -> Result<(), CommandError> {

@@ -103,7 +103,7 @@ fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, 
     let RestoreArgs { from, to, cluster_id, certificates, servers, until, .. } = args;
     let cluster_id = cluster_id.unwrap_or_else(rand::random);
     let (StoredBackup { manifest, mut topology, banks, settings }, followed) = read_followed_backup(from)?;
-    let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
+    let mut copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
 
     let source = Source { dir: from, manifest: &manifest, followed: followed.as_ref() };
     let complete = source.complete_stamp(&banks);
@@ -111,6 +111,9 @@ fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, 
         Some(until) => source.at(banks, until)?,
         None => source.end(banks)?,
     };
+
+    // A child that was followed from its cut has no image.
+    copied.extend(moment.banks[copied.len()..].iter().map(|bank| (bank.applied(), bank.digest())));
 
     if let Some(servers) = servers.filter(|servers| *servers != topology.servers_per_cluster) {
         topology.servers_per_cluster = servers;
@@ -122,7 +125,7 @@ fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, 
     }
     begin_anew(from, &topology, &mut moment, moves)?;
 
-    let Moment { banks, journals, events, items } = moment;
+    let Moment { banks, journals, events, items, boundary } = moment;
     let settings = OldSettings { certificates: certificates.clone(), ..settings };
     let moved = moves.map_or(String::new(), |file| describe_moves(&file.moves, &banks, settings.key_limit()));
     let instructions =
@@ -139,18 +142,39 @@ fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, 
     text += &moved;
     text += &manifest.describe(source.followed.and(complete));
     if until.is_some() || followed.is_some() {
-        text += &describe_moment(&manifest, &banks, *until);
+        text += &until.map(|until| describe_boundary(until, boundary)).unwrap_or_default();
+        text += &describe_images(&manifest, &banks);
         text += &describe_items(&items, complete);
     }
     Ok(finish(&(text + &instructions), &manifest.content.left_out))
 }
 
-/// Says from when the accounts are, if the named accounts are not those of the images.
-fn describe_moment(manifest: &Manifest, banks: &[Bank], until: Option<Stamp>) -> String {
-    let mut text = String::new();
-    if let Some(until) = until {
-        text += &format!("the named accounts are those of {}, without any later entry\n", until.to_rfc3339());
+/// Names the entries on either side of the moment `until`, which shows a mistyped one.
+fn describe_boundary(until: Stamp, [last_kept, first_dropped]: [Option<Stamp>; 2]) -> String {
+    let named = |stamp: Stamp| format!("{stamp} of {}", stamp.to_rfc3339());
+    let mut text =
+        format!("the named accounts are those of {}, without any later entry\n", until.to_rfc3339());
+    match (last_kept, first_dropped) {
+        (Some(last), Some(first)) => {
+            text +=
+                &format!("the last entry is {}; the first one left out is {}\n", named(last), named(first));
+        }
+        (Some(last), None) => {
+            text += &format!("the last entry is {}; the backup has no later one\n", named(last))
+        }
+        (None, Some(first)) => print::note(format_args!(
+            "warning: the new bank has no named account, because --until is before the first entry, {}; if that is \
+             a mistake, remove the new directory and restore again",
+            named(first)
+        )),
+        (None, None) => {}
     }
+    text
+}
+
+/// Says what comes from the images, if the named accounts do not.
+fn describe_images(manifest: &Manifest, banks: &[Bank]) -> String {
+    let mut text = String::new();
     if let Some(made_at) = manifest.made_at() {
         text += &format!(
             "numbered accounts and users are those of the image of {}, which is {} old\n",

@@ -61,7 +61,10 @@ fn a_restore_returns_to_the_moment_before_a_mistake() {
     let until = |moment: &str| run(&["restore", &text(&copy), "--to", &exact, "--until", moment]);
     let later = Stamp::new(complete.nanos() + 3_600_000_000_000, ShardId(1));
     assert!(until(&later.to_string()).with_code(2).err.contains("complete only up to"), "J14");
+    let early = run(&["restore", &text(&copy), "--to", &format!("{exact}-early"), "--until", "2001-01-01"]);
+    assert!(early.with_code(0).err.contains("--until is before the first entry"));
     let said = until(&format!("({mistake}")).with_code(0).out;
+    assert!(said.contains(&format!("the first one left out is {mistake}")), "{said}");
     assert!(said.contains("numbered accounts and users are those of the image of 2"), "{said}");
 
     run(&["up", &exact]).with_code(0);
@@ -212,6 +215,29 @@ fn renewals_bring_numbered_accounts_and_remove_followed_files() {
     // The follower would stop at the new bank, and write nothing.
     run(&["up", &again]).with_code(0);
     assert_eq!([request(&again, "balance 2"), request(&again, "balance ann/EUR")], ["13", "102"]);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn damaged_events_fail_an_audit_and_are_fetched_again_at_the_next_start() {
+    let (local, _) = small_bank(false);
+    let old = &local.place;
+    let copy = local.dir.path().join("copy");
+    let mut follower = following(follow_command(old, &copy, &[]));
+    await_stamp(&copy, stamp(old, "deposit ann/EUR 1 key tip"));
+    follower.kill();
+    let audit = || run(&["audit", "--backup", &text(&copy)]);
+    assert!(audit().with_code(0).err.contains("are intact, but not audited"));
+
+    let dirs = [1, 2].map(|shard| fs::read_dir(copy.join(format!("followed/shard-{shard}.journal"))));
+    let file = dirs.into_iter().flatten().flatten().flatten().next().expect("a file").path();
+    let mut bytes = fs::read(&file).expect("a file");
+    bytes[140] ^= 1;
+    fs::write(&file, bytes).expect("space");
+    assert!(audit().with_code(1).err.contains("damaged"));
+
+    let mut follower = following(follow_command(old, &copy, &[]));
+    follower.complains_of("has damaged events");
+    eventually("a repair", || (verify(&copy).code == Some(0)).then_some(()));
 }
 
 #[cfg_attr(feature = "full", test)]

@@ -218,7 +218,9 @@ impl Past {
             };
             let mut stream = bank.journal(Selection::ALL).expect("the stream");
             let restore = stream.pop().expect("an entry");
-            assert!(restore.backup.is_some_and(|backup| backup <= until), "J5: {restore:?} after {until}");
+            let unchanged = restore.backup.expect("the entry of the restore");
+            let is_lost = |entry: &Entry| entry.stamp > until && entry.stamp <= unchanged;
+            assert!(!self.stream.iter().any(is_lost), "J5: {restore:?} after {until}");
             assert!(stream == before(&self.stream), "J14: the stream up to {until}");
             assert_eq!(&accounts_at(&bank, None), accounts, "J14: the accounts at {until}");
             for ListedAccount { account, .. } in accounts {

@@ -125,6 +125,8 @@ pub fn follow(args: &FollowArgs) -> Result<Exit, CommandError> {
         unusable_config: None,
         bank: None,
         pacer: Pacer::start()?,
+        is_verified: false,
+        needs_repair: false,
         renewal: None,
         no_renewal_before: Instant::now(),
         pruned_for: None,
@@ -161,6 +163,9 @@ struct Follower<'a> {
     /// `None` before the first round, and after an error of the disk.
     bank: Option<BankFollower>,
     pacer: Pacer,
+    is_verified: bool,
+    /// Whether followed events are damaged, until a renewal has fetched them again.
+    needs_repair: bool,
     renewal: Option<Renewal>,
     no_renewal_before: Instant,
     /// The manifest whose journals have replaced all followed files that they can.
@@ -208,7 +213,10 @@ impl Follower<'_> {
         }
         let bank = match &mut self.bank {
             Some(bank) => bank,
-            None => self.bank.insert(BankFollower::open(&self.args.to, &self.settings)?),
+            None => {
+                let bank = self.open()?;
+                self.bank.insert(bank)
+            }
         };
 
         let copied = bank.round(&self.settings);
@@ -229,6 +237,21 @@ impl Follower<'_> {
             ))),
             copied => copied,
         }
+    }
+
+    /// Continues the backup. The events since its images are verified once, because whatever has
+    /// ended the last command may have damaged them.
+    fn open(&mut self) -> Result<BankFollower, Setback> {
+        let bank = BankFollower::open(&self.args.to, &self.settings)?;
+        if !std::mem::replace(&mut self.is_verified, true) && !bank.is_intact(&Manifest::read(&self.args.to)?)
+        {
+            self.needs_repair = true;
+            print::note(format_args!(
+                "warning: {} has damaged events, which are fetched again; check its disk",
+                followed::directory(&self.args.to).display()
+            ));
+        }
+        Ok(bank)
     }
 
     /// Reads the configuration again if it has changed, or if the backup stands still, which new
@@ -265,6 +288,7 @@ impl Follower<'_> {
                 Ok(result) => result.err().map(|error| error.message),
             };
             self.renewal = None;
+            self.needs_repair &= why.is_some();
             self.no_renewal_before = Instant::now() + RENEWAL_RETRY.min(*renewal_interval);
             if let Some(why) = why {
                 print::note(format_args!(
@@ -283,7 +307,7 @@ impl Follower<'_> {
             self.pruned_for = Some(manifest);
         }
 
-        if is_due && Instant::now() >= self.no_renewal_before {
+        if (is_due || self.needs_repair) && Instant::now() >= self.no_renewal_before {
             self.renewal = helpers::renew(config.clone(), to.clone(), *reports, false).ok();
         }
         Ok(())

@@ -100,6 +100,15 @@ impl BankFollower {
         waiting.into_iter().next().map_or(Ok(()), Err)
     }
 
+    /// Whether the followed files have all events that the backup's own journals lack.
+    pub(super) fn is_intact(&self, manifest: &Manifest) -> bool {
+        self.shards.iter().all(|(shard, follower)| {
+            let FollowedShard { end, fork, .. } = follower.progress;
+            let from = decided_end(manifest, *shard).position.max(fork.map_or(0, |(_, position)| position));
+            followed::are_intact(&self.backup, *shard, from, end)
+        })
+    }
+
     /// Removes the followed files whose events are in the backup's own journals by now. Returns
     /// `false` if it has to be called again.
     pub(super) fn prune(&self, manifest: &Manifest) -> Result<bool, Setback> {

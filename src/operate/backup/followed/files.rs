@@ -14,6 +14,7 @@ use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::base::os::{durable, flush};
 use crate::base::types::ShardId;
 use crate::journal::{file_name, open_header, positions};
+use crate::operate::backup::journal::files_in;
 use crate::wal::FileDisk;
 use crate::wal::bulk::write_cached;
 
@@ -73,6 +74,28 @@ impl Appender {
 
 fn starts(dir: &Path) -> io::Result<Vec<u64>> {
     if dir.exists() { positions(&FileDisk::open_read_only(dir)) } else { Ok(Vec::new()) }
+}
+
+/// Whether the files of `shard` lead from the position `from` to `end`.
+pub(in crate::operate::backup) fn are_intact(
+    backup: &Path,
+    shard: ShardId,
+    from: u64,
+    mut end: Anchor,
+) -> bool {
+    let dir = events_dir(backup, shard);
+    for file in files_in(&dir).inventory.files.iter().rev() {
+        if end.position <= from || file.position >= end.position {
+            continue;
+        }
+        let bytes = fs::read(dir.join(file.name())).unwrap_or_default();
+        let events = bytes.get(file.offset_of(file.position) as usize..).unwrap_or_default();
+        match file.start {
+            Some(start) if start.follow(events, end.position) == end => end = start,
+            _ => return false,
+        }
+    }
+    end.position <= from
 }
 
 /// Removes the files of `shard` that end at or before the position `absorbed`, up to which the

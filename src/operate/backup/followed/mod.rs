@@ -24,7 +24,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::files::{Appender, prune};
+pub(super) use self::files::{Appender, are_intact, prune};
 pub(super) use self::replay::{Rewound, rewind};
 pub(crate) use self::replay::{Standing, catch_up};
 use super::journal::{self, VerifiedJournal};
@@ -55,7 +55,9 @@ pub(super) fn events_dir(backup: &Path, shard: ShardId) -> PathBuf {
 /// Returns the error for a followed part that cannot be used. `what` names the file.
 fn unusable(backup: &Path, what: impl std::fmt::Display) -> CommandError {
     CommandError::failure(format!(
-        "{what}; use another copy, or move {} aside, which leaves the backup as it was at its last image",
+        "{what}; if the bank still runs, `bank backup` into this directory fetches damaged events again; otherwise \
+         use another copy, or stop the follower and move {} aside, which leaves the backup as it was at its last \
+         image",
         quoted(&directory(backup))
     ))
 }

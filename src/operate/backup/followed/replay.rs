@@ -112,6 +112,9 @@ pub(in crate::operate::backup) struct Rewound {
     pub unchanged_until: u64,
     /// The time that the shard had reached at the end of the journal.
     pub latest: u64,
+    /// The stamps of the entries on either side of the moment.
+    pub last_kept: Option<Stamp>,
+    pub first_dropped: Option<Stamp>,
 }
 
 /// Gives `bank`, the state of `shard`, the ledger that results from the events of `journal` up to
@@ -124,9 +127,13 @@ pub(in crate::operate::backup) fn rewind(
     until: Stamp,
     map: &BucketMap,
 ) -> Result<Rewound, CommandError> {
-    // Other shards may have stamps in the same nanosecond that are after `until`.
-    let unchanged_until = until.next().nanos().saturating_sub(1);
-    let mut rewound = Rewound { late_events: Vec::new(), unchanged_until, latest: bank.ledger().time() };
+    let mut rewound = Rewound {
+        late_events: Vec::new(),
+        unchanged_until: until.nanos(),
+        latest: bank.ledger().time(),
+        last_kept: None,
+        first_dropped: None,
+    };
     bank.clear_ledger();
 
     // A child whose cut is dropped keeps nothing, but its stamps must not be issued again.
@@ -139,14 +146,21 @@ pub(in crate::operate::backup) fn rewind(
             length += event.bytes.len();
             rewound.latest = rewound.latest.max(event.shard_time);
 
+            if event.stamp <= until && event.entry.is_some() {
+                rewound.last_kept = rewound.last_kept.max(Some(event.stamp));
+            } else if event.entry.is_some() {
+                rewound.first_dropped = Some(event.stamp.min(rewound.first_dropped.unwrap_or(Stamp::MAX)));
+            }
+
             if event.stamp > until {
                 if kept.is_none() {
                     apply(shard, bank, &events[..std::mem::take(&mut prefix)], map)?;
                     kept = Some(bank.ledger().head());
                 }
                 // J5: a reader may not have seen this restore, and still have what it discarded.
-                rewound.unchanged_until =
-                    rewound.unchanged_until.min(event.details.backup.unwrap_or(u64::MAX));
+                let discarded_after = event.details.backup.unwrap_or(u64::MAX);
+                let before = event.stamp.nanos().saturating_sub(1);
+                rewound.unchanged_until = rewound.unchanged_until.min(before).min(discarded_after);
             } else if kept.is_none() {
                 prefix = length;
             } else if has_buckets {

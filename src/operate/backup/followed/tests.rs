@@ -221,8 +221,10 @@ fn assert_rewound(old: &Growing, new: &Growing, until: Stamp) {
     assert_eq!(new.banks.iter().map(|bank| bank.ledger().open_reservations()).sum::<usize>(), open.len());
 
     let unchanged = JournalEvent::all(&new.journals[0]).filter_map(|event| event.details.backup).last();
+    let unchanged = unchanged.expect("the entry of the restore");
+    let is_lost = |(stamp, _): &(Stamp, ShardId)| *stamp > until && stamp.nanos() <= unchanged;
     assert!(
-        unchanged.is_some_and(|time| Stamp::last_of(time) <= until),
+        unchanged <= until.nanos() && !events(old).keys().any(is_lost),
         "J5: readers keep entries after {until}"
     );
 }
