@@ -248,8 +248,9 @@ pub(crate) fn reads_everything(op: &Op) -> bool {
 }
 
 /// Calls `visit` for each account of `op`, except the `world` of a transfer, with the account's
-/// number or a hash of its name, and whether the account's shard is a participant. A client-chosen
-/// id is visited like an account, so that a lookup is ordered after its transfer.
+/// number or a hash of its name, and whether a transaction may change the account. A reservation
+/// does not change its receiver. A client-chosen id is visited like an account, so that a lookup is
+/// ordered after its transfer.
 pub(crate) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
     let of_name = |name: &[u8]| 1 << 63 | u64::from(bucket_of(name)) << 32 | u64::from(crc32c(name));
     let of_id = |id: TxnId| (1 << 62) ^ id.session.0.rotate_left(16) ^ (id.seq << 40);

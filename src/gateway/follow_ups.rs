@@ -3,7 +3,8 @@
 //! The accounts of such a write are unknown until its read is answered, so the coordinator could
 //! not order it against the requests after it. The gateway therefore *holds* those back. Once the
 //! write is known, it enters the pipeline like any other, and they follow it (O1). The reads of
-//! many reversals [run together](super::early_reads), so their writes form batches.
+//! many reversals [run together](super::early_reads). Their answers arrive a few at a time, so the
+//! gateway *gathers* the writes while further answers keep coming. Each batch takes its own slots.
 //!
 //! The held requests of a connection that closes are dropped, so that none of them runs without the
 //! write before it.
@@ -16,9 +17,13 @@ use crate::calls::failure::{Code, Failure};
 use crate::calls::results::{self, ReadResult};
 use crate::coordinator::{Op, Outcome};
 use crate::gateway::client::ClientState;
+use crate::gateway::early_reads::EarlyQuery;
 use crate::gateway::{Gateway, OutcomeRecipient, ReplyShape, RequestId, has_room_for_names};
 use crate::net::refusals;
 use crate::transport::connections::login::LoginError;
+
+/// A connection releases its held requests once this many are ready.
+const MAX_GATHERED: usize = 512;
 
 pub(super) enum HeldRequest {
     /// A write whose read has not been answered.
@@ -31,6 +36,14 @@ pub(super) enum HeldRequest {
 
 /// The held requests of one connection, with their numbers. The first one is an unknown write.
 pub(super) type HeldRequests = VecDeque<(u64, HeldRequest)>;
+
+/// Whether the connection has few known requests, and the read of the next write is under way.
+fn awaits_next_write(ClientState { held, reads, .. }: &mut ClientState) -> bool {
+    let mut first = held.iter().take(MAX_GATHERED);
+    let unknown = first.find(|(_, request)| matches!(request, HeldRequest::UnknownWrite));
+    let job = unknown.and_then(|(number, _)| reads.find(*number));
+    job.is_some_and(|job| matches!(job.early, EarlyQuery::Sent(_)))
+}
 
 impl Gateway {
     /// Adds a request to those that its connection holds, or replaces its unknown write.
@@ -84,9 +97,26 @@ impl Gateway {
         client.reads.remove(from.number);
         client.in_progress += 1;
         client.update_charge();
+        let is_last = client.reads.jobs.is_empty();
         self.hold(from, HeldRequest::Op(op, ReplyShape::Single, now));
-        self.release_held(now, from.token);
+        if is_last {
+            self.release_held(now, from.token);
+        } else {
+            self.gathering.insert(from.token, now + self.settings.timeouts.election());
+        }
         Ok(())
+    }
+
+    /// Releases the gathered writes, except where the next one is about to be known. A read that
+    /// waits longer than an election timeout, as for a lock, does not delay the writes before it.
+    pub(super) fn release_gathered(&mut self, now: Time) {
+        let clients = &mut self.clients;
+        let is_over = |token: &usize, until: &mut Time| {
+            *until <= now || !clients.get_mut(token).is_some_and(awaits_next_write)
+        };
+        for (token, _) in Vec::from_iter(self.gathering.extract_if(.., is_over)) {
+            self.release_held(now, token);
+        }
     }
 
     /// Passes the held requests of a connection to the coordinator, up to the first write that is
@@ -222,7 +252,22 @@ mod tests {
         assert_eq!([Time(limit.0 - 1), limit].map(|now| gateway.take_overdue_held(now).len()), [0, 2], "Q2");
 
         find_original(&mut gateway, 0);
+        gateway.release_gathered(limit);
         assert_eq!([gateway.pending.len(), gateway.held_ops], [1, 0]);
+    }
+
+    #[test]
+    fn a_write_waits_for_the_next_one_unless_that_read_hangs() {
+        let mut gateway = gateway();
+        gateway.send_early_queries(NOW, TOKEN);
+        find_original(&mut gateway, 0);
+
+        let limit = NOW + Timeouts::default().election();
+        assert!(gateway.next_deadline().is_some_and(|deadline| deadline <= limit));
+        for (now, held) in [(Time(limit.0 - 1), 3), (limit, 1)] {
+            gateway.release_gathered(now);
+            assert_eq!(gateway.held_ops, held, "Q3");
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //! to them, as after the reply `UNKNOWN`. A retry of a transfer with neither an id nor an
 //! idempotency key is a new transfer. With either, it is the same transfer, at any server.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mio::Waker;
@@ -159,6 +160,8 @@ pub(crate) struct Gateway {
     pending: Tagged<PendingRequest>,
     /// The number of operations that [wait for a reversal](follow_ups) before they become pending.
     held_ops: usize,
+    /// The connections that gather the writes of reversals, each with the time at which it stops.
+    gathering: BTreeMap<usize, Time>,
     /// The number of pending and held statement requests.
     statements: usize,
     /// The total size of the account names in the pending and held requests.
@@ -231,6 +234,7 @@ impl Gateway {
             clients: DenseMap::default(),
             pending: Tagged::new(),
             held_ops: 0,
+            gathering: BTreeMap::new(),
             statements: 0,
             names_bytes: 0,
             queries: QueryQuotas::within(Budget::default()),
@@ -288,7 +292,7 @@ impl Gateway {
 
     /// Returns the time at which the next turn is due if no event arrives.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        self.coordinator.next_deadline()
+        self.gathering.values().copied().chain(self.coordinator.next_deadline()).min()
     }
 
     /// Stops accepting requests, and fails the blocking reads that have begun. Each RESP or HTTP

@@ -341,6 +341,7 @@ impl Gateway {
             self.take_turn(now, conns, token);
             self.send_early_queries(now, token);
         }
+        self.release_gathered(now);
     }
 
     /// Continues the oldest read of a connection if it is ready. A read that has not begun fails

@@ -8,8 +8,12 @@ use crate::support::processes::{Guest, Processes};
 
 /// Returns the number of slots that the only cluster decides during `work`.
 fn slots_during(all: &Processes, work: impl FnOnce()) -> u64 {
-    let leader = all.leader(1..=3);
-    let decided = || all.status(leader).expect("a status").decided.0;
+    slots_of(all, &[all.leader(1..=3)], work)
+}
+
+fn slots_of(all: &Processes, leaders: &[usize], work: impl FnOnce()) -> u64 {
+    let decided =
+        || leaders.iter().map(|leader| all.status(*leader).expect("a status").decided.0).sum::<u64>();
     let before = decided();
     work();
     decided() - before
@@ -53,6 +57,25 @@ fn a_pipeline_batches_its_reversals() {
 
     let slots = slots_during(&all, || assert!(stamps_of(&mut guest, &reversals).is_sorted(), "O1"));
     assert!(slots < 100, "{slots}");
+    assert_eq!(guest.ask("BALANCE shop/EUR"), ":0");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn the_holds_and_reversals_of_one_shop_take_few_slots_of_two_shards() {
+    let all = Processes::builder().clusters(2).servers(1).patient().start();
+    let mut guest = Guest::of(&all, 1);
+    guest.stamp("OPEN shop/EUR");
+    let of_users = |request: &str| Vec::from_iter((0..1000).map(|n| request.replace('#', &n.to_string())));
+    stamps_of(&mut guest, &of_users("OPEN user#/EUR LIMIT NONE"));
+    let paid = stamps_of(&mut guest, &of_users("TRANSFER user#/EUR shop/EUR 1 KEY pay"));
+
+    let holds = of_users("HOLD user#/EUR shop/EUR 1 KEY card TTL 600");
+    let slots = slots_of(&all, &[1, 2], || _ = stamps_of(&mut guest, &holds));
+    assert!(slots <= 30, "{slots} for the holds");
+
+    let reversals = Vec::from_iter(paid.iter().map(|stamp| format!("REVERSE {stamp}")));
+    let slots = slots_of(&all, &[1, 2], || assert!(stamps_of(&mut guest, &reversals).is_sorted(), "O1"));
+    assert!(slots <= 30, "{slots} for the reversals");
     assert_eq!(guest.ask("BALANCE shop/EUR"), ":0");
 }
 

@@ -5,8 +5,9 @@
 //! transaction is *put off*, and returns to the pipeline.
 //!
 //! A read follows the last write of its account. A write follows the last write and all reads since
-//! then (O1). `world` never refuses a transfer, so it imposes no order. A read of `world` or of the
-//! whole bank is a *barrier*, which follows all earlier operations and precedes all later ones.
+//! then (O1). A reservation leaves its receiver as it is, so it counts as a read of that account.
+//! `world` never refuses a transfer, so it imposes no order. A read of `world` or of the whole bank
+//! is a *barrier*, which follows all earlier operations and precedes all later ones.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::{Index, Range};
@@ -379,30 +380,20 @@ const MIN_ACCOUNTS: usize = 4096;
 #[derive(Clone, Default, Debug)]
 struct AccountUses {
     write: u64,
-    /// The last write in which the account's shard takes part. The shard of a reservation's payee
-    /// takes no part in the reservation, so no guard in that shard could refer to it (O2).
-    voted: u64,
     /// The reads since `write`.
     reads: Vec<u64>,
 }
 
 impl AccountUses {
-    /// Records the write `number`, and calls `follow` with each use that it follows. `takes_part`
-    /// says whether the account's shard takes part in the write.
-    fn add_write(&mut self, number: u64, takes_part: bool, mut follow: impl FnMut(u64)) {
+    /// Records the write `number`, and calls `follow` with each use that it follows.
+    fn add_write(&mut self, number: u64, mut follow: impl FnMut(u64)) {
         follow(self.write);
-        if self.voted != self.write {
-            follow(self.voted);
-        }
         for read in &self.reads {
             follow(*read);
         }
 
         self.reads.clear();
         self.write = number;
-        if takes_part {
-            self.voted = number;
-        }
     }
 
     /// Records the read `unfinished.end`, and calls `follow` with the use that it follows.
@@ -454,10 +445,10 @@ impl LastUses {
         follow(self.barrier);
 
         let writes = op.is_transaction();
-        for_each_account(op, |account, takes_part| {
+        for_each_account(op, |account, may_change| {
             let uses = self.uses_of(account);
-            if writes {
-                uses.add_write(unfinished.end, takes_part, &mut follow);
+            if writes && may_change {
+                uses.add_write(unfinished.end, &mut follow);
             } else {
                 uses.add_read(&unfinished, &mut follow);
             }
@@ -533,6 +524,24 @@ mod tests {
             uses.add(&Op::Read(AccountId(number % 2 * number), Detail::Balance), number - 9..number);
         }
         assert!(uses.accounts.len() < 2 * MIN_ACCOUNTS && uses.accounts[&0].reads.len() < 20);
+    }
+
+    #[test]
+    fn reservations_for_one_receiver_follow_its_writes_but_not_each_other() {
+        let [a, b, shop] =
+            ["a/EUR", "b/EUR", "shop/EUR"].map(|name| name.parse::<Account>().expect("a name"));
+        let hold = |payer| Request::hold("h", payer, &shop, Amount(1), std::time::Duration::from_secs(1));
+        let requests: [(Request, &[u64]); 5] = [
+            (Request::unfreeze(&shop), &[]),
+            (hold(&a), &[1]),
+            (hold(&b), &[1]),
+            (hold(&a), &[1, 2]),
+            (Request::close(&shop), &[1, 2, 3, 4]),
+        ];
+        let mut uses = LastUses::default();
+        for (number, (request, expected)) in (1..).zip(requests) {
+            assert_eq!(uses.add(&Op::ledger(request), 1..number)[..], *expected, "O1: {number}");
+        }
     }
 
     #[test]
