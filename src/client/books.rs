@@ -44,8 +44,8 @@ impl Bank {
 
     /// Like [`Bank::lookup_key`] for many valid keys, whose queries are under way together. Only
     /// the first page of each answer is returned.
-    #[cfg(feature = "server")]
-    pub(crate) fn lookup_keys<'a, K: AsRef<str>>(
+    #[doc(hidden)]
+    pub fn lookup_keys<'a, K: AsRef<str>>(
         &self,
         keys: impl IntoIterator<Item = (&'a Account, K)>,
     ) -> Vec<Result<Vec<Entry>, Error>> {

@@ -70,7 +70,8 @@ impl Source<'_> {
         // The shards end at different times, so some may lack their sides of the last transactions.
         let survivors = banks.into_iter().map(|bank| Survivor { bank, is_complete: false }).collect();
         let mut reconciliation = Reconciliation::new(self.manifest.content.topology, survivors);
-        if journals.len() > 1 {
+        let has_sides = journals.len() > 1;
+        if has_sides {
             VerifiedJournal::read_together(&mut journals, |shard, events| {
                 reconciliation.add_events(shard, events)
             })?;

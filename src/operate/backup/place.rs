@@ -108,7 +108,7 @@ fn lock(dir: &Path) -> io::Result<FileDisk> {
     loop {
         match FileDisk::open_backup(dir) {
             Err(e) if e.kind() == io::ErrorKind::ResourceBusy && followed::directory(dir).is_dir() => {
-                File::options().write(true).open(dir.join(FileDisk::LOCK))?.lock()?;
+                File::open(dir.join(FileDisk::LOCK))?.lock_shared()?;
             }
             locked => return locked,
         }

@@ -31,7 +31,8 @@ pub(super) fn check_end(
         }
     }
 
-    // The stamps of another bank, and those that an earlier run has got, say nothing about the file.
+    // The stamps of another bank, and those that an earlier run has got, say nothing about the
+    // file.
     let Some(until) = args.until.filter(|_| !known.is_empty()) else { return Ok(()) };
     let next = entry_after(bank, until).or_usage(UNREADABLE)?;
     match next.filter(|entry| entry.backup.is_none() && !entry.annex.is_replayed) {

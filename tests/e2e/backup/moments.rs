@@ -131,7 +131,8 @@ impl Follower {
         Follower { place: place.into(), copy: copy.into(), syncs, running: following(command) }
     }
 
-    /// Kills the command, replaces the events that it has not synced with noise, and starts it again.
+    /// Kills the command, replaces the events that it has not synced with noise, and starts it
+    /// again.
     fn cut_power(&mut self, flags: &[&str]) {
         self.running.kill();
         let log = fs::read_to_string(&self.syncs).expect("a log");
@@ -173,7 +174,8 @@ fn accounts_at(bank: &Bank, at: Option<Stamp>) -> Vec<ListedAccount> {
 }
 
 impl Past {
-    /// Reads the history, and the accounts at the `chosen` stamps and at some that follow a transfer.
+    /// Reads the history, and the accounts at the `chosen` stamps and at some that follow a
+    /// transfer.
     fn of(place: &str, chosen: &[Stamp], rng: &mut SplitMix64) -> Past {
         let bank = connect(place);
         let last = *chosen.iter().max().expect("a stamp");

@@ -38,7 +38,8 @@ impl Recording {
             let lines = page.iter().flat_map(|(_, body)| body.lines());
             for line in lines.filter(|line| line.starts_with("shardpaxosbank_")) {
                 let (series, value) = line.rsplit_once(' ').expect("a series and its value");
-                // The time of promtool begins in 1970. A bank that is not followed has no such time.
+                // The time of promtool begins in 1970. A bank that is not followed has no such
+                // time.
                 let is_unset = series.contains("_followed_") && value == "0";
                 let shift = if series.contains("_timestamp_") && !is_unset { date } else { 0.0 };
                 let value = value.parse::<f64>().expect("a number") - shift;

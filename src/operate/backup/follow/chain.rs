@@ -2,7 +2,8 @@
 //!
 //! Events come from one server, and extend the hash chain. Each server *claims* an end of the
 //! journal, with its hash. When the chain reaches the position of a claim, it either confirms the
-//! claim or contradicts it. Events count once a majority has confirmed claims at or after their end.
+//! claim or contradicts it. Events count once a majority has confirmed claims at or after their
+//! end.
 //!
 //! This module has no I/O.
 

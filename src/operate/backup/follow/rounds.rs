@@ -56,7 +56,8 @@ impl BankFollower {
         Ok(follower)
     }
 
-    /// The time up to which the stored events of all shards are complete, in nanoseconds since 1970.
+    /// The time up to which the stored events of all shards are complete, in nanoseconds since
+    /// 1970.
     pub(super) fn complete_until(&self) -> u64 {
         self.stored
             .iter()

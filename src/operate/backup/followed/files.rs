@@ -15,8 +15,8 @@ use crate::base::os::{durable, flush};
 use crate::base::types::ShardId;
 use crate::journal::{file_name, open_header, positions};
 use crate::operate::backup::journal::files_in;
-use crate::wal::FileDisk;
 use crate::wal::bulk::write_cached;
+use crate::wal::{Disk, DiskFile, FileDisk};
 
 /// The writer of one shard's followed events. After an error, it must not be used again.
 pub(in crate::operate::backup) struct Appender {
@@ -67,8 +67,10 @@ impl Appender {
         let path = self.dir.join(file_name(start.position));
         let header = open_header(start);
         durable::create_private_dirs(&self.dir)?;
-        durable::create(&path, 0o600, |mut file| file.write_all(&header))?;
-        Ok((File::options().write(true).open(path)?, header.len() as u64))
+
+        let mut created = None;
+        durable::create(&path, 0o600, |file| created.insert(file.try_clone()?).write_all(&header))?;
+        Ok((created.expect("it was just created"), header.len() as u64))
     }
 }
 
@@ -88,10 +90,11 @@ pub(in crate::operate::backup) fn are_intact(
         if end.position <= from || file.position >= end.position {
             continue;
         }
-        let bytes = fs::read(dir.join(file.name())).unwrap_or_default();
-        let events = bytes.get(file.offset_of(file.position) as usize..).unwrap_or_default();
+        let mut events = vec![0; file.bytes.min(end.position - file.position) as usize];
+        let opened = FileDisk::open_read_only(&dir).open(&file.name());
+        let read = opened.and_then(|opened| opened.read_at(&mut events, file.offset_of(file.position)));
         match file.start {
-            Some(start) if start.follow(events, end.position) == end => end = start,
+            Some(start) if read.is_ok() && start.follow(&events, end.position) == end => end = start,
             _ => return false,
         }
     }

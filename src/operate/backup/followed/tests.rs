@@ -190,7 +190,8 @@ fn owner<'a>(bank: &'a Growing, account: &Account) -> Option<&'a Bank> {
     bank.banks.iter().find(|bank| bank.ledger().account(account).is_some())
 }
 
-/// Checks that `new` has the entries of `old` up to `until`, and the accounts that follow from them.
+/// Checks that `new` has the entries of `old` up to `until`, and the accounts that follow from
+/// them.
 fn assert_rewound(old: &Growing, new: &Growing, until: Stamp) {
     let mut kept = events(old);
     kept.retain(|(stamp, _), _| *stamp <= until);
