@@ -41,6 +41,11 @@ enum Measurement {
         #[arg(default_value = "")]
         only: String,
     },
+    /// The calls and bytes with which each kind of query reads the journal.
+    CountReads {
+        #[arg(default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(2..))]
+        users: u64,
+    },
     /// One load of `count`, which runs under callgrind.
     #[command(hide = true)]
     Counted { load: String },
@@ -85,6 +90,7 @@ fn main() {
     match measurement {
         Measurement::Backup { accounts, transfers } => backup::run(accounts, transfers),
         Measurement::Count { only } => count::run(&only),
+        Measurement::CountReads { users } => count::run_reads(users),
         Measurement::Counted { load } => count::run_counted(&load),
         Measurement::Endurance => endurance::run(),
         Measurement::Follow { transfers } => follow::run(transfers),

@@ -67,7 +67,12 @@ def arguments() -> argparse.Namespace:
         default=1_000_000,
         help="batched transfers in each run with (*) (default: 1000000)",
     )
-    add("--users", type=positive, default=100_000, help="users whose data is read (default: 100000)")
+    add(
+        "--users",
+        type=sizes,
+        default=[100_000, 1_000_000],
+        help="numbers of users whose data is read (default: 100000,1000000)",
+    )
     add("--pairs", type=positive, default=1, help="rounds in which the systems with (*) alternate (default: 1)")
     add(
         "--tigerbeetle-clients",
@@ -97,8 +102,12 @@ def positive(text: str) -> int:
     return number
 
 
+def sizes(text: str) -> list[int]:
+    return [positive(part) for part in text.split(",")]
+
+
 def numbers(text: str) -> list[int]:
-    found = [positive(part) for part in text.split(",")]
+    found = sizes(text)
     # PostgreSQL has a hundred connections and reserves some of them.
     if max(found) > 90:
         raise argparse.ArgumentTypeError("must be numbers of at most 90")
@@ -123,7 +132,7 @@ class Comparison:
     def __init__(self, args: argparse.Namespace, place: str) -> None:
         self.args, self.place = args, place
         self.readers = max(args.clients)
-        self.results = Results(check_disk(place), args.seconds, args.transfers, args.users, self.readers)
+        self.results = Results(check_disk(place), args.seconds, args.transfers, self.readers)
         self.bank = bank.Bank(bank.executable(), place)
 
     def available(self) -> list[str]:
@@ -216,26 +225,30 @@ class Comparison:
         for clients in self.args.tigerbeetle_clients:
             self.add(tigerbeetle.measure(self.place, clients, self.args.transfers, random_ids))
 
-    def add_reads(self, system: str, rates: reading.Rates) -> None:
-        self.results.reads.setdefault(system, []).append(rates)
-        tell(f"{system}, reads/s: " + ", ".join(f"{load} {rate:,.0f}" for load, rate in rates.items()))
+    def add_reads(self, system: str, users: int, rates: reading.Rates) -> None:
+        self.results.reads.setdefault(users, {}).setdefault(system, []).append(rates)
+        tell(f"{system}, {users:,} users, reads/s: " + ", ".join(f"{load} {rate:,.0f}" for load, rate in rates.items()))
 
     def bank_reads(self, system: str, http: bool) -> None:
         args = self.args
-        self.add_reads(system, reading.of_bank(self.bank, args.users, self.readers, args.seconds, args.warm_up, http))
+        for users in args.users:
+            rates = reading.of_bank(self.bank, users, self.readers, args.seconds, args.warm_up, http)
+            self.add_reads(system, users, rates)
 
     def postgresql_reads(self) -> None:
         args = self.args
-        with ExitStack() as stack:
-            servers = postgres.Postgres(self.place, stack, history=True, users=args.users)
-            self.results.versions["PostgreSQL"] = servers.version
-            rates = reading.of_postgres(servers, args.users, self.readers, args.seconds, args.warm_up)
-        self.add_reads("PostgreSQL", rates)
+        for users in args.users:
+            with ExitStack() as stack:
+                servers = postgres.Postgres(self.place, stack, history=True, users=users)
+                self.results.versions["PostgreSQL"] = servers.version
+                rates = reading.of_postgres(servers, users, self.readers, args.seconds, args.warm_up)
+            self.add_reads("PostgreSQL", users, rates)
 
     def tigerbeetle_reads(self) -> None:
         self.results.versions["TigerBeetle"] = tigerbeetle.version()
         clients = max(self.args.tigerbeetle_clients)
-        self.add_reads("TigerBeetle", reading.of_tigerbeetle(self.place, self.args.users, clients))
+        for users in self.args.users:
+            self.add_reads("TigerBeetle", users, reading.of_tigerbeetle(self.place, users, clients))
 
 
 def run() -> None:

@@ -40,6 +40,10 @@ def of_postgres(servers: Postgres, users: int, clients: int, seconds: int, warm_
             raise Broken(f"pgbench did not print its rate:\n{output}")
         return float(found[1])
 
+    # Otherwise each query for a range of names is planned again, which takes as long as running it. The parallel plan
+    # for a range of unknown size would start workers to read two rows.
+    servers.ask("ALTER DATABASE postgres SET plan_cache_mode = force_generic_plan")
+    servers.ask("ALTER DATABASE postgres SET max_parallel_workers_per_gather = 0")
     servers.ask("CHECKPOINT")
     settle()
     rates = {}

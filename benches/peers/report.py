@@ -16,11 +16,11 @@ disks of two of the three before its client is told. It moves money between two 
 uniformly. Each client has one request under way, except that the bank's client of batches has {IN_FLIGHT} by default.
 Latencies are those of a request. At the end, the balances add up."""
 
-READS = """Reads: {users:,} users each have two accounts, a reservation and twenty lines. {clients} clients read beside
-100 payments a second, and in the mix every tenth request is a payment too. PostgreSQL answers prepared statements from
-its primary, with one index for each. The bank's clients use all servers, and a majority confirms its leader for each
-read. TigerBeetle's benchmark has only a query for all transfers of an account, about twenty. It runs with the highest
-of --tigerbeetle-clients, and without payments."""
+READS = """Reads: each user has two accounts, a reservation and twenty lines, which were just written. {clients} clients
+read beside 100 payments a second, and in the mix every tenth request is a payment too. PostgreSQL answers prepared
+statements from its primary, with one index and one plan for each. The bank's clients use all servers, and a majority
+confirms its leader for each read. TigerBeetle's benchmark has only a query for all transfers of an account, about
+twenty. It runs with the highest of --tigerbeetle-clients, and without payments."""
 
 # The keys are the beginnings of the rows that a note explains.
 DIFFERENCES = {
@@ -54,15 +54,14 @@ class Results:
     file_system: str
     seconds: int
     transfers: int
-    users: int
     readers: int
     versions: dict[str, str] = field(default_factory=dict)
     # The reason for each system that could not be measured.
     left_out: dict[str, str] = field(default_factory=dict)
     # The runs of each system with each number of clients, in the order of their rounds.
     runs: dict[tuple[str, int], list[Row]] = field(default_factory=dict)
-    # The rate of each load of reads, for each run of each system.
-    reads: dict[str, list[dict[str, float]]] = field(default_factory=dict)
+    # The rate of each load of reads, for each number of users, each system and each run.
+    reads: dict[int, dict[str, list[dict[str, float]]]] = field(default_factory=dict)
 
     def add(self, row: Row) -> None:
         self.runs.setdefault((row.system, row.clients), []).append(row)
@@ -108,7 +107,7 @@ class Results:
             "transfers": self.transfers,
             "rows": [dataclasses.asdict(row) | {"rates": self.rates(row)} for row in self.rows()],
             "ratios": self.ratios(history=False) + self.ratios(history=True),
-            "reads": {"users": self.users, "clients": self.readers, "runs": self.reads},
+            "reads": {"clients": self.readers, "runs_by_users": self.reads},
             "left_out": self.left_out,
         }
 
@@ -124,15 +123,16 @@ class Results:
         if self.runs:
             parts += [wrap(COMMON), wrap(lengths), listing("Differences:", shown)]
         if self.reads:
-            parts += [self.table_of_reads(), wrap(READS.format(users=self.users, clients=self.readers))]
+            parts += [*map(self.table_of_reads, self.reads), wrap(READS.format(clients=self.readers))]
         if self.left_out:
             parts.append(listing("Left out:", self.left_out))
         return "\n\n".join(parts)
 
-    def table_of_reads(self) -> str:
+    def table_of_reads(self, users: int) -> str:
         """The median rates, and their ratios to those of PostgreSQL."""
         medians = {
-            system: {load: median(run[load] for run in runs) for load in runs[0]} for system, runs in self.reads.items()
+            system: {load: median(run[load] for run in runs) for load in runs[0]}
+            for system, runs in self.reads[users].items()
         }
         base = medians.get("PostgreSQL", {})
 
@@ -143,7 +143,8 @@ class Results:
             return f"{rate:,.0f}" + (f" ({rate / base[load]:.2f} x)" if base and system != "PostgreSQL" else "")
 
         loads = dict.fromkeys(load for rates in medians.values() for load in rates)
-        return table(["Reads/s", *medians], [[load, *(cell(system, load) for system in medians)] for load in loads])
+        rows = [[load, *(cell(system, load) for system in medians)] for load in loads]
+        return table([f"Reads/s, {users:,} users", *medians], rows)
 
     def section(self, title: str, history: bool) -> list[str]:
         header = [title, "clients", "batch", "runs", "transfers/s", "p50 µs", "p99 µs", "processor µs: servers"]

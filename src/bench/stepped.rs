@@ -189,6 +189,13 @@ impl SteppedBank {
         })
     }
 
+    /// Returns the calls with which the servers have read their journals for queries since the last
+    /// time, and their bytes.
+    pub fn take_reads(&mut self) -> [u64; 2] {
+        let tallies = self.servers.iter_mut().map(|server| std::mem::take(&mut server.reads));
+        tallies.fold([0; 2], |[calls, bytes], tally| [calls + tally.calls, bytes + tally.bytes])
+    }
+
     /// Runs rounds until `count` requests are answered. `send` gives work to an idle client, and
     /// gets the number of requests that are left.
     fn exchange(

@@ -66,6 +66,8 @@ struct File {
 #[serde(deny_unknown_fields)]
 struct LimitsTable {
     connections: Option<u32>,
+    #[serde(default)]
+    readers: u64,
 }
 
 /// The `[clients]` table, with the rules for Redis and HTTP clients. It may differ between servers.
@@ -339,6 +341,11 @@ fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
     })?;
 
     let mut context = Context::new(cluster_id, topology, timeouts, addresses);
+    let readers = file.limits.readers;
+    context.readers =
+        readers.try_into().ok().filter(|count| *count <= limits::MAX_READERS).ok_or_else(|| {
+            Fault::new(format!("[limits] readers {readers}: must be 0 to {}", limits::MAX_READERS))
+        })?;
     context.aliases = file.clients.host_names;
     let map = account_map(&file.moved, &topology).map_err(|e| Fault::within("[moved]", e))?;
     context.moved_accounts = map.moved().clone();

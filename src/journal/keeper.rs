@@ -19,6 +19,7 @@ use super::index::JournalIndex;
 use super::lookup::{EncodedEntry, LookupResult};
 use super::pace::{CHECK_INTERVAL, delay_after_check};
 use super::view::{JournalView, ReadFailure};
+use super::warming::Warming;
 use crate::base::codec;
 use crate::base::config::Stagger;
 use crate::base::types::{ClientId, NodeId, Time, Value};
@@ -43,6 +44,8 @@ pub(super) enum KeeperJob {
     /// A read has failed. Verify the file of the event, or discard the sorted run so that it is
     /// rebuilt.
     Check(ReadFailure),
+    /// A query has arrived, so the newest files are worth loading.
+    Warm,
     /// A worker for the cold directory has finished the mover's job.
     Cold(ColdJobResult),
     /// Send this answer, which a worker has read from a cold file, to a peer.
@@ -96,6 +99,7 @@ pub struct Keeper<D: Disk> {
     /// The last view that was sent to the event loop.
     published: Option<Arc<JournalView<D::File>>>,
     census: Census,
+    pub(super) warming: Warming,
     /// The start position of the file that the background check has checked last. The check goes
     /// from new files to old ones.
     checked: u64,
@@ -141,6 +145,7 @@ impl<D: Disk + Clone> Keeper<D> {
             ),
             published: None,
             census: Census::default(),
+            warming: Warming::new(shard.limits().cached_journal_bytes),
             checked: u64::MAX,
             check_due: Time::default(),
             is_rechecking: false,
@@ -193,7 +198,8 @@ impl<D: Disk + Clone> Keeper<D> {
         let is_index_waiting = self.backoffs[WorkKind::Index as usize].is_some();
         let merge = if is_index_waiting { None } else { self.index.next_step() };
         let cold = self.mover.as_ref().and_then(Mover::next_deadline);
-        let deadlines = [fetch, check, merge, cold, self.durable.next_deadline()];
+        let deadlines =
+            [fetch, check, merge, cold, self.durable.next_deadline(), self.warming.next_deadline()];
         deadlines.iter().chain(&self.backoffs).filter_map(|due| *due).min()
     }
 
@@ -227,6 +233,7 @@ impl<D: Disk + Clone> Keeper<D> {
             KeeperJob::Message(from, bytes) => self.messages.push((from, bytes)),
             KeeperJob::Check(ReadFailure::Event(position)) => _ = self.read_failures.insert(position),
             KeeperJob::Check(ReadFailure::Run(bad)) => self.index.discard_from(bad),
+            KeeperJob::Warm => self.warming.note_query(),
             KeeperJob::Cold(outcome) => {
                 if let Some(mover) = &mut self.mover {
                     mover.outcome = Some(outcome);
@@ -262,6 +269,9 @@ impl<D: Disk + Clone> Keeper<D> {
         // The mover must see the notice of a fetched file before it is reported (J9).
         self.fetch(now)?;
         self.attempt(now, WorkKind::Index, |keeper| keeper.index.work(now, &mut keeper.files))?;
+        if let Some(span) = self.warming.next_file(now, self.files.sealed()) {
+            self.files.load_into_cache(span);
+        }
         self.work_on_cold_files(now)
     }
 
@@ -381,7 +391,7 @@ impl<D: Disk + Clone> Keeper<D> {
             self.read_failures
                 .retain(|position| !(span.start.position..span.end.position).contains(position));
             self.files.check(span)?;
-            if !has_reader {
+            if !has_reader && !self.warming.has_loaded(span) {
                 self.files.evict(span);
             }
         }

@@ -14,8 +14,8 @@
 //!            └─ queries, each with a view ────────────────────────► reader.rs, order.rs
 //! ```
 //!
-//! The three parts communicate through channels. A server runs the [`Keeper`] and two
-//! [`JournalReader`]s on a thread each, and the simulator calls them between its turns.
+//! The three parts communicate through channels. A server runs the [`Keeper`] and each of its
+//! [`JournalReaders`] on a thread, and the simulator calls them between its turns.
 //!
 //! # Invariants
 //!
@@ -52,19 +52,23 @@ mod name_order;
 mod order;
 mod ownership;
 mod pace;
+mod page_filter;
 mod piles;
 mod range;
 mod reader;
+mod readers;
 mod recent;
 mod recent_index;
 mod run;
 mod scans;
 mod search;
 mod stored;
+mod tally;
 #[cfg(test)]
 mod tests;
 mod unindexed;
 mod view;
+mod warming;
 
 use std::io;
 use std::sync::Arc;
@@ -75,7 +79,6 @@ use crate::base::types::{ClientId, Time};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardResponse;
 use crate::ledger::Unread;
-use crate::ledger::cost::QueryCost;
 use crate::shard::JournalReadTask;
 use crate::shard::drive::Ports;
 use crate::shard::{Event, JournalProgress, NamedMessage, Shard};
@@ -90,14 +93,17 @@ pub(crate) use files::{file_name, open_header, positions};
 pub use keeper::Keeper;
 pub(crate) use range::JournalRange;
 pub use reader::JournalReader;
+pub use readers::JournalReaders;
 pub use recent::RecentEvents;
 pub(crate) use recent::RecentEventsQuery;
 pub(crate) use stored::JournalSurvey;
 pub use stored::{Inventory, StoredFile};
+pub use tally::ReadTally;
 
 use cold::Volume;
 use keeper::{JournalOutput, KeeperJob};
-use reader::{QueuedTask, ReaderQueues, reader_queues};
+use reader::QueuedTask;
+use readers::QueryQueues;
 use search::KeySearcher;
 use view::{JournalView, ReadFailure};
 
@@ -114,9 +120,9 @@ pub struct Journal<D: Disk> {
     view: Arc<JournalView<D::File>>,
     jobs: Sender<KeeperJob>,
     updates: Receiver<JournalOutput<D::File>>,
-    /// The queues of the reader for which payments wait, and of the one for reports.
-    urgent: ReaderQueues<D::File>,
-    reports: ReaderQueues<D::File>,
+    queues: QueryQueues<D::File>,
+    /// The number of sealed files when the keeper was last told of a query.
+    warmed_files: usize,
     /// The queries that the readers have not answered, by client and request. A reader skips a
     /// query whose entry is gone.
     awaited: VecMap<(ClientId, u64), Arc<()>>,
@@ -130,9 +136,6 @@ impl<D: Disk> Drop for Journal<D> {
     }
 }
 
-/// The reader that serves payments, and the one that serves reports.
-type JournalReaders<D> = [JournalReader<D>; 2];
-
 /// Opens the journal of a server whose state was just loaded from `disk`.
 ///
 /// # Errors
@@ -144,31 +147,22 @@ pub fn open<D: Disk + Clone>(
 ) -> io::Result<(Journal<D>, Keeper<D>, JournalReaders<D>)> {
     let (jobs, queued_jobs) = unbounded();
     let (update_sender, updates) = unbounded();
-    let (urgent, urgent_inbox) = reader_queues();
-    let (reports, inbox) = reader_queues();
-    let reader = JournalReader::new(
-        disk.clone(),
-        shard.shard(),
-        inbox,
-        update_sender.clone(),
-        jobs.clone(),
-        shard.limits().journal_file_bytes,
-    );
+    let (readers, queues) = JournalReaders::new(disk, shard, &update_sender, &jobs);
     let keeper = Keeper::open(disk, shard, queued_jobs, update_sender)?;
     let view = Arc::new(keeper.view());
-    let keys = KeySearcher::new(urgent.lookups.clone());
+    let keys = KeySearcher::new(queues.keys.lookups.clone());
     let journal = Journal {
         disk: disk.clone(),
         view,
         jobs,
         updates,
-        urgent,
-        reports,
+        queues,
+        warmed_files: 0,
         awaited: VecMap::new(),
         keys,
         volume: None,
     };
-    Ok((journal, keeper, [reader.sibling(urgent_inbox), reader]))
+    Ok((journal, keeper, readers))
 }
 
 impl<D: Disk> Journal<D> {
@@ -209,7 +203,7 @@ impl<D: Disk> Journal<D> {
         }
         for excerpt in orders.excerpts {
             // A child that gets no answer asks another server.
-            let _ = self.urgent.excerpts.try_send((excerpt, self.view.clone()));
+            let _ = self.queues.keys.excerpts.try_send((excerpt, self.view.clone()));
         }
         for task in orders.tasks {
             let client = task.client;
@@ -232,7 +226,12 @@ impl<D: Disk> Journal<D> {
         if self.awaited.contains_key(&request) {
             return true;
         }
-        let reader = if task.query.cost() == QueryCost::Lookup { &self.urgent } else { &self.reports };
+        let files = self.view.sealed.len();
+        if std::mem::replace(&mut self.warmed_files, files) != files {
+            let _ = self.jobs.send(KeeperJob::Warm);
+        }
+
+        let reader = self.queues.for_cost(task.query.cost());
         let interest = Arc::new(());
         let queued = QueuedTask { task, view: self.view.clone(), interest: Arc::downgrade(&interest) };
         let is_queued = reader.offer(queued);

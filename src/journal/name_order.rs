@@ -3,7 +3,7 @@
 //!
 //! The first query with a prefix builds it, and later ones extend it, so payments and openings pay
 //! nothing for it. A row never changes its name or its position, so the index needs no other
-//! updates. It takes four bytes for each account.
+//! updates. It takes four bytes for each account, and a copy of every sixteenth name.
 
 use std::ops::Range;
 
@@ -21,12 +21,49 @@ const RUN_RATIO: usize = 4;
 const WIDE_SHARE: usize = 32;
 const ALWAYS_NARROW: usize = 1024;
 
+/// One in this many names of a run is copied.
+const SAMPLE_EVERY: usize = 16;
+
+/// The positions of consecutive rows, sorted by name.
+struct NameRun {
+    positions: Vec<u32>,
+    /// Some of the names, one after the other. A search begins there, because each step through the
+    /// rows would miss the CPU's cache several times.
+    samples: Vec<u8>,
+    /// The place of each of these names in `samples`.
+    places: Vec<Range<usize>>,
+}
+
+impl NameRun {
+    fn new(rows: &AccountRows, positions: Vec<u32>, take_break: &mut dyn FnMut()) -> NameRun {
+        let mut samples = Vec::new();
+        let mut places = Vec::new();
+        for position in positions.iter().step_by(SAMPLE_EVERY) {
+            let start = samples.len();
+            samples.extend_from_slice(name(rows, *position));
+            places.push(start..samples.len());
+            if places.len().is_multiple_of(ROWS_PER_BREAK as usize) {
+                take_break();
+            }
+        }
+        NameRun { positions, samples, places }
+    }
+
+    /// Returns the positions from the first name on that does not sort before `prefix`.
+    fn rest_from(&self, rows: &AccountRows, prefix: &[u8]) -> &[u32] {
+        let lower = self.places.partition_point(|place| &self.samples[place.clone()] < prefix);
+        let rest = &self.positions[lower.saturating_sub(1) * SAMPLE_EVERY..];
+        let near = &rest[..rest.len().min(SAMPLE_EVERY)];
+        &rest[near.partition_point(|position| name(rows, *position) < prefix)..]
+    }
+}
+
 #[derive(Default)]
 pub(super) struct NameOrder {
     /// The rows to which the positions refer. A server that installs a snapshot gets others.
     lineage: Lineage,
-    /// Each run has the positions of consecutive rows, sorted by name. The oldest rows come first.
-    runs: Vec<Vec<u32>>,
+    /// The oldest rows come first.
+    runs: Vec<NameRun>,
 }
 
 impl NameOrder {
@@ -36,15 +73,15 @@ impl NameOrder {
             *self = NameOrder { lineage: rows.lineage().clone(), runs: Vec::new() };
         }
 
-        let mut sorted = self.runs.iter().map(Vec::len).sum::<usize>() as u32;
+        let mut sorted = self.runs.iter().map(|run| run.positions.len()).sum::<usize>() as u32;
         while rows.len().saturating_sub(sorted) >= MIN_RUN {
             let end = rows.len().min(sorted.saturating_add(ROWS_PER_BREAK));
             let mut run = sort(rows, sorted..end);
             take_break();
-            while let Some(older) = self.runs.pop_if(|older| older.len() < RUN_RATIO * run.len()) {
-                run = merge(rows, &older, &run, take_break);
+            while let Some(older) = self.runs.pop_if(|older| older.positions.len() < RUN_RATIO * run.len()) {
+                run = merge(rows, &older.positions, &run, take_break);
             }
-            self.runs.push(run);
+            self.runs.push(NameRun::new(rows, run, take_break));
             sorted = end;
         }
     }
@@ -59,12 +96,12 @@ impl NameOrder {
 
         for run in &self.runs {
             // A postponed query may have fewer rows than the index.
-            if searched + run.len() as u32 > rows.len() {
+            if searched + run.positions.len() as u32 > rows.len() {
                 break;
             }
-            searched += run.len() as u32;
+            searched += run.positions.len() as u32;
 
-            let rest = &run[run.partition_point(|position| name(rows, *position) < prefix)..];
+            let rest = run.rest_from(rows, prefix);
             let matching = rest.iter().take_while(|position| name(rows, **position).starts_with(prefix));
             found.extend(matching.take(limit + 1 - found.len()));
             if found.len() > limit {

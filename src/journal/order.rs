@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::recent_index::RecentIndex;
-use super::run::{self, FilterProbe, Neighbours, PageCache};
+use super::run::{self, FilterProbe, Neighbours, PageCache, SortedRun};
 use super::view::{EventSource, JournalView, ReadFailure};
 use crate::bank::named::{
     EventLine, IndexRecord, JournalEvent, LATE_NANOS, Topic, index_hash, pair_hash, reference_hash,
@@ -116,7 +116,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         let mut found = None;
         let under = |neighbours: Neighbours| neighbours.at_or_above?.position_under(topic);
         for run in self.view.runs.iter().filter(|run| run.summary.end.position > from) {
-            found = under(run.around(record, &mut self.cache)?);
+            found = under(run.around_in_topic(record, &mut self.cache)?);
             if found.is_some() {
                 break;
             }
@@ -172,9 +172,11 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         let mut found =
             self.recent.lists().into_iter().rev().find_map(|list| within(run::around(list, high)));
         let key = low.key().map(FilterProbe::new);
+        let is_one_topic = low.last_of_topic() == high.last_of_topic();
+        let search = if is_one_topic { SortedRun::around_in_topic } else { SortedRun::around };
         for run in self.view.runs.iter().rev().filter(|run| run.summary.start.position < end) {
             if found.is_none() && key.as_ref().is_none_or(|key| run.may_have(key)) {
-                found = within(run.around(high, &mut self.cache)?);
+                found = within(search(run, high, &mut self.cache)?);
             }
         }
         Ok(found)
@@ -412,6 +414,15 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
             builder.offer(event, line)?;
             Some(builder.selection.to)
         })?;
+
+        // The balance needs the event that the search backwards begins with.
+        let mut balance = 0;
+        if let EventFilter::Account(account, _) = filter
+            && (is_reversed || !builder.entries.is_empty())
+        {
+            balance = self.balance(account, origin, start)?;
+        }
+
         let mut end = if is_reversed { start } else { 0 };
         while end > 0 {
             let previous = match filter {
@@ -424,13 +435,11 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
             builder.offer(&event, filter.line(&event)).ok_or(ReadFailure::Event(position))?;
             end = if event.shard_time < builder.selection.from.nanos() { 0 } else { position };
         }
+
         let mut page = self.finish(builder, settled)?;
-        if let EventFilter::Account(account, _) = filter
-            && !page.entries.is_empty()
-        {
+        if let EventFilter::Account(..) = filter {
             // The balances in the events follow the order of application, so they are recomputed in
             // the order of stamps.
-            let mut balance = self.balance(account, origin, start)?;
             for entry in &mut page.entries {
                 let change = entry.change.unwrap_or_default();
                 entry.balance = Some(if is_reversed { balance } else { balance + change });

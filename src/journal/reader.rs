@@ -5,14 +5,13 @@
 //! therefore go first: before each answer, and during the *breaks* that a sum takes (Q3). The
 //! result of a long sum is cached for the retries that clients and coordinators send meanwhile.
 //!
-//! A journal has two readers, so that no payment waits behind a report (Q10). One looks up old
-//! idempotency keys for the leader (J3), and answers the lookups that captures and refunds need. It
-//! also serves the child of a split. The other one answers all other queries.
+//! A journal has [several readers](super::readers), each for some kinds of work.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 
 use crossbeam::channel::{Receiver, Select, Sender, bounded, unbounded};
+use parking_lot::Mutex;
 
 use super::cold::ColdForwarder;
 use super::keeper::{JournalOutput, KeeperJob};
@@ -23,10 +22,11 @@ use super::order::{EntrySearch, EventFilter, OrderedReader, TimeMark};
 use super::ownership::Ownership;
 use super::recent_index::RecentIndex;
 use super::scans::Candidates;
-use super::view::{EventSource, JournalView, OpenFiles, ReadFailure};
+use super::view::{EventSource, JournalView, MAX_OPEN_FILES, OpenFiles, ReadFailure};
 use super::{MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS, excerpt, scans};
 use crate::bank::command::{KeyFinding, LedgerEntry};
 use crate::bank::named::{Topic, index_hash, usage_index_hash};
+use crate::base::config::limits::POOL_FILES;
 use crate::base::types::ShardId;
 use crate::coordinator::message::{QueryRoundAnswer, ServerRefusal, ShardResponse};
 use crate::ledger::cost::QueryCost;
@@ -74,6 +74,13 @@ pub(super) struct ReaderQueues<F> {
     pub lookups: Sender<KeyLookup<F>>,
 }
 
+impl<F> Clone for ReaderQueues<F> {
+    fn clone(&self) -> ReaderQueues<F> {
+        let ReaderQueues { tasks, excerpts, lookups } = self;
+        ReaderQueues { tasks: tasks.clone(), excerpts: excerpts.clone(), lookups: lookups.clone() }
+    }
+}
+
 impl<F> ReaderQueues<F> {
     /// Queues a query. Returns `false` if too many wait.
     pub(super) fn offer(&self, queued: QueuedTask<F>) -> bool {
@@ -86,6 +93,13 @@ pub(super) struct ReaderInbox<F> {
     tasks: Receiver<QueuedTask<F>>,
     excerpts: Receiver<(ExcerptRequest, Arc<JournalView<F>>)>,
     lookups: Receiver<KeyLookup<F>>,
+}
+
+impl<F> Clone for ReaderInbox<F> {
+    fn clone(&self) -> ReaderInbox<F> {
+        let ReaderInbox { tasks, excerpts, lookups } = self;
+        ReaderInbox { tasks: tasks.clone(), excerpts: excerpts.clone(), lookups: lookups.clone() }
+    }
 }
 
 pub(super) fn reader_queues<F>() -> (ReaderQueues<F>, ReaderInbox<F>) {
@@ -103,17 +117,21 @@ pub struct JournalReader<D: Disk> {
     disk: D,
     shard: ShardId,
     inbox: ReaderInbox<D::File>,
+    /// Whether other readers share the inbox, which then gets nothing but queries.
+    is_pooled: bool,
     /// The lookups that were taken from the inbox, newest last.
     lookups: Vec<KeyLookup<D::File>>,
     updates: Sender<JournalOutput<D::File>>,
     jobs: Sender<KeeperJob>,
-    recent: RecentIndex,
+    /// The readers of reports share this index. The one for payments never waits for them (Q10).
+    recent: Arc<Mutex<RecentIndex>>,
     names: NameOrder,
     /// The last time that a query has searched for. The next one most likely needs it too.
     time_mark: TimeMark,
     /// The files that the last query has read, with its view. They are closed when the reader gets
     /// another view or has no work, because the keeper may have replaced them.
     open_files: Option<FilesOfView<D::File>>,
+    max_open_files: usize,
     /// The number of answers for which the event loop has not been woken.
     unannounced: usize,
     /// The number of bytes that a sum reads between two breaks.
@@ -138,13 +156,15 @@ impl<D: Disk + Clone> JournalReader<D> {
             disk,
             shard,
             inbox,
+            is_pooled: false,
             lookups: Vec::new(),
             updates,
             jobs,
-            recent: RecentIndex::default(),
+            recent: Arc::default(),
             names: NameOrder::default(),
             time_mark: TimeMark::default(),
             open_files: None,
+            max_open_files: MAX_OPEN_FILES,
             unannounced: 0,
             break_bytes: file_bytes / BREAKS_PER_FILE,
             forwarder: None,
@@ -166,6 +186,13 @@ impl<D: Disk + Clone> JournalReader<D> {
         )
     }
 
+    /// Like [`JournalReader::sibling`], for a reader that shares `inbox` with a pool of
+    /// `size`, and the index of recent events with this one too.
+    pub(super) fn pool_member(&self, inbox: ReaderInbox<D::File>, size: usize) -> JournalReader<D> {
+        let max_open_files = POOL_FILES / size;
+        JournalReader { is_pooled: true, max_open_files, recent: self.recent.clone(), ..self.sibling(inbox) }
+    }
+
     /// Whether a query, a lookup or a request for an excerpt waits.
     pub fn has_work(&self) -> bool {
         let ReaderInbox { tasks, excerpts, lookups } = &self.inbox;
@@ -181,11 +208,9 @@ impl<D: Disk + Clone> JournalReader<D> {
     /// Like [`JournalReader::work`], and calls `wake` when answers are ready.
     pub(crate) fn work_and_wake(&mut self, wake: &dyn Fn()) -> bool {
         if !self.has_work() {
-            let mut either = Select::new();
-            either.recv(&self.inbox.tasks);
-            either.recv(&self.inbox.excerpts);
-            either.recv(&self.inbox.lookups);
-            either.ready();
+            // Another reader of the pool may have taken the query that this one has seen.
+            self.rest(wake);
+            self.await_work();
         }
         self.look_up_keys(wake);
         self.send_excerpt(wake);
@@ -195,10 +220,27 @@ impl<D: Disk + Clone> JournalReader<D> {
         };
 
         if self.postponed.is_empty() && self.inbox.tasks.is_empty() {
-            self.announce(wake);
-            self.open_files = None;
+            self.rest(wake);
         }
         is_running
+    }
+
+    fn await_work(&mut self) {
+        if self.is_pooled {
+            // A selection would wake the whole pool for each query.
+            return self.postponed.extend(self.inbox.tasks.recv());
+        }
+
+        let mut either = Select::new();
+        either.recv(&self.inbox.tasks);
+        either.recv(&self.inbox.excerpts);
+        either.recv(&self.inbox.lookups);
+        either.ready();
+    }
+
+    fn rest(&mut self, wake: &dyn Fn()) {
+        self.announce(wake);
+        self.open_files = None;
     }
 
     fn announce(&mut self, wake: &dyn Fn()) {
@@ -351,6 +393,7 @@ impl<D: Disk + Clone> JournalReader<D> {
         let disk = self.disk.clone();
         let indexed = view.progress.indexed;
         let mut source = EventSource::new(&disk, view, &task.tail);
+        source.max_files = self.max_open_files;
         if let Some((_, files)) = self.open_files.take().filter(|(earlier, _)| Arc::ptr_eq(earlier, view)) {
             source.files = files;
         }
@@ -359,8 +402,10 @@ impl<D: Disk + Clone> JournalReader<D> {
         }
         let found = self.find_by_prefix(task, wake);
         let candidates = found.as_deref().map_or(Candidates::All, Candidates::Found);
-        let covered = self.recent.cover(indexed, task.head, &mut source);
-        let recent = self.recent.clone();
+        let (covered, recent) = {
+            let mut shared = self.recent.lock();
+            (shared.cover(indexed, task.head, &mut source), shared.clone())
+        };
         let mut journal = OrderedReader::new(source, view, &recent, task.head, self.time_mark);
         let shard = self.shard;
         let mut since_break = 0;

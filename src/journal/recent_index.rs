@@ -17,6 +17,8 @@ const MAX_NEWER_RECORDS: usize = 1024;
 pub(super) struct RecentIndex {
     start: u64,
     end: u64,
+    /// The latest start that a query has needed.
+    needed: u64,
     older: Arc<Vec<IndexRecord>>,
     newer: Arc<Vec<IndexRecord>>,
 }
@@ -27,7 +29,7 @@ impl RecentIndex {
         [&self.older, &self.newer]
     }
 
-    /// Extends the index to cover the events from `start` to `end`. It may cover later ones too.
+    /// Extends the index to cover the events from `start` to `end`. It may cover others too.
     pub(super) fn cover<D: Disk>(
         &mut self,
         start: u64,
@@ -52,11 +54,12 @@ impl RecentIndex {
 
     fn begin_at(&mut self, start: u64) {
         if !(self.start..=self.end).contains(&start) {
-            *self = RecentIndex { start, end: start, ..RecentIndex::default() };
-        } else if start > self.start {
-            self.start = start;
+            *self = RecentIndex { start, end: start, needed: start, ..RecentIndex::default() };
+        } else if start > self.needed {
+            // Other readers may still have queries from before the newest run.
+            self.start = std::mem::replace(&mut self.needed, start);
             for records in [&mut self.older, &mut self.newer] {
-                Arc::make_mut(records).retain(|record| record.position() >= start);
+                Arc::make_mut(records).retain(|record| record.position() >= self.start);
             }
         }
     }

@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use super::files;
+use super::page_filter::PageFilters;
+use super::tally::count_read;
 use crate::bank::named::{Anchor, IndexRecord};
 use crate::bank::prefetch;
 use crate::base::codec;
@@ -105,6 +107,7 @@ pub(super) struct SortedRun<F> {
     /// The first record of each page.
     firsts: Vec<IndexRecord>,
     filter: Vec<FilterLine>,
+    page_filters: PageFilters,
 }
 
 /// Identifies a run, by its range of the journal, that has a page which cannot be read or fails its
@@ -153,6 +156,7 @@ impl<F: DiskFile> SortedRun<F> {
             file,
             firsts: decode(&firsts),
             filter,
+            page_filters: PageFilters::default(),
         })
     }
 
@@ -179,14 +183,20 @@ impl<F: DiskFile> SortedRun<F> {
     /// Reads the records of a page. A page after the last one is empty.
     pub(super) fn page(&self, page: usize) -> Result<Vec<IndexRecord>, DamagedRun> {
         let offset = (page * PAGE_BYTES) as u64;
-        let mut bytes = vec![0; PAGE_BYTES.min(self.summary.pages_bytes().saturating_sub(offset) as usize)];
-        let Some(length) = bytes.len().checked_sub(CHECKSUM_BYTES) else { return Ok(Vec::new()) };
-        match self.file.read_at(&mut bytes, offset) {
-            Ok(()) if bytes.ends_with(&self.summary.checksum(page, &bytes[..length])) => {
-                Ok(decode(&bytes[..length]))
-            }
-            _ => Err(DamagedRun { start: self.summary.start.position, end: self.summary.end.position }),
+        let page_bytes = PAGE_BYTES.min(self.summary.pages_bytes().saturating_sub(offset) as usize);
+        let Some(length) = page_bytes.checked_sub(CHECKSUM_BYTES) else { return Ok(Vec::new()) };
+        count_read(page_bytes);
+
+        // The checksum takes the room of one further record.
+        let mut words = vec![0_u128; length / size_of::<u128>() + 1];
+        let bytes = &mut words.as_mut_bytes()[..page_bytes];
+        if self.file.read_at(bytes, offset).is_err()
+            || !bytes.ends_with(&self.summary.checksum(page, &bytes[..length]))
+        {
+            return Err(DamagedRun { start: self.summary.start.position, end: self.summary.end.position });
         }
+        words.pop();
+        Ok(words.into_iter().map(|word| IndexRecord(u128::from_le(word))).collect())
     }
 
     /// Returns the last record below `record`, and the first record at or above it.
@@ -199,15 +209,44 @@ impl<F: DiskFile> SortedRun<F> {
         let Some(page) = later.checked_sub(1) else {
             return Ok(Neighbours { below: None, at_or_above: self.firsts.first().copied() });
         };
+        let Neighbours { below, at_or_above } = around(self.cached_page(page, cache)?, record);
+        Ok(Neighbours { below, at_or_above: at_or_above.or(self.firsts.get(later).copied()) })
+    }
+
+    /// Like [`SortedRun::around`], but may leave out a neighbour that has another topic.
+    pub(super) fn around_in_topic(
+        &self,
+        record: IndexRecord,
+        cache: &mut PageCache,
+    ) -> Result<Neighbours, DamagedRun> {
+        let later = self.firsts.partition_point(|first| *first < record);
+        let next_first = self.firsts.get(later).copied();
+        let Some(page) = later.checked_sub(1).filter(|page| !self.page_filters.rules_out(*page, record))
+        else {
+            return Ok(Neighbours { below: None, at_or_above: next_first });
+        };
+
+        let records = self.cached_page(page, cache)?;
+        let Neighbours { below, at_or_above } = around(records, record);
+        let is_in_topic = |other: &IndexRecord| other.last_of_topic() == record.last_of_topic();
+        if record.key().is_none() && !below.iter().chain(&at_or_above).any(is_in_topic) {
+            self.page_filters.learn(page, self.firsts.len(), records);
+        }
+        Ok(Neighbours { below, at_or_above: at_or_above.or(next_first) })
+    }
+
+    fn cached_page<'a>(
+        &self,
+        page: usize,
+        cache: &'a mut PageCache,
+    ) -> Result<&'a [IndexRecord], DamagedRun> {
         if cache.0.len() == PageCache::MAX_PAGES {
             cache.0.clear();
         }
-        let records = match cache.0.entry((self.summary.start.position, page)) {
+        Ok(match cache.0.entry((self.summary.start.position, page)) {
             Entry::Occupied(cached) => cached.into_mut(),
             Entry::Vacant(vacant) => vacant.insert(self.page(page)?),
-        };
-        let Neighbours { below, at_or_above } = around(records, record);
-        Ok(Neighbours { below, at_or_above: at_or_above.or(self.firsts.get(later).copied()) })
+        })
     }
 }
 
@@ -231,7 +270,13 @@ impl<F: DiskFile> RunWriter<F> {
     pub(super) fn create(disk: &impl Disk<File = F>, summary: RunSummary) -> io::Result<RunWriter<F>> {
         let file = files::create(disk, &files::unfinished(&summary.file_name()))?;
         let firsts = Vec::with_capacity(summary.pages() as usize);
-        let run = SortedRun { summary, file, firsts, filter: summary.new_filter() };
+        let run = SortedRun {
+            summary,
+            file,
+            firsts,
+            filter: summary.new_filter(),
+            page_filters: PageFilters::default(),
+        };
         Ok(RunWriter { run, buffer: Vec::new(), written: 0, count: 0 })
     }
 

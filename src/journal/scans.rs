@@ -146,8 +146,16 @@ pub(super) fn accounts<D: Disk>(
             break;
         }
 
-        let (limit, state) = terms(journal, position, at, start)?;
-        let balance = journal.balance(position, at, start)?;
+        // The row has what no event from `start` on has changed.
+        let (limit, state) = match journal.next(Topic::Terms(position), start)? {
+            None => (row.limit, row.state),
+            Some(_) => terms(journal, position, at, start)?,
+        };
+        let balance = match journal.next(Topic::Account(position), start)? {
+            None => row.balance,
+            Some(_) => journal.balance(position, at, start)?,
+        };
+
         let labels = Labels::of_metadata(metadata.pairs());
         let account = ListedAccount { account: row.name.clone(), balance, limit, state, labels };
         bytes += account.bytes();

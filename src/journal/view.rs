@@ -6,18 +6,19 @@ use std::sync::Arc;
 use super::cold::{ReadCheck, Volume};
 use super::files::{FileSpan, HEADER_BYTES, JournalFileHeader};
 use super::run::{DamagedRun, FilterProbe, SortedRun};
+use super::tally::count_read;
 use crate::bank::named::JournalEvent;
 use crate::shard::{EventChunk, JournalProgress};
 use crate::wal::{Disk, DiskFile};
 
-/// The size of a read for a single event.
-const SMALL_READ: u64 = 1024;
+/// The size of a read for a single event, which suffices for a payment with a few short texts.
+const SMALL_READ: u64 = 384;
 /// A read that continues the previous one is this many times as large, up to [`LARGE_READ`].
 const READ_GROWTH: u64 = 4;
 const LARGE_READ: u64 = 64 * 1024;
 
 /// The lines of one account lie in many files, and opening one takes longer than reading a line.
-const MAX_OPEN_FILES: usize = 16;
+pub(super) const MAX_OPEN_FILES: usize = 16;
 
 /// An immutable list of the files and index runs that the keeper has made available.
 pub(super) struct JournalView<F> {
@@ -82,6 +83,7 @@ pub(super) struct EventSource<'a, D: Disk> {
     view: &'a JournalView<D::File>,
     tail: &'a [EventChunk],
     pub files: OpenFiles<D::File>,
+    pub max_files: usize,
     /// The bytes that were read last. They begin at the journal position `window_at`.
     window: Vec<u8>,
     window_at: u64,
@@ -93,7 +95,15 @@ impl<'a, D: Disk> EventSource<'a, D> {
         view: &'a JournalView<D::File>,
         tail: &'a [EventChunk],
     ) -> EventSource<'a, D> {
-        EventSource { disk, view, tail, files: Vec::new(), window: Vec::new(), window_at: 0 }
+        EventSource {
+            disk,
+            view,
+            tail,
+            files: Vec::new(),
+            max_files: MAX_OPEN_FILES,
+            window: Vec::new(),
+            window_at: 0,
+        }
     }
 
     /// Returns the event that begins at `position`, if its checksum is valid.
@@ -146,7 +156,7 @@ impl<'a, D: Disk> EventSource<'a, D> {
         let span = self.view.span_at(position)?;
         let start = span.start.position;
         if self.files.iter().all(|(at, _)| *at != start) {
-            self.files.truncate(MAX_OPEN_FILES - 1);
+            self.files.truncate(self.max_files - 1);
             self.files.push((start, self.disk.open(&span.file_name()).ok()?));
         }
         let (_, file) = self.files.iter().find(|(at, _)| *at == start)?;
@@ -160,6 +170,7 @@ impl<'a, D: Disk> EventSource<'a, D> {
             self.window = read.ok().filter(|bytes| bytes.len() == length).unwrap_or_default();
             return (!self.window.is_empty()).then_some(());
         }
+        count_read(self.window.len());
         if file.read_at(&mut self.window, HEADER_BYTES + self.window_at - start).is_err() {
             self.window.clear();
             return None;

@@ -29,6 +29,8 @@ pub struct Context {
     pub moved_accounts: MovedAccounts,
     /// The value of `max_clock_offset_ms`.
     pub clock_offset: Duration,
+    /// The value of `readers`, where 0 leaves the number to the machine.
+    pub readers: u16,
     /// In ascending order, without duplicates.
     pub preferred_leaders: Vec<NodeId>,
 }

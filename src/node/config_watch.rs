@@ -102,7 +102,10 @@ fn needs_restart(me: NodeId, started: &ClusterConfig, current: &ClusterConfig) -
         ("certificates", old_dir.zip(new_dir).is_some_and(|(old, new)| old != new)),
         ("[timeouts]", old.timeouts != new.timeouts),
         ("[keep]", old.keep != new.keep),
-        ("[limits]", old.connections != new.connections),
+        (
+            "[limits]",
+            old.connections != new.connections || started.context.readers != current.context.readers,
+        ),
         (
             "[clients]",
             old.require_id != new.require_id

@@ -6,14 +6,16 @@ use std::thread::available_parallelism;
 
 use rustix::process::{Resource, getrlimit, getuid};
 
-use crate::base::config::limits::{MIN_CONNECTIONS, SEGMENT_BYTES, SPARE_CONNECTIONS, WITNESS_REACH};
+use crate::base::config::limits::{
+    MIN_CONNECTIONS, POOL_FILES, SEGMENT_BYTES, SPARE_CONNECTIONS, WITNESS_REACH,
+};
 use crate::base::config::{Timeouts, Topology};
 use crate::base::os;
 use crate::terminal::exit::CommandError;
 
 /// The file descriptors that each server reserves for its disk, peers, HTTP pages and newcomers.
 /// The index of a terabyte of journal has up to 42 open files.
-const RESERVED_DESCRIPTORS: u64 = 112 + SPARE_CONNECTIONS as u64;
+const RESERVED_DESCRIPTORS: u64 = 112 + (POOL_FILES + SPARE_CONNECTIONS) as u64;
 /// The further descriptors that each server reserves per server of the bank, because its gateway
 /// and its recoverer may connect to all servers, and their gateways and recoverers to it.
 const RESERVED_PER_SERVER: u64 = 4;

@@ -79,6 +79,15 @@ pub(crate) fn write_cached(file: &File, bytes: &[u8], mut offset: u64) -> io::Re
     Ok(())
 }
 
+/// Reads a file one portion at a time, which leaves it in the page cache. Stops at an error.
+pub(crate) fn read_through(file: &File) {
+    let mut portion = vec![0; PORTION_BYTES];
+    let mut offset = 0;
+    while let Ok(length @ 1..) = file.read_at(&mut portion, offset) {
+        offset += length as u64;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -107,6 +107,9 @@ pub trait DiskFile {
     /// Frees the memory in which the system caches the file. Guarantees nothing.
     fn evict(&self) {}
 
+    /// Makes the system cache the file. Guarantees nothing.
+    fn load_into_cache(&self) {}
+
     /// Allocates `len` bytes for an empty file without writing them. They read as zeros. Returns
     /// whether the allocation succeeded; if not, the file may have any part of the space.
     fn allocate(&mut self, _len: u64) -> bool {
@@ -401,6 +404,10 @@ impl DiskFile for RealFile {
 
     fn evict(&self) {
         os::evict(&self.file);
+    }
+
+    fn load_into_cache(&self) {
+        bulk::read_through(&self.file);
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -81,6 +81,18 @@ pub(crate) const SPARE_CONNECTIONS: usize = 32;
 pub(crate) const MIN_CONNECTIONS: u32 = 16;
 /// Largest configurable number of connections.
 pub(crate) const MAX_CONNECTIONS: u32 = 1_000_000;
+/// The fewest threads that read pages of the journal by default. They wait for the disk more than
+/// they compute, so even a small machine gets several.
+const PAGE_READERS: usize = 4;
+/// The most such threads by default, and the most that can be configured.
+const MAX_DEFAULT_READERS: usize = 16;
+pub(crate) const MAX_READERS: u16 = 64;
+/// The journal files that these threads keep open, in all.
+pub(crate) const POOL_FILES: usize = MAX_READERS as usize;
+/// The bytes of the newest journal files that a leader loads into the page cache, if the machine's
+/// memory is unknown. Otherwise it is an eighth of that memory, up to [`MAX_CACHED_JOURNAL_BYTES`].
+const CACHED_JOURNAL_BYTES: u64 = 1 << 30;
+const MAX_CACHED_JOURNAL_BYTES: u64 = 4 << 30;
 /// The largest `max_clock_offset_ms`.
 pub(crate) const MAX_CLOCK_OFFSET_MS: u64 = 250;
 /// Number of slots between two comparisons of digests. It equals the window of a leader, so
@@ -107,8 +119,9 @@ pub(crate) const UNWRITTEN_BYTES: u64 = 64 * 1024 * 1024;
 /// The limits that a server runs with. Most of them only change how work is divided.
 ///
 /// A server takes `snapshot_bytes`, `keys`, `key_ms`, `highest_level` and `locks` from its
-/// [`Settings`](super::Settings), and `clock_offset` from its configuration. It uses the defaults
-/// for the rest. The simulator also uses tiny limits, so that ordinary work reaches them.
+/// [`Settings`](super::Settings), `clock_offset` from its configuration, and those of its readers
+/// from its machine. It uses the defaults for the rest. The simulator also uses tiny limits, so
+/// that ordinary work reaches them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Limits {
     /// Slots that a leader keeps in flight above its decided one, at most [`WINDOW_SLOTS`].
@@ -152,6 +165,10 @@ pub struct Limits {
     pub journal_file_bytes: u64,
     /// See [`UNWRITTEN_BYTES`].
     pub unwritten_bytes: u64,
+    /// Readers in the pool that answers statements and searches.
+    pub page_readers: usize,
+    /// Bytes of the newest journal files that are loaded into the page cache once queries arrive.
+    pub cached_journal_bytes: u64,
     /// Idempotency keys that a shard remembers. At the limit, coordinators refuse new keys.
     pub keys: usize,
     /// Milliseconds for which a shard remembers a key after its transaction.
@@ -165,6 +182,20 @@ pub struct Limits {
     pub locks: Locks,
     /// The most by which the wall clocks of two servers are assumed to differ (L12).
     pub clock_offset: Duration,
+}
+
+impl Limits {
+    /// Returns the defaults for a machine with these `cores` and bytes of `memory`. `readers`
+    /// overrides the size of the pool, unless it is 0.
+    pub(crate) fn for_machine(cores: usize, memory: Option<u64>, readers: u16) -> Limits {
+        let page_readers = match readers {
+            0 => (2 * cores).clamp(PAGE_READERS, MAX_DEFAULT_READERS),
+            readers => readers.into(),
+        };
+        let cached_journal_bytes =
+            memory.map_or(CACHED_JOURNAL_BYTES, |bytes| MAX_CACHED_JOURNAL_BYTES.min(bytes / 8));
+        Limits { page_readers, cached_journal_bytes, ..Limits::default() }
+    }
 }
 
 impl Default for Limits {
@@ -190,6 +221,8 @@ impl Default for Limits {
             reserve_bytes: RESERVE_BYTES,
             journal_file_bytes: JOURNAL_FILE_BYTES,
             unwritten_bytes: UNWRITTEN_BYTES,
+            page_readers: PAGE_READERS,
+            cached_journal_bytes: CACHED_JOURNAL_BYTES,
             keys: Keep::default().keys as usize,
             key_ms: Keep::default().key_ms(),
             attempt_ms: ATTEMPT_MS,

@@ -27,7 +27,7 @@ use crossbeam::channel::bounded;
 use super::lookup::EncodedEntry;
 use super::reader::{QueuedTask, ReaderQueues, reader_queues};
 use super::view::{JournalView, ReadFailure};
-use super::{Journal, JournalReader, Keeper};
+use super::{Journal, JournalReader, JournalReaders, Keeper};
 use crate::shard::ExcerptRequest;
 use crate::wal::Disk;
 
@@ -48,7 +48,7 @@ pub(crate) struct ColdWorkers<D: Disk> {
     pub files: ColdWorker<D>,
     /// Reads the chunks that peers request.
     pub reads: ColdWorker<D>,
-    /// One for each reader of the journal.
+    /// One for payments, and one for all reports.
     pub readers: [JournalReader<D>; 2],
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn attach<D: Disk + Clone>(
     volume: Option<&Arc<Volume>>,
     journal: &mut Journal<D>,
     keeper: &mut Keeper<D>,
-    readers: &mut [JournalReader<D>; 2],
+    readers: &mut JournalReaders<D>,
 ) -> io::Result<Option<ColdWorkers<D>>> {
     let Some(volume) = volume else {
         return if keeper.has_moved_files() { Err(location::missing_path_error()) } else { Ok(None) };
@@ -70,11 +70,15 @@ pub(crate) fn attach<D: Disk + Clone>(
     let (reads, queued_reads) = bounded(MAX_QUEUED_READS);
     journal.volume = Some(volume.clone());
     keeper.mover = Some(Mover::new(volume.clone(), files, reads, keeper.stagger));
-    let readers = readers.each_mut().map(|reader| {
-        let (queues, inbox) = reader_queues();
-        reader.forwarder = Some(ColdForwarder { volume: volume.clone(), queues });
-        reader.sibling(inbox)
-    });
+
+    let [(to_keys, of_keys), (to_books, of_books)] = [(); 2].map(|()| reader_queues());
+    let forwarder = |queues| Some(ColdForwarder { volume: volume.clone(), queues });
+    readers.keys.forwarder = forwarder(to_keys);
+    for reader in readers.pages.iter_mut().chain([&mut readers.books]) {
+        reader.forwarder = forwarder(to_books.clone());
+    }
+
+    let readers = [of_keys, of_books].map(|inbox| readers.books.sibling(inbox));
     let worker = |jobs| ColdWorker::new(journal.disk.clone(), volume.clone(), jobs, journal.jobs.clone());
     Ok(Some(ColdWorkers { files: worker(queued_files), reads: worker(queued_reads), readers }))
 }

@@ -735,6 +735,12 @@ impl<D: Disk> Files<D> {
         }
     }
 
+    pub(super) fn load_into_cache(&self, span: FileSpan) {
+        if let Ok(file) = self.disk.open(&span.file_name()) {
+            file.load_into_cache();
+        }
+    }
+
     /// Stores events that lead to the end of one of the [gaps](Files::gaps).
     ///
     /// # Errors

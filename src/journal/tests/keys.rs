@@ -96,7 +96,7 @@ fn a_slow_reader_delays_no_new_key_and_answers_the_retry() {
     assert_eq!(server.execute(&request).0, PENDING);
     server.fill(12);
     assert_eq!(server.now, now, "Q6: only the first attempt waits");
-    assert!(server.readers[0].work() && !server.readers[0].has_work(), "one lookup serves all attempts");
+    assert!(server.readers.keys.work() && !server.readers.keys.has_work(), "one lookup serves all attempts");
     assert_eq!(server.execute(&request).0, REPEATED);
 }
 

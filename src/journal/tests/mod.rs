@@ -2,6 +2,7 @@
 //! Its bank has a second shard, whose part the tests play.
 
 mod cold;
+mod costs;
 mod cuts;
 mod files;
 mod keys;
@@ -13,7 +14,7 @@ mod writing;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Journal, JournalReader, Keeper};
+use super::{Journal, JournalReaders, Keeper};
 use crate::bank::command::{self, TxnRange};
 use crate::bank::{BlockResult, TxnStatus, VoteNote};
 use crate::base::config::{Limits, Topology};
@@ -66,7 +67,7 @@ struct Server {
     wal: Wal<MemDisk>,
     journal: Journal<MemDisk>,
     keeper: Keeper<MemDisk>,
-    readers: [JournalReader<MemDisk>; 2],
+    readers: JournalReaders<MemDisk>,
     outbox: Outbox,
     now: Time,
     wall: u64,

@@ -227,18 +227,19 @@ fn a_long_sum_lets_other_questions_pass_and_is_computed_once() {
     server.fill(40);
     let sum = Subject::Sum(Filter { prefix: own(1).to_string(), at: Some(at), ..Filter::default() });
     server.runs_reader = false;
-    for subject in [sum.clone(), sum, Subject::Entry(at)] {
+    let list = Subject::Accounts { cursor: AccountCursor::default(), count: 1 };
+    for subject in [sum.clone(), sum, list] {
         assert_eq!(server.read(subject.into(), Some(at)), None);
     }
-    server.readers[1].work();
+    server.readers.books.work();
     // The copy needs no file, not even one that the reader has kept open.
     for name in server.files("journal-") {
         server.disk.overwrite(&name, Vec::new());
     }
-    server.readers[1].work();
+    server.readers.books.work();
     server.turn(Input::WallTime(server.wall));
     let answers: Vec<_> = server.outbox.responses.drain(..).map(reading_in).collect();
-    let [Ok(Reading::Page(_)), Ok(Reading::Books(first)), Ok(Reading::Books(copy))] = &answers[..] else {
+    let [Ok(Reading::List(_)), Ok(Reading::Books(first)), Ok(Reading::Books(copy))] = &answers[..] else {
         panic!("Q3: {answers:?}")
     };
     assert_eq!((first.currencies["EUR"].held, first), (1, copy));

@@ -1,4 +1,4 @@
-//! The threads of a server's journal: the *keeper* maintains its files, and two *readers* read them
+//! The threads of a server's journal: the *keeper* maintains its files, and the *readers* read them
 //! for payments and for reports. A cold directory (for old files) adds four threads that may block
 //! on it.
 
@@ -13,7 +13,7 @@ use mio::Waker;
 use crate::base::clock::{Clock, until};
 use crate::base::types::NodeId;
 use crate::journal::cold::{self, ColdWorkers, Volume};
-use crate::journal::{self, Journal, JournalReader, Keeper};
+use crate::journal::{self, Journal, JournalReader, JournalReaders, Keeper};
 use crate::shard::Shard;
 use crate::wal::SharedDisk;
 
@@ -27,9 +27,10 @@ const READER_NAMES: [&str; 2] = ["keys", "books"];
 
 /// The handles of the journal's threads. The threads end once their [`Journal`] is dropped, so this
 /// value has to be dropped after the journal.
-#[derive(Default)]
-pub(super) struct JournalThreads {
+pub(super) struct JournalThreads<D: SharedDisk> {
     threads: Vec<JoinHandle<()>>,
+    /// The pool of readers, until its first query. Most servers of a large run never get one.
+    idle_pool: Vec<(JournalReader<D>, Arc<Waker>)>,
     /// A channel that disconnects when the threads of the cold directory have ended.
     cold_ended: Option<Receiver<()>>,
 }
@@ -37,7 +38,7 @@ pub(super) struct JournalThreads {
 /// The workers of a journal, before they have threads.
 pub(super) struct JournalWorkers<D: SharedDisk> {
     pub keeper: Keeper<D>,
-    pub readers: [JournalReader<D>; 2],
+    pub readers: JournalReaders<D>,
     cold: Option<ColdWorkers<D>>,
 }
 
@@ -56,29 +57,62 @@ pub(super) fn spawn<D: SharedDisk>(
     server: NodeId,
     clock: Clock,
     waker: &Arc<Waker>,
-) -> io::Result<JournalThreads> {
+) -> io::Result<JournalThreads<D>> {
     let JournalWorkers { mut keeper, readers, cold } = workers;
     let cold_ended = cold.map(|workers| start_cold(workers, waker.clone())).transpose()?;
-    let thread = |job| std::thread::Builder::new().name(format!("{server} {job}"));
-    // Waking fails only if the event loop has ended.
-    let wake_with = |waker: Arc<Waker>| move || _ = waker.wake();
-    let keeper_wakes = wake_with(waker.clone());
+
+    let keeper_waker = waker.clone();
     let keeper_loop = move || {
         while keeper
             .wait(keeper.next_deadline(clock.now()).map_or(IDLE_TIMEOUT, |due| until(clock.now(), due)))
         {
             keeper.work(clock.now());
             if keeper.has_updates() {
-                keeper_wakes();
+                // Waking fails only if the event loop has ended.
+                let _ = keeper_waker.wake();
             }
         }
     };
-    let mut threads = vec![thread("journal").spawn(keeper_loop)?];
-    for (name, mut reader) in READER_NAMES.into_iter().zip(readers) {
-        let wake = wake_with(waker.clone());
-        threads.push(thread(name).spawn(move || while reader.work_and_wake(&wake) {})?);
+
+    let JournalReaders { keys, pages, books } = readers;
+    let mut threads = vec![thread(server, "journal").spawn(keeper_loop)?];
+    for (name, reader) in READER_NAMES.into_iter().zip([keys, books]) {
+        threads.push(start_reader(thread(server, name), reader, waker.clone())?);
     }
-    Ok(JournalThreads { threads, cold_ended })
+    let idle_pool = pages.into_iter().map(|reader| (reader, waker.clone())).collect();
+    Ok(JournalThreads { threads, idle_pool, cold_ended })
+}
+
+fn thread(server: NodeId, job: &str) -> std::thread::Builder {
+    std::thread::Builder::new().name(format!("{server} {job}"))
+}
+
+fn start_reader<D: SharedDisk>(
+    thread: std::thread::Builder,
+    mut reader: JournalReader<D>,
+    waker: Arc<Waker>,
+) -> io::Result<JoinHandle<()>> {
+    thread.spawn(move || while reader.work_and_wake(&|| _ = waker.wake()) {})
+}
+
+impl<D: SharedDisk> JournalThreads<D> {
+    pub(super) fn none() -> JournalThreads<D> {
+        JournalThreads { threads: Vec::new(), idle_pool: Vec::new(), cold_ended: None }
+    }
+
+    /// Starts the pool of readers once a query waits for it. If threads are scarce, it stays
+    /// smaller, and if there is none at all, its queries are refused as busy.
+    pub(super) fn start_pool_if_needed(&mut self, server: NodeId) {
+        if !self.idle_pool.first().is_some_and(|(reader, _)| reader.has_work()) {
+            return;
+        }
+        for (reader, waker) in std::mem::take(&mut self.idle_pool) {
+            match start_reader(thread(server, "pages"), reader, waker) {
+                Ok(thread) => self.threads.push(thread),
+                Err(error) => log::warn!("{server} cannot start a reader of its journal: {error}"),
+            }
+        }
+    }
 }
 
 fn start_cold<D: SharedDisk>(workers: ColdWorkers<D>, waker: Arc<Waker>) -> io::Result<Receiver<()>> {
@@ -101,7 +135,7 @@ fn start_cold<D: SharedDisk>(workers: ColdWorkers<D>, waker: Arc<Waker>) -> io::
 }
 
 /// Waits for the threads, because they use the directory, which may be opened again at once.
-impl Drop for JournalThreads {
+impl<D: SharedDisk> Drop for JournalThreads<D> {
     fn drop(&mut self) {
         let mut has_panicked = false;
         for thread in self.threads.drain(..) {

@@ -197,7 +197,7 @@ struct Node<D: SharedDisk> {
 
     state: Arc<Mutex<NodeState<D>>>,
     journal: Journal<D>,
-    _journal_threads: JournalThreads,
+    journal_threads: JournalThreads<D>,
 
     conns: Conns,
     gateway: Gateway,
@@ -321,7 +321,7 @@ impl<D: SharedDisk> Node<D> {
     fn start(setup: Setup<D>) -> io::Result<(Node<D>, Poll)> {
         let waker = setup.waker.clone();
         let (mut node, poll, workers) = Node::new(setup)?;
-        node._journal_threads = journal::spawn(workers, node.me, node.clock, &waker)?;
+        node.journal_threads = journal::spawn(workers, node.me, node.clock, &waker)?;
         Ok((node, poll))
     }
 
@@ -415,7 +415,7 @@ impl<D: SharedDisk> Node<D> {
             clock,
             state: state.clone(),
             journal,
-            _journal_threads: JournalThreads::default(),
+            journal_threads: JournalThreads::none(),
             conns,
             gateway,
             gateway_links: GatewayLinks::new(me, gateway_conns),
@@ -636,7 +636,9 @@ impl<D: SharedDisk> Node<D> {
         if was_blank {
             placement::check_placement(&ports.conns.context, shard).map_err(io::Error::other)?;
         }
-        self.journal.poll(now, shard, &mut ports)
+        self.journal.poll(now, shard, &mut ports)?;
+        self.journal_threads.start_pool_if_needed(self.me);
+        Ok(())
     }
 
     /// Passes the statement requests that the core has answered to the thread that reads

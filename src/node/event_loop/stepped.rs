@@ -8,6 +8,7 @@ use mio::Poll;
 use super::journal::JournalWorkers;
 use super::{Node, Setup, TurnBuffers, wait};
 use crate::base::types::{NodeId, Time};
+use crate::journal::ReadTally;
 use crate::wal::FileDisk;
 
 pub(crate) struct SteppedServer {
@@ -17,6 +18,8 @@ pub(crate) struct SteppedServer {
     buffers: TurnBuffers,
     /// The time at which the event loop would wake without an event.
     due: Time,
+    /// What the readers of the journal have read from files.
+    pub reads: ReadTally,
 }
 
 impl SteppedServer {
@@ -24,7 +27,14 @@ impl SteppedServer {
         let state = setup.state.clone();
         let (mut node, poll, workers) = Node::new(setup)?;
         node.announce_level(&mut state.lock());
-        Ok(SteppedServer { node, poll, workers, buffers: TurnBuffers::new(), due: Time::default() })
+        Ok(SteppedServer {
+            node,
+            poll,
+            workers,
+            buffers: TurnBuffers::new(),
+            due: Time::default(),
+            reads: ReadTally::default(),
+        })
     }
 
     pub(crate) fn id(&self) -> NodeId {
@@ -50,7 +60,7 @@ impl SteppedServer {
             self.workers.keeper.work(now);
         }
         for reader in self.workers.readers.iter_mut().filter(|reader| reader.has_work()) {
-            reader.work();
+            self.reads.add_reads_of(|| reader.work());
         }
         Ok(())
     }

@@ -650,8 +650,9 @@ pub fn prepare<D: SharedDisk>(
     let keys = keep.keys as usize;
     let key_ms = keep.key_ms();
     let clock_offset = context.clock_offset;
-    let limits =
-        Limits { snapshot_bytes, keys, key_ms, highest_level, locks, clock_offset, ..Limits::default() };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let sized = Limits::for_machine(cores, crate::base::os::total_memory(), context.readers);
+    let limits = Limits { snapshot_bytes, keys, key_ms, highest_level, locks, clock_offset, ..sized };
     let journal_stored = journal::contiguous_end(wal.disk()).or_usage(server)?;
     let config = ServerConfig { server, topology: context.topology, timeouts, limits, journal_stored };
     let shard = drive::restore(config, clock.now(), rand::random(), &mut wal, recovered).or_usage(server)?;

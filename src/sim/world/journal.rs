@@ -5,7 +5,7 @@
 use std::io;
 
 use crate::base::types::{NodeId, Time};
-use crate::journal::{self, Journal, JournalReader, Keeper};
+use crate::journal::{self, Journal, JournalReader, JournalReaders, Keeper};
 use crate::shard::{JournalProgress, Shard};
 use crate::sim::coverage::Seen;
 use crate::sim::world::World;
@@ -26,7 +26,8 @@ struct SimReader {
 pub struct SimJournal {
     journal: Journal<SimDisk>,
     keeper: Keeper<SimDisk>,
-    readers: [SimReader; 2],
+    /// The first one serves payments, and all others reports.
+    readers: Vec<SimReader>,
     /// The time at which the keeper's next work is due, and the later time at which it does that
     /// work.
     keeper_due: Option<(Time, Time)>,
@@ -40,11 +41,12 @@ pub struct SimJournal {
 
 impl SimJournal {
     pub(crate) fn open(disk: &SimDisk, shard: &Shard) -> io::Result<SimJournal> {
-        let (journal, keeper, readers) = journal::open(disk, shard)?;
+        let (journal, keeper, JournalReaders { keys, pages, books }) = journal::open(disk, shard)?;
+        let readers = [keys].into_iter().chain(pages).chain([books]);
         Ok(SimJournal {
             journal,
             keeper,
-            readers: readers.map(|reader| SimReader { reader, due: None, busy_until: Time(0) }),
+            readers: readers.map(|reader| SimReader { reader, due: None, busy_until: Time(0) }).collect(),
             keeper_due: None,
             stalled_until: Time(0),
             was_complete: false,
@@ -120,13 +122,14 @@ impl World {
         self.wake_threads(id);
     }
 
-    /// Keeps a server's reader of reports busy for `length_us`, as one very slow read does.
+    /// Keeps a server's readers of reports busy for `length_us`, as very slow reads do.
     pub(crate) fn stall_reports(&mut self, id: NodeId, length_us: u64) {
         let until = Time(self.now.0 + length_us);
         let Some(running) = &mut self.server(id).running else { return };
-        let [_, reports] = &mut running.journal.readers;
-        reports.busy_until = until;
-        reports.due = None;
+        for thread in &mut running.journal.readers[1..] {
+            thread.busy_until = until;
+            thread.due = None;
+        }
         self.note(|| format!("the reports of {id} stall until {until:?}"));
         self.wake_threads(id);
     }
@@ -179,13 +182,17 @@ impl World {
         let seek_us = self.seek_us;
         let server = self.server(id);
         let Some(running) = &mut server.running else { return };
-        let [urgent, reports] = &mut running.journal.readers;
-        let is_report = urgent.due != Some(now);
-        let thread = if is_report { reports } else { urgent };
-        if thread.due == Some(now) {
+        let Some(index) = running.journal.readers.iter().position(|thread| thread.due == Some(now)) else {
+            return;
+        };
+        let is_report = index > 0;
+        let thread = &mut running.journal.readers[index];
+        thread.due = None;
+
+        // Another reader of the pool may have taken the query.
+        if thread.reader.has_work() {
             server.disk.meter.reset();
             thread.reader.work();
-            thread.due = None;
             let reads = server.disk.meter.reads();
             thread.busy_until = Time(now.0 + reads.duration_us(seek_us));
             self.executed_reports += usize::from(is_report && reads.calls > 0);
