@@ -29,7 +29,7 @@ const REST: Duration = Duration::from_secs(5);
 pub fn configuration(context: &Context) -> String {
     let addresses = context.addresses.iter().map(|(server, at)| format!("{server} = \"{}\"\n", at.client));
     format!(
-        "cluster_id = \"{:032x}\"\nclusters = {}\nservers_per_cluster = 3\naccounts = 10\ninitial_balance = 0\n[servers]\n{}",
+        "cluster_id = \"{:032x}\"\nallow_admin = true\nclusters = {}\nservers_per_cluster = 3\naccounts = 10\ninitial_balance = 0\n[servers]\n{}",
         context.cluster_id,
         context.topology.clusters,
         addresses.collect::<String>()

@@ -90,14 +90,16 @@ pub fn run(only: &str) {
 }
 
 /// Prints the calls and the bytes with which a large bank reads its journal for each answer. The
-/// first answers take more, because the filters of the index's pages are not built yet.
+/// first answers take more, because the summaries of the index's pages are not built yet.
 pub fn run_reads(users: u64) {
     const REQUESTS: usize = 20_000;
     let mut bank = SteppedBank::with_users(1, users, Interface::Resp).expect("a bank");
     println!("{:<12}{:>26}{:>26}", "", "the first 20,000 answers", "the third 20,000");
     println!("{:<12}{}", "per answer", format!("{:>13}{:>13}", "calls", "bytes").repeat(2));
 
-    for load in LOADS.iter().filter(|load| load.reads.is_some_and(|reads| reads != UserLoad::Mix)) {
+    for load in
+        LOADS.iter().filter(|load| !matches!(load.reads, None | Some(UserLoad::Balance | UserLoad::Mix)))
+    {
         let [first, _, third] = [(); 3].map(|()| {
             load.send(&mut bank, REQUESTS);
             let [calls, bytes] = bank.take_reads().map(|sum| sum as f64 / REQUESTS as f64);

@@ -52,7 +52,7 @@ mod name_order;
 mod order;
 mod ownership;
 mod pace;
-mod page_filter;
+mod page_summary;
 mod piles;
 mod range;
 mod reader;

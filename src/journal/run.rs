@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use super::files;
-use super::page_filter::PageFilters;
+use super::page_summary::{PART_RECORDS, PageSummaries, PageSummary};
 use super::tally::count_read;
 use crate::bank::named::{Anchor, IndexRecord};
 use crate::bank::prefetch;
@@ -107,7 +107,7 @@ pub(super) struct SortedRun<F> {
     /// The first record of each page.
     firsts: Vec<IndexRecord>,
     filter: Vec<FilterLine>,
-    page_filters: PageFilters,
+    page_summaries: PageSummaries,
 }
 
 /// Identifies a run, by its range of the journal, that has a page which cannot be read or fails its
@@ -124,13 +124,29 @@ pub(super) struct Neighbours {
     pub at_or_above: Option<IndexRecord>,
 }
 
-/// The recently read pages, by the start of their run and their page number. Consecutive accounts
-/// need the same few pages of each run.
+/// The start of a run, the number of a page, and that of a part unless it is the whole page.
+type PagePlace = (u64, usize, Option<usize>);
+
+/// The recently read pages. Consecutive accounts need the same few pages of each run.
 #[derive(Default)]
-pub(super) struct PageCache(BTreeMap<(u64, usize), Vec<IndexRecord>>);
+pub(super) struct PageCache(BTreeMap<PagePlace, Vec<IndexRecord>>);
 
 impl PageCache {
     const MAX_PAGES: usize = 256;
+
+    fn get(
+        &mut self,
+        place: PagePlace,
+        read: impl FnOnce() -> Result<Vec<IndexRecord>, DamagedRun>,
+    ) -> Result<&[IndexRecord], DamagedRun> {
+        if self.0.len() == PageCache::MAX_PAGES {
+            self.0.clear();
+        }
+        Ok(match self.0.entry(place) {
+            Entry::Occupied(cached) => cached.into_mut(),
+            Entry::Vacant(vacant) => vacant.insert(read()?),
+        })
+    }
 }
 
 impl<F: DiskFile> SortedRun<F> {
@@ -156,7 +172,7 @@ impl<F: DiskFile> SortedRun<F> {
             file,
             firsts: decode(&firsts),
             filter,
-            page_filters: PageFilters::default(),
+            page_summaries: PageSummaries::default(),
         })
     }
 
@@ -193,10 +209,10 @@ impl<F: DiskFile> SortedRun<F> {
         if self.file.read_at(bytes, offset).is_err()
             || !bytes.ends_with(&self.summary.checksum(page, &bytes[..length]))
         {
-            return Err(DamagedRun { start: self.summary.start.position, end: self.summary.end.position });
+            return Err(self.damaged());
         }
         words.pop();
-        Ok(words.into_iter().map(|word| IndexRecord(u128::from_le(word))).collect())
+        Ok(from_stored(words))
     }
 
     /// Returns the last record below `record`, and the first record at or above it.
@@ -209,7 +225,8 @@ impl<F: DiskFile> SortedRun<F> {
         let Some(page) = later.checked_sub(1) else {
             return Ok(Neighbours { below: None, at_or_above: self.firsts.first().copied() });
         };
-        let Neighbours { below, at_or_above } = around(self.cached_page(page, cache)?, record);
+        let records = cache.get((self.summary.start.position, page, None), || self.page(page))?;
+        let Neighbours { below, at_or_above } = around(records, record);
         Ok(Neighbours { below, at_or_above: at_or_above.or(self.firsts.get(later).copied()) })
     }
 
@@ -220,34 +237,49 @@ impl<F: DiskFile> SortedRun<F> {
         cache: &mut PageCache,
     ) -> Result<Neighbours, DamagedRun> {
         let later = self.firsts.partition_point(|first| *first < record);
-        let next_first = self.firsts.get(later).copied();
-        let Some(page) = later.checked_sub(1).filter(|page| !self.page_filters.rules_out(*page, record))
-        else {
-            return Ok(Neighbours { below: None, at_or_above: next_first });
+        let next_page = self.firsts.get(later).copied();
+        let Some(page) = later.checked_sub(1) else {
+            return Ok(Neighbours { below: None, at_or_above: next_page });
         };
 
-        let records = self.cached_page(page, cache)?;
-        let Neighbours { below, at_or_above } = around(records, record);
-        let is_in_topic = |other: &IndexRecord| other.last_of_topic() == record.last_of_topic();
-        if record.key().is_none() && !below.iter().chain(&at_or_above).any(is_in_topic) {
-            self.page_filters.learn(page, self.firsts.len(), records);
+        let start = self.summary.start.position;
+        let (records, next_part) = match self.page_summaries.get(page) {
+            Some(summary) if summary.rules_out(record) => (&[][..], None),
+            Some(summary) if !cache.0.contains_key(&(start, page, None)) => {
+                let (part, next) = summary.part_before(record);
+                (cache.get((start, page, Some(part)), || self.part(page, part, summary))?, next)
+            }
+            _ => (cache.get((start, page, None), || self.page(page))?, None),
+        };
+        // Keys have a filter already, and few of them are searched twice.
+        if record.key().is_none() && self.page_summaries.get(page).is_none() {
+            self.page_summaries.learn(page, self.firsts.len(), records);
         }
-        Ok(Neighbours { below, at_or_above: at_or_above.or(next_first) })
+
+        let Neighbours { below, at_or_above } = around(records, record);
+        Ok(Neighbours { below, at_or_above: at_or_above.or(next_part).or(next_page) })
     }
 
-    fn cached_page<'a>(
-        &self,
-        page: usize,
-        cache: &'a mut PageCache,
-    ) -> Result<&'a [IndexRecord], DamagedRun> {
-        if cache.0.len() == PageCache::MAX_PAGES {
-            cache.0.clear();
-        }
-        Ok(match cache.0.entry((self.summary.start.position, page)) {
-            Entry::Occupied(cached) => cached.into_mut(),
-            Entry::Vacant(vacant) => vacant.insert(self.page(page)?),
-        })
+    /// Reads the records of one part of a page.
+    fn part(&self, page: usize, part: usize, summary: &PageSummary) -> Result<Vec<IndexRecord>, DamagedRun> {
+        let skipped = part * PART_RECORDS;
+        let count = PART_RECORDS.min(self.summary.records as usize - page * PAGE_RECORDS - skipped);
+        let mut words = vec![0_u128; count];
+        count_read(size_of_val(&words[..]));
+
+        let offset = page * PAGE_BYTES + skipped * size_of::<IndexRecord>();
+        self.file.read_at(words.as_mut_bytes(), offset as u64).map_err(|_| self.damaged())?;
+        let records = from_stored(words);
+        if summary.verifies(part, &records) { Ok(records) } else { Err(self.damaged()) }
     }
+
+    fn damaged(&self) -> DamagedRun {
+        DamagedRun { start: self.summary.start.position, end: self.summary.end.position }
+    }
+}
+
+fn from_stored(words: Vec<u128>) -> Vec<IndexRecord> {
+    words.into_iter().map(|word| IndexRecord(u128::from_le(word))).collect()
 }
 
 /// Like [`SortedRun::around`], for sorted records in memory.
@@ -275,7 +307,7 @@ impl<F: DiskFile> RunWriter<F> {
             file,
             firsts,
             filter: summary.new_filter(),
-            page_filters: PageFilters::default(),
+            page_summaries: PageSummaries::default(),
         };
         Ok(RunWriter { run, buffer: Vec::new(), written: 0, count: 0 })
     }
@@ -345,5 +377,45 @@ impl<F: DiskFile> RunWriter<F> {
         files::publish(disk, run.file, &name)?;
         run.file = disk.open(&name)?;
         Ok(run)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bank::named::Topic;
+    use crate::journal::ReadTally;
+    use crate::wal::MemDisk;
+
+    /// Every second account has seven records, so many of them cross the end of a part or a page.
+    #[test]
+    fn a_summarised_page_gives_the_same_neighbours_with_a_quarter_of_the_bytes() {
+        let record = |account, position| IndexRecord::new(Topic::Account(account), position);
+        let records = Vec::from_iter((0..700).map(|n| record(2 + n / 7 * 2, 1 + u64::from(n % 7) * 2)));
+        let disk = MemDisk::new();
+        let summary = RunSummary { records: records.len() as u64, ..RunSummary::default() };
+        let mut writer = RunWriter::create(&disk, summary).expect("space");
+        writer.append(&records).expect("space");
+        let run = writer.finish(&disk).expect("space");
+
+        let search = |sought| run.around_in_topic(sought, &mut PageCache::default());
+        for is_summarised in [false, true] {
+            for sought in (0..204).flat_map(|account| (0..15).map(move |position| record(account, position)))
+            {
+                let in_topic = |Neighbours { below, at_or_above }| {
+                    [below, at_or_above]
+                        .map(|one| one.filter(|one| one.last_of_topic() == sought.last_of_topic()))
+                };
+                let mut tally = ReadTally::default();
+                let found = tally.add_reads_of(|| search(sought)).expect("an intact run");
+                assert_eq!(in_topic(found), in_topic(around(&records, sought)), "J11: {sought:?}");
+                assert!(!is_summarised || tally.bytes <= 1024, "{tally:?}");
+            }
+        }
+
+        let mut bytes = disk.contents(&summary.file_name()).expect("a file");
+        bytes[100] ^= 1;
+        disk.overwrite(&summary.file_name(), bytes);
+        assert!(search(records[5]).is_err(), "J3: a damaged part is used");
     }
 }
