@@ -81,7 +81,7 @@ pub struct Bench {
     #[arg(long, requires = "named", conflicts_with = "tls")]
     resp: bool,
     /// Send the transfers of --named to the HTTP API, with the connections of --resp. Each runs one
-    /// request at a time, so use many clients with --batch 1.
+    /// request at a time, which is a batch of up to 1000 transfers unless you use --batch 1.
     #[arg(long, requires = "named", conflicts_with_all = ["tls", "resp"])]
     http: bool,
     /// Measure reads of named accounts instead of transfers, through RESP or with --http. The

@@ -4,11 +4,14 @@
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
 
+use serde::Deserialize;
+
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, TIMEOUT};
 use crate::coordinator::WriteOutcome;
 use crate::ledger::grammar::word::number;
 use crate::ledger::{Account, Amount, Cause, Request};
+use crate::protocols::api::MAX_BATCH_REQUESTS;
 use crate::protocols::resp::reply_reader::{Token, read_token};
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::transport::connections::Endpoints;
@@ -61,6 +64,19 @@ impl KeyedTransfer {
         out.extend_from_slice(itoa::Buffer::new().format(body.len()).as_bytes());
         out.extend_from_slice(b"\r\n\r\n");
         out.extend_from_slice(body.as_bytes());
+    }
+
+    /// Appends the transfer as one of the requests in an HTTP batch.
+    fn put_in_batch(&self, out: &mut Vec<u8>) {
+        let mut amount = itoa::Buffer::new();
+        out.extend_from_slice(br#"{"path":"/v1/transactions","key":""#);
+        out.extend_from_slice(&self.key());
+        let [from, to] = [self.from.as_str(), self.to.as_str()];
+        for text in [r#"","body":{"transfers":[{"from":""#, from, r#"","to":""#, to, r#"","amount":""#] {
+            out.extend_from_slice(text.as_bytes());
+        }
+        out.extend_from_slice(amount.format(self.amount).as_bytes());
+        out.extend_from_slice(br#""}]}}"#);
     }
 
     pub(super) fn put_resp(&self, out: &mut Vec<u8>) {
@@ -121,11 +137,10 @@ impl BenchClient {
                 results.into_iter().map(outcome).collect::<Result<_, _>>().or_failure(FAILED)
             }
             BenchClient::Redis(stream) => pipeline(stream, payments).or_failure(FAILED),
-            BenchClient::Http(stream) => payments
-                .iter()
-                .map(|payment| post(stream, payment))
-                .collect::<io::Result<_>>()
-                .or_failure(FAILED),
+            BenchClient::Http(stream) => match payments {
+                [payment] => post(stream, payment).map(|outcome| vec![outcome]).or_failure(FAILED),
+                _ => post_batches(stream, payments).or_failure(FAILED),
+            },
         }
     }
 }
@@ -159,6 +174,60 @@ fn post(stream: &mut BufReader<TcpStream>, payment: &KeyedTransfer) -> io::Resul
     payment.put_http(&mut bytes);
     stream.get_mut().write_all(&bytes)?;
     read_response(stream, &mut bytes)
+}
+
+/// Sends the transfers in HTTP batches, one after the other.
+fn post_batches(
+    stream: &mut BufReader<TcpStream>,
+    payments: &[KeyedTransfer],
+) -> io::Result<Vec<WriteOutcome>> {
+    #[derive(Deserialize)]
+    struct Responses {
+        responses: Vec<Response>,
+    }
+    #[derive(Deserialize)]
+    struct Response {
+        body: Body,
+    }
+    #[derive(Deserialize)]
+    struct Body {
+        code: Option<String>,
+    }
+
+    let mut outcomes = Vec::with_capacity(payments.len());
+    let mut bytes = Vec::new();
+    for part in payments.chunks(payments.len().div_ceil(payments.len().div_ceil(MAX_BATCH_REQUESTS))) {
+        let mut body = br#"{"requests":["#.to_vec();
+        for payment in part {
+            payment.put_in_batch(&mut body);
+            body.push(b',');
+        }
+        body.pop();
+        body.extend_from_slice(b"]}");
+
+        bytes.clear();
+        bytes.extend_from_slice(
+            b"POST /v1/batch HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n",
+        );
+        write!(bytes, "Content-Length: {}\r\n\r\n", body.len())?;
+        bytes.append(&mut body);
+        stream.get_mut().write_all(&bytes)?;
+
+        let (status, body) = read_http(stream, &mut bytes)?;
+        let outcome = |Body { code }: &Body| match code {
+            None => Ok(WriteOutcome::Committed),
+            Some(code) => outcome_of_code(code).ok_or_else(|| io::Error::other(code.clone())),
+        };
+        if status == 200 {
+            for response in serde_json::from_slice::<Responses>(&body)?.responses {
+                outcomes.push(outcome(&response.body)?);
+            }
+        } else {
+            let refusal = outcome(&serde_json::from_slice(&body)?)?;
+            outcomes.extend(part.iter().map(|_| refusal.clone()));
+        }
+    }
+    Ok(outcomes)
 }
 
 /// Reads the status and the body of an HTTP response, with `bytes` as a buffer.

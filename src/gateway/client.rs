@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 
 use crate::base::types::Time;
 use crate::gateway::access::LoggingIn;
+use crate::gateway::batches::Batch;
 use crate::gateway::follow_ups::{HeldRequest, HeldRequests};
 use crate::gateway::http::HttpState;
 use crate::gateway::info::REDIS_ROLE;
@@ -113,7 +114,9 @@ impl ClientState {
 
     /// The size of the entries that the oldest read has collected so far.
     pub(crate) fn collected_bytes(&self) -> usize {
-        self.reads.collected_bytes() + self.http.as_ref().map_or(0, |http| http.exchange.bytes())
+        self.reads.collected_bytes()
+            + self.http.as_ref().map_or(0, |http| http.exchange.bytes())
+            + self.batch().map_or(0, Batch::bytes)
     }
 
     /// Charges the connection for everything that is kept for it.
@@ -156,7 +159,11 @@ impl ClientState {
 
     #[inline]
     pub(super) fn recipient(&self, from: RequestId) -> OutcomeRecipient {
-        if self.http.is_some() { OutcomeRecipient::Http(from) } else { OutcomeRecipient::Resp(from) }
+        match &self.http {
+            None => OutcomeRecipient::Resp(from),
+            Some(http) if http.batch.is_some() => OutcomeRecipient::Batch(from),
+            Some(_) => OutcomeRecipient::Http(from),
+        }
     }
 
     pub(crate) fn replies_sent(&self) -> u64 {
@@ -196,6 +203,15 @@ impl ClientState {
         self.reply_bytes -= stored.replace(reply).map_or(0, |earlier| earlier.bytes());
         self.update_charge();
         Ok(())
+    }
+
+    /// Stores a short reply to request `number`, which is already encoded.
+    pub(super) fn answer_encoded(&mut self, number: u64, reply: Vec<u8>) {
+        let entry = number.checked_sub(self.answered).and_then(|n| self.replies.get_mut(n as usize));
+        if let Some((_, stored @ None)) = entry {
+            self.reply_bytes += reply.len();
+            *stored = Some(StoredReply::Encoded(reply));
+        }
     }
 
     /// Answers the oldest request with the parts that `encode` returns. They are sent one by one.

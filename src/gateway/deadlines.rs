@@ -66,7 +66,7 @@ impl Gateway {
             // A long pipeline may need a round trip for each request (O1), so the time limit
             // restarts with each reply.
             let is_stuck = || match pending.from {
-                OutcomeRecipient::Resp(request) => self
+                OutcomeRecipient::Resp(request) | OutcomeRecipient::Batch(request) => self
                     .clients
                     .get(&request.token)
                     .is_none_or(|client| now.since(client.last_reply) >= limit),

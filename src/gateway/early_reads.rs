@@ -101,7 +101,7 @@ impl Gateway {
     pub(super) fn send_early_queries(&mut self, now: Time, token: usize) {
         for index in 0..MAX_EARLY_READS {
             let Some(client) = self.clients.get_mut(&token) else { return };
-            if client.http.is_some() {
+            if client.http.is_some() && client.batch().is_none() {
                 return;
             }
             let replies = client.replies_sent();

@@ -18,7 +18,7 @@ use crate::calls::results::{self, ReadResult};
 use crate::coordinator::{Op, Outcome};
 use crate::gateway::client::ClientState;
 use crate::gateway::early_reads::EarlyQuery;
-use crate::gateway::{Gateway, OutcomeRecipient, ReplyShape, RequestId, has_room_for_names};
+use crate::gateway::{Gateway, OutcomeRecipient, ReplyShape, RequestId, batches, has_room_for_names};
 use crate::net::refusals;
 use crate::transport::connections::login::LoginError;
 
@@ -80,7 +80,7 @@ impl Gateway {
         let reading = results::of_read(query, outcome).and_then(ReadResult::into_reading)?;
         let request = Arc::new(results::next_write(follow_up, &reading)?);
         if let Some(http) = &mut client.http {
-            http.exchange.record_follow_up(&request);
+            http.exchange_of(from.number).record_follow_up(&request);
         }
 
         let mut op = Op::ledger(request);
@@ -133,6 +133,12 @@ impl Gateway {
                 // Its read has failed.
                 HeldRequest::UnknownWrite => {}
                 HeldRequest::Read => self.reserve_position(from),
+                HeldRequest::Op(op, ..) if client.batch().is_some_and(|batch| batch.is_stopped) => {
+                    client.in_progress -= 1;
+                    self.held_ops -= 1;
+                    self.count_ended(&op);
+                    self.refuse_http(from, batches::skipped().into());
+                }
                 HeldRequest::Op(op, form, _) => {
                     let recipient = client.recipient(from);
                     self.held_ops -= 1;

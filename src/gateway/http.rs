@@ -7,6 +7,7 @@ use crate::base::types::Time;
 use crate::calls::failure::{Code, Failure};
 use crate::calls::results::{ReadResult, Success, WriteResult};
 use crate::coordinator::Op;
+use crate::gateway::batches::Batch;
 use crate::gateway::client::ClientState;
 use crate::gateway::{Gateway, ReplyShape, RequestId, Sockets};
 use crate::net::refusals;
@@ -26,6 +27,8 @@ const MAX_EVENT_STREAMS: usize = 1024;
 #[derive(Default)]
 pub(super) struct HttpState {
     pub exchange: Exchange,
+    /// The writes of `exchange`, if it is a batch.
+    pub batch: Option<Batch>,
     /// The request whose password is being checked.
     waiting: Option<Box<HttpMessage>>,
     /// The credentials of the latest request. If they were right, [`ClientState::password_login`]
@@ -36,22 +39,36 @@ pub(super) struct HttpState {
 }
 
 impl HttpState {
+    /// Returns the exchange of the request `number`.
+    pub(super) fn exchange_of(&mut self, number: u64) -> &mut Exchange {
+        self.batch.as_mut().and_then(|batch| batch.exchange(number)).unwrap_or(&mut self.exchange)
+    }
+
     /// Returns the step that follows the result of a write, or of a read of an account.
-    pub(super) fn conclude(&mut self, result: Result<Success, Failure>) -> ExchangeStep {
+    pub(super) fn conclude(&mut self, number: u64, result: Result<Success, Failure>) -> ExchangeStep {
+        let exchange = self.exchange_of(number);
         match result {
             Ok(Success::Write(WriteResult::Stamped { stamp, is_replay })) => {
-                self.exchange.handle_stamp(stamp, is_replay)
+                exchange.handle_stamp(stamp, is_replay)
             }
-            Ok(Success::Read(ReadResult::Account(info))) => self.exchange.handle_account(&info),
+            Ok(Success::Read(ReadResult::Account(info))) => exchange.handle_account(&info),
             Ok(other) => unreachable!("no route asks for {other:?}"),
-            Err(failure) => self.exchange.handle_failure(failure),
+            Err(failure) => exchange.handle_failure(failure),
         }
     }
 }
 
 impl ClientState {
-    fn http_state(&mut self) -> &mut HttpState {
+    pub(super) fn http_state(&mut self) -> &mut HttpState {
         self.http.get_or_insert_default()
+    }
+
+    /// Ends the connection's exchange with `response`, or with the rest of it.
+    pub(super) fn finish_response(&mut self, response: Vec<u8>) {
+        let state = self.http_state();
+        state.waiting = None;
+        self.is_closing |= std::mem::take(&mut state.exchange).is_last();
+        self.add_part(response, true);
     }
 
     /// Records the credentials of a request, and drops the previous login if they differ, because a
@@ -100,7 +117,7 @@ impl Gateway {
                 refusals::CONNECTIONS
                     .log(format_args!("closing the connection with {}: {problem}", conns.name(token)));
                 client.begin_closing();
-                self.refuse_http(token, problem);
+                self.refuse_http(from, problem);
             }
         }
         if self.clients.get(&token).is_none_or(|client| client.logging_in.is_none()) {
@@ -115,7 +132,7 @@ impl Gateway {
             _ if self.security.is_none() => None,
             Authorization::Basic(credentials) => Some(credentials),
             Authorization::Absent if certified != Login::Missing => None,
-            _ => return self.refuse_http(from.token, Problem::no_login()),
+            _ => return self.refuse_http(from, Problem::no_login()),
         };
         let client = self.clients.entry(from.token).or_default();
         client.set_credentials(credentials);
@@ -131,7 +148,7 @@ impl Gateway {
                 client.http_state().forwarded_for = message.head.forwarded_for();
                 client.http_state().waiting = Some(message);
                 if let Some(refusal) = self.begin_login(from, credentials, None) {
-                    self.refuse_http(from.token, refusal.into());
+                    self.refuse_http(from, refusal.into());
                 }
             }
         }
@@ -152,7 +169,7 @@ impl Gateway {
         client.login = login;
         if message.is_login {
             client.http_state().exchange = Exchange::default();
-            return self.respond(from.token, Vec::new());
+            return self.respond(from, Vec::new());
         }
         let exchange = &mut client.http_state().exchange;
         let step = exchange.begin(message);
@@ -162,7 +179,7 @@ impl Gateway {
             let detail = format!(
                 "this server has {MAX_EVENT_STREAMS} event streams; use another one, or try again later"
             );
-            return self.refuse_http(from.token, Problem::coded(Code::Busy, detail));
+            return self.refuse_http(from, Problem::coded(Code::Busy, detail));
         }
         self.run_step(now, from, step);
     }
@@ -174,6 +191,7 @@ impl Gateway {
     pub(super) fn run_step(&mut self, now: Time, from: RequestId, step: ExchangeStep) {
         let refusal = match step {
             ExchangeStep::Write(request) => self.submit(now, from, Op::ledger(request), ReplyShape::Single),
+            ExchangeStep::Batch(steps) => return self.begin_batch(now, from, steps),
             ExchangeStep::Account(account) => self.submit(now, from, Op::Account(account), ReplyShape::Array),
             ExchangeStep::Read(read) => self.queue_read(from, *read),
             ExchangeStep::ReadAsServer(read) => self.queue_read_as(from, *read, Login::Open),
@@ -188,34 +206,39 @@ impl Gateway {
             ExchangeStep::Respond(response) => {
                 let client = self.clients.entry(from.token).or_default();
                 let uncharged = response.len().saturating_sub(client.collected_bytes());
-                if client.is_streaming() || client.check_room(uncharged).is_ok() {
-                    return self.respond(from.token, response);
+                if client.is_streaming() || client.batch().is_some() || client.check_room(uncharged).is_ok() {
+                    return self.respond(from, response);
                 }
                 self.served.refused += 1;
                 Some(Failure::Overloaded(None))
             }
-            ExchangeStep::Refuse(problem) => return self.refuse_http(from.token, problem),
+            ExchangeStep::Refuse(problem) => return self.refuse_http(from, problem),
         };
         if let Some(refusal) = refusal {
-            self.refuse_http(from.token, refusal.into());
+            self.refuse_http(from, refusal.into());
         }
     }
 
-    pub(super) fn refuse_http(&mut self, token: usize, problem: Problem) {
+    pub(super) fn refuse_http(&mut self, from: RequestId, problem: Problem) {
         self.errors.count(problem.code());
-        let client = self.clients.entry(token).or_default();
+        let client = self.clients.entry(from.token).or_default();
+        if let Some(batch) = client.batch_mut() {
+            batch.is_stopped |= problem.needs_retry();
+        }
 
-        let response = client.http_state().exchange.encode_refusal(problem);
-        self.respond(token, response);
+        let response = client.http_state().exchange_of(from.number).encode_refusal(problem);
+        self.respond(from, response);
     }
 
-    fn respond(&mut self, token: usize, response: Vec<u8>) {
+    fn respond(&mut self, RequestId { token, number }: RequestId, response: Vec<u8>) {
         let client = self.clients.entry(token).or_default();
-        let state = client.http_state();
-        state.waiting = None;
-        client.is_closing |= std::mem::take(&mut state.exchange).is_last();
-        client.add_part(response, true);
-        self.ready.push(token);
+        match client.batch() {
+            Some(_) => client.answer_encoded(number, response),
+            None => client.finish_response(response),
+        }
+        if self.ready.last() != Some(&token) {
+            self.ready.push(token);
+        }
     }
 }
 

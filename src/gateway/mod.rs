@@ -38,6 +38,7 @@ use crate::transport::connections::coordinator_io::{self, CoordinatorLinks};
 use crate::transport::connections::login::Visitor;
 
 mod access;
+mod batches;
 mod budget;
 mod calls;
 mod client;
@@ -115,6 +116,8 @@ impl RequestId {
 enum OutcomeRecipient {
     Resp(RequestId),
     Http(RequestId),
+    /// One write of an HTTP [batch](batches).
+    Batch(RequestId),
     /// A ledger read, which waits for one of its queries; see [`reads`].
     Reader(RequestId),
     /// A program that sent a [call](crate::net::call::Call) with this tag.
@@ -536,6 +539,9 @@ impl Gateway {
         let coordinator = &mut self.coordinator;
         let pipeline = match from {
             OutcomeRecipient::Resp(request) => Some(request.pipeline()),
+            OutcomeRecipient::Batch(request) => {
+                Some(PipelineId { mode: PipelineMode::UntilUnknown, ..request.pipeline() })
+            }
             OutcomeRecipient::Sequence { pipeline, .. } => Some(pipeline),
             _ => None,
         };
@@ -558,7 +564,7 @@ impl Gateway {
         let reply = match result {
             Ok(reply) => reply,
             Err(failure) if client.as_ref().is_some_and(|client| client.http.is_some()) => {
-                return self.refuse_http(token, failure.into());
+                return self.refuse_http(RequestId { token, number }, failure.into());
             }
             Err(failure) => {
                 self.errors.count(failure.code());
@@ -581,10 +587,13 @@ impl Gateway {
     #[inline(always)]
     fn conclude(&mut self, now: Time, from: RequestId, op: &Op, form: ReplyShape, outcome: Outcome) {
         let obstacle = self.obstacle(now, op, &outcome);
-        let result = results::of_any(op, outcome, obstacle);
+        let result = match outcome {
+            Outcome::Write(WriteOutcome::Skipped) => Err(batches::skipped()),
+            outcome => results::of_any(op, outcome, obstacle),
+        };
         match self.clients.get_mut(&from.token).and_then(|client| client.http.as_mut()) {
             Some(http) => {
-                let step = http.conclude(result);
+                let step = http.conclude(from.number, result);
                 self.run_step(now, from, step);
             }
             None => {
@@ -693,7 +702,7 @@ impl Gateway {
     ) {
         self.failures.count(op, &outcome);
         match to {
-            OutcomeRecipient::Resp(from) | OutcomeRecipient::Http(from) => {
+            OutcomeRecipient::Resp(from) | OutcomeRecipient::Http(from) | OutcomeRecipient::Batch(from) => {
                 if let Some(client) = self.clients.get_mut(&from.token) {
                     client.in_progress -= 1;
                 }
@@ -717,6 +726,7 @@ impl Gateway {
         ready.dedup();
         for token in ready {
             let Some(client) = self.clients.get_mut(&token) else { continue };
+            client.collect_batch(now);
             while client.may_send(conns, token) {
                 bytes.clear();
                 let count = client.take_replies(&mut bytes);

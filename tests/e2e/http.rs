@@ -1,5 +1,6 @@
 //! The HTTP API, on real servers.
 
+mod batches;
 pub mod client;
 mod connections;
 mod crowds;

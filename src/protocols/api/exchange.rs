@@ -4,6 +4,7 @@
 //! To *post* means to transfer money that a hold has reserved. A *line* is one entry in the
 //! statement of an account.
 
+use std::fmt;
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -19,14 +20,15 @@ use crate::protocols::api::decoder::HttpMessage;
 use crate::protocols::api::events::EventStream;
 use crate::protocols::api::list::EntryPage;
 use crate::protocols::api::problem::Problem;
-use crate::protocols::api::response::{Encoder, Status};
-use crate::protocols::api::routes::{self, AmbiguousPlans, RequestPlan};
+use crate::protocols::api::response::{Encoder, REPLAYED, Status};
+use crate::protocols::api::routes::{self, AmbiguousPlans, RequestPlan, Route};
 use crate::protocols::api::{OPENAPI_DESCRIPTION, posting};
 
 /// The next thing that the gateway has to do for a request.
 #[derive(Debug)]
 pub(crate) enum ExchangeStep {
     Write(Arc<Request>),
+    Batch(BatchSteps),
     Account(Account),
     Read(Box<Read>),
     /// Read with the permissions of the server. The exchange passes on only those parts of the
@@ -39,6 +41,15 @@ pub(crate) enum ExchangeStep {
     /// Send the response, or the rest of it.
     Respond(Vec<u8>),
     Refuse(Problem),
+}
+
+/// The exchange and the first step of each request of a batch. There is at least one.
+pub(crate) struct BatchSteps(pub Vec<(Exchange, ExchangeStep)>);
+
+impl fmt::Debug for BatchSteps {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.iter().map(|(_, step)| step)).finish()
+    }
 }
 
 /// The state of an exchange, which determines how the result of the current step becomes a
@@ -92,7 +103,11 @@ impl Exchange {
     /// Routes and validates the request, and returns its first step. No later step can find the
     /// request malformed (A3).
     pub(crate) fn begin(&mut self, message: &HttpMessage) -> ExchangeStep {
-        let (route, plan) = match routes::plan(message) {
+        self.begin_planned(routes::plan(message))
+    }
+
+    fn begin_planned(&mut self, planned: Result<(&Route, RequestPlan), Problem>) -> ExchangeStep {
+        let (route, plan) = match planned {
             Ok(planned) => planned,
             Err(problem) => return ExchangeStep::Refuse(problem),
         };
@@ -124,6 +139,14 @@ impl Exchange {
                     step
                 }
             },
+            RequestPlan::Batch(items) => {
+                let begin = |planned| {
+                    let mut exchange = Exchange { encoder: Encoder::in_batch(), ..Exchange::default() };
+                    let step = exchange.begin_planned(planned);
+                    (exchange, step)
+                };
+                ExchangeStep::Batch(BatchSteps(items.into_iter().map(begin).collect()))
+            }
             RequestPlan::Describe => self.respond(OPENAPI_DESCRIPTION.trim_end()),
             RequestPlan::Write(request) => self.write(request),
             RequestPlan::Account(account) => {
@@ -144,7 +167,10 @@ impl Exchange {
 
     fn expect_write(&mut self, request: &Arc<Request>) {
         let is_keyed = !request.labels.request_key().is_empty() || request.labels.post_key().is_some();
-        self.state = if is_keyed { ExchangeState::Keyed(request.clone()) } else { ExchangeState::Plain };
+        // In a batch, the older form of a write would lose its place in the order.
+        let has_older_form = is_keyed && !self.encoder.is_in_batch;
+        self.state =
+            if has_older_form { ExchangeState::Keyed(request.clone()) } else { ExchangeState::Plain };
     }
 
     /// Handles the failure of a write. If an [older form](posting) of the write may still succeed,
@@ -212,11 +238,7 @@ impl Exchange {
         body.push_str(r#"{"stamp":""#);
         stamp.put_text(&mut body);
         body.push_str(r#""}"#);
-        ExchangeStep::Respond(self.encoder.json(
-            status,
-            is_replay.then_some(("Idempotent-Replayed", "true")),
-            &body,
-        ))
+        ExchangeStep::Respond(self.encoder.json(status, is_replay.then_some(REPLAYED), &body))
     }
 
     pub(crate) fn handle_account(&self, info: &AccountInfo) -> ExchangeStep {
@@ -341,6 +363,12 @@ impl Exchange {
         } else {
             self.encoder.problem(&problem)
         }
+    }
+
+    /// Encodes the response to a batch from the responses of its exchanges.
+    pub(crate) fn encode_batch(&self, responses: &[u8]) -> Vec<u8> {
+        let responses = str::from_utf8(responses).expect("JSON").trim_end_matches(',');
+        self.encoder.json(Status::Ok, None, &[r#"{"responses":["#, responses, "]}"].concat())
     }
 
     /// Returns the step that sends `piece` and then ends the event stream.

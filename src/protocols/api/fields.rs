@@ -225,6 +225,15 @@ impl<'a> RequestFields<'a> {
         Metadata::from_list(pairs).map_err(|why| self.invalid(METADATA, why))
     }
 
+    /// Reads the members of an object. An absent or null object has none.
+    pub(super) fn members(&self, name: &str) -> Result<&'a [Member<'a>], Problem> {
+        match self.value(name)? {
+            None | Some(JsonValue::Null) => Ok(&[]),
+            Some(JsonValue::Object(members)) => Ok(members),
+            Some(_) => Err(self.invalid(name, "it must be an object; put its fields between { and }")),
+        }
+    }
+
     /// Reads a list of objects, whose fields must have `known` names. An absent or null list is
     /// empty.
     pub(super) fn objects(

@@ -15,7 +15,9 @@ use crate::protocols::api::problem::Problem;
 const MAX_DEPTH: usize = 8;
 /// The maximum number of values in a body, including field names. The largest transaction has about
 /// 7000.
-const MAX_VALUES: usize = 16_384;
+pub(super) const MAX_VALUES: usize = 16_384;
+/// The same for a batch, in which a plain transfer has 16.
+pub(super) const MAX_BATCH_VALUES: usize = 8 * MAX_VALUES;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub(super) type Member<'a> = (Cow<'a, str>, JsonValue<'a>);
@@ -33,7 +35,7 @@ pub(super) enum JsonValue<'a> {
 }
 
 /// Parses a JSON object. An empty body is treated as an empty object.
-pub(super) fn parse_object(body: &[u8]) -> Result<Vec<Member<'_>>, Problem> {
+pub(super) fn parse_object(body: &[u8], max_values: usize) -> Result<Vec<Member<'_>>, Problem> {
     let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
     if body.trim_ascii().is_empty() {
         return Ok(Vec::new());
@@ -41,8 +43,8 @@ pub(super) fn parse_object(body: &[u8]) -> Result<Vec<Member<'_>>, Problem> {
     // Validating the whole body is faster than validating each string. If that fails, the parser
     // finds the position of the first error.
     let parsed = match str::from_utf8(body) {
-        Ok(text) => parse_value(serde_json::Deserializer::from_str(text)),
-        Err(_) => parse_value(serde_json::Deserializer::from_slice(body)),
+        Ok(text) => parse_value(serde_json::Deserializer::from_str(text), max_values),
+        Err(_) => parse_value(serde_json::Deserializer::from_slice(body), max_values),
     };
     match parsed {
         Ok(JsonValue::Object(members)) => Ok(members),
@@ -56,17 +58,19 @@ pub(super) fn parse_object(body: &[u8]) -> Result<Vec<Member<'_>>, Problem> {
 /// Parses one value, after which the input must end.
 fn parse_value<'de>(
     mut parser: serde_json::Deserializer<impl serde_json::de::Read<'de>>,
+    max_values: usize,
 ) -> serde_json::Result<JsonValue<'de>> {
-    let value = Builder { depth: 0, values: &Cell::new(0) }.deserialize(&mut parser)?;
+    let value = Builder { depth: 0, values: &Cell::new(0), max_values }.deserialize(&mut parser)?;
     parser.end()?;
     Ok(value)
 }
 
-/// Builds one value, and enforces [`MAX_DEPTH`] and [`MAX_VALUES`].
+/// Builds one value, and enforces [`MAX_DEPTH`] and the number of values.
 #[derive(Clone, Copy)]
 struct Builder<'a> {
     depth: usize,
     values: &'a Cell<usize>,
+    max_values: usize,
 }
 
 impl<'de> DeserializeSeed<'de> for Builder<'_> {
@@ -74,9 +78,10 @@ impl<'de> DeserializeSeed<'de> for Builder<'_> {
 
     fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<JsonValue<'de>, D::Error> {
         self.values.update(|values| values + 1);
-        if self.depth == MAX_DEPTH || self.values.get() > MAX_VALUES {
+        if self.depth == MAX_DEPTH || self.values.get() > self.max_values {
             return Err(Error::custom(format!(
-                "more than {MAX_DEPTH} levels or {MAX_VALUES} names and values"
+                "more than {MAX_DEPTH} levels or {} names and values",
+                self.max_values
             )));
         }
         parser.deserialize_any(Builder { depth: self.depth + 1, ..self })

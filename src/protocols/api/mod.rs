@@ -29,6 +29,8 @@ pub(crate) mod problem;
 pub(crate) mod response;
 mod routes;
 
+pub(crate) use routes::MAX_REQUESTS as MAX_BATCH_REQUESTS;
+
 /// The prefix of every path.
 const PREFIX: &str = "/v1";
 const OPENAPI_DESCRIPTION: &str = include_str!("openapi.json");

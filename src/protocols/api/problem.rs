@@ -69,6 +69,11 @@ impl Problem {
         self.status
     }
 
+    /// Whether the client has to send the request again to learn its result.
+    pub(crate) fn needs_retry(&self) -> bool {
+        matches!(self.status, Status::Unavailable | Status::OutcomeUnknown)
+    }
+
     pub(crate) fn code(&self) -> Code {
         self.failure.code()
     }

@@ -10,6 +10,9 @@ use crate::protocols::api::problem::Problem;
 /// The interim response that asks a waiting client to send its body.
 pub(crate) const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
+/// The header of the response to a retry.
+pub(super) const REPLAYED: HeaderField<'_> = ("Idempotent-Replayed", "true");
+
 pub(super) const JSON: &str = "application/json";
 pub(super) const EVENTS: &str = "text/event-stream";
 
@@ -42,11 +45,22 @@ pub(super) struct Encoder {
     omits_body: bool,
     is_http_1_0: bool,
     is_last: bool,
+    /// Whether the response is one item in that of a batch.
+    pub is_in_batch: bool,
 }
 
 impl Encoder {
     pub(super) fn new(head: &RequestHead) -> Encoder {
-        Encoder { omits_body: head.method == "HEAD", is_http_1_0: head.is_http_1_0, is_last: head.is_last }
+        Encoder {
+            omits_body: head.method == "HEAD",
+            is_http_1_0: head.is_http_1_0,
+            is_last: head.is_last,
+            is_in_batch: false,
+        }
+    }
+
+    pub(super) fn in_batch() -> Encoder {
+        Encoder { is_in_batch: true, ..Encoder::default() }
     }
 
     /// Announces that the connection ends after this response.
@@ -79,6 +93,14 @@ impl Encoder {
         header: Option<HeaderField<'_>>,
         body: &str,
     ) -> Vec<u8> {
+        if self.is_in_batch {
+            let replayed = if header == Some(REPLAYED) { r#","replayed":true"# } else { "" };
+            let mut digits = itoa::Buffer::new();
+            return [r#"{"status":"#, digits.format(status as u16), r#","body":"#, body, replayed, "},"]
+                .concat()
+                .into();
+        }
+
         let mut length = itoa::Buffer::new();
         let length = ("Content-Length", length.format(body.len() + 1));
         let mut text = self.head(status, media_type, [Some(length), header]);

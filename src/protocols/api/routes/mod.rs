@@ -1,10 +1,12 @@
 //! The table of routes. The handler of each route turns a message into a [`RequestPlan`].
 
+mod batch;
 mod reads;
 mod writes;
 
 use std::sync::Arc;
 
+pub(crate) use self::batch::MAX_REQUESTS;
 use crate::ledger::grammar::word::show;
 use crate::ledger::read::Read;
 use crate::ledger::{Account, Invalid, Query, Request, Stamp};
@@ -19,7 +21,7 @@ use crate::protocols::api::{PREFIX, guards, json, keys};
 /// The fields that every write accepts in addition to those of its route.
 pub(super) const COMMON_WRITE_FIELDS: &[&str] = &["memo", "date", "ref", "metadata"];
 
-pub(super) static ROUTES: [Route; 25] = [
+pub(super) static ROUTES: [Route; 26] = [
     post("/transactions", &["transfers", "account", "force"], writes::transact).creating(),
     get("/transactions", &["ref", "metadata", "from", "limit", "cursor"], reads::find),
     get("/transactions/{stamp}", &[], reads::entry),
@@ -52,6 +54,7 @@ pub(super) static ROUTES: [Route; 25] = [
     get("/books", &["at", "currency"], reads::books),
     get("/sum", &["prefix", "at"], reads::sum),
     get("/journal", &["after", "to", "order", "wait", "limit", "cursor"], reads::journal),
+    post(batch::PATH, &["requests"], batch::batch),
     get("/openapi.json", &[], |_| Ok(RequestPlan::Describe)),
 ];
 
@@ -60,6 +63,7 @@ pub(super) enum RequestPlan {
     /// Return the OpenAPI description.
     Describe,
     Write(Arc<Request>),
+    Batch(Vec<batch::PlannedItem>),
     Account(Account),
     Read(Box<Read>, ExchangeState),
     /// The key in the path has quotes or spaces around it, which may be part of it. `lookup` finds
@@ -113,6 +117,11 @@ impl Route {
         Route { creates: true, ..self }
     }
 
+    /// The fields that the route accepts besides its own.
+    pub(super) fn common_fields(&self) -> &'static [&'static str] {
+        if self.method == "GET" || self.path == batch::PATH { &[] } else { COMMON_WRITE_FIELDS }
+    }
+
     /// Whether the path contains an account.
     pub(super) fn names_account(&self) -> bool {
         self.path.starts_with("/accounts/")
@@ -145,23 +154,31 @@ impl Route {
 pub(super) fn plan(
     HttpMessage { head, body, .. }: &HttpMessage,
 ) -> Result<(&'static Route, RequestPlan), Problem> {
-    let (path, query) = head.target.split_once('?').unwrap_or((&head.target, ""));
-    let path = path.strip_prefix(PREFIX).unwrap_or_default().trim_end_matches('/');
-    let route = find_route(head, path)?;
+    let (path, query) = split_target(&head.target);
+    let route = find_route(&head.method, path, &head.target)?;
     let parameters = if query.is_empty() { Vec::new() } else { parse_query(query)? };
     let members;
     let fields = if route.method == "GET" {
-        if !json::parse_object(body).is_ok_and(|members| members.is_empty()) {
+        if !json::parse_object(body, json::MAX_VALUES).is_ok_and(|members| members.is_empty()) {
             return Err(Problem::malformed("a GET takes no body; put its parameters into the URL"));
         }
         RequestFields::new(FieldSource::Query, &parameters, &[route.names])?
     } else {
         guards::check_media_type(head)?;
         RequestFields::new(FieldSource::Query, &parameters, &[])?;
-        members = json::parse_object(body)?;
-        RequestFields::new(FieldSource::Body, &members, &[route.names, COMMON_WRITE_FIELDS])?
+        let max_values = if route.path == batch::PATH { json::MAX_BATCH_VALUES } else { json::MAX_VALUES };
+        members = json::parse_object(body, max_values)?;
+        RequestFields::new(FieldSource::Body, &members, &[route.names, route.common_fields()])?
     };
-    Ok((route, handle(RouteInput { head, route, path, fields, key: String::new() })?))
+
+    let idempotency_key = head.idempotency_key.as_deref();
+    Ok((route, handle(RouteInput { head, idempotency_key, route, path, fields, key: String::new() })?))
+}
+
+/// Returns the path after the prefix, and the query string.
+fn split_target(target: &str) -> (&str, &str) {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    (path.strip_prefix(PREFIX).unwrap_or_default().trim_end_matches('/'), query)
 }
 
 /// Runs the route's handler, once for each reading of the key in the path.
@@ -180,8 +197,8 @@ fn handle(mut input: RouteInput<'_>) -> Planned {
     Ok(RequestPlan::AmbiguousKey { lookup: Query::Lookup { account: input.owner()?, key: input.key }, plans })
 }
 
-fn find_route(head: &RequestHead, path: &str) -> Result<&'static Route, Problem> {
-    let method = if head.method == "HEAD" { "GET" } else { &head.method };
+fn find_route(method: &str, path: &str, target: &str) -> Result<&'static Route, Problem> {
+    let method = if method == "HEAD" { "GET" } else { method };
     if let Some(route) = ROUTES.iter().find(|route| route.method == method && route.matches(path)) {
         return Ok(route);
     }
@@ -193,7 +210,7 @@ fn find_route(head: &RequestHead, path: &str) -> Result<&'static Route, Problem>
     }
     let detail = format!(
         "no route matches '{}'; {PREFIX}/openapi.json lists the routes, and a / inside a name or key is written %2F",
-        show(head.target.as_bytes())
+        show(target.as_bytes())
     );
     Err(Problem::new(Status::NotFound, detail))
 }
@@ -201,6 +218,8 @@ fn find_route(head: &RequestHead, path: &str) -> Result<&'static Route, Problem>
 /// The input of a route's handler.
 struct RouteInput<'a> {
     head: &'a RequestHead,
+    /// The header of that name, or the `key` of a request in a batch.
+    idempotency_key: Option<&'a str>,
     route: &'a Route,
     path: &'a str,
     fields: RequestFields<'a>,

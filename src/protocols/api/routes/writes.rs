@@ -38,7 +38,7 @@ pub(super) fn hold(input: &RouteInput<'_>) -> Planned {
 pub(super) fn post(input: &RouteInput<'_>) -> Planned {
     let account = input.owner()?;
     let key = &input.key;
-    let header = input.head.idempotency_key.as_deref().filter(|key| !key.is_empty());
+    let header = input.idempotency_key.filter(|key| !key.is_empty());
     let complete = |mut request: Request| {
         request.transfers.extend(transfers(&input.fields)?);
         request.is_forced = input.fields.flag("force")?;
@@ -112,7 +112,7 @@ pub(super) fn cancel(input: &RouteInput<'_>) -> Planned {
 /// Returns the header `Idempotency-Key` of a write that is identified without it. Such a write
 /// treats an empty header as none.
 fn own_key<'a>(input: &RouteInput<'a>) -> Option<Cow<'a, str>> {
-    input.head.idempotency_key.as_deref().filter(|key| !key.is_empty()).map(keys::shortened)
+    input.idempotency_key.filter(|key| !key.is_empty()).map(keys::shortened)
 }
 
 fn write(input: &RouteInput<'_>, request: Request) -> Planned {
@@ -123,7 +123,7 @@ fn write(input: &RouteInput<'_>, request: Request) -> Planned {
 /// request.
 fn complete(input: &RouteInput<'_>, mut request: Request) -> Result<Request, Problem> {
     let fields = &input.fields;
-    let header = input.head.idempotency_key.as_deref();
+    let header = input.idempotency_key;
     let key = match (request.lacks_key(), request.kind.needs_key()) {
         (true, true) => header.map(Cow::from),
         (true, false) => header.map(keys::shortened),

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use crate::calls::failure::Code;
 use crate::ledger::{EntryKind, State};
-use crate::protocols::api::routes::{COMMON_WRITE_FIELDS, ROUTES};
+use crate::protocols::api::routes::ROUTES;
 use crate::protocols::api::{OPENAPI_DESCRIPTION, PREFIX};
 
 fn resolved<'a>(all: &'a Value, value: &'a Value) -> &'a Value {
@@ -27,7 +28,7 @@ fn the_description_has_exactly_the_routes_and_their_names() {
         let query = parameters.filter(|one| one["in"] == "query").filter_map(|one| one["name"].as_str());
         let body = resolved(&all, &operation["requestBody"]["content"]["application/json"]["schema"]);
         let described: BTreeSet<&str> = query.chain(keys(&body["properties"])).collect();
-        let notes = COMMON_WRITE_FIELDS.iter().filter(|_| route.method != "GET");
+        let notes = route.common_fields();
         assert_eq!(described, route.names.iter().chain(notes).copied().collect(), "{}", route.path);
         assert_eq!(
             keys(&operation["responses"]).next(),
@@ -39,4 +40,8 @@ fn the_description_has_exactly_the_routes_and_their_names() {
     let schemas = &all["components"]["schemas"];
     assert_eq!(schemas["State"]["enum"], json!(State::ALL.map(State::name)));
     assert_eq!(schemas["Entry"]["properties"]["type"]["enum"], json!(EntryKind::ALL.map(EntryKind::name)));
+
+    let of_redis = [Code::ExecAbort, Code::Expired, Code::NoProto, Code::SessionFull];
+    let codes = Vec::from_iter(Code::ALL.into_iter().filter(|code| !of_redis.contains(code)).map(Code::name));
+    assert_eq!(schemas["Problem"]["properties"]["code"]["enum"], json!(codes));
 }

@@ -136,7 +136,7 @@ fn a_mistake_is_named_with_its_place() {
 /// A handler that forgot one of its names would accept any value for it.
 #[test]
 fn no_field_or_parameter_is_ignored() {
-    for route in &ROUTES {
+    for route in ROUTES.iter().filter(|route| route.path != "/batch") {
         let path = route.path.replace("{name}/{currency}", "from/EUR").replace("{stamp}", STAMP);
         let is_read = route.method == "GET";
         let valid = |name| match name {
@@ -154,6 +154,14 @@ fn no_field_or_parameter_is_ignored() {
             let said = refusal(&format!("{} {path}{rest}", route.method), WRITE);
             assert!(said.starts_with("400") && said.contains(&format!(" {name}: ")), "{path}{rest}: {said}");
         }
+    }
+}
+
+#[test]
+fn a_batch_takes_no_field_of_its_writes() {
+    for name in COMMON_WRITE_FIELDS {
+        let said = refusal(&format!(r#"POST /batch {{"requests":[{{"path":"/"}}],"{name}":"x"}}"#), WRITE);
+        assert!(said.starts_with(&format!("400 ERR field {name}: it is unknown")), "{said}");
     }
 }
 
