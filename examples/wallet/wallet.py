@@ -1,118 +1,81 @@
-"""The wallet of docs/guides/wallet.md with redis-py. A second run changes nothing.
-
-BANK_URL=redis://127.0.0.1:7101 python3 wallet.py
-"""
+"""The wallet of docs/guides/wallet.md with the Python library. A second run changes nothing."""
 
 import os
-import sys
-import time
-from typing import Any
 
-import redis
+from shardpaxosbank import (
+    Bank,
+    Refused,
+    Transfer,
+    Write,
+    deposit,
+    hold,
+    open_account,
+    post_hold,
+    set_limit,
+    transact,
+    transfer,
+    void_hold,
+    withdraw,
+)
 
 WEEK = 7 * 24 * 3600
-# These errors say nothing final about a request, so the program sends it again.
-TRY_AGAIN = {"UNKNOWN", "BUSY", "LOCKED", "NOQUORUM", "STORAGEFULL", "UNAVAILABLE"}
-# These are reasons to decline a customer's payment.
-DECLINED = {"INSUFFICIENT", "FROZEN", "CLOSED", "CANCELLED", "NOHOLD", "ABOVEHOLD"}
 
-url = os.environ.get("BANK_URL", "redis://127.0.0.1:7101")
-bank = redis.Redis.from_url(url, decode_responses=True, socket_timeout=30)
+urls = os.environ.get("BANK_URL", "http://127.0.0.1:7101").split(",")
+password = os.environ.get("BANK_PASSWORD")
+bank = Bank(urls, user="wallet", password=password) if password else Bank(urls)
 
 
-def first_word(error: Exception) -> str:
-    return str(error).partition(" ")[0]
-
-
-def send(*request: str | int) -> Any:
-    """Repeats a request until it has a definite reply. Its key makes that safe."""
-    deadline = time.monotonic() + 60
-    while True:
-        try:
-            return bank.execute_command(*request)
-        except redis.AuthenticationError:
-            raise
-        except (redis.ResponseError, redis.ConnectionError, redis.TimeoutError) as error:
-            is_definite = isinstance(error, redis.ResponseError) and first_word(error) not in TRY_AGAIN
-            # After the deadline the outcome is still open. A later run finds it under the same key.
-            if is_definite or time.monotonic() > deadline:
-                raise
-            print(f"sending {request[0]} again: {error}", file=sys.stderr)
-        time.sleep(0.1)
-
-
-def pay(owner: str, key: str, *request: str | int) -> str | None:
-    """Sends a request under a key of the account `owner`. No other request may use that key.
-
-    Returns its stamp, or None if it will never take effect.
-    """
-    payment = (*request, "KEY", key)
+def pay(step: str, payment: Write) -> bool:
+    """Returns whether the payment was made. After any error, run the program again."""
     try:
-        return str(send(*payment))
-    except redis.ResponseError as error:
-        if first_word(error) not in DECLINED:
+        print(step, bank.execute(payment))
+    except Refused as refusal:
+        if not refusal.final:
             raise
-    # An earlier attempt whose reply got lost may still be on its way. CANCEL rules it out.
-    try:
-        send("CANCEL", owner, "KEY", key)
-    except redis.ResponseError as error:
-        if first_word(error) != "IDREUSED":
-            raise
-        # That attempt has taken effect, and a repetition gets its stamp.
-        return str(send(*payment))
-    return None
-
-
-def report(step: str, stamp: str | None) -> None:
-    print(step, stamp or "declined")
+        print(step, "declined")
+        return False
+    return True
 
 
 def pay_by_card() -> bool:
-    """Reserves money and captures the final price. Returns whether the shop was paid."""
-    held = pay("alice/EUR", "order-17", "HOLD", "alice/EUR", "shop/EUR", 4000, "TTL", WEEK)
-    report("authorize", held)
-    if not held:
+    if not pay("authorize", hold("order-17", "alice/EUR", "shop/EUR", 4000, ttl=WEEK)):
         return False
-
-    # The capture needs its own key. The hold's key is used, so it can no longer be cancelled.
-    post = ("POST", "alice/EUR", "shop/EUR", 3500)
-    fee = ("TRANSFER", "shop/EUR", "fees/EUR", 70)
-    captured = pay("alice/EUR", "capture-17", "TRANSACT", "alice/EUR", "HOLD", "order-17", *post, *fee)
-    if not captured:
-        send("VOID", "alice/EUR", "HOLD", "order-17", "KEY", "release-17")
-    report("capture", captured)
-    return captured is not None
+    fee = Transfer("shop/EUR", "fees/EUR", 70)
+    if pay("capture", post_hold("capture-17", "order-17", "alice/EUR", "shop/EUR", 3500, transfers=[fee])):
+        return True
+    bank.execute(void_hold("release-17", "order-17", "alice/EUR"))
+    return False
 
 
 def main() -> None:
     accounts = ["alice/EUR", "alice/USD", "shop/EUR", "fees/EUR", "fx/EUR", "fx/USD"]
-    for account in accounts:
-        limit = "NONE" if account.startswith("fx/") else 0
-        print("open", send("OPEN", account, "LIMIT", limit))
+    for name in accounts:
+        print("open", bank.execute(open_account("open", name, limit="none" if name.startswith("fx/") else 0)))
 
-    # The payment provider delivers its webhook twice.
+    # The provider delivers its webhook twice. The money has arrived, so a refusal must not cancel the key.
     for _ in range(2):
-        print("deposit", send("DEPOSIT", "alice/EUR", 10000, "KEY", "event-1001", "MEMO", "top-up"))
+        print(
+            "deposit", bank.execute(deposit("event-1001", "alice/EUR", 10000, memo="top-up"), keep_key=True)
+        )
 
     if pay_by_card():
-        refund = ("TRANSFER", "shop/EUR", "alice/EUR", 1000)
-        fee_back = ("TRANSFER", "fees/EUR", "shop/EUR", 20)
-        report("refund", pay("shop/EUR", "refund-17", "TRANSACT", "shop/EUR", *refund, *fee_back))
-        report("payout", pay("shop/EUR", "payout-1", "WITHDRAW", "shop/EUR", 2450))
-        # Like a deposit, a chargeback has already happened elsewhere, so it is never cancelled.
-        print("chargeback", send("TRANSFER", "shop/EUR", "alice/EUR", 2500, "KEY", "dispute-17", "FORCE"))
+        refund = [Transfer("shop/EUR", "alice/EUR", 1000), Transfer("fees/EUR", "shop/EUR", 20)]
+        pay("refund", transact("refund-17", "shop/EUR", refund))
+        pay("payout", withdraw("payout-1", "shop/EUR", 2450))
+        chargeback = transfer("dispute-17", "shop/EUR", "alice/EUR", 2500, force=True)
+        print("chargeback", bank.execute(chargeback, keep_key=True))
 
-    sell = ("TRANSFER", "alice/EUR", "fx/EUR", 5000)
-    buy = ("TRANSFER", "fx/USD", "alice/USD", 5400)
-    report("exchange", pay("alice/EUR", "quote-5", "TRANSACT", "alice/EUR", *sell, *buy))
+    exchange = [Transfer("alice/EUR", "fx/EUR", 5000), Transfer("fx/USD", "alice/USD", 5400)]
+    pay("exchange", transact("quote-5", "alice/EUR", exchange))
 
-    print("overdraft", send("LIMIT", "alice/EUR", 20000, "KEY", "credit-1"))
+    print("overdraft", bank.execute(set_limit("credit-1", "alice/EUR", 20000)))
     for order in ["order-18", "order-19"]:
-        report(order, pay("alice/EUR", order, "TRANSFER", "alice/EUR", "shop/EUR", 15000))
+        pay(order, transfer(order, "alice/EUR", "shop/EUR", 15000))
 
-    for account in [*accounts, "world/EUR"]:
-        print(account, send("BALANCE", account))
+    for name in [*accounts, "world/EUR"]:
+        print(name, bank.account(name).balance)
 
 
 if __name__ == "__main__":
-    main()
+    with bank:
+        main()

@@ -216,17 +216,18 @@ fn expected_tables(bank: &Bank) -> String {
 
 /// Replaces the bank by a copy that has its id and its addresses.
 pub(crate) fn restore(all: &mut Processes, copy: &str) {
-    for server in 1..=3 {
+    let servers = Vec::from_iter(1..=all.topology().roster().server_count());
+    for &server in &servers {
         all.kill(server);
     }
     let again = all.dir.path().join("again");
     let id = "000102030405060708090a0b0c0d0e0f";
     run(&["restore", copy, "--to", &again.display().to_string(), "--cluster-id", id]).with_code(0);
-    for server in 1..=3 {
+    for &server in &servers {
         fs::remove_dir_all(all.place(server)).expect("the old directory");
         fs::rename(again.join(format!("S{server}")), all.place(server)).expect("the new one");
     }
-    all.launch_all(&[1, 2, 3]);
+    all.launch_all(&servers);
 }
 
 #[cfg_attr(feature = "full", test)]

@@ -43,6 +43,7 @@ mod kills;
 mod lanes;
 mod leaving;
 mod left_out;
+mod libraries;
 mod library;
 mod local;
 mod logs;

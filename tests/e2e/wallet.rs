@@ -14,6 +14,7 @@ use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
 
 use crate::docs::{blocks, reply_fits};
 use crate::examples::example;
+use crate::libraries::python;
 use crate::support::processes::{Guest, Processes};
 use crate::support::{LIMIT, Running, bank, put, run};
 
@@ -25,10 +26,11 @@ const BALANCES: &str = "alice/EUR -10000\nalice/USD 5400\nshop/EUR 12500\nfees/E
 enum Program {
     Python,
     JavaScript,
+    Redis,
     Rust,
 }
 
-const PROGRAMS: [Program; 3] = [Program::Python, Program::JavaScript, Program::Rust];
+const PROGRAMS: [Program; 4] = [Program::Python, Program::JavaScript, Program::Redis, Program::Rust];
 
 /// A running bank, and how the wallet reaches it.
 struct Setting {
@@ -64,20 +66,34 @@ impl Setting {
     /// Runs a program, and returns what it prints.
     fn run(&self, program: Program) -> String {
         let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/wallet");
-        let (mut command, argument) = match program {
-            Program::Python => (Command::new("python3"), place.join("wallet.py")),
-            Program::JavaScript => {
-                let is_installed = place.join("node_modules/ioredis").exists();
-                assert!(is_installed, "this test needs Node.js and ioredis: npm ci --prefix examples/wallet");
-                (Command::new("node"), place.join("wallet.js"))
-            }
-            Program::Rust => (example("wallet"), self.all.path.clone().into()),
+        let with = |mut command: Command, argument: PathBuf| {
+            command.arg(argument);
+            command
         };
-        command.arg(argument).env("BANK_URL", format!("redis://{}", self.address));
+        let mut command = match program {
+            Program::Python => python("examples/wallet/wallet.py"),
+            Program::JavaScript => {
+                let is_installed = place.join("node_modules/shardpaxosbank/dist").exists();
+                assert!(
+                    is_installed,
+                    "this test needs Node.js and the library; `make test-interop` installs it"
+                );
+                with(Command::new("node"), place.join("wallet.js"))
+            }
+            Program::Redis => with(Command::new("python3"), place.join("wallet_redis.py")),
+            Program::Rust => with(example("wallet"), self.all.path.clone().into()),
+        };
+
+        let start = match (program, &self.authority) {
+            (Program::Redis, None) => "redis://".into(),
+            (Program::Redis, Some(_)) => format!("rediss://wallet:{PASSWORD}@"),
+            (_, None) => "http://".into(),
+            (_, Some(_)) => "https://".into(),
+        };
+        command.env("BANK_URL", start + &self.address);
         if let Some(authority) = &self.authority {
-            command.env("BANK_URL", format!("rediss://wallet:{PASSWORD}@{}", self.address));
             command.env("SSL_CERT_FILE", authority).env("NODE_EXTRA_CA_CERTS", authority);
-            command.env("BANK_USER", "wallet");
+            command.env("BANK_USER", "wallet").env("BANK_PASSWORD", PASSWORD);
         }
         Running::start(command).finish().with_code(0).out
     }
@@ -247,6 +263,7 @@ fn the_rust_program_gives_up_a_refused_capture() {
 fn interop_programs_give_up_a_refused_capture() {
     gives_up_a_refused_capture(Program::Python);
     gives_up_a_refused_capture(Program::JavaScript);
+    gives_up_a_refused_capture(Program::Redis);
 }
 
 /// Passes connections on to a server. `meddle` sees each line from the server, and returns what the
@@ -280,67 +297,64 @@ fn proxy(server: String, mut meddle: impl FnMut(String) -> Option<String> + Send
 
 /// Each request first hears `UNKNOWN`, and then loses its connection.
 #[cfg_attr(feature = "full", test)]
-fn interop_programs_repeat_requests_whose_replies_get_lost() {
-    for program in [Program::Python, Program::JavaScript] {
-        let mut setting = Setting::open();
-        let mut stamps = 0;
-        let meddle = move |line: String| {
-            stamps += usize::from(line.starts_with("$26\r\n"));
-            match stamps % 3 {
-                1 if line.starts_with("$26\r\n") => Some("-UNKNOWN it may or may not take effect".into()),
-                2 if line.starts_with("$26\r\n") => None,
-                _ => Some(line),
-            }
-        };
-        setting.address = proxy(setting.address, meddle);
-        let said = setting.run(program);
-        assert!(said.ends_with(&format!("order-19 declined\n{BALANCES}")), "{program:?}: {said}");
-        assert_eq!(setting.run(Program::Rust), said, "{program:?}");
-    }
+fn interop_the_redis_program_repeats_requests_whose_replies_get_lost() {
+    let program = Program::Redis;
+    let mut setting = Setting::open();
+    let mut stamps = 0;
+    let meddle = move |line: String| {
+        stamps += usize::from(line.starts_with("$26\r\n"));
+        match stamps % 3 {
+            1 if line.starts_with("$26\r\n") => Some("-UNKNOWN it may or may not take effect".into()),
+            2 if line.starts_with("$26\r\n") => None,
+            _ => Some(line),
+        }
+    };
+    setting.address = proxy(setting.address, meddle);
+    let said = setting.run(program);
+    assert!(said.ends_with(&format!("order-19 declined\n{BALANCES}")), "{program:?}: {said}");
+    assert_eq!(setting.run(Program::Rust), said, "{program:?}");
 }
 
 /// An earlier attempt at the last payment takes effect between the refusal and the `CANCEL`.
 #[cfg_attr(feature = "full", test)]
-fn interop_programs_notice_a_payment_that_overtakes_their_cancel() {
-    for program in [Program::Python, Program::JavaScript] {
-        let mut setting = Setting::open();
-        let bank = connect(&setting.all);
-        let [alice, shop] = ["alice/EUR", "shop/EUR"].map(|name| name.parse::<Account>().expect("a name"));
-        let late = Request::transfer("order-19", &alice, &shop, Amount(15000));
-        let own_bank = bank.clone();
-        let own_late = late.clone();
-        let meddle = move |line: String| {
-            if line.starts_with("-INSUFFICIENT ") {
-                own_bank.execute(Request::limit(&alice, Limit::NONE)).expect("a higher limit");
-                own_bank.execute(own_late.clone()).expect("it is covered now");
-            }
-            Some(line)
-        };
-        setting.address = proxy(setting.address, meddle);
-        let said = setting.run(program);
-        let stamp = bank.execute(late).expect("a repetition");
-        assert!(said.contains(&format!("order-19 {stamp}\nalice/EUR -25000\n")), "{program:?}: {said}");
-    }
+fn interop_the_redis_program_notices_a_payment_that_overtakes_its_cancel() {
+    let program = Program::Redis;
+    let mut setting = Setting::open();
+    let bank = connect(&setting.all);
+    let [alice, shop] = ["alice/EUR", "shop/EUR"].map(|name| name.parse::<Account>().expect("a name"));
+    let late = Request::transfer("order-19", &alice, &shop, Amount(15000));
+    let own_bank = bank.clone();
+    let own_late = late.clone();
+    let meddle = move |line: String| {
+        if line.starts_with("-INSUFFICIENT ") {
+            own_bank.execute(Request::limit(&alice, Limit::NONE)).expect("a higher limit");
+            own_bank.execute(own_late.clone()).expect("it is covered now");
+        }
+        Some(line)
+    };
+    setting.address = proxy(setting.address, meddle);
+    let said = setting.run(program);
+    let stamp = bank.execute(late).expect("a repetition");
+    assert!(said.contains(&format!("order-19 {stamp}\nalice/EUR -25000\n")), "{program:?}: {said}");
 }
 
 /// An earlier attempt at the capture takes effect between the refusal and the `CANCEL`.
 #[cfg_attr(feature = "full", test)]
-fn interop_programs_notice_a_capture_that_overtakes_their_cancel() {
-    for program in [Program::Python, Program::JavaScript] {
-        let mut setting = Setting::open();
-        let mut guest = Guest::of(&setting.all, 1);
-        freeze_the_fees(&mut guest);
-        let meddle = move |line: String| {
-            if line.starts_with("-FROZEN ") {
-                guest.stamp("UNFREEZE fees/EUR KEY review-done");
-                guest.stamp(CAPTURE);
-            }
-            Some(line)
-        };
-        setting.address = proxy(setting.address, meddle);
-        let said = setting.run(program);
-        let stamp = Guest::of(&setting.all, 1).stamp(CAPTURE);
-        assert!(said.contains(&format!("\ncapture {stamp}\n")), "{program:?}: {said}");
-        assert!(said.ends_with(BALANCES), "{program:?}: {said}");
-    }
+fn interop_the_redis_program_notices_a_capture_that_overtakes_its_cancel() {
+    let program = Program::Redis;
+    let mut setting = Setting::open();
+    let mut guest = Guest::of(&setting.all, 1);
+    freeze_the_fees(&mut guest);
+    let meddle = move |line: String| {
+        if line.starts_with("-FROZEN ") {
+            guest.stamp("UNFREEZE fees/EUR KEY review-done");
+            guest.stamp(CAPTURE);
+        }
+        Some(line)
+    };
+    setting.address = proxy(setting.address, meddle);
+    let said = setting.run(program);
+    let stamp = Guest::of(&setting.all, 1).stamp(CAPTURE);
+    assert!(said.contains(&format!("\ncapture {stamp}\n")), "{program:?}: {said}");
+    assert!(said.ends_with(BALANCES), "{program:?}: {said}");
 }

@@ -92,6 +92,7 @@ const TOP_LEVEL: &[&str] = &[
     "README.md",
     "benches",
     "bin",
+    "clients",
     "data",
     "docs",
     "examples",

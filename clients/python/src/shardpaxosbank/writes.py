@@ -1,0 +1,158 @@
+"""The writes. Each function only describes one, which `execute`, `execute_all` or `give_up` then sends.
+
+The key always comes first. Derive it from something that you have stored, and give each write its own.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any, Literal, TypedDict, Unpack
+
+from . import paths
+from .records import Limit, Stamp, Transfer
+
+
+class Notes(TypedDict, total=False):
+    memo: str
+    ref: str
+    # The value date, such as 2026-11-30.
+    date: str
+    metadata: Mapping[str, str]
+
+
+@dataclass(frozen=True)
+class Write:
+    path: str
+    key: str | None
+    body: dict[str, Any]
+    method: str = "POST"
+    # The account on which the key is cancelled. An opening and a cancellation cannot be cancelled.
+    owner: str | None = None
+    # The payment that a reversal undoes, whose first receiver owns the key.
+    reverses: Stamp | None = None
+    # Whether the bank lets other requests use the key too.
+    shares_key: bool = False
+
+
+def _write(path: str, key: str, owner: str | None, notes: Mapping[str, Any], **fields: Any) -> Write:
+    if unknown := notes.keys() - Notes.__annotations__.keys():
+        raise TypeError(f"a write has no {min(unknown)!r}; its notes are memo, ref, date and metadata")
+    body = {name: dict(value) if isinstance(value, Mapping) else value for name, value in notes.items()}
+    return Write(path, paths.checked_key(key), body | fields, owner=owner)
+
+
+def _amount(amount: int) -> str:
+    if isinstance(amount, bool) or not isinstance(amount, int):
+        raise TypeError(f"an amount is an int of minor units, such as 1050 for 10.50, not {amount!r}")
+    return str(int(amount))
+
+
+def _limit(limit: Limit) -> str:
+    return "none" if limit == "none" else _amount(limit)
+
+
+def _transfer(sender: str, receiver: str, amount: int) -> dict[str, Any]:
+    return {"from": sender, "to": receiver, "amount": _amount(amount)}
+
+
+def _world(account: str) -> str:
+    return f"world/{account.rpartition('/')[2]}"
+
+
+def owner_of(sender: str, receiver: str) -> str:
+    return receiver if sender == _world(sender) else sender
+
+
+def open_account(key: str, account: str, *, limit: Limit = 0, **notes: Unpack[Notes]) -> Write:
+    return replace(_write(paths.of_account(account), key, None, notes, limit=_limit(limit)), method="PUT")
+
+
+def set_limit(key: str, account: str, limit: Limit, **notes: Unpack[Notes]) -> Write:
+    """Sets the overdraft that the account may have."""
+    return _write(f"{paths.of_account(account)}/limit", key, account, notes, limit=_limit(limit))
+
+
+def freeze(
+    key: str, account: str, *, direction: Literal["in", "out", "both"] = "both", **notes: Unpack[Notes]
+) -> Write:
+    return _write(f"{paths.of_account(account)}/freeze", key, account, notes, direction=direction)
+
+
+def unfreeze(key: str, account: str, **notes: Unpack[Notes]) -> Write:
+    return _write(f"{paths.of_account(account)}/unfreeze", key, account, notes)
+
+
+def close_account(key: str, account: str, **notes: Unpack[Notes]) -> Write:
+    return _write(f"{paths.of_account(account)}/close", key, account, notes)
+
+
+def edit_metadata(key: str, account: str, changes: Mapping[str, str | None], **notes: Unpack[Notes]) -> Write:
+    """Sets the names in `changes`, and removes those whose value is None."""
+    return _write(f"{paths.of_account(account)}/metadata", key, account, notes, metadata=dict(changes))
+
+
+def transact(
+    key: str, owner: str, transfers: Iterable[Transfer], *, force: bool = False, **notes: Unpack[Notes]
+) -> Write:
+    """Makes all transfers or none. The key belongs to the account `owner`."""
+    listed = [_transfer(*one) for one in transfers]
+    return _write("/v1/transactions", key, owner, notes, account=owner, transfers=listed, force=force)
+
+
+def transfer(
+    key: str, sender: str, receiver: str, amount: int, *, force: bool = False, **notes: Unpack[Notes]
+) -> Write:
+    """Moves money. `force` ignores limits and freezes."""
+    only = Transfer(sender, receiver, amount)
+    return transact(key, owner_of(sender, receiver), [only], force=force, **notes)
+
+
+def deposit(key: str, account: str, amount: int, *, force: bool = False, **notes: Unpack[Notes]) -> Write:
+    return transfer(key, _world(account), account, amount, force=force, **notes)
+
+
+def withdraw(key: str, account: str, amount: int, *, force: bool = False, **notes: Unpack[Notes]) -> Write:
+    return transfer(key, account, _world(account), amount, force=force, **notes)
+
+
+def hold(key: str, sender: str, receiver: str, amount: int, *, ttl: int, **notes: Unpack[Notes]) -> Write:
+    """Reserves money for `ttl` seconds."""
+    held = _transfer(sender, receiver, amount)
+    return _write("/v1/holds", key, owner_of(sender, receiver), notes, ttl=ttl, **held)
+
+
+def _end_hold(key: str, hold_key: str, owner: str, how: str, notes: Notes, **fields: Any) -> Write:
+    if key == paths.checked_key(hold_key):
+        raise ValueError(f"the hold has used the key {key!r}, so it cannot be cancelled; choose another one")
+    write = _write(f"{paths.of_hold(owner, hold_key)}/{how}", key, owner, notes, **fields)
+    return replace(write, shares_key=True)
+
+
+def post_hold(
+    key: str,
+    hold_key: str,
+    sender: str,
+    receiver: str,
+    amount: int,
+    *,
+    transfers: Iterable[Transfer] = (),
+    force: bool = False,
+    **notes: Unpack[Notes],
+) -> Write:
+    """Captures `amount` of a hold, and releases the rest. Further `transfers` happen together with it."""
+    fields = _transfer(sender, receiver, amount) | {"transfers": [_transfer(*one) for one in transfers]}
+    return _end_hold(key, hold_key, owner_of(sender, receiver), "post", notes, force=force, **fields)
+
+
+def void_hold(key: str, hold_key: str, account: str, **notes: Unpack[Notes]) -> Write:
+    return _end_hold(key, hold_key, account, "void", notes)
+
+
+def reverse(key: str, stamp: Stamp, *, force: bool = False, **notes: Unpack[Notes]) -> Write:
+    """Refunds the whole payment with this stamp."""
+    write = _write(f"{paths.of_entry(stamp)}/reverse", key, None, notes, force=force)
+    return replace(write, reverses=stamp, shares_key=True)
+
+
+def cancel_key(key: str, account: str) -> Write:
+    """Blocks a key on one account. `give_up` does that for a write, and finds the account itself."""
+    return Write(f"{paths.of_key(account, paths.checked_key(key))}/cancel", None, {})

@@ -1,0 +1,138 @@
+// The client, with one method for each call.
+
+import type { OutcomeUnknown, Refused } from "./errors.js";
+import * as paths from "./paths.js";
+import * as reads from "./reads.js";
+import type {
+  Account,
+  Balances,
+  Books,
+  Entry,
+  Hold,
+  ListedAccount,
+  Metadata,
+  Restored,
+  Stamp,
+  Sums,
+} from "./records.js";
+import { parse, parseAccount, parseEntry } from "./records.js";
+import * as rules from "./rules.js";
+import { type BankOptions, type Query, Servers } from "./servers.js";
+import type { Write } from "./writes.js";
+
+type Order = "asc" | "desc";
+
+/** The options of a list, which also takes the number of items that one request fetches. */
+type Paged<Options> = Partial<Options & { pageSize: number }>;
+
+function pairs(metadata: Metadata = {}): Query {
+  return Object.fromEntries(Object.entries(metadata).map(([name, value]) => [`metadata[${name}]`, value]));
+}
+
+/** A client of the servers at `urls`. */
+export class Bank {
+  readonly #servers: Servers;
+
+  constructor(urls: string | readonly string[], options: BankOptions = {}) {
+    this.#servers = new Servers(urls, options);
+  }
+
+  close(): Promise<void> {
+    return this.#servers.close();
+  }
+
+  /**
+   * Sends a write until it has a result, and returns its stamp.
+   *
+   * Before it throws `Refused`, it cancels the key, which makes the refusal final. `keepKey` leaves the key usable
+   * instead. At the deadline, it throws `OutcomeUnknown`.
+   */
+  execute(write: Write, { keepKey = false } = {}): Promise<Stamp> {
+    return rules.execute(this.#servers, write, keepKey);
+  }
+
+  /** Like `execute` for many writes, in batches and in order. It returns errors instead of throwing. */
+  executeAll(writes: Iterable<Write>, { keepKey = false } = {}): Promise<(Stamp | Refused | OutcomeUnknown)[]> {
+    return rules.executeAll(this.#servers, [...writes], keepKey);
+  }
+
+  /** Returns null once the write can never take effect, or its stamp if it has done so after all. */
+  giveUp(write: Write): Promise<Stamp | null> {
+    return rules.giveUp(this.#servers, write);
+  }
+
+  async account(account: string): Promise<Account> {
+    return parseAccount<Account>(await reads.get(this.#servers, paths.ofAccount(account)));
+  }
+
+  async hold(account: string, key: string): Promise<Hold> {
+    return parseEntry<Hold>(await reads.get(this.#servers, paths.ofHold(account, key)));
+  }
+
+  entry(stamp: Stamp): Promise<Entry> {
+    return reads.entry(this.#servers, stamp);
+  }
+
+  /** Returns the entries under a key. */
+  lookup(account: string, key: string): Promise<Entry[]> {
+    return reads.lookup(this.#servers, account, key);
+  }
+
+  async balances(accounts: Iterable<string>, { at }: { at?: string } = {}): Promise<Balances> {
+    return parse(await reads.get(this.#servers, "/v1/balances", { account: [...accounts], at }));
+  }
+
+  async books({ currency, at }: { currency?: string; at?: string } = {}): Promise<Books> {
+    return parse(await reads.get(this.#servers, "/v1/books", { currency, at }));
+  }
+
+  async sum(prefix: string, { at }: { at?: string } = {}): Promise<Sums> {
+    return parse(await reads.get(this.#servers, "/v1/sum", { prefix, at }));
+  }
+
+  /** Returns the OpenAPI document. */
+  description(): Promise<Record<string, unknown>> {
+    return reads.get(this.#servers, "/v1/openapi.json");
+  }
+
+  statement(
+    account: string,
+    options: Paged<{ since: string; until: string; order: Order }> = {},
+  ): AsyncGenerator<Entry> {
+    const { since, until, order, pageSize } = options;
+    return this.#entries(`${paths.ofAccount(account)}/statement`, { from: since, to: until, order, limit: pageSize });
+  }
+
+  journal(options: Paged<{ after: string; until: string; order: Order }> = {}): AsyncGenerator<Entry> {
+    const { after, until, order, pageSize } = options;
+    return this.#entries("/v1/journal", { after, to: until, order, limit: pageSize });
+  }
+
+  /** Lists the entries with a reference, with some metadata, or with both. */
+  find(options: Paged<{ ref: string; metadata: Metadata; since: string }>): AsyncGenerator<Entry> {
+    const { ref, metadata, since, pageSize } = options;
+    return this.#entries("/v1/transactions", { ref, from: since, limit: pageSize, ...pairs(metadata) });
+  }
+
+  /** Lists the open holds. */
+  holds({ account, pageSize }: Paged<{ account: string }> = {}): AsyncGenerator<Entry> {
+    return this.#entries("/v1/holds", { account, limit: pageSize });
+  }
+
+  accounts(
+    options: Paged<{ prefix: string; currency: string; metadata: Metadata; at: string }> = {},
+  ): AsyncGenerator<ListedAccount> {
+    const { prefix, currency, metadata, at, pageSize } = options;
+    const query = { prefix, currency, at, limit: pageSize, ...pairs(metadata) };
+    return reads.list(this.#servers, "/v1/accounts", query, parseAccount<ListedAccount>);
+  }
+
+  /** Yields each entry after a stamp once, and then waits for new ones. */
+  follow({ after = "0" } = {}): AsyncGenerator<Entry | Restored> {
+    return reads.follow(this.#servers, after);
+  }
+
+  #entries(path: string, query: Query): AsyncGenerator<Entry> {
+    return reads.list(this.#servers, path, query, parseEntry<Entry>);
+  }
+}
