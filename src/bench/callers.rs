@@ -224,7 +224,7 @@ fn post_batches(
             }
         } else {
             let refusal = outcome(&serde_json::from_slice(&body)?)?;
-            outcomes.extend(part.iter().map(|_| refusal.clone()));
+            outcomes.extend(part.iter().map(|_| refusal));
         }
     }
     Ok(outcomes)

@@ -224,6 +224,7 @@ fn the_manual_lists_the_threads_of_a_server() {
     bank.run("up", &[]).with_code(0);
     bank.page(1, "/console.json");
     bank.run("client", &["history", "1"]).with_code(0);
+    bank.run("client", &["find", "order-1"]).with_code(0);
     bank.run("audit", &[]).with_code(0);
     let threads_of = |server: &str| {
         let pid_file = Path::new(&bank.config).with_file_name(format!("{server}.pid"));

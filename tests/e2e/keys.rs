@@ -247,6 +247,8 @@ fn the_cases_have_every_write_of_the_commands_and_of_the_description() {
     let paths = DESCRIPTION["paths"].as_object().expect("paths").values();
     let methods = paths.flat_map(|path| path.as_object().expect("methods"));
     let writes = methods.filter(|(method, _)| *method != "get").map(|(_, write)| write);
+    // A batch only carries other writes, each with its own key.
+    let writes = writes.filter(|write| write["operationId"] != "runBatch");
     for write in writes.clone() {
         assert!(write["parameters"].to_string().contains("Key\""), "{write} describes no Idempotency-Key");
     }

@@ -5,6 +5,7 @@ use std::fs::File;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
 use shardpaxosbank::internal::security::certificate::CertificateSubject;
 
 use super::client::{DESCRIPTION, Http, operation};
@@ -122,7 +123,8 @@ fn every_kind_of_user_gets_its_rights_on_every_route() {
         ("POST /accounts/alice:3/EUR/unfreeze", "at"),
         ("POST /accounts/alice:3/EUR/close", "at"),
     ];
-    let routes = BTreeSet::from(requests.map(|(request, _)| operation(request)["operationId"].as_str()));
+    let mut routes = BTreeSet::from(requests.map(|(request, _)| operation(request)["operationId"].as_str()));
+    routes.insert(Some("runBatch"));
     assert_eq!(routes.len(), DESCRIPTION.to_string().matches("operationId").count());
     for (user, rights) in users {
         let mut http = connect(&all, name(user));
@@ -134,6 +136,16 @@ fn every_kind_of_user_gets_its_rights_on_every_route() {
                 &[403]
             };
             assert!(expected.contains(&response.status), "{user}: {request}: {response:?}");
+
+            if let [method @ ("POST" | "PUT"), path, ref body @ ..] =
+                Vec::from_iter(request.splitn(3, ' '))[..]
+            {
+                let body: Value = serde_json::from_str(body.first().unwrap_or(&"{}")).expect("JSON");
+                let item = json!({ "method": method, "path": format!("/v1{path}"), "key": key.to_string(), "body": body });
+                let batch = http.ask(&format!("POST /batch {}", json!({ "requests": [item] })));
+                let status = batch.body["responses"][0]["status"].as_u64().expect("a status") as u16;
+                assert!(expected.contains(&status), "{user}: {request} in a batch: {batch:?}");
+            }
         }
         let stream = http.ask_with("GET /journal", &["Accept: text/event-stream"]);
         assert_eq!(stream.status, if rights.contains('b') { 200 } else { 403 }, "{user}");
