@@ -63,6 +63,12 @@ impl Gateway {
             if matches!(pending.op, Op::Query(_) | Op::History(..)) && is_unwanted() {
                 tags.insert(tag);
             }
+            // A server that stops gives up the writes of a batch that wait for earlier ones, so
+            // that the others get their response in time.
+            let is_batched = matches!(pending.from, OutcomeRecipient::Batch(_));
+            if self.is_stopping && is_batched && self.coordinator.has_unanswered_predecessors(tag) {
+                tags.insert(tag);
+            }
             // A long pipeline may need a round trip for each request (O1), so the time limit
             // restarts with each reply.
             let is_stuck = || match pending.from {

@@ -1,6 +1,7 @@
 // The client, with one method for each call.
 
 import type { OutcomeUnknown, Refused } from "./errors.js";
+import { known, plainCopy } from "./options.js";
 import * as paths from "./paths.js";
 import * as reads from "./reads.js";
 import type {
@@ -21,12 +22,14 @@ import { type BankOptions, type Query, Servers } from "./servers.js";
 import type { Write } from "./writes.js";
 
 type Order = "asc" | "desc";
+type WriteOptions = { keepKey?: boolean };
 
 /** The options of a list, which also takes the number of items that one request fetches. */
 type Paged<Options> = Partial<Options & { pageSize: number }>;
 
 function pairs(metadata: Metadata = {}): Query {
-  return Object.fromEntries(Object.entries(metadata).map(([name, value]) => [`metadata[${name}]`, value]));
+  const entries = Object.entries(plainCopy(metadata) as Metadata);
+  return Object.fromEntries(entries.map(([name, value]) => [`metadata[${name}]`, value]));
 }
 
 /** A client of the servers at `urls`. */
@@ -34,7 +37,7 @@ export class Bank {
   readonly #servers: Servers;
 
   constructor(urls: string | readonly string[], options: BankOptions = {}) {
-    this.#servers = new Servers(urls, options);
+    this.#servers = new Servers(urls, known(options, "timeout", "user", "password", "ca", "cert", "key"));
   }
 
   close(): Promise<void> {
@@ -47,13 +50,13 @@ export class Bank {
    * Before it throws `Refused`, it cancels the key, which makes the refusal final. `keepKey` leaves the key usable
    * instead. At the deadline, it throws `OutcomeUnknown`.
    */
-  execute(write: Write, { keepKey = false } = {}): Promise<Stamp> {
-    return rules.execute(this.#servers, write, keepKey);
+  async execute(write: Write, options: WriteOptions = {}): Promise<Stamp> {
+    return rules.execute(this.#servers, write, known(options, "keepKey").keepKey ?? false);
   }
 
   /** Like `execute` for many writes, in batches and in order. It returns errors instead of throwing. */
-  executeAll(writes: Iterable<Write>, { keepKey = false } = {}): Promise<(Stamp | Refused | OutcomeUnknown)[]> {
-    return rules.executeAll(this.#servers, [...writes], keepKey);
+  async executeAll(writes: Iterable<Write>, options: WriteOptions = {}): Promise<(Stamp | Refused | OutcomeUnknown)[]> {
+    return rules.executeAll(this.#servers, [...writes], known(options, "keepKey").keepKey ?? false);
   }
 
   /** Returns null once the write can never take effect, or its stamp if it has done so after all. */
@@ -78,16 +81,16 @@ export class Bank {
     return reads.lookup(this.#servers, account, key);
   }
 
-  async balances(accounts: Iterable<string>, { at }: { at?: string } = {}): Promise<Balances> {
-    return parse(await reads.get(this.#servers, "/v1/balances", { account: [...accounts], at }));
+  async balances(accounts: readonly string[], options: { at?: string } = {}): Promise<Balances> {
+    return parse(await reads.get(this.#servers, "/v1/balances", { account: accounts, ...known(options, "at") }));
   }
 
-  async books({ currency, at }: { currency?: string; at?: string } = {}): Promise<Books> {
-    return parse(await reads.get(this.#servers, "/v1/books", { currency, at }));
+  async books(options: { currency?: string; at?: string } = {}): Promise<Books> {
+    return parse(await reads.get(this.#servers, "/v1/books", known(options, "currency", "at")));
   }
 
-  async sum(prefix: string, { at }: { at?: string } = {}): Promise<Sums> {
-    return parse(await reads.get(this.#servers, "/v1/sum", { prefix, at }));
+  async sum(prefix: string, options: { at?: string } = {}): Promise<Sums> {
+    return parse(await reads.get(this.#servers, "/v1/sum", { prefix, ...known(options, "at") }));
   }
 
   /** Returns the OpenAPI document. */
@@ -99,37 +102,38 @@ export class Bank {
     account: string,
     options: Paged<{ since: string; until: string; order: Order }> = {},
   ): AsyncGenerator<Entry> {
-    const { since, until, order, pageSize } = options;
+    const { since, until, order, pageSize } = known(options, "since", "until", "order", "pageSize");
     return this.#entries(`${paths.ofAccount(account)}/statement`, { from: since, to: until, order, limit: pageSize });
   }
 
   journal(options: Paged<{ after: string; until: string; order: Order }> = {}): AsyncGenerator<Entry> {
-    const { after, until, order, pageSize } = options;
+    const { after, until, order, pageSize } = known(options, "after", "until", "order", "pageSize");
     return this.#entries("/v1/journal", { after, to: until, order, limit: pageSize });
   }
 
   /** Lists the entries with a reference, with some metadata, or with both. */
   find(options: Paged<{ ref: string; metadata: Metadata; since: string }>): AsyncGenerator<Entry> {
-    const { ref, metadata, since, pageSize } = options;
+    const { ref, metadata, since, pageSize } = known(options, "ref", "metadata", "since", "pageSize");
     return this.#entries("/v1/transactions", { ref, from: since, limit: pageSize, ...pairs(metadata) });
   }
 
   /** Lists the open holds. */
-  holds({ account, pageSize }: Paged<{ account: string }> = {}): AsyncGenerator<Entry> {
+  holds(options: Paged<{ account: string }> = {}): AsyncGenerator<Entry> {
+    const { account, pageSize } = known(options, "account", "pageSize");
     return this.#entries("/v1/holds", { account, limit: pageSize });
   }
 
   accounts(
     options: Paged<{ prefix: string; currency: string; metadata: Metadata; at: string }> = {},
   ): AsyncGenerator<ListedAccount> {
-    const { prefix, currency, metadata, at, pageSize } = options;
-    const query = { prefix, currency, at, limit: pageSize, ...pairs(metadata) };
+    const { metadata, pageSize, ...filters } = known(options, "prefix", "currency", "metadata", "at", "pageSize");
+    const query = { ...filters, limit: pageSize, ...pairs(metadata) };
     return reads.list(this.#servers, "/v1/accounts", query, parseAccount<ListedAccount>);
   }
 
   /** Yields each entry after a stamp once, and then waits for new ones. */
-  follow({ after = "0" } = {}): AsyncGenerator<Entry | Restored> {
-    return reads.follow(this.#servers, after);
+  follow(options: { after?: string } = {}): AsyncGenerator<Entry | Restored> {
+    return reads.follow(this.#servers, known(options, "after").after ?? "0");
   }
 
   #entries(path: string, query: Query): AsyncGenerator<Entry> {

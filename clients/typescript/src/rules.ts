@@ -6,7 +6,7 @@
 
 import { type Code, IdReused, OutcomeUnknown, type Problem, Refused, Unavailable, refusalOf } from "./errors.js";
 import * as reads from "./reads.js";
-import type { Stamp } from "./records.js";
+import type { Entry, Stamp } from "./records.js";
 import { Retries, type Servers, needsRetry } from "./servers.js";
 import { type Write, cancelKey, ownerOf } from "./writes.js";
 
@@ -113,25 +113,33 @@ async function settle(
   cancelled: Answer,
   retries: Retries,
 ): Promise<Answer> {
-  refusal.final = !(cancelled instanceof Refused);
-  if (refusal.final) refusal.message += " (the write will never take effect under its key)";
-  if (!(cancelled instanceof IdReused)) return refusal;
+  if (!(cancelled instanceof Refused)) {
+    // The bank's advice to retry under the same key no longer holds.
+    const cause = refusal.message.replace(/; nothing was done.*/s, "");
+    refusal.message = `${cause}; the key is cancelled now, so another try needs a new one`;
+    refusal.final = true;
+  }
+  if (!(cancelled instanceof IdReused) || refusal.keyOwner === undefined || write.key === undefined) return refusal;
 
-  // Something has taken effect under the key. If that was a request with which this one can share it, a repetition
-  // might pay only now.
-  if (write.sharesKey && refusal.keyOwner !== undefined && write.key !== undefined) {
-    try {
-      const entries = await orUnknown(reads.lookup(servers, refusal.keyOwner, write.key));
-      if (entries.every((entry) => entry.requestKey !== write.key)) return refusal;
-    } catch (error) {
-      if (error instanceof Refused) return refusal;
-      throw error;
-    }
+  // Something has taken effect under the key. A repetition tells whether that was this write.
+  try {
+    const entries = await orUnknown(reads.lookup(servers, refusal.keyOwner, write.key));
+    if (!entries.some((entry) => rulesOut(entry, write))) return refusal;
+  } catch (error) {
+    if (error instanceof Refused) return refusal;
+    throw error;
   }
 
   const answer = await send(servers, write, retries);
   if (answer instanceof Refused) answer.final = answer.code === "IDREUSED";
   return answer;
+}
+
+/** Whether `write` cannot take effect after `entry`. Some requests can share a key with it. */
+function rulesOut(entry: Entry, write: Write): boolean {
+  if (write.reverses !== undefined) return entry.reverses === write.reverses;
+  if (write.holdKey !== undefined) return entry.key === write.holdKey && entry.type !== "hold";
+  return entry.key === write.key;
 }
 
 async function orUnknown<T>(read: Promise<T>): Promise<T> {

@@ -30,7 +30,7 @@ export interface BankOptions {
   key?: string;
 }
 
-export type Query = Record<string, string | number | string[] | undefined>;
+export type Query = Record<string, string | number | readonly string[] | undefined>;
 
 export interface Request {
   path: string;
@@ -84,7 +84,7 @@ export class Servers {
 
   constructor(urls: string | readonly string[], options: BankOptions) {
     this.#urls = [urls].flat().map((url) => url.replace(/\/+$/, ""));
-    const isRight = (url: string) => /^https?:\/\//.test(url) && URL.canParse(url) && !new URL(url).username;
+    const isRight = (url: string) => /^https?:\/\/(?!.*\/v1$)/.test(url) && !new URL(url).username;
     if (this.#urls.length === 0 || !this.#urls.every(isRight)) {
       throw new RangeError("name each server like http://127.0.0.1:7101, and give a login as options");
     }

@@ -2,6 +2,7 @@
 //
 // The key always comes first. Derive it from something that you have stored, and give each write its own.
 
+import { plainCopy } from "./options.js";
 import * as paths from "./paths.js";
 import type { Json, Metadata, MetadataChanges, Stamp, Transfer } from "./records.js";
 
@@ -28,12 +29,12 @@ export interface Write {
   readonly owner?: string;
   /** The payment that a reversal undoes, whose first receiver owns the key. */
   readonly reverses?: Stamp;
-  /** Whether the bank lets other requests use the key too. */
-  readonly sharesKey?: boolean;
+  /** The key of the hold that a capture or a void ends. */
+  readonly holdKey?: string;
 }
 
 function write(path: string, key: string, owner: string | undefined, body: object): Write {
-  return { method: "POST", path, key: paths.checkedKey(key), owner, body: structuredClone({ ...body }) };
+  return { method: "POST", path, key: paths.checkedKey(key), owner, body: plainCopy(body) as Json };
 }
 
 function amountText(amount: Amount): string {
@@ -118,7 +119,7 @@ function endHold(key: string, holdKey: string, owner: string, how: string, body:
   if (key === paths.checkedKey(holdKey)) {
     throw new RangeError(`the hold has used the key '${key}', so it cannot be cancelled; choose another one`);
   }
-  return { ...write(`${paths.ofHold(owner, holdKey)}/${how}`, key, owner, body), sharesKey: true };
+  return { ...write(`${paths.ofHold(owner, holdKey)}/${how}`, key, owner, body), holdKey };
 }
 
 /** Captures `amount` of a hold, and releases the rest. Further `transfers` happen together with it. */
@@ -141,7 +142,7 @@ export function voidHold(key: string, holdKey: string, account: string, notes: N
 
 /** Refunds the whole payment with this stamp. */
 export function reverse(key: string, stamp: Stamp, notes: PaymentNotes = {}): Write {
-  return { ...write(`${paths.ofEntry(stamp)}/reverse`, key, undefined, notes), reverses: stamp, sharesKey: true };
+  return { ...write(`${paths.ofEntry(stamp)}/reverse`, key, undefined, notes), reverses: stamp };
 }
 
 /** Blocks a key on one account. `giveUp` does that for a write, and finds the account itself. */

@@ -3,6 +3,8 @@
 use serde_json::Value;
 
 use super::*;
+use crate::slow_disk::with_syncs_of;
+use crate::support::eventually;
 
 fn pay(key: &str, from: &str, to: &str, amount: u64) -> Value {
     let body = json!({ "transfers": [{ "from": from, "to": to, "amount": amount.to_string() }] });
@@ -89,4 +91,26 @@ fn no_write_overtakes_one_that_has_to_be_retried() {
         let results = results(&responses(&mut http, &[first, pay("local", &a, "world/EUR", 90)]));
         assert!(results[0].starts_with("50") && results[1] == "503BUSY", "O4: {results:?}");
     }
+}
+
+#[cfg_attr(feature = "full", test)]
+fn a_server_that_stops_answers_its_batch() {
+    let (mut all, mut http, [a, b]) = funded();
+    all.stop(1);
+    all.launch_as(1, with_syncs_of(100, all.command(1, "--format")));
+    let c = name_in(&all, 3);
+    http.ask(&format!("PUT /accounts/{c}")).stamp();
+
+    // Each payment has other shards than the one before it, so it needs its own syncs.
+    let ring = [&a, &b, &c];
+    let requests =
+        Vec::from_iter((0..1000).map(|n| pay(&n.to_string(), ring[n % 3], ring[(n + 1) % 3], 100)));
+    http.send(&client::encode(&format!("POST /batch {}", json!({ "requests": requests })), &[]));
+    let mut other = Http::to(&all.config, 2);
+    eventually("a payment", || other.get(&format!("/accounts/{a}/keys/0"))["data"].get(0).map(drop));
+    all.process(3).signal(libc::SIGTERM);
+
+    let results = results(http.response().body["responses"].as_array().expect("a list"));
+    let is_expected = |result: &String| result == "201" || result.starts_with("50");
+    assert!(results.iter().all(is_expected) && results[999].starts_with("50"), "{results:?}");
 }

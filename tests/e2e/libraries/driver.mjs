@@ -13,6 +13,7 @@ const mapEntries = (object, change) => Object.fromEntries(Object.entries(object)
 function argument(value) {
   if (Array.isArray(value)) return value.map(argument);
   if (value?.write) return library[camelCase(value.write[0])](...all(value.write[1], value.write[2]));
+  if (value?.half) return "\ud83d";
   return typeof value?.big === "string" ? BigInt(value.big) : value;
 }
 

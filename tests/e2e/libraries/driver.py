@@ -19,6 +19,8 @@ def argument(value: Any) -> Any:
         return library.Transfer(**value)
     if isinstance(value, dict) and "big" in value:
         return int(value["big"])
+    if isinstance(value, dict) and "half" in value:
+        return "\ud83d"
     return value
 
 

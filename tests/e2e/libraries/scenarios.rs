@@ -176,6 +176,12 @@ fn wrong_arguments(scene: &mut Scene) {
     for write in wrong {
         assert_eq!(scene.bank.execute(&write), json!({ "error": "argument" }), "{write}");
     }
+    let misspelt =
+        scene.bank.call_with("execute", json!([pay("k", "a/EUR", "b/EUR", 1)]), json!({ "keep": true }));
+    let unsendable =
+        write_with("deposit", json!(["k", "ann/EUR", 1]), json!({ "memo": { "half": "a character" } }));
+    let listed = scene.bank.call("execute_all", json!([[pay("k", "a/EUR", "b/EUR", 1), unsendable]]));
+    assert_eq!([&misspelt["error"], &listed["error"]], ["argument"; 2]);
     assert_eq!(scene.requests(), before);
 }
 
@@ -285,10 +291,25 @@ fn giving_up(scene: &mut Scene) {
 
 fn shared_key(scene: &mut Scene) {
     let [ann, shop] = scene.payer_and_shop("SHARED", 100);
-    scene.bank.done(&write_with("hold", json!(["card", ann, shop, 20]), json!({ "ttl": 600 })));
-    let capture = write("post_hold", json!(["salary", "card", ann, shop, 20]));
-    assert_eq!(scene.bank.call("give_up", json!([capture])), refused("IdReused", false));
-    assert_eq!(scene.bank.balance(&shop), "0n");
+    let capture = |key: &str, hold: &str| write("post_hold", json!([key, hold, ann, shop, 20]));
+    let refund = |stamp: &Value| write("reverse", json!(["refund", stamp]));
+    let paid = ["one", "two"].map(|key| scene.bank.done(&pay(key, &ann, &shop, 1)));
+    for key in ["card", "other card"] {
+        scene.bank.done(&write_with("hold", json!([key, ann, shop, 20]), json!({ "ttl": 600 })));
+    }
+    scene.bank.done(&capture("capture", "card"));
+    scene.bank.done(&refund(&paid[0]));
+
+    for write in [
+        capture("salary", "other card"),
+        capture("capture", "other card"),
+        refund(&paid[1]),
+        pay("capture", &ann, &shop, 5),
+        pay("open", &ann, &shop, 5),
+    ] {
+        assert_eq!(scene.bank.call("give_up", json!([write])), refused("IdReused", false), "{write}");
+    }
+    assert_eq!(scene.bank.balance(&shop), "21n");
 }
 
 fn batches(scene: &mut Scene) {

@@ -41,8 +41,7 @@ class Refused(BankError):
             Refused.by_code[code] = cls
 
     def __str__(self) -> str:
-        settled = " (the write will never take effect under its key)" if self.final else ""
-        return f"{self.code}: {super().__str__()}{settled}"
+        return f"{self.code}: {super().__str__()}"
 
 
 def refusal_of(problem: dict[str, Any]) -> Refused:

@@ -60,6 +60,8 @@ def lookup(servers: Servers, name: str, key: str) -> Flow[list[Entry]]:
 
 
 def balances(servers: Servers, names: Iterable[str], at: str | None) -> Flow[Balances]:
+    if isinstance(names, str):
+        raise TypeError("balances takes a list of accounts")
     return _one(servers, Balances, "/v1/balances", account=list(names), at=at)
 
 

@@ -25,7 +25,7 @@ from .errors import (
     WrongPass,
     refusal_of,
 )
-from .records import Stamp
+from .records import Entry, Stamp
 from .servers import Flow, Request, Retries, Servers, needs_retry
 from .writes import Write, cancel_key, owner_of
 
@@ -122,24 +122,35 @@ def _settle(
     servers: Servers, write: Write, refusal: Refused, cancelled: Answer, retries: Retries
 ) -> Flow[Answer]:
     """Returns the result of a refused write, given the answer to the cancellation of its key."""
-    refusal.final = not isinstance(cancelled, Refused)
-    if not isinstance(cancelled, IdReused):
+    if not isinstance(cancelled, Refused):
+        # The bank's advice to retry under the same key no longer holds.
+        cause = refusal.args[0].partition("; nothing was done")[0]
+        refusal.args = (f"{cause}; the key is cancelled now, so another try needs a new one",)
+        refusal.final = True
+    if not (isinstance(cancelled, IdReused) and refusal.key_owner and write.key):
         return refusal
 
-    # Something has taken effect under the key. If that was a request with which this one can share it,
-    # a repetition might pay only now.
-    if write.shares_key and refusal.key_owner and write.key:
-        try:
-            entries = yield from _or_unknown(reads.lookup(servers, refusal.key_owner, write.key))
-        except Refused:
-            return refusal
-        if all(entry.request_key != write.key for entry in entries):
-            return refusal
+    # Something has taken effect under the key. A repetition tells whether that was this write.
+    try:
+        entries = yield from _or_unknown(reads.lookup(servers, refusal.key_owner, write.key))
+    except Refused:
+        return refusal
+    if not any(_rules_out(entry, write) for entry in entries):
+        return refusal
 
     answer = yield from _send(servers, write, retries)
     if isinstance(answer, Refused):
         answer.final = isinstance(answer, IdReused)
     return answer
+
+
+def _rules_out(entry: Entry, write: Write) -> bool:
+    """Whether `write` cannot take effect after `entry`. Some requests can share a key with it."""
+    if write.reverses:
+        return entry.reverses == write.reverses
+    if write.hold_key:
+        return entry.key == write.hold_key and entry.type != "hold"
+    return entry.key == write.key
 
 
 def _or_unknown(read: Flow[T]) -> Flow[T]:

@@ -109,10 +109,10 @@ class Servers:
     def __init__(self, urls: str | Iterable[str], timeout: float) -> None:
         self._urls = [url.rstrip("/") for url in ([urls] if isinstance(urls, str) else urls)]
         wrong = (url.scheme not in ("http", "https") or url.username for url in map(urlsplit, self._urls))
-        if not self._urls or any(wrong):
+        if not self._urls or any(wrong) or any(url.endswith("/v1") for url in self._urls):
             raise ValueError("name each server like http://127.0.0.1:7101, and give a login as options")
 
-        self.timeout = timeout
+        self.timeout = float(timeout)
         self._turns = itertools.count(random.randrange(len(self._urls)))
         self._avoided_until = dict.fromkeys(self._urls, 0.0)
 

@@ -3,6 +3,7 @@
 The key always comes first. Derive it from something that you have stored, and give each write its own.
 """
 
+import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Literal, TypedDict, Unpack
@@ -29,8 +30,12 @@ class Write:
     owner: str | None = None
     # The payment that a reversal undoes, whose first receiver owns the key.
     reverses: Stamp | None = None
-    # Whether the bank lets other requests use the key too.
-    shares_key: bool = False
+    # The key of the hold that a capture or a void ends.
+    hold_key: str | None = None
+
+    def __post_init__(self) -> None:
+        # A value that cannot be sent must not fail a whole batch, or a list of which a part is booked.
+        json.dumps(self.body, ensure_ascii=False, allow_nan=False).encode()
 
 
 def _write(path: str, key: str, owner: str | None, notes: Mapping[str, Any], **fields: Any) -> Write:
@@ -124,7 +129,7 @@ def _end_hold(key: str, hold_key: str, owner: str, how: str, notes: Notes, **fie
     if key == paths.checked_key(hold_key):
         raise ValueError(f"the hold has used the key {key!r}, so it cannot be cancelled; choose another one")
     write = _write(f"{paths.of_hold(owner, hold_key)}/{how}", key, owner, notes, **fields)
-    return replace(write, shares_key=True)
+    return replace(write, hold_key=hold_key)
 
 
 def post_hold(
@@ -150,7 +155,7 @@ def void_hold(key: str, hold_key: str, account: str, **notes: Unpack[Notes]) -> 
 def reverse(key: str, stamp: Stamp, *, force: bool = False, **notes: Unpack[Notes]) -> Write:
     """Refunds the whole payment with this stamp."""
     write = _write(f"{paths.of_entry(stamp)}/reverse", key, None, notes, force=force)
-    return replace(write, reverses=stamp, shares_key=True)
+    return replace(write, reverses=stamp)
 
 
 def cancel_key(key: str, account: str) -> Write:
