@@ -413,7 +413,7 @@ fn restored_stream(scene: &mut Scene) {
     run(&["backup", "--config", &scene.all.path, "--to", &copy]).with_code(0);
     let lost = scene.bank.done(&pay("lost", &ann, &shop, 2));
     scene.bank.call_with("follow", json!([]), json!({ "after": kept }));
-    assert_eq!(each(&scene.bank.call("take", json!([1])), "stamp"), [lost.clone()]);
+    assert_eq!(each(&scene.bank.call("take", json!([1])), "stamp"), std::slice::from_ref(&lost));
 
     restore(&mut scene.all, &copy);
     scene.bank.done(&pay("new", &ann, &shop, 3));
