@@ -3,8 +3,6 @@
 use serde_json::Value;
 
 use super::*;
-use crate::slow_disk::with_syncs_of;
-use crate::support::eventually;
 
 fn pay(key: &str, from: &str, to: &str, amount: u64) -> Value {
     let body = json!({ "transfers": [{ "from": from, "to": to, "amount": amount.to_string() }] });
@@ -93,8 +91,12 @@ fn no_write_overtakes_one_that_has_to_be_retried() {
     }
 }
 
+#[cfg(linux_calls)]
 #[cfg_attr(feature = "full", test)]
 fn a_server_that_stops_answers_its_batch() {
+    use crate::slow_disk::with_syncs_of;
+    use crate::support::eventually;
+
     let (mut all, mut http, [a, b]) = funded();
     all.stop(1);
     all.launch_as(1, with_syncs_of(100, all.command(1, "--format")));
