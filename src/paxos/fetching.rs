@@ -1,12 +1,13 @@
-//! The requests of a learner (a server that does not vote, W3) for decided slots.
+//! Fetches decided slots, for a candidate that lacks some, and for a learner (a server that does
+//! not vote, W3).
 //!
 //! An answer may take longer than many heartbeats. A learner therefore has one request outstanding,
 //! and repeats it only after a timeout that adapts to its link (Q7).
 
-use crate::base::types::{NodeId, Slot, Time};
-use crate::paxos::message::{Fetch, Message};
-use crate::paxos::output::Output;
-use crate::paxos::replica::Replica;
+use crate::base::types::{NodeId, Record, Slot, Time};
+use crate::paxos::message::{Entries, Fetch, Message};
+use crate::paxos::output::{Event, Output};
+use crate::paxos::replica::{Replica, Role};
 use crate::support::patience::Patience;
 
 #[derive(Clone, Default, Debug)]
@@ -19,6 +20,46 @@ pub(super) struct LearnerFetch {
 }
 
 impl Replica {
+    /// Stores the decided slots that another server has sent.
+    pub(super) fn on_entries(&mut self, now: Time, from: NodeId, m: Entries, out: &mut Output) {
+        self.restore_entry(now, &m, out);
+        if !matches!(self.role, Role::Candidate { .. }) && self.is_voter() {
+            return;
+        }
+
+        let before = self.decided;
+        let mut slot = m.first;
+        for (ballot, value) in m.entries {
+            if slot == self.decided.next() {
+                if !self.fits(&value, out) {
+                    out.events.push(Event::NoSpace { what: "decided slots of other servers" });
+                    break;
+                }
+                // The value is decided, so any vote of a higher ballot for this slot has the same
+                // value.
+                let ballot = ballot.min(self.promised);
+                out.records.push(Record::Learn { slot, ballot, value: value.clone() });
+                self.log.put(slot, ballot, value);
+                self.set_decided(now, slot, out);
+                self.position = self.position.max(slot);
+            }
+            slot = slot.next();
+        }
+
+        // Only an answer with new entries leads to another request. If repeated answers did as
+        // well, a network that duplicates messages would double the requests again and again.
+        if self.decided == before {
+            out.events.push(Event::Ignored { from, what: "entries that add nothing" });
+            return;
+        }
+        out.events.push(Event::CaughtUp { from, decided: self.decided });
+        self.end_fetch(now);
+        if !self.is_voter() && self.decided < self.membership.known {
+            self.fetch_as_learner(now, Some(from), out);
+        }
+        self.continue_campaign(now, out);
+    }
+
     /// Asks `source` for the next decided slots, unless they are on their way. Without a source it
     /// asks all servers: one of the slots may readmit this learner, and without its vote there may
     /// be no leader that could send it (W3).

@@ -9,9 +9,9 @@
 //! # Electing a leader
 //!
 //! A server that hears no leader for a while first asks the others whether they would follow it.
-//! This *pre-vote* changes nothing, so a server with a broken link cannot disturb a working leader.
-//! With a majority of consents, it picks a ballot above all that it has seen, and sends `Prepare`.
-//! That is phase 1, for all undecided slots at once.
+//! This *pre-vote* changes nothing, so a server with a broken link cannot disturb a working leader
+//! (`pre_vote.rs`). With a majority of consents, it picks a ballot above all that it has seen, and
+//! sends `Prepare`. That is phase 1, for all undecided slots at once.
 //!
 //! An acceptor that has promised no higher ballot writes a promise to its disk: it will accept
 //! nothing in a lower ballot. Its `Promise` tells how far it knows the log to be decided, and lists
@@ -65,6 +65,7 @@ mod commit;
 mod direction;
 pub(crate) mod disk_space;
 mod election;
+mod election_timer;
 mod entries;
 mod fetching;
 mod founding;
@@ -75,6 +76,7 @@ pub mod log;
 pub(crate) mod membership;
 pub mod message;
 pub(crate) mod output;
+mod pre_vote;
 mod repair;
 pub mod replica;
 mod replication;
@@ -82,7 +84,7 @@ mod replication;
 mod tests;
 
 pub use direction::Direction;
-pub(crate) use election::ElectionPace;
+pub(crate) use election_timer::ElectionPace;
 pub(crate) use membership::{Membership, RejoinCodec};
 pub use message::Message;
 pub use output::{Event, Output};

@@ -1,8 +1,8 @@
 //! One server's part in Multi-Paxos: its state, the leader's proposals, and the dispatch of
 //! messages and timers.
 //!
-//! `acceptor.rs` has the answers to a leader, and `election.rs` has the campaigns: pre-vote, phase
-//! 1 and the start of a new leader.
+//! `acceptor.rs` has the answers to a leader, and `election.rs` has phase 1 and the start of a new
+//! leader.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::base::types::{Ballot, Incidental, NodeId, Record, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
 use crate::paxos::direction::Direction;
 use crate::paxos::disk_space::FullDisk;
-use crate::paxos::election::Election;
+use crate::paxos::election_timer::Election;
 use crate::paxos::fetching::LearnerFetch;
 use crate::paxos::leader::Leader;
 use crate::paxos::log::Log;

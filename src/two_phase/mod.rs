@@ -84,6 +84,7 @@ mod recovery;
 mod requests;
 #[cfg(test)]
 mod tests;
+mod unusual_replies;
 
 pub(crate) use commit::Contradiction;
 pub(crate) use decision::Decision;

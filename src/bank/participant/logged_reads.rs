@@ -3,9 +3,10 @@
 //! A logged read has a register like a transaction, so its successors can have guards on it. The
 //! register's note keeps the balance for a retry, which may arrive after these successors.
 
+use super::guards::{PUT_OFF, put_off_if_guard_fails};
+use super::registers::{TxnRef, existing_answer};
 use super::session::Register;
 use super::session_table::ActiveSession;
-use super::vote::{self, PUT_OFF, TxnRef, existing_answer};
 use super::{Decision, Lock, LockTable, Participant, SlotTally, VoteNote};
 use crate::bank::command::{GuardBlock, ReadBlock, ReadTarget, TxnRange};
 
@@ -23,7 +24,7 @@ impl<L: Lock> Participant<L> {
         let range = block.range;
         for (index, (seq, target)) in range.seqs().zip(block.targets()).enumerate() {
             let read = TxnRef { index, id: range.id(seq), fingerprint: None };
-            vote::put_off_if_guard_fails(guards, session, read);
+            put_off_if_guard_fails(guards, session, read);
             if let Some(status) = existing_answer(session, read, true) {
                 tally.noted.push(self.for_client(status).code(), self.notes.get(read.id));
                 continue;

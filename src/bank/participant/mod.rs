@@ -7,21 +7,26 @@
 //!   once (T1). A retry finds the vote there, and changes nothing (B3).
 //! * Each in-doubt YES has a *lock*, which only an outcome from the log can release (T5).
 //!
-//! `vote.rs` handles the three requests that a log can hold: a request for a vote, a fence (which
-//! returns the vote, and writes NO if there is none) and an outcome. The participant is independent
-//! of accounts. It sees transactions through the traits in `accounts.rs`, which each kind of
-//! account implements in its own folder.
+//! A log can hold three requests: one for a vote (`vote.rs`), an outcome (`outcome.rs`), and a
+//! fence, which returns the vote and writes NO if there is none (`fence.rs`). The participant is
+//! independent of accounts. It sees transactions through the traits in `accounts.rs`, which each
+//! kind of account implements in its own folder.
 //!
 //! A register is forgotten when the low-water mark of its session passes it, or when the session
 //! expires. No mark passes an in-doubt YES, and no session expires with one (T7).
 
 mod accounts;
+mod batch_vote;
 pub(crate) mod client_ids;
 pub(crate) mod expired_sessions;
+mod fence;
+mod guards;
 pub(crate) mod locks;
 mod logged_reads;
 mod noted_results;
 pub(crate) mod notes;
+mod outcome;
+mod registers;
 pub(crate) mod session;
 pub(crate) mod session_table;
 pub(crate) mod sessions;
