@@ -18,9 +18,10 @@ use crate::cli::run_warnings::{
 use crate::cli::tour::{self, FigureSource, PageDir};
 use crate::cli::{demo, reshard};
 use crate::client::cluster_config::ClusterConfig;
+use crate::node::bank_dir::{remove_server_dirs, undo_interrupted};
 use crate::operate::configuration::{self, advise_start};
 use crate::runner::capacity::shared_timeouts;
-use crate::runner::cluster::{DataDir, Fleet, Processes, ThreadFleet, remove_server_dirs, undo_interrupted};
+use crate::runner::cluster::{DataDir, Fleet, Processes, ThreadFleet};
 use crate::runner::json::SetJson;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
 use crate::runner::{Factory, RunOptions, Runner, tracing};

@@ -8,6 +8,7 @@
 //!
 //! Deliberately absent: protocol decisions. [`crate::shard`] decides what a message means.
 
+pub(crate) mod bank_dir;
 mod config_watch;
 pub mod event_loop;
 pub(crate) mod handshake;

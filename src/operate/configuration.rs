@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 pub use crate::base::shell::quoted;
 use crate::client::cluster_config::{self, ClusterConfig};
+use crate::node::bank_dir::refuse_interrupted;
 use crate::node::health::poll;
-use crate::runner::cluster::refuse_interrupted;
 use crate::terminal::exit::CommandError;
 use crate::terminal::print::layout::joined;
 use crate::transport::admin::growth::outdated_file;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::types::Time;
-use crate::runner::cluster::{is_server_dir, refuse_interrupted};
+use crate::node::bank_dir::{is_server_dir, refuse_interrupted};
 use crate::shard::Shard;
 use crate::shard::drive::{self, ServerConfig};
 use crate::shard::witness::Memory;

@@ -14,7 +14,7 @@ use crate::base::types::NodeId;
 use crate::cli::logs;
 use crate::cli::node::NOTIFY_SOCKET;
 use crate::net::security::keep_private;
-use crate::runner::cluster::server_dir;
+use crate::node::bank_dir::server_dir;
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::transport::connections::Context;
 

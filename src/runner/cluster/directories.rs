@@ -3,11 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{IfUnformatted, open_log, server_dir, unusable};
+use super::{IfUnformatted, open_log, unusable};
 use crate::base::config::Topology;
 use crate::base::os::durable;
 use crate::base::types::{NodeId, Origin};
 use crate::base::vec_map::VecMap;
+use crate::node::bank_dir::{OLD, server_dir};
 use crate::runner::capacity::check_space;
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::parallel::in_parallel;
@@ -131,10 +132,6 @@ fn check_majorities(topology: &Topology, excluded: &VecMap<NodeId, String>) -> R
     }
     Ok(())
 }
-
-/// The folder for directories that are no longer in use. Commands that read the logs of all servers
-/// skip it.
-pub(super) const OLD: &str = "old";
 
 /// Moves a server's directory away if it holds a log. Returns the new path.
 pub(super) fn set_aside(data: &Path, server: NodeId) -> Result<Option<PathBuf>, CommandError> {

@@ -21,12 +21,12 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use crate::base::clock::Clock;
-use crate::base::config::rules::HIGHEST_LEVEL;
-use crate::base::config::{Limits, Settings, Timeouts, Topology, limits};
+use crate::base::config::{Limits, Settings, Timeouts, Topology};
 use crate::base::types::{NodeId, Origin, Slot};
 use crate::base::vec_map::VecMap;
 use crate::journal::{self, Inventory};
 use crate::net::address::Address;
+use crate::node::bank_dir::{Exchange, format_log, server_dir};
 use crate::node::event_loop::{self, Control, NodeState, Setup, StateReadError, StateReader, poll_and_waker};
 use crate::node::http::{self, Http, ServerPages};
 use crate::paxos::Direction;
@@ -38,7 +38,7 @@ use crate::runner::report::{ServerChange, ServerState};
 use crate::shard::Shard;
 use crate::shard::drive::{self, ServerConfig};
 use crate::support::metrics::ServerMetrics;
-use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
+use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::print::waiting;
 use crate::trace::{Actor, Recorder, TraceEventKind};
 use crate::transport::admin::command::{AdminCommand, AdminReport, wal_report};
@@ -50,14 +50,11 @@ use crate::wal::{
     is_formatted,
 };
 use directories::{BankLogs, OpenedWal, open_logs, set_aside};
-use exchange::Exchange;
 
 mod directories;
-mod exchange;
 mod port;
 mod processes;
 
-pub(crate) use exchange::{refuse_interrupted, undo_interrupted};
 pub use port::Port;
 pub(crate) use processes::Processes;
 
@@ -189,33 +186,6 @@ impl DataDir {
     }
 }
 
-pub(crate) fn server_dir(data: &Path, server: NodeId) -> PathBuf {
-    data.join(server.to_string())
-}
-
-/// Removes the servers' directories in `data`, and nothing else, for `--fresh`.
-pub(crate) fn remove_server_dirs(data: &Path) -> Result<(), CommandError> {
-    let entries = match std::fs::read_dir(data) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries.or_usage(cannot_be("read", data))?,
-    };
-    // Takes all locks before removing anything. If one server is running, all files stay.
-    let mut disks = Vec::new();
-    for dir in entries.flatten().map(|entry| entry.path()).filter(|dir| is_server_dir(dir)) {
-        disks.push(FileDisk::open(dir).map_err(CommandError::usage)?);
-    }
-    for disk in &disks {
-        std::fs::remove_dir_all(disk.dir()).or_usage(cannot_be("removed", disk.dir()))?;
-    }
-    Ok(())
-}
-
-/// Whether `dir` is a directory that is named like a server, such as `S3`.
-pub(crate) fn is_server_dir(dir: &Path) -> bool {
-    let number = dir.file_name().and_then(|name| name.to_str()?.strip_prefix('S'));
-    number.is_some_and(|number| number.parse::<u16>().is_ok()) && dir.is_dir()
-}
-
 /// Returns the error for an unusable directory. The message of a [`StorageError`] begins with a
 /// file name, so it is joined to `dir` as a path.
 fn unusable(dir: &Path, e: StorageError) -> CommandError {
@@ -262,16 +232,6 @@ pub(crate) fn open_log(
         return format_log(disk, identity).and_then(Wal::open_formatted).map_err(with_dir);
     }
     Wal::open(disk, ExpectedIdentity { cluster_id, topology, server }).map_err(with_dir)
-}
-
-/// Formats a directory with an empty log. The founding servers of a bank begin at the highest level
-/// (version of the rules) of this release.
-pub(crate) fn format_log(disk: FileDisk, identity: DirectoryIdentity) -> Result<Wal<FileDisk>, StorageError> {
-    let wal = Wal::format(disk, identity, limits::SEGMENT_BYTES)?;
-    if identity.origin == Origin::Founder {
-        wal.record_founding_level(HIGHEST_LEVEL)?;
-    }
-    Ok(wal)
 }
 
 struct LocalServer {

@@ -8,8 +8,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::directories::OLD;
-use super::is_server_dir;
+use super::{OLD, is_server_dir};
 use crate::base::os::{dirs, durable};
 use crate::base::shell;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
@@ -18,7 +17,7 @@ use crate::wal::FileDisk;
 
 const NEW: &str = "resharding-";
 
-pub(super) struct Exchange {
+pub(crate) struct Exchange {
     data: PathBuf,
     /// The directory for the new bank.
     new: PathBuf,
@@ -39,7 +38,7 @@ impl Exchange {
 
     /// Has `write` create the directory of the new bank, and puts that bank in the place of the old
     /// one. Returns the directory of the old bank.
-    pub(super) fn run(
+    pub(crate) fn run(
         data: &Path,
         write: impl FnOnce(&Path) -> Result<(), CommandError>,
     ) -> Result<PathBuf, CommandError> {
