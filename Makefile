@@ -1,13 +1,29 @@
 # ShardPaxosBank. `make` without a target lists all targets.
 
+# ---- run, test and perf ----
+
+# Servers of a configuration are processes, which cannot be traced.
+run: TRACE = $(if $(filter --config% --trace%,$(ARGS)),,--trace target/trace)
+run:
+	$(CARGO) run $(if $(filter-out 0,$(FAST)),--release,$(QUICK)) --bin bank -- run $(SET_FILE) $(TRACE) $(ARGS)
+
+# Dozens of servers would queue for the flushes of one drive. Only an unoptimised build obeys this, so `make test-long` flushes.
+test: export BANK_TEST_FLUSHES ?= skip-and-risk-losing-data
+# A terminal on macOS allows only 256 open files.
+test:
+	[ "$$(ulimit -n)" -ge 10240 ] 2>/dev/null || ulimit -Sn 10240 2>/dev/null; \
+		$(call threads,4) bash tests/support/count-tests $(CARGO) test $(QUICK) --no-fail-fast $(TEST_ARGS)
+
+perf:
+	@CARGO=$(call quoted,$(CARGO)) benches/perf.sh $(call user_path,$(PERF_DIR)) $(PROFILED)
+
+# ---- the settings and helpers of these three ----
+
 TESTSET ?= data/demo.csv
 ARGS    ?=
 CARGO   ?= cargo
 
 TEST_ARGS ?=
-
-MUTANT      ?=
-MUTANT_ARGS ?=
 
 # `make perf` runs `bank bench` three times: on numbered accounts with PERF_BANK and PERF_ARGS, on named accounts with PERF_NAMED,
 # and with single HTTP requests with PERF_HTTP. An empty PERF_HTTP leaves out the last run, and an empty PERF_NAMED the last two.
@@ -18,6 +34,31 @@ PERF_ARGS    ?= --cross 0.1
 PERF_NAMED   ?= --clusters 1
 PERF_HTTP    ?= --clients 64
 PERF_SECONDS ?= 10
+
+# Huge pages make the compiler, which uses jemalloc, about 7 % faster.
+export MALLOC_CONF ?= thp:always,metadata_thp:always
+
+# The unoptimised build. `make test` reuses all that `make run` has compiled, and the reverse.
+QUICK := --config .cargo/quick.toml --profile quick
+# The optimised build with all tests. Those whose names begin with interop_ need other programs.
+FULL := --profile long --features full
+
+# Many tests wait for servers and timeouts, so several of them run at once on each processor.
+threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(getconf _NPROCESSORS_ONLN)))}
+
+# Every path goes to the shell through one of these. Unquoted, `rm -rf` would remove `bank` for a checkout in `bank copy`.
+quoted = '$(subst ','\'',$(1))'
+# A path from the user may begin with ~/, or have its own quotes.
+user_path = $(if $(filter '% "%,$(firstword $(1))),$(1),$(call quoted,$(if $(filter ~/%,$(firstword $(1))),$(subst ^~,$(HOME),^$(1)),$(1))))
+
+# `abspath` would take a path with a space for two.
+TARGET_DIR := $(or $(value CARGO_TARGET_DIR),target)
+TARGET_DIR := $(if $(filter /%,$(firstword $(TARGET_DIR))),,$(CURDIR)/)$(TARGET_DIR)
+
+# ---- the other targets ----
+
+MUTANT      ?=
+MUTANT_ARGS ?=
 
 SEEDS   ?= 0..10000
 MINUTES ?= 10
@@ -31,94 +72,9 @@ MUTATION_DIR := target/mutants-out
 SHARD        ?=
 SIM_SEEDS    ?= 150
 
-# Huge pages make the compiler, which uses jemalloc, about 7 % faster.
-export MALLOC_CONF ?= thp:always,metadata_thp:always
-
-# The unoptimised build. `make test` reuses all that `make run` has compiled, and the reverse.
-QUICK := --config .cargo/quick.toml --profile quick
-# The optimised build with all tests. Those whose names begin with interop_ need other programs.
-FULL := --profile long --features full
-
-# Every path goes to the shell through one of these. Unquoted, `rm -rf` would remove `bank` for a checkout in `bank copy`.
-quoted = '$(subst ','\'',$(1))'
-# A path from the user may begin with ~/, or have its own quotes.
-user_path = $(if $(filter '% "%,$(firstword $(1))),$(1),$(call quoted,$(if $(filter ~/%,$(firstword $(1))),$(subst ^~,$(HOME),^$(1)),$(1))))
-
-# `abspath` would take a path with a space for two.
-TARGET_DIR := $(or $(value CARGO_TARGET_DIR),target)
-TARGET_DIR := $(if $(filter /%,$(firstword $(TARGET_DIR))),,$(CURDIR)/)$(TARGET_DIR)
-
 TARGETS := help run test test-interop test-long long-loads long-searches check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy pictures perf clean-perf
 .PHONY: $(TARGETS)
 .DEFAULT_GOAL := help
-
-# ---- the version of Rust: an older cargo fails on Cargo.toml, and suggests a nightly build ----
-
-RUST_MINOR := 95
-ifneq ($(filter-out help clean-perf mutation-report $(if $(PID),perf),$(filter $(TARGETS),$(value MAKECMDGOALS))),)
-  FOUND_CARGO := $(shell { $(CARGO) --version; } 2>/dev/null)
-  FOUND_RUST  := $(filter 1.%,$(word 2,$(FOUND_CARGO)))
-  ifeq ($(FOUND_CARGO),)
-    $(error the bank needs Rust 1.$(RUST_MINOR) or later, and cargo does not run; install rustup from https://rustup.rs, and run `rustup default stable` in a new terminal)
-  endif
-  ifneq ($(and $(FOUND_RUST),$(shell test $(word 2,$(subst ., ,$(FOUND_RUST))) -lt $(RUST_MINOR) && echo older)),)
-    $(error the bank needs Rust 1.$(RUST_MINOR) or later, and this is $(FOUND_RUST); run `rustup update stable && rustup default stable` (rustup is at https://rustup.rs))
-  endif
-endif
-
-# ---- the set file of `make run` and `make perf`: a word after the target, FILE=… or TESTSET=… ----
-
-# The variables that these two targets take. The patterns are those of cargo and of the bank itself.
-VARIABLES := FILE TESTSET ARGS FAST PID PERF_BANK PERF_ARGS PERF_NAMED PERF_HTTP PERF_SECONDS PERF_DIR BANK \
-	BANK_% CARGO% RUST% CC PATH TMPDIR NO_COLOR MALLOC_CONF
-
-is_file = $(shell test -e $(call quoted,$(1)) && test ! -d $(call quoted,$(1)) && echo yes)
-on_command_line = $(findstring command line,$(origin $(1)))
-
-# A name with spaces or parentheses needs quotes, unless the user has given it some.
-SET_FILE = $(if $(filter '% "%,$(firstword $(TESTSET)))$(findstring \,$(TESTSET)),$(TESTSET),$(if $(TESTSET),"$(patsubst ~/%,$(HOME)/%,$(TESTSET))"))
-
-GOALS := $(value MAKECMDGOALS)
-GOAL  := $(firstword $(filter run perf,$(GOALS)))
-ifdef GOAL
-  # Make joins its goals with spaces. All that follows the target is tried first, because `my test sets.csv` has a target in its name.
-  REST       := $(subst ^$(GOAL) ,,^$(GOALS))
-  OTHERS     := $(filter-out $(TARGETS),$(GOALS))
-  GOAL_FILE  := $(if $(OTHERS),$(if $(call is_file,$(REST)),$(REST),$(OTHERS)))
-  # Many environments have a FILE that means something else.
-  NAMED_FILE := $(if $(call on_command_line,FILE),$(if $(filter ~/%,$(firstword $(value FILE))),$(subst ^~,$(HOME),^$(value FILE)),$(value FILE)))
-  GIVEN_FILE := $(or $(GOAL_FILE),$(NAMED_FILE))
-  SOURCES    := $(if $(GOAL_FILE),word) $(foreach name,FILE TESTSET,$(if $(call on_command_line,$(name)),$(name)))
-  UNKNOWN    := $(foreach name,$(filter-out $(VARIABLES),$(.VARIABLES)),$(if $(call on_command_line,$(name)),$(name)))
-
-  $(foreach name,$(UNKNOWN),$(if $(filter %.csv %.CSV %.tsv %.txt,$(value $(name))), \
-    $(error `make $(GOAL)` has no variable $(name); to name a set file, write FILE=$(call quoted,$(value $(name)))), \
-    $(if $(filter-out run perf,$(filter $(TARGETS),$(GOALS))),, \
-      $(warning `make $(GOAL)` has no variable $(name), so it only goes into the environment; `make help` lists the variables))))
-  ifneq ($(word 2,$(SOURCES)),)
-    $(error `make $(GOAL)` takes one set file; name it after the target, or with FILE=, or with TESTSET=)
-  endif
-  ifeq ($(strip $(SOURCES))$(GIVEN_FILE),FILE)
-    $(error FILE is empty; it names a set file)
-  endif
-  ifneq ($(and $(filter perf,$(GOAL)),$(strip $(SOURCES)),$(call on_command_line,PID)),)
-    $(error `make perf` takes a set file or PID, but not both)
-  endif
-
-  ifdef GIVEN_FILE
-    ifeq ($(call is_file,$(GIVEN_FILE)),)
-      $(error there is no file $(call quoted,$(GIVEN_FILE))$(if $(GOAL_FILE), and no such target); `make $(GOAL)` takes one set file, and `make help` lists the targets)
-    endif
-    SET_FILE := $(call quoted,$(if $(filter -%,$(firstword $(GIVEN_FILE))),./)$(GIVEN_FILE))
-  endif
-
-  # The file is a goal, too. Without a recipe, make would say that there is nothing to be done for it.
-  ifdef GOAL_FILE
-    .PHONY: always
-    Makefile: ;
-    %:: always ; @:
-  endif
-endif
 
 help:
 	@echo 'make run              run a set file on nine servers, or without one the tour     FILE=sets.csv  ARGS="--json"  FAST=1'
@@ -143,21 +99,6 @@ help:
 	@echo 'make pictures         make the pictures of the README from a running bank, and the plots of the figures; needs chromium'
 	@echo 'make perf             show where the time goes: under load, with a set file, or in a running process     FILE=sets.csv  PID=N  PERF_SECONDS=$(PERF_SECONDS)'
 	@echo 'make clean-perf       remove the profiles'
-
-# Servers of a configuration are processes, which cannot be traced.
-run: TRACE = $(if $(filter --config% --trace%,$(ARGS)),,--trace target/trace)
-run:
-	$(CARGO) run $(if $(filter-out 0,$(FAST)),--release,$(QUICK)) --bin bank -- run $(SET_FILE) $(TRACE) $(ARGS)
-
-# Many tests wait for servers and timeouts, so several of them run at once on each processor.
-threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(getconf _NPROCESSORS_ONLN)))}
-
-# Dozens of servers would queue for the flushes of one drive. Only an unoptimised build obeys this, so `make test-long` flushes.
-test: export BANK_TEST_FLUSHES ?= skip-and-risk-losing-data
-# A terminal on macOS allows only 256 open files.
-test:
-	[ "$$(ulimit -n)" -ge 10240 ] 2>/dev/null || ulimit -Sn 10240 2>/dev/null; \
-		$(call threads,4) bash tests/support/count-tests $(CARGO) test $(QUICK) --no-fail-fast $(TEST_ARGS)
 
 # A test that lacks a program fails and names it, and the others run all the same. The tests of health write down which alerts
 # must fire. Only a build of all tests includes the examples, which some of them run.
@@ -236,18 +177,85 @@ mutation:
 mutation-report:
 	@.ci/mutation-report $(call user_path,$(MUTATION_DIR))
 
-perf: PROFILE = CARGO=$(call quoted,$(CARGO)) benches/perf.sh $(call user_path,$(PERF_DIR))
-perf:
-ifneq ($(strip $(SOURCES)),)
-	@$(PROFILE) run $(SET_FILE) $(ARGS)
-else ifneq ($(origin PID),undefined)
-	@$(PROFILE) attach '$(strip $(PID))' $(PERF_SECONDS)
-else ifneq ($(origin TESTSET),file)
-	@$(PROFILE) run $(SET_FILE) $(ARGS)
-else
-	@$(PROFILE) bench $(PERF_BANK) --seconds $(PERF_SECONDS) $(PERF_ARGS) \
-		$(if $(PERF_NAMED),-- --seconds $(PERF_SECONDS) $(PERF_NAMED) $(if $(PERF_HTTP),-- --seconds $(PERF_SECONDS) $(PERF_HTTP)))
-endif
-
 clean-perf:
 	rm -rf $(call user_path,$(PERF_DIR))
+
+# ---- the version of Rust: an older cargo fails on Cargo.toml, and suggests a nightly build ----
+
+RUST_MINOR := 95
+ifneq ($(filter-out help clean-perf mutation-report $(if $(PID),perf),$(filter $(TARGETS),$(value MAKECMDGOALS))),)
+  FOUND_CARGO := $(shell { $(CARGO) --version; } 2>/dev/null)
+  FOUND_RUST  := $(filter 1.%,$(word 2,$(FOUND_CARGO)))
+  ifeq ($(FOUND_CARGO),)
+    $(error the bank needs Rust 1.$(RUST_MINOR) or later, and cargo does not run; install rustup from https://rustup.rs, and run `rustup default stable` in a new terminal)
+  endif
+  ifneq ($(and $(FOUND_RUST),$(shell test $(word 2,$(subst ., ,$(FOUND_RUST))) -lt $(RUST_MINOR) && echo older)),)
+    $(error the bank needs Rust 1.$(RUST_MINOR) or later, and this is $(FOUND_RUST); run `rustup update stable && rustup default stable` (rustup is at https://rustup.rs))
+  endif
+endif
+
+# ---- the set file of `make run` and `make perf`: a word after the target, FILE=… or TESTSET=… ----
+
+# The variables that these two targets take. The patterns are those of cargo and of the bank itself.
+VARIABLES := FILE TESTSET ARGS FAST PID PERF_BANK PERF_ARGS PERF_NAMED PERF_HTTP PERF_SECONDS PERF_DIR BANK \
+	BANK_% CARGO% RUST% CC PATH TMPDIR NO_COLOR MALLOC_CONF
+
+is_file = $(shell test -e $(call quoted,$(1)) && test ! -d $(call quoted,$(1)) && echo yes)
+on_command_line = $(findstring command line,$(origin $(1)))
+
+# A name with spaces or parentheses needs quotes, unless the user has given it some.
+SET_FILE = $(if $(filter '% "%,$(firstword $(TESTSET)))$(findstring \,$(TESTSET)),$(TESTSET),$(if $(TESTSET),"$(patsubst ~/%,$(HOME)/%,$(TESTSET))"))
+
+GOALS := $(value MAKECMDGOALS)
+GOAL  := $(firstword $(filter run perf,$(GOALS)))
+ifdef GOAL
+  # Make joins its goals with spaces. All that follows the target is tried first, because `my test sets.csv` has a target in its name.
+  REST       := $(subst ^$(GOAL) ,,^$(GOALS))
+  OTHERS     := $(filter-out $(TARGETS),$(GOALS))
+  GOAL_FILE  := $(if $(OTHERS),$(if $(call is_file,$(REST)),$(REST),$(OTHERS)))
+  # Many environments have a FILE that means something else.
+  NAMED_FILE := $(if $(call on_command_line,FILE),$(if $(filter ~/%,$(firstword $(value FILE))),$(subst ^~,$(HOME),^$(value FILE)),$(value FILE)))
+  GIVEN_FILE := $(or $(GOAL_FILE),$(NAMED_FILE))
+  SOURCES    := $(if $(GOAL_FILE),word) $(foreach name,FILE TESTSET,$(if $(call on_command_line,$(name)),$(name)))
+  UNKNOWN    := $(foreach name,$(filter-out $(VARIABLES),$(.VARIABLES)),$(if $(call on_command_line,$(name)),$(name)))
+
+  $(foreach name,$(UNKNOWN),$(if $(filter %.csv %.CSV %.tsv %.txt,$(value $(name))), \
+    $(error `make $(GOAL)` has no variable $(name); to name a set file, write FILE=$(call quoted,$(value $(name)))), \
+    $(if $(filter-out run perf,$(filter $(TARGETS),$(GOALS))),, \
+      $(warning `make $(GOAL)` has no variable $(name), so it only goes into the environment; `make help` lists the variables))))
+  ifneq ($(word 2,$(SOURCES)),)
+    $(error `make $(GOAL)` takes one set file; name it after the target, or with FILE=, or with TESTSET=)
+  endif
+  ifeq ($(strip $(SOURCES))$(GIVEN_FILE),FILE)
+    $(error FILE is empty; it names a set file)
+  endif
+  ifneq ($(and $(filter perf,$(GOAL)),$(strip $(SOURCES)),$(call on_command_line,PID)),)
+    $(error `make perf` takes a set file or PID, but not both)
+  endif
+
+  ifdef GIVEN_FILE
+    ifeq ($(call is_file,$(GIVEN_FILE)),)
+      $(error there is no file $(call quoted,$(GIVEN_FILE))$(if $(GOAL_FILE), and no such target); `make $(GOAL)` takes one set file, and `make help` lists the targets)
+    endif
+    SET_FILE := $(call quoted,$(if $(filter -%,$(firstword $(GIVEN_FILE))),./)$(GIVEN_FILE))
+  endif
+
+  # The file is a goal, too. Without a recipe, make would say that there is nothing to be done for it.
+  ifdef GOAL_FILE
+    .PHONY: always
+    Makefile: ;
+    %:: always ; @:
+  endif
+endif
+
+# What `make perf` records: a set file, a running process, or the benchmarks.
+ifneq ($(strip $(SOURCES)),)
+  PROFILED = run $(SET_FILE) $(ARGS)
+else ifneq ($(origin PID),undefined)
+  PROFILED = attach '$(strip $(PID))' $(PERF_SECONDS)
+else ifneq ($(origin TESTSET),file)
+  PROFILED = run $(SET_FILE) $(ARGS)
+else
+  PROFILED = bench $(PERF_BANK) --seconds $(PERF_SECONDS) $(PERF_ARGS) \
+	$(if $(PERF_NAMED),-- --seconds $(PERF_SECONDS) $(PERF_NAMED) $(if $(PERF_HTTP),-- --seconds $(PERF_SECONDS) $(PERF_HTTP)))
+endif
