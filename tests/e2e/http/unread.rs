@@ -68,8 +68,10 @@ fn every_command(guest: &mut Guest, paid: &str) -> Vec<String> {
 }
 
 fn every_route(paid: &str) -> Vec<String> {
+    let batch = vec![r#"{"method":"PUT","path":"/v1/accounts/d/EUR"}"#; 1000].join(",");
     let requests = [
         &payment("a/EUR", "b/EUR", 1),
+        &format!(r#"POST /batch {{"requests":[{batch}]}}"#),
         "GET /transactions?ref=order&limit=1000",
         &format!("GET /transactions/{paid}"),
         &format!("POST /transactions/{paid}/reverse"),
