@@ -16,7 +16,7 @@ use crate::wal::{Disk, FrozenDisk, FrozenFile, Overlay, SharedDisk, freeze, read
 
 /// The prefix of the name of the file that records the time of the last backup.
 const LAST_BACKUP_PREFIX: &str = "backup-";
-/// The same for the time up to which a followed backup is complete.
+/// The prefix of the name of the file that records up to when a followed backup is complete.
 const FOLLOWED_PREFIX: &str = "followed-";
 /// The maximum number of journal files that one answer lists.
 const PAGE_FILES: usize = 8192;

@@ -18,7 +18,7 @@ pub(crate) struct SteppedServer {
     buffers: TurnBuffers,
     /// The time at which the event loop would wake without an event.
     due: Time,
-    /// What the readers of the journal have read from files.
+    /// The system calls and bytes of all reads from journal files.
     pub reads: ReadTally,
 }
 

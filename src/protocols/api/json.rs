@@ -16,7 +16,7 @@ const MAX_DEPTH: usize = 8;
 /// The maximum number of values in a body, including field names. The largest transaction has about
 /// 7000.
 pub(super) const MAX_VALUES: usize = 16_384;
-/// The same for a batch, in which a plain transfer has 16.
+/// The maximum number of values in the body of a batch. A plain transfer takes 16 of them.
 pub(super) const MAX_BATCH_VALUES: usize = 8 * MAX_VALUES;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 

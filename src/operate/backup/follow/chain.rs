@@ -15,7 +15,7 @@ use crate::base::types::{NodeId, ShardId};
 use crate::base::vec_map::VecMap;
 use crate::transport::admin::backup::JournalHead;
 
-/// What a [`Chain`] knows about one server.
+/// The state that a [`Chain`] keeps for one server.
 #[derive(Default)]
 struct Witness {
     /// The oldest claim that the chain has not reached.

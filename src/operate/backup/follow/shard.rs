@@ -26,7 +26,7 @@ pub(super) struct ShardFollower {
     shard: ShardId,
     backup: PathBuf,
     majority: usize,
-    /// What a majority has vouched for. The events are durable after each [`ShardFollower::round`].
+    /// The progress that a majority has confirmed. Each [`ShardFollower::round`] syncs its events.
     pub progress: FollowedShard,
     /// The cuts of this shard up to the end in `progress`.
     pub cuts: Vec<Cut>,
