@@ -1,6 +1,7 @@
 //! `bank backup --follow`: what it keeps, what it survives, and where it stops.
 
 use std::fs;
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use shardpaxosbank::types::ShardId;
@@ -35,6 +36,15 @@ fn small_bank(tls: bool) -> (Local, String) {
         stamp(&local.place, line);
     }
     (local, shop)
+}
+
+/// Lists the followed files of ann's shard. The other shard has one only if its image was taken
+/// before its last slot was known to be decided.
+fn files_of_ann(copy: &Path) -> Vec<PathBuf> {
+    let placement = Topology { clusters: 2, ..Topology::default() }.placement();
+    let home = "ann/EUR".parse::<Account>().expect("a name").home(&placement).expect("a shard");
+    let files = fs::read_dir(copy.join(format!("followed/shard-{}.journal", home.0))).expect("a directory");
+    files.flatten().map(|entry| entry.path()).collect()
 }
 
 #[test]
@@ -198,10 +208,7 @@ fn renewals_bring_numbered_accounts_and_remove_followed_files() {
         follower.interrupt();
         assert!(follower.finish().with_code(0).out.contains("stopped, with every transaction up to 2"));
     }
-    let files = || {
-        let dirs = [1, 2].map(|shard| fs::read_dir(copy.join(format!("followed/shard-{shard}.journal"))));
-        dirs.into_iter().flatten().flatten().count()
-    };
+    let files = || files_of_ann(&copy).len();
     assert_eq!(files(), 2);
 
     request(old, "transfer 1 2 3");
@@ -228,10 +235,10 @@ fn damaged_events_fail_an_audit_and_are_fetched_again_at_the_next_start() {
     let audit = || run(&["audit", "--backup", &text(&copy)]);
     assert!(audit().with_code(0).err.contains("are intact, but not audited"));
 
-    let dirs = [1, 2].map(|shard| fs::read_dir(copy.join(format!("followed/shard-{shard}.journal"))));
-    let file = dirs.into_iter().flatten().flatten().flatten().next().expect("a file").path();
+    // The image may have a copy of the first followed events, but not of the tip.
+    let file = files_of_ann(&copy).into_iter().max().expect("a file");
     let mut bytes = fs::read(&file).expect("a file");
-    bytes[140] ^= 1;
+    *bytes.last_mut().expect("an event") ^= 1;
     fs::write(&file, bytes).expect("space");
     assert!(audit().with_code(1).err.contains("damaged"));
 

@@ -41,8 +41,6 @@ pub struct Plan {
     pub faults: VecDeque<Fault>,
     /// Draws the faults of the requests after those.
     pub chance: Option<SplitMix64>,
-    /// Runs before the next cancellation is passed on.
-    pub before_cancel: Option<Hook>,
     /// The proxy and the text of each request so far.
     pub requests: Vec<(usize, String)>,
     kept: Vec<Vec<u8>>,
@@ -61,6 +59,8 @@ impl Plan {
 pub struct Proxies {
     pub urls: Vec<String>,
     pub plan: Arc<Mutex<Plan>>,
+    /// Runs once, and ends before any further cancellation is passed on.
+    pub before_cancel: Arc<Mutex<Option<Hook>>>,
     servers: Vec<String>,
 }
 
@@ -93,7 +93,12 @@ impl Proxies {
         let listeners =
             Vec::from_iter(servers.iter().map(|_| TcpListener::bind("127.0.0.1:0").expect("a port")));
         let url = |listener: &TcpListener| format!("http://{}", listener.local_addr().expect("a socket"));
-        let proxies = Proxies { urls: listeners.iter().map(url).collect(), plan: Arc::default(), servers };
+        let proxies = Proxies {
+            urls: listeners.iter().map(url).collect(),
+            plan: Arc::default(),
+            before_cancel: Arc::default(),
+            servers,
+        };
 
         for (index, listener) in listeners.into_iter().enumerate() {
             let proxies = proxies.clone();
@@ -115,15 +120,18 @@ impl Proxies {
             let text = String::from_utf8_lossy(&request).into_owned();
 
             let mut plan = self.plan.lock();
-            let hook = plan.before_cancel.take_if(|_| text.contains("/cancel"));
+            let is_cancel = text.contains("/cancel");
             let fault = plan.next_fault();
             if matches!(fault, Fault::Keep | Fault::Hang | Fault::Repeat) {
                 plan.kept.push(request.clone());
             }
             plan.requests.push((index, text));
             drop(plan);
-            if let Some(hook) = hook {
-                hook();
+            if is_cancel {
+                let mut waiting = self.before_cancel.lock();
+                if let Some(hook) = waiting.take() {
+                    hook();
+                }
             }
 
             let reply = match fault {

@@ -248,7 +248,7 @@ fn late_attempt(scene: &mut Scene) {
         guest.stamp(&format!("FREEZE {shop}"));
         let proxies = scene.proxies.clone();
         let unfreeze = format!("UNFREEZE {shop}");
-        scene.proxies.plan.lock().before_cancel = Some(Box::new(move || {
+        *scene.proxies.before_cancel.lock() = Some(Box::new(move || {
             guest.stamp(&unfreeze);
             proxies.deliver_kept();
         }));
@@ -388,7 +388,7 @@ fn chaos(scene: &mut Scene) {
         }
         // Each payment has left one entry: its own, or its cancellation.
         streamed.extend(bank.call("take", json!([30])).as_array().expect("entries").clone());
-        all.launch(leader);
+        all.launch_all(&[leader]);
     }
 
     // Every refused payment would be covered now.

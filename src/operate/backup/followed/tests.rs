@@ -49,7 +49,9 @@ fn history(mut bank: Growing, rng: &mut SplitMix64, keys: &str) -> Vec<Growing> 
             }
             _ if step % 25 == 5 && owners < 4 => {
                 for (voted, shards) in outcomes.drain(..) {
-                    shards.iter().for_each(|shard| bank.tell(*shard, &voted));
+                    for shard in &shards {
+                        bank.tell(*shard, &voted);
+                    }
                 }
                 let parent = 1 + rng.below(owners.into()) as u16;
                 bank.follow(parent, owners + 1);
