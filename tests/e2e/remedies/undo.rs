@@ -347,6 +347,14 @@ fn rows_without_a_record_are_guessed_at_and_never_reversed() {
 
     import_statement(&all, SALES, "shop/EUR", &format!("{other} --allow-similar-rows")).with_code(0);
     assert_eq!(balance(&all, "shop/EUR"), 20_150);
+    assert!(
+        !import_text(&all, SALES, &["--undo", "--dry-run"]).with_code(0).err.contains("without a record")
+    );
+
+    let row = SALES.lines().last().expect("a row");
+    let longer = format!("{}\n{row}\n", SALES.trim_end());
+    let note = format!("1 row without a record, beginning with line {}", longer.lines().count());
+    assert!(import_text(&all, &longer, &["--undo"]).with_code(0).err.contains(&note));
 }
 
 #[cfg_attr(feature = "full", test)]

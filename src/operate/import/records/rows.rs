@@ -22,6 +22,8 @@ const CURRENCY_SIGNS: [char; 4] = ['$', '€', '£', '¥'];
 pub(in crate::operate::import) struct Row {
     pub line: usize,
     pub print: Fingerprint,
+    /// Whether a cell is a number, as in a payment, but not in a header.
+    pub has_number: bool,
     /// The first dates of the row whose day and month could be swapped, as the file means them.
     dates: [Option<Date>; 2],
 }
@@ -69,6 +71,7 @@ impl RowHasher {
     fn next(&mut self, row: &CsvRow, parser: &DateParser) -> Row {
         let mut spelling: u8 = 0;
         let mut dates: [Option<Date>; 2] = [None; 2];
+        let mut has_number = false;
         self.bytes.clear();
 
         for cell in &row.cells {
@@ -82,7 +85,9 @@ impl RowHasher {
                         *unset = parser.parse(text).ok();
                     }
                 }
-            } else if put_number(&mut self.bytes, text).is_none() {
+            } else if put_number(&mut self.bytes, text).is_some() {
+                has_number = true;
+            } else {
                 put_text(&mut self.bytes, text);
             }
             self.bytes.push(CELL_END);
@@ -97,7 +102,7 @@ impl RowHasher {
         }
         *count += 1;
 
-        Row { line: row.line, print, dates }
+        Row { line: row.line, has_number, print, dates }
     }
 }
 

@@ -62,10 +62,15 @@ pub(in crate::operate::import) fn undo(
     source: &InputFile,
     args: &ImportArgs,
 ) -> Result<Exit, CommandError> {
-    let (payments, reversed) = find_payments(bank, source, args)?;
+    let Findings { payments, reversed, unrecorded } = find_payments(bank, source, args)?;
     if payments.is_empty() && reversed == 0 {
         args.note(&format!("the bank has no payment from its rows; check --statement-of, and add --day-first or --month-first if a \
              spreadsheet has rewritten the dates; {NO_RECORDS}"));
+    } else if let Some(first) = unrecorded.first() {
+        args.note(&format!(
+            "nothing is undone for {} without a record, beginning with line {first}; {NO_RECORDS}",
+            count(unrecorded.len() as u64, "row")
+        ));
     }
     if args.is_dry_run {
         return Ok(show(&payments));
@@ -109,18 +114,27 @@ pub(in crate::operate::import) fn undo(
     Ok(Exit::Success)
 }
 
-/// Returns the payments in the order of their reversal, and the number of those that are reversed.
-fn find_payments(
-    bank: &Bank,
-    source: &InputFile,
-    args: &ImportArgs,
-) -> Result<(Vec<Payment>, usize), CommandError> {
+/// What the bank has recorded about the rows of a file.
+struct Findings {
+    /// The payments, in the order of their reversal.
+    payments: Vec<Payment>,
+    /// The number of payments that are reversed already.
+    reversed: usize,
+    /// The lines of the rows that have a number, but no record.
+    unrecorded: Vec<usize>,
+}
+
+fn find_payments(bank: &Bank, source: &InputFile, args: &ImportArgs) -> Result<Findings, CommandError> {
     let mut payments = BTreeMap::new();
     let mut reversed: BTreeSet<Stamp> = BTreeSet::new();
     let mut statements = BTreeSet::new();
+    let mut unrecorded = Vec::new();
 
     for separator in SEPARATORS {
         let dates = DateParser::new(args.layout.date_order);
+        let mut has_records = false;
+        let mut other_lines = Vec::new();
+
         for rows in rows::read(source, separator, &dates).map_err(CommandError::usage)?.chunks(CHUNK) {
             let found = match find(bank, rows) {
                 Err(error) if is_unsupported(&error) => {
@@ -130,7 +144,14 @@ fn find_payments(
             };
 
             for (row, records) in rows.iter().zip(found) {
-                for record in records.iter().filter(|record| is_selected(record, &args.layout)) {
+                let mut selected =
+                    records.iter().filter(|record| is_selected(record, &args.layout)).peekable();
+                has_records |= selected.peek().is_some();
+                if selected.peek().is_none() && row.has_number {
+                    other_lines.push(row.line);
+                }
+
+                for record in selected {
                     match record.fate {
                         Fate::Cancelled => {}
                         Fate::Reversed | Fate::Undone => _ = reversed.insert(record.entry.stamp),
@@ -145,6 +166,9 @@ fn find_payments(
                 }
             }
         }
+        if has_records {
+            unrecorded = other_lines;
+        }
     }
 
     if statements.len() > 1 && args.layout.statement_of.is_none() {
@@ -153,7 +177,7 @@ fn find_payments(
             joined(&statements)
         )));
     }
-    Ok((payments.into_values().collect(), reversed.len()))
+    Ok(Findings { payments: payments.into_values().collect(), reversed: reversed.len(), unrecorded })
 }
 
 /// Returns the account that `--statement-of` has named for a payment.
