@@ -11,10 +11,11 @@ use serde_json::{Map, Value, json};
 use crate::base::config::Move;
 use crate::base::types::{NodeId, Transfer};
 use crate::base::vec_map::VecMap;
+use crate::calls::{Intent, Ttl};
 use crate::runner::report::{Performance, Resolved, RowOutcome, RowReport, Scope, ServerBalances, SetReport};
 use crate::runner::reshard::ReshardPlan;
 use crate::set_file::command::kind_of;
-use crate::set_file::{Action, Keyed, SetCommand};
+use crate::set_file::{Keyed, SetCommand};
 use crate::support::metrics::Latencies;
 
 /// Serializes a report row by row. A single tree of values for a long set would take far more
@@ -85,7 +86,9 @@ pub(crate) fn row(row: &RowReport) -> Value {
 /// Returns the fields for the accounts, amounts and servers of a row.
 fn arguments(command: &SetCommand) -> Value {
     match command {
-        SetCommand::Keyed(keyed) if let Action::Void(account) = keyed.action => json!({"from": account.0}),
+        SetCommand::Keyed(keyed) if let Some(account) = keyed.request.lone_account() => {
+            json!({"from": account.0})
+        }
         SetCommand::Transfer(_)
         | SetCommand::Transaction(_)
         | SetCommand::Keyed(_)
@@ -133,10 +136,10 @@ fn scope(scope: Option<Scope>) -> Value {
 }
 
 /// Returns the fields for the idempotency key of a row, and for the lifetime of a reservation.
-fn key(Keyed { key, action }: &Keyed) -> Value {
-    match action {
-        Action::Hold { seconds, .. } => json!({"ttl_s": seconds, "key": key}),
-        Action::Pay(_) | Action::Post(_) | Action::Void(_) => json!({"key": key}),
+fn key(Keyed { key, request }: &Keyed) -> Value {
+    match request.intent() {
+        Intent::Hold(Ttl(millis)) => json!({"ttl_s": millis / 1000, "key": key}),
+        Intent::Pay | Intent::Post | Intent::Void | Intent::Cancel => json!({"key": key}),
     }
 }
 

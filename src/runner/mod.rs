@@ -30,11 +30,9 @@ use std::time::Duration;
 
 use crossbeam::channel::{Receiver, never};
 
-use crate::bank::command::Ttl;
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Time, TxnId};
 use crate::base::vec_map::VecMap;
-use crate::calls::NumberedRequest;
 use crate::calls::failure::Failure;
 use crate::calls::statement::Statement;
 use crate::coordinator::{
@@ -50,7 +48,7 @@ use crate::runner::report::{
 };
 use crate::runner::reshard::Reshards;
 use crate::runner::tracing::Tracing;
-use crate::set_file::{Action, Keyed, Letters, Partition, Set, SetCommand, SetFile, SetRow, cluster_of};
+use crate::set_file::{Letters, Partition, Set, SetCommand, SetFile, SetRow, cluster_of};
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::print::progress::row_bar;
 use crate::trace::Recorder;
@@ -675,18 +673,7 @@ fn op_of(command: &SetCommand) -> Op {
     match command {
         SetCommand::Transfer(transfer) => Op::Transfer(*transfer),
         SetCommand::Transaction(transfers) => Op::Transaction { id: None, transfers: transfers[..].into() },
-        SetCommand::Keyed(keyed) => {
-            let Keyed { key, action } = &**keyed;
-            let request = match action {
-                Action::Pay(_) => NumberedRequest::pay(command.transfers().into()),
-                Action::Hold { transfer, seconds } => {
-                    NumberedRequest::Hold { transfer: *transfer, ttl: Ttl(seconds * 1000) }
-                }
-                Action::Post(_) => NumberedRequest::Post(command.transfers().into()),
-                Action::Void(account) => NumberedRequest::Void(*account),
-            };
-            Op::keyed(key.as_bytes(), request)
-        }
+        SetCommand::Keyed(keyed) => Op::keyed(keyed.key.as_bytes(), keyed.request.clone()),
         SetCommand::FailCoordinator(_, transfers) => op_of(&SetCommand::of_transfers(transfers)),
         SetCommand::Balance(account) => Op::Read(*account, Detail::Balance),
         SetCommand::Fail(_)

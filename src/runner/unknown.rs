@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 
 use super::Runner;
 use crate::base::types::{NodeId, Reason};
+use crate::calls::Intent;
 use crate::coordinator::{Outcome, WriteOutcome};
 use crate::runner::report::{Resolved, RowOutcome, RowReport};
-use crate::set_file::{Action, SetCommand};
+use crate::set_file::SetCommand;
 use crate::terminal::print::layout::{count, joined};
 
 /// A transfer that was reported as unknown, and whose outcome may still arrive.
@@ -43,20 +44,20 @@ fn is_retry(earlier: &SetCommand, later: &SetCommand) -> bool {
     let SetCommand::Keyed(earlier) = earlier else { return false };
     let SetCommand::Keyed(later) = later else { return false };
 
-    let is_same_action = match (&earlier.action, &later.action) {
-        (Action::Hold { transfer: first, .. }, Action::Hold { transfer: second, .. }) => first == second,
-        (first @ (Action::Pay(_) | Action::Post(_)), second @ (Action::Pay(_) | Action::Post(_))) => {
+    let (first, second) = (&earlier.request, &later.request);
+    let is_same_request = match (first.intent(), second.intent()) {
+        (Intent::Hold(_), Intent::Hold(_)) | (Intent::Pay | Intent::Post, Intent::Pay | Intent::Post) => {
             first.transfers() == second.transfers()
         }
-        (first, second) => first == second,
+        _ => first == second,
     };
-    earlier.key == later.key && is_same_action
+    earlier.key == later.key && is_same_request
 }
 
 /// Whether a retry of a committed `row` is certain to succeed. That of a `HOLD` fails once the
 /// reservation has ended.
 fn stays_committed(row: &SetCommand) -> bool {
-    !matches!(row, SetCommand::Keyed(keyed) if matches!(keyed.action, Action::Hold { .. }))
+    !matches!(row, SetCommand::Keyed(keyed) if matches!(keyed.request.intent(), Intent::Hold(_)))
 }
 
 impl Runner {

@@ -7,8 +7,9 @@ use std::borrow::Cow;
 use std::slice;
 use std::sync::Arc;
 
-use super::{Action, CrashPoint, Keyed, Letters, Partition, accounts_of};
+use super::{CrashPoint, Keyed, Letters, Partition, accounts_of};
 use crate::base::types::{AccountId, NodeId, Transfer};
+use crate::calls::Intent;
 
 /// The command in one row of a set file. Its [transfers](Transfer) are not validated yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,7 +51,7 @@ impl SetCommand {
         match self {
             Self::Transfer(transfer) => slice::from_ref(transfer),
             Self::Transaction(transfers) | Self::FailCoordinator(_, transfers) => transfers,
-            Self::Keyed(keyed) => keyed.action.transfers(),
+            Self::Keyed(keyed) => keyed.request.transfers(),
             Self::Balance(_) => &[],
             Self::Fail(_) | Self::FailLeader | Self::Recover(_) | Self::Partition(_) | Self::Heal => &[],
         }
@@ -61,7 +62,7 @@ impl SetCommand {
     /// itself.
     pub(crate) fn listed_transfers(&self) -> Cow<'_, [Transfer]> {
         match self {
-            Self::Keyed(keyed) if let Action::Void(from) = keyed.action => {
+            Self::Keyed(keyed) if let Some(from) = keyed.request.lone_account() => {
                 vec![Transfer { from, to: from, amount: 0 }].into()
             }
             _ => self.transfers().into(),
@@ -72,10 +73,7 @@ impl SetCommand {
     pub fn accounts(&self) -> impl Iterator<Item = AccountId> {
         let without_transfer = match self {
             Self::Balance(account) => Some(*account),
-            Self::Keyed(keyed) => match keyed.action {
-                Action::Void(account) => Some(account),
-                Action::Pay(_) | Action::Hold { .. } | Action::Post(_) => None,
-            },
+            Self::Keyed(keyed) => keyed.request.lone_account(),
             Self::Transfer(_) | Self::Transaction(_) | Self::FailCoordinator(..) => None,
             Self::Fail(_) | Self::FailLeader | Self::Recover(_) | Self::Partition(_) | Self::Heal => None,
         };
@@ -120,11 +118,12 @@ impl SetCommand {
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Transfer(_) | Self::Transaction(_) | Self::FailCoordinator(..) => kind_of(self.transfers()),
-            Self::Keyed(keyed) => match &keyed.action {
-                Action::Pay(transfers) => kind_of(transfers),
-                Action::Hold { .. } => "hold",
-                Action::Post(_) => "post",
-                Action::Void(_) => "void",
+            Self::Keyed(keyed) => match keyed.request.intent() {
+                Intent::Pay => kind_of(self.transfers()),
+                Intent::Hold(_) => "hold",
+                Intent::Post => "post",
+                Intent::Void => "void",
+                Intent::Cancel => "cancel",
             },
             Self::Balance(_) => "balance",
             Self::Fail(_) | Self::FailLeader => "fail",

@@ -1,41 +1,20 @@
 //! Transactions with an idempotency key, and reservations: `(100, 501, 8) KEY rent`, `HOLD (100,
 //! 501, 8) KEY table-4 TTL 60`, `POST (100, 501, 5) KEY table-4` and `VOID (100) KEY table-4`.
 
-use std::slice;
 use std::sync::Arc;
 
 use super::cell::{self, excerpt};
 use super::numbers::without_point;
 use super::text::{is_visible, plain};
 use super::{Letters, RowMistake, SetCommand, invalid, transaction};
-use crate::base::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
+use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS};
+use crate::calls::{Intent, NumberedRequest, Ttl};
 
-/// The idempotency key of a row, and the action that the row performs under it.
+/// The idempotency key of a row, and the request that the row makes under it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Keyed {
     pub key: String,
-    pub action: Action,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Action {
-    /// Make one or more transfers, which take effect together.
-    Pay(Vec<Transfer>),
-    /// Reserve the money of a transfer for `seconds`.
-    Hold { transfer: Transfer, seconds: u64 },
-    /// Make a transfer with reserved money.
-    Post(Transfer),
-    /// Release the reserved money of an account.
-    Void(AccountId),
-}
-
-/// The kind of request that the keywords around the parentheses of a row select.
-#[derive(Clone, Copy)]
-enum Verb {
-    Pay,
-    Hold { seconds: u64 },
-    Post,
-    Void,
+    pub request: NumberedRequest,
 }
 
 /// The pairs of opening and closing quotes that people and word processors use.
@@ -141,12 +120,12 @@ fn with_key(
     if key.len() > MAX_KEY_BYTES {
         return Err(invalid(format!("a key of {} bytes", key.len()), format!("at most {MAX_KEY_BYTES}")));
     }
-    let verb = match (verb.map(str::to_ascii_lowercase).as_deref(), seconds) {
-        (None, None) => Verb::Pay,
-        (Some("post"), None) => Verb::Post,
-        (Some("void"), None) => Verb::Void,
+    let intent = match (verb.map(str::to_ascii_lowercase).as_deref(), seconds) {
+        (None, None) => Intent::Pay,
+        (Some("post"), None) => Intent::Post,
+        (Some("void"), None) => Intent::Void,
         (Some("hold"), Some(ttl)) => match without_point(ttl, "TTL")?.parse() {
-            Ok(seconds @ 1..=MAX_RESERVATION_SECONDS) => Verb::Hold { seconds },
+            Ok(seconds @ 1..=MAX_RESERVATION_SECONDS) => Intent::Hold(Ttl(seconds * 1000)),
             _ => {
                 let accepted = format!("1 to {MAX_RESERVATION_SECONDS} seconds");
                 return Err(invalid(format!("a TTL of {}", excerpt(ttl)), accepted));
@@ -156,45 +135,35 @@ fn with_key(
         _ => return Err(malformed("a TTL without HOLD")),
     };
 
-    let action = parse_action(verb, transfers, malformed)?;
-    Ok(SetCommand::Keyed(Arc::new(Keyed { key, action })))
+    let request = parse_request(intent, transfers, malformed)?;
+    Ok(SetCommand::Keyed(Arc::new(Keyed { key, request })))
 }
 
 /// Parses the `parentheses` of a row, which must hold what its verb needs.
-fn parse_action(
-    verb: Verb,
+fn parse_request(
+    intent: Intent,
     parentheses: &str,
     malformed: impl Fn(&str) -> RowMistake,
-) -> Result<Action, RowMistake> {
+) -> Result<NumberedRequest, RowMistake> {
     if let Some(several) = transaction::parse(parentheses) {
-        let Verb::Pay = verb else {
+        let Intent::Pay = intent else {
             return Err(malformed("several transfers, although only one can be reserved,"));
         };
-        return several.map(Action::Pay);
+        return several.map(|transfers| NumberedRequest::pay(transfers.into()));
     }
 
     let inside = parentheses.trim_start_matches('(').trim_end_matches(')');
     let is_break = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
     let parts: Vec<&str> = inside.split(is_break).filter(|part| !part.is_empty()).collect();
-    match (verb, cell::command(&parts)?) {
-        (Verb::Pay, Some(SetCommand::Transfer(transfer))) => Ok(Action::Pay(vec![transfer])),
-        (Verb::Hold { seconds }, Some(SetCommand::Transfer(transfer))) => {
-            Ok(Action::Hold { transfer, seconds })
+    match (intent, cell::command(&parts)?) {
+        (Intent::Pay, Some(SetCommand::Transfer(transfer))) => Ok(NumberedRequest::Transfer(transfer)),
+        (Intent::Hold(ttl), Some(SetCommand::Transfer(transfer))) => {
+            Ok(NumberedRequest::Hold { transfer, ttl })
         }
-        (Verb::Post, Some(SetCommand::Transfer(transfer))) => Ok(Action::Post(transfer)),
-        (Verb::Void, Some(SetCommand::Balance(account))) => Ok(Action::Void(account)),
-        (Verb::Void, _) => Err(malformed("not exactly one account before the key")),
+        (Intent::Post, Some(SetCommand::Transfer(transfer))) => Ok(NumberedRequest::Post([transfer].into())),
+        (Intent::Void, Some(SetCommand::Balance(account))) => Ok(NumberedRequest::Void(account)),
+        (Intent::Void, _) => Err(malformed("not exactly one account before the key")),
         _ => Err(malformed("not exactly one transfer before the key")),
-    }
-}
-
-impl Action {
-    pub(crate) fn transfers(&self) -> &[Transfer] {
-        match self {
-            Action::Pay(transfers) => transfers,
-            Action::Hold { transfer, .. } | Action::Post(transfer) => slice::from_ref(transfer),
-            Action::Void(_) => &[],
-        }
     }
 }
 
@@ -208,13 +177,14 @@ impl Keyed {
         let quote = if needs_quotes { "\"" } else { "" };
         let key = format!("KEY {quote}{}{quote}", self.key);
 
-        match &self.action {
-            Action::Pay(transfers) => format!("{} {key}", letters.written(transfers)),
-            Action::Hold { transfer, seconds } => {
-                format!("HOLD {} {key} TTL {seconds}", letters.transfer(transfer))
-            }
-            Action::Post(transfer) => format!("POST {} {key}", letters.transfer(transfer)),
-            Action::Void(account) => format!("VOID ({}) {key}", letters.account(*account)),
+        let transfers = letters.written(self.request.transfers());
+        let account = letters.account(self.request.default_owner());
+        match self.request.intent() {
+            Intent::Pay => format!("{transfers} {key}"),
+            Intent::Hold(Ttl(millis)) => format!("HOLD {transfers} {key} TTL {}", millis / 1000),
+            Intent::Post => format!("POST {transfers} {key}"),
+            Intent::Void => format!("VOID ({account}) {key}"),
+            Intent::Cancel => unreachable!("no row cancels a key"),
         }
     }
 }

@@ -62,7 +62,7 @@ pub use cell_rows::Commas;
 pub use command::SetCommand;
 pub use conflicts::Conflict;
 pub use coordinator::CrashPoint;
-pub use keyed::{Action, Keyed};
+pub use keyed::Keyed;
 pub use leaders::cluster_of;
 pub use letters::Letters;
 pub use mistake::{MistakeAtLine, RowMistake};

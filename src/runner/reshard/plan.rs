@@ -13,8 +13,9 @@ use super::traffic::{Objection, Traffic};
 
 use crate::base::config::{AccountMap, Move};
 use crate::base::types::{AccountId, ShardId};
+use crate::calls::Intent;
 use crate::runner::report::SetReport;
-use crate::set_file::{Action, SetCommand};
+use crate::set_file::SetCommand;
 use crate::terminal::print::layout::{WIDTH, cluster, count, fold, joined, stack};
 
 const BASIS: &str = "This considers only the last set, or the transfer typed after it.";
@@ -46,11 +47,8 @@ impl ReshardPlan {
         let mut keys = BTreeSet::new();
         let moves = report.committed().filter(|row| {
             let SetCommand::Keyed(keyed) = row else { return true };
-            match &keyed.action {
-                Action::Pay(transfers) => keys.insert((transfers[0].from, &keyed.key)),
-                Action::Post(transfer) => keys.insert((transfer.from, &keyed.key)),
-                Action::Hold { .. } | Action::Void(_) => false,
-            }
+            matches!(keyed.request.intent(), Intent::Pay | Intent::Post)
+                && keys.insert((keyed.request.default_owner(), &keyed.key))
         });
         let transfers = moves.flat_map(SetCommand::transfers).map(|t| (t.from, t.to));
         ReshardPlan::new(map, accounts, &Vec::from_iter(transfers), is_interrupted)

@@ -13,14 +13,16 @@ use std::time::Duration;
 use anstream::adapter::strip_str;
 use serde_json::json;
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::internal::bank::command::Ttl;
 use shardpaxosbank::internal::cli::output::tables::{self, RowLimit};
+use shardpaxosbank::internal::coordinator::NumberedRequest;
 use shardpaxosbank::internal::coordinator::Retries;
 use shardpaxosbank::internal::metrics::{Latencies, ServerMetrics, Summary};
 use shardpaxosbank::internal::print::layout;
 use shardpaxosbank::internal::runner::json::SetJson;
 use shardpaxosbank::internal::runner::report::*;
 use shardpaxosbank::internal::runner::reshard::ReshardPlan;
-use shardpaxosbank::internal::set_file::{Action, CrashPoint, Keyed, SetCommand};
+use shardpaxosbank::internal::set_file::{CrashPoint, Keyed, SetCommand};
 use shardpaxosbank::internal::vec_map::VecMap;
 use shardpaxosbank::types::*;
 
@@ -300,14 +302,14 @@ fn json_refuses_a_row_that_cannot_be() {
 /// Only one of these rows moves money from one shard to another, and one inside a shard.
 #[test]
 fn a_plan_counts_money_that_moved() {
-    let keyed = |n, key: &str, action| {
-        row(n, SetCommand::Keyed(Arc::new(Keyed { key: key.into(), action })), RowOutcome::Committed, 1)
+    let keyed = |n, key: &str, request| {
+        row(n, SetCommand::Keyed(Arc::new(Keyed { key: key.into(), request })), RowOutcome::Committed, 1)
     };
     let results = vec![
-        keyed(1, "rent", Action::Pay(vec![transfer(1, 1501, 5)])),
-        keyed(2, "rent", Action::Pay(vec![transfer(1, 1501, 5)])),
-        keyed(3, "table", Action::Hold { transfer: transfer(1, 1502, 5), seconds: 60 }),
-        keyed(4, "table", Action::Void(AccountId(1))),
+        keyed(1, "rent", NumberedRequest::Transfer(transfer(1, 1501, 5))),
+        keyed(2, "rent", NumberedRequest::Transfer(transfer(1, 1501, 5))),
+        keyed(3, "table", NumberedRequest::Hold { transfer: transfer(1, 1502, 5), ttl: Ttl(60_000) }),
+        keyed(4, "table", NumberedRequest::Void(AccountId(1))),
         row(5, SetCommand::Transfer(transfer(1, 2, 1)), RowOutcome::Committed, 1),
     ];
     let topology = Topology::default();

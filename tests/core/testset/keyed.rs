@@ -1,6 +1,8 @@
 //! Cells with a key.
 
-use shardpaxosbank::internal::set_file::{Action, Keyed, SetCommand};
+use shardpaxosbank::internal::bank::command::Ttl;
+use shardpaxosbank::internal::coordinator::NumberedRequest;
+use shardpaxosbank::internal::set_file::{Keyed, SetCommand};
 use shardpaxosbank::types::{AccountId, Transfer};
 
 use super::{commands, parse_text};
@@ -9,16 +11,16 @@ fn t(from: u64, to: u64, amount: i64) -> Transfer {
     Transfer { from: AccountId(from), to: AccountId(to), amount }
 }
 
-fn keyed(key: &str, action: Action) -> SetCommand {
-    SetCommand::Keyed(Keyed { key: key.into(), action }.into())
+fn keyed(key: &str, request: NumberedRequest) -> SetCommand {
+    SetCommand::Keyed(Keyed { key: key.into(), request }.into())
 }
 
 #[test]
 fn keys_are_read_however_they_are_written() {
-    let pay = &Action::Pay(vec![t(100, 501, 8)]);
-    let hold = &Action::Hold { transfer: t(100, 501, 8), seconds: 60 };
-    let void = &Action::Void(AccountId(100));
-    for (cell, key, action) in [
+    let pay = &NumberedRequest::Transfer(t(100, 501, 8));
+    let hold = &NumberedRequest::Hold { transfer: t(100, 501, 8), ttl: Ttl(60_000) };
+    let void = &NumberedRequest::Void(AccountId(100));
+    for (cell, key, request) in [
         ("\"(100, 501, 8) KEY rent\"", "rent", pay),
         ("\"(100, 501, 8), KEY rent\"", "rent", pay),
         ("\"(100, 501, 8, KEY rent)\"", "rent", pay),
@@ -33,7 +35,7 @@ fn keys_are_read_however_they_are_written() {
         ("\"(100; 501; 8) KEY\u{a0}(x)\"", "(x)", pay),
         ("\"HOLD (100, 501, 8) KEY table-4 TTL 60\"", "table-4", hold),
         ("hold(100,501,8) key table-4 ttl 60", "table-4", hold),
-        ("\"Post (100, 501, 5) Key table-4\"", "table-4", &Action::Post(t(100, 501, 5))),
+        ("\"Post (100, 501, 5) Key table-4\"", "table-4", &NumberedRequest::Post([t(100, 501, 5)].into())),
         ("VOID (100) KEY table-4", "table-4", void),
         // Quotes belong to the cell, or around the key. Anything else in a key is the user's.
         ("\"'(100,501,8) KEY rent\"", "rent", pay),
@@ -44,11 +46,14 @@ fn keys_are_read_however_they_are_written() {
         ("（100，501，8）KEY table–4\u{200b}", "table–4", pay),
     ] {
         let file = parse_text(&format!("1,{cell},[S1]\n,(7),\n")).unwrap_or_else(|e| panic!("{cell}: {e}"));
-        let expected = [keyed(key, action.clone()), SetCommand::Balance(AccountId(7))];
+        let expected = [keyed(key, request.clone()), SetCommand::Balance(AccountId(7))];
         assert_eq!(commands(&file.sets[0]), expected, "{cell}");
     }
     let file = parse_text("1,\"(1, 2, 3) (1, 4, 3) KEY wages\",[S1]\n").expect("two with one key");
-    assert_eq!(commands(&file.sets[0]), [keyed("wages", Action::Pay(vec![t(1, 2, 3), t(1, 4, 3)]))]);
+    assert_eq!(
+        commands(&file.sets[0]),
+        [keyed("wages", NumberedRequest::pay(vec![t(1, 2, 3), t(1, 4, 3)].into()))]
+    );
 }
 
 #[test]

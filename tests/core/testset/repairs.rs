@@ -2,7 +2,8 @@
 //! expected result.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::set_file::{Action, Keyed, ReportNote, SetCommand, SetFile, parse};
+use shardpaxosbank::internal::coordinator::NumberedRequest;
+use shardpaxosbank::internal::set_file::{Keyed, ReportNote, SetCommand, SetFile, parse};
 use shardpaxosbank::types::{AccountId, NodeId};
 
 use super::{commands, parse_text, refusal, servers, transfer};
@@ -223,7 +224,7 @@ fn a_row_has_a_limit() {
 #[test]
 fn whole_numbers_may_have_a_point() {
     let plain = transfer(71, 1072, 6);
-    let keyed = Keyed { key: "1.5".into(), action: Action::Pay(plain.transfers().to_vec()) };
+    let keyed = Keyed { key: "1.5".into(), request: NumberedRequest::pay(plain.transfers().into()) };
     let keyed = SetCommand::Keyed(keyed.into());
     for (text, first, number) in [
         ("1,\"(71, 1072, 6.0)\",[S1]\n,(1072)", &plain, "\"6.0\" is read as 6"),
