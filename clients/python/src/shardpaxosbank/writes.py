@@ -92,6 +92,8 @@ def close_account(key: str, account: str, **notes: Unpack[Notes]) -> Write:
 
 def edit_metadata(key: str, account: str, changes: Mapping[str, str | None], **notes: Unpack[Notes]) -> Write:
     """Sets the names in `changes`, and removes those whose value is None."""
+    if "metadata" in notes:
+        raise TypeError("an edit has no metadata of its own; put the pairs into its changes")
     return _write(f"{paths.of_account(account)}/metadata", key, account, notes, metadata=dict(changes))
 
 
