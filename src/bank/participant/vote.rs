@@ -29,6 +29,8 @@ impl<L: Lock> Participant<L> {
         L: WrapsLock<B::Lock>,
     {
         let range = block.range();
+
+        // The usual case has a shortcut: new plain transfers need no search for earlier votes.
         if let Some(success) = block.batch_register()
             && session.state().is_unused(&range.seqs())
         {
