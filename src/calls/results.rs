@@ -7,13 +7,12 @@
 use crate::base::config::Limits;
 use crate::base::types::{Reason, Session};
 use crate::calls::failure::{Advice, Code, DeclinedRequest, Failure};
-use crate::calls::statement::Statement;
 use crate::calls::{
-    ControlOutcome, Found, Intent, NumberedRequest, Op, Outcome, ReadOutcome, Unserved, WriteOutcome,
+    ControlOutcome, Intent, NumberedRequest, Op, Outcome, ReadOutcome, Unserved, WriteOutcome,
     client_id_window,
 };
 use crate::ledger::follow_up::FollowUp;
-use crate::ledger::{AccountInfo, Cause, Decline, Kind, Mention, Reading, Request, Stamp};
+use crate::ledger::{Cause, Decline, Kind, Mention, Reading, Request, Stamp};
 
 /// The result of a write that has taken effect, in this attempt or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,39 +24,23 @@ pub(crate) enum WriteResult {
     Stamped { stamp: Stamp, is_replay: bool },
 }
 
-/// The result of an operation that changes no account and no key: a read, or the opening of a
-/// session.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum ReadResult {
-    Balance(u64),
-    FullBalance {
-        balance: u64,
-        reserved: u64,
-    },
-    Statement(Statement),
-    Account(Box<AccountInfo>),
-    NamedBalance(i64),
-    /// The answer to an [`Op::Query`], which reads named accounts or their history.
-    Query(Box<Reading>),
-    Found(Found),
-    Session(Session),
-}
-
 /// The result of any operation, for callers that handle both writes and reads.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Success {
     Write(WriteResult),
-    Read(ReadResult),
+    /// The answer to a read. A query that was refused is a [`Failure`] instead.
+    Read(ReadOutcome),
+    Opened(Session),
 }
 
 /// Interprets the outcome of any operation. `obstacle` is the reason why a shard cannot answer, if
 /// it is known.
 #[inline]
 pub(crate) fn of_any(op: &Op, outcome: Outcome, obstacle: Option<Reason>) -> Result<Success, Failure> {
-    if op.is_transaction() {
-        of_write(op, &outcome, obstacle).map(Success::Write)
-    } else {
-        of_read(op, outcome).map(Success::Read)
+    match outcome {
+        _ if op.is_transaction() => of_write(op, &outcome, obstacle).map(Success::Write),
+        Outcome::Control(ControlOutcome::Opened(session)) => Ok(Success::Opened(session)),
+        _ => of_read(op, outcome).map(Success::Read),
     }
 }
 
@@ -155,21 +138,13 @@ pub(crate) fn advice(op: &Op) -> Advice {
     }
 }
 
-/// Interprets the outcome of an operation that is not a transaction.
-pub(crate) fn of_read(op: &Op, outcome: Outcome) -> Result<ReadResult, Failure> {
+/// Interprets the outcome of a read.
+pub(crate) fn of_read(op: &Op, outcome: Outcome) -> Result<ReadOutcome, Failure> {
     match outcome {
-        Outcome::Read(ReadOutcome::Balance(balance)) => Ok(ReadResult::Balance(balance)),
-        Outcome::Read(ReadOutcome::FullBalance { balance, reserved }) => {
-            Ok(ReadResult::FullBalance { balance, reserved })
+        Outcome::Read(ReadOutcome::Query(ref answer)) if let Err(unread) = &**answer => {
+            Err(Failure::QueryRefused(unread.clone()))
         }
-        Outcome::Read(ReadOutcome::History(statement)) => Ok(ReadResult::Statement(statement)),
-        Outcome::Read(ReadOutcome::Account(info)) => Ok(ReadResult::Account(info)),
-        Outcome::Read(ReadOutcome::Query(answer)) => {
-            answer.map(|reading| ReadResult::Query(reading.into())).map_err(Failure::QueryRefused)
-        }
-        Outcome::Read(ReadOutcome::NamedBalance(balance)) => Ok(ReadResult::NamedBalance(balance)),
-        Outcome::Read(ReadOutcome::Found(found)) => Ok(ReadResult::Found(found)),
-        Outcome::Control(ControlOutcome::Opened(session)) => Ok(ReadResult::Session(session)),
+        Outcome::Read(answer) => Ok(answer),
         Outcome::Unserved(Unserved::Unsupported) => Err(Failure::Unsupported),
         Outcome::Unserved(Unserved::Skipped) => Err(Failure::Overloaded(None)),
         Outcome::Unserved(Unserved::Refused(Reason::UnknownAccount))
@@ -201,11 +176,11 @@ pub(crate) fn next_write(follow_up: &FollowUp, reading: &Reading) -> Result<Requ
     }
 }
 
-impl ReadResult {
+impl ReadOutcome {
     /// Returns the answer to an [`Op::Query`], or a failure if this is another kind of result.
     pub(crate) fn into_reading(self) -> Result<Reading, Failure> {
         match self {
-            ReadResult::Query(reading) => Ok(*reading),
+            ReadOutcome::Query(answer) => answer.map_err(Failure::QueryRefused),
             _ => Err(mismatched_answer()),
         }
     }

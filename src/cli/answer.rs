@@ -4,8 +4,9 @@ use std::fmt::Display;
 
 use crate::bank::command::Intent;
 use crate::base::types::Reason;
+use crate::calls::ReadOutcome;
 use crate::calls::failure::{Advice, Failure};
-use crate::calls::results::{self, ReadResult, Success, WriteResult};
+use crate::calls::results::{self, Success, WriteResult};
 use crate::cli::output::tables;
 use crate::coordinator::Op;
 use crate::ledger::{Cause, Reading, Unread, Vocabulary};
@@ -37,23 +38,23 @@ pub(super) fn describe(op: &Op, result: Result<Success, Failure>) -> Result<Stri
             _ => "committed".into(),
         },
         Success::Write(WriteResult::Stamped { stamp, .. }) => stamp.to_string(),
-        Success::Read(ReadResult::NamedBalance(balance)) => balance.to_string(),
-        Success::Read(ReadResult::Account(info)) => info.balance.to_string(),
-        Success::Read(ReadResult::Balance(balance)) => balance.to_string(),
-        Success::Read(ReadResult::FullBalance { balance, reserved }) => {
+        Success::Read(ReadOutcome::NamedBalance(balance)) => balance.to_string(),
+        Success::Read(ReadOutcome::Account(info)) => info.balance.to_string(),
+        Success::Read(ReadOutcome::Balance(balance)) => balance.to_string(),
+        Success::Read(ReadOutcome::FullBalance { balance, reserved }) => {
             format!("{balance}, and {reserved} reserved")
         }
-        Success::Read(ReadResult::Statement(statement)) => tables::statement(&statement, Letters::default()),
-        Success::Read(ReadResult::Session(session)) => session.to_string(),
-        Success::Read(ReadResult::Found(found)) => found.to_string(),
-        Success::Read(ReadResult::Query(_)) => return Err(mismatched_result()),
+        Success::Read(ReadOutcome::History(statement)) => tables::statement(&statement, Letters::default()),
+        Success::Read(ReadOutcome::Found(found)) => found.to_string(),
+        Success::Read(ReadOutcome::Query(_)) => return Err(mismatched_result()),
+        Success::Opened(session) => session.to_string(),
     })
 }
 
 /// Extracts the answer to a query about the past, or converts its failure into an error.
 pub(super) fn reading(op: &Op, result: Result<Success, Failure>) -> Result<Reading, CommandError> {
     match result.map_err(|failure| error(op, failure))? {
-        Success::Read(ReadResult::Query(reading)) => Ok(*reading),
+        Success::Read(answer) => answer.into_reading().map_err(|_| mismatched_result()),
         _ => Err(mismatched_result()),
     }
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use crossbeam::channel::RecvTimeoutError;
 
 use crate::base::types::{AccountId, NodeId, Reason, Transfer};
+use crate::calls::ReadOutcome;
 use crate::calls::failure::Failure;
-use crate::calls::results::{self, ReadResult, Success};
+use crate::calls::results::{self, Success};
 use crate::cli::answer::{self, aborted, unknown};
 use crate::cli::prompt::describe_shortfall;
 use crate::cli::request::{BegunRequest, TypedRequest};
@@ -121,7 +122,7 @@ fn explain(config: &ClusterConfig, op: &Op, failure: &Failure) -> Option<String>
             let transfer = transfer?;
             match submit(config, &Op::Read(transfer.from, Detail::Balance)) {
                 // Money may have arrived meanwhile, and then the balance explains nothing.
-                Ok(SubmitResult { result: Ok(Success::Read(ReadResult::Balance(balance))), .. }) => {
+                Ok(SubmitResult { result: Ok(Success::Read(ReadOutcome::Balance(balance))), .. }) => {
                     (i128::from(balance) < i128::from(transfer.amount))
                         .then(|| describe_shortfall(transfer, balance))
                 }

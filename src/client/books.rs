@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::base::types::MAX_KEY_BYTES;
 use crate::calls::Op;
-use crate::calls::results::ReadResult;
+use crate::calls::results;
 use crate::client::{Bank, Error};
 use crate::ledger::read::Read;
 use crate::ledger::{
@@ -54,14 +54,15 @@ impl Bank {
             key: key.as_ref().into(),
         };
         let ops = Vec::from_iter(keys.into_iter().map(|key| Op::Query(Arc::new(query(key)))));
-        let entries = |result| match &result {
-            ReadResult::Query(reading) if let Reading::Page(page) = &**reading => page.entries.clone(),
+        let entries = |reading| match reading {
+            Reading::Page(page) => page.entries,
             _ => unreachable!("a gateway answers a lookup with a page"),
         };
 
-        let results = self
-            .call(&ops, self.deadline().into(), |op, outcome, _| crate::calls::results::of_read(op, outcome));
-        results.into_iter().map(|result| result.map(entries)).collect()
+        let readings = self.call(&ops, self.deadline().into(), |op, outcome, _| {
+            results::of_read(op, outcome)?.into_reading()
+        });
+        readings.into_iter().map(|reading| reading.map(entries)).collect()
     }
 
     /// Returns the entries of the whole bank, in the order of their stamps. Every server returns
@@ -181,10 +182,8 @@ impl Bank {
     /// Sends `query` for a single answer or page, and retries it after temporary failures until the
     /// timeout.
     pub(crate) fn query(&self, query: Query) -> Result<Reading, Error> {
-        match self.fetch(Op::Query(Arc::new(query)), self.deadline())? {
-            ReadResult::Query(reading) => Ok(*reading),
-            other => unreachable!("a gateway answers a query with {other:?}"),
-        }
+        let answer = self.fetch(Op::Query(Arc::new(query)), self.deadline())?;
+        Ok(answer.into_reading().expect("a gateway answers a query with its reading"))
     }
 }
 

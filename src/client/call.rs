@@ -11,8 +11,8 @@ use smallvec::SmallVec;
 
 use crate::base::types::{Reason, Transfer, TxnId};
 use crate::calls::failure::Failure;
-use crate::calls::results::{self, ReadResult};
 use crate::calls::{Op, Outcome, Unserved, WriteOutcome};
+use crate::calls::{ReadOutcome, results};
 use crate::client::relay::{MAX_IN_FLIGHT, RelayReply};
 use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::client::schedule::Scheduler;
@@ -67,9 +67,8 @@ impl From<Instant> for Expiry {
 }
 
 impl Bank {
-    /// Executes a read or a lookup, or opens a session. Retries after temporary failures until
-    /// `deadline`.
-    pub(super) fn fetch(&self, op: Op, deadline: Instant) -> Result<ReadResult, Error> {
+    /// Executes a read or a lookup. Retries after temporary failures until `deadline`.
+    pub(super) fn fetch(&self, op: Op, deadline: Instant) -> Result<ReadOutcome, Error> {
         self.call(&[op], deadline.into(), |op, outcome, _| results::of_read(op, outcome)).remove(0)
     }
 

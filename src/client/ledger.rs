@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::base::types::Reason;
+use crate::calls::ReadOutcome;
 use crate::calls::failure::Failure;
-use crate::calls::results::{self, ReadResult, WriteResult};
+use crate::calls::results::{self, WriteResult};
 use crate::calls::{Op, Outcome, RequestPacker};
 use crate::client::{Bank, Error, Executed};
 use crate::ledger::{Account, AccountInfo, Request, Stamp};
@@ -73,7 +74,7 @@ impl Bank {
     /// an older release, and otherwise the same as for [`Bank::balance`].
     pub fn account(&self, account: &Account) -> Result<AccountInfo, Error> {
         match self.fetch(Op::Account(account.clone()), self.deadline())? {
-            ReadResult::Account(info) => Ok(*info),
+            ReadOutcome::Account(info) => Ok(*info),
             other => unreachable!("a gateway answers a read with {other:?}"),
         }
     }

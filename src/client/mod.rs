@@ -124,7 +124,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::base::clock::Clock;
 use crate::base::types::MAX_HISTORY;
-use crate::calls::results::ReadResult;
+use crate::calls::ReadOutcome;
 use crate::calls::{Detail, Op};
 use crate::client::call::ClientIdOp;
 use crate::client::config_reload::ReloadedConfig;
@@ -281,7 +281,7 @@ impl Bank {
     /// account locked; [`Error::Refused`]; [`Error::Broken`].
     pub fn balance(&self, account: AccountId) -> Result<u64, Error> {
         match self.fetch(Op::Read(account, Detail::Balance), self.deadline())? {
-            ReadResult::Balance(balance) => Ok(balance),
+            ReadOutcome::Balance(balance) => Ok(balance),
             other => unreachable!("a gateway answers a read with {other:?}"),
         }
     }
@@ -294,7 +294,7 @@ impl Bank {
     /// The same as for [`Bank::balance`].
     pub fn full_balance(&self, account: AccountId) -> Result<FullBalance, Error> {
         match self.fetch(Op::Read(account, Detail::WithReserved), self.deadline())? {
-            ReadResult::FullBalance { balance, reserved } => Ok(FullBalance { balance, reserved }),
+            ReadOutcome::FullBalance { balance, reserved } => Ok(FullBalance { balance, reserved }),
             other => unreachable!("a gateway answers a read with {other:?}"),
         }
     }
@@ -308,7 +308,7 @@ impl Bank {
     /// The same as for [`Bank::balance`], and [`Error::Refused`] if a server runs an older release.
     pub fn history(&self, account: AccountId, count: u32) -> Result<Statement, Error> {
         match self.fetch(Op::History(account, count.min(MAX_HISTORY)), self.deadline())? {
-            ReadResult::Statement(statement) => Ok(statement),
+            ReadOutcome::History(statement) => Ok(statement),
 
             other => unreachable!("a gateway answers a query with {other:?}"),
         }
@@ -324,7 +324,7 @@ impl Bank {
     /// [`Error::Broken`].
     pub fn look_up(&self, id: TxnId) -> Result<Found, Error> {
         match self.fetch(Op::Lookup(id), self.deadline())? {
-            ReadResult::Found(found) => Ok(found),
+            ReadOutcome::Found(found) => Ok(found),
             other => unreachable!("a gateway answers a query with {other:?}"),
         }
     }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::base::config::Limits;
 use crate::base::types::{self, AccountId, Time, Transfer, TxnId};
-use crate::calls::results::ReadResult;
+use crate::calls::results::{self, Success};
 use crate::calls::{Found, Op, Outcome, ReadOutcome, client_id_window};
 use crate::client::call::ClientIdOp;
 use crate::client::{Bank, Error, Receipt};
@@ -189,8 +189,8 @@ impl Ids {
         // Read before the bank starts the session's idle timer, so that the client never
         // overestimates the remaining time.
         let used_at = bank.shared.transport.uptime();
-        match bank.fetch(Op::Open, deadline)? {
-            ReadResult::Session(session) => Ok(Ids {
+        match bank.call(&[Op::Open], deadline.into(), results::of_any).remove(0)? {
+            Success::Opened(session) => Ok(Ids {
                 session,
                 next: 1,
                 last: client_id_window(Limits::default().session_window),

@@ -6,6 +6,7 @@
 
 use crate::base::types::Time;
 use crate::calls::failure::{Code, Failure};
+use crate::coordinator::{Op, PipelineId, PipelineMode, PipelinePosition};
 use crate::gateway::client::ClientState;
 use crate::gateway::{Gateway, RequestId};
 use crate::protocols::api::exchange::{BatchSteps, Exchange};
@@ -20,6 +21,10 @@ pub(super) struct Batch {
     replies: Vec<u8>,
     /// Whether a write has to be retried.
     pub is_stopped: bool,
+    pub pipeline: PipelineId,
+    /// A reserved position. Without it, the coordinator would forget a stopped pipeline whose
+    /// writes are all answered, and then start those that the gateway has held back (O4).
+    pub anchor: PipelinePosition,
 }
 
 impl Batch {
@@ -51,9 +56,9 @@ impl ClientState {
     }
 
     /// Moves the replies that are ready into the batch, if there is one. After the last of them, it
-    /// queues the response.
-    pub(super) fn collect_batch(&mut self, now: Time) {
-        let Some(batch) = self.batch_mut() else { return };
+    /// queues the response, and returns the batch.
+    pub(super) fn collect_batch(&mut self, now: Time) -> Option<Batch> {
+        let batch = self.batch_mut()?;
         let end = batch.first + batch.exchanges.len() as u64;
         let mut replies = std::mem::take(&mut batch.replies);
         while self.has_reply() {
@@ -65,16 +70,17 @@ impl ClientState {
 
         let is_complete = self.replies_sent() == end;
         let http = self.http_state();
+        let ended = http.batch.take_if(|_| is_complete);
         match &mut http.batch {
-            Some(batch) if !is_complete => batch.replies = replies,
-            _ => {
-                http.batch = None;
+            Some(batch) => batch.replies = replies,
+            None => {
                 let response = http.exchange.encode_batch(&replies);
                 self.queue();
                 self.finish_response(response);
             }
         }
         self.update_charge();
+        ended
     }
 }
 
@@ -89,9 +95,18 @@ impl Gateway {
         }
 
         let (exchanges, steps): (Vec<_>, Vec<_>) = items.into_iter().unzip();
+        let pipeline = self.sequences.new_pipeline(PipelineMode::UntilUnknown);
+        // This operation names no account, so no write waits for it.
+        let anchor = self.coordinator.reserve(pipeline, &Op::Open);
         let client = self.clients.entry(from.token).or_default();
-        client.http_state().batch =
-            Some(Batch { first: from.number, exchanges, replies: Vec::new(), is_stopped: false });
+        client.http_state().batch = Some(Batch {
+            first: from.number,
+            exchanges,
+            replies: Vec::new(),
+            is_stopped: false,
+            pipeline,
+            anchor,
+        });
         for _ in 0..earlier {
             client.queue();
         }

@@ -110,7 +110,7 @@ impl Gateway {
             refusals::LOGINS.log(format_args!("refused {}: {denied}", conns.name(token)));
             return Some(CallResult::Denied(denied.to_string()));
         }
-        let accepts_calls = !self.is_stopping && !conns.is_user_unconfirmed(token);
+        let accepts_calls = !self.is_stopping() && !conns.is_user_unconfirmed(token);
         Some(match call {
             Call::Ping if self.is_disk_sick && conns.supports(token, WireFeature::SickGateways) => {
                 CallResult::Sick(VERSION, self.coordinator.timeouts())

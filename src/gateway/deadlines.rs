@@ -30,6 +30,18 @@ fn timeout_outcome(op: &Op) -> Outcome {
 }
 
 impl Gateway {
+    pub(super) fn is_stopping(&self) -> bool {
+        self.answers_due.is_some()
+    }
+
+    /// Returns the time for which a request may wait. A server that is about to stop has none left.
+    fn answer_limit(&self, now: Time) -> Duration {
+        match self.answers_due {
+            Some(due) if now >= due => Duration::ZERO,
+            _ => self.settings.timeouts.answer(),
+        }
+    }
+
     /// Answers the requests that have timed out, and updates whether the gateway is stalled. They
     /// stay pending, and count against the limits, until the coordinator has finished them.
     pub(super) fn answer_overdue(&mut self, now: Time, conns: &mut dyn Sockets) {
@@ -37,11 +49,12 @@ impl Gateway {
             return;
         }
         self.progress.next_check = now + CHECK_INTERVAL;
-        for (from, op, form) in self.take_overdue_held(now) {
+        let limit = self.answer_limit(now);
+        for (from, op, form) in self.take_overdue_held(now, limit) {
             self.deliver(now, conns, from, &op, form, timeout_outcome(&op));
         }
 
-        let limit = self.settings.timeouts.answer();
+        let is_stopping = self.is_stopping();
         let mut overdue = Vec::new();
         let mut tags = BTreeSet::new();
         let mut oldest = now;
@@ -66,7 +79,7 @@ impl Gateway {
             // A server that stops gives up the writes of a batch that wait for earlier ones, so
             // that the others get their response in time.
             let is_batched = matches!(pending.from, OutcomeRecipient::Batch(_));
-            if self.is_stopping && is_batched && self.coordinator.has_unanswered_predecessors(tag) {
+            if is_stopping && is_batched && self.coordinator.has_unanswered_predecessors(tag) {
                 tags.insert(tag);
             }
             // A long pipeline may need a round trip for each request (O1), so the time limit
@@ -93,7 +106,13 @@ impl Gateway {
             return;
         }
         if !overdue.is_empty() {
-            log::warn!("gateway: gives up {} requests that have had no answer for {limit:?}", overdue.len());
+            match limit.is_zero() {
+                true => log::warn!("gateway: gives up {} requests, because the server stops", overdue.len()),
+                false => log::warn!(
+                    "gateway: gives up {} requests that have had no answer for {limit:?}",
+                    overdue.len()
+                ),
+            }
         }
         self.coordinator.step(now, Input::GiveUp(tags), &mut self.out);
         for (from, op, form) in overdue {

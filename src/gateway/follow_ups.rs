@@ -11,10 +11,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::base::types::Time;
 use crate::calls::failure::{Code, Failure};
-use crate::calls::results::{self, ReadResult};
+use crate::calls::{ReadOutcome, results};
 use crate::coordinator::{Op, Outcome};
 use crate::gateway::client::ClientState;
 use crate::gateway::early_reads::EarlyQuery;
@@ -34,7 +35,7 @@ pub(super) enum HeldRequest {
     Op(Op, ReplyShape, Time),
 }
 
-/// The held requests of one connection, with their numbers. The first one is an unknown write.
+/// The held requests of one connection, with their numbers.
 pub(super) type HeldRequests = VecDeque<(u64, HeldRequest)>;
 
 /// Whether the connection has few known requests, and the read of the next write is under way.
@@ -77,7 +78,7 @@ impl Gateway {
         }
 
         job.login.redact(&mut outcome);
-        let reading = results::of_read(query, outcome).and_then(ReadResult::into_reading)?;
+        let reading = results::of_read(query, outcome).and_then(ReadOutcome::into_reading)?;
         let request = Arc::new(results::next_write(follow_up, &reading)?);
         if let Some(http) = &mut client.http {
             http.exchange_of(from.number).record_follow_up(&request);
@@ -149,10 +150,14 @@ impl Gateway {
         }
     }
 
-    /// Removes and returns the held operations that have timed out (Q2). As for pending ones, the
-    /// time limit restarts with each reply.
-    pub(super) fn take_overdue_held(&mut self, now: Time) -> Vec<(OutcomeRecipient, Op, ReplyShape)> {
-        let is_over = |since: Time| now.since(since) >= self.settings.timeouts.answer();
+    /// Removes and returns the held operations that have waited for `limit` (Q2). As for pending
+    /// ones, the time limit restarts with each reply.
+    pub(super) fn take_overdue_held(
+        &mut self,
+        now: Time,
+        limit: Duration,
+    ) -> Vec<(OutcomeRecipient, Op, ReplyShape)> {
+        let is_over = |since: Time| now.since(since) >= limit;
         let mut overdue = Vec::new();
         for (&token, client) in self.clients.iter_mut().filter(|(_, client)| is_over(client.last_reply)) {
             for (number, request) in std::mem::take(&mut client.held) {
@@ -174,6 +179,9 @@ impl Gateway {
 
     /// Drops the reads and the held requests of a connection that has closed.
     pub(super) fn abandon(&mut self, client: ClientState) {
+        if let Some(batch) = client.batch() {
+            self.coordinator.release(batch.anchor);
+        }
         client.reads.abandon(&mut self.coordinator);
         for (_, request) in client.held {
             if let HeldRequest::Op(op, ..) = request {
@@ -189,13 +197,14 @@ mod tests {
     use super::*;
     use crate::base::config::{Settings, Timeouts, Topology};
     use crate::base::types::ShardId;
-    use crate::coordinator::{Coordinator, ReadOutcome};
+    use crate::coordinator::{Coordinator, Input, WriteOutcome};
     use crate::ledger::labels::Annex;
     use crate::ledger::read::Read;
     use crate::ledger::reversal::Reversal;
     use crate::ledger::{
         Account, Amount, Entry, EntryKind, NamedTransfer, Page, Reading, Request, Stamp, Subject,
     };
+    use crate::protocols::api::exchange::{BatchSteps, Exchange, ExchangeStep};
     use crate::transport::connections::login::Login;
 
     const NOW: Time = Time(0);
@@ -209,13 +218,17 @@ mod tests {
         Stamp::new(1000 + number, ShardId(1))
     }
 
-    /// Returns a gateway that has received two reversals, each followed by a write.
-    fn gateway() -> Gateway {
+    fn idle_gateway() -> Gateway {
         let topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
         let coordinator = Coordinator::hosted(topology, topology.unmoved(), Timeouts::default(), NOW);
         let mut gateway = Gateway::new(coordinator, Settings::default());
         gateway.clients.entry(TOKEN).or_default().login = Login::Open;
+        gateway
+    }
 
+    /// Returns a gateway that has received two reversals, each followed by a write.
+    fn gateway() -> Gateway {
+        let mut gateway = idle_gateway();
         for number in [0, 2] {
             let read = Read::reversing(Reversal::of(stamp(number))).expect("a valid reversal");
             assert!(gateway.queue_read_as(RequestId { token: TOKEN, number }, read, Login::Open).is_none());
@@ -252,10 +265,35 @@ mod tests {
     }
 
     #[test]
+    fn a_batch_stops_even_if_the_failure_of_its_write_is_not_delivered_yet() {
+        let mut gateway = idle_gateway();
+        let reversal = Read::reversing(Reversal::of(stamp(1))).expect("a valid reversal");
+        let close = || ExchangeStep::Write(Request::close(&account()).into());
+        let steps = [close(), ExchangeStep::Read(reversal.into()), close()];
+        gateway.clients.entry(TOKEN).or_default().queue();
+        let steps = BatchSteps(steps.map(|step| (Exchange::default(), step)).into());
+        gateway.begin_batch(NOW, RequestId { token: TOKEN, number: 0 }, steps);
+
+        let first = gateway.pending.iter_mut().map(|(tag, _)| tag).collect();
+        gateway.coordinator.step(NOW, Input::GiveUp(first), &mut gateway.out);
+        assert_eq!(gateway.out.answers.len(), 1);
+        find_original(&mut gateway, 1);
+        gateway.coordinator.step(NOW, Input::TurnEnd, &mut gateway.out);
+
+        let later = Vec::from_iter(gateway.out.answers[1..].iter().map(|answer| &answer.outcome));
+        assert_eq!(later, [&Outcome::Write(WriteOutcome::Skipped); 2], "O4");
+    }
+
+    #[test]
     fn held_requests_time_out() {
         let mut gateway = gateway();
         let limit = NOW + Timeouts::default().answer();
-        assert_eq!([Time(limit.0 - 1), limit].map(|now| gateway.take_overdue_held(now).len()), [0, 2], "Q2");
+        let answer = gateway.settings.timeouts.answer();
+        assert_eq!(
+            [Time(limit.0 - 1), limit].map(|now| gateway.take_overdue_held(now, answer).len()),
+            [0, 2],
+            "Q2"
+        );
 
         find_original(&mut gateway, 0);
         gateway.release_gathered(limit);

@@ -4,8 +4,9 @@
 use std::net::IpAddr;
 
 use crate::base::types::Time;
+use crate::calls::ReadOutcome;
 use crate::calls::failure::{Code, Failure};
-use crate::calls::results::{ReadResult, Success, WriteResult};
+use crate::calls::results::{Success, WriteResult};
 use crate::coordinator::Op;
 use crate::gateway::batches::Batch;
 use crate::gateway::client::ClientState;
@@ -51,7 +52,7 @@ impl HttpState {
             Ok(Success::Write(WriteResult::Stamped { stamp, is_replay })) => {
                 exchange.handle_stamp(stamp, is_replay)
             }
-            Ok(Success::Read(ReadResult::Account(info))) => exchange.handle_account(&info),
+            Ok(Success::Read(ReadOutcome::Account(info))) => exchange.handle_account(&info),
             Ok(other) => unreachable!("no route asks for {other:?}"),
             Err(failure) => exchange.handle_failure(failure),
         }

@@ -189,8 +189,9 @@ pub(crate) struct Gateway {
 
     security: Option<Arc<Security>>,
     passwords: Passwords,
-    /// Whether the server is stopping, so that no more requests are accepted.
-    is_stopping: bool,
+    /// Set once the server is stopping, so that no more requests are accepted: the time at which
+    /// all requests are overdue.
+    answers_due: Option<Time>,
     /// Whether this server led its shard in the last turn.
     leads: bool,
     /// Whether the server's disk is sick, so that programs do better at another gateway (P6).
@@ -224,7 +225,7 @@ impl Gateway {
             security: None,
             passwords: Passwords::new(None),
             budget: Budget::default(),
-            is_stopping: false,
+            answers_due: None,
             leads: false,
             is_disk_sick: false,
             timeouts_for_programs: settings.timeouts,
@@ -299,9 +300,10 @@ impl Gateway {
     }
 
     /// Stops accepting requests, and fails the blocking reads that have begun. Each RESP or HTTP
-    /// connection closes after the replies to its earlier requests.
-    pub(crate) fn stop_accepting(&mut self) {
-        self.is_stopping = true;
+    /// connection closes after the replies to its earlier requests. Those that are still open at
+    /// `answers_due` time out.
+    pub(crate) fn stop_accepting(&mut self, answers_due: Time) {
+        self.answers_due = Some(answers_due);
         for (token, client) in &mut self.clients {
             client.begin_closing();
             self.ready.push(*token);
@@ -540,7 +542,7 @@ impl Gateway {
         let pipeline = match from {
             OutcomeRecipient::Resp(request) => Some(request.pipeline()),
             OutcomeRecipient::Batch(request) => {
-                Some(PipelineId { mode: PipelineMode::UntilUnknown, ..request.pipeline() })
+                self.clients.get(&request.token).and_then(ClientState::batch).map(|batch| batch.pipeline)
             }
             OutcomeRecipient::Sequence { pipeline, .. } => Some(pipeline),
             _ => None,
@@ -726,7 +728,9 @@ impl Gateway {
         ready.dedup();
         for token in ready {
             let Some(client) = self.clients.get_mut(&token) else { continue };
-            client.collect_batch(now);
+            if let Some(batch) = client.collect_batch(now) {
+                self.coordinator.release(batch.anchor);
+            }
             while client.may_send(conns, token) {
                 bytes.clear();
                 let count = client.take_replies(&mut bytes);

@@ -17,7 +17,7 @@ use crate::base::config::BucketMap;
 use crate::base::types::{ShardId, Time};
 use crate::base::vec_map::VecMap;
 use crate::calls::failure::{Code, Failure};
-use crate::calls::results::{self, ReadResult};
+use crate::calls::{ReadOutcome, results};
 use crate::coordinator::{Coordinator, Op, Outcome, PipelinePosition};
 use crate::gateway::client::ClientState;
 use crate::gateway::early_reads::{AnswerForecast, EarlyQuery};
@@ -429,7 +429,7 @@ impl Gateway {
         job.login.redact(&mut outcome);
         let is_leaving = client.is_closing || conns.has_hung_up(token);
         let is_consumer = job.read.may_block() || wants_events;
-        let reading = match results::of_read(op, outcome).and_then(ReadResult::into_reading) {
+        let reading = match results::of_read(op, outcome).and_then(ReadOutcome::into_reading) {
             // One new entry wakes all consumers of the journal, which may be more than a shard's
             // reader can queue. They retry.
             Err(Failure::QueryRefused(Unread::Busy(_))) if is_consumer && !is_leaving => {

@@ -2,8 +2,9 @@
 
 use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, Reason};
+use crate::calls::ReadOutcome;
 use crate::calls::failure::{Code, Failure};
-use crate::calls::results::{ReadResult, Success, WriteResult};
+use crate::calls::results::{Success, WriteResult};
 use crate::calls::statement::{End, Movement, Statement};
 use crate::coordinator::Op;
 use crate::gateway::{ReplyShape, own_failures};
@@ -20,30 +21,30 @@ pub(super) fn of_success(op: &Op, form: ReplyShape, success: Success) -> Result<
         Success::Write(WriteResult::Committed) => Ok(Reply::OK),
         Success::Write(WriteResult::Stamped { stamp, .. }) => Ok(bulk(stamp.to_text())),
         Success::Read(fetched) => of_read(form, fetched),
+        Success::Opened(session) => Ok(bulk(session.to_string())),
     }
 }
 
-fn of_read(form: ReplyShape, fetched: ReadResult) -> Result<Reply, Failure> {
+fn of_read(form: ReplyShape, fetched: ReadOutcome) -> Result<Reply, Failure> {
     Ok(match fetched {
-        ReadResult::Account(info) if form == ReplyShape::Array => {
+        ReadOutcome::Account(info) if form == ReplyShape::Array => {
             let texts = info.fields().flat_map(|(name, value)| [name.into(), value]);
             Reply::Array(texts.map(bulk).collect())
         }
         // The balance of the account `world` may be too large for a RESP integer.
-        ReadResult::Account(info) => {
+        ReadOutcome::Account(info) => {
             i64::try_from(info.balance).map_or_else(|_| bulk(info.balance.to_string()), Reply::Integer)
         }
-        ReadResult::NamedBalance(balance) => Reply::Integer(balance),
-        ReadResult::Balance(balance) => money(balance),
-        ReadResult::FullBalance { balance, reserved } => Reply::Array(vec![money(balance), money(reserved)]),
-        ReadResult::Statement(Statement { movements, end: End::TimeUp }) if movements.is_empty() => {
+        ReadOutcome::NamedBalance(balance) => Reply::Integer(balance),
+        ReadOutcome::Balance(balance) => money(balance),
+        ReadOutcome::FullBalance { balance, reserved } => Reply::Array(vec![money(balance), money(reserved)]),
+        ReadOutcome::History(Statement { movements, end: End::TimeUp }) if movements.is_empty() => {
             return Err(own_failures::history_timed_out());
         }
-        ReadResult::Statement(statement) => statement_reply(&statement),
-        ReadResult::Session(session) => bulk(session.to_string()),
+        ReadOutcome::History(statement) => statement_reply(&statement),
         // A bulk string, because some libraries turn every simple string into `true`.
-        ReadResult::Found(found) => bulk(found.to_string()),
-        ReadResult::Query(_) => unreachable!("a read of the past encodes its own answers"),
+        ReadOutcome::Found(found) => bulk(found.to_string()),
+        ReadOutcome::Query(_) => unreachable!("a read of the past encodes its own answers"),
     })
 }
 
@@ -99,7 +100,7 @@ mod tests {
     fn a_history_that_runs_out_of_time_says_so() {
         let statement = Statement { movements: Vec::new(), end: End::TimeUp };
         assert_eq!(
-            of_read(ReplyShape::Single, ReadResult::Statement(statement)),
+            of_read(ReplyShape::Single, ReadOutcome::History(statement)),
             Err(own_failures::history_timed_out())
         );
     }

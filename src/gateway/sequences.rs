@@ -9,8 +9,8 @@ use crate::gateway::calls::known_to_program;
 use crate::gateway::{Gateway, OutcomeRecipient, Sockets};
 use crate::net::call::{CallAnswer, CallId, CallResult, named};
 
-/// The pipelines of sequences are numbered above this. A RESP connection uses its token, which is
-/// lower.
+/// The pipelines of sequences and HTTP batches are numbered above this. A RESP connection uses its
+/// token, which is lower.
 const FIRST_PIPELINE: u64 = 1 << 63;
 
 struct Sequence {
@@ -30,7 +30,7 @@ pub(super) struct Sequences {
 }
 
 impl Sequences {
-    fn new_pipeline(&mut self, mode: PipelineMode) -> PipelineId {
+    pub(super) fn new_pipeline(&mut self, mode: PipelineMode) -> PipelineId {
         self.count += 1;
         PipelineId { number: FIRST_PIPELINE + self.count, mode }
     }

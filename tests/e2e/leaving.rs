@@ -117,6 +117,35 @@ fn a_server_that_is_told_to_stop_owes_nobody_a_reply() {
     assert_eq!(Guest::of(&all, other).ask("BALANCE 2"), format!(":{}", 1_000_000 + moved));
 }
 
+/// A server that is alone in its cluster refuses all requests for its shard while it stops, so its
+/// gateway cannot finish a pipeline that needs them.
+#[cfg(linux_calls)]
+#[cfg_attr(feature = "full", test)]
+fn a_server_that_stops_answers_what_it_cannot_finish() {
+    use crate::slow_disk::with_syncs_of;
+    use crate::support::eventually;
+    use crate::support::processes::name_in;
+
+    let mut all = Processes::builder().clusters(3).servers(1).start();
+    let mut guest = Guest::of(&all, 3);
+    let ring = [1, 2, 3].map(|shard| name_in(&all, shard));
+    for name in &ring {
+        guest.stamp(&format!("OPEN {name}"));
+    }
+    guest.stamp(&format!("DEPOSIT {} 1 KEY in", ring[0]));
+    all.stop(1);
+    all.launch_as(1, with_syncs_of(100, all.command(1, "--format")));
+    eventually("the restarted shard", || (guest.ask(&format!("BALANCE {}", ring[0])) == ":1").then_some(()));
+
+    let pay = |n: usize| format!("TRANSFER {} {} 1 KEY {n}", ring[n % 3], ring[(n + 1) % 3]);
+    guest.stamp(&Vec::from_iter((0..200).map(pay)).join("\r\n"));
+    all.process(3).signal(libc::SIGTERM);
+
+    let replies = Vec::from_iter((1..200).map(|_| guest.reply()));
+    assert!(replies.iter().all(|reply| !reply.is_empty()), "Q2: {replies:?}");
+    assert!(replies[198].contains("UNKNOWN") || replies[198].contains("UNAVAILABLE"), "{replies:?}");
+}
+
 #[test]
 fn each_line_of_a_log_has_the_time_and_the_server() {
     let mut all = Processes::builder().start();

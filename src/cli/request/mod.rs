@@ -18,8 +18,9 @@ pub use manual::{Keyword, MANUAL, ManualPage, NOTES, READING_NOTES, summary};
 pub(crate) use words::split;
 
 use crate::base::types::text::json_line;
+use crate::calls::ReadOutcome;
 use crate::calls::failure::Failure;
-use crate::calls::results::{self, ReadResult, Success};
+use crate::calls::results::{self, Success};
 use crate::cli::answer;
 use crate::client::ledger::with_random_key_if_missing;
 use crate::coordinator::Op;
@@ -109,10 +110,10 @@ impl TypedRequest {
     /// Like [`answer::describe`], for an operation of this request.
     pub(super) fn describe(&self, op: &Op, result: Result<Success, Failure>) -> Result<String, CommandError> {
         match (&self.command, result) {
-            (Command::Account(_), Ok(Success::Read(ReadResult::Account(info)))) if self.is_json => {
+            (Command::Account(_), Ok(Success::Read(ReadOutcome::Account(info)))) if self.is_json => {
                 Ok(json_line(&info.to_json()))
             }
-            (Command::Account(_), Ok(Success::Read(ReadResult::Account(info)))) => {
+            (Command::Account(_), Ok(Success::Read(ReadOutcome::Account(info)))) => {
                 Ok(stack(info.fields().map(|(name, value)| format!("{name:11}{value}"))))
             }
             (_, result) => answer::describe(op, result),

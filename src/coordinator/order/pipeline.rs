@@ -36,7 +36,7 @@ pub(in crate::coordinator) enum DeferredOp {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum OpState {
-    /// The operation has predecessors, and has not been passed to [`Pipeline::defer`] yet.
+    /// The operation may not start, and has not been passed to [`Pipeline::defer`] yet.
     Arriving,
     /// The pipeline defers the operation until it may start or be sent ahead.
     Waiting,
@@ -183,9 +183,10 @@ impl Pipeline {
         for earlier in &predecessors {
             self.entry(*earlier).successors.push(number);
         }
+        let may_start = predecessors.is_empty() && !self.is_stopped;
         self.entries.push_back(PipelineEntry {
             tag,
-            state: if predecessors.is_empty() { OpState::Started } else { OpState::Arriving },
+            state: if may_start { OpState::Started } else { OpState::Arriving },
             awaited: predecessors.len() as u32,
             predecessors,
             successors: Numbers::new(),

@@ -16,6 +16,9 @@ use crate::wal::{MissingFiles, SharedDisk};
 
 /// The time limit for the whole shutdown, including the wait for another leader.
 const GRACE: Duration = Duration::from_secs(5);
+/// The time within the shutdown at which open requests time out. The rest is for sending their
+/// replies (Q2).
+const ANSWERS_DUE: Duration = Duration::from_secs(4);
 /// The time for which the server waits for another leader, in election timeouts. The cluster may
 /// have to elect one without its help.
 const LEADERSHIP_TRANSFER: u32 = 3;
@@ -24,6 +27,7 @@ const LEADERSHIP_TRANSFER: u32 = 3;
 pub(super) struct ShutdownState {
     deadline: Time,
     transfer_deadline: Time,
+    answers_due: Time,
     /// Whether the client connections are being closed.
     closing: bool,
 }
@@ -38,15 +42,18 @@ impl<D: SharedDisk> Node<D> {
         state.wal.hasten_census();
         self.announce_stop(&state.shard);
         inputs.push(Input::Leave);
-        let transfer_deadline = now + self.conns.context.timeouts.election() * LEADERSHIP_TRANSFER;
+
+        let answers_due = now + ANSWERS_DUE;
+        let transfer_deadline =
+            answers_due.min(now + self.conns.context.timeouts.election() * LEADERSHIP_TRANSFER);
         self.operator.shutdown =
-            Some(ShutdownState { deadline: now + GRACE, transfer_deadline, closing: false });
+            Some(ShutdownState { deadline: now + GRACE, transfer_deadline, answers_due, closing: false });
     }
 
     /// Makes the server stop after this turn, without waiting for clients or a new leader.
     pub(super) fn stop_after_turn(&mut self, now: Time) {
         self.operator.shutdown =
-            Some(ShutdownState { deadline: now, transfer_deadline: now, closing: false });
+            Some(ShutdownState { deadline: now, transfer_deadline: now, answers_due: now, closing: false });
     }
 
     /// Advances a shutdown: once the wait for another leader is over, closes the gateway to new
@@ -69,7 +76,7 @@ impl<D: SharedDisk> Node<D> {
             return false;
         }
         if !std::mem::replace(&mut shutdown.closing, true) {
-            self.gateway.stop_accepting();
+            self.gateway.stop_accepting(shutdown.answers_due);
         }
         self.conns.flush(received);
         // W5: only this process can still replace a lost file.

@@ -110,7 +110,7 @@ impl Problem {
 impl From<Invalid> for Problem {
     fn from(mistake: Invalid) -> Problem {
         const NO_KEY: &str = "this request needs a key, so that it is safe to retry; add the header Idempotency-Key \
-                              with a text such as an order number";
+                              with a text such as an order number, or in a batch the field key";
         match mistake {
             Invalid::NoKey => Problem::coded(Code::IdRequired, NO_KEY),
             _ => Failure::from(mistake).into(),

@@ -100,6 +100,9 @@ fn a_server_that_stops_answers_its_batch() {
     let (mut all, mut http, [a, b]) = funded();
     all.stop(1);
     all.launch_as(1, with_syncs_of(100, all.command(1, "--format")));
+    eventually("the restarted shard", || {
+        (http.ask(&format!("GET /accounts/{a}")).status == 200).then_some(())
+    });
     let c = name_in(&all, 3);
     http.ask(&format!("PUT /accounts/{c}")).stamp();
 

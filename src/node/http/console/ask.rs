@@ -6,7 +6,7 @@ use super::SearchTarget;
 use super::books::ConsoleAnswer;
 use crate::base::types::{AccountId, NodeId};
 use crate::calls::failure::{Code, Failure};
-use crate::calls::results::{self, ReadResult};
+use crate::calls::{ReadOutcome, results};
 use crate::client::relay::Relay;
 use crate::coordinator::Op;
 use crate::transport::admin::activity::{Activity, Sample};
@@ -87,8 +87,8 @@ pub(super) fn look_up(context: &Context, servers: &[NodeId], target: &SearchTarg
         }
     };
     match fetch(op)? {
-        ReadResult::Found(found) => Ok(ConsoleAnswer::plain(found.to_string().into())),
-        ReadResult::Account(info) => Ok(ConsoleAnswer::plain(info.to_json())),
+        ReadOutcome::Found(found) => Ok(ConsoleAnswer::plain(found.to_string().into())),
+        ReadOutcome::Account(info) => Ok(ConsoleAnswer::plain(info.to_json())),
         _ => Err(results::mismatched_answer()),
     }
 }
