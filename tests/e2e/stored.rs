@@ -38,6 +38,8 @@ struct Sample {
     /// Retries of HTTP requests, each with its status.
     #[serde(default)]
     http_statuses: BTreeMap<String, u16>,
+    /// The text of a file with a header, whose rows an import has booked and recorded.
+    imported_file: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -130,6 +132,12 @@ impl Sample {
             guest.send(request);
             let line = guest.line();
             assert!(line.starts_with(&format!("HTTP/1.1 {status} ")), "{request}: {line}");
+        }
+
+        if let Some(text) = &self.imported_file {
+            let file = put(all.dir.path(), "imported.csv", text);
+            let undone = run(&["import", "--config", &all.path, &file, "--undo", "--dry-run"]).with_code(0);
+            assert_eq!(undone.out.lines().count(), text.lines().count(), "L14: {undone:?}");
         }
     }
 }

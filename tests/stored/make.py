@@ -23,7 +23,7 @@ import tempfile
 import time
 import tomllib
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -35,11 +35,18 @@ TIMEOUT_SECONDS = 120
 SPLITS = REFERENCES = 6
 REPLAYS = POST_KEYS = 7
 MOVES = REQUEST_KEYS = 8
-METADATA = 9
+METADATA = IMPORT_RECORDS = FOLLOWED_BACKUPS = 9
 
 # Every shard gets some of these accounts, also the added one.
 CUSTOMERS = [f"{name}/USD" for name in ["alice", "bob", "carol", "dave", "erin", "frank", "grace", "heidi"]]
 LONGEST_TTL = 366 * 24 * 3600
+
+# The bank stores a fingerprint of each row, which later releases must compute in the same way.
+PAYMENTS = """from,to,amount,date,memo
+world/CHF,imported/CHF,12.50,2026-02-03,Zürich
+world/CHF,imported/CHF,12.50,2026-02-03,Zürich
+world/CHF,imported/CHF,"1,200.00",13.04.2026,"two, words"
+"""
 
 
 def wait_until(what: str, is_done: Callable[[], bool]) -> None:
@@ -129,6 +136,33 @@ class Bank:
                 server.send_signal(stop)
             for server in servers:
                 server.wait()
+
+    @contextmanager
+    def following(self, backup: Path) -> Iterator[None]:
+        """Makes a backup, whose followed part has everything that the caller then writes."""
+        command = [
+            self.executable,
+            "backup",
+            "--config",
+            str(self.config_file),
+            "--to",
+            str(backup),
+            "--follow",
+        ]
+        follower = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+        try:
+            assert follower.stdout and any(line.startswith("following") for line in follower.stdout)
+            yield
+            end = time.time() * 1000
+            wait_until("the backup is complete", lambda: self.followed_until(backup) > end)
+        finally:
+            follower.send_signal(signal.SIGINT)
+            follower.wait()
+
+    def followed_until(self, backup: Path) -> int:
+        """The time of the stamp up to which a backup is complete, in milliseconds."""
+        found = re.search(r"up to the stamp (\d+)", self.run("backup", "verify", backup))
+        return int(found[1]) if found else 0
 
     def level(self) -> int:
         status = self.run("status", self.directory, "--json")
@@ -316,6 +350,10 @@ def make(executable: str, work: Path, to: Path) -> None:
     with bank.running() as client:
         if level >= REPLAYS:
             bank.run("import", "--config", bank.config_file, journal)
+        if level >= IMPORT_RECORDS:
+            payments = work / "payments.csv"
+            payments.write_text(PAYMENTS)
+            bank.run("import", "--config", bank.config_file, payments, "--derive-keys", "--decimals", 2)
         story.open_accounts(client)
         assert client.pipeline(["TRANSFER 3 9 100", "TRANSFER 19 12 200"]) == ["+OK", "+OK"]
     restore_in_place(bank, level, work)
@@ -337,12 +375,14 @@ def make(executable: str, work: Path, to: Path) -> None:
         if level >= SPLITS:
             bank.run("split", bank.directory, "C1", "C3", "--yes")
             wait_until("a cold file", lambda: has_placeholder(bank.directory / "S1"))
-        story.trade(client, "late")
+        with bank.following(work / "backup") if level >= FOLLOWED_BACKUPS else nullcontext():
+            story.trade(client, "late")
 
         accounts = range(1, TOPOLOGY["accounts"] + 1)
         balances = [int(client.ask(f"BALANCE {account}")[1:]) for account in accounts]
         named = story.expected(client)
-        bank.run("backup", "--config", bank.config_file, "--to", work / "backup")
+        if level < FOLLOWED_BACKUPS:
+            bank.run("backup", "--config", bank.config_file, "--to", work / "backup")
 
     config = bank.config()
     expected = {
@@ -353,6 +393,7 @@ def make(executable: str, work: Path, to: Path) -> None:
         "moved": config.get("moved", {}),
         "balances": balances,
         "transactions": transactions,
+        "imported_file": PAYMENTS if level >= IMPORT_RECORDS else None,
         **named,
     }
 

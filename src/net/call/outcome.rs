@@ -55,7 +55,7 @@ pub(crate) enum FrozenStep {
 
 impl FrozenOutcome {
     /// Chooses the layout for a program that `has_sections`, or for an older one.
-    pub(super) fn for_peer(self, has_sections: bool) -> FrozenOutcome {
+    pub(crate) fn for_peer(self, has_sections: bool) -> FrozenOutcome {
         match self {
             FrozenOutcome::Account(info) if has_sections => FrozenOutcome::TaggedAccount(info.into()),
             FrozenOutcome::Read(result) => match *result {

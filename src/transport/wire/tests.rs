@@ -255,7 +255,10 @@ fn calls_and_their_answers_keep_their_bytes() {
             _ => &[&write, &Op::Open],
         };
         for op in ops {
-            let again = FrozenOutcome::from(frozen.clone().into_outcome_of(op));
+            let mut again = FrozenOutcome::from(frozen.clone().into_outcome_of(op));
+            if matches!(frozen, FrozenOutcome::TaggedAccount(_) | FrozenOutcome::TaggedRead(_)) {
+                again = again.for_peer(true);
+            }
             assert_eq!(encoded(&again), encoded(&frozen), "{}", message.printed);
         }
     }

@@ -17,7 +17,8 @@ use crate::calls::Op;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::ledger::{Account, Amount, Direction, Limit, Request};
 use crate::net::call::layout::FrozenCall;
-use crate::net::call::{Call, CallAnswer};
+use crate::net::call::outcome::FrozenOutcome;
+use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::shard::PeerMessage;
 use crate::transport::admin::command::AdminCommand;
 use crate::transport::admin::users::{UsersAnswer, UsersRequest};
@@ -96,6 +97,8 @@ fn ledger_requests() -> Vec<Request> {
         Request::void("card", &alice),
         transfer.clone().and_transfer(&alice, &alice.world(), Amount(6)).force(),
         transfer.clone().memo("rent").reference("invoice").date(date),
+        transfer.clone().reference("invoice").metadata("order", "903"),
+        Request::edit_metadata(&alice).metadata("tier", "gold").remove_metadata("trial").key("edit"),
         transfer.replayed(),
         post.clone(),
         Request::void("card", &alice).request_key("release"),
@@ -112,6 +115,18 @@ fn resend_call(payload: &[u8]) -> Option<Vec<u8>> {
     (!matches!(call, Call::Invalid { .. })).then(|| encoded(&call))
 }
 
+fn resend_answer(payload: &[u8]) -> Option<Vec<u8>> {
+    let mut answer = codec::decode::<CallAnswer>(payload).ok()?;
+    if let CallResult::Done(
+        tagged @ (FrozenOutcome::TaggedAccount(_) | FrozenOutcome::TaggedRead(_)),
+        obstacle,
+    ) = answer.result
+    {
+        answer.result = CallResult::Done(tagged.into_outcome_of(&Op::Open).into(), obstacle).for_peer(true);
+    }
+    Some(encoded(&answer))
+}
+
 fn resend_report(payload: &[u8]) -> Option<Vec<u8>> {
     codec::decode(payload).ok().map(|report| encoded(&report_for(codec::VERSION, report)))
 }
@@ -121,7 +136,7 @@ fn resend_report(payload: &[u8]) -> Option<Vec<u8>> {
 fn the_messages_of_this_release_can_be_recorded() {
     let mut recording = Recording::default();
     recording.invent::<FrozenCommand>("admin", resend::<AdminCommand>);
-    recording.invent::<CallAnswer>("answer", resend::<CallAnswer>);
+    recording.invent::<CallAnswer>("answer", resend_answer);
     recording.invent::<FrozenCall<'_>>("call", resend_call);
     recording.invent::<Capabilities>("capabilities", resend::<Capabilities>);
     recording.invent::<Hello>("hello", resend::<Hello>);
