@@ -256,6 +256,7 @@ mod tests {
     fn later_requests_wait_for_the_write_of_a_reversal() {
         let mut gateway = gateway();
         find_original(&mut gateway, 2);
+        gateway.release_gathered(NOW);
         assert_eq!(gateway.pending.len(), 0, "O1");
 
         find_original(&mut gateway, 0);

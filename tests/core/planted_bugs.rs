@@ -29,13 +29,20 @@ fn rules() -> BTreeSet<&'static str> {
         .collect()
 }
 
-/// Whether the last part of a test's path names a function in the sources or the tests.
-fn is_function(test: &str) -> bool {
-    static NAMES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
-        let lines = SOURCES.iter().flat_map(|source| source.text.lines());
-        lines.filter_map(|line| line.trim_start().strip_prefix("fn ")?.split('(').next()).collect()
-    });
-    test.rsplit("::").next().is_some_and(|name| NAMES.contains(name))
+/// Whether the file that the path of a test leads to has a function of that name.
+fn is_function(target: &str, test: &str) -> bool {
+    static FILES: LazyLock<BTreeMap<&str, &str>> =
+        LazyLock::new(|| SOURCES.iter().map(|source| (&source.path[..], &source.text[..])).collect());
+
+    let (modules, name) = test.rsplit_once("::").unwrap_or(("main", test));
+    let root = if target == "lib" { "src".into() } else { format!("tests/{target}") };
+    let path = format!("{root}/{}", modules.replace("::", "/"));
+
+    // The last modules may be written inside a file.
+    let stems = Path::new(&path).ancestors().map(Path::display);
+    let mut files = stems.flat_map(|stem| [format!("{stem}.rs"), format!("{stem}/mod.rs")]);
+    let text = files.find_map(|file| FILES.get(&file[..]));
+    text.is_some_and(|text| text.contains(&format!("fn {name}(")))
 }
 
 /// Checks a record. Returns the rules that it breaks, and whether the model must detect it.
@@ -46,7 +53,9 @@ fn check<'a>(record: &'a str, product: &Product) -> Result<(Vec<&'a str>, bool),
     let (broken, catcher) = header.split_once("\nCaught by: ").ok_or("no `Caught by: ` behind the rules")?;
     let is_for_model = match catcher.split_once(' ') {
         Some(("seed", seed)) if seed.parse::<u64>().is_ok() => false,
-        Some((target @ ("lib" | "core" | "e2e" | "model"), test)) if is_function(test) => target == "model",
+        Some((target @ ("lib" | "core" | "e2e" | "model"), test)) if is_function(target, test) => {
+            target == "model"
+        }
         _ => return Err(format!("there is no check `{catcher}`")),
     };
     let broken: Vec<&str> = broken.split_whitespace().collect();
@@ -136,6 +145,8 @@ fn a_record_that_does_not_fit_is_named() {
         ("P1", "", "breaks no rule"),
         ("Caught", "Found", "behind the rules"),
         ("seed 7", "lib no_such_test", "no check"),
+        ("seed 7", "lib replicated_shards", "no check"),
+        ("seed 7", "core tidy::a_record_that_does_not_fit_is_named", "no check"),
         ("\none();", "\nu8 = 1", "not inside the body"),
         ("P1\nCaught by: seed 7", "T7\nCaught by: model replicated_shards", "the model does not know"),
         ("Rules", "Rule", "does not begin"),
