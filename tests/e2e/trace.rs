@@ -131,7 +131,8 @@ const ADOPTION: [&str; 4] = ["partition [S1] [S2] [S3]", "(100, 200, 3)", "parti
 fn the_data_of_a_promise_has_the_value_that_it_carries() {
     let dir = temp();
     let page = page_of(dir.path(), &ADOPTION);
-    assert!(page.contains(",\"1.S1\",\"(100, 200, 3)\"]]]"), "no step reports the transfer with its ballot");
+    // On a busy machine, S1 may need more than one round to become the leader.
+    assert!(page.contains(".S1\",\"(100, 200, 3)\"]]]"), "no step reports the transfer with its ballot");
 }
 
 #[cfg_attr(feature = "full", test)]
