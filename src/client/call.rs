@@ -11,8 +11,7 @@ use smallvec::SmallVec;
 
 use crate::base::types::{Reason, Transfer, TxnId};
 use crate::calls::failure::Failure;
-use crate::calls::{Op, Outcome, Unserved, WriteOutcome};
-use crate::calls::{ReadOutcome, results};
+use crate::calls::{Op, Outcome, ReadOutcome, Unserved, WriteOutcome, results};
 use crate::client::relay::{MAX_IN_FLIGHT, RelayReply};
 use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::client::schedule::Scheduler;

@@ -44,7 +44,8 @@ fn is_retry(earlier: &SetCommand, later: &SetCommand) -> bool {
     let SetCommand::Keyed(earlier) = earlier else { return false };
     let SetCommand::Keyed(later) = later else { return false };
 
-    let (first, second) = (&earlier.request, &later.request);
+    let first = &earlier.request;
+    let second = &later.request;
     let is_same_request = match (first.intent(), second.intent()) {
         (Intent::Hold(_), Intent::Hold(_)) | (Intent::Pay | Intent::Post, Intent::Pay | Intent::Post) => {
             first.transfers() == second.transfers()

@@ -114,7 +114,7 @@ pub(in crate::operate::import) fn undo(
     Ok(Exit::Success)
 }
 
-/// What the bank has recorded about the rows of a file.
+/// The result of looking up a file's rows in the bank.
 struct Findings {
     /// The payments, in the order of their reversal.
     payments: Vec<Payment>,
