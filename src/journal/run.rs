@@ -375,7 +375,7 @@ impl<F: DiskFile> RunWriter<F> {
 
         let name = run.summary.file_name();
         files::publish(disk, run.file, &name)?;
-        run.file = disk.open(&name)?;
+        run.file = files::reopen(disk, &name)?;
         Ok(run)
     }
 }

@@ -91,6 +91,8 @@ struct MemDiskState {
     counts: IoCounts,
     fail_write: Option<u64>,
     fail_sync: Option<u64>,
+    /// The arguments of [`MemDisk::take_away_before_use`], with the uses that are left.
+    doomed: Option<(&'static str, u64)>,
     capacity: Option<u64>,
     /// The time in microseconds, as the owner of the disk has set it.
     now_us: u64,
@@ -278,9 +280,20 @@ impl MemDisk {
 
     /// Removes a file durably, bypassing the program that uses the disk.
     pub fn take_away(&self, name: &str) {
-        let mut state = self.0.lock();
-        state.names.remove(name);
-        state.durable_names.remove(name);
+        self.0.lock().take_away(name);
+    }
+
+    /// Takes a file away at the worst moment: just before the `n`-th time from now that a file with
+    /// this `prefix` is opened or renamed. 1 is the next time.
+    #[cfg(test)]
+    pub(crate) fn take_away_before_use(&self, prefix: &'static str, n: u64) {
+        self.0.lock().doomed = Some((prefix, n));
+    }
+
+    /// Cancels [`MemDisk::take_away_before_use`], and returns whether a file was taken away.
+    #[cfg(test)]
+    pub(crate) fn stop_taking_away(&self) -> bool {
+        self.0.lock().doomed.take().is_none()
     }
 
     /// Returns an independent disk with the same content and the same unsynced writes.
@@ -336,6 +349,21 @@ impl MemDiskState {
         self.entries.push(step);
     }
 
+    fn take_away(&mut self, name: &str) {
+        self.names.remove(name);
+        self.durable_names.remove(name);
+    }
+
+    /// Returns the inode of a file that is opened or renamed.
+    fn look_up(&mut self, name: &str) -> io::Result<u64> {
+        match self.doomed.take_if(|(prefix, _)| name.starts_with(*prefix)) {
+            Some((_, 1)) => self.take_away(name),
+            Some((prefix, n)) => self.doomed = Some((prefix, n - 1)),
+            None => {}
+        }
+        self.names.get(name).copied().ok_or_else(|| missing(name))
+    }
+
     /// Counts a sync. Returns `false` if it is the one that has to fail.
     fn count_sync(&mut self) -> bool {
         self.counts.syncs += 1;
@@ -374,8 +402,8 @@ impl Disk for MemDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<MemFile> {
-        let state = self.0.lock();
-        let inode = *state.names.get(name).ok_or_else(|| missing(name))?;
+        let mut state = self.0.lock();
+        let inode = state.look_up(name)?;
         Ok(self.file(inode, &state))
     }
 
@@ -394,7 +422,7 @@ impl Disk for MemDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.0.lock();
-        let inode = *state.names.get(from).ok_or_else(|| missing(from))?;
+        let inode = state.look_up(from)?;
         state.set_entries(vec![(from.to_string(), None), (to.to_string(), Some(inode))]);
         state.inodes.entry(inode).and_modify(|inode| inode.renames += 1);
         Ok(())

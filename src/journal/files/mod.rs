@@ -149,6 +149,20 @@ pub(super) fn open<D: Disk>(disk: &D, name: &str) -> io::Result<Option<D::File>>
     }
 }
 
+/// Opens a file that this server has just read or published.
+pub(super) fn reopen<D: Disk>(disk: &D, name: &str) -> io::Result<D::File> {
+    disk.open(name).map_err(retry_if_removed)
+}
+
+/// Reports a file that somebody has removed between two steps like a full disk, so that the work
+/// begins again (J10).
+fn retry_if_removed(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::NotFound => io::Error::new(io::ErrorKind::QuotaExceeded, error),
+        _ => error,
+    }
+}
+
 /// Removes the journal files whose writing was interrupted. The index removes its own.
 pub(super) fn remove_unfinished(disk: &impl Disk) -> io::Result<()> {
     let names =
@@ -174,7 +188,7 @@ pub(super) fn create<D: Disk>(disk: &D, name: &str) -> io::Result<D::File> {
 pub(super) fn publish<D: Disk>(disk: &D, mut file: D::File, name: &str) -> io::Result<()> {
     file.sync_data().map_err(fatal_error)?;
     drop(file);
-    disk.rename(&unfinished(name), name)?;
+    disk.rename(&unfinished(name), name).map_err(retry_if_removed)?;
     disk.sync_dir().map_err(fatal_error)
 }
 
@@ -271,7 +285,8 @@ pub(super) fn read_from(file: &impl DiskFile, skip: u64, length: u64) -> Vec<u8>
 
 /// The files of one journal, and their only writer.
 ///
-/// A call that failed because the disk is full may be retried. Any other error is fatal.
+/// A call that failed because the disk is full, or because a file vanished, may be retried. Any
+/// other error is fatal.
 pub struct Files<D: Disk> {
     disk: D,
     file_bytes: u64,
@@ -431,7 +446,7 @@ impl<D: Disk> Files<D> {
             file
         } else {
             self.replace(start.position, header, &ahead)?;
-            let file = self.disk.open(&file_name(start.position))?;
+            let file = reopen(&self.disk, &file_name(start.position))?;
             self.headers.remove(&start.position);
             file
         };
@@ -584,7 +599,7 @@ impl<D: Disk> Files<D> {
             None if !bytes.is_empty() => return self.reject(position).map(|()| None),
             _ => return self.skip_unreadable(position, start).map(|()| None),
         };
-        let mut file = self.disk.open(&file_name(position))?;
+        let mut file = reopen(&self.disk, &file_name(position))?;
         if span.is_damaged {
             // The file stays as it is. A read error may be transient, and a write to a bad sector
             // would stop the server after every start.
@@ -639,11 +654,13 @@ impl<D: Disk> Files<D> {
     fn reject(&mut self, position: u64) -> io::Result<()> {
         let name = file_name(position);
         let aside = file_name(position) + REJECTED;
-        self.disk.rename(&name, &aside)?;
+        let fate = match self.disk.rename(&name, &aside) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => "it is missing now".into(),
+            renamed => renamed.map(|()| format!("it is kept as {aside}"))?,
+        };
         self.headers.remove(&position);
-        let text = format!(
-            "{name}: damaged: its events do not lead to the hash that follows them; it is kept as {aside}"
-        );
+
+        let text = format!("{name}: damaged: its events do not lead to the hash that follows them; {fate}");
         self.notices.push(Notice::Damaged(text));
         Ok(())
     }

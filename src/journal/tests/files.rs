@@ -35,17 +35,17 @@ pub(super) fn reopened(disk: &MemDisk, pieces: &[EventChunk]) -> Files<MemDisk> 
 }
 
 /// The events of all files that are intact.
-fn check_all(files: &mut Files<MemDisk>) -> Vec<u8> {
+pub(super) fn check_all(files: &mut Files<MemDisk>) -> Vec<u8> {
     let spans: Vec<FileSpan> = files.spans().collect();
     spans.into_iter().flat_map(|span| files.check(span).expect("a disk").unwrap_or_default()).collect()
 }
 
-fn bytes(pieces: &[EventChunk]) -> Vec<u8> {
+pub(super) fn bytes(pieces: &[EventChunk]) -> Vec<u8> {
     pieces.iter().flat_map(|piece| piece.bytes.0.iter().copied()).collect()
 }
 
 /// Lets a server fetch its missing events from `peers`, for a limited time.
-fn repair(files: &mut Files<MemDisk>, peers: &[Files<MemDisk>]) {
+pub(super) fn repair(files: &mut Files<MemDisk>, peers: &[Files<MemDisk>]) {
     fetch_in_chunks(files, peers, 50);
 }
 

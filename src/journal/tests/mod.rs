@@ -8,6 +8,7 @@ mod files;
 mod keys;
 mod metadata;
 mod reading;
+mod removals;
 mod searches;
 mod writing;
 

@@ -89,7 +89,7 @@ fn each_kind_of_file_is_replaced_or_reported() {
             Lock | HeldLevel | ColdReserve => (&SERVERS[..], false),
             // Memory does not have their content, so it comes from a peer.
             Journal | Index => (&SERVERS[2..], true),
-            // No restart needs these. The simulator loses unfinished files.
+            // No restart needs these. The simulator and unit tests lose unfinished files.
             Unfinished | Rejected | FoundingLevel | LastBackup => continue,
         };
         for loss in [Loss::Zeroed, Loss::Emptied, Loss::Removed] {
