@@ -374,8 +374,8 @@ impl<F: DiskFile> RunWriter<F> {
         }
 
         let name = run.summary.file_name();
-        files::publish(disk, run.file, &name)?;
-        run.file = files::reopen(disk, &name)?;
+        let published = files::publish(disk, run.file, &name).and_then(|()| disk.open(&name));
+        run.file = published.map_err(files::retry_if_removed)?;
         Ok(run)
     }
 }

@@ -92,7 +92,7 @@ struct MemDiskState {
     fail_write: Option<u64>,
     fail_sync: Option<u64>,
     /// The arguments of [`MemDisk::take_away_before_use`], with the uses that are left.
-    doomed: Option<(&'static str, u64)>,
+    doomed: Option<(String, u64)>,
     capacity: Option<u64>,
     /// The time in microseconds, as the owner of the disk has set it.
     now_us: u64,
@@ -286,8 +286,8 @@ impl MemDisk {
     /// Takes a file away at the worst moment: just before the `n`-th time from now that a file with
     /// this `prefix` is opened or renamed. 1 is the next time.
     #[cfg(test)]
-    pub(crate) fn take_away_before_use(&self, prefix: &'static str, n: u64) {
-        self.0.lock().doomed = Some((prefix, n));
+    pub(crate) fn take_away_before_use(&self, prefix: &str, n: u64) {
+        self.0.lock().doomed = Some((prefix.into(), n));
     }
 
     /// Cancels [`MemDisk::take_away_before_use`], and returns whether a file was taken away.
@@ -356,7 +356,7 @@ impl MemDiskState {
 
     /// Returns the inode of a file that is opened or renamed.
     fn look_up(&mut self, name: &str) -> io::Result<u64> {
-        match self.doomed.take_if(|(prefix, _)| name.starts_with(*prefix)) {
+        match self.doomed.take_if(|(prefix, _)| name.starts_with(prefix.as_str())) {
             Some((_, 1)) => self.take_away(name),
             Some((prefix, n)) => self.doomed = Some((prefix, n - 1)),
             None => {}

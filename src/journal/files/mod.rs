@@ -149,14 +149,9 @@ pub(super) fn open<D: Disk>(disk: &D, name: &str) -> io::Result<Option<D::File>>
     }
 }
 
-/// Opens a file that this server has just read or published.
-pub(super) fn reopen<D: Disk>(disk: &D, name: &str) -> io::Result<D::File> {
-    disk.open(name).map_err(retry_if_removed)
-}
-
 /// Reports a file that somebody has removed between two steps like a full disk, so that the work
 /// begins again (J10).
-fn retry_if_removed(error: io::Error) -> io::Error {
+pub(super) fn retry_if_removed(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::NotFound => io::Error::new(io::ErrorKind::QuotaExceeded, error),
         _ => error,
@@ -188,17 +183,21 @@ pub(super) fn create<D: Disk>(disk: &D, name: &str) -> io::Result<D::File> {
 pub(super) fn publish<D: Disk>(disk: &D, mut file: D::File, name: &str) -> io::Result<()> {
     file.sync_data().map_err(fatal_error)?;
     drop(file);
-    disk.rename(&unfinished(name), name).map_err(retry_if_removed)?;
+    disk.rename(&unfinished(name), name)?;
     disk.sync_dir().map_err(fatal_error)
 }
 
-/// Replaces a file atomically and durably.
+/// Replaces a file atomically and durably. It is written once more if somebody removes it before it
+/// has its name, because the caller may have the only copy of the bytes (J2).
 pub(super) fn write_atomically<D: Disk>(disk: &D, name: &str, head: &[u8], rest: &[u8]) -> io::Result<()> {
-    let mut file = create(disk, &unfinished(name))?;
-    if let Err(e) = file.write_at(head, 0).and_then(|()| file.write_bulk(rest, head.len() as u64)) {
-        return remove(disk, &unfinished(name)).and(Err(e));
-    }
-    publish(disk, file, name)
+    let write = || {
+        let mut file = create(disk, &unfinished(name))?;
+        if let Err(e) = file.write_at(head, 0).and_then(|()| file.write_bulk(rest, head.len() as u64)) {
+            return remove(disk, &unfinished(name)).and(Err(e));
+        }
+        publish(disk, file, name)
+    };
+    write().or_else(|e| if e.kind() == io::ErrorKind::NotFound { write() } else { Err(e) })
 }
 
 /// Returns the name that a file has while it is written. The next start removes such files.
@@ -446,7 +445,7 @@ impl<D: Disk> Files<D> {
             file
         } else {
             self.replace(start.position, header, &ahead)?;
-            let file = reopen(&self.disk, &file_name(start.position))?;
+            let file = self.disk.open(&file_name(start.position)).map_err(retry_if_removed)?;
             self.headers.remove(&start.position);
             file
         };
@@ -599,7 +598,12 @@ impl<D: Disk> Files<D> {
             None if !bytes.is_empty() => return self.reject(position).map(|()| None),
             _ => return self.skip_unreadable(position, start).map(|()| None),
         };
-        let mut file = reopen(&self.disk, &file_name(position))?;
+        let mut file = match self.disk.open(&file_name(position)) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                return self.skip_unreadable(position, start).map(|()| None);
+            }
+            opened => opened?,
+        };
         if span.is_damaged {
             // The file stays as it is. A read error may be transient, and a write to a bad sector
             // would stop the server after every start.

@@ -7,16 +7,12 @@ use super::files::{bytes, check_all, pieces, repair, written};
 use super::*;
 use crate::bank::KeyAnswer;
 use crate::journal::Files;
+use crate::journal::files::{file_name, unfinished};
 use crate::wal::is_full;
 
 /// Runs `work` on a copy of `disk` once for each time that it opens or renames a file with
 /// `prefix`, and removes the file just before. Passes each result to `check`.
-fn for_each_removal<T>(
-    disk: &MemDisk,
-    prefix: &'static str,
-    work: impl Fn(&MemDisk) -> T,
-    check: impl Fn(T),
-) {
+fn for_each_removal<T>(disk: &MemDisk, prefix: &str, work: impl Fn(&MemDisk) -> T, check: impl Fn(T)) {
     for n in 1.. {
         let disk = disk.copy();
         disk.take_away_before_use(prefix, n);
@@ -54,6 +50,25 @@ fn a_journal_file_may_vanish_at_any_step() {
             assert!(check_all(&mut files) == bytes(&own));
         });
     }
+}
+
+/// The server restarts in the middle of a file, and then continues from a snapshot. The events
+/// between the two move to a file of their own.
+#[test]
+fn events_that_move_outlast_the_removal_of_their_unfinished_file() {
+    let pieces = pieces("a");
+    let restart = |disk: &MemDisk| {
+        let mut files = Files::open(disk.clone(), FILE_BYTES).expect("a directory");
+        for anchor in [pieces[1].start, pieces[pieces.len() - 1].end] {
+            retried(|| files.write(&EventChunk::empty(anchor)));
+        }
+        files
+    };
+    let moved = unfinished(&file_name(pieces[1].start.position));
+
+    for_each_removal(&written(&pieces).0, &moved, restart, |mut files| {
+        assert!(check_all(&mut files) == bytes(&pieces), "J2");
+    });
 }
 
 /// The server builds its whole index again, with a merge.
