@@ -53,6 +53,9 @@ impl Gateway {
         for (from, op, form) in self.take_overdue_held(now, limit) {
             self.deliver(now, conns, from, &op, form, timeout_outcome(&op));
         }
+        if limit.is_zero() {
+            self.end_all_reads(now);
+        }
 
         let is_stopping = self.is_stopping();
         let mut overdue = Vec::new();

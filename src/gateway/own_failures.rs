@@ -59,7 +59,7 @@ pub(super) fn disputed() -> Failure {
     )
 }
 
-/// The server ends a blocking read, because it is stopping.
+/// The server ends a read, because it is stopping.
 pub(super) fn stopping() -> Failure {
     Failure::new(Code::Unavailable, "this server is stopping; send the same request to another one")
 }

@@ -512,6 +512,17 @@ impl Gateway {
         }
     }
 
+    /// Fails all queued reads, because the server stops before they could have their turns (Q2).
+    pub(super) fn end_all_reads(&mut self, now: Time) {
+        let queues = self.clients.iter().map(|(token, client)| (*token, client.reads.jobs.len()));
+        for (token, reads) in Vec::from_iter(queues) {
+            for _ in 0..reads {
+                self.end_read(token, Err(own_failures::stopping()));
+            }
+            self.release_held(now, token);
+        }
+    }
+
     /// Removes the oldest read of a connection, and releases its pipeline position.
     fn pop_read(&mut self, token: usize) -> Option<(QueuedRead, EncodedEntries)> {
         let client = self.clients.get_mut(&token)?;

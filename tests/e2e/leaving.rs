@@ -133,15 +133,27 @@ fn a_server_that_stops_answers_what_it_cannot_finish() {
         guest.stamp(&format!("OPEN {name}"));
     }
     guest.stamp(&format!("DEPOSIT {} 1 KEY in", ring[0]));
+    let own = &ring[2];
+    let deposit = guest.stamp(&format!("DEPOSIT {own} 1 KEY in"));
     all.stop(1);
     all.launch_as(1, with_syncs_of(100, all.command(1, "--format")));
     eventually("the restarted shard", || (guest.ask(&format!("BALANCE {}", ring[0])) == ":1").then_some(()));
 
     let pay = |n: usize| format!("TRANSFER {} {} 1 KEY {n}", ring[n % 3], ring[(n + 1) % 3]);
-    guest.stamp(&Vec::from_iter((0..200).map(pay)).join("\r\n"));
+    let others = (0..20).flat_map(|n| {
+        [
+            format!("STATEMENT {own} COUNT 1"),
+            format!("REVERSE {deposit}"),
+            format!("HOLD {own} {} 1 KEY hold{n} TTL 3600", ring[1]),
+            format!("POST {own} {} 1 HOLD hold{n} KEY post{n}", ring[1]),
+            format!("BALANCE {own}"),
+        ]
+    });
+    let requests = Vec::from_iter((0..200).map(pay).chain(others));
+    guest.stamp(&requests.join("\r\n"));
     all.process(3).signal(libc::SIGTERM);
 
-    let replies = Vec::from_iter((1..200).map(|_| guest.reply()));
+    let replies = Vec::from_iter(requests[1..].iter().map(|_| guest.reply()));
     assert!(replies.iter().all(|reply| !reply.is_empty()), "Q2: {replies:?}");
     assert!(replies[198].contains("UNKNOWN") || replies[198].contains("UNAVAILABLE"), "{replies:?}");
 }
