@@ -5,7 +5,8 @@
 //! step reads the length and the header of one file (Q6).
 //!
 //! Small files are written again. A lost segment or snapshot is not: the log continues in an intact
-//! segment, and a new snapshot makes everything before that unnecessary.
+//! segment, the undecided votes are stored there again, and a new snapshot makes everything before
+//! that unnecessary.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -18,7 +19,8 @@ use super::snapshot::{self, RecoveryStart};
 use super::sync_point::{self, SYNC_POINT};
 use super::writer::{Wal, io_error, is_full};
 use super::{StorageError, held_level};
-use crate::base::types::{Slot, Time};
+use crate::base::config::limits::RECORD_BYTES;
+use crate::base::types::{Ballot, Record, Slot, Time, Value};
 use crate::support::data_files::FileKind;
 
 /// A round begins after this time, and [`INTERVAL_PER_FILE`] later for each file of the last one.
@@ -59,6 +61,15 @@ impl Census {
     }
 }
 
+/// The state in memory, from which lost files are replaced.
+#[derive(Clone, Copy)]
+pub(crate) struct InMemory<'a> {
+    /// The slot of which a snapshot would be taken now.
+    pub applied: Slot,
+    /// Returns the server's last vote for an undecided slot.
+    pub vote: &'a dyn Fn(Slot) -> Option<(Ballot, Value)>,
+}
+
 /// The result of one step of the census.
 pub(crate) enum CensusStep {
     Nothing,
@@ -96,18 +107,17 @@ impl<D: Disk> Wal<D> {
         self.census.needs_snapshot && self.writing.is_some()
     }
 
-    /// Checks the next file, if that is due. `applied` is the slot of the state in memory. Call
-    /// this between turns.
+    /// Checks the next file, if that is due. Call this between turns.
     ///
     /// # Errors
     ///
     /// Fails if the disk failed. The log is then unusable.
-    pub(crate) fn advance_census(&mut self, now: Time, applied: Slot) -> io::Result<CensusStep> {
+    pub(crate) fn advance_census(&mut self, now: Time, memory: InMemory) -> io::Result<CensusStep> {
         self.check()?;
         if now < self.census_due() || self.has_pending() {
             return Ok(CensusStep::Nothing);
         }
-        self.count_next_file(now, applied).or_else(|e| {
+        self.count_next_file(now, memory).or_else(|e| {
             let is_of_operator = matches!(
                 e.kind(),
                 ErrorKind::NotFound | ErrorKind::PermissionDenied | ErrorKind::ResourceBusy
@@ -122,7 +132,7 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    fn count_next_file(&mut self, now: Time, applied: Slot) -> io::Result<CensusStep> {
+    fn count_next_file(&mut self, now: Time, memory: InMemory) -> io::Result<CensusStep> {
         if self.census.unchecked.is_empty() {
             let files = FileKind::ALL.into_iter().rev().flat_map(|kind| self.needed_files(kind));
             self.census.unchecked = files.collect();
@@ -147,15 +157,44 @@ impl<D: Disk> Wal<D> {
             return Ok(CensusStep::Nothing);
         }
         self.census.obstacle = None;
-        let wants_snapshot = self.census.needs_snapshot
-            && self.census.rounds_without_space == 0
+        if !self.census.needs_snapshot {
+            return Ok(CensusStep::Nothing);
+        }
+        self.store_votes_again(memory)?;
+        let wants_snapshot = self.census.rounds_without_space == 0
             && self.writing.is_none()
-            && self.replaces_losses(applied, self.recovery_start(applied));
+            && self.replaces_losses(memory.applied, self.recovery_start(memory.applied));
         Ok(if wants_snapshot { CensusStep::WantsSnapshot } else { CensusStep::Nothing })
     }
 
+    /// Appends the undecided votes again, if a restart would need a lost segment for one of them.
+    /// No snapshot has them, and an idle cluster never overwrites those beyond its leader's last
+    /// slot. A full disk postpones this to the next round.
+    ///
+    /// This casts no new vote (P1): each record repeats the last one of its slot, with its ballot,
+    /// even if the promise has risen since. The intact votes are repeated too, because recovery
+    /// drops the votes after a missing one when it reads a `Vouch` record (W2).
+    fn store_votes_again(&mut self, memory: InMemory) -> io::Result<()> {
+        let undecided = (self.contents.known_decided.0 + 1..).map(Slot);
+        let votes: Vec<_> = undecided.map_while(|slot| Some((slot, (memory.vote)(slot)?))).collect();
+        let first = votes.iter().filter_map(|(slot, _)| self.contents.position(*slot)).min();
+        if first.is_none_or(|at| self.boundary_before(at).at.segment > self.census.last_lost_segment) {
+            return Ok(());
+        }
+
+        let bytes = votes.iter().map(|(_, (_, value))| value.len() as u64 + RECORD_BYTES).sum();
+        if self.reserve(bytes, false)?.is_some() {
+            return Ok(());
+        }
+
+        for (slot, (ballot, value)) in votes {
+            self.append(&Record::Accept { slot, ballot, value });
+        }
+        self.commit().map(drop)
+    }
+
     /// Whether a restart from a snapshot of `slot`, whose log begins at `start`, needs no lost
-    /// file. It does as long as a vote in a lost segment is undecided.
+    /// file.
     pub(super) fn replaces_losses(&self, slot: Slot, start: RecoveryStart) -> bool {
         start.at.segment > self.census.last_lost_segment && slot >= self.jump.slot
     }
@@ -258,5 +297,215 @@ impl<D: Disk> Wal<D> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::base::config::Topology;
+    use crate::base::types::{NodeId, Origin, SnapshotInfo};
+    use crate::wal::format::BLOCK;
+    use crate::wal::memdisk::MemDisk;
+    use crate::wal::snapshot::Pieces;
+    use crate::wal::{DirectoryIdentity, ExpectedIdentity};
+
+    const ME: NodeId = NodeId(1);
+
+    #[derive(Debug)]
+    struct StateAt(Slot);
+
+    impl Pieces for StateAt {
+        fn info(&self) -> SnapshotInfo {
+            SnapshotInfo { slot: self.0, digest: 0, bytes: 8, piece_bytes: 8 }
+        }
+
+        fn piece(&mut self, _: u64) -> io::Result<Vec<u8>> {
+            Ok(vec![1; 8])
+        }
+    }
+
+    /// An acceptor whose segments hold a few votes each.
+    struct Acceptor {
+        wal: Wal<MemDisk>,
+        now: Time,
+        promised: Ballot,
+        position: Slot,
+        decided: Slot,
+        votes: BTreeMap<Slot, (Ballot, Value)>,
+        /// A restart must find the votes up to this slot. It may drop later ones after a `Vouch`.
+        needed_to: Slot,
+        /// Whether a majority confirms the state, without which no snapshot is written.
+        is_confirmed: bool,
+    }
+
+    impl Acceptor {
+        /// Creates an acceptor that has one decided slot.
+        fn new() -> Acceptor {
+            let topology = Topology::default();
+            let origin = Origin::Founder;
+            let identity = DirectoryIdentity { cluster_id: 1, topology, server: ME, incarnation: 1, origin };
+            let mut acceptor = Acceptor {
+                wal: Wal::format(MemDisk::new(), identity, BLOCK + 1024).expect("a sound disk"),
+                now: Time::default(),
+                promised: Ballot::ZERO,
+                position: Slot::ZERO,
+                decided: Slot::ZERO,
+                votes: BTreeMap::new(),
+                needed_to: Slot::ZERO,
+                is_confirmed: true,
+            };
+            acceptor.run([Step::Promise, Step::Vote(1), Step::Decide]);
+            acceptor
+        }
+
+        fn run(&mut self, steps: impl IntoIterator<Item = Step>) {
+            for step in steps {
+                match step {
+                    Step::Promise => {
+                        self.promised = Ballot::new(self.promised.round + 1, ME);
+                        self.position = self.decided;
+                        self.store(Record::Promise(self.promised));
+                    }
+                    Step::Vote(count) => (0..count).for_each(|_| self.vote()),
+                    Step::Decide => {
+                        self.decided = self.position.min(self.decided.next());
+                        self.store(Record::Decided(self.decided));
+                    }
+                    Step::Vouch => {
+                        self.needed_to = self.position;
+                        self.store(Record::Vouch(self.position));
+                    }
+                    Step::Lose(age) => {
+                        let number = self.wal.end.segment.saturating_sub(age).max(1);
+                        self.wal.disk.take_away(&segment_name(number));
+                    }
+                    Step::Round => self.round(),
+                }
+            }
+        }
+
+        fn store(&mut self, record: Record) {
+            self.wal.append(&record);
+            self.wal.commit().expect("a sound disk");
+        }
+
+        fn vote(&mut self) {
+            let slot = self.position.next();
+            let ballot = self.promised;
+            let value = Value::from_slice(&[slot.0 as u8, ballot.round as u8].repeat(100));
+            self.votes.insert(slot, (ballot, value.clone()));
+            self.position = slot;
+            self.needed_to = self.needed_to.max(slot);
+            self.store(Record::Accept { slot, ballot, value });
+        }
+
+        /// Runs a round of the census, and writes the snapshot that it asks for. A round whose last
+        /// file is lost leaves that to the next one.
+        fn round(&mut self) {
+            self.now = self.now + Duration::from_secs(60);
+            let vote = |slot| self.votes.get(&slot).cloned();
+            let memory = InMemory { applied: self.decided, vote: &vote };
+            while self.wal.census_due() <= self.now {
+                let step = self.wal.advance_census(self.now, memory).expect("a sound disk");
+                if matches!(step, CensusStep::WantsSnapshot) && self.is_confirmed {
+                    self.wal.begin_snapshot(Box::new(StateAt(self.decided)), false).expect("a sound disk");
+                }
+            }
+            while self.wal.prepare_ahead().expect("a sound disk") {}
+        }
+
+        /// Checks that the log misses no file, and that a restart finds the votes.
+        fn check_restart(&self) {
+            assert!(self.wal.missing_files().is_none(), "W5: the lost files are not replaced");
+
+            let expected = ExpectedIdentity { cluster_id: None, topology: Topology::default(), server: ME };
+            let (_, log) = Wal::open(self.wal.disk.copy(), expected).expect("a log");
+            assert_eq!((log.damaged, log.loss), (Vec::new(), None), "W5");
+            assert_eq!((log.promised, log.decided), (self.promised, self.decided));
+
+            let found_to = self.needed_to.max(Slot(log.decided.0 + log.votes.len() as u64));
+            let cast = self.votes.iter().filter(|(slot, _)| log.decided < **slot && **slot <= found_to);
+            let cast: Vec<_> = cast.map(|(slot, (ballot, value))| (*slot, *ballot, value.clone())).collect();
+            assert_eq!(log.votes, cast, "P1");
+        }
+    }
+
+    #[derive(Clone, Copy, Debug)]
+    enum Step {
+        Promise,
+        /// Votes for this many further slots.
+        Vote(u32),
+        Decide,
+        Vouch,
+        /// Removes the segment that lies this far before the active one.
+        Lose(u32),
+        Round,
+    }
+
+    fn step() -> impl Strategy<Value = Step> {
+        prop_oneof![
+            3 => Just(Step::Promise),
+            4 => (1u32..7).prop_map(Step::Vote),
+            2 => Just(Step::Decide),
+            1 => Just(Step::Vouch),
+            2 => (0u32..3).prop_map(Step::Lose),
+            1 => Just(Step::Round),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn lost_segments_are_replaced_whatever_votes_they_had(steps in prop::collection::vec(step(), 1..25)) {
+            let mut acceptor = Acceptor::new();
+            acceptor.run(steps);
+            acceptor.run([Step::Round, Step::Round]);
+            acceptor.check_restart();
+        }
+    }
+
+    /// Each pair of ballots ends at other places of the segments.
+    #[test]
+    fn votes_that_are_stored_again_after_a_vouch_leave_no_gap() {
+        for (first, second) in (1..9).flat_map(|first| (1..first).map(move |second| (first, second))) {
+            for age in 0..3 {
+                let mut acceptor = Acceptor::new();
+                acceptor.run([Step::Vote(first), Step::Promise, Step::Vote(second), Step::Promise]);
+                acceptor.run([Step::Vouch, Step::Lose(age), Step::Round, Step::Round]);
+                acceptor.check_restart();
+            }
+        }
+    }
+
+    #[test]
+    fn votes_are_stored_again_once_while_the_snapshot_waits() {
+        let mut acceptor = Acceptor::new();
+        acceptor.is_confirmed = false;
+        acceptor.run([Step::Vote(2), Step::Lose(0), Step::Round, Step::Round]);
+
+        let written = acceptor.wal.group;
+        acceptor.run([Step::Round]);
+        assert!(acceptor.wal.missing_files().is_some(), "W5");
+        assert_eq!(acceptor.wal.group, written);
+    }
+
+    #[test]
+    fn a_full_disk_postpones_the_votes() {
+        let mut acceptor = Acceptor::new();
+        acceptor.run([Step::Vote(12), Step::Promise, Step::Lose(1)]);
+        acceptor.wal.disk.set_capacity(Some(acceptor.wal.disk.used()));
+
+        acceptor.run([Step::Round, Step::Round]);
+        assert!(acceptor.wal.missing_files().is_some(), "W5");
+        assert!(!acceptor.wal.has_pending(), "a turn must not inherit records without space");
+
+        acceptor.wal.disk.set_capacity(None);
+        assert_eq!(acceptor.wal.reserve(0, true).expect("a sound disk"), None);
+        acceptor.run([Step::Round]);
+        acceptor.check_restart();
     }
 }

@@ -65,7 +65,7 @@ mod witness_files;
 mod writer;
 
 pub use ballots::Ballots;
-pub(crate) use census::{CensusStep, MissingFiles};
+pub(crate) use census::{CensusStep, InMemory, MissingFiles};
 pub(crate) use decided_reader::LogReader;
 pub use decided_reader::{AuditEntry, DecidedReader};
 use format::{OLDEST_VERSION, VERSION};

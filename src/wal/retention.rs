@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use super::disk::Disk;
-use super::format::{segment_name, segment_number};
+use super::format::{Position, segment_name, segment_number};
 use super::snapshot::{self, Pieces, RecoveryStart, Snapshot, SnapshotWriter};
 use super::sync_point::Jump;
 use super::writer::{Wal, fatal_error, is_full};
@@ -133,15 +133,20 @@ impl<D: Disk> Wal<D> {
         // Later votes are appended to the end of the log, whatever their slots.
         match self.contents.lowest_above(slot) {
             Some(lowest) => {
-                let is_at_or_before = |start: &&RecoveryStart| start.at <= lowest;
-                let start = self.boundaries.values().rev().find(is_at_or_before);
-                let start = *start.expect("W2: every value that is read follows a boundary");
+                let start = self.boundary_before(lowest);
                 // A snapshot from another server may have arrived after this position. The sync
                 // point records that too, but may be lost.
                 RecoveryStart { high_water: start.high_water.max(self.jump.slot), ..start }
             }
             None => RecoveryStart { group: self.group, at: self.end, high_water: self.contents.high_water },
         }
+    }
+
+    /// Returns the last position from which recovery reads the record at `at`. It lies in an
+    /// earlier segment if the record's group begins there.
+    pub(super) fn boundary_before(&self, at: Position) -> RecoveryStart {
+        let start = self.boundaries.values().rev().find(|start| start.at <= at);
+        *start.expect("W2: every value that is read follows a boundary")
     }
 
     /// Cancels the snapshot that is being written.

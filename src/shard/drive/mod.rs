@@ -25,7 +25,7 @@ use crate::paxos::disk_space::record_bytes;
 use crate::paxos::{self, Message};
 use crate::shard::witness::{DiskMilestone, Memory, Testimony, WitnessStart};
 use crate::shard::{self, Divergence, Input, Output, PeerMessage, Shard};
-use crate::wal::{CensusStep, CommitStats, Disk, StableLog, Wal};
+use crate::wal::{CensusStep, CommitStats, Disk, InMemory, StableLog, Wal};
 
 pub(crate) use catch_up::VerifiedImage;
 use catch_up::{read_next, report_snapshot};
@@ -285,7 +285,8 @@ pub(crate) fn check_files<D: Disk>(
     shard: &mut Shard,
     wal: &mut Wal<D>,
 ) -> std::io::Result<Option<String>> {
-    match wal.advance_census(now, shard.bank().applied())? {
+    let vote = |slot| shard.replica().entry(slot).cloned();
+    match wal.advance_census(now, InMemory { applied: shard.bank().applied(), vote: &vote })? {
         CensusStep::Lost(what) => return Ok(Some(what)),
         CensusStep::WantsSnapshot => shard.renew_snapshot(now),
         CensusStep::Nothing => {}

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use shardpaxosbank::internal::data_files::FileKind;
 use shardpaxosbank::internal::wal::{ExpectedIdentity, FileDisk, Overlay, Wal};
-use shardpaxosbank::types::NodeId;
+use shardpaxosbank::types::{NodeId, Record, Slot, Value};
 
 use super::Watched;
 use super::cold::Tiered;
@@ -49,10 +49,13 @@ impl Watched {
         });
     }
 
+    fn identity_of(&self, server: usize) -> ExpectedIdentity {
+        ExpectedIdentity { cluster_id: None, topology: self.all.topology(), server: NodeId(server as u16) }
+    }
+
     /// Waits until a start from the directory would find no damage.
     fn could_restart(&self, server: usize) {
-        let topology = self.all.topology();
-        let expected = ExpectedIdentity { cluster_id: None, topology, server: NodeId(server as u16) };
+        let expected = self.identity_of(server);
         eventually(&format!("W5: S{server} to replace its files"), || {
             self.page(server, "/readyz").filter(|(code, _)| *code == 200)?;
             let disk = Overlay::new(FileDisk::open_read_only(self.all.place(server)));
@@ -137,6 +140,38 @@ fn a_cluster_that_loses_its_logs_serves_after_a_restart() {
         bank.all.kill(server);
     }
     bank.started().answers(1, "BALANCE 2", ":107");
+}
+
+#[test]
+fn an_idle_server_replaces_a_log_with_votes_that_its_leader_never_saw() {
+    let mut bank = Watched::start(1, "");
+    bank.answers(1, "TRANSFER 1 2 7 KEY once", "+OK");
+    bank.all.agree();
+    for server in SERVERS {
+        bank.all.kill(server);
+    }
+
+    // The last proposals of the old leader have reached only one server.
+    let logs = SERVERS.map(|server| {
+        let disk = FileDisk::open(bank.all.place(server)).expect("a directory");
+        (server, Wal::open(disk, bank.identity_of(server)).expect("a log").0)
+    });
+    let (ahead, mut log) =
+        logs.into_iter().max_by_key(|(_, log)| (log.promised(), log.last_slot())).expect("a server");
+    for slot in (log.last_slot().0 + 1..).map(Slot).take(8) {
+        log.append(&Record::Accept { slot, ballot: log.promised(), value: Value::noop() });
+    }
+    log.commit().expect("room");
+    drop(log);
+
+    let others = SERVERS.into_iter().filter(|server| *server != ahead);
+    others.clone().for_each(|server| bank.all.launch(server));
+    others.for_each(|server| bank.readyz_says(server, 200, ""));
+    bank.all.launch(ahead);
+    bank.could_restart(ahead);
+
+    bank.lose(ahead, FileKind::Segment, Loss::Removed);
+    bank.could_restart(ahead);
 }
 
 #[test]
