@@ -412,6 +412,7 @@ mod tests {
             let memory = InMemory { applied: self.decided, vote: &vote };
             while self.wal.census_due() <= self.now {
                 let step = self.wal.advance_census(self.now, memory).expect("a sound disk");
+                assert!(!self.wal.has_pending(), "W5: the next turn has no space for the census's records");
                 if matches!(step, CensusStep::WantsSnapshot) && self.is_confirmed {
                     self.wal.begin_snapshot(Box::new(StateAt(self.decided)), false).expect("a sound disk");
                 }
@@ -501,7 +502,6 @@ mod tests {
 
         acceptor.run([Step::Round, Step::Round]);
         assert!(acceptor.wal.missing_files().is_some(), "W5");
-        assert!(!acceptor.wal.has_pending(), "a turn must not inherit records without space");
 
         acceptor.wal.disk.set_capacity(None);
         assert_eq!(acceptor.wal.reserve(0, true).expect("a sound disk"), None);
