@@ -12,7 +12,7 @@ test: export BANK_TEST_FLUSHES ?= skip-and-risk-losing-data
 # A terminal on macOS allows only 256 open files.
 test:
 	[ "$$(ulimit -n)" -ge 10240 ] 2>/dev/null || ulimit -Sn 10240 2>/dev/null; \
-		$(call threads,4) bash tests/support/count-tests $(CARGO) test $(QUICK) --no-fail-fast $(TEST_ARGS)
+		$(TWO_AT_ONCE) bash tests/support/count-tests $(CARGO) test $(QUICK) --no-fail-fast $(TEST_ARGS)
 
 perf:
 	@CARGO=$(call quoted,$(CARGO)) benches/perf.sh $(call user_path,$(PERF_DIR)) $(PROFILED)
@@ -43,8 +43,9 @@ QUICK := --config .cargo/quick.toml --profile quick
 # The optimised build with all tests. Those whose names begin with interop_ need other programs.
 FULL := --profile long --features full
 
-# Many tests wait for servers and timeouts, so several of them run at once on each processor.
-threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(getconf _NPROCESSORS_ONLN)))}
+# Many tests wait for servers and timeouts, so two of them run at once on each processor. More are slower, because the servers of
+# each test use the processor while they wait, too.
+TWO_AT_ONCE := RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$((2 * $$(getconf _NPROCESSORS_ONLN)))}
 
 # Every path goes to the shell through one of these. Unquoted, `rm -rf` would remove `bank` for a checkout in `bank copy`.
 quoted = '$(subst ','\'',$(1))'
@@ -107,7 +108,7 @@ test-interop:
 	-tests/support/install-programs $(call quoted,$(TARGET_DIR)/tools)
 	$(CARGO) test $(FULL) --no-run
 	rm -rf $(call quoted,$(TARGET_DIR)/tmp/alerts)
-	$(call threads,2) $(CARGO) test $(FULL) --no-fail-fast --test core --test e2e -- ::interop_ health::; \
+	$(TWO_AT_ONCE) $(CARGO) test $(FULL) --no-fail-fast --test core --test e2e -- ::interop_ health::; \
 		tests=$$?; promtool test rules $(call quoted,$(TARGET_DIR)/tmp/alerts)/*.yaml && exit $$tests
 
 # The loads come last, so that a failure that may not repeat stands at the end of the output.
@@ -115,7 +116,7 @@ test-long: long-searches long-loads
 
 long-loads:
 	$(CARGO) test $(FULL) --no-run
-	$(call threads,2) $(CARGO) test $(FULL) --test e2e -- --skip ::interop_
+	$(TWO_AT_ONCE) $(CARGO) test $(FULL) --test e2e -- --skip ::interop_
 
 long-searches:
 	$(CARGO) test $(FULL) --no-fail-fast --lib --test core --test model -- --skip ::interop_
