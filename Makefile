@@ -183,7 +183,7 @@ clean-perf:
 
 # ---- the version of Rust: an older cargo fails on Cargo.toml, and suggests a nightly build ----
 
-RUST_MINOR := 95
+RUST_MINOR := 100
 ifneq ($(filter-out help clean-perf mutation-report $(if $(PID),perf),$(filter $(TARGETS),$(value MAKECMDGOALS))),)
   FOUND_CARGO := $(shell { $(CARGO) --version; } 2>/dev/null)
   FOUND_RUST  := $(filter 1.%,$(word 2,$(FOUND_CARGO)))

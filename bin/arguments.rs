@@ -97,7 +97,7 @@ fn add_dashes(request: &mut [OsString]) {
     let mut expects_value = false;
     for word in request {
         let lower = word.to_string_lossy().to_ascii_lowercase();
-        let name = lower.strip_prefix("--").unwrap_or(&lower);
+        let name = lower.trim_prefix("--");
         expects_value = !expects_value && KEYWORDS.contains(&name);
         if expects_value {
             *word = format!("--{name}").into();

@@ -25,7 +25,7 @@ def build() -> str:
         # Errors and progress messages go to the terminal.
         done = subprocess.run(build_it, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False)
     except FileNotFoundError:
-        raise Unable("cargo is missing: install a Rust toolchain of 1.95 or later") from None
+        raise Unable("cargo is missing: install a Rust toolchain of 1.100 or later") from None
     if done.returncode != 0:
         raise Unable("the bank does not build; see above")
     messages = [json.loads(line) for line in done.stdout.splitlines() if line.startswith("{")]

@@ -1,6 +1,6 @@
 # An image with only the executable and the script for backups. Build it in the top folder of the repository:
 #   docker build -f data/deploy/Dockerfile -t shardpaxosbank .
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked --bin bank

@@ -1,6 +1,7 @@
 //! The ways in which a program sends batches of transfers between named accounts: through the
 //! library, as a pipeline of Redis' protocol, or over HTTP.
 
+use std::fmt::NumBuffer;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
 
@@ -61,31 +62,31 @@ impl KeyedTransfer {
         out.extend_from_slice(b"Content-Type: application/json\r\nIdempotency-Key: ");
         out.extend_from_slice(&self.key());
         out.extend_from_slice(b"\r\nContent-Length: ");
-        out.extend_from_slice(itoa::Buffer::new().format(body.len()).as_bytes());
+        out.extend_from_slice(body.len().format_into(&mut NumBuffer::new()).as_bytes());
         out.extend_from_slice(b"\r\n\r\n");
         out.extend_from_slice(body.as_bytes());
     }
 
     /// Appends the transfer as one of the requests in an HTTP batch.
     fn put_in_batch(&self, out: &mut Vec<u8>) {
-        let mut amount = itoa::Buffer::new();
+        let mut amount = NumBuffer::new();
         out.extend_from_slice(br#"{"path":"/v1/transactions","key":""#);
         out.extend_from_slice(&self.key());
         let [from, to] = [self.from.as_str(), self.to.as_str()];
         for text in [r#"","body":{"transfers":[{"from":""#, from, r#"","to":""#, to, r#"","amount":""#] {
             out.extend_from_slice(text.as_bytes());
         }
-        out.extend_from_slice(amount.format(self.amount).as_bytes());
+        out.extend_from_slice(self.amount.format_into(&mut amount).as_bytes());
         out.extend_from_slice(br#""}]}}"#);
     }
 
     pub(super) fn put_resp(&self, out: &mut Vec<u8>) {
-        let mut amount = itoa::Buffer::new();
-        let mut length = itoa::Buffer::new();
+        let mut amount = NumBuffer::new();
+        let mut length = NumBuffer::new();
         out.extend_from_slice(b"*6\r\n$8\r\nTRANSFER");
-        for word in [self.from.as_str(), self.to.as_str(), amount.format(self.amount)] {
+        for word in [self.from.as_str(), self.to.as_str(), self.amount.format_into(&mut amount)] {
             out.extend_from_slice(b"\r\n$");
-            out.extend_from_slice(length.format(word.len()).as_bytes());
+            out.extend_from_slice(word.len().format_into(&mut length).as_bytes());
             out.extend_from_slice(b"\r\n");
             out.extend_from_slice(word.as_bytes());
         }

@@ -229,7 +229,7 @@ fn complete_frame(bytes: &[u8]) -> Option<usize> {
 fn apply(balances: &mut [u64], bytes: &[u8]) -> usize {
     let mut done = 0;
     while let Some(length) = complete_frame(&bytes[done..]) {
-        for record in bytes[done + PREFIX..done + length].chunks_exact(RECORD) {
+        for record in bytes[done + PREFIX..done + length].as_chunks::<RECORD>().0 {
             let [from, to, amount] = [0, 8, 16].map(|at| u64::from_le_bytes(field(record, at)));
             let from = from as usize;
             let to = to as usize;

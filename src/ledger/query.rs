@@ -225,7 +225,7 @@ impl Query {
         let stamp = match (self, self.selection()) {
             (Query::Search(Subject::Entry(stamp) | Subject::Original(stamp), _), _) => return Some(*stamp),
             (_, Some(Selection { from: Stamp::ZERO, to, .. })) => Some(to.next()),
-            (_, Some(selection)) => Some(selection.from).filter(|_| selection.to >= Stamp::MAX),
+            (_, Some(selection)) => (selection.to >= Stamp::MAX).then_some(selection.from),
             (_, None) => self.at(),
         };
         stamp.filter(|stamp| !stamp.is_time())

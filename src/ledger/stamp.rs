@@ -1,6 +1,6 @@
 //! Stamps, which say when a transaction took effect, and value dates.
 
-use std::fmt;
+use std::fmt::{self, NumBuffer};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -88,9 +88,9 @@ impl Stamp {
     pub(crate) fn put_text(self, text: &mut String) {
         // Redis libraries parse the second part as a number, so it must not begin with 0.
         let rest = (NANOS_PER_MILLI + self.nanos % NANOS_PER_MILLI) * 100_000 + u64::from(self.shard.0);
-        text.push_str(itoa::Buffer::new().format(self.nanos / NANOS_PER_MILLI));
+        text.push_str((self.nanos / NANOS_PER_MILLI).format_into(&mut NumBuffer::new()));
         text.push('-');
-        text.push_str(itoa::Buffer::new().format(rest));
+        text.push_str(rest.format_into(&mut NumBuffer::new()));
     }
 
     /// The shard that issued the stamp. It is no real shard in the stamp of a restore, or in one

@@ -62,7 +62,7 @@ fn is_number(text: &str) -> bool {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     mantissa.contains(|c: char| c.is_ascii_digit())
         && mantissa.chars().all(|c| c.is_ascii_digit() || ".,' \u{a0}\u{202f}".contains(c))
-        && is_digits(exponent.strip_prefix(['+', '-']).unwrap_or(exponent))
+        && is_digits(exponent.trim_prefix(['+', '-']))
 }
 
 /// Fractions such as `1/2` count too.

@@ -142,7 +142,7 @@ pub(crate) fn command(parts: &[&str]) -> Result<Option<SetCommand>, RowMistake> 
 /// Such a number has at least five digits, because a spreadsheet drops commas only before groups of
 /// three. So only numbers of up to four digits are accepted.
 pub(crate) fn negated(text: &str) -> Result<AccountId, RowMistake> {
-    let digits = text.strip_prefix('-').unwrap_or(text);
+    let digits = text.trim_prefix('-');
     let digits = without_point(digits, "account").unwrap_or(digits);
     let number = if is_digits(digits) && digits.len() <= 4 { digits.parse().ok() } else { None };
     number.map(AccountId).ok_or_else(|| {
@@ -202,7 +202,7 @@ pub(super) fn servers(
     let text = &*plain(text);
     let inside = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
     let inside = inside.ok_or_else(|| malformed(&format!("list of {what}"), text, LIST))?.trim();
-    let inside = inside.strip_suffix([',', ';']).unwrap_or(inside);
+    let inside = inside.trim_suffix([',', ';']);
     if inside.is_empty() {
         return Ok(Some(Vec::new()));
     }
@@ -258,9 +258,7 @@ pub(super) fn begins_with_server(text: &str) -> bool {
 /// Whether a cell holds a set number, even a malformed one.
 pub(super) fn looks_like_number(text: &str) -> bool {
     let text = &*plain(text);
-    is_formula_error(text)
-        || is_digits(text.strip_prefix(['+', '-']).unwrap_or(text))
-        || set_number(text).is_ok()
+    is_formula_error(text) || is_digits(text.trim_prefix(['+', '-'])) || set_number(text).is_ok()
 }
 
 /// Whether `text` is a spreadsheet's formula error, such as `#DIV/0!`, `#NAME?` or `#N/A`.

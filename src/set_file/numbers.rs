@@ -12,7 +12,7 @@ pub(super) fn is_digits(text: &str) -> bool {
 /// Splits a number such as `-7.50` at its point. Returns `None` for any other text.
 fn split_at_point(text: &str) -> Option<(&str, &str)> {
     let (whole, fraction) = text.split_once('.')?;
-    let digits = whole.strip_prefix(['+', '-']).unwrap_or(whole);
+    let digits = whole.trim_prefix(['+', '-']);
     (is_digits(digits) && is_digits(fraction)).then_some((whole, fraction))
 }
 

@@ -152,7 +152,7 @@ fn length_where(text: &str, after_gap: impl Fn(&str) -> Option<NextList>) -> Opt
             return length;
         }
         named.extend(numbers);
-        rest = after.strip_prefix(']').unwrap_or(after);
+        rest = after.trim_prefix(']');
         length = Some(text.len() - rest.len());
     }
 }

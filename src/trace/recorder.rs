@@ -192,7 +192,7 @@ impl Recorder {
             return;
         }
         let take = |left: usize| left.checked_sub(count);
-        if self.0.events_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
+        if self.0.events_left.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
             self.0.is_truncated.store(true, Ordering::Relaxed);
             self.0.recording.store(0, Ordering::Release);
             return;

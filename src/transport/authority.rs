@@ -133,7 +133,7 @@ pub(crate) fn usual_expiry() -> i64 {
 ///
 /// `host` is neither a host name, which may begin with `*.`, nor an IP address.
 pub(crate) fn check_host(host: &str) -> Result<(), SecurityError> {
-    let checked = ServerName::try_from(host.strip_prefix("*.").unwrap_or(host));
+    let checked = ServerName::try_from(host.trim_prefix("*."));
     checked.map(drop).map_err(|_| SecurityError::Host(host.into()))
 }
 

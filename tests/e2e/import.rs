@@ -207,7 +207,7 @@ fn a_journal_moves_to_a_bank_of_another_shape_however_often_it_is_imported() {
     }
     assert_eq!(sorted_accounts(&second), sorted_accounts(&first));
     let facts = |entry: Entry| {
-        let key = Some(entry.key).filter(|_| !matches!(entry.kind, EntryKind::Freeze | EntryKind::Unfreeze));
+        let key = (!matches!(entry.kind, EntryKind::Freeze | EntryKind::Unfreeze)).then_some(entry.key);
         (entry.kind, key, entry.transfers, entry.memo, entry.is_forced, entry.balance)
     };
     for account in [ann, ben, cy] {

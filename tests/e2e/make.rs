@@ -197,14 +197,14 @@ fn a_missing_or_older_rust_is_named_in_one_line() {
     };
     for target in ["run", "test"] {
         let missing = checkout.make(&[target, "CARGO=no-such-cargo"]);
-        for (ran, remedy) in [(missing, "https://rustup.rs"), (with_cargo("1.75.0", target), "rustup update")]
+        for (ran, remedy) in [(missing, "https://rustup.rs"), (with_cargo("1.99.1", target), "rustup update")]
         {
             let Ran { out, err, .. } = ran.with_code(2);
             assert!(out.is_empty() && err.lines().count() == 1, "{out}{err}");
             assert!(err.contains(&format!("Rust {needed} or later")) && err.contains(remedy), "{err}");
         }
     }
-    for version in [&format!("{needed}.0"), "1.100.0-nightly"] {
+    for version in [&format!("{needed}.0"), "1.101.0-nightly"] {
         with_cargo(version, "run").with_code(0);
     }
     checkout.make(&["help", "CARGO=no-such-cargo"]).with_code(0);

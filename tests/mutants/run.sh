@@ -48,7 +48,7 @@ plant() {
 # Builds test programs, and links each under the name of its target.
 build() {
     CARGO_TARGET_DIR=$scratch/build cargo test --features full --no-run --message-format json-render-diagnostics "$@" |
-        sed -n -E 's|.*"executable":"([^"]*/deps/([a-z0-9]+)-[0-9a-f]+)".*|\2 \1|p' |
+        sed -n -E 's|.*"executable":"([^"]*/([a-z0-9]+)-[0-9a-f]+)".*|\2 \1|p' |
         while read -r target path; do ln -s "$path" "$scratch/programs/${target/shardpaxosbank/lib}"; done || exit 2
 }
 

@@ -70,7 +70,7 @@ pub(super) fn recorded_path(disk: &impl Disk) -> Option<PathBuf> {
     let file = disk.open(FILE).ok()?;
     let mut bytes = vec![0; file.len().ok()?.min(MAX_PATH_BYTES) as usize];
     file.read_at(&mut bytes, 0).ok()?;
-    Some(OsStr::from_bytes(bytes.strip_suffix(b"\n").unwrap_or(&bytes)).into())
+    Some(OsStr::from_bytes(bytes.trim_suffix(b"\n")).into())
 }
 
 /// Writes `path` into the data directory, as the location of its cold directory.

@@ -38,9 +38,7 @@ fn random_history(rng: &mut StdRng) -> Server {
             // The other shard's vote may have exactly the time of an event here.
             let ahead = [0, 1, LATE_NANOS / 7, 3 * LATE_NANOS][rng.random_range(0..4)];
             let stamp = if ahead == 0 { vote } else { Stamp::new(vote.nanos() + ahead, BOTH[1]) };
-            server.submit(|out| {
-                command::put_stamped_outcome(out, range, &[Some(stamp).filter(|_| step % 9 > 0)])
-            });
+            server.submit(|out| command::put_stamped_outcome(out, range, &[(step % 9 > 0).then_some(stamp)]));
         }
     }
     server

@@ -80,7 +80,7 @@ impl<'de> Deserialize<'de> for Request {
             FrozenLedgerRequest::deserialize(deserializer)?;
         let (request_key, account) = split_request_key(&account).unwrap_or(("", &account));
         let is_replayed = account.starts_with('\t');
-        let account = account.strip_prefix('\t').unwrap_or(account);
+        let account = account.trim_prefix('\t');
         let (name, mut labels) = match account.split_once('\n') {
             Some((name, labels)) => (name, decode_labels(labels)),
             None => (account, Labels::default()),

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::str::FromStr;
 
 use argon2::Argon2;
-use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, SaltString};
+use argon2::password_hash::phc::PasswordHash;
+use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use serde::{Deserialize, Serialize};
 
 use super::CREATE;
@@ -100,7 +101,8 @@ pub struct AccountRanges(Vec<RangeInclusive<u64>>);
 
 impl AccountRanges {
     pub(crate) fn all() -> AccountRanges {
-        AccountRanges(vec![1..=u64::MAX])
+        let whole_range = 1..=u64::MAX;
+        AccountRanges(vec![whole_range])
     }
 }
 
@@ -381,8 +383,8 @@ pub(super) fn server_named_like(name: &str) -> Option<NodeId> {
 
 /// Hashes a password with a new salt.
 pub(crate) fn hash_password(password: &str) -> String {
-    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).expect("the usual size of a salt");
-    Argon2::default().hash_password(password.as_bytes(), &salt).expect("a password below 4 GiB").to_string()
+    let hash = Argon2::default().hash_password(password.as_bytes());
+    hash.expect("a random salt, and a password below 4 GiB").to_string()
 }
 
 /// Whether `password` matches `hash`. This is slow on purpose.

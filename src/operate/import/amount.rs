@@ -176,7 +176,7 @@ fn split_sign(text: &str) -> (i64, &str) {
     let in_brackets = || text.strip_prefix('(')?.strip_suffix(')');
     match text.strip_prefix('-').or_else(|| text.strip_suffix('-')).or_else(in_brackets) {
         Some(number) => (-1, number),
-        None => (1, text.strip_prefix('+').unwrap_or(text)),
+        None => (1, text.trim_prefix('+')),
     }
 }
 

@@ -3,7 +3,7 @@
 //! says which field or parameter is wrong.
 
 use std::borrow::Cow;
-use std::fmt::Display;
+use std::fmt::{Display, NumBuffer};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
@@ -130,7 +130,7 @@ impl<'a> RequestFields<'a> {
             None => Ok(None),
             Some(JsonValue::Text(text)) => self.parse(name, text).map(Some),
             Some(JsonValue::Integer(number)) => {
-                self.parse(name, itoa::Buffer::new().format(*number)).map(Some)
+                self.parse(name, number.format_into(&mut NumBuffer::new())).map(Some)
             }
             Some(_) => Err(self.invalid(
                 name,

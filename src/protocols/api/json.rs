@@ -36,7 +36,7 @@ pub(super) enum JsonValue<'a> {
 
 /// Parses a JSON object. An empty body is treated as an empty object.
 pub(super) fn parse_object(body: &[u8], max_values: usize) -> Result<Vec<Member<'_>>, Problem> {
-    let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
+    let body = body.trim_prefix(BYTE_ORDER_MARK);
     if body.trim_ascii().is_empty() {
         return Ok(Vec::new());
     }

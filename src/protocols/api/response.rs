@@ -1,6 +1,7 @@
 //! Encodes HTTP responses: complete ones, and the pieces of an event stream.
 
 use std::cell::RefCell;
+use std::fmt::NumBuffer;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::base::types::named_enum;
@@ -95,14 +96,13 @@ impl Encoder {
     ) -> Vec<u8> {
         if self.is_in_batch {
             let replayed = if header == Some(REPLAYED) { r#","replayed":true"# } else { "" };
-            let mut digits = itoa::Buffer::new();
-            return [r#"{"status":"#, digits.format(status as u16), r#","body":"#, body, replayed, "},"]
-                .concat()
-                .into();
+            let mut digits = NumBuffer::new();
+            let status = (status as u16).format_into(&mut digits);
+            return [r#"{"status":"#, status, r#","body":"#, body, replayed, "},"].concat().into();
         }
 
-        let mut length = itoa::Buffer::new();
-        let length = ("Content-Length", length.format(body.len() + 1));
+        let mut length = NumBuffer::new();
+        let length = ("Content-Length", (body.len() + 1).format_into(&mut length));
         let mut text = self.head(status, media_type, [Some(length), header]);
         if !self.omits_body {
             text.reserve_exact(body.len() + 1);
@@ -132,7 +132,7 @@ impl Encoder {
     fn head(self, status: Status, media_type: &str, headers: [Option<HeaderField<'_>>; 2]) -> String {
         let mut text = String::with_capacity(256);
         text.push_str("HTTP/1.1 ");
-        text.push_str(itoa::Buffer::new().format(status as u16));
+        text.push_str((status as u16).format_into(&mut NumBuffer::new()));
         text.push(' ');
         text.push_str(status.name());
         text.push_str("\r\nDate: ");

@@ -6,6 +6,7 @@
 //! offer that.
 
 use std::borrow::Cow;
+use std::fmt::NumBuffer;
 
 use crate::calls::failure::{Code, Failure};
 use crate::ledger::grammar::Verb;
@@ -308,7 +309,7 @@ pub(super) fn put_bulk(bytes: &[u8], out: &mut Vec<u8>) {
 
 pub(super) fn put_length(kind: u8, length: usize, out: &mut Vec<u8>) {
     out.push(kind);
-    out.extend_from_slice(itoa::Buffer::new().format(length).as_bytes());
+    out.extend_from_slice(length.format_into(&mut NumBuffer::new()).as_bytes());
     out.extend_from_slice(CRLF);
 }
 

@@ -83,7 +83,7 @@ fn parse_move(words: &[&str]) -> Result<Move, String> {
 
 /// Parses the name of a cluster or of its shard, or their number.
 fn parse_cluster(word: &str) -> Option<ShardId> {
-    word.strip_prefix(['c', 'C', 'd', 'D']).unwrap_or(word).parse().ok().map(ShardId)
+    word.trim_prefix(['c', 'C', 'd', 'D']).parse().ok().map(ShardId)
 }
 
 #[cfg(test)]

@@ -282,14 +282,13 @@ impl Solver {
                     self.touch(number);
                     return Some(conflict);
                 }
-            } else if let Some(number) = self.dirty_exact.pop() {
+            } else {
+                let number = self.dirty_exact.pop()?;
                 self.is_dirty_exact[number as usize] = false;
                 if let Some(conflict) = self.check_exact(number) {
                     self.touch(number);
                     return Some(conflict);
                 }
-            } else {
-                return None;
             }
         }
     }

@@ -177,7 +177,7 @@ pub fn note(text: impl Display) {
         return;
     }
     let text = text.to_string();
-    let record = json_record(Level::Error, None, text.strip_prefix("error: ").unwrap_or(&text));
+    let record = json_record(Level::Error, None, text.trim_prefix("error: "));
     // A single write keeps the lines of several processes apart.
     let text = record.unwrap_or(text) + "\n";
     let _ = queue::Stderr.write_all(for_stream(&text, &io::stderr()).as_bytes());

@@ -85,7 +85,7 @@ pub(crate) fn command_lines() -> Vec<(u32, Vec<OsString>)> {
 /// Returns a path to the file that another process calls `path`.
 pub(crate) fn path_in_process(pid: u32, path: &Path) -> Option<PathBuf> {
     let from = if path.is_absolute() { "root" } else { "cwd" };
-    Some(Path::new(&format!("/proc/{pid}/{from}")).join(path.strip_prefix("/").unwrap_or(path)))
+    Some(Path::new(&format!("/proc/{pid}/{from}")).join(path.trim_prefix("/")))
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ fn keep_asking(
         let connected = kept.take().map_or_else(|| connect(&shared.context), Ok);
         match connected.and_then(|bank| Ok((ask(&bank, &mut rng, &mut record)?, bank))) {
             Ok((true, _)) => return record,
-            Ok((false, bank)) => kept = Some(bank).filter(|_| !rng.one_in(QUESTIONS)),
+            Ok((false, bank)) => kept = (!rng.one_in(QUESTIONS)).then_some(bank),
             Err(Error::Unread(why)) if why.is_temporary() => {}
             Err(Error::Unavailable { .. } | Error::Refused(_)) => {}
             // The first accounts are still being opened.
