@@ -20,7 +20,7 @@ import {
 const WEEK = 7 * 24 * 3600;
 
 const urls = (env.BANK_URL ?? "http://127.0.0.1:7101").split(",");
-const bank = new Bank(urls, { user: "wallet", password: env.BANK_PASSWORD });
+await using bank = new Bank(urls, { user: "wallet", password: env.BANK_PASSWORD });
 
 const move = (sender, receiver, amount) => ({ sender, receiver, amount });
 
@@ -74,4 +74,3 @@ for (const order of ["order-18", "order-19"]) {
 for (const name of [...accounts, "world/EUR"]) {
   console.log(name, String((await bank.account(name)).balance));
 }
-await bank.close();

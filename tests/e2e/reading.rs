@@ -193,7 +193,7 @@ fn interop_the_stream_methods_of_redis_libraries_work() {
     let python = start("python3", &["-c", include_str!("reading/streams.py")]);
     let node = start("node", &["--input-type=module", "-e", include_str!("reading/streams.js")]);
     let expected = format!("4 {payment} März 30 70\n");
-    assert_eq!(node.finish().with_code(0).out, expected.repeat(3));
+    assert_eq!(node.finish().with_code(0).out, expected.repeat(4));
     let said = python.finish().with_code(0).out;
     assert!(said == expected || said == expected.repeat(2), "{said}");
 }

@@ -44,6 +44,11 @@ export class Bank {
     return this.#servers.close();
   }
 
+  /** Closes a bank that was declared with `await using`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
   /**
    * Sends a write until it has a result, and returns its stamp.
    *

@@ -1,4 +1,4 @@
-// Reads the journal with the stream methods of ioredis, which has only RESP2, and of node-redis.
+// Reads the journal with the stream methods of ioredis and node-redis.
 // Prints a line for each library and protocol.
 
 import { deepEqual } from "node:assert/strict";
@@ -10,8 +10,8 @@ const url = process.env.BANK_URL;
 const report = (count, last, payment, line) =>
   console.log(`${count}`, last, payment.memo, JSON.parse(payment.transfers)[0].amount, line.balance);
 
-{
-  const bank = new Redis(url);
+for (const protocol of [2, 3]) {
+  const bank = new Redis(url, { protocol });
   const object = (flat) => Object.fromEntries(flat.flatMap((name, at) => (at % 2 ? [] : [[name, flat[at + 1]]])));
   const entries = await bank.xrange("journal", "-", "+");
   const [last, payment] = [entries.at(-1)[0], object(entries.at(-1)[1])];
@@ -24,13 +24,12 @@ const report = (count, last, payment, line) =>
 }
 
 for (const RESP of [2, 3]) {
-  const bank = await createClient({ url, RESP, unstableResp3: true }).connect();
+  const bank = await createClient({ url, RESP }).connect();
   const entries = await bank.xRange("journal", "-", "+");
   const { id: last, message: payment } = entries.at(-1);
   deepEqual(await bank.xRevRange("journal", "+", "-"), [...entries].reverse());
   const read = await bank.xRead({ key: "journal", id: "0-0" }, { COUNT: 2 });
-  // Version 5 returns the map of RESP3 as it arrives, from Redis too.
-  const stamps = read.journal?.map(([id]) => id) ?? read[0].messages.map(({ id }) => id);
+  const stamps = read[0].messages.map(({ id }) => id);
   deepEqual(stamps, [entries[0].id, entries[1].id]);
   deepEqual(await bank.xRead({ key: "journal", id: "$" }, { BLOCK: 1 }), null);
   const [{ message: line }] = await bank.xRevRange(payment.account, "+", "-", { COUNT: 1 });
