@@ -159,6 +159,8 @@ fn is_permanent(op: &Op, failure: &Failure) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::base::types::{AccountId, Transfer};
     use crate::calls::results;
@@ -250,7 +252,7 @@ mod tests {
                 None
             );
             let result = attempts.record::<()>(caller, &op, Err(Failure::Denied("no right".into())));
-            assert!(matches!(result, Some(Err(Failure::Unknown { detail: Some(_), .. }))), "{result:?}");
+            assert_matches!(result, Some(Err(Failure::Unknown { detail: Some(_), .. })));
         }
     }
 

@@ -321,6 +321,8 @@ impl AccountInfo {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -335,7 +337,7 @@ mod tests {
             assert_eq!(why(name.as_bytes()), Invalid::Currency(name.into()));
         }
         for name in [&b"/EUR"[..], b"/a/EUR", b"a\n/EUR", b"\xff/EUR", "a\u{85}/EUR".as_bytes()] {
-            assert!(matches!(why(name), Invalid::Name(_)), "{name:?}");
+            assert_matches!(why(name), Invalid::Name(_), "{name:?}");
         }
         assert_eq!(why(format!("x{longest}").as_bytes()), Invalid::NameLength { bytes: 129 });
     }

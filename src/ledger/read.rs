@@ -215,6 +215,8 @@ impl Read {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::base::types::ShardId;
     use crate::ledger::EntryKind;
@@ -274,7 +276,7 @@ mod tests {
     fn an_endless_wait_ends_with_the_first_entries_or_on_demand() {
         let mut read = Read::following(Some(stamp(1)), 5, Duration::MAX);
         assert_eq!(read.next_query(Duration::MAX), stream(Selection::ALL.from(stamp(1)).count(5), 0));
-        assert!(matches!(read.next_query(Duration::from_secs(1 << 40)), Query::Stream { wait_ms: 1000, .. }));
+        assert_matches!(read.next_query(Duration::from_secs(1 << 40)), Query::Stream { wait_ms: 1000, .. });
         let page = Page {
             entries: vec![Entry::new(stamp(3), EntryKind::Open)],
             settled: stamp(9),

@@ -351,6 +351,8 @@ impl<R: BufRead> RowReader<R> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
     use proptest::sample::select;
 
@@ -370,7 +372,7 @@ mod tests {
             assert!(rows.read_into(&mut row).expect("a row"));
             assert_eq!((row.cells.len(), row.cells[0].text.as_str()), (cells, first));
         }
-        assert!(matches!(read(&format!("\n{}x\n", ",".repeat(MAX_CELLS))), Err(RowError::TooWide(2))));
+        assert_matches!(read(&format!("\n{}x\n", ",".repeat(MAX_CELLS))), Err(RowError::TooWide(2)));
     }
 
     fn texts(row: &CsvRow) -> Vec<String> {
@@ -448,8 +450,8 @@ mod tests {
         let found: Vec<_> = rows.iter().map(|row| (row.line, texts(row).join("|"))).collect();
         let expected = [(1, "a\r\nb|5\" nails"), (3, ""), (4, "'s-Gravenhage| c"), (5, "7")];
         assert_eq!(found, expected.map(|(line, text)| (line, text.to_string())));
-        assert!(matches!(read("a\n\"b\nc"), Err(RowError::OpenQuote(2))));
-        assert!(matches!(read("a\n\"b\nc,\"d\""), Err(RowError::TextAfterQuote(2))));
-        assert!(matches!(read(&"a".repeat(MAX_ROW_BYTES + 1)), Err(RowError::TooLong(1))));
+        assert_matches!(read("a\n\"b\nc"), Err(RowError::OpenQuote(2)));
+        assert_matches!(read("a\n\"b\nc,\"d\""), Err(RowError::TextAfterQuote(2)));
+        assert_matches!(read(&"a".repeat(MAX_ROW_BYTES + 1)), Err(RowError::TooLong(1)));
     }
 }

@@ -148,6 +148,8 @@ fn act_of_treasury(request: &LedgerEntry<'_>) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use crate::calls::NumberedRequest;
     use crate::coordinator::Detail;
     use std::time::Duration;
@@ -212,8 +214,9 @@ mod tests {
             Request::close(alice),
         ] {
             for names in [None, Some("alice/*, world/*")] {
-                assert!(
-                    matches!(judge(&user(None, names), &request), Err(MissingRight::Treasury(_))),
+                assert_matches!(
+                    judge(&user(None, names), &request),
+                    Err(MissingRight::Treasury(_)),
                     "{request}"
                 );
                 assert_eq!(judge(&treasurer(None, names), &request), Ok(()), "{request}");
@@ -221,7 +224,7 @@ mod tests {
             assert_eq!(judge(&User::new(UserRole::Operator), &request), Ok(()));
             // The right lifts no restriction to accounts, and has no effect without the role.
             for bound in [treasurer(None, Some("bob/*")), treasurer(Some("1-9"), None)] {
-                assert!(matches!(judge(&bound, &request), Err(MissingRight::Name(..))), "{request}");
+                assert_matches!(judge(&bound, &request), Err(MissingRight::Name(..)), "{request}");
             }
             let reader = User { role: UserRole::Read, ..treasurer(None, None) };
             assert_eq!(judge(&reader, &request), Err(MissingRight::Role));
@@ -234,10 +237,8 @@ mod tests {
         let bound = user(None, Some("alice/*"));
         for (own, foreign) in ordinary(alice, bob).iter().zip(&ordinary(bob, alice)) {
             assert_eq!([judge(&bound, own), judge(&user(None, None), foreign)], [Ok(()), Ok(())], "{own}");
-            assert!(
-                matches!(judge(&bound, foreign), Err(MissingRight::Name(_, name)) if name == *bob),
-                "{foreign}"
-            );
+            assert_matches!(judge(&bound, foreign), Err(MissingRight::Name(_, name)) if name == *bob,
+                "{foreign}");
             assert!(judge(&treasurer(Some("1-9"), None), own).is_err(), "{own}");
             assert_eq!(judge(&User::new(UserRole::Read), own), Err(MissingRight::Role));
         }

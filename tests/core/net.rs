@@ -3,6 +3,7 @@
 //!
 //! No test sleeps. A poll drives the sockets until a condition holds, with a generous limit.
 
+use std::assert_matches;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener as StdListener, TcpStream as StdStream};
@@ -557,11 +558,11 @@ fn without_descriptors_accepting_pauses_and_the_spare_one_turns_callers_away() {
     assert_eq!(turned_away, Some(first.local_addr().expect("bound")));
     first.set_read_timeout(Some(TEST_TIMEOUT)).expect("set");
     assert_eq!(first.read(&mut [0]).expect("closed by the server"), 0);
-    assert!(matches!(accept(&listener), AcceptOutcome::Pause(_)), "the descriptor is reserved again");
+    assert_matches!(accept(&listener), AcceptOutcome::Pause(_), "the descriptor is reserved again");
 
     // If another thread takes the descriptor first, the reserve returns as soon as one is free.
     hoard.clear();
-    assert!(matches!(accept(&listener), AcceptOutcome::Stream(..)));
-    assert!(matches!(accept(&listener), AcceptOutcome::Drained));
+    assert_matches!(accept(&listener), AcceptOutcome::Stream(..));
+    assert_matches!(accept(&listener), AcceptOutcome::Drained);
     assert_eq!(spare.turn_away(&listener).expect("nobody waits"), None);
 }

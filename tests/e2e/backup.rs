@@ -9,6 +9,7 @@ mod moments;
 mod moves;
 mod network;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -218,13 +219,13 @@ fn a_client_that_outlives_its_bank_shares_no_session_with_others() {
     let order = |amount| Transfer { from, to, amount };
     let said = newcomer.repeat(lost, order(50));
     assert_eq!(said, Err(Error::SessionExpired { id: lost, ruled_out: false }));
-    assert!(matches!(late.transfer(from, to, 50), Err(Error::SessionExpired { .. })));
+    assert_matches!(late.transfer(from, to, 50), Err(Error::SessionExpired { .. }));
     late.transfer(from, to, 7).expect("under a session of the new bank");
     // A session that was open when the copy was made still answers for its outcomes, but accepts no
     // new transfers.
     assert_eq!(newcomer.repeat(first, order(5)).map(|receipt| receipt.id), Ok(first));
     assert_eq!(newcomer.look_up(TxnId { seq: 9, ..first }), Ok(Found::NeverSeen));
-    assert!(matches!(kept.transfer(from, to, 50), Err(Error::SessionExpired { ruled_out: true, .. })));
+    assert_matches!(kept.transfer(from, to, 50), Err(Error::SessionExpired { ruled_out: true, .. }));
     kept.transfer(from, to, 2).expect("under a session of the new bank");
     let balances = [from, to].map(|account| newcomer.balance(account).expect("a balance"));
     assert_eq!(balances, [100 - 17, 100 + 17]);

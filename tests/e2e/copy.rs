@@ -1,5 +1,6 @@
 //! A bank that `bank import` has copied answers as the original does.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -107,7 +108,7 @@ fn a_copy_from_continuing_exports_links_its_refunds_and_refuses_the_old_stamps()
     };
     for stamp in paid.into_iter().chain(refunds) {
         for error in errors_for(stamp).into_iter().chain([copy.reverse(stamp).err()]) {
-            assert!(matches!(error, Some(Error::Unread(Unread::Copied))), "L9: {error:?}");
+            assert_matches!(error, Some(Error::Unread(Unread::Copied)), "L9: {error:?}");
         }
     }
     for entry in journal(&copy) {

@@ -5,6 +5,7 @@
 //! strace makes the calls fail. Its trace shows to which file a call belonged, and what the process
 //! did afterwards.
 
+use std::assert_matches;
 use std::path::Path;
 
 use shardpaxosbank::internal::wal::WITNESS;
@@ -57,7 +58,7 @@ fn a_call_fails(all: &mut Processes, call: &str, n: usize) -> String {
     eventually("it ends", || {
         // If S2 was the leader, the outcome of a row may be unknown for now.
         let ran = all.run(&some);
-        assert!(matches!(ran.code, Some(0 | 3)), "{ran:?}");
+        assert_matches!(ran.code, Some(0 | 3), "{ran:?}");
         running.has_ended().then_some(())
     });
     let ended = running.finish().with_code(1);

@@ -1,5 +1,6 @@
 //! Lists, sums, references and reversals on three shards.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -232,7 +233,7 @@ fn large_lists_take_several_messages_and_one_currency_is_found_among_thousands()
     let bank = connect(&all);
     let name = |n| format!("{}/C{n}", "n".repeat(122)).parse::<Account>().expect("a name");
     execute(&bank, (0..4001).map(|n| Request::open(&name(n), Limit::NONE)));
-    assert!(matches!(bank.books(), Err(Error::Unread(_))));
+    assert_matches!(bank.books(), Err(Error::Unread(_)));
     assert_eq!(bank.books_at(None, Some("C7")).map(|books| books.currencies.len()), Ok(1));
     let (accounts, next) = bank.list_accounts(&AccountCursor::default(), usize::MAX).expect("a page");
     assert!(accounts.len() == 1000 && next.is_some());

@@ -3,6 +3,7 @@
 
 mod keys;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -274,7 +275,7 @@ impl Drop for Bank {
             let _ = server.waker.wake();
             let ended = server.thread.take().map(JoinHandle::join);
             if !std::thread::panicking() {
-                assert!(matches!(ended, Some(Ok(Ok(())))), "a server stopped by itself: {ended:?}");
+                assert_matches!(ended, Some(Ok(Ok(()))), "a server stopped by itself: {ended:?}");
             }
         }
     }
@@ -324,7 +325,7 @@ fn one_full_disk_stops_nothing() {
     assert!(!bank.leads(leader) && bank.status(leader).room.is_some());
     let decided = (1..=3).map(|id| bank.status(id).decided).max().expect("three");
     let report = bank.ask(NodeId(leader), AdminCommand::AwaitApplied(decided));
-    assert!(matches!(report, AdminReport::Behind { .. }), "{report:?}");
+    assert_matches!(report, AdminReport::Behind { .. });
     bank.fill(false, |_| true);
     let begun = Instant::now();
     while !matches!(bank.ask(NodeId(leader), AdminCommand::AwaitApplied(decided)), AdminReport::Done) {
@@ -370,10 +371,10 @@ fn full_disks_give_keys_a_definite_answer_and_allow_books_and_freezing() {
     };
     bank.recovers();
     bank.run(vec![named(Request::open(&account, Limit::ZERO))]);
-    assert!(matches!(
+    assert_matches!(
         bank.run(payments("used"))[..],
         [Outcome::Write(WriteOutcome::Stamped(_)), Outcome::Write(WriteOutcome::Committed)]
-    ));
+    );
     bank.fill(true, |_| true);
     assert!(bank.transfers(ROWS).contains(&FULL));
     assert_eq!(bank.run(payments("new")), [FULL, FULL]);
@@ -399,14 +400,12 @@ fn full_disks_give_keys_a_definite_answer_and_allow_books_and_freezing() {
         "two full shards would raise each other for ever"
     );
     let both = bank.run(vec![payments("beside").remove(0), named(Request::freeze(&account, Direction::Out))]);
-    assert!(
-        matches!(
-            both[..],
-            [
-                Outcome::Write(WriteOutcome::Aborted(Reason::StorageFull)),
-                Outcome::Write(WriteOutcome::Stamped(_))
-            ]
-        ),
+    assert_matches!(
+        both[..],
+        [
+            Outcome::Write(WriteOutcome::Aborted(Reason::StorageFull)),
+            Outcome::Write(WriteOutcome::Stamped(_))
+        ],
         "{both:?}"
     );
 }

@@ -1,5 +1,6 @@
 //! Every write has a key that can be retried, looked up and cancelled, at every door (L10).
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -345,9 +346,9 @@ fn quotes_in_a_path_belong_to_a_key_that_has_them() {
 
     pay("\"paid\"").expect("it pays");
     assert_eq!(Answer::of_http(&ask("keys/%22paid%22/cancel")), Answer::refused("IDREUSED"));
-    assert!(matches!(Answer::of_http(&ask("keys/%22unused%22/cancel")), Answer::Done(_)));
+    assert_matches!(Answer::of_http(&ask("keys/%22unused%22/cancel")), Answer::Done(_));
     for key in ["\"unused\"", "unused"] {
-        assert!(matches!(pay(key), Err(Error::Declined { cause: Cause::Cancelled, .. })), "{key}");
+        assert_matches!(pay(key), Err(Error::Declined { cause: Cause::Cancelled, .. }), "{key}");
     }
 
     for (key, action) in [("\"card\"", "post"), ("\"a\"", "void"), ("b", "post"), ("c", "void")] {
@@ -376,9 +377,9 @@ fn spaces_around_a_key_in_a_path_cover_both_of_its_forms() {
         assert!(found.body.to_string().contains(&stamp), "{found:?}");
     }
 
-    assert!(matches!(Answer::of_http(&ask("POST", "keys/unused%20/cancel")), Answer::Done(_)));
+    assert_matches!(Answer::of_http(&ask("POST", "keys/unused%20/cancel")), Answer::Done(_));
     for key in ["unused ", "unused"] {
-        assert!(matches!(pay(key), Err(Error::Declined { cause: Cause::Cancelled, .. })), "{key}");
+        assert_matches!(pay(key), Err(Error::Declined { cause: Cause::Cancelled, .. }), "{key}");
     }
 
     for (action, state) in [("post", "posted"), ("void", "voided")] {

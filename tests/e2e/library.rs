@@ -1,5 +1,6 @@
 //! Programs that use the client library with real processes.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -54,7 +55,7 @@ fn several_transfers_take_effect_together() {
     let other = bank.repeat_transaction(paid.id, &payroll[1..]).expect_err("another list");
     assert_eq!(other, Error::Aborted { id: Some(paid.id), reason: Reason::IdReused });
     let refused = session.transaction(&payroll).expect_err("there are 13 units left");
-    assert!(matches!(refused, Error::Aborted { reason: Reason::InsufficientBalance, .. }), "{refused}");
+    assert_matches!(refused, Error::Aborted { reason: Reason::InsufficientBalance, .. }, "{refused}");
     assert_eq!(balances(&bank), [vec![13], vec![103; 29]].concat());
     for transfers in [0, 1001] {
         let senseless = session.transaction(&vec![payroll[0]; transfers]);
@@ -340,10 +341,7 @@ fn a_batch_outlives_its_gateways() {
     });
     for outcome in &outcomes {
         // The recoverers may fence a transfer that a gateway has left half done.
-        assert!(
-            matches!(outcome, Ok(_) | Err(Error::Aborted { reason: Reason::NoQuorum, .. })),
-            "{outcome:?}"
-        );
+        assert_matches!(outcome, Ok(_) | Err(Error::Aborted { reason: Reason::NoQuorum, .. }));
     }
     let done = || orders.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()).map(|(t, _)| *t);
     assert_eq!(balances(&bank), (1..=30).map(|account| expected(account, done())).collect::<Vec<_>>());
@@ -430,14 +428,11 @@ fn what_a_configuration_lacks_is_named() {
         Bank::connect(put(all.dir.path(), name, text)).err().expect("it does not fit")
     };
     let said = refused("other.toml", &text.replace("accounts = 10", "accounts = 11"));
-    assert!(
-        matches!(&said, Error::Refused(why) if why.contains('S') && why.contains("accounts")),
-        "{said:?}"
-    );
+    assert_matches!(&said, Error::Refused(why) if why.contains('S') && why.contains("accounts"));
     let said = refused("bad.toml", "clusters = 3");
-    assert!(matches!(&said, Error::Config(why) if why.contains("bad.toml")), "{said:?}");
+    assert_matches!(&said, Error::Config(why) if why.contains("bad.toml"));
     let said = Bank::connect("nowhere.toml").err().expect("no file");
-    assert!(matches!(&said, Error::Config(why) if why.contains("nowhere.toml")), "{said:?}");
+    assert_matches!(&said, Error::Config(why) if why.contains("nowhere.toml"));
 }
 
 /// Sessions expire soon here. An idle session is replaced by a new one, and its ids are reported as
@@ -453,7 +448,7 @@ fn an_idle_session_is_followed_by_another_one() {
     let kept = session.next_id().expect("an id");
     eventually("the session expires", || (bank.look_up(first) == Ok(Found::Finished)).then_some(()));
     let said = bank.repeat(kept, transfer(1, 2, 1)).expect_err("it is too old");
-    assert!(matches!(said, Error::SessionExpired { id, .. } if id == kept), "{said:?}");
+    assert_matches!(said, Error::SessionExpired { id, .. } if id == kept);
     let next = session.transfer(AccountId(1), AccountId(2), 1).expect("another one").id;
     assert_ne!(next.session, first.session);
     assert_eq!(balances(&bank)[..2], [98, 102]);

@@ -1,5 +1,6 @@
 //! Metadata at every door, and after everything that copies or moves the books (L13, J12).
 
+use std::assert_matches;
 use std::fs;
 
 use serde_json::{Value, json};
@@ -338,7 +339,7 @@ fn metadata_is_refused_until_every_shard_has_its_level() {
         let bank = connect(&all.path);
         for request in [&payment, &edit] {
             let refused = bank.execute(request.clone());
-            assert!(matches!(refused, Err(Error::KeyRefused(_))), "L13: {refused:?}");
+            assert_matches!(refused, Err(Error::KeyRefused(_)), "L13: {refused:?}");
         }
         let said = ask(&mut Guest::of(&all, 1), &format!("TRANSFER {near} {far} 5 KEY pay META invoice 903"));
         assert_refused(&said, "-ERR a cluster still follows the rules of an older release");

@@ -5,6 +5,7 @@ mod searches;
 mod secrets;
 mod users;
 
+use std::assert_matches;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -118,8 +119,8 @@ fn each_user_may_do_what_its_role_and_accounts_allow() {
     }
     let viewer = connect(&all, "viewer");
     assert_eq!(viewer.balance(AccountId(9)), Ok(115));
-    assert!(matches!(viewer.transact("order-4", &[transfer(1, 1)]), Err(Error::Denied(_))));
-    assert!(matches!(viewer.session().map(drop), Err(Error::Denied(_))));
+    assert_matches!(viewer.transact("order-4", &[transfer(1, 1)]), Err(Error::Denied(_)));
+    assert_matches!(viewer.session().map(drop), Err(Error::Denied(_)));
     assert_eq!(connect(&all, "operator").balance(AccountId(4)), Ok(100));
 
     // A user who is removed is out within seconds.

@@ -5,6 +5,7 @@
 //! way. Each race lists its possible endings: no other one may occur, and each of them must. No
 //! client dies, and the clocks of the shards reach no limit.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use shardpaxosbank::internal::bank::command::Ttl;
@@ -117,7 +118,7 @@ fn ready() -> Pair {
     let mut pair = Pair::new();
     for client in [0, 1] {
         let too_much = Op::keyed(b"first", NumberedRequest::Transfer(transfer(11)));
-        assert!(matches!(pair.complete(client, too_much).of_write(), Aborted(_)));
+        assert_matches!(pair.complete(client, too_much).of_write(), Aborted(_));
     }
     pair
 }

@@ -1,5 +1,7 @@
 //! Runs a relay against servers that the test simulates.
 
+use std::assert_matches;
+
 use crossbeam::channel::unbounded;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -148,7 +150,7 @@ impl Server {
     /// Returns the id of the next call, which must be for this operation.
     fn expect(&mut self, op: Op) -> CallId {
         let call = self.call().expect("an open connection");
-        assert!(matches!(&call, Call::Op { op: sent, .. } if *sent == op), "{call:?} instead of {op:?}");
+        assert_matches!(&call, Call::Op { op: sent, .. } if *sent == op, "{call:?} instead of {op:?}");
         call.id()
     }
 

@@ -1,5 +1,7 @@
 //! Transactions with idempotency keys.
 
+use std::assert_matches;
+
 use super::*;
 use crate::bank::KeyAnswer;
 use crate::bank::command::{Deadline, Intent, Ttl};
@@ -286,11 +288,9 @@ fn a_read_asks_for_reserved_money_whatever_the_known_rules_are() {
     let out = world.turn([Input::Submit { tag: 7, op: Op::Read(AccountId(1), Detail::WithReserved) }]);
     let reads = out.send.iter().filter(|(_, request)| !matches!(request, ShardRequest::Submit { .. }));
     let reads: Vec<_> = reads.collect();
-    assert!(
-        matches!(
-            reads[..],
-            [(S1, ShardRequest::Read { account: AccountId(1), detail: Detail::WithReserved, .. })]
-        ),
+    assert_matches!(
+        reads[..],
+        [(S1, ShardRequest::Read { account: AccountId(1), detail: Detail::WithReserved, .. })],
         "{out:?}"
     );
 }

@@ -1,5 +1,6 @@
 //! The rounds of queries about the history of named accounts (J4).
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use super::named::{account_in, client};
@@ -259,7 +260,7 @@ fn the_lookup_of_a_capture_waits_for_no_statement() {
     let mut world = client();
     burst(&mut world);
     let out = world.turn([ask(Query::Lookup { account: account_in(1), key: "card".into() })]);
-    assert!(matches!(asks(&out).next(), Some((S1, _, QueryRound::Read { .. }))), "Q10: {out:?}");
+    assert_matches!(asks(&out).next(), Some((S1, _, QueryRound::Read { .. })), "Q10: {out:?}");
 }
 
 #[test]
@@ -330,5 +331,5 @@ fn statements_that_wait_for_a_lock_leave_room_in_a_window_that_narrows() {
 
     let out = world.turn([statement(200)]);
     let out = tell(&mut world, &out, [time(5)]);
-    assert!(matches!(asks(&out).next(), Some((S1, _, QueryRound::Read { .. }))), "Q3: {out:?}");
+    assert_matches!(asks(&out).next(), Some((S1, _, QueryRound::Read { .. })), "Q3: {out:?}");
 }

@@ -1,5 +1,7 @@
 //! The answers to clients when servers have no disk space (T8).
 
+use std::assert_matches;
+
 use super::answers::{answered, outcomes, refused};
 use super::named::{account_in, execute};
 use super::*;
@@ -18,8 +20,9 @@ fn what_finds_no_space_is_aborted_and_reads_go_on() {
     let read = Input::Submit { tag: 3, op: Op::Read(AccountId(1), Detail::Balance) };
     let out = world.turn([submit(2, 1, 3), read, submit(4, 3, 4)]);
     assert_eq!(outcomes(&out), [(2, FULL)]);
-    assert!(
-        matches!(&out.send[..], [(S1, ShardRequest::Read { .. }), (S2, ShardRequest::Submit { .. })]),
+    assert_matches!(
+        &out.send[..],
+        [(S1, ShardRequest::Read { .. }), (S2, ShardRequest::Submit { .. })],
         "{out:?}"
     );
     let out = world.later(Duration::from_millis(250), [submit(5, 1, 2)]);

@@ -1,6 +1,8 @@
 //! Transactions while D1 splits (G2, G6). The account `x` stays, `y` moves to the child, and `z`
 //! belongs to D2 in a bank with two founders.
 
+use std::assert_matches;
+
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -289,11 +291,9 @@ fn a_local_transfer_does_not_overtake_one_that_waits_for_the_pause() {
     shards.run([pay("locks", &y, &z, 1)]);
     assert!(!shards.try_cut());
     let outcomes = shards.run([pay("across", &x, &z, 100), pay("local", &x, &y, 100)]);
-    assert!(
-        matches!(
-            outcomes[..],
-            [Outcome::Write(WriteOutcome::Stamped(_)), Outcome::Write(WriteOutcome::Declined(_))]
-        ),
+    assert_matches!(
+        outcomes[..],
+        [Outcome::Write(WriteOutcome::Stamped(_)), Outcome::Write(WriteOutcome::Declined(_))],
         "O2: {outcomes:?}"
     );
 }
@@ -352,10 +352,10 @@ fn an_idle_cluster_is_neither_asked_nor_dialled() {
         shards.stop(S3);
         shards.silent = Some(S2);
         let outcomes = shards.run([pay("k", &x, &y, 1), Op::Open]);
-        assert!(matches!(
+        assert_matches!(
             outcomes[..],
             [Outcome::Write(WriteOutcome::Stamped(_)), Outcome::Control(ControlOutcome::Opened(_))]
-        ));
+        );
         assert!(shards.rounds < 10 && shards.under_way.is_empty() && shards.out.connect.is_empty());
     }
 }
@@ -422,14 +422,9 @@ fn an_owner_without_addresses_counts_as_down() {
     shards.cut_and_copy();
     shards.restart(Coordinator::hosted, 1);
     let outcomes = shards.run([open(&x), open(&y)]);
-    assert!(
-        matches!(
-            outcomes[..],
-            [
-                Outcome::Write(WriteOutcome::Repeated(_)),
-                Outcome::Write(WriteOutcome::Aborted(Reason::NoQuorum))
-            ]
-        ),
+    assert_matches!(
+        outcomes[..],
+        [Outcome::Write(WriteOutcome::Repeated(_)), Outcome::Write(WriteOutcome::Aborted(Reason::NoQuorum))],
         "{outcomes:?}"
     );
     assert_eq!(shards.out.connect, []);
@@ -577,7 +572,7 @@ fn a_child_with_older_rules_gets_no_request_that_only_the_founders_support() {
         let (mut shards, [x, y, _]) = bank_with(1, Rules { level: LEVEL_OF_0_5, ..SHIPPED });
         shards.upgrade(S1);
         let void = |account| Op::ledger(ledger::Request::void("none", account).request_key("own"));
-        assert!(matches!(shards.run([void(&x)])[..], [Outcome::Write(WriteOutcome::Declined(_))]));
+        assert_matches!(shards.run([void(&x)])[..], [Outcome::Write(WriteOutcome::Declined(_))]);
         shards.cut_and_copy();
         if is_told_first {
             shards.tell_cut();

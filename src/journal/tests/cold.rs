@@ -1,5 +1,6 @@
 //! Files that move to a cold directory, and the failures of that directory (J9).
 
+use std::assert_matches;
 use std::io;
 use std::time::Duration;
 
@@ -190,7 +191,7 @@ fn a_volume_that_hangs_delays_neither_new_keys_nor_recent_history() {
         server.fill(10);
     }
     assert!(server.shard.bank().ledger().forgotten() > head && server.shard.has_complete_journal());
-    assert!(matches!(server.read(statement(Selection::ALL.reversed().count(1)), None), Some(Ok(_))));
+    assert_matches!(server.read(statement(Selection::ALL.reversed().count(1)), None), Some(Ok(_)));
 }
 
 #[test]
@@ -213,9 +214,7 @@ fn a_missing_empty_or_foreign_volume_is_no_gap_and_gets_no_file() {
         tiered.server.fill(20);
         tiered.run(20);
         assert_eq!((tiered.retry(), tiered.lines()), (PENDING, Err(Unread::Incomplete(BOTH[0]))));
-        assert!(
-            matches!(tiered.volume.problem(), Some(VolumeProblem::Unreadable(why)) if why.contains(cause))
-        );
+        assert_matches!(tiered.volume.problem(), Some(VolumeProblem::Unreadable(why)) if why.contains(cause));
         assert!(tiered.server.shard.has_complete_journal() && names() == before);
         assert!(tiered.server.shard.journal_progress().lacks_cold_files);
         tiered.mount.lock().disk = Some(cold.copy());
@@ -455,16 +454,13 @@ fn problem_with(call: impl FnOnce(&Volume, FileSpan) + Send) -> [Option<VolumePr
 #[test]
 fn a_write_that_hangs_leaves_the_volume_readable() {
     let trouble = problem_with(|volume, span| _ = volume.store(span, &[]));
-    assert!(matches!(trouble, [Some(VolumeProblem::Unwritable(_)), _]), "{trouble:?}");
+    assert_matches!(trouble, [Some(VolumeProblem::Unwritable(_)), _]);
 }
 
 #[test]
 fn a_read_that_ends_late_shows_a_slow_volume() {
     let trouble = problem_with(|volume, span| _ = volume.read(span, 0, 1, cold::ReadCheck::Seal));
-    assert!(
-        matches!(trouble, [Some(VolumeProblem::Unreadable(_)), Some(VolumeProblem::Slow)]),
-        "{trouble:?}"
-    );
+    assert_matches!(trouble, [Some(VolumeProblem::Unreadable(_)), Some(VolumeProblem::Slow)]);
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -474,7 +470,7 @@ fn full_queues_cause_no_checks_of_a_slow_volume() {
         tiered.server.read(Query::Statement { account: own(0), selection: Selection::ALL.count(1000) }, None)
     };
     let refusal = (0..=MAX_QUEUED_TASKS).find_map(|_| read());
-    assert!(matches!(refusal, Some(Err(Unread::Busy(_)))), "{refusal:?}");
+    assert_matches!(refusal, Some(Err(Unread::Busy(_))));
     for _ in 0..=MAX_QUEUED_EXCERPTS {
         assert!(tiered.server.ask(ShardRequest::Journal { request: 0, event: 0, position: 0 }).is_none());
     }

@@ -1,6 +1,7 @@
 //! Reads across cuts (G7 to G9). Two founders and three added shards have one server each, and the
 //! queries come from a coordinator that does not know of any cut.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::*;
@@ -426,7 +427,7 @@ fn a_list_of_reservations_that_spans_cuts_has_each_once() {
         assert_eq!(sorted(listed), made, "J8");
     }
     let of_one = bank.list(Subject::Holds { cursor: HoldCursor::of(&bank.account_of(4)), count: 5 });
-    assert!(matches!(of_one, Listed::Holds(holds, None) if holds.len() == 2));
+    assert_matches!(of_one, Listed::Holds(holds, None) if holds.len() == 2);
 }
 
 #[test]
@@ -458,7 +459,7 @@ fn a_child_reports_a_copied_restore_to_a_consumer_that_has_missed_it() {
     };
     let range_code = founders[0].ledger().map().range_code(ShardId(3));
     let page = reading::page(child.ask(ShardRequest::Books { request: 1, ask, range_code }).map(reading_in));
-    assert!(matches!(page.entries[..], [Entry { backup: Some(_), .. }]), "J5: {page:?}");
+    assert_matches!(page.entries[..], [Entry { backup: Some(_), .. }], "J5: {page:?}");
 }
 
 #[test]
@@ -469,8 +470,9 @@ fn an_empty_child_neither_votes_nor_closes_sessions() {
     let fence = child.submit(|out| command::put_fence(out, range));
     let close = child.submit(|out| command::put_close(out, range.session, 1));
     for response in [fence, close] {
-        assert!(
-            matches!(response, ShardResponse::Refused { why: ServerRefusal::Busy, .. }),
+        assert_matches!(
+            response,
+            ShardResponse::Refused { why: ServerRefusal::Busy, .. },
             "G12: {response:?}"
         );
     }

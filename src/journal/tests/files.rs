@@ -1,5 +1,6 @@
 //! Damage and gaps in the files, and their repair from peers (J1).
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::*;
@@ -199,7 +200,7 @@ fn events_with_right_checksums_and_another_hash_are_neither_fetched_nor_kept() {
     let pieces = pieces("a");
     let (disk, liar) = written(&foreign);
     let mut files = reopened(&disk.copy(), &pieces);
-    assert!(matches!(files.notices[..], [Notice::Damaged(_)]), "{:?}", files.notices);
+    assert_matches!(files.notices[..], [Notice::Damaged(_)], "{:?}", files.notices);
     let lacking = files.gaps();
     let peers = [liar, written(&pieces).1];
     repair(&mut files, &peers[..1]);
@@ -222,7 +223,7 @@ fn the_header_of_the_open_file_is_checked_too() {
     let (disk, mut files) = written(&pieces[..3]);
     flip(&disk, &files.active().expect("a file").file_name(), 20);
     check_all(&mut files);
-    assert!(matches!(files.notices[..], [Notice::Damaged(_)]), "{:?}", files.notices);
+    assert_matches!(files.notices[..], [Notice::Damaged(_)], "{:?}", files.notices);
     for piece in &pieces[3..] {
         files.write(piece).expect("space");
     }

@@ -1,5 +1,6 @@
 //! Idempotency keys that have left the state (J3).
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::*;
@@ -47,9 +48,7 @@ fn an_old_key_gets_the_answers_of_a_recent_one() {
         cancel("paid"),
     ];
     let recent = others.each_ref().map(|request| server.execute(request));
-    assert!(
-        matches!(recent[0].1.and_then(VoteNote::decline), Some(decline) if decline.cause == Cause::KeyReused)
-    );
+    assert_matches!(recent[0].1.and_then(VoteNote::decline), Some(decline) if decline.cause == Cause::KeyReused);
     let end = server.shard.bank().ledger().head().position;
     server.fill(100);
     let ledger = server.shard.bank().ledger();
@@ -67,10 +66,7 @@ fn an_old_key_gets_the_answers_of_a_recent_one() {
             ("unused", &[]),
         ] {
             let read = server.read(Query::Lookup { account: own(0), key: key.into() }, None);
-            assert!(
-                matches!(&read, Some(Ok(Reading::Page(page))) if page.entries.iter().map(|line| &line.kind).eq(kinds)),
-                "{read:?}"
-            );
+            assert_matches!(&read, Some(Ok(Reading::Page(page))) if page.entries.iter().map(|line| &line.kind).eq(kinds));
         }
         // The key belongs to its account.
         server.done(&pay("paid", &own(1), &own(0)));
@@ -119,8 +115,9 @@ fn no_flipped_bit_in_the_index_pays_twice() {
         let first = server.execute(&request).0;
         assert!([PENDING, REPEATED].contains(&first), "{first:?} with a flip at {offset}");
         assert_eq!(server.execute(&request).0, REPEATED, "the index is built again");
-        assert!(
-            matches!(server.outbox.notices[..], [Notice::IndexDamaged(_)]),
+        assert_matches!(
+            server.outbox.notices[..],
+            [Notice::IndexDamaged(_)],
             "{offset}: {:?}",
             server.outbox.notices
         );

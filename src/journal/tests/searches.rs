@@ -1,5 +1,6 @@
 //! References, reversals, lists and sums, across many files and runs.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::reading::page;
@@ -65,7 +66,7 @@ fn a_reference_finds_reservations_and_their_ends_also_through_a_new_index() {
 #[test]
 fn level_5_takes_no_reference_and_passes_no_memo_on() {
     let mut server = Server::new(2, Limits { highest_level: 5, ..limits() });
-    assert!(matches!(server.send(&hold("new").reference("order")), ShardResponse::Refused { .. }));
+    assert_matches!(server.send(&hold("new").reference("order")), ShardResponse::Refused { .. });
     server.done(&hold("old").memo("card"));
     let voided = server.done(&ledger::Request::void("old", &own(0)));
     assert_eq!(server.entries(Subject::Entry(voided))[0].memo, "");
@@ -211,11 +212,9 @@ fn a_statement_overtakes_lists_and_sums_however_short_they_are() {
     server.runs_reader = true;
     server.turn(Input::WallTime(server.wall));
     let readings: Vec<_> = server.outbox.responses.drain(..).map(reading_in).collect();
-    assert!(
-        matches!(
-            readings[..],
-            [Ok(Reading::Page(_)), Ok(Reading::List(_)), Ok(Reading::Books(_)), Ok(Reading::Books(_))]
-        ),
+    assert_matches!(
+        readings[..],
+        [Ok(Reading::Page(_)), Ok(Reading::List(_)), Ok(Reading::Books(_)), Ok(Reading::Books(_))],
         "Q3: {readings:?}"
     );
 }

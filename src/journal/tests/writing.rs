@@ -1,5 +1,7 @@
 //! The writing of events to their files, and the files after a restart (J2).
 
+use std::assert_matches;
+
 use super::*;
 use crate::bank::named::Anchor;
 use crate::base::codec;
@@ -77,9 +79,9 @@ fn a_journal_without_space_stops_new_work_and_no_server() {
         ShardResponse::Refused { why, .. } => Some((key, why)),
         _ => None,
     });
-    assert!(matches!(refusal, Some((20.., ServerRefusal::StorageFull))), "{refusal:?}");
+    assert_matches!(refusal, Some((20.., ServerRefusal::StorageFull)));
     let statement = Query::Statement { account: own(0), selection: ledger::Selection::ALL };
-    assert!(matches!(server.read(statement, None), Some(Ok(Reading::Page(page))) if page.entries.len() > 24));
+    assert_matches!(server.read(statement, None), Some(Ok(Reading::Page(page))) if page.entries.len() > 24);
     server.disk.set_capacity(None);
     server.now = server.now + std::time::Duration::from_secs(1);
     server.turn(Input::WallTime(server.wall));
@@ -96,9 +98,7 @@ fn a_restart_replaces_a_damaged_file_from_the_log() {
     let mut server = server.restart(|disk| flip(disk, &server.files("journal-")[1], 200));
     server.fill(4);
     let statement = Query::Statement { account: own(0), selection: ledger::Selection::ALL };
-    assert!(
-        matches!(server.read(statement, None), Some(Ok(Reading::Page(page))) if page.entries.len() == 25)
-    );
+    assert_matches!(server.read(statement, None), Some(Ok(Reading::Page(page))) if page.entries.len() == 25);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_series_of_undecodable_messages_is_reported_once() {
         let message = shard::NamedMessage::Journal(Value::from_slice(&[0xff; 3])).into();
         server.turn(Input::Peer { from: NodeId(2), message });
     }
-    assert!(matches!(server.outbox.notices[..], [Notice::Undecodable { from: NodeId(2), .. }]));
+    assert_matches!(server.outbox.notices[..], [Notice::Undecodable { from: NodeId(2), .. }]);
 }
 
 /// The keeper has an answer to the first request when its disk fails during the second.

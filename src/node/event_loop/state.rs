@@ -130,6 +130,8 @@ impl<D: SharedDisk> StateReader<D> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::base::config::Topology;
     use crate::base::types::{AccountId, NodeId, Origin, Time};
@@ -150,13 +152,13 @@ mod tests {
         let reader = StateReader::new(&state);
         let read = || reader.read(AdminCommand::Balances(vec![AccountId(1)]), Duration::from_millis(1));
         // No event loop runs, so these answers come through the lock.
-        assert!(matches!(read(), Ok(AdminReport::Balances(balances)) if balances == [Some(10)]));
-        assert!(matches!(
+        assert_matches!(read(), Ok(AdminReport::Balances(balances)) if balances == [Some(10)]);
+        assert_matches!(
             reader.read(AdminCommand::Log(LogDetail::Transfers), Duration::ZERO),
             Ok(AdminReport::Log(_))
-        ));
+        );
         state.lock().shard = disputed();
-        assert!(matches!(read(), Ok(AdminReport::Failed(_))), "P4: a disputed state is shown");
+        assert_matches!(read(), Ok(AdminReport::Failed(_)), "P4: a disputed state is shown");
         let mut turn = state.lock();
         turn.is_in_turn = true;
         assert_eq!(read().err(), Some(StateReadError::TimedOut));

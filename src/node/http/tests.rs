@@ -1,5 +1,6 @@
 //! Reads the pages with independent parsers, and exposes their thread to badly behaved clients.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -624,7 +625,7 @@ impl Drop for Alone {
         let _ = self.waker.wake();
         let ended = self.thread.take().map(JoinHandle::join);
         if !std::thread::panicking() {
-            assert!(matches!(ended, Some(Ok(Ok(())))), "the server stopped by itself: {ended:?}");
+            assert_matches!(ended, Some(Ok(Ok(()))), "the server stopped by itself: {ended:?}");
         }
     }
 }

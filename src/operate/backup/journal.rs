@@ -357,6 +357,8 @@ fn file_starts(JournalPart { start, end, .. }: JournalPart, events: &[u8], file_
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::journal::Inventory;
     use crate::wal::MemDisk;
@@ -472,9 +474,9 @@ mod tests {
         let server = disk(&[0, 12]);
         assert_eq!(contents(&fetched(&[&overruled, &server], earlier).expect("the same history")), expected);
         for other in [earlier.after(&event(77)), piece(0..13).end] {
-            assert!(matches!(fetched(&[&overruled, &server], other), Err(FetchError::OtherHistory)));
+            assert_matches!(fetched(&[&overruled, &server], other), Err(FetchError::OtherHistory));
         }
-        assert!(matches!(fetched(&[&disk(&[0, 7])], earlier), Err(FetchError::Lost(_))));
+        assert_matches!(fetched(&[&disk(&[0, 7])], earlier), Err(FetchError::Lost(_)));
     }
 
     #[test]

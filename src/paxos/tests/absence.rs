@@ -1,5 +1,7 @@
 //! A server that is told which of its peers are down. No time passes in these tests.
 
+use std::assert_matches;
+
 use super::*;
 
 const NOW: Time = Time(1_000);
@@ -60,7 +62,7 @@ fn a_server_without_a_majority_says_so_and_campaigns_when_that_is_back() {
     tell(&mut s2, NOW, &[S1, S3]);
     assert_eq!((s2.standing(NOW), s2.next_deadline()), (Standing::NoQuorum, NOW));
     let sent = step(&mut s2, NOW, |r, out| r.timer(NOW, 1, out));
-    assert!(matches!(sent[..], [(S1, Message::PreVote(_)), (S3, Message::PreVote(_))]), "{sent:?}");
+    assert_matches!(sent[..], [(S1, Message::PreVote(_)), (S3, Message::PreVote(_))], "{sent:?}");
     assert!(s2.next_deadline() >= NOW + Timeouts::default().election(), "it is in no hurry to ask again");
     tell(&mut s2, NOW, &[S1]);
     assert_eq!(s2.standing(NOW), Standing::Searching);

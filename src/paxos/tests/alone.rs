@@ -1,5 +1,7 @@
 //! The reactions of a single server to messages and times that are rare in a whole cluster.
 
+use std::assert_matches;
+
 use super::*;
 use crate::base::config::limits;
 
@@ -471,7 +473,7 @@ fn who_gets_the_next_entries_need_not_be_told_again() {
     let due = now + millis(2);
     assert_eq!(s1.next_deadline(), due);
     let sent = step(&mut s1, due, |r, out| r.timer(due, 1, out));
-    assert!(matches!(&sent[..], [(S3, Message::Heartbeat(beat))] if beat.decided == Slot(4)), "{sent:?}");
+    assert_matches!(&sent[..], [(S3, Message::Heartbeat(beat))] if beat.decided == Slot(4), "{sent:?}");
     assert_eq!(s1.next_deadline(), idle, "both have heard that slot 4 is decided");
 }
 

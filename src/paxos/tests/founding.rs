@@ -1,5 +1,7 @@
 //! Banks whose disks were formatted one by one (W3).
 
+use std::assert_matches;
+
 use super::*;
 use crate::base::types::{Loss, Origin, Rejoined, Vote};
 use crate::paxos::{Membership, RejoinCodec};
@@ -113,7 +115,7 @@ fn a_provisional_disk_votes_when_it_is_named() {
         let mut s1 = provisional(3);
         let beat = Heartbeat { ballot, round: 1, decided: Slot::ZERO, phase1_end: Slot(1) };
         let sent = step(&mut s1, NOW, |r, out| r.message(NOW, S3, Message::Heartbeat(beat.clone()), out));
-        assert!(matches!(&sent[..], [(S3, Message::Learner(_))]), "it vouches for nobody: {sent:?}");
+        assert_matches!(&sent[..], [(S3, Message::Learner(_))], "it vouches for nobody: {sent:?}");
         let values = vec![Value::from_slice(&[4, 1, named, 2, 2, 3, 3]), Value::from_slice(&[0, 0])];
         let accept = Accept { ballot, decided: Slot::ZERO, first: Slot(1), values };
         let sent = step(&mut s1, NOW, |r, out| r.message(NOW, S3, Message::Accept(accept), out));

@@ -1,6 +1,8 @@
 //! Servers whose disk was replaced (W3), and late messages in which their lost disks vouched for
 //! something.
 
+use std::assert_matches;
+
 use super::*;
 use crate::base::types::{Origin, Rejoined};
 use crate::paxos::{Membership, RejoinCodec};
@@ -103,7 +105,7 @@ fn a_learner_that_is_let_in_promises_what_the_entry_names() {
     assert!(out.records.contains(&Record::Promise(Ballot::new(7, S2))));
     let prepare = Prepare { ballot: Ballot::new(8, S2), decided: Slot(4) };
     let sent = step(&mut s1, now, |r, out| r.message(now, S2, Message::Prepare(prepare), out));
-    assert!(matches!(&sent[..], [(S2, Message::Promise(m))] if m.incarnation == NEW));
+    assert_matches!(&sent[..], [(S2, Message::Promise(m))] if m.incarnation == NEW);
     // After a restart, the disk may have the entry but no record of the promise.
     let member = Rejoined { incarnation: NEW, ballot: Ballot::new(7, S2) };
     let start = DurableState { decided: Slot(4), ..DurableState::default() };

@@ -1,5 +1,7 @@
 //! Refused starts, and a bank of one server.
 
+use std::assert_matches;
+
 use super::*;
 use crate::client::relay::Relay;
 use crate::coordinator::{ControlOutcome, Op, Outcome};
@@ -55,7 +57,7 @@ fn a_server_without_peers_tells_how_long_its_slots_take() {
     let mut cluster = ThreadFleet::start(topology, Settings::default(), data).expect("it starts");
     let relay = Relay::start(cluster.context()).expect("a thread");
     let reply = relay.ask(Op::Open, ADMIN_TIMEOUT).expect("an answer");
-    assert!(matches!(reply.outcome, Outcome::Control(ControlOutcome::Opened(_))), "{:?}", reply.outcome);
+    assert_matches!(reply.outcome, Outcome::Control(ControlOutcome::Opened(_)));
     let Ok(AdminReport::Status(status)) = cluster.ask(NodeId(1), AdminCommand::Status) else {
         panic!("no status")
     };

@@ -16,6 +16,7 @@ mod snapshots;
 mod space;
 mod wall_clock;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::*;
@@ -85,7 +86,7 @@ fn a_prepare_and_its_outcome_in_one_slot_leave_nothing_in_doubt() {
     command::put_outcome(&mut blocks, range, &[0]);
     let request = ShardRequest::Submit { request: 1, blocks: Value::from_slice(&blocks) };
     let out = turn(&mut shard, now, Input::Request { client: ClientId(1), request });
-    assert!(matches!(&out.replies[..], [(_, ShardResponse::Done { results, .. })] if results.len() == 2));
+    assert_matches!(&out.replies[..], [(_, ShardResponse::Done { results, .. })] if results.len() == 2);
     let later = now + Duration::from_secs(10);
     let out = turn(&mut shard, later, Input::Timer { random: 1 });
     assert!(!out.events.iter().any(|e| matches!(e, Event::Recovering { .. })));
@@ -407,11 +408,7 @@ fn a_leader_full_of_reads_can_still_be_found() {
     assert!(busy(turn(&mut shard, now, read(5))));
     let probe = ShardRequest::Probe { request: 6, campaign: false };
     let out = turn(&mut shard, now, Input::Request { client: ClientId(1), request: probe });
-    assert!(
-        matches!(&out.replies[..], [(_, ShardResponse::Leading { request: 6, .. })]),
-        "{:?}",
-        out.replies
-    );
+    assert_matches!(&out.replies[..], [(_, ShardResponse::Leading { request: 6, .. })], "{:?}", out.replies);
 }
 
 /// The number of sequence numbers in a request is limited. A request of 256 KiB could otherwise
@@ -430,10 +427,7 @@ fn a_request_names_no_more_sequences_than_a_window_and_its_outcomes_have() {
         Input::Request { client: ClientId(1), request: ShardRequest::Submit { request: 1, blocks } }
     };
     let out = turn(&mut shard, now, fences(17));
-    assert!(matches!(
-        &out.replies[..],
-        [(_, ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. })]
-    ));
+    assert_matches!(&out.replies[..], [(_, ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. })]);
     // Two requests that are allowed by themselves go into separate slots.
     let before = shard.bank().applied();
     let mut out = Output::default();
@@ -452,10 +446,7 @@ fn clients_cannot_readmit_a_server() {
     command::put_rejoin(&mut blocks, S1, Incarnation(7), Ballot::new(1, S1));
     let request = ShardRequest::Submit { request: 1, blocks: Value(blocks.into()) };
     let out = turn(&mut shard, now, Input::Request { client: ClientId(1), request });
-    assert!(matches!(
-        &out.replies[..],
-        [(_, ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. })]
-    ));
+    assert_matches!(&out.replies[..], [(_, ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. })]);
 }
 
 /// Q11: its link is narrow, so it always has what the leader had four seconds ago.

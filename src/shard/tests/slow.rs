@@ -1,5 +1,7 @@
 //! Tests a leader that misses its deadlines.
 
+use std::assert_matches;
+
 use super::rollback_detection::testimony;
 use super::*;
 use crate::paxos::message::{ForgottenVotes, Heartbeat, PreVote, PreVoteReply, Prepare};
@@ -60,7 +62,7 @@ fn a_slow_leader_takes_nothing_new_finishes_what_it_proposed_and_goes() {
     assert!(is_refused_as_not_leader(&turn(&mut shard, now, transfer(2))));
     let mut out = Output::default();
     shard.step(now, accepted(), &mut out);
-    assert!(matches!(&out.replies[..], [(_, ShardResponse::Done { request: 1, .. })]), "{:?}", out.replies);
+    assert_matches!(&out.replies[..], [(_, ShardResponse::Done { request: 1, .. })], "{:?}", out.replies);
     shard.step(now, Input::TurnEnd, &mut out);
     assert!(!shard.replica().is_leader());
     let left = Message::Resign { ballot: Ballot::new(1, S1) };
@@ -239,7 +241,7 @@ fn a_follower_grants_no_pre_vote_because_of_its_own_long_turn() {
 
     let message = Message::PreVote(PreVote { attempt: 1, has_space: true, voter: true }).into();
     let sent = turn(&mut shard, now + sync, Input::Peer { from: NodeId(3), message }).paxos.now;
-    assert!(matches!(&sent[..], [(_, Message::PreVoteReply(reply))] if !reply.granted), "P6: {sent:?}");
+    assert_matches!(&sent[..], [(_, Message::PreVoteReply(reply))] if !reply.granted, "P6: {sent:?}");
 }
 
 #[test]

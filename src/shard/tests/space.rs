@@ -1,5 +1,7 @@
 //! Tests a leader whose disk is full.
 
+use std::assert_matches;
+
 use super::*;
 
 fn submit(request: u64, put: impl Fn(&mut Vec<u8>)) -> Input {
@@ -47,7 +49,7 @@ fn new_work_stops_at_the_reserve_and_fences_at_its_end() {
     space(&mut shard, now, Some(RESERVE / 4));
     assert!(is_refused(&turn(&mut shard, now, fence(3)), &ServerRefusal::StorageFull));
     let balance = turn(&mut shard, now, read(4)).replies;
-    assert!(matches!(&balance[..], [(_, ShardResponse::Balance { balance: Ok(_), .. })]));
+    assert_matches!(&balance[..], [(_, ShardResponse::Balance { balance: Ok(_), .. })]);
     let decided = shard.replica().decided();
     space(&mut shard, now, None);
     assert!(is_done(&turn(&mut shard, now, transfer(5))));

@@ -1,6 +1,8 @@
 //! Tests the wall time in a leader's slots (L4), and answers that wait for a final account (L6,
 //! L11).
 
+use std::assert_matches;
+
 use super::*;
 use crate::bank::{KeyAnswer, TxnStatus};
 use crate::coordinator::message::QueryRound;
@@ -230,8 +232,9 @@ fn a_leader_proposes_no_block_that_its_level_lacks() {
     let narrow = submit(4, |out| command::put_narrow(out, one(4), &BOTH[..1], &[transfer]));
     for input in [open(), outcome, narrow, submit(3, command::put_wall_time)] {
         let replies = turn(&mut shard, now, input).replies;
-        assert!(
-            matches!(replies[..], [(_, ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. })]),
+        assert_matches!(
+            replies[..],
+            [(_, ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. })],
             "{replies:?}"
         );
     }

@@ -282,6 +282,7 @@ fn failed(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::net::TcpListener;
 
     use super::*;
@@ -320,7 +321,7 @@ mod tests {
         let mut connections = AdminConnections::default();
         for expected in 1..=3 {
             let report = connections.ask(&context, NodeId(1), &AdminCommand::Accounts { at_least: 0 });
-            assert!(matches!(report, Ok(AdminReport::Accounts(number)) if number == expected), "{report:?}");
+            assert_matches!(report, Ok(AdminReport::Accounts(number)) if number == expected);
             // However slow the machine is, the connection appears to have just been used.
             for connection in connections.open.values_mut() {
                 connection.begun += ANSWER_TIMEOUT;
@@ -344,7 +345,7 @@ mod tests {
         let asked =
             AdminConnection::open(&context, NodeId(1), within).and_then(|mut c| c.ask(&AdminCommand::Status));
         let error = asked.expect_err("nobody accepts");
-        assert!(matches!(error, AskError::Unreachable(_)), "{error}");
+        assert_matches!(error, AskError::Unreachable(_), "{error}");
         assert!(error.to_string().ends_with("no answer within 1 s"), "{error}");
     }
 }

@@ -7,6 +7,7 @@ mod invent;
 #[cfg(feature = "full")]
 mod record;
 
+use std::assert_matches;
 use std::fmt::Debug;
 use std::fs;
 use std::path::Path;
@@ -332,5 +333,5 @@ fn tallies_reach_only_those_who_know_them() {
     let packed = |version| encoded(&report_for(version, AdminReport::Activity(full.clone())));
     assert_eq!(packed(codec::OLDEST_VERSION), encoded(&FrozenReport::Activity(activity(None))));
     let received = codec::decode(&packed(codec::VERSION));
-    assert!(matches!(received, Ok(AdminReport::Activity(activity)) if activity == full));
+    assert_matches!(received, Ok(AdminReport::Activity(activity)) if activity == full);
 }

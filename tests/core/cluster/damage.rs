@@ -2,6 +2,7 @@
 //! repair the damage, or the server must refuse to start and name the place. It must never have
 //! another state than the others (W1, W2, W3).
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -55,7 +56,7 @@ fn disks() -> (BTreeMap<NodeId, MemDisk>, Slot) {
     let mut world = start(&disks).expect("they are new");
     world.elect();
     for _ in 0..4 {
-        assert!(matches!(world.open()[..], [ShardResponse::Done { .. }]));
+        assert_matches!(world.open()[..], [ShardResponse::Done { .. }]);
     }
     let decided = world.servers[&S1].0.replica().decided();
     (disks, decided)

@@ -1,5 +1,6 @@
 //! P4 from end to end: one of three servers has a different state from the beginning.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use super::world::{CLIENT, S1, S2, S3, TOPOLOGY, World, wal};
@@ -36,7 +37,7 @@ fn world(up: &[NodeId], wrong: NodeId) -> World {
 fn one_that_differs_from_two_stops_and_the_two_go_on() {
     let mut world = world(&[S1, S2, S3], S3);
     for slot in 3..=10 {
-        assert!(matches!(world.open()[..], [ShardResponse::Done { .. }]), "slot {slot}");
+        assert_matches!(world.open()[..], [ShardResponse::Done { .. }], "slot {slot}");
         assert_eq!(world.stopped.contains_key(&S3), slot >= 4, "after slot {slot}");
     }
     assert_eq!(world.stopped.len(), 1);
@@ -55,7 +56,7 @@ fn one_that_differs_from_two_stops_and_the_two_go_on() {
 fn two_that_differ_and_hear_no_third_tell_clients_nothing_more_and_stop() {
     let mut world = world(&[S1, S2], S2);
     for slot in 3..=4 {
-        assert!(matches!(world.open()[..], [ShardResponse::Done { .. }]), "slot {slot}");
+        assert_matches!(world.open()[..], [ShardResponse::Done { .. }], "slot {slot}");
     }
     let busy = |replies: &[ShardResponse]| {
         matches!(replies, [ShardResponse::Refused { why: ServerRefusal::Busy, .. }])

@@ -7,6 +7,8 @@ mod generate;
 mod ledger;
 mod story;
 
+use std::assert_matches;
+
 use enumerate::is_explicable;
 use generate::{Shape, topology, with_final_reads};
 use shardpaxosbank::config::Topology;
@@ -86,7 +88,7 @@ fn a_transfer_too_few_or_too_many_is_found() {
         more.insert(victim, right[victim].clone());
         for wrong in [fewer, more] {
             let verdict = check(&topology(&shape), &wrong);
-            assert!(matches!(verdict, Err(Failure::Violation(_))), "seed {seed}: {verdict:?}");
+            assert_matches!(verdict, Err(Failure::Violation(_)), "seed {seed}: {verdict:?}");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The requests that the prompt accepts, and its completions.
 
+use std::assert_matches;
 use std::path::PathBuf;
 
 use proptest::prelude::*;
@@ -215,7 +216,7 @@ fn a_named_account_makes_a_line_a_request() {
         (request(&["cancel", "7", "key", "k"]), &["cancel 7 --key k"]),
         (PromptCommand::Row(SetCommand::Transfer(transfer(1, 2, 5))), &["transfer a b 5"]),
     ]);
-    assert!(matches!(parse("transfer 1 2 5 KEY a/EUR"), Ok(Some(PromptCommand::Row(SetCommand::Keyed(_))))));
+    assert_matches!(parse("transfer 1 2 5 KEY a/EUR"), Ok(Some(PromptCommand::Row(SetCommand::Keyed(_)))));
 }
 
 #[test]
@@ -303,7 +304,7 @@ fn each_command_is_explained_with_examples_that_work() {
         assert!(text.starts_with(&name), "{text}");
         assert_eq!(parse(&format!("{name} --help")), parse(&format!("? {}", name.to_uppercase())));
         for example in text.lines().filter_map(|line| line.strip_prefix("  ")) {
-            assert!(matches!(parse(example), Ok(Some(_))), "{example}: {:?}", parse(example));
+            assert_matches!(parse(example), Ok(Some(_)), "{example}: {:?}", parse(example));
         }
     }
     assert_eq!(explanation("PrintDatastore"), explanation("log"));

@@ -14,6 +14,7 @@ mod repairs;
 mod spellings;
 mod transactions;
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
@@ -285,10 +286,10 @@ fn random_files_without_extras_hold_plain_transfers_only() {
         assert_eq!(file.sets[0].live.len(), 9);
         assert_eq!(file.unknown_accounts(&topology), []);
         for outcome in &model::run(&topology, &file, false)[0].rows {
-            assert!(matches!(
+            assert_matches!(
                 outcome,
                 ExpectedOutcome::Committed | ExpectedOutcome::Aborted(Reason::InsufficientBalance)
-            ));
+            );
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Files that differ from what was written: truncated, zeroed, flipped, missing or moved (W1, W2).
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use super::*;
@@ -40,18 +41,18 @@ fn a_missing_file_is_damage() {
         copy.remove(&name).expect("remove");
         let named = check_honest(&copy, &truth);
         assert!(named.iter().any(|text| text.starts_with(&name) && text.contains("missing")), "{named:?}");
-        assert!(matches!(
+        assert_matches!(
             Wal::format(copy.copy(), identity(), SEGMENT),
             Err(StorageError::AlreadyFormatted { .. })
-        ));
+        );
         if !name.starts_with("wal-") {
             copy.remove(SPARE).expect("remove");
             let text = refusal(copy.copy());
             assert!(text.starts_with(&name) && text.contains("missing"), "{text}");
-            assert!(matches!(
+            assert_matches!(
                 Wal::format(copy, identity(), SEGMENT),
                 Err(StorageError::AlreadyFormatted { .. })
-            ));
+            );
         }
     }
 }
@@ -452,7 +453,7 @@ fn an_unreadable_sector_is_named_or_refused() {
                 }
                 Err(e) => {
                     assert!(e.to_string().starts_with(&name), "{name} at {at}: {e}");
-                    assert!(matches!(e, StorageError::Damaged { .. }), "{e}");
+                    assert_matches!(e, StorageError::Damaged { .. }, "{e}");
                     refused += 1;
                 }
             }

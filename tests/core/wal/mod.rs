@@ -9,6 +9,8 @@ mod power_and_damage;
 mod snapshots;
 mod survey;
 
+use std::assert_matches;
+
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::wal::{
     DirectoryIdentity, Disk, DiskFile, ExpectedIdentity, FileDisk, Kept, MemDisk, RecoveredLog, StorageError,
@@ -208,10 +210,10 @@ fn a_real_directory_works_and_is_locked() {
     assert_eq!(recovered.torn, None);
     assert_eq!(said(&wal), before);
     drop(wal);
-    assert!(matches!(
+    assert_matches!(
         Wal::format(FileDisk::open(&path).expect("open"), identity(), SEGMENT),
         Err(StorageError::AlreadyFormatted { .. })
-    ));
+    );
     let e = FileDisk::open(&path).and_then(|disk| disk.open("absent")).expect_err("absent");
     assert!(e.to_string().contains("deep/S2/absent"), "{e}");
 }

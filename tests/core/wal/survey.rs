@@ -1,5 +1,7 @@
 //! Tools that read a directory without changing it: verification, and the list of decided values.
 
+use std::assert_matches;
+
 use super::damage::older_sync_point;
 use super::*;
 use shardpaxosbank::internal::wal::{AuditEntry, DecidedReader, holds_log, survey};
@@ -138,12 +140,12 @@ fn verification_reads_the_log_of_a_directory_that_lost_its_identity() {
     }
     let empty = MemDisk::new();
     assert!(!holds_log(&empty).expect("list"));
-    assert!(matches!(survey(&empty, |_| {}), Err(StorageError::NotFormatted)));
+    assert_matches!(survey(&empty, |_| {}), Err(StorageError::NotFormatted));
     // An interrupted formatting leaves no log either.
     empty.overwrite("identity.new", Vec::new());
     empty.overwrite(segment, Vec::new());
     assert!(!holds_log(&empty).expect("list"));
-    assert!(matches!(survey(&empty, |_| {}), Err(StorageError::NotFormatted)));
+    assert_matches!(survey(&empty, |_| {}), Err(StorageError::NotFormatted));
 }
 
 #[test]
@@ -226,10 +228,8 @@ fn an_audit_gives_back_what_was_noted_and_says_what_is_missing() {
         entries.extend(more);
     }
     let gap = AuditEntry::Gap { from: Slot(5), to: Slot(5) };
-    assert!(
-        matches!(&entries[..], [AuditEntry::History { .. }, g, AuditEntry::History { .. }] if *g == gap),
-        "{entries:?}"
-    );
+    assert_matches!(&entries[..], [AuditEntry::History { .. }, g, AuditEntry::History { .. }] if *g == gap,
+        "{entries:?}");
     // A restart does not know the history of slots 6 and 7, because it follows a gap.
     drop(wal);
     let (wal, recovered) = open(disk.clone());
@@ -242,7 +242,7 @@ fn an_audit_gives_back_what_was_noted_and_says_what_is_missing() {
     while let Some(more) = audit.advance(&disk).expect("sound") {
         entries.extend(more);
     }
-    assert!(matches!(entries.first(), Some(AuditEntry::Gap { from: Slot(1), .. })), "{entries:?}");
+    assert_matches!(entries.first(), Some(AuditEntry::Gap { from: Slot(1), .. }), "{entries:?}");
     assert_eq!(audit.covered(), Slot(7));
     // A truncated file is reported as damage with its place, not as the end of the log.
     let last = log_files(&disk).pop().expect("a segment");

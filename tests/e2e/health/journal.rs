@@ -1,5 +1,6 @@
 //! Journals and indexes that are damaged, deleted or without space.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -175,7 +176,7 @@ fn interop_no_key_pays_twice_while_deleted_indexes_are_built_again() {
     let reply = guest.ask(&format!("TRANSFER {from} {to} 7 KEY first"));
     assert!(reply.starts_with('-'), "{reply}");
     let impatient = paid.client.with_timeout(Duration::from_millis(300));
-    assert!(matches!(impatient.execute(paid.payment.clone()), Err(Error::UnknownKey { .. })));
+    assert_matches!(impatient.execute(paid.payment.clone()), Err(Error::UnknownKey { .. }));
     let recording = Recording::of(&paid.bank);
     recording.fires("BankIndexBehind", r#"server="S3""#);
     recording.falling("unindexed_bytes").spares(r#"alertname=~"BankIndexBehind|BankFault""#);

@@ -1,5 +1,6 @@
 //! Changes of `cluster.toml` while the bank runs: timeouts, addresses, and mistakes.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use shardpaxosbank::client::{AccountId, Bank, Error};
@@ -49,7 +50,7 @@ fn time_outs_change_by_a_rolling_restart_while_money_crosses_shards() {
                 let [from, to] = if committed.load(SeqCst).is_multiple_of(2) { [1, 11] } else { [11, 1] };
                 match session.transfer(AccountId(from), AccountId(to), 1) {
                     Ok(_) => _ = committed.fetch_add(1, SeqCst),
-                    Err(e) => assert!(matches!(e, Error::Aborted { .. }), "{e}"),
+                    Err(e) => assert_matches!(e, Error::Aborted { .. }, "{e}"),
                 }
                 crate::support::load::pause(std::time::Duration::from_millis(10));
             }

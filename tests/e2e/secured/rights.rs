@@ -1,5 +1,6 @@
 //! The right `treasury`, and users who are bound to patterns of names.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io::{BufRead, Write};
 
@@ -64,11 +65,11 @@ fn programs_and_redis_clients_get_their_rights_and_the_log_names_them() {
         (&shop, Request::withdraw("no", bob, Amount(1)), "shop may not take money from bob/EUR;"),
     ] {
         let result = bank.execute(request);
-        assert!(matches!(&result, Err(Error::Denied(said)) if said.starts_with(why)), "{result:?}");
+        assert_matches!(&result, Err(Error::Denied(said)) if said.starts_with(why));
     }
     let reads = |account: &Account| [&app, &hook, &shop, &plain].map(|bank| bank.account(account).is_ok());
     assert_eq!([reads(alice), reads(world)], [[true, false, false, true], [false, true, false, true]]);
-    assert!(matches!(app.balance(AccountId(1)), Err(Error::Denied(_))));
+    assert_matches!(app.balance(AccountId(1)), Err(Error::Denied(_)));
 
     let mut redis = Encrypted::of(&all, "app");
     for request in [
@@ -105,7 +106,7 @@ fn programs_and_redis_clients_get_their_rights_and_the_log_names_them() {
     let request = Request::withdraw("claim", alice, Amount(2)).into();
     let outcome =
         program.ask(Op::Ledger { request, user: "operator".into() }, LIMIT).expect("an answer").outcome;
-    assert!(matches!(outcome, Outcome::Write(WriteOutcome::Stamped(_))), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Write(WriteOutcome::Stamped(_)));
     assert_eq!(Encrypted::of(&all, "app").ask("BALANCE alice/EUR\n"), [":40"]);
     let log = eventually("S1 has the last request", || Some(recorded(&all)).filter(|log| log.len() >= 4));
     assert_eq!(Vec::from_iter(log), ["claim by app", "in by hook", "out by app", "pay by app"]);

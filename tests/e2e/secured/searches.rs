@@ -1,5 +1,6 @@
 //! Every role and kind of pattern against every search (U3).
 
+use std::assert_matches;
 use std::io::Write;
 use std::time::Duration;
 
@@ -109,7 +110,7 @@ fn a_search_shows_only_the_accounts_of_its_user() {
             assert_eq!(boss.entry(stamp).expect("an answer").expect("an entry").user, "payee");
         } else {
             assert_refused(&reversed, "-NOPERM");
-            assert!(matches!(bank.reverse(paid), Err(Error::Denied(_))), "L8: {user}");
+            assert_matches!(bank.reverse(paid), Err(Error::Denied(_)), "L8: {user}");
         }
     }
     let requests = format!(

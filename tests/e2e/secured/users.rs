@@ -1,5 +1,6 @@
 //! Users that live in the bank. Every server and every operator has a directory of its own.
 
+use std::assert_matches;
 use std::fs;
 use std::io::{BufRead, Write};
 use std::path::PathBuf;
@@ -158,7 +159,7 @@ fn a_server_with_an_empty_disk_and_an_old_file_serves_no_removed_user() {
         NodeId(1),
         &AdminCommand::Log(LogDetail::Transfers),
     );
-    assert!(matches!(listed, Ok(AdminReport::Failed(why)) if why.contains("no leader")));
+    assert_matches!(listed, Ok(AdminReport::Failed(why)) if why.contains("no leader"));
 
     all.launch(&[2, 3], "--format");
     eventually("S1 serves users", || (all.pay(1, "operator") == "+OK").then_some(()));

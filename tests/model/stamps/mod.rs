@@ -12,6 +12,7 @@
 
 mod server;
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use shardpaxosbank::internal::bank::TxnStatus;
@@ -129,10 +130,10 @@ impl Stamps {
         let [open_alice, open_bob] = [&alice, &bob].map(|account| Request::open(account, Limit::ZERO));
         let deposit = Request::deposit("deposit", &alice, Amount(2 * AMOUNT.0));
         for (client, request) in [(0, open_alice), (1, open_bob), (0, deposit)] {
-            assert!(matches!(
+            assert_matches!(
                 pair.complete(client, Op::ledger(request)),
                 Outcome::Write(WriteOutcome::Stamped(_))
-            ));
+            );
         }
         let payment = Request::transfer(PAYMENT, &alice, &bob, AMOUNT);
         let second = if bounds.second == PAYMENT {

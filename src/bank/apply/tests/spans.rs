@@ -1,6 +1,8 @@
 //! A shard's record of the expired sessions of other shards (T7): a floor at level 0, and spans at
 //! level 1, where it has capacity for more sessions.
 
+use std::assert_matches;
+
 use super::*;
 use crate::bank::command::SessionSpan;
 use crate::base::config::Rules;
@@ -145,7 +147,7 @@ fn the_size_of_clients_sessions_takes_no_capacity_from_coordinators() {
     log.put(|out| command::with_client_id::put_transfers(out, range, &transfers));
     assert!(log.bank.sessions().used_capacity() >= 6 && log.open_for_client_ids().is_none());
     log.put(command::put_open);
-    assert!(matches!(log.effects.results[0], BlockResult::Opened(_)));
+    assert_matches!(log.effects.results[0], BlockResult::Opened(_));
 }
 
 proptest! {

@@ -1,5 +1,7 @@
 //! Requests that an import replays (L9), and reservations after a recovery (R5).
 
+use std::assert_matches;
+
 use super::*;
 use crate::bank::command::KeyFinding;
 use crate::bank::named::JournalEvent;
@@ -236,7 +238,7 @@ fn a_recovery_completes_a_replayed_post_behind_the_end_of_its_reservation() {
     d1.done("VOID a/E KEY k");
     let d2 = d2_after(&[post.clone().replayed()], d1.wall + SECOND);
     let items = recover(&mut d1, &d2, 2000);
-    assert!(matches!(items[..], [RecoveryItem::Completed(D1, _)]), "{items:?}");
-    assert!(matches!(d1.search_and_send(&post), Repeated(_)));
+    assert_matches!(items[..], [RecoveryItem::Completed(D1, _)], "{items:?}");
+    assert_matches!(d1.search_and_send(&post), Repeated(_));
     assert_eq!((d1.send(hold), d1.money("a/E")), (Repeated(held), (-7, 0)));
 }

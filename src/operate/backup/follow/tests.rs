@@ -1,5 +1,7 @@
 //! The events that count, given what the servers of a cluster of three claim and send (J13).
 
+use std::assert_matches;
+
 use super::chain::{Chain, Verdict};
 use crate::bank::named::Anchor;
 use crate::base::hash::crc32c;
@@ -39,14 +41,14 @@ fn round(chain: &mut Chain, journals: &[&[u8]], source: usize) -> Verdict {
 
 #[track_caller]
 fn assert_vouched(verdict: Verdict, journal: &[u8]) {
-    assert!(matches!(&verdict, Verdict::Vouched(head) if head.end == end_of(journal)), "J13: {verdict:?}");
+    assert_matches!(&verdict, Verdict::Vouched(head) if head.end == end_of(journal), "J13: {verdict:?}");
 }
 
 #[test]
 fn events_count_as_far_as_a_majority_has_them() {
     let [short, middle, long] = [&[10][..], &[10, 20], &[10, 20, 30]].map(journal);
     let mut chain = chain_after(&[]);
-    assert!(matches!(round(&mut chain, &[&long], 0), Verdict::Open), "J13: one server decides");
+    assert_matches!(round(&mut chain, &[&long], 0), Verdict::Open, "J13: one server decides");
 
     let mut chain = chain_after(&[]);
     assert_vouched(round(&mut chain, &[&long, &short, &middle], 0), &middle);
@@ -57,7 +59,7 @@ fn events_count_as_far_as_a_majority_has_them() {
 fn a_claim_that_is_ahead_is_confirmed_in_a_later_round() {
     let journals = [&[10][..], &[10, 20], &[10, 20, 30], &[10, 20, 30, 40]].map(journal);
     let mut chain = chain_after(&[]);
-    assert!(matches!(round(&mut chain, &[&journals[0], &journals[1]], 0), Verdict::Open));
+    assert_matches!(round(&mut chain, &[&journals[0], &journals[1]], 0), Verdict::Open);
     assert_vouched(round(&mut chain, &[&journals[2], &journals[3]], 0), &journals[1]);
 }
 
@@ -65,7 +67,7 @@ fn a_claim_that_is_ahead_is_confirmed_in_a_later_round() {
 fn the_events_of_one_faulty_server_are_dropped() {
     let [right, wrong] = [[10, 20], [10, 77]].map(|fillings| journal(&fillings));
     let mut chain = chain_after(&journal(&[10]));
-    assert!(matches!(round(&mut chain, &[&wrong, &right, &right], 0), Verdict::Rewound), "J13");
+    assert_matches!(round(&mut chain, &[&wrong, &right, &right], 0), Verdict::Rewound, "J13");
     assert!(chain.is_suspect(SERVERS[0]));
 
     assert_vouched(round(&mut chain, &[&wrong, &right, &right], 1), &right);

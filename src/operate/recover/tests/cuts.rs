@@ -1,6 +1,8 @@
 //! Losses before, during and after splits (G10). D3 takes account 1 from D1, while D2 has the
 //! accounts 2 and 3.
 
+use std::assert_matches;
+
 use super::*;
 use crate::bank::IncomingImage;
 use crate::operate::audit::tests::growing::{FOUNDED, Growing, accounts, deposit, in_quarter, pay};
@@ -247,7 +249,7 @@ fn lost_openings_lost_holds_and_blocked_keys_replay_to_the_same_ledger() {
     bank.execute(&partial);
     assert_eq!(bank.balances(), [100, 98, 116, 100]);
     let differences = differences_in(FOUNDED, &bank.banks, &bank.journals);
-    assert!(matches!(&differences[..], [only] if only.contains("settles:")), "{differences:?}");
+    assert_matches!(&differences[..], [only] if only.contains("settles:"), "{differences:?}");
 }
 
 /// Three splits, with transactions in doubt during each copy.

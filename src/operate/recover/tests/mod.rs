@@ -3,6 +3,7 @@
 mod cuts;
 mod sources;
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -436,8 +437,9 @@ fn a_lock_behind_a_lost_shard_counts_for_the_whole_transaction() {
     history.deliver(0);
     let recovered = history.recover([None, Some(1), None], &[]).expect("the sum is right");
     assert_eq!(recovered.numbered(), [20; 6]);
-    assert!(
-        matches!(recovered.items[..], [RecoveryItem::Undone { shard: ShardId(2), needs_hold: false, .. }]),
+    assert_matches!(
+        recovered.items[..],
+        [RecoveryItem::Undone { shard: ShardId(2), needs_hold: false, .. }],
         "{:?}",
         recovered.items
     );
@@ -458,5 +460,5 @@ fn an_undone_post_asks_for_its_hold() {
     }
     history.deliver_all();
     let lines = history.recover([None, Some(1), None], &[]).expect("the sum is right").lines();
-    assert!(matches!(&lines[..], [line] if line.ends_with("repeat the HOLD first")), "{lines:?}");
+    assert_matches!(&lines[..], [line] if line.ends_with("repeat the HOLD first"), "{lines:?}");
 }

@@ -1,5 +1,7 @@
 //! Sources of D2 that have run again from stale copies, have gaps, or differ from a backup.
 
+use std::assert_matches;
+
 use super::*;
 use crate::bank::begin_restored;
 use crate::base::config::limits::PIECE_BYTES;
@@ -157,7 +159,7 @@ fn a_shard_that_has_run_on_without_a_side_is_truncated() {
 #[test]
 fn a_partial_transaction_behind_the_time_of_all_shards_is_reported_once() {
     let mut recovered = run_on_without(&exchange(), false).recover([None; 3], &[]).expect("a part is left");
-    assert!(matches!(recovered.items[..], [RecoveryItem::Partial(..)]), "R4: {:?}", recovered.items);
+    assert_matches!(recovered.items[..], [RecoveryItem::Partial(..)], "R4: {:?}", recovered.items);
     let journals = recovered.whole_journals();
     assert_eq!(recover_again(&recovered.banks, &journals), []);
 }
@@ -168,7 +170,7 @@ fn a_side_that_a_restored_bank_never_had_is_reported() {
     let added = begin_restored(&mut history.banks, seconds_now()).expect("numbers are left");
     let journals = SHARDS
         .map(|shard| [&history.replay(shard, usize::MAX).1.bytes.0[..], &added[shard.index()]].concat());
-    assert!(matches!(recover_again(&history.banks, &journals)[..], [RecoveryItem::Unmatched(D2, _)]));
+    assert_matches!(recover_again(&history.banks, &journals)[..], [RecoveryItem::Unmatched(D2, _)]);
 }
 
 #[test]

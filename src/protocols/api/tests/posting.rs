@@ -1,5 +1,6 @@
 //! The steps of a post whose idempotency key its shard cannot decide (A5).
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use super::begin;
@@ -32,7 +33,7 @@ fn resent(key: &str, failure: Failure) -> Exchange {
     let (mut exchange, _) = post(key);
     let step = exchange.handle_failure(failure);
     let is_older = |request: &Request| request.labels.request_key().is_empty();
-    assert!(matches!(&step, ExchangeStep::Write(request) if is_older(request)), "{step:?}");
+    assert_matches!(&step, ExchangeStep::Write(request) if is_older(request));
     exchange
 }
 
@@ -56,7 +57,7 @@ fn second_post(first_key: &str, second_key: &str, failure: Failure) -> Vec<u8> {
 #[test]
 fn a_retry_that_the_shard_has_decided_needs_no_read() {
     let step = post("one").0.handle_stamp(stamp(), true);
-    assert!(matches!(&step, ExchangeStep::Respond(response) if status(response) == "200"), "{step:?}");
+    assert_matches!(&step, ExchangeStep::Respond(response) if status(response) == "200");
 }
 
 #[test]
@@ -76,7 +77,7 @@ fn a_post_in_its_older_form_is_compared_with_the_first_one() {
 #[test]
 fn the_outcome_is_unknown_if_the_first_post_cannot_be_read() {
     let mut exchange = resent("one", without_key());
-    assert!(matches!(exchange.handle_stamp(stamp(), true), ExchangeStep::ReadAsServer(_)));
+    assert_matches!(exchange.handle_stamp(stamp(), true), ExchangeStep::ReadAsServer(_));
     assert_eq!(status(&exchange.encode_refusal(Failure::ReadUnanswered.into())), "504", "A3");
 }
 
@@ -87,5 +88,5 @@ fn the_oldest_rules_get_the_post_once_more_without_any_key() {
         panic!("no write")
     };
     assert_eq!(request, post("").1);
-    assert!(matches!(exchange.handle_failure(Failure::Unsupported), ExchangeStep::Refuse(_)));
+    assert_matches!(exchange.handle_failure(Failure::Unsupported), ExchangeStep::Refuse(_));
 }
