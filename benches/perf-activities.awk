@@ -19,7 +19,7 @@ BEGIN {
     rule("own", "two-phase commit and locks", "src/bank/named/claims src/bank/named/locked_keys src/bank/named/prepared src/bank/named/votes")
     rule("own", "accounts", "src/bank src/shard/applying src/shard/digests src/shard/history src/shard/named src/shard/numbered")
     # This loop executes the transfers within a shard, which need neither a second phase nor a lock.
-    rule("own", "accounts", "src/bank/participant/vote/Participant/vote_on_batch src/bank/participant/vote/record_successes")
+    rule("own", "accounts", "src/bank/participant/batch_vote/Participant/vote_on_batch src/bank/participant/batch_vote/record_successes")
     rule("own", "journal", "src/journal src/bank/named/events src/bank/named/index_records src/shard/named/journal src/node/event_loop/journal")
     rule("own", "waking and waiting", "epoll_wait() epoll_pwait() poll() ppoll() futex() sched_yield() nanosleep() clock_nanosleep()")
     rule("own", "waking and waiting", "mio/poll mio/waker mio/sys/unix/waker crossbeam_channel parking_lot parking_lot_core")
@@ -45,7 +45,7 @@ BEGIN {
     rule("shared", "waking and waiting", "finish_ schedule_ ep_ futex_ hrtimer_")
 
     # These decide for everything that they call. Otherwise, creating the logs would look like the cost of a transfer.
-    rule("whole", "start and stop", "src/runner/cluster/open_log src/runner/cluster/format_log src/wal/recover src/wal/writer/Wal/format")
+    rule("whole", "start and stop", "src/runner/cluster/open_log src/node/bank_dir/format_log src/wal/recover src/wal/writer/Wal/format")
 }
 
 function rule(kind, activity, places,    list, count, i) {

@@ -39,11 +39,36 @@ function plain_path(symbol,    path, inner, before, after) {
     return path
 }
 
-function path_of(symbol) {
+# The readable form of a name as the compiler has encoded it.
+function demangled(symbol,    command) {
+    if (symbol !~ /^_[RZ][A-Za-z0-9_.$]*$/) return symbol
+    command = "c++filt --no-verbose --no-recurse-limit '" symbol "' 2>/dev/null"
+    command | getline symbol
+    close(command)
+    return symbol
+}
+
+# The module that defines a method, as `a::b::`, or nothing. The readable name has only the module of the method's type, but a type
+# such as `Shard` has methods for many activities. The encoded name begins with the crate and the modules, each behind its length.
+function module_of_method(symbol,    module, size) {
+    if (!sub(/^_R(I|N[A-Za-z])*[MX](s[0-9A-Za-z]*_)?(Nt)*Cs[0-9A-Za-z]+_/, "", symbol)) return ""
+    while (match(symbol, /^[0-9]+_?/)) {
+        size = substr(symbol, 1, RLENGTH) + 0
+        module = module substr(symbol, RLENGTH + 1, size) "::"
+        symbol = substr(symbol, RLENGTH + 1 + size)
+    }
+    return module
+}
+
+function path_of(symbol,    path, module) {
     # The compiler's marks for copies of one function.
     sub(/ ?\(?\.llvm\.[0-9]+\)?$/, "", symbol)
     if (match(symbol, /::h[0-9a-f]+$/) && RLENGTH == 19) symbol = substr(symbol, 1, RSTART - 1)
-    return plain_path(symbol)
+
+    path = plain_path(demangled(symbol))
+    module = module_of_method(symbol)
+    if (module != "") sub(/^([a-z_][a-z0-9_]*::)*/, module, path)
+    return path
 }
 
 # Gives `__x64_sys_pwrite64` of the kernel and `__libc_pwrite` of libc the same name.

@@ -36,6 +36,12 @@ fail() {
 
 has_inferno() { command -v inferno-flamegraph >/dev/null && command -v inferno-collapse-perf >/dev/null; }
 
+# binutils can decode the names of Rust functions, which many builds of perf cannot.
+has_binutils() { c++filt --version >/dev/null 2>&1; }
+
+# Copies its input, and decodes the names in it.
+readable() { if has_binutils; then c++filt --no-verbose --no-recurse-limit; else cat; fi; }
+
 # Sets `bank` to the executable, which may not be built yet.
 locate() {
     if [ -n "${BANK:-}" ]; then
@@ -113,13 +119,13 @@ remedy() {
 }
 
 # Lists the functions of each thread in the recording $1, with the option $2, among those that match $3. Tabs separate the
-# columns, because the names of threads and functions contain spaces.
+# columns, because the names of threads and functions contain spaces. A name with all its generic arguments can fill a page.
 by_thread() {
     perf report -i "$1" --stdio "$2" --no-inline -g none --sort comm,symbol --percent-limit 0.02 \
-        --field-separator $'\t' 2>/dev/null |
+        --field-separator $'\t' 2>/dev/null | readable |
         sed -E '/^#/d; /^\s*$/d; s/ *\t */\t/g; s/ +$//; s/%\t[0-9.]+%/%/' | sort -t $'\t' -k2,2V -s |
         awk -F '\t' -v wanted="$3" '$3 !~ wanted { next }
-            $2 != last { last = $2; print "" } { printf "%7s  %-15s  %s\n", $1, $2, $3 }'
+            $2 != last { last = $2; print "" } { printf "%7s  %-15s  %.200s\n", $1, $2, $3 }'
 }
 
 # Draws the threads of the load $1, and prints their part of the page.
@@ -127,8 +133,8 @@ flamegraphs() {
     local load=$1 thread
     # Leaves out the frames that all Rust threads share before their own work begins. Times are in
     # nanoseconds.
-    perf script -i "$dir/$load/perf.data" --no-inline 2>/dev/null | inferno-collapse-perf -q |
-        sed -E 's/^([^;]*);.*;std::sys::backtrace::__rust_begin_short_backtrace;/\1;/' >"$dir/$load/folded"
+    perf script -i "$dir/$load/perf.data" --no-inline 2>/dev/null | readable | inferno-collapse-perf -q |
+        sed -E 's/^([^;]*);.*;std::sys::backtrace::__rust_begin_short_backtrace[^;]*;/\1;/' >"$dir/$load/folded"
     # A thread that ran for less than 50 ms has too few samples.
     awk '{ ran[substr($0, 1, index($0, ";") - 1)] += $NF } END { for (name in ran) if (ran[name] >= 5e7) print name }' \
         "$dir/$load/folded" | sort -V | while read -r thread; do
@@ -141,7 +147,7 @@ flamegraphs() {
 
 # profile LOAD TITLE COMMAND...
 profile() {
-    local load=$1 title=$2 status=0 rate rows=''
+    local load=$1 title=$2 status=0 rate rows='' names=--demangle
     shift 2
     rm -rf "${dir:?}/$load"
     mkdir "$dir/$load"
@@ -154,8 +160,10 @@ profile() {
     rate=$(rate "$dir/$load/load.out" || true)
     [ "$mode" != run ] || rows=$(grep -o '"outcome":' "$dir/$load/load.out" | wc -l || true)
     printf '\n== %s: %s\n' "$title" "$rate"
+    # The summary needs the encoded names, because only they show the module that defines a method.
+    ! has_binutils || names=--no-demangle
     # perf refuses to list a recording without samples. The stacks are read whole, because the kernel alone can have 35 frames.
-    { perf script -i "$dir/$load/perf.data" --no-inline -F comm,tid,period,ip,sym,dso 2>/dev/null || true; } |
+    { perf script -i "$dir/$load/perf.data" --no-inline "$names" -F comm,tid,period,ip,sym,dso 2>/dev/null || true; } |
         awk -v remedy="$(remedy)" -v ranking="$dir/$load/functions.txt" -v seconds="$seconds" -v rows="$rows" \
             -f "$here/perf-samples.awk" -f "$here/perf-activities.awk" -f "$here/perf-summary.awk"
     case $bank in

@@ -96,17 +96,44 @@ fn kernel(entry: &str, callers: &[&str]) -> String {
     format!("{inner}{entry} ([kernel.kallsyms])\nsyscall (/lib/libc.so.6)\n{}", own(callers))
 }
 
-#[test]
-fn every_folder_of_the_sources_has_an_activity() {
+/// The modules and functions of the bank to which the table gives an activity.
+fn places_with_an_activity() -> Vec<String> {
     let table = fs::read_to_string(in_benches("perf-activities.awk")).expect("the table");
     let rules = table.lines().filter(|line| line.trim_start().starts_with("rule(\""));
-    let places = Vec::from_iter(rules.flat_map(|rule| rule.split([' ', '"'])));
+    let words = rules.flat_map(|rule| rule.split([' ', '"']));
+    words.filter(|word| word.starts_with("src/")).map(String::from).collect()
+}
+
+#[test]
+fn every_place_with_an_activity_exists() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let has_function = |module: &Path, name: &str| {
+        let files = [module.with_extension("rs"), module.join("mod.rs")];
+        let mut texts = files.iter().filter_map(|file| fs::read_to_string(file).ok());
+        texts.any(|text| text.contains(&format!("fn {name}(")) || text.contains(&format!("fn {name}<")))
+    };
+    let exists = |place: &String| {
+        let path = root.join(place);
+        let (owner, name) = place.rsplit_once('/').expect("a path in src");
+        let module = owner.split('/').take_while(|part| !part.starts_with(char::is_uppercase));
+        path.is_dir()
+            || path.with_extension("rs").exists()
+            || has_function(&root.join(PathBuf::from_iter(module)), name)
+    };
+
+    let missing = Vec::from_iter(places_with_an_activity().into_iter().filter(|place| !exists(place)));
+    assert!(missing.is_empty(), "correct these in benches/perf-activities.awk: {missing:?}");
+}
+
+#[test]
+fn every_folder_of_the_sources_has_an_activity() {
+    let places = places_with_an_activity();
     let sources = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).expect("the sources");
     let folders = Vec::from_iter(sources.flatten().filter(|entry| entry.path().is_dir()));
     assert!(!folders.is_empty());
     for folder in folders {
         let place = format!("src/{}", folder.file_name().display());
-        assert!(places.contains(&place.as_str()), "add {place} to benches/perf-activities.awk");
+        assert!(places.contains(&place), "add {place} to benches/perf-activities.awk");
     }
 }
 
@@ -142,6 +169,25 @@ fn interop_each_sample_belongs_to_one_activity() {
             "waking and waiting 5.0% - 5.0% epoll_wait 5%",
             "the rest 30.0% 4.0% - parsing set files 15%, start and stop 11%, src/novel 4%",
         ],
+    );
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_a_method_belongs_to_the_module_that_defines_it() {
+    // Its readable name is `<bank::participant::Participant<_>>::vote_on_batch::<_>`.
+    let method = "_RINvMNtNtNtCs4tQ0P4reLmx_14shardpaxosbank4bank11participant10batch_voteINtB5_11Participant\
+                  NtNtNtB7_5apply5kinds4LockE13vote_on_batchNtNtNtB7_8numbered4plan12GeneralBlockEB9_";
+    let closure = "_RNCNvNtCs4tQ0P4reLmx_14shardpaxosbank5paxos4step0B3_.llvm.123";
+    let of_an_older_compiler = "_ZN14shardpaxosbank3wal6writer12Wal$LT$D$GT$6commit17h0123456789abcdefE";
+    let out = sum_up(&[
+        (50, "S1 leader", &format!("{method} (/bin/bank)")),
+        (30, "S1 leader", &format!("{closure} (/bin/bank)")),
+        (20, "S1 leader", &format!("{of_an_older_compiler} (/bin/bank)")),
+    ]);
+    assert_has_rows(&out, &["accounts 50.0%", "Paxos 30.0%", "log and sync 20.0%"]);
+    assert_has_rows(
+        &out,
+        &["1 50.0% Participant::vote_on_batch", "2 30.0% paxos::step", "3 20.0% Wal::commit"],
     );
 }
 
@@ -379,6 +425,21 @@ fn interop_a_broken_perf_gives_its_reason_before_the_build() {
         let (err, builds) = run_with("");
         assert!(!err.contains("perf_event_paranoid"), "{err}");
         assert_eq!(builds, 1);
+    }
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_functions_have_readable_names_if_either_perf_or_binutils_can_give_them() {
+    let old_perf = Fakes::new("case $1 in script | report) set -- \"$@\" --no-demangle ;; esac; real \"$@\"");
+    let no_binutils = Fakes::new("real \"$@\"");
+    no_binutils.add("c++filt", "exit 127");
+
+    for fakes in [old_perf, no_binutils] {
+        let out =
+            summary(Running::start(fakes.script(&["run", &data("demo.csv").display().to_string()])).finish());
+        let lists = fs::read_to_string(fakes.0.path().join("run/functions.txt")).expect("the lists");
+        assert!(!out.contains(" _R"), "{out}");
+        assert!(lists.contains("shardpaxosbank::") && !lists.contains(" _R"), "{lists}");
     }
 }
 
