@@ -204,8 +204,10 @@ impl User {
         if self.is_bound() && self.role == UserRole::Operator {
             return Err(UserError::LimitedOperator);
         }
-        match self.password.as_deref().map(PasswordHash::new) {
-            Some(Err(_)) => Err(UserError::PlainPassword),
+        // A damaged hash matches no password. It must not keep a server from starting.
+        let is_hash = |text: &str| text.starts_with("$argon2") || PasswordHash::new(text).is_ok();
+        match &self.password {
+            Some(text) if !is_hash(text) => Err(UserError::PlainPassword),
             _ => Ok(()),
         }
     }
@@ -422,6 +424,21 @@ mod tests {
         let typed = User { password: Some("abc123".into()), ..user(UserRole::Read, None) };
         assert_eq!(typed.check(), Err(UserError::PlainPassword));
         assert_eq!([1, 2, 4, 5].map(|a| bound.may_debit(AccountId(a))), [false, true, true, false]);
+    }
+
+    #[test]
+    fn a_hash_with_a_damaged_salt_locks_out_only_its_user() {
+        let whole = hash_password("x");
+        let salt = whole.split('$').nth(4).expect("a salt");
+        for damaged in ["YWJj", "YWJjZGVm", "YWJjZGVm.2hpams", "YWJjZGVm-2hpams", "YWJjZGVmZ2hpamt"] {
+            let hash = whole.replace(salt, damaged);
+            assert!(!verify_password(b"x", &hash), "{hash}");
+            assert_eq!(
+                User { password: Some(hash), ..User::new(UserRole::Read) }.check(),
+                Ok(()),
+                "{damaged}"
+            );
+        }
     }
 
     /// Release 0.2.0 refuses a file with an unknown field, or with accounts for a reader.
