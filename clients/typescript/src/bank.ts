@@ -1,5 +1,7 @@
 // The client, with one method for each call.
 
+/// <reference lib="esnext.disposable" preserve="true" />
+
 import type { OutcomeUnknown, Refused } from "./errors.js";
 import { known, plainCopy } from "./options.js";
 import * as paths from "./paths.js";
