@@ -14,7 +14,6 @@ use crate::base::vec_map::VecMap;
 use crate::calls::{Intent, Ttl};
 use crate::runner::report::{Performance, Resolved, RowOutcome, RowReport, Scope, ServerBalances, SetReport};
 use crate::runner::reshard::ReshardPlan;
-use crate::set_file::command::kind_of;
 use crate::set_file::{Keyed, SetCommand};
 use crate::support::metrics::Latencies;
 
@@ -68,7 +67,6 @@ pub(crate) fn row(row: &RowReport) -> Value {
     };
     assert!(is_possible, "row {n}: {command:?} cannot end as {:?}", row.outcome);
 
-    let key = if let SetCommand::Keyed(keyed) = command { key(keyed) } else { Value::Null };
     let latency = match row.outcome {
         RowOutcome::Done => None,
         _ => row.latency.map(|latency| latency.as_micros() as u64),
@@ -78,7 +76,7 @@ pub(crate) fn row(row: &RowReport) -> Value {
         arguments(command),
         scope(row.scope),
         outcome(row.outcome),
-        key,
+        key(command),
         json!({"latency_us": latency}),
     ])
 }
@@ -105,9 +103,9 @@ fn arguments(command: &SetCommand) -> Value {
 }
 
 fn resolved(late: &Resolved) -> Value {
-    let listed = late.command.listed_transfers();
-    let row = json!({"set": late.set, "n": late.n, "kind": kind_of(&listed), "key": late.command.key()});
-    merge([row, transfers(&listed), scope(late.scope), outcome(late.outcome)])
+    let Resolved { set, n, command, .. } = late;
+    let row = json!({"set": set, "n": n, "kind": command.kind()});
+    merge([row, key(command), arguments(command), scope(late.scope), outcome(late.outcome)])
 }
 
 /// Merges the fields of `objects` into one object, and leaves out those that are `null`.
@@ -136,7 +134,9 @@ fn scope(scope: Option<Scope>) -> Value {
 }
 
 /// Returns the fields for the idempotency key of a row, and for the lifetime of a reservation.
-fn key(Keyed { key, request }: &Keyed) -> Value {
+fn key(command: &SetCommand) -> Value {
+    let SetCommand::Keyed(keyed) = command else { return Value::Null };
+    let Keyed { key, request } = &**keyed;
     match request.intent() {
         Intent::Hold(Ttl(millis)) => json!({"ttl_s": millis / 1000, "key": key}),
         Intent::Pay | Intent::Post | Intent::Void | Intent::Cancel => json!({"key": key}),

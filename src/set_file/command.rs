@@ -57,9 +57,8 @@ impl SetCommand {
         }
     }
 
-    /// Returns the transfers of the row for the released formats that know nothing but transfers,
-    /// such as the list of late outcomes. They show a `VOID` as a transfer of 0 from its account to
-    /// itself.
+    /// Returns the transfers of the row for the released types that know nothing but transfers. They
+    /// show a `VOID` as a transfer of 0 from its account to itself.
     pub(crate) fn listed_transfers(&self) -> Cow<'_, [Transfer]> {
         match self {
             Self::Keyed(keyed) if let Some(from) = keyed.request.lone_account() => {
@@ -153,6 +152,6 @@ impl SetCommand {
 }
 
 /// The `kind` in JSON of a row that makes these transfers.
-pub(crate) fn kind_of(transfers: &[Transfer]) -> &'static str {
+fn kind_of(transfers: &[Transfer]) -> &'static str {
     if transfers.len() == 1 { "transfer" } else { "transaction" }
 }

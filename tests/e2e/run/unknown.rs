@@ -112,3 +112,23 @@ fn a_refused_history_names_its_cause_and_a_remedy() {
     assert!(said.contains("lock-contention: a transfer in doubt has locked account 1,"), "{said}");
     assert!(said.contains("no-quorum: no majority serves account 1001; `status` shows why"), "{said}");
 }
+
+#[test]
+fn a_resolved_row_has_the_kind_and_the_fields_of_its_result() {
+    let hold = "HOLD (1, 2, 3) KEY a TTL 600";
+    let rows =
+        [hold, "POST (4, 5, 1) KEY b", "VOID (6) KEY c", "(7, 8, 1) KEY d", "(9, 10, 1) (9, 11, 1) KEY e"];
+    let rows = rows.join("; ");
+    let first = format!("HOLD (4, 5, 2) KEY b TTL 600; HOLD (6, 5, 2) KEY c TTL 600; {rows}");
+
+    let dir = temp();
+    let sets = run_sets(dir.path(), &[(&first, ALL), (&rows, NO_MAJORITY), (&rows, ALL)], &["--json"]).sets();
+    let resolved = Vec::from_iter(sets.iter().flat_map(|set| set["resolved"].as_array().expect("a list")));
+    assert_eq!(resolved.len(), 5, "{sets:?}");
+    for late in resolved {
+        let mut expected = sets[2]["results"][late["n"].as_u64().expect("a row") as usize - 1].clone();
+        expected.as_object_mut().expect("a row").remove("latency_us");
+        expected["set"] = 2.into();
+        assert_eq!(*late, expected);
+    }
+}
