@@ -83,6 +83,12 @@ impl BankHealth {
         self.clusters.iter().filter(|cluster| cluster.has_outage()).filter_map(complaint).collect()
     }
 
+    /// The servers that are down or disconnected in the clusters with an [outage](Self::outages).
+    pub(crate) fn absent_in_outages(&self) -> impl Iterator<Item = NodeId> {
+        let clusters = self.clusters.iter().filter(|cluster| cluster.has_outage());
+        clusters.flat_map(|cluster| cluster.disconnected.iter().chain(&cluster.down).copied())
+    }
+
     pub(crate) fn disconnected(&self) -> Vec<NodeId> {
         self.clusters.iter().flat_map(|cluster| cluster.disconnected.iter().copied()).collect()
     }

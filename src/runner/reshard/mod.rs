@@ -84,14 +84,19 @@ impl Runner {
         }
         self.end_pause().map_err(before_any_move)?;
         self.barrier(true).map_err(before_any_move)?;
-        let outages = self.servers.health().outages();
-        let why = "only a majority of each cluster knows what it has decided";
-        Ok((!outages.is_empty()).then(|| {
-            format!(
-                "{why}; `recover` brings servers back, as does a row such as `R(S2)`\n{}",
-                outages.join("\n")
-            )
-        }))
+
+        let health = self.servers.health();
+        let outages = health.outages();
+        if outages.is_empty() {
+            return Ok(None);
+        }
+        let remedy = health.absent_in_outages().next().map_or(String::new(), |server| {
+            format!("; `recover {server}` brings a server back, as does the row `R({server})`")
+        });
+        Ok(Some(format!(
+            "only a majority of each cluster knows what it has decided{remedy}\n{}",
+            outages.join("\n")
+        )))
     }
 
     /// Makes `moves`, to which there is no [obstacle](Runner::obstacle_to). If the new bank cannot

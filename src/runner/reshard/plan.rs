@@ -9,13 +9,13 @@
 use std::collections::BTreeSet;
 
 use super::multilevel::{self, Sizes};
-use super::traffic::{Objection, Traffic};
+use super::traffic::{Objection, Traffic, Work};
 
 use crate::base::config::{AccountMap, Move};
 use crate::base::types::{AccountId, ShardId};
 use crate::calls::Intent;
 use crate::runner::report::SetReport;
-use crate::set_file::SetCommand;
+use crate::set_file::{SetCommand, accounts_of};
 use crate::terminal::print::layout::{WIDTH, cluster, count, fold, joined, stack};
 
 const BASIS: &str = "This considers only the last set, or the transfer typed after it.";
@@ -43,30 +43,39 @@ impl ReshardPlan {
         accounts: u64,
         is_interrupted: &dyn Fn() -> bool,
     ) -> Option<ReshardPlan> {
-        // Rows with the same idempotency key move money only once, and `hold` and `void` move none.
+        // Rows with the same idempotency key move money only once.
         let mut keys = BTreeSet::new();
-        let moves = report.committed().filter(|row| {
+        let payments = report.committed().filter(|row| is_payment(row)).filter(|row| {
             let SetCommand::Keyed(keyed) = row else { return true };
-            matches!(keyed.request.intent(), Intent::Pay | Intent::Post)
-                && keys.insert((keyed.request.default_owner(), &keyed.key))
+            keys.insert((keyed.request.default_owner(), &keyed.key))
         });
-        let transfers = moves.flat_map(SetCommand::transfers).map(|t| (t.from, t.to));
-        ReshardPlan::new(map, accounts, &Vec::from_iter(transfers), is_interrupted)
+        let transfers = Vec::from_iter(payments.flat_map(SetCommand::transfers).map(|t| (t.from, t.to)));
+
+        // A row has a scope if all of its accounts exist.
+        let tried = report.results.iter().filter(|row| row.scope.is_some() && is_payment(&row.command));
+        let rows = Vec::from_iter(tried.map(|row| Vec::from_iter(accounts_of(row.command.transfers()))));
+        ReshardPlan::new(map, accounts, &transfers, &rows, is_interrupted)
     }
 
-    /// Makes a plan from the sender and receiver of each transfer. Both accounts must exist, and
-    /// differ.
+    /// Makes a plan from the sender and receiver of each committed transfer, which differ, and from
+    /// the accounts of all `rows` that ask to move money. Every account must exist.
     fn new(
         map: &AccountMap,
         accounts: u64,
         transfers: &[(AccountId, AccountId)],
+        rows: &[Vec<AccountId>],
         is_interrupted: &dyn Fn() -> bool,
     ) -> Option<ReshardPlan> {
         let mut traders = Vec::from_iter(transfers.iter().flat_map(|(from, to)| [*from, *to]));
+        traders.extend(rows.iter().flatten());
         traders.sort_unstable();
         traders.dedup();
+
         let vertex = |account| traders.binary_search(account).expect("it has a transfer");
-        let edges = Vec::from_iter(transfers.iter().map(|(from, to)| (vertex(from), vertex(to))));
+        let work = Work {
+            transfers: transfers.iter().map(|(from, to)| (vertex(from), vertex(to))).collect(),
+            rows: rows.iter().map(|row| row.iter().map(vertex).collect()).collect(),
+        };
         let homes = Vec::from_iter(traders.iter().map(|account| home(map, *account)));
 
         let mut shards = ShardSizes::new(map, accounts);
@@ -75,15 +84,14 @@ impl ReshardPlan {
         let exit_costs =
             Vec::from_iter(shards.sizes.iter().map(|size| 1 + i64::from(*size == shards.permitted.least)));
         let candidates =
-            multilevel::partitions(&exit_costs, &homes, &edges, shards.permitted, is_interrupted)?;
+            multilevel::partitions(&exit_costs, &homes, &work.transfers, shards.permitted, is_interrupted)?;
 
-        let before = Traffic::new(parts, &homes, &edges);
+        let before = Traffic::new(parts, &homes, &work);
         let mut best = &homes;
         let mut best_gain = 0;
         let mut objection = Objection::SmallGain;
         for candidate in &candidates {
-            match before.gain(&Traffic::new(parts, candidate, &edges), shards.count_moves(&homes, candidate))
-            {
+            match before.gain(&Traffic::new(parts, candidate, &work), shards.count_moves(&homes, candidate)) {
                 Ok(gain) if gain > best_gain => {
                     best = candidate;
                     best_gain = gain;
@@ -101,7 +109,7 @@ impl ReshardPlan {
         shards.even_out(idle.map(|account| (account, home(map, account))));
         shards.moves.sort_unstable_by_key(|one| one.account);
 
-        let after = Traffic::new(parts, best, &edges);
+        let after = Traffic::new(parts, best, &work);
         Some(ReshardPlan { moves: shards.moves, before, after, objection, is_applied: false })
     }
 
@@ -178,12 +186,23 @@ impl ReshardPlan {
             Objection::SmallGain => "they would gain little or nothing",
             Objection::MoreCrossing => "a more even load would make too many transfers cross shards",
             Objection::Overload => "bringing the partners together would overload one cluster",
+            Objection::LongerChain => {
+                "transfers would wait for more two-phase commits, and the set would be slower"
+            }
         };
         stack([
             format!("No moves are proposed, because {why}."),
             format!("Committed transfers that cross shards: {crossing} of {transfers}."),
             share_of_load(self.before.load_shares().into_iter().map(percent)),
         ])
+    }
+}
+
+/// Whether `row` moves money if it commits. `HOLD` and `VOID` do not.
+fn is_payment(row: &SetCommand) -> bool {
+    match row {
+        SetCommand::Keyed(keyed) => matches!(keyed.request.intent(), Intent::Pay | Intent::Post),
+        row => row.is_write(),
     }
 }
 
@@ -293,7 +312,9 @@ mod tests {
     fn plan(topology: &Topology, transfers: &[(u64, u64)]) -> ReshardPlan {
         let transfers = transfers.iter().filter(|(from, to)| from != to);
         let transfers = Vec::from_iter(transfers.map(|(from, to)| (AccountId(*from), AccountId(*to))));
-        ReshardPlan::new(&topology.unmoved(), topology.accounts, &transfers, &|| false).expect("a plan")
+        let rows = Vec::from_iter(transfers.iter().map(|(from, to)| vec![*from, *to]));
+        ReshardPlan::new(&topology.unmoved(), topology.accounts, &transfers, &rows, &|| false)
+            .expect("a plan")
     }
 
     #[test]
@@ -444,12 +465,12 @@ mod tests {
             let groups = Vec::from_iter((0..group_count).map(members));
 
             let mut transfers =
-                Vec::from_iter(groups.iter().flat_map(|group| among(&mut random, group, 100)));
+                Vec::from_iter(groups.iter().flat_map(|group| among(&mut random, group, 1500)));
             let links = 1 + random.below(3 * group_count);
             transfers.extend(among(&mut random, &groups.concat(), links));
 
             let after = plan(&bank(clusters as u16, 1000 * clusters), &transfers).after;
-            let even = 100 * group_count / clusters;
+            let even = 1500 * group_count / clusters;
             assert!(after.crossing <= links, "seed {seed}: {links} links, {after:?}");
             assert!(busiest(&after) <= even + links, "seed {seed}: {links} links, {after:?}");
         }
@@ -457,20 +478,20 @@ mod tests {
 
     #[test]
     fn a_ring_in_one_shard_is_cut_into_equal_parts() {
-        let ring = Vec::from_iter((1..=90).flat_map(|n| [(n, n % 90 + 1); 3]));
+        let ring = Vec::from_iter((1..=990).flat_map(|n| [(n, n % 990 + 1); 3]));
 
         let after = plan(&bank(3, 3000), &ring).after;
-        assert!(after.crossing <= 12 && busiest(&after) <= 100, "{after:?}");
+        assert!(after.crossing <= 12 && busiest(&after) <= 1100, "{after:?}");
     }
 
     /// Otherwise, every reshard of a steady load would stop the bank to undo the one before.
     #[test]
     fn a_spread_load_is_not_gathered_again() {
-        for links in [2, 20, 100, 200, 400] {
+        for (links, inside) in [(2, 200), (20, 2000), (100, 8000)] {
             let mut random = SplitMix64::new(links);
             let groups = [1, 11, 21].map(|first| Vec::from_iter(first..first + 5));
             let mut transfers =
-                Vec::from_iter(groups.iter().flat_map(|group| among(&mut random, group, 200)));
+                Vec::from_iter(groups.iter().flat_map(|group| among(&mut random, group, inside)));
             transfers.extend(among(&mut random, &groups.concat(), links));
             let moves = plan(&bank(3, 3000), &transfers).moves;
             assert!(!moves.is_empty(), "{links} links");
@@ -483,6 +504,84 @@ mod tests {
             let again = Vec::from_iter(transfers.iter().map(|(from, to)| (moved(*from), moved(*to))));
             assert_eq!(plan(&bank(3, 3000), &again).moves, [], "{links} links");
         }
+    }
+
+    #[test]
+    fn transfers_inside_one_shard_are_not_made_to_wait_for_each_other() {
+        let transfers = among(&mut SplitMix64::new(1), &Vec::from_iter(1..=60), 200);
+        let plan = plan(&bank(3, 3000), &transfers);
+        assert_eq!(plan.moves, []);
+        assert!(unfolded(&plan).contains("the set would be slower"), "{}", plan.text());
+    }
+
+    /// Counts the rounds of a bank that runs each transfer as soon as no earlier one with one of
+    /// its accounts is in a two-phase commit.
+    fn rounds_of_two_phase_commit(transfers: &[(u64, u64)], moves: &[Move]) -> u64 {
+        let shard = |account: u64| {
+            let moved = moves.iter().find(|one| one.account.0 == account);
+            moved.map_or((account - 1) / 1000, |one| one.to.index() as u64)
+        };
+        let mut waiting = transfers.to_vec();
+        let mut rounds = 0;
+        while waiting.iter().any(|(from, to)| shard(*from) != shard(*to)) {
+            let mut busy = BTreeSet::new();
+            waiting.retain(|&(from, to)| {
+                let waits = busy.contains(&from) || busy.contains(&to);
+                if waits || shard(from) != shard(to) {
+                    busy.extend([from, to]);
+                }
+                waits
+            });
+            rounds += 1;
+        }
+        rounds
+    }
+
+    #[test]
+    fn no_plan_adds_rounds_that_a_more_even_load_does_not_make_up_for() {
+        let mut applied = 0;
+        for seed in 0..120 {
+            let mut random = SplitMix64::new(seed);
+            let shards = 1 + random.below(3);
+            let size = 2 + random.below(30);
+            let mut group =
+                |at: u64| Vec::from_iter((1..=size).map(|n| random.below(shards) * 1000 + 40 * at + n));
+            let groups = [0, 1, 2, 3].map(&mut group);
+
+            let mut transfers = Vec::new();
+            for _ in 0..4 {
+                let count = random.below(30);
+                transfers.extend(groups.iter().flat_map(|group| among(&mut random, group, count)));
+                let links = random.below(1 + seed % 8);
+                transfers.extend(among(&mut random, &groups.concat(), links));
+            }
+
+            let plan = plan(&bank(3, 3000), &transfers);
+            let [before, after] =
+                [&[], &plan.moves[..]].map(|moves| rounds_of_two_phase_commit(&transfers, moves));
+            let relief = (busiest(&plan.before) + plan.before.crossing)
+                .saturating_sub(busiest(&plan.after) + plan.after.crossing);
+            assert!(
+                150 * after <= 150 * before + relief,
+                "seed {seed}: {before} to {after} rounds, {plan:?}"
+            );
+            applied += u32::from(!plan.moves.is_empty());
+        }
+        assert!(applied > 40, "{applied}");
+    }
+
+    #[test]
+    fn rows_that_abort_count_as_waiting_too() {
+        let account = |(from, to)| (AccountId(from), AccountId(to));
+        let transfers = [(5, 6), (15, 16), (25, 26)].map(account).repeat(200);
+        let moves = |aborted: usize| {
+            let tried =
+                transfers.iter().copied().chain([(5, 15), (15, 25), (25, 5)].map(account).repeat(aborted));
+            let rows = Vec::from_iter(tried.map(|(from, to)| vec![from, to]));
+            let plan = ReshardPlan::new(&bank(3, 3000).unmoved(), 3000, &transfers, &rows, &|| false);
+            plan.expect("a plan").moves.len()
+        };
+        assert_eq!([moves(0), moves(10)], [4, 0]);
     }
 
     #[test]
@@ -519,7 +618,7 @@ mod tests {
     #[test]
     fn an_interruption_ends_the_search() {
         let transfer = (AccountId(1), AccountId(3000));
-        assert_eq!(ReshardPlan::new(&bank(3, 3000).unmoved(), 3000, &[transfer], &|| true), None);
+        assert_eq!(ReshardPlan::new(&bank(3, 3000).unmoved(), 3000, &[transfer], &[], &|| true), None);
     }
 
     #[test]

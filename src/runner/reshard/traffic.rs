@@ -3,10 +3,18 @@
 //! Fewer crossing transfers alone are no goal, because none crosses if one cluster does all the
 //! work. So the *cost* of a plan adds up the transfers that cross shards, the load of the busiest
 //! cluster, and the moves. The cheapest plan wins, unless it saves too little to be worth stopping
-//! the bank. No term has a veto: a few more transfers may cross if the load becomes much more even.
+//! the bank.
+//!
+//! Counting is not enough, though. Transfers within a shard share their slots, and so do crossing
+//! ones that have nothing to do with each other. But a row waits for the two-phase commit of each
+//! earlier row with one of its accounts. The longest *chain* of such commits decides how many
+//! rounds of Paxos a set takes, so a plan pays dearly for making it longer (B10).
 
 /// The cost of a transfer that crosses shards, and of one on the busiest cluster. A move costs 1.
 pub(super) const TRANSFER_COST: u64 = 10;
+/// A two-phase commit that others wait for takes two rounds of Paxos, each with its sync. It is
+/// priced like this many transfers on the busiest cluster.
+const LINK_TRANSFERS: u64 = 150;
 /// A load of up to this many transfers strains no cluster, and says nothing about the future.
 pub(super) const SLIGHT_LOAD: u64 = 20;
 /// A plan must save as much as if this percentage of the transfers stopped crossing shards.
@@ -20,6 +28,17 @@ pub(super) enum Objection {
     MoreCrossing,
     /// Fewer transfers cross shards, but the load of one cluster outweighs that.
     Overload,
+    /// It would pay, but rows would wait for more two-phase commits.
+    LongerChain,
+}
+
+/// The work of a set. Accounts are indexes into a placement.
+pub(super) struct Work {
+    /// The sender and the receiver of each committed transfer.
+    pub transfers: Vec<(usize, usize)>,
+    /// The accounts of each row that asks to move money, in the order of the rows. One that aborts
+    /// takes as long as one that commits.
+    pub rows: Vec<Vec<usize>>,
 }
 
 /// The work that some transfers cause under one placement of their accounts.
@@ -30,21 +49,25 @@ pub(super) struct Traffic {
     pub crossing: u64,
     /// The number of transfers in which each shard takes part.
     pub loads: Vec<u64>,
+    /// The most rows across shards that must run one after another.
+    pub chain: u64,
 }
 
 impl Traffic {
-    /// Counts `transfers`, whose ends are indexes into `shard_of`.
-    pub(super) fn new(shards: usize, shard_of: &[usize], transfers: &[(usize, usize)]) -> Traffic {
+    /// Measures `work` whose accounts are indexes into `shard_of`.
+    pub(super) fn new(shards: usize, shard_of: &[usize], work: &Work) -> Traffic {
         let mut crossing = 0;
         let mut loads = vec![0; shards];
-        for &(from, to) in transfers {
+        for &(from, to) in &work.transfers {
             loads[shard_of[from]] += 1;
             if shard_of[from] != shard_of[to] {
                 loads[shard_of[to]] += 1;
                 crossing += 1;
             }
         }
-        Traffic { transfers: transfers.len() as u64, crossing, loads }
+
+        let chain = longest_chain(shard_of, &work.rows);
+        Traffic { transfers: work.transfers.len() as u64, crossing, loads, chain }
     }
 
     /// The fraction of the transfers that cross shards, or zero if there are none.
@@ -67,10 +90,17 @@ impl Traffic {
         // New load on the busiest cluster counts twice. Otherwise it would pay to gather a tangle
         // of transfers on one cluster.
         let growth = after.busiest_load().saturating_sub(self.busiest_load());
-        let gain = saved(self.crossing + self.busiest_load(), after.crossing + after.busiest_load() + growth);
+        let present = self.crossing + self.busiest_load();
+        let planned = after.crossing + after.busiest_load() + growth;
+
+        // A shorter chain earns nothing, because the shortest is again that of one cluster.
+        let waiting = LINK_TRANSFERS * after.chain.saturating_sub(self.chain);
+        let gain = saved(present, planned + waiting);
 
         if gain >= least {
             Ok(gain)
+        } else if saved(present, planned) >= least {
+            Err(Objection::LongerChain)
         } else if saved(self.crossing, after.crossing) >= least {
             Err(Objection::Overload)
         } else if saved(self.busiest_load(), after.busiest_load()) >= least {
@@ -83,4 +113,18 @@ impl Traffic {
     fn busiest_load(&self) -> u64 {
         self.loads.iter().copied().fold(SLIGHT_LOAD, u64::max)
     }
+}
+
+/// Returns the most rows across shards that must run one after another, because each shares an
+/// account with the one before it, or with rows in between.
+fn longest_chain(shard_of: &[usize], rows: &[Vec<usize>]) -> u64 {
+    let mut chain_up_to = vec![0; shard_of.len()];
+    for accounts in rows {
+        let before = accounts.iter().map(|account| chain_up_to[*account]).max().unwrap_or(0);
+        let crosses = accounts.iter().any(|account| shard_of[*account] != shard_of[accounts[0]]);
+        for account in accounts {
+            chain_up_to[*account] = before + u64::from(crosses);
+        }
+    }
+    chain_up_to.into_iter().max().unwrap_or(0)
 }

@@ -127,9 +127,10 @@ fn a_coordinator_dies_only_where_the_new_placement_needs_one() {
 #[test]
 fn the_flag_fails_the_run_if_no_account_can_move() {
     let dir = temp();
-    let path = put(dir.path(), "sets.csv", "1,\"(1001, 1, 3)\",\"[S1, S2, S3, S4, S5, S6, S7]\",reshard\n");
+    let path = put(dir.path(), "sets.csv", "1,\"(1001, 1, 3)\",\"[S2, S3, S4, S5, S6, S7]\",reshard\n");
     let ran = run(&["run", &path, "--apply-reshard"]).with_code(1);
-    assert_in_order(&ran.err, &["No account has moved", "C3"]);
+    // S1 is down too, but its cluster has a majority.
+    assert_in_order(&ran.err, &["No account has moved", "`R(S8)`", "C3"]);
 }
 
 #[test]
