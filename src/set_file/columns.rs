@@ -6,39 +6,17 @@ use std::borrow::Cow;
 use super::cell::{begins_with_server, excerpt, looks_like_number};
 use super::cell_rows::{are_transactions, begins_row};
 use super::keyed::open_parentheses;
+use super::names::{Role, mentions, role_of};
 use super::notes::is_note;
-use super::{WarningKind, Warnings};
+use super::{RowMistake, WarningKind, Warnings, invalid};
 
 /// The standard indexes of the columns for the live servers and for the contact servers.
 const LIVE: usize = 2;
 const CONTACTS: usize = 3;
 
-/// The meaning of a column, as far as its name reveals it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ColumnMeaning {
-    /// A list of servers, identified by the index of its standard column: [`LIVE`] or [`CONTACTS`].
-    List(usize),
-    /// Servers in a role that this bank does not know, or a second column for the same list.
-    OtherServers,
-    /// An unrecognized name. The column may hold anything, because the header may be in any
-    /// language.
-    Unclear,
-}
-
-/// The word prefixes that identify the meaning of a column's name. The first entry that matches
-/// applies.
-const WORDS: [(&[&str], ColumnMeaning); 3] = [
-    (&["live", "alive", "active"], ColumnMeaning::List(LIVE)),
-    (&["contact"], ColumnMeaning::List(CONTACTS)),
-    (&["byzantine", "malicious", "faulty", "failed", "down", "expected"], ColumnMeaning::OtherServers),
-];
-
-/// The names of the first two standard columns, as their letters before any parenthesis. These must
-/// match whole, because the name of a remark may well mention a set or a transfer.
-const SET_NAMES: [&str; 8] = ["set", "sets", "setnumber", "setnum", "setno", "setnr", "setid", "testset"];
-const TRANSACTION_NAMES: [&str; 5] = ["transaction", "transfer", "command", "operation", "txn"];
-/// The beginnings of the names of a column that counts rows, not sets.
-const ROW_NAMES: [&str; 2] = ["row", "line"];
+/// The lists of servers, each with its standard column and the name that errors suggest.
+const LISTS: [(Role, usize, &str); 2] =
+    [(Role::Live, LIVE, "Live Servers"), (Role::Contacts, CONTACTS, "Contact Servers")];
 
 /// Returns the names in the fields of a header, up to the last non-empty one.
 pub(super) fn names(header: &[Cow<'_, str>]) -> Vec<String> {
@@ -56,19 +34,34 @@ pub(super) fn names(header: &[Cow<'_, str>]) -> Vec<String> {
     names
 }
 
-fn letters(name: &str) -> String {
-    name.chars()
-        .take_while(|c| *c != '(')
-        .filter(char::is_ascii_alphabetic)
-        .collect::<String>()
-        .to_lowercase()
+/// Returns the column that is named for the transactions. The `first` row must have one there,
+/// because the line above it may also be a title.
+pub(super) fn named_transaction(names: &[String], first: &[Cow<'_, str>]) -> Option<usize> {
+    let has_number = first.first().is_some_and(|field| looks_like_number(field));
+    let usual = first.get(usize::from(has_number));
+    let has_usual_order = usual.is_some_and(|field| begins_row(field) && are_transactions(field));
+
+    names.iter().zip(first).position(|(name, field)| {
+        role_of(name) == Some(Role::Transaction)
+            && (are_transactions(field) || begins_row(field) && !has_usual_order)
+    })
 }
 
-fn meaning_of(name: &str) -> ColumnMeaning {
-    let lower = name.to_lowercase();
-    let has = |start: &&str| lower.split(|c: char| !c.is_alphabetic()).any(|word| word.starts_with(start));
-    let found = WORDS.iter().find(|(starts, _)| starts.iter().any(has));
-    found.map_or(ColumnMeaning::Unclear, |(_, meaning)| *meaning)
+/// Returns the second column, if the `first` row has its transaction there, and the `names` are
+/// enough for a header of that row.
+pub(super) fn usual_transaction(names: &[String], first: &[Cow<'_, str>]) -> Option<usize> {
+    let [number, transaction, ..] = first else { return None };
+    let names_all = first.iter().skip(names.len()).all(|field| field.is_empty());
+    let is_header = names_all && !names.iter().any(|name| looks_like_number(name));
+    (is_header && !begins_row(number) && begins_row(transaction)).then_some(1)
+}
+
+/// Returns the column that is named for the sets, if it has a number in the `first` row.
+pub(super) fn numbered_sets(names: &[String], first: &[Cow<'_, str>]) -> Option<usize> {
+    names
+        .iter()
+        .zip(first)
+        .position(|(name, field)| role_of(name) == Some(Role::Set) && looks_like_number(field))
 }
 
 /// The indexes of the columns that come first in the standard order.
@@ -82,46 +75,35 @@ pub(super) struct LeadingColumns {
 }
 
 impl LeadingColumns {
-    /// Finds the columns by their `names`. The `first` row must have a transaction where the names
-    /// say, because the line above it may also be a title.
+    /// Finds the set numbers of a table that has its transactions in the column `transaction`.
     ///
-    /// A further column may have any name, even `Set`. So a row that is valid in the usual order
-    /// keeps that order, unless the header clearly says otherwise.
-    pub(super) fn find(names: &[String], first: &[Cow<'_, str>]) -> Option<LeadingColumns> {
-        let has_number = |at: usize| first.get(at).is_some_and(|field| looks_like_number(field));
-        let usual = first.get(usize::from(has_number(0)));
-        let has_usual_order = usual.is_some_and(|field| begins_row(field) && are_transactions(field));
+    /// A column that is named for the sets has them. It yields to the first column only in the
+    /// usual order, and only if that column is named like `No`, or the `first` row has no number in
+    /// the named one. `is_spread` tells that the transaction came from three columns, so that there
+    /// is no usual order.
+    pub(super) fn new(
+        names: &[String],
+        first: &[Cow<'_, str>],
+        transaction: usize,
+        is_spread: bool,
+    ) -> LeadingColumns {
+        let numbered = numbered_sets(names, first);
+        let named = numbered.or_else(|| names.iter().position(|name| role_of(name) == Some(Role::Set)));
 
-        let is_transaction = |(name, field): (&String, &Cow<'_, str>)| {
-            TRANSACTION_NAMES.contains(&letters(name).trim_end_matches('s'))
-                && (are_transactions(field) || begins_row(field) && !has_usual_order)
-        };
-        let transaction = names.iter().zip(first).position(is_transaction)?;
-
-        let named = names.iter().position(|name| SET_NAMES.contains(&&*letters(name)));
-        let may_be_first = transaction > 0 && meaning_of(&names[0]) == ColumnMeaning::Unclear;
-        let is_first_usual = may_be_first && transaction == 1 && has_number(0);
-        let counts_rows = ROW_NAMES.iter().any(|start| letters(&names[0]).starts_with(start));
+        let first_role = role_of(&names[0]);
+        let may_be_first =
+            transaction > 0 && matches!(first_role, None | Some(Role::Number | Role::Transaction));
+        let is_first_usual = may_be_first && transaction == 1 && looks_like_number(&first[0]);
+        let is_first_named = first_role == Some(Role::Number) && !is_spread;
 
         let (set, other_set) = match named {
             None => (may_be_first.then_some(0), None),
-            Some(0) => (named, None),
-            Some(at) if is_first_usual && counts_rows && has_number(at) => (named, Some(0)),
-            Some(_) if is_first_usual => (Some(0), named),
-            Some(at) if transaction == 0 && !has_number(at) => (None, None),
+            Some(_) if is_first_usual && (is_first_named || numbered.is_none()) => (Some(0), named),
+            Some(_) if is_first_usual => (named, Some(0)),
+            Some(_) if transaction == 0 && numbered.is_none() => (None, None),
             Some(_) => (named, None),
         };
-        Some(LeadingColumns { set, transaction, other_set })
-    }
-
-    /// Prefers a column that is named for the sets to the first one, if it has a number in the
-    /// `first` row.
-    pub(super) fn preferring_name(self, first: &[Cow<'_, str>]) -> LeadingColumns {
-        let named = self.other_set.filter(|at| *at > 0);
-        match named.and_then(|at| first.get(at)).is_some_and(|field| looks_like_number(field)) {
-            true => LeadingColumns { set: named, other_set: self.set, ..self },
-            false => self,
-        }
+        LeadingColumns { set, transaction, other_set }
     }
 
     pub(super) fn are_in_front(self) -> bool {
@@ -145,89 +127,137 @@ impl LeadingColumns {
 /// Empty if there is no header.
 #[derive(Default)]
 pub(super) struct Columns {
-    named: Vec<(String, ColumnMeaning)>,
-    has_live: bool,
+    /// The name and the role of each column. A name without a role may be in another language, so
+    /// its column may hold anything.
+    named: Vec<(String, Option<Role>)>,
 }
 
 impl Columns {
-    pub(crate) fn new(names: impl Iterator<Item = String>) -> Columns {
-        let mut named = Vec::new();
-        let mut lists = Vec::new();
+    /// # Errors
+    ///
+    /// Two columns are named for the keys.
+    pub(super) fn new(names: impl Iterator<Item = String>) -> Result<Columns, RowMistake> {
+        let mut columns = Columns::default();
         for (at, name) in names.enumerate() {
-            let meaning = match meaning_of(&name) {
-                _ if at < LIVE => ColumnMeaning::Unclear,
-                ColumnMeaning::List(list) if lists.contains(&list) => ColumnMeaning::OtherServers,
-                meaning => meaning,
+            let role = match role_of(&name) {
+                _ if at < LIVE => None,
+                Some(list @ (Role::Live | Role::Contacts)) if columns.find(list).is_some() => {
+                    Some(Role::OtherServers)
+                }
+                Some(Role::Key) if let Some(other) = columns.find(Role::Key) => {
+                    let [one, other] = [&columns.named[other].0, &name].map(|name| excerpt(name));
+                    let what = format!("the columns {one} and {other} are both named for the keys");
+                    return Err(invalid(what, "one column of keys"));
+                }
+                role => role,
             };
-            if let ColumnMeaning::List(list) = meaning {
-                lists.push(list);
-            }
-            named.push((name, meaning));
+            columns.named.push((name, role));
         }
-        Columns { named, has_live: lists.contains(&LIVE) }
+        Ok(columns)
     }
 
     /// Finds the lists in a header that has only spaces between its names. A line without a column
     /// for live servers may be a title, so it yields no columns.
-    pub(super) fn from_words(header: &str) -> Columns {
-        let words = header.split(|c: char| !c.is_alphabetic());
-        let lists = words.filter(|word| meaning_of(word) != ColumnMeaning::Unclear);
-        let columns = Columns::new([""; LIVE].into_iter().chain(lists).map(String::from));
-        if columns.has_live { columns } else { Columns::default() }
+    pub(super) fn from_words(header: &str) -> Result<Columns, RowMistake> {
+        let is_list =
+            |word: &&str| matches!(role_of(word), Some(Role::Live | Role::Contacts | Role::OtherServers));
+        let lists = header.split(|c: char| !c.is_alphabetic()).filter(is_list);
+        let columns = Columns::new([""; LIVE].into_iter().chain(lists).map(String::from))?;
+        Ok(if columns.find(Role::Live).is_some() { columns } else { Columns::default() })
+    }
+
+    fn find(&self, role: Role) -> Option<usize> {
+        self.named.iter().position(|(_, own)| *own == Some(role))
+    }
+
+    /// Takes the idempotency key out of the fields of a row. It is empty if there is none.
+    pub(super) fn take_key<'a>(&self, fields: &mut [Cow<'a, str>]) -> Cow<'a, str> {
+        self.find(Role::Key).and_then(|at| fields.get_mut(at)).map(std::mem::take).unwrap_or_default()
     }
 
     /// Puts the fields of a row into the standard order: set number, transaction, live servers,
     /// contact servers, and then any other fields that the parser has to check. Fields in columns
-    /// that set files do not use are dropped with a warning.
-    pub(crate) fn arrange<'a>(
+    /// that set files do not use are dropped, with a warning for each column.
+    pub(super) fn arrange<'a>(
         &self,
         fields: Vec<Cow<'a, str>>,
         line: usize,
         warnings: &mut Warnings,
-    ) -> Vec<Cow<'a, str>> {
+    ) -> Result<Vec<Cow<'a, str>>, RowMistake> {
         if self.named.len() <= LIVE {
-            return fields;
+            return Ok(fields);
         }
         let mut arranged = vec![Cow::Borrowed(""); CONTACTS + 1];
         for (at, field) in fields.into_iter().enumerate().filter(|(_, field)| !field.is_empty()) {
-            match self.standard_column(at, &field) {
-                Ok(LIVE) if is_note(&field) => arranged.push(field),
-                Ok(column) if arranged.get(column).is_some_and(|taken| taken.is_empty()) => {
+            match self.place(at, &field)? {
+                Place::Column(LIVE) if is_note(&field) => arranged.push(field),
+                Place::Column(column) if arranged.get(column).is_some_and(|taken| taken.is_empty()) => {
                     arranged[column] = field
                 }
-                Err(name) if !is_note(&field) => {
-                    warnings.add(WarningKind::Column, line, || {
-                        format!("the column {} is skipped", excerpt(name))
-                    });
+                Place::Skipped(column) if !is_note(&field) => {
+                    warnings.add(WarningKind::Column(column), line, || skipped(&self.named[column].0));
                 }
                 _ => arranged.push(field),
             }
         }
-        arranged
+        Ok(arranged)
     }
 
-    /// Returns the standard column for `field`, which is in column `at`. The error holds the name
-    /// of a column that set files do not use.
-    fn standard_column(&self, at: usize, field: &str) -> Result<usize, &str> {
+    /// Returns the place for `field`, which is in column `at`.
+    fn place(&self, at: usize, field: &str) -> Result<Place, RowMistake> {
+        let Some((name, role)) = self.named.get(at) else {
+            // A remark after the lists may contain separators, and so extend beyond the header's
+            // last column.
+            let last = self.named.len() - 1;
+            let is_remark = last >= CONTACTS && matches!(self.named[last].1, None | Some(Role::Remark));
+            return Ok(if is_remark { Place::Skipped(last) } else { Place::Column(at) });
+        };
+
+        match role {
+            _ if at < LIVE || name.is_empty() => Ok(Place::Column(at)),
+            Some(Role::Live) => Ok(Place::Column(LIVE)),
+            Some(Role::Contacts) => Ok(Place::Column(CONTACTS)),
+            // Rows may have one cell below the three names of a transfer, and then their lists.
+            None | Some(Role::Part(_)) => self.place_by_position(at, field),
+            Some(_) => Ok(Place::Skipped(at)),
+        }
+    }
+
+    /// Returns the place for `field`, whose column has no known name.
+    fn place_by_position(&self, at: usize, field: &str) -> Result<Place, RowMistake> {
         let has_bracket = field.starts_with(['[', '［']);
         let has_server = begins_with_server(field);
         let is_list = match at {
             // Outcomes depend on the list of live servers, so even a malformed one is not skipped.
-            LIVE => !self.has_live && (has_bracket || has_server),
-            CONTACTS => has_bracket && has_server,
+            LIVE => self.find(Role::Live).is_none() && (has_bracket || has_server),
+            CONTACTS => self.find(Role::Contacts).is_none() && has_bracket && has_server,
             _ => false,
         };
-        match self.named.get(at) {
-            _ if at < LIVE => Ok(at),
-            Some((_, ColumnMeaning::List(column))) => Ok(*column),
-            Some((name, ColumnMeaning::Unclear)) if is_list || name.is_empty() => Ok(at),
-            Some((name, _)) => Err(name),
-            // A remark after the lists may contain separators, and so extend beyond the header's
-            // last column.
-            None => match self.named.last() {
-                Some((name, ColumnMeaning::Unclear)) if self.named.len() > CONTACTS => Err(name),
-                _ => Ok(at),
-            },
+
+        let name = &self.named[at].0;
+        for (role, column, usual_name) in LISTS {
+            let may_be_meant = has_bracket && has_server && self.find(role).is_none() && mentions(name, role);
+            if may_be_meant && column != at {
+                let what = format!("the column {} may have the {}", excerpt(name), usual_name.to_lowercase());
+                return Err(invalid(what, format!("the name {usual_name}, or one that does not suggest it")));
+            }
         }
+        Ok(if is_list { Place::Column(at) } else { Place::Skipped(at) })
+    }
+}
+
+/// Where a field goes.
+enum Place {
+    /// Into this column of the standard order.
+    Column(usize),
+    /// Nowhere, because set files do not use this column of the header.
+    Skipped(usize),
+}
+
+/// Returns the warning about a column that is not read.
+pub(super) fn skipped(name: &str) -> String {
+    match name {
+        "" => "the column without a name is skipped".into(),
+        name => format!("the column {} is skipped", excerpt(name)),
     }
 }

@@ -99,6 +99,18 @@ pub(crate) fn parse(text: &str) -> Option<Result<SetCommand, RowMistake>> {
     Some(key.and_then(|key| with_key(verb, transfers, key, malformed)))
 }
 
+/// Whether `text` is a step of a reservation without the word `KEY`.
+pub(super) fn lacks_key(text: &str) -> bool {
+    split_verb(text).is_some() && split_key(text).is_none()
+}
+
+/// Parses a transaction whose `key` is in another cell.
+pub(super) fn parse_with_key(text: &str, key: &str) -> Result<SetCommand, RowMistake> {
+    // A TTL follows the key.
+    let (front, ttl) = text.split_at(text.rfind(')').map_or(text.len(), |at| at + 1));
+    parse(&format!("{front} KEY \"{key}\"{ttl}")).expect("the text has a key")
+}
+
 fn with_key(
     verb: Option<&str>,
     transfers: &str,

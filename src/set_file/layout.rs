@@ -8,25 +8,19 @@ use std::borrow::Cow;
 
 use super::cell::{excerpt, is_formula_error, looks_like_data, looks_like_number, set_number};
 use super::cell_rows::{are_transactions, begins_row};
-use super::columns::{self, Columns, LeadingColumns};
+use super::columns::{self, LeadingColumns, named_transaction};
+use super::names::{Part, says_something};
 use super::rows::{RawRow, RawRows, is_comment};
-use super::transfer_columns::TransferColumns;
-use super::triples::{self, ColumnOrder};
-use super::{MistakeAtLine, WarningKind, Warnings, invalid, spaced};
+use super::structure::{RowStructure, SetColumn, Table, find_transfer_columns};
+use super::transfer_columns::is_spread;
+use super::{MistakeAtLine, WarningKind, Warnings, invalid, spaced, triples};
 
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
 /// The characters that may precede the text of a comment.
 pub(super) const COMMENT_SIGNS: [char; 3] = ['#', '/', ' '];
-/// The number of rows that are searched for the separator. A file that shows none by then has
-/// another problem anyway.
-const ROWS_TO_LOOK_AT: usize = 100;
-
-/// The column to take if two may hold the set numbers, such as `No` and `Set`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum SetColumn {
-    Likely,
-    Other,
-}
+/// The number of rows that are searched for the separator, and for transfers in separate columns. A
+/// file that shows none by then has another problem anyway.
+pub(super) const ROWS_TO_LOOK_AT: usize = 100;
 
 /// Reads the rows of the sets in file order.
 pub(super) struct DataRows<'a> {
@@ -40,109 +34,12 @@ pub(super) struct DataRows<'a> {
     set_column: SetColumn,
 }
 
-struct RowStructure {
-    /// Whether the rows begin with their transactions, without a set number. The file is then one
-    /// set.
-    is_bare: bool,
-    /// The order of sender, receiver and amount in rows that consist of three bare numbers.
-    order: ColumnOrder,
-    /// The columns to merge into one transaction, before anything else.
-    transfer: Option<TransferColumns>,
-    /// The columns to move to the front, unless they are there.
-    leading: Option<LeadingColumns>,
-    /// Whether a second column may hold the set numbers.
-    has_other_set_column: bool,
-    columns: Columns,
-}
-
-impl RowStructure {
-    /// Derives the structure from the header and the `first` data row, which `rows` has just read.
-    fn new(
-        rows: &mut DataRows<'_>,
-        first: &RawRow<'_>,
-        warnings: &mut Warnings,
-    ) -> Result<RowStructure, MistakeAtLine> {
-        let mut names = rows.names();
-        let mut header = rows.header.take();
-        if rows.is_spaced() {
-            warnings.add(WarningKind::Spaces, first.line, || {
-                "spaces separate the columns: each line is one row, and without a number belongs to the set above".into()
-            });
-            return Ok(RowStructure {
-                is_bare: false,
-                order: ColumnOrder::USUAL,
-                transfer: None,
-                leading: None,
-                has_other_set_column: false,
-                columns: Columns::from_words(header.map_or("", |header| header.text)),
-            });
-        }
-
-        let transfer = find_transfer_columns(&names, first, &rows.rows);
-        let mut fields = first.fields.clone();
-        if let Some(transfer) = transfer {
-            transfer.merge_names(&mut names);
-            transfer.merge(&mut fields).map_err(|mistake| (first.line, mistake))?;
-        }
-
-        let mut leading = LeadingColumns::find(&names, &fields);
-        if transfer.is_some() {
-            // Such a table has no usual order that could overrule its header.
-            leading = leading.map(|found| found.preferring_name(&fields));
-        }
-        let has_other_set_column = leading.is_some_and(|found| found.other_set.is_some());
-        if let Some(found) = leading.as_mut().filter(|_| rows.set_column == SetColumn::Other) {
-            let [unfit, used] = [found.set, found.other_set].map(|at| excerpt(&names[at.unwrap_or(0)]));
-            warnings.add(WarningKind::OtherSetColumn, first.line, || {
-                format!(
-                    "the set numbers are read from the column {used}, because with those of {unfit}, a set \
-                     would lack its number or its live servers"
-                )
-            });
-            found.set = found.other_set;
-        }
-        let leading = leading.filter(|found| !found.are_in_front());
-
-        let is_triple = transfer.is_none() && leading.is_none() && triples::find(&fields).is_some();
-        let is_bare = match leading {
-            Some(leading) => leading.set.is_none(),
-            None => is_triple || begins_row(&fields[0]),
-        };
-
-        let mut order = ColumnOrder::USUAL;
-        // Triples may also follow a failure or a read in the first row.
-        if let Some(header) = header.as_mut().filter(|_| transfer.is_none())
-            && (is_triple || is_bare && triples::are_named_by(header))
-        {
-            order = ColumnOrder::from_header(header)?;
-            names = columns::names(&header.fields);
-        }
-        if is_triple {
-            let above = rows.all_rows.clone().map_while(Result::ok).take_while(|row| row.line < first.line);
-            for row in above {
-                order.check(&row)?;
-            }
-        }
-        if is_bare {
-            warnings.add(WarningKind::NoNumbers, first.line, || {
-                let columns =
-                    if is_triple { format!("; three numbers are read as {order}") } else { String::new() };
-                format!("the rows have no set numbers: they are set 1, and without a list all servers are live{columns}")
-            });
-        }
-
-        if let Some(leading) = leading {
-            leading.move_to_front(&mut names);
-        }
-        let columns = Columns::new(is_bare.then(String::new).into_iter().chain(names));
-        Ok(RowStructure { is_bare, order, transfer, leading, has_other_set_column, columns })
-    }
-}
-
 /// A row of a set.
 pub(super) struct DataRow<'a> {
     pub line: usize,
     fields: Vec<Cow<'a, str>>,
+    /// The text in the column of keys. Empty if there is none.
+    pub key: Cow<'a, str>,
     /// The line and the set number of a set's first row, if that row is commented out between the
     /// previous row and this one.
     pub commented_out: Option<(usize, u64)>,
@@ -238,13 +135,12 @@ impl<'a> DataRows<'a> {
             let has_data = || {
                 row.fields.iter().any(|field| looks_like_data(field))
                     || triples::find(&row.fields).is_some() && !self.has_set_numbers()
-                    || find_transfer_columns(&self.names(), &row, &self.rows)
-                        .is_some_and(|columns| columns.have_data(&row.fields))
+                    || self.has_transfer_in_columns(&row)
             };
             if self.structure.is_some() || looks_like_number(first) || begins_row(first) || has_data() {
                 let line = row.line;
-                let fields = self.arrange(row, warnings)?;
-                return Ok(Some(DataRow { line, fields, commented_out, comment: comment.text }));
+                let (fields, key) = self.structure_from(&row, warnings)?.arrange(row, warnings)?;
+                return Ok(Some(DataRow { line, fields, key, commented_out, comment: comment.text }));
             }
             check_quotes_closed(&row)?;
             if let Some(title) = self.header.replace(row) {
@@ -257,29 +153,30 @@ impl<'a> DataRows<'a> {
         Ok(None)
     }
 
-    /// Returns the fields of a row in the standard order. The first data row determines the
-    /// structure for all rows.
-    fn arrange(
+    /// Returns the structure of the rows, which the first data `row` determines.
+    fn structure_from(
         &mut self,
-        mut row: RawRow<'a>,
+        row: &RawRow<'a>,
         warnings: &mut Warnings,
-    ) -> Result<Vec<Cow<'a, str>>, MistakeAtLine> {
+    ) -> Result<&RowStructure, MistakeAtLine> {
         if self.structure.is_none() {
-            self.structure = Some(RowStructure::new(self, &row, warnings)?);
+            let table =
+                Table { all: &self.all_rows, header: self.header.take(), first: row, later: &self.rows };
+            self.structure = Some(RowStructure::new(table, self.set_column, warnings)?);
         }
-        let form = self.structure.as_ref().expect("it was just set");
+        Ok(self.structure.as_ref().expect("it was just set"))
+    }
 
-        if let Some(transfer) = form.transfer {
-            transfer.merge(&mut row.fields).map_err(|mistake| (row.line, mistake))?;
+    /// Whether `row` has a transfer in separate columns of the line that is the header so far.
+    fn has_transfer_in_columns(&self, row: &RawRow<'_>) -> bool {
+        let names = self.names();
+        if !names.iter().any(|name| says_something(name)) {
+            return false;
         }
-        if let Some(leading) = form.leading {
-            leading.move_to_front(&mut row.fields);
+        match find_transfer_columns(&names, row, &self.rows) {
+            Ok(found) => found.is_some_and(|columns| columns.have_data(&row.fields)),
+            Err(_) => is_spread(&row.fields),
         }
-        if form.is_bare {
-            form.order.join(&mut row.fields).map_err(|mistake| (row.line, mistake))?;
-            row.fields.insert(0, Cow::Borrowed("1"));
-        }
-        Ok(form.columns.arrange(row.fields, row.line, warnings))
     }
 
     /// Whether a row with a set number follows. If so, three numbers above it are a title.
@@ -293,15 +190,8 @@ impl<'a> DataRows<'a> {
         // The sign would hide the quote or the bracket with which the first field begins.
         let row = self.rows.of(comment.text.trim_start_matches(COMMENT_SIGNS)).next();
         let mut fields = row.and_then(Result::ok).map_or(Vec::new(), |row| row.fields);
-        let Some(form) = &self.structure else { return fields };
-
-        if form.transfer.is_some_and(|transfer| transfer.merge(&mut fields).is_err()) {
-            return Vec::new();
-        }
-        if let Some(leading) = form.leading {
-            leading.move_to_front(&mut fields);
-        }
-        fields
+        let is_row = self.structure.as_ref().is_none_or(|form| form.lead(&mut fields).is_ok());
+        if is_row { fields } else { Vec::new() }
     }
 }
 
@@ -363,32 +253,19 @@ fn is_separator_hint(row: &RawRow<'_>) -> bool {
     row.line == 1 && row.fields[0].get(..4).is_some_and(|start| start.eq_ignore_ascii_case("sep="))
 }
 
-fn is_filled(row: &RawRow<'_>) -> bool {
-    !row.is_comment && row.fields.iter().any(|field| !field.is_empty())
-}
-
-/// Finds the columns that `names` gives to the parts of a transfer in `first` and the `later` rows.
-fn find_transfer_columns(
-    names: &[String],
-    first: &RawRow<'_>,
-    later: &RawRows<'_>,
-) -> Option<TransferColumns> {
-    let later = later.clone().map_while(Result::ok).filter(is_filled).take(ROWS_TO_LOOK_AT);
-    let rows = std::iter::once_with(|| first.fields.clone()).chain(later.map(|row| row.fields));
-    TransferColumns::find(names, rows)
-}
-
 /// Whether `separator` puts a transaction below a header that has it in unusual columns.
 fn has_reordered_header(text: &str, separator: char) -> bool {
     let mut rows = RawRows::new(text, separator);
-    let mut names = Vec::new();
+    let mut names: Vec<String> = Vec::new();
     for _ in 0..ROWS_TO_LOOK_AT {
-        let Some(row) = rows.by_ref().map_while(Result::ok).find(is_filled) else { break };
-        if find_transfer_columns(&names, &row, &rows).is_some() {
+        let Some(row) = rows.by_ref().map_while(Result::ok).find(RawRow::is_filled) else { break };
+        // A header that leaves doubt has shown its separator, too.
+        let is_known = names.len() > Part::ALL.len() && names.iter().any(|name| says_something(name));
+        if is_known && !matches!(find_transfer_columns(&names, &row, &rows), Ok(None)) {
             return true;
         }
-        if let Some(leading) = LeadingColumns::find(&names, &row.fields) {
-            return !leading.are_in_front();
+        if let Some(transaction) = named_transaction(&names, &row.fields) {
+            return !LeadingColumns::new(&names, &row.fields, transaction, false).are_in_front();
         }
         names = columns::names(&row.fields);
     }

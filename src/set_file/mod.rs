@@ -7,8 +7,9 @@
 //! * [`parse`] turns bytes into a [`SetFile`], or into a one-line error with a position. It accepts
 //!   the variants that spreadsheets, editors and other implementations produce. Its helper modules
 //!   each handle one aspect: `text` (encodings), `rows` (fields), `spaced` (tables with spaces
-//!   between their columns), `layout` (headers and comments), `columns` (the order in a header),
-//!   `transfer_columns` (a column each for sender, receiver and amount), `cell_rows` (cells with
+//!   between their columns), `layout` (headers and comments), `structure` (what a header says about
+//!   the rows), `names` (the names of columns), `columns` (their order), `transfer_columns` (a
+//!   column each for sender, receiver and amount), `parts` (which is which), `cell_rows` (cells with
 //!   several rows), `triples` (transfers without parentheses), `cell` (transactions and servers),
 //!   `numbers` (numbers with a point), `live` (lists of live servers on later rows), `leaders`
 //!   (rows that fail a leader), `coordinator` (rows whose coordinator dies), `partition` (rows that
@@ -37,14 +38,17 @@ mod live;
 mod locks;
 mod mistake;
 pub mod model;
+mod names;
 mod notes;
 mod numbers;
 pub mod parse;
 mod partition;
+mod parts;
 pub mod released;
 mod rows;
 pub mod shape;
 mod spaced;
+mod structure;
 pub(crate) mod text;
 pub(crate) mod transaction;
 mod transfer_columns;

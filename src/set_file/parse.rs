@@ -18,7 +18,7 @@ use super::live::LiveServers;
 use super::notes::{VIEW, is_note};
 use super::{
     Commas, LeftOutSet, Letters, MistakeAtLine, ReportNote, RowMistake, Set, SetCommand, SetFile, SetRow,
-    WarningKind, Warnings, cell_rows, coordinator, invalid, numbers, spaced, text,
+    WarningKind, Warnings, cell_rows, coordinator, invalid, keyed, numbers, spaced, text,
 };
 use crate::base::config::{MovedAccounts, Topology};
 use crate::base::types::NodeId;
@@ -346,10 +346,18 @@ impl SetsBuilder {
                 format!("semicolons separate {count} rows; transfers with only spaces between them take effect together")
             });
         }
+        if texts.len() > 1 && !row.key.is_empty() {
+            let what = format!("the key {} is for {} rows", excerpt(&row.key), texts.len());
+            return Err(invalid(what, "a line for each of them, with its own key"));
+        }
+
         let mut rows = Vec::with_capacity(texts.len());
         for text in texts {
             self.last_line = row.line.max(self.last_line + 1);
-            let command = self.command(text, row)?;
+            let command = match &*row.key {
+                "" => self.command(text, row)?,
+                key => self.command_with_key(text, key, row)?,
+            };
             if command.accounts().next().is_some() {
                 self.file.letters.extend(Letters::in_text(text));
             }
@@ -409,6 +417,42 @@ impl SetsBuilder {
                 command
             }
         })
+    }
+
+    /// Parses the command of a row that has `key` in the column of keys. A row that moves no money
+    /// has no use for it.
+    fn command_with_key(
+        &mut self,
+        text: &str,
+        key: &str,
+        row: &DataRow<'_>,
+    ) -> Result<SetCommand, RowMistake> {
+        // A step of a reservation is malformed without its key.
+        let command = match self.command(text, row) {
+            Err(_) if keyed::lacks_key(text) => return keyed::parse_with_key(text, key),
+            command => command?,
+        };
+
+        match command {
+            SetCommand::Transfer(_) | SetCommand::Transaction(_) => {
+                keyed::parse_with_key(&command.written(Letters::default()), key)
+            }
+            SetCommand::Keyed(ref keyed) if keyed.key != key => {
+                let what = format!("the row has two keys, {} and {}", excerpt(&keyed.key), excerpt(key));
+                Err(invalid(what, "a key after KEY, or in the column of keys"))
+            }
+            SetCommand::FailCoordinator(..) => Err(invalid(
+                format!("a row with CF has the key {}", excerpt(key)),
+                "an empty field for its key",
+            )),
+            SetCommand::Keyed(_)
+            | SetCommand::Balance(_)
+            | SetCommand::Fail(_)
+            | SetCommand::FailLeader
+            | SetCommand::Recover(_)
+            | SetCommand::Partition(_)
+            | SetCommand::Heal => Ok(command),
+        }
     }
 
     fn check_contacts(&self, contacts: &[NodeId]) -> Result<(), RowMistake> {

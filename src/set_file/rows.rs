@@ -27,6 +27,13 @@ pub(super) struct RawRow<'a> {
     pub text: &'a str,
 }
 
+impl RawRow<'_> {
+    /// Whether the row is neither blank nor a comment.
+    pub(super) fn is_filled(&self) -> bool {
+        !self.is_comment && self.fields.iter().any(|field| !field.is_empty())
+    }
+}
+
 /// Iterates over all rows of a text, including blank ones. It ends at the first error.
 #[derive(Clone)]
 pub(super) struct RawRows<'a> {

@@ -7,13 +7,12 @@ use std::borrow::Cow;
 
 use super::cell::excerpt;
 use super::cell_rows::{are_transactions, begins_row};
-use super::columns::LeadingColumns;
+use super::columns::named_transaction;
+use super::names::{Part, says_something};
 use super::numbers::check_ungrouped;
 use super::text::plain;
-use super::triples::{self, NAMES, has_word, is_number, is_only_word, with_decimal_point};
-use super::{RowMistake, invalid};
-
-const PARTS: [&str; 3] = ["sender", "receiver", "amount"];
+use super::triples::{self, is_number, may_be_part, with_decimal_point};
+use super::{RowMistake, invalid, parts};
 
 /// The column indexes of the sender, the receiver and the amount.
 #[derive(Clone, Copy)]
@@ -22,35 +21,44 @@ pub(super) struct TransferColumns([usize; 3]);
 impl TransferColumns {
     /// Finds the columns by their `names`. One of the `rows` below must fill them, because the line
     /// with the names may also be a title. A header of only three names is left to [`triples`].
+    ///
+    /// # Errors
+    ///
+    /// The rows have transfers in separate columns, but the names leave doubt about which.
     pub(super) fn find<'a>(
         names: &[String],
-        mut rows: impl Iterator<Item = Vec<Cow<'a, str>>>,
-    ) -> Option<TransferColumns> {
-        let [from, to, amount] = NAMES.map(|words| column_named(names, words));
-        let [from, to, amount] = [from?, to?, amount?];
-        if names.len() == PARTS.len() || from == to || to == amount || amount == from {
-            return None;
+        rows: impl Iterator<Item = Vec<Cow<'a, str>>>,
+    ) -> Result<Option<TransferColumns>, RowMistake> {
+        if names.len() <= Part::ALL.len() {
+            return Ok(None);
+        }
+        let rows = Vec::from_iter(rows);
+        let Some(first) = rows.first().filter(|first| named_transaction(names, first).is_none()) else {
+            return Ok(None);
+        };
+
+        let spread = Vec::from_iter(rows.iter().filter(|row| is_spread(row)));
+        let is_foreign = !names.iter().any(|name| says_something(name));
+        if is_foreign && spread.first().is_none_or(|row| triples::find(row).is_some()) {
+            return Ok(None);
         }
 
-        let columns = TransferColumns([from, to, amount]);
-        let first = rows.next()?;
-        if columns.are_remarks(names, &first) {
-            return None;
-        }
-        (columns.are_filled(&first) || rows.any(|row| columns.are_filled(&row))).then_some(columns)
+        let has_numbers =
+            |at: usize| spread.iter().any(|row| row.get(at).is_some_and(|cell| may_be_part(cell)));
+        let columns = match parts::find(names, &has_numbers) {
+            // In another language, any column may be the one with ids or set numbers.
+            Ok(_) if is_foreign => return Ok(None),
+            Ok(columns) => TransferColumns(columns),
+            Err(_) if spread.is_empty() => return Ok(None),
+            Err(doubt) => return Err(doubt),
+        };
+        Ok((!columns.are_remarks(first) && rows.iter().any(|row| columns.are_filled(row))).then_some(columns))
     }
 
-    /// Whether `row` has its transaction in other columns, so that these only comment on it.
-    fn are_remarks(self, names: &[String], row: &[Cow<'_, str>]) -> bool {
-        let is_other = |at: usize| !self.0.contains(&at);
-        let has_usual_cell =
-            row.iter().enumerate().take(2).any(|(at, cell)| is_other(at) && begins_row(cell));
-        let has_named_cell =
-            LeadingColumns::find(names, row).is_some_and(|found| is_other(found.transaction));
-        let are_first_three_named =
-            NAMES.iter().all(|words| names[..3].iter().any(|name| has_word(name, words)));
-        let has_triple = are_first_three_named && (0..3).any(is_other) && triples::find(row).is_some();
-        has_usual_cell || has_named_cell || has_triple
+    /// Whether `row` has its transaction in one of the usual columns, so that these only comment on
+    /// it.
+    fn are_remarks(self, row: &[Cow<'_, str>]) -> bool {
+        row.iter().enumerate().take(2).any(|(at, cell)| !self.0.contains(&at) && begins_row(cell))
     }
 
     /// Whether `row` spreads a transfer over these columns. It may lack a part, which is an error.
@@ -70,9 +78,10 @@ impl TransferColumns {
         self.0.map(|at| row.get(at).map_or("", |cell| cell))
     }
 
-    /// Replaces the three names by that of a column of transactions.
-    pub(super) fn merge_names(self, names: &mut Vec<String>) {
+    /// Replaces the three names by that of a column of transactions, and returns its index.
+    pub(super) fn merge_names(self, names: &mut Vec<String>) -> usize {
         self.replace(names, "transaction".into());
+        self.ascending()[0]
     }
 
     /// Replaces the three cells of a row by one with its transaction. A row that is no transfer,
@@ -130,14 +139,12 @@ impl TransferColumns {
     }
 }
 
-/// Returns the only column whose name has one of `words`. Among several, a name without further
-/// words wins, so `Amount` is preferred to `Value date`.
-fn column_named(names: &[String], words: &[&str]) -> Option<usize> {
-    let mut found = Vec::from_iter((0..names.len()).filter(|at| has_word(&names[*at], words)));
-    if found.len() > 1 {
-        found.retain(|at| is_only_word(&names[*at], words));
-    }
-    if let [only] = found[..] { Some(only) } else { None }
+/// Whether `row` has enough numbers for a transfer, and no transaction in one cell.
+pub(super) fn is_spread(row: &[Cow<'_, str>]) -> bool {
+    // A spreadsheet writes a read as a negative number.
+    let has_transaction =
+        row.iter().any(|cell| begins_row(cell)) || row.iter().take(2).any(|cell| are_transactions(cell));
+    !has_transaction && row.iter().filter(|cell| may_be_part(cell)).count() >= Part::ALL.len()
 }
 
 /// Writes the cells of the sender, the receiver and the amount as `(from, to, amount)`.
@@ -148,7 +155,7 @@ fn transfer(cells: [&str; 3]) -> Result<String, RowMistake> {
         return Err(invalid(format!("{} shares its row with parts of a transfer", excerpt(cell)), accepted));
     }
     if let Some(missing) = cells.iter().position(|cell| cell.is_empty()) {
-        return Err(invalid(format!("the transfer has no {}", PARTS[missing]), accepted));
+        return Err(invalid(format!("the transfer has no {}", Part::ALL[missing].word()), accepted));
     }
 
     let [from, to, amount] = cells.map(|cell| with_decimal_point(&plain(cell)));

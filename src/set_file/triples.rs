@@ -5,20 +5,11 @@ use std::borrow::Cow;
 use std::fmt;
 
 use super::cell::{self, excerpt};
+use super::names::{Part, mentioned_parts};
 use super::numbers::{check_ungrouped, is_digits, is_grouped, without_point};
 use super::rows::RawRow;
 use super::text::plain;
-use super::{MistakeAtLine, RowMistake, invalid};
-
-/// The words by which a header names the payer, the payee and the amount.
-pub(super) const NAMES: [&[&str]; 3] = [
-    &["from", "sender", "payer", "source", "src", "debit"],
-    &["to", "receiver", "recipient", "payee", "destination", "dest", "dst", "target", "credit"],
-    &["amount", "amt", "value", "sum", "units"],
-];
-/// If a header does not name the payer, the payee and the amount, and one of its first three
-/// columns has one of these words, those columns do not hold a transfer.
-const OTHER_NAMES: [&str; 4] = ["set", "balance", "date", "time"];
+use super::{MistakeAtLine, RowMistake, invalid, parts};
 
 /// The column indexes of the payer, the payee and the amount.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,29 +27,31 @@ impl ColumnOrder {
             return Err(refusal(header, "is neither a header nor a transfer"));
         }
         let Some((names, width)) = first_three(&header.fields) else { return Ok(ColumnOrder::USUAL) };
-        let column = |words: &[&str]| names.iter().position(|name| has_word(name, words));
-        let order = match NAMES.map(column) {
-            [Some(from), Some(to), Some(amount)] if from != to && to != amount && amount != from => {
-                ColumnOrder([from, to, amount])
-            }
-            // Three words in one field are probably a title.
-            [None, None, None] if width == 1 => ColumnOrder::USUAL,
-            [None | Some(0), None | Some(1), None | Some(2)] if column(&OTHER_NAMES).is_none() => {
-                ColumnOrder::USUAL
-            }
-            _ => return Err(refusal(header, "does not name the payer, the payee and the amount")),
-        };
+
+        // Three words in one field are probably a title.
+        let is_title = width == 1 && !names.iter().any(|name| mentioned_parts(name).next().is_some());
+        if is_title {
+            return Ok(ColumnOrder::USUAL);
+        }
+
+        let further = header.fields[width..].iter().map(|name| name.to_string());
+        let names = Vec::from_iter(names.into_iter().chain(further));
+        let is_in_triple = |at: usize| at < Part::ALL.len();
+        let columns = parts::find(&names, &is_in_triple).map_err(|doubt| (header.line, doubt))?;
+        if let Some(outside) = columns.into_iter().find(|at| !is_in_triple(*at)) {
+            let what = format!("has the column {} after the three numbers", excerpt(&names[outside]));
+            return Err(refusal(header, &what));
+        }
         header.fields.drain(1..width);
-        Ok(order)
+        Ok(ColumnOrder(columns))
     }
 
     /// Refuses a line above the rows that names the three columns in an order other than `self`.
     pub(super) fn check(self, line: &RawRow<'_>) -> Result<(), MistakeAtLine> {
         let words = line.text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
-        let named: Vec<usize> =
-            words.clone().filter_map(|word| NAMES.iter().position(|names| has_word(word, names))).collect();
-        let is_prose = line.is_comment && words.count() > NAMES.len();
-        match [0, 1, 2].map(|part| named.iter().position(|named| *named == part)) {
+        let named = Vec::from_iter(words.clone().flat_map(mentioned_parts));
+        let is_prose = line.is_comment && words.count() > Part::ALL.len();
+        match Part::ALL.map(|part| named.iter().position(|named| *named == part)) {
             [Some(from), Some(to), Some(amount)]
                 if named.len() == 3 && !is_prose && ColumnOrder([from, to, amount]) != self =>
             {
@@ -83,8 +76,8 @@ impl ColumnOrder {
 impl fmt::Display for ColumnOrder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut names = [""; 3];
-        for (column, words) in self.0.into_iter().zip(NAMES) {
-            names[column] = words[0];
+        for (column, word) in self.0.into_iter().zip(["from", "to", "amount"]) {
+            names[column] = word;
         }
         f.write_str(&names.join(", "))
     }
@@ -96,10 +89,10 @@ fn refusal(line: &RawRow<'_>, what: &str) -> MistakeAtLine {
     (line.line, invalid(format!("{} {what}", excerpt(line.text.trim())), accepted))
 }
 
-/// Whether a header has separate columns for the payer, the payee and the amount.
-pub(super) fn are_named_by(header: &RawRow<'_>) -> bool {
+/// Whether one of the first three names of a header speaks of a part of a transfer.
+pub(super) fn are_mentioned_by(header: &RawRow<'_>) -> bool {
     let Some((names, _)) = first_three(&header.fields) else { return false };
-    !names[0].contains('(') && NAMES.iter().all(|words| names.iter().any(|name| has_word(name, words)))
+    names.iter().any(|name| mentioned_parts(name).next().is_some())
 }
 
 /// Returns the triple at the start of a row, and the number of fields that it occupies. One of its
@@ -109,10 +102,9 @@ pub(super) fn find(fields: &[Cow<'_, str>]) -> Option<([String; 3], usize)> {
         return None;
     }
     let (parts, width) = first_three(fields)?;
-    let is_plausible = |part: &&String| is_number(part) || cell::account(part).is_ok();
-    let is_triple = match parts.iter().filter(is_plausible).count() {
+    let is_triple = match parts.iter().filter(|part| may_be_part(part)).count() {
         3 => parts.iter().any(|part| is_number(part)),
-        2 => parts[..2].iter().all(|part| is_plausible(&part)) && !parts[2].starts_with('['),
+        2 => parts[..2].iter().all(|part| may_be_part(part)) && !parts[2].starts_with('['),
         _ => false,
     };
     // A fourth number rules out a triple: the first number may be a set number, or the last a group
@@ -137,22 +129,10 @@ fn first_three(fields: &[Cow<'_, str>]) -> Option<([String; 3], usize)> {
     }
 }
 
-/// Whether a column name such as `to_account` or `toAccount` contains one of `words`.
-pub(super) fn has_word(name: &str, words: &[&str]) -> bool {
-    words_of(name).iter().any(|word| words.contains(&word.as_str()))
-}
-
-/// Whether a column name is one of `words`, and says nothing else.
-pub(super) fn is_only_word(name: &str, words: &[&str]) -> bool {
-    let name = name.split('(').next().unwrap_or("");
-    matches!(&words_of(name)[..], [word] if words.contains(&word.as_str()))
-}
-
-/// Returns the words of a column name in lower case, without `account` and `id`.
-fn words_of(name: &str) -> Vec<String> {
-    let name = name.to_lowercase().replace("account", " ");
-    let words = name.split(|c: char| !c.is_alphabetic()).map(|word| word.trim_end_matches("id"));
-    words.filter(|word| !word.is_empty()).map(String::from).collect()
+/// Whether a cell is meant as an account or an amount.
+pub(super) fn may_be_part(cell: &str) -> bool {
+    let cell = with_decimal_point(&plain(cell));
+    is_number(&cell) || cell::account(&cell).is_ok()
 }
 
 fn is_separator(c: char) -> bool {

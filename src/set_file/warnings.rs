@@ -31,7 +31,10 @@ pub(super) enum WarningKind {
     NoNumbers,
     Semicolons,
     Commas,
-    Column,
+    /// A column that is skipped before all others, by its index. Each has its own warning.
+    FirstColumn(usize),
+    /// Any other skipped column, by its index in the standard order.
+    Column(usize),
     OtherSetColumn,
 }
 

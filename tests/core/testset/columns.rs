@@ -90,7 +90,7 @@ fn warns(file: &SetFile, part: &str) -> bool {
 #[test]
 fn a_further_column_named_set_leaves_the_numbers_to_the_first_column() {
     let expected = parsed("\n1,(1, 2, 3),[S1]\n2,(2, 3, 4),[S1]").sets;
-    for first in ["No", "Nr.", "Test case", "ID", ""] {
+    for first in ["No", "Nr.", "Test case"] {
         for name in ["Set", "SET", "Test set", "set_id"] {
             for [one, other] in [["basic", "basic"], ["7", "7"], ["2", "1"], ["", "7"], ["7", "hard"]] {
                 for text in [
@@ -120,7 +120,7 @@ fn further_columns_with_leading_names_are_skipped_if_they_hold_remarks() {
         "Set,Input,Live,From,To,Amount\n1,(1, 2, 3),[S1],7,8,9",
         "Set,Live,Transaction,From,To,Amount\n1,[S1],(1, 2, 3),7,8,9",
         "from,to,amount,live,set\n1,2,3,[S1],basic",
-        "from,to,amount paid,live,amount\n1,2,3,[S1],9",
+        "from,to,amount paid,live,amount\n1,2,9,[S1],3",
         "set,from,to,amount\n1,(1, 2, 3),[S1]",
     ] {
         assert_eq!(parsed(text).sets, expected, "{text}");

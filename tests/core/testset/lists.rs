@@ -52,8 +52,8 @@ fn no_malformed_triple_passes_for_a_header_or_a_transfer() {
         ("to,from,amount\n--,--,--\n2,1,4\n", "unusual order"),
         ("# to,from,amount\n2,1,4\n", "unusual order"),
         ("(1,2,3),(4,5,6)\n", "one pair of quotes"),
-        ("amount,one,other\n4,1,2\n", "does not name the payer"),
-        ("set,account,amount\n1,100,5\n", "does not name the payer"),
+        ("amount,one,other\n4,1,2\n", "the column \"amount\" suggests the amount"),
+        ("set,account,amount\n1,100,5\n", "no column is named for the sender"),
     ] {
         assert!(refusal(text).contains(part), "{text:?}: {}", refusal(text));
     }

@@ -3,6 +3,7 @@
 mod columns;
 mod conflicts;
 mod coordinator;
+mod headers;
 mod keyed;
 mod lists;
 mod other_labs;

@@ -260,7 +260,7 @@ fn fractions_and_points_that_may_separate_thousands_are_refused() {
         ("1,2,3\n1,\"1,650\",3", "2: the number \"1,650\" has a separator", "1650"),
         ("1 650,2,3", "1: the number \"1 650\" has a separator", "1650"),
         ("3.1E+01,3.2E+01,4E+00", "1: malformed account \"3.1E+01\"", "an integer"),
-        ("Nr,Von,An,Betrag\n1.0,31.0,32.0,4.0", "2: malformed transaction", ""),
+        ("Satz,Von,An,Betrag\n1.0,31.0,32.0,4.0", "1: no column is named for the sender", "a header"),
     ] {
         assert_refused(text, start, accepted);
     }
