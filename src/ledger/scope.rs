@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::ledger::{Account, Entry, NamedTransfer};
 
 /// The patterns of the names that a user may see. The default covers the whole bank.
-#[derive(Clone, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Scope(Option<Vec<String>>);
 
 impl Scope {

@@ -1,7 +1,11 @@
 //! The console in a browser, compared with what clients are told.
 
+mod finding;
+mod rights;
+
 use std::io::Write;
 use std::path::Path;
+use std::process::Stdio;
 
 use serde_json::{Value, json};
 use shardpaxosbank::client::{AccountId, Bank, admin};
@@ -12,7 +16,7 @@ use shardpaxosbank::types::{NodeId, Transfer};
 
 use crate::support::browser::Browser;
 use crate::support::processes::{Guest, Processes};
-use crate::support::{Running, bank, eventually, run, temp};
+use crate::support::{Running, bank, eventually, put, run, temp};
 
 /// Types into the search field, and waits until the answer begins like this.
 fn search(browser: &mut Browser, text: &str, beginning: &str) -> String {
@@ -46,6 +50,12 @@ fn is_red(browser: &mut Browser, selector: &str, beginning: &str) -> bool {
     red > 2 * green.max(blue)
 }
 
+/// Reads the address that the prompt prints for `console`.
+fn console_address(prompt: &mut Running) -> String {
+    let address = |line: String| line.split(' ').find(|word| word.starts_with("http://")).map(String::from);
+    std::iter::from_fn(|| prompt.line()).find_map(address).expect("an address")
+}
+
 /// The tour has transfers across shards, and aborts that reach no log.
 #[cfg_attr(feature = "full", test)]
 fn interop_the_console_counts_as_the_prompt_does() {
@@ -55,10 +65,9 @@ fn interop_the_console_counts_as_the_prompt_does() {
     let dir = temp();
     command.stdin(input).env("TMPDIR", dir.path());
     let mut demo = Running::start(command);
-    let mut said = std::iter::from_fn(|| demo.line());
     writeln!(keys, "console").expect("it reads");
-    let address = |line: String| line.split(' ').find(|word| word.starts_with("http://")).map(String::from);
-    let mut browser = Browser::open(&said.find_map(address).expect("an address"));
+    let mut browser = Browser::open(&console_address(&mut demo));
+    let mut said = std::iter::from_fn(|| demo.line());
     let tour = std::fs::read_to_string(crate::support::data("demo.csv")).expect("the tour");
     let mut committed = 0;
     let mut aborted = 0;
@@ -75,6 +84,24 @@ fn interop_the_console_counts_as_the_prompt_does() {
         await_totals(&mut browser, committed, aborted);
     }
     browser.until("document.querySelector('#aborted').textContent.includes('no quorum')");
+}
+
+/// JavaScript's numbers cannot hold these odd balances, nor the amount.
+#[cfg_attr(feature = "full", test)]
+fn interop_large_numbered_amounts_are_exact() {
+    let dir = temp();
+    let file = put(dir.path(), "large.csv", "1,\"(1, 2, 2)\"\n");
+    let size = ["--clusters=2", "--servers=1", "--accounts=6", "--balance=9007199254740997"];
+    let mut command = bank(&[&["run", &file, "--interactive"], &size[..]].concat());
+    command.stdin(Stdio::piped()).env("TMPDIR", dir.path());
+    let mut prompt = Running::start(command);
+    prompt.type_in("next\nCF (3, 4, 9007199254740993)\nconsole\n");
+    let mut browser = Browser::open(&console_address(&mut prompt));
+
+    let found = search(&mut browser, "2", "Account 2 has ");
+    assert!(found.contains("has 9,007,199,254,740,999 units."), "{found}");
+    assert_eq!(browser.until(&texts("#found li b")), json!(["9,007,199,254,740,999"]));
+    shows(&mut browser, "#doubts li", "moves 9,007,199,254,740,993 from 3 to 4");
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -121,8 +148,31 @@ fn shows(browser: &mut Browser, selector: &str, text: &str) {
     browser.until(&format!("{node}?.checkVisibility() && {node}.textContent.includes({})", json!(text)));
 }
 
+/// Clicks an element as soon as it is enabled.
 fn click(browser: &mut Browser, selector: &str) {
-    browser.until(&format!("(document.querySelector('{selector}').click(), true)"));
+    let node = format!("document.querySelector('{selector}')");
+    browser.until(&format!("!{node}.disabled && ({node}.click(), true)"));
+}
+
+/// Replaces the text in a field, with the events of a keyboard.
+fn type_into(browser: &mut Browser, selector: &str, text: &str) {
+    let field = format!("document.querySelector('{selector}')");
+    let edit =
+        if text.is_empty() { "'delete'".into() } else { format!("'insertText', false, {}", json!(text)) };
+    browser.until(&format!(
+        "{field}.checkVisibility() && ({field}.focus(), {field}.select(), document.execCommand({edit}), true)"
+    ));
+}
+
+/// Types into a field of the search, and submits the form.
+fn look_up(browser: &mut Browser, selector: &str, text: &str) {
+    type_into(browser, selector, text);
+    click(browser, "form button");
+}
+
+/// Returns an expression for the texts of all elements that match.
+fn texts(selector: &str) -> String {
+    format!("[...document.querySelectorAll('{selector}')].map((node) => node.textContent)")
 }
 
 fn the_lists_are_shown(browser: &mut Browser, guest: &mut Guest) {
@@ -213,7 +263,7 @@ fn a_payment_shows_its_reversal_by_stamp_and_by_key() {
             let entry = eventually("an answer", || {
                 let response = local.page(1, &format!("/console.json?{search}"));
                 let page: Value = serde_json::from_str(&response[response.find('{')?..]).expect("JSON");
-                page[field]["entries"].get(0).cloned()
+                page[field]["entries"].get(0).filter(|entry| entry["is_reversal_unknown"].is_null()).cloned()
             });
             assert_eq!(entry["reversed_by"], expected, "{entry}");
             assert_eq!(entry.to_string().contains("fees"), field == "stamp", "{entry}");

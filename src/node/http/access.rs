@@ -14,6 +14,9 @@ use crate::transport::connections::login::{Login, LoginError};
 /// have no password.
 pub(super) const HEALTH_CHECK_PATHS: [&str; 2] = ["/livez", "/readyz"];
 
+/// The path from which the console's page fetches its data.
+const CONSOLE_DATA_PATH: &str = "/console.json";
+
 /// The decision on whether a request may see its page.
 pub(super) enum PageAccess {
     Granted(Login),
@@ -38,7 +41,7 @@ pub(super) fn authenticate(
         // A2: check the host name only for the console, because only it shows accounts. Health
         // checks and metric scrapers may use any name.
         Ok(_)
-            if path_of(request) == "/console.json"
+            if path_of(request) == CONSOLE_DATA_PATH
                 && !connection.is_encrypted()
                 && let Err(problem) = check_host(request.host(), pages.host_names()) =>
         {
@@ -73,8 +76,17 @@ pub(super) fn hash_of(security: Option<&Arc<Security>>, user: &str) -> Option<St
     security?.users().ok()?.by_name.get(user)?.password.clone()
 }
 
-/// Returns the response to a request with a missing or wrong login. Browsers then prompt for a
-/// password.
-pub(super) fn no_login() -> PageResponse {
+/// Returns the response to a request with a wrong name or password. The console's page must get it
+/// at once, but a browser would hold back the status 401 while it prompts for another password.
+pub(super) fn wrong_login(request: &RequestHead) -> PageResponse {
+    if path_of(request) == CONSOLE_DATA_PATH {
+        PageResponse::new(403, "no user has this name and password; the user may have been removed")
+    } else {
+        no_login()
+    }
+}
+
+/// Returns the response that makes browsers prompt for a password.
+fn no_login() -> PageResponse {
     PageResponse::new(401, "log in with the name and password of a user, or with a certificate")
 }

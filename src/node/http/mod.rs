@@ -301,7 +301,7 @@ impl PageServer {
             }
             let answer = match (login, verdict) {
                 (Some(login), _) => self.pages.answer(&request.method, &request.target, &login),
-                (None, PasswordResult::Right | PasswordResult::Wrong) => access::no_login(),
+                (None, PasswordResult::Right | PasswordResult::Wrong) => access::wrong_login(request),
                 (None, PasswordResult::Unchecked) => PageResponse::new(429, UNCHECKED_MESSAGE),
             };
             conn.answer(&answer, request.method == "HEAD", now + self.request_timeout);

@@ -2,27 +2,34 @@
 
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::SearchTarget;
-use super::books::ConsoleAnswer;
+use super::books::Reader;
 use crate::base::types::{AccountId, NodeId};
 use crate::calls::failure::{Code, Failure};
 use crate::calls::{ReadOutcome, results};
 use crate::client::relay::Relay;
 use crate::coordinator::Op;
+use crate::ledger::Query;
 use crate::transport::admin::activity::{Activity, Sample};
 use crate::transport::admin::command::{AdminCommand, AdminReport};
 use crate::transport::admin::connection::{AdminConnection, AskError};
 use crate::transport::admin::status::Status;
 use crate::transport::connections::Context;
+use crate::transport::connections::login::Login;
 
 /// The timeout for connecting, and for each answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a lookup. It is longer, because the gateway may query every shard, and waits for
 /// shards that have no leader.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
+/// The timeout for the queries that find out whether a payment was reversed. They need every shard,
+/// and must not hold back a statement whose own shard is up.
+const REVERSAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The answer to a lookup, or the reason why there is none.
-pub(super) type ConsoleResult = Result<ConsoleAnswer, Failure>;
+pub(super) type ConsoleResult = Result<Value, Failure>;
 
 /// The answers of one server to one poll.
 pub(super) struct PollAnswers {
@@ -71,24 +78,35 @@ pub(super) fn poll_server(
     Ok(PollAnswers { status, activity, balances })
 }
 
-/// Looks `target` up like a client program, through the gateway of the first of `servers` that
-/// answers.
-pub(super) fn look_up(context: &Context, servers: &[NodeId], target: &SearchTarget) -> ConsoleResult {
+/// Looks `target` up for the visitor with `login`, through the gateway of the first of `servers`
+/// that answers.
+pub(super) fn look_up(
+    context: &Context,
+    servers: &[NodeId],
+    target: &SearchTarget,
+    login: &Login,
+) -> ConsoleResult {
     let relay = Relay::start_at(context, servers.to_vec()).map_err(|e| Failure::new(Code::Err, e))?;
-    let fetch = |op: Op| {
-        let reply = relay.ask(op.clone(), LOOKUP_TIMEOUT).map_err(|_| Failure::ReadUnanswered)?;
+
+    // U3: the gateway sees only the login of this server, so take its steps for that of the reader.
+    let fetch = |mut op: Op, reader: &Login, timeout| {
+        reader.attach_user(&mut op);
+        let mut reply = relay.ask(op.clone(), timeout).map_err(|_| Failure::ReadUnanswered)?;
+        reader.redact(&mut reply.outcome);
         reply.into_result(|outcome, _| results::of_read(&op, outcome))
     };
-    let op = match target {
-        SearchTarget::Txn(id) => Op::Lookup(*id),
-        SearchTarget::Named(account) => Op::Account(account.clone()),
-        SearchTarget::Ledger(lookup) => {
-            return lookup.fetch(&|query| fetch(Op::Query(query.into()))?.into_reading());
-        }
-    };
-    match fetch(op)? {
-        ReadOutcome::Found(found) => Ok(ConsoleAnswer::plain(found.to_string().into())),
-        ReadOutcome::Account(info) => Ok(ConsoleAnswer::plain(info.to_json())),
+
+    if let SearchTarget::Ledger(lookup) = target {
+        let read =
+            |query: Query, reader, timeout| fetch(Op::Query(query.into()), reader, timeout)?.into_reading();
+        return lookup.fetch(Reader {
+            as_visitor: &|query| read(query, login, LOOKUP_TIMEOUT),
+            as_server: &|query| read(query, &Login::Open, REVERSAL_TIMEOUT),
+        });
+    }
+    match fetch(target.op(), login, LOOKUP_TIMEOUT)? {
+        ReadOutcome::Found(found) => Ok(found.to_string().into()),
+        ReadOutcome::Account(info) => Ok(info.to_json()),
         _ => Err(results::mismatched_answer()),
     }
 }

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::ask::ConsoleResult;
+use crate::base::vec_map::VecMap;
 use crate::calls::failure::{Code, Failure};
 use crate::calls::results::mismatched_answer;
 use crate::coordinator::Op;
 use crate::ledger::read::Read;
 use crate::ledger::{
     Account, AccountCursor, Entry, EntryKind, Filter, HoldCursor, Invalid, Listed, Metadata, Query, Reading,
-    Scope, Selection, Stamp, Subject, reversal,
+    Selection, Stamp, Subject, reversal,
 };
 
 /// The number of rows on a page of a statement or a list.
@@ -39,12 +40,12 @@ pub(super) enum LedgerLookup {
     /// The entry with this stamp.
     Stamp(Stamp),
     Reference(String),
-    /// The entries with some pairs of metadata.
-    Metadata(Metadata),
-    /// A page of the accounts with a prefix and some pairs of metadata.
+    /// The entries that have the metadata of any of these [readings](super::pairs).
+    Metadata(Vec<Metadata>),
+    /// A page of the accounts that have a prefix, and the metadata of any of the readings.
     Accounts {
         prefix: String,
-        pairs: Metadata,
+        readings: Vec<Metadata>,
         cursor: Option<String>,
     },
     Holds {
@@ -81,19 +82,20 @@ impl LedgerLookup {
                 Query::Statement { account, selection }
             }
             LedgerLookup::Key(account, key) => Query::Lookup { account, key },
-            LedgerLookup::Stamp(_) | LedgerLookup::Latest => Query::Stream { selection, wait_ms: 0 },
-            // All visitors share these answers, so they cannot be narrowed to a visitor's scope,
-            // and need the permission for the whole bank.
-            LedgerLookup::Books
+            LedgerLookup::Latest => Query::Stream { selection, wait_ms: 0 },
+            LedgerLookup::Books => Query::Books,
+            // All searches need the same permissions, and are narrowed to the visitor's accounts.
+            LedgerLookup::Stamp(_)
             | LedgerLookup::Reference(_)
             | LedgerLookup::Metadata(_)
             | LedgerLookup::Accounts { .. }
-            | LedgerLookup::Holds { .. } => Query::Books,
+            | LedgerLookup::Holds { .. } => Subject::Entry(Stamp::ZERO).into(),
         }))
     }
 
-    /// Runs the lookup by sending its queries to `gateway`.
-    pub(super) fn fetch(&self, gateway: QueryFn<'_>) -> ConsoleResult {
+    /// Runs the lookup.
+    pub(super) fn fetch(&self, reader: Reader<'_>) -> ConsoleResult {
+        let gateway = reader.as_visitor;
         let newest = Selection::ALL.reversed();
         match self.clone() {
             LedgerLookup::Statement(account, to) => {
@@ -104,55 +106,41 @@ impl LedgerLookup {
                 )?;
                 let older = lines.get(PAGE_ROWS).map(|line| line.stamp.to_string());
                 lines.truncate(PAGE_ROWS);
-                Ok(ConsoleAnswer::list(lines, json!({"older": older})))
+                Ok(json!({"entries": reader.rows(lines, LISTED_TRANSFERS), "older": older}))
             }
             LedgerLookup::Curve(account) => curve(gateway, &account),
             LedgerLookup::Key(account, key) => {
-                let mut rows = Vec::new();
-                for line in entries(gateway, Query::Lookup { account, key })? {
-                    let reversal = if line.kind.moves_money() {
-                        // A line omits the transfers of other accounts, so read the complete entry.
-                        entry_at(gateway, line.stamp).and_then(|entry| find_reversal(gateway, entry.as_ref()))
-                    } else {
-                        Ok(None)
-                    };
-                    rows.push(EntryRow::complete(line, reversal));
-                }
-                Ok(ConsoleAnswer { fields: json!({}), rows: Some(rows) })
+                let lines = entries(gateway, Query::Lookup { account, key })?;
+                Ok(json!({"entries": reader.rows(lines, usize::MAX)}))
             }
             LedgerLookup::Stamp(stamp) => {
-                let entry = entry_at(gateway, stamp)?;
-                let reversal = find_reversal(gateway, entry.as_ref());
-                Ok(ConsoleAnswer {
-                    fields: json!({}),
-                    rows: Some(Vec::from_iter(entry.map(|entry| EntryRow::complete(entry, reversal)))),
-                })
+                let found = entries(gateway, Subject::Entry(stamp).into())?;
+                Ok(json!({"entries": reader.rows(found, usize::MAX)}))
             }
-            LedgerLookup::Reference(text) => find(gateway, text, Metadata::default()),
-            LedgerLookup::Metadata(pairs) => find(gateway, String::new(), pairs),
-            LedgerLookup::Accounts { prefix, pairs, cursor } => {
-                let filter = Filter { prefix, ..Filter::default() };
-                let cursor = AccountCursor::resume(cursor.as_deref(), filter, pairs)?;
-                list(gateway, Subject::Accounts { cursor, count: PAGE_ROWS })
+            LedgerLookup::Reference(text) => find(reader, &text, vec![Metadata::default()]),
+            LedgerLookup::Metadata(readings) => find(reader, "", readings),
+            LedgerLookup::Accounts { prefix, readings, cursor } => {
+                accounts(gateway, &prefix, readings, cursor.as_deref())
             }
-            LedgerLookup::Holds { cursor } => list(
-                gateway,
-                Subject::Holds { cursor: HoldCursor::resume(cursor.as_deref(), None)?, count: PAGE_ROWS },
-            ),
+            LedgerLookup::Holds { cursor } => {
+                let cursor = HoldCursor::resume(cursor.as_deref(), None)?;
+                let page = list(gateway, Subject::Holds { cursor, count: PAGE_ROWS })?;
+                let next = page.next();
+                let Listed::Holds(holds, _) = page else { return Err(mismatched_answer()) };
+                Ok(json!({"entries": reader.rows(holds, LISTED_TRANSFERS), "next": next}))
+            }
             LedgerLookup::Books => {
                 let Reading::Books(books) = gateway(Query::Books)? else { return Err(mismatched_answer()) };
                 // `held` is the sum of all balances except that of `world`, not reserved money.
                 let rows = books.currencies.iter().map(|(currency, totals)| {
                     json!({"currency": currency, "issued": totals.issued.to_string(), "held": totals.held.to_string()})
                 });
-                Ok(ConsoleAnswer::plain(
-                    json!({"at": books.at.to_string(), "currencies": rows.collect::<Value>()}),
-                ))
+                Ok(json!({"at": books.at.to_string(), "currencies": rows.collect::<Value>()}))
             }
             LedgerLookup::Latest => {
                 let latest =
                     entries(gateway, Query::Stream { selection: newest.count(LATEST_ENTRIES), wait_ms: 0 })?;
-                Ok(ConsoleAnswer::list(latest, json!({})))
+                Ok(json!({"entries": reader.rows(latest, LISTED_TRANSFERS)}))
             }
         }
     }
@@ -161,72 +149,53 @@ impl LedgerLookup {
 /// A function that sends one query to a gateway, and returns the answer.
 type QueryFn<'a> = &'a dyn Fn(Query) -> Result<Reading, Failure>;
 
-/// An answer that all visitors share. Its entries are converted to JSON separately for each
-/// visitor, because a visitor may not be allowed to see the account that owns an entry's
-/// idempotency key (U3).
-pub(super) struct ConsoleAnswer {
-    pub fields: Value,
-    rows: Option<Vec<EntryRow>>,
+/// The two ways in which a lookup sends its queries.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'a> {
+    /// Reads what the visitor may see (U3).
+    pub as_visitor: QueryFn<'a>,
+    /// Reads everything. Of its answers, only the stamp of a reversal reaches the visitor.
+    pub as_server: QueryFn<'a>,
 }
 
-/// An entry as the page shows it.
-struct EntryRow {
-    entry: Entry,
-    /// The number of transfers that the page does not list.
-    more: usize,
-    /// The stamp of the transaction that reversed the entry. `None` if there is none, and in lists,
-    /// which do not look it up. An error if the bank could not determine it.
-    reversal: Result<Option<Stamp>, Failure>,
-}
+impl Reader<'_> {
+    /// Converts entries for the page. Every view of entries gets them from here, so each one shows
+    /// whether a payment was reversed. `more` counts the transfers beyond `max_transfers`.
+    fn rows(self, entries: Vec<Entry>, max_transfers: usize) -> Vec<Value> {
+        let mut rows = Vec::new();
+        let mut has_failed = false;
+        for mut entry in entries {
+            let more = entry.transfers.len().saturating_sub(max_transfers);
+            entry.transfers.truncate(max_transfers);
+            let mut row = entry.to_json();
+            row["more"] = more.into();
 
-impl ConsoleAnswer {
-    /// Creates an answer without entries.
-    pub(super) fn plain(fields: Value) -> ConsoleAnswer {
-        ConsoleAnswer { fields, rows: None }
-    }
-
-    /// Creates an answer that lists `entries`, each with only its first transfers.
-    fn list(entries: Vec<Entry>, fields: Value) -> ConsoleAnswer {
-        let shorten = |mut entry: Entry| {
-            let more = entry.transfers.len().saturating_sub(LISTED_TRANSFERS);
-            entry.transfers.truncate(LISTED_TRANSFERS);
-            EntryRow { entry, more, reversal: Ok(None) }
-        };
-        ConsoleAnswer { fields, rows: Some(entries.into_iter().map(shorten).collect()) }
-    }
-
-    pub(super) fn to_json(&self, scope: Option<&Scope>) -> Value {
-        let mut object = self.fields.clone();
-        if let Some(rows) = &self.rows {
-            object["entries"] = rows.iter().map(|row| row.to_json(scope)).collect();
+            // The entries are shown even while another shard is down, and only the first one waits
+            // for it. The failure may name accounts that the visitor may not see, so it is omitted.
+            if entry.kind.moves_money() {
+                match (!has_failed).then(|| self.reversal_of(entry.stamp)) {
+                    Some(Ok(None)) => {}
+                    Some(Ok(Some(stamp))) => row["reversed_by"] = stamp.to_string().into(),
+                    Some(Err(_)) | None => {
+                        has_failed = true;
+                        row["is_reversal_unknown"] = true.into();
+                    }
+                }
+            }
+            rows.push(row);
         }
-        object
-    }
-}
-
-impl EntryRow {
-    fn complete(entry: Entry, reversal: Result<Option<Stamp>, Failure>) -> EntryRow {
-        EntryRow { entry, more: 0, reversal }
+        rows
     }
 
-    fn to_json(&self, scope: Option<&Scope>) -> Value {
-        let mut entry = self.entry.clone();
-        if let Some(scope) = scope {
-            scope.hide_owner(&mut entry);
-        }
-        let mut object: Value = entry.fields().into_iter().collect();
-        object["more"] = self.more.into();
-        object["stamp"] = entry.stamp.to_string().into();
-        object["transfers"] = entry.transfers_as_json();
-        entry.annex.labels.add_to_json(&mut object);
-        match self.reversal {
-            Ok(None) => {}
-            Ok(Some(stamp)) => object["reversed_by"] = stamp.to_string().into(),
-            // The entry is shown even while another shard is down. The failure may name accounts
-            // that the visitor may not see, so its message is omitted.
-            Err(_) => object["is_reversal_unknown"] = true.into(),
-        }
-        object
+    /// Returns the stamp of the transaction that reversed the payment with `stamp`, if there is one.
+    /// A reversal has the same accounts as its payment, so the visitor may read it.
+    fn reversal_of(self, stamp: Stamp) -> Result<Option<Stamp>, Failure> {
+        // The key of a reversal depends on all transfers, and the visitor may have seen only some.
+        let complete = entries(self.as_server, Subject::Entry(stamp).into())?;
+        let Some((account, key)) = complete.first().and_then(reversal::key_of) else { return Ok(None) };
+
+        let lines = entries(self.as_server, Query::Lookup { account, key })?;
+        Ok(lines.iter().find(|line| line.kind == EntryKind::Transfer).map(|line| line.stamp))
     }
 }
 
@@ -249,46 +218,68 @@ fn entries(gateway: QueryFn<'_>, query: Query) -> Result<Vec<Entry>, Failure> {
     }
 }
 
-/// Fetches the first entries that have a reference or some metadata.
-fn find(gateway: QueryFn<'_>, reference: String, pairs: Metadata) -> ConsoleResult {
+/// Fetches the first entries that have `reference`, unless it is empty, and the metadata of any of
+/// the `readings`.
+fn find(reader: Reader<'_>, reference: &str, readings: Vec<Metadata>) -> ConsoleResult {
     let selection = Selection::ALL.count(MAX_FOUND_ENTRIES + 1);
-    let mut found = entries(gateway, Subject::Entries { reference, pairs, selection }.into())?;
-    let is_truncated = found.len() > MAX_FOUND_ENTRIES;
-    found.truncate(MAX_FOUND_ENTRIES);
-    Ok(ConsoleAnswer::list(found, json!({"is_cut": is_truncated})))
+    let mut found = VecMap::new();
+    for pairs in readings {
+        let subject = Subject::Entries { reference: reference.into(), pairs, selection };
+        let matching = entries(reader.as_visitor, subject.into())?;
+        found.extend(matching.into_iter().map(|entry| (entry.stamp, entry)));
+    }
+
+    let is_cut = found.len() > MAX_FOUND_ENTRIES;
+    let first = found.into_values().take(MAX_FOUND_ENTRIES).collect();
+    Ok(json!({"entries": reader.rows(first, LISTED_TRANSFERS), "is_cut": is_cut}))
 }
 
-/// Returns the complete entry with `stamp`, if there is one.
-fn entry_at(gateway: QueryFn<'_>, stamp: Stamp) -> Result<Option<Entry>, Failure> {
-    Ok(entries(gateway, Query::Stream { selection: Selection::ALL.from(stamp).to(stamp), wait_ms: 0 })?.pop())
-}
+/// Fetches one page of accounts. The list goes through one reading after the other, and each begins
+/// on a new page.
+fn accounts(
+    gateway: QueryFn<'_>,
+    prefix: &str,
+    readings: Vec<Metadata>,
+    cursor: Option<&str>,
+) -> ConsoleResult {
+    let start_of = |pairs| AccountCursor { pairs, ..AccountCursor::default().prefix(prefix) };
+    let mut starts: Vec<AccountCursor> = readings.into_iter().map(start_of).collect();
+    if let Some(text) = cursor {
+        let filter = Filter { prefix: prefix.into(), ..Filter::default() };
+        let resumed = AccountCursor::resume(Some(text), filter, Metadata::default())?;
+        let later = starts.into_iter().skip_while(|start| start.pairs != resumed.pairs).skip(1);
+        starts = [resumed.clone()].into_iter().chain(later).collect();
+    }
 
-/// Returns the stamp of the transaction that reversed `entry`, if there is one. The entry must be
-/// complete, not a line.
-fn find_reversal(gateway: QueryFn<'_>, entry: Option<&Entry>) -> Result<Option<Stamp>, Failure> {
-    let Some((account, key)) = entry.and_then(reversal::key_of) else { return Ok(None) };
-    let lines = entries(gateway, Query::Lookup { account, key })?;
-    Ok(lines.iter().find(|line| line.kind == EntryKind::Transfer).map(|line| line.stamp))
+    let mut shown = Vec::new();
+    let mut next = None;
+    for start in starts {
+        let subject = Subject::Accounts { cursor: start.clone(), count: PAGE_ROWS };
+        let Listed::Accounts(found, rest) = list(gateway, subject)? else { return Err(mismatched_answer()) };
+        if shown.is_empty() {
+            (shown, next) = (found, rest);
+        } else if !found.is_empty() {
+            next = Some(start);
+        }
+        if next.is_some() {
+            break;
+        }
+    }
+
+    let rows: Vec<_> = shown.iter().map(|account| account.texts()).collect();
+    let metadata: Vec<_> = shown.iter().map(|account| account.metadata()).collect();
+    Ok(json!({"rows": rows, "metadata": metadata, "next": next.map(|cursor| cursor.to_string())}))
 }
 
 /// Fetches one page of accounts or reservations.
-fn list(gateway: QueryFn<'_>, subject: Subject) -> ConsoleResult {
+fn list(gateway: QueryFn<'_>, subject: Subject) -> Result<Listed, Failure> {
     let mut read = Read::search(subject)?;
-    let page = loop {
+    loop {
         let Reading::List(part) = gateway(read.query().clone())? else { return Err(mismatched_answer()) };
         if let Some(page) = read.collect(part) {
-            break page;
+            return Ok(page);
         }
-    };
-    let next = page.next();
-    Ok(match page {
-        Listed::Accounts(accounts, _) => {
-            let rows: Vec<_> = accounts.iter().map(|account| account.texts()).collect();
-            let metadata: Vec<_> = accounts.iter().map(|account| account.metadata()).collect();
-            ConsoleAnswer::plain(json!({"rows": rows, "metadata": metadata, "next": next}))
-        }
-        Listed::Holds(holds, _) => ConsoleAnswer::list(holds, json!({"next": next})),
-    })
+    }
 }
 
 /// Fetches the chart of an account's balance. It reads past balances instead of all lines, so a
@@ -310,5 +301,5 @@ fn curve(gateway: QueryFn<'_>, account: &Account) -> ConsoleResult {
         let Reading::Balances(found) = gateway(query)? else { return Err(mismatched_answer()) };
         points.push(json!([at.to_string(), found.balances.first().map(i128::to_string)]));
     }
-    Ok(ConsoleAnswer::plain(json!({"points": points})))
+    Ok(json!({"points": points}))
 }

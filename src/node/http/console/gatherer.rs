@@ -16,15 +16,17 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::ask::{ConsoleResult, PollAnswers, describe_failure, look_up};
-use super::books::{ConsoleAnswer, LedgerLookup};
+use super::books::LedgerLookup;
 use super::time_series::{Seconds, TimeSeries};
-use super::{ConsoleSearch, Rights, SearchTarget, overview};
+use super::{ConsoleSearch, SearchTarget, overview};
 use crate::base::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
 use crate::base::vec_map::VecMap;
+use crate::ledger::Scope;
 use crate::transport::admin::config_changes::ConfigState;
 use crate::transport::admin::connection::AskError;
 use crate::transport::admin::status::{Status, Won};
 use crate::transport::connections::Context;
+use crate::transport::connections::login::Login;
 
 /// The interval between two polls of a server.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,7 +44,7 @@ const WATCH_DURATION: Duration = Duration::from_secs(10);
 const SEARCH_LIFETIME: Duration = Duration::from_secs(5);
 /// The maximum number of numbered accounts that are remembered at the same time, and separately
 /// that of lookups.
-const MAX_SEARCHES: usize = 48;
+const MAX_SEARCHES: usize = 96;
 /// The maximum number of lookups that run at the same time. The page of a named account needs
 /// seven.
 const MAX_RUNNING_LOOKUPS: usize = 10;
@@ -56,20 +58,33 @@ pub(super) type PollFn =
     dyn Fn(&Context, NodeId, &[AccountId], Option<Duration>) -> Result<PollAnswers, AskError> + Send + Sync;
 
 enum GathererEvent {
-    /// A visitor's search, and the number of numbered accounts in the bank.
-    Visit(ConsoleSearch, u64),
+    /// A visitor's search and login, and the number of numbered accounts in the bank.
+    Visit(ConsoleSearch, Login, u64),
     Answered(NodeId, Result<PollAnswers, AskError>),
-    Found(SearchTarget, ConsoleResult),
+    Found(LookupKey, ConsoleResult),
     Configured(Arc<ConfigState>),
     End,
 }
 
-/// The answers that visitors see.
+/// Identifies a lookup. Visitors share its answer only if they may see the same accounts (U3).
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct LookupKey {
+    target: SearchTarget,
+    scope: Option<Scope>,
+}
+
+impl LookupKey {
+    fn new(target: &SearchTarget, login: &Login) -> LookupKey {
+        LookupKey { target: target.clone(), scope: login.scope() }
+    }
+}
+
+/// The answers that visitors see, as JSON.
 #[derive(Default)]
 struct Published {
     bank: Option<String>,
     accounts: VecMap<AccountId, String>,
-    found: VecMap<SearchTarget, ConsoleAnswer>,
+    found: VecMap<LookupKey, String>,
 }
 
 /// A handle to the thread, which ends when the handle is dropped.
@@ -114,27 +129,29 @@ impl Gatherer {
 
     /// Records a visit, and returns the published data as JSON. `accounts` is a lower bound for the
     /// number of numbered accounts.
-    pub(crate) fn show(
-        &self,
-        search: &ConsoleSearch,
-        accounts: u64,
-        Rights { overview, journal, scope }: Rights,
-    ) -> String {
+    pub(crate) fn show(&self, search: &ConsoleSearch, accounts: u64, login: &Login) -> String {
         // This fails only if the thread has panicked.
-        let _ = self.events.send(GathererEvent::Visit(search.clone(), accounts));
+        let _ = self.events.send(GathererEvent::Visit(search.clone(), login.clone(), accounts));
+
+        // The overview lists transfers of numbered accounts.
+        let overview = login.check_numbered().is_ok();
+        let allows = |lookup: LedgerLookup| login.check(&lookup.op()).is_ok();
+        let may = json!({
+            "overview": overview,
+            "lists": allows(LedgerLookup::Holds { cursor: None }),
+            "journal": allows(LedgerLookup::Latest),
+        });
+
         let published = self.published.lock();
         let or_null = |text: Option<&String>| text.map_or("null", String::as_str).to_string();
         let account = or_null(search.account.and_then(|account| published.accounts.get(&account)));
         let bank = or_null(if overview { published.bank.as_ref() } else { None });
         let mut found = VecMap::from([("txn", None), ("named", None)]);
-        found.extend(search.targets.iter().map(|target| (target.field(), published.found.get(target))));
-        let mut fields = Vec::new();
-        for (name, answer) in found {
-            let value = answer.map(|answer| answer.to_json(scope.as_ref())).unwrap_or_default();
-            fields.push(format!("\"{name}\":{value}"));
+        for target in &search.targets {
+            found.insert(target.field(), published.found.get(&LookupKey::new(target, login)));
         }
-        let found = fields.join(",");
-        let may = json!({"overview": overview, "journal": journal});
+        let fields = found.into_iter().map(|(name, answer)| format!("\"{name}\":{}", or_null(answer)));
+        let found = Vec::from_iter(fields).join(",");
         format!("{{\"bank\":{bank},\"account\":{account},{found},\"may\":{may}}}\n")
     }
 }
@@ -190,6 +207,8 @@ pub(super) struct InDoubtTransaction {
 }
 
 struct LookupState {
+    /// The login of the first visitor who wanted the lookup.
+    login: Login,
     wanted_until: Instant,
     is_running: bool,
     /// The time at which to repeat the lookup, because the answer may change. While the lookup is
@@ -218,7 +237,7 @@ struct GathererLoop {
     /// The numbered accounts that somebody has searched for, each with the time at which to forget
     /// it.
     accounts: VecMap<AccountId, Instant>,
-    lookups: VecMap<SearchTarget, LookupState>,
+    lookups: VecMap<LookupKey, LookupState>,
 }
 
 impl GathererLoop {
@@ -241,12 +260,12 @@ impl GathererLoop {
                 None => self.events.recv().map_err(|_| RecvTimeoutError::Disconnected),
             };
             match event {
-                Ok(GathererEvent::Visit(search, accounts)) => {
+                Ok(GathererEvent::Visit(search, login, accounts)) => {
                     self.total_accounts = self.total_accounts.max(accounts);
-                    self.visit(search);
+                    self.visit(&search, &login);
                 }
                 Ok(GathererEvent::Answered(server, answers)) => self.handle_poll_result(server, answers),
-                Ok(GathererEvent::Found(target, found)) => self.handle_lookup_result(target, found),
+                Ok(GathererEvent::Found(key, found)) => self.handle_lookup_result(key, found),
                 Ok(GathererEvent::Configured(config)) if config.addresses != self.context.addresses => {
                     Arc::make_mut(&mut self.context).addresses.clone_from(&config.addresses);
                 }
@@ -265,7 +284,7 @@ impl GathererLoop {
         *self.published.lock() = Published::default();
     }
 
-    fn visit(&mut self, search: ConsoleSearch) {
+    fn visit(&mut self, search: &ConsoleSearch, login: &Login) {
         let now = Instant::now();
         self.watched_until = now + WATCH_DURATION;
         let until = now + SEARCH_LIFETIME;
@@ -274,10 +293,12 @@ impl GathererLoop {
         {
             self.accounts.insert(account, until);
         }
-        for target in search.targets {
-            if self.lookups.len() < MAX_SEARCHES || self.lookups.contains_key(&target) {
-                let new = LookupState { wanted_until: until, is_running: false, due_at: now };
-                self.lookups.entry(target).or_insert(new).wanted_until = until;
+        for target in &search.targets {
+            let key = LookupKey::new(target, login);
+            if self.lookups.len() < MAX_SEARCHES || self.lookups.contains_key(&key) {
+                let new =
+                    LookupState { login: login.clone(), wanted_until: until, is_running: false, due_at: now };
+                self.lookups.entry(key).or_insert(new).wanted_until = until;
                 self.look_up(now);
             }
         }
@@ -376,16 +397,19 @@ impl GathererLoop {
         let others = self.servers.iter().filter(|(server, known)| **server != self.me && is_connected(known));
         let servers: Vec<NodeId> =
             [self.me].into_iter().chain(others.map(|(server, _)| *server).take(2)).collect();
-        for (target, lookup) in &mut self.lookups {
+        for (key, lookup) in &mut self.lookups {
             if free == 0 || lookup.is_running || now < lookup.due_at {
                 continue;
             }
             let context = self.context.clone();
             let sender = self.sender.clone();
             let servers = servers.clone();
-            let target = target.clone();
+            let key = key.clone();
+            let login = lookup.login.clone();
             let task = move || {
-                _ = sender.send(GathererEvent::Found(target.clone(), look_up(&context, &servers, &target)))
+                let found = look_up(&context, &servers, &key.target, &login);
+                // The console may have ended meanwhile.
+                let _ = sender.send(GathererEvent::Found(key, found));
             };
             if Builder::new().name(format!("{} console", self.me)).spawn(task).is_ok() {
                 lookup.is_running = true;
@@ -395,23 +419,21 @@ impl GathererLoop {
         }
     }
 
-    fn handle_lookup_result(&mut self, target: SearchTarget, found: ConsoleResult) {
-        let Some(lookup) = self.lookups.get_mut(&target) else { return };
+    fn handle_lookup_result(&mut self, key: LookupKey, found: ConsoleResult) {
+        let Some(lookup) = self.lookups.get_mut(&key) else { return };
         lookup.is_running = false;
-        let is_costly = target == SearchTarget::Ledger(LedgerLookup::Books) && found.is_ok();
+        let is_costly = key.target == SearchTarget::Ledger(LedgerLookup::Books) && found.is_ok();
         let interval =
             if is_costly { lookup.due_at.elapsed() * TOTALS_INTERVAL_FACTOR } else { Duration::ZERO };
         lookup.due_at = Instant::now() + interval.max(RETRY_INTERVAL);
-        let shown = match &target {
-            SearchTarget::Txn(id) => ConsoleAnswer::plain(overview::transaction(*id, &found)),
+        let shown = match &key.target {
+            SearchTarget::Txn(id) => overview::transaction(*id, &found),
             SearchTarget::Named(account) => {
-                ConsoleAnswer::plain(overview::named_account(&self.context, account, &found, &self.servers))
+                overview::named_account(&self.context, account, &found, &self.servers)
             }
-            SearchTarget::Ledger(_) => {
-                found.unwrap_or_else(|why| ConsoleAnswer::plain(json!({"trouble": describe_failure(&why)})))
-            }
+            SearchTarget::Ledger(_) => found.unwrap_or_else(|why| json!({"trouble": describe_failure(&why)})),
         };
-        self.published.lock().found.insert(target, shown);
+        self.published.lock().found.insert(key, shown.to_string());
     }
 
     fn publish(&mut self, now: Instant) {
@@ -432,7 +454,7 @@ impl GathererLoop {
         let mut published = self.published.lock();
         published.bank = bank;
         published.accounts = accounts;
-        published.found.retain(|target, _| self.lookups.contains_key(target));
+        published.found.retain(|key, _| self.lookups.contains_key(key));
     }
 
     fn seconds(&self, now: Instant) -> Seconds {

@@ -5,8 +5,8 @@
 //! slow or unresponsive server cannot delay it. The page itself is `page.html`. It needs no other
 //! resource, and fetches `/console.json` once a second.
 //!
-//! Of accounts and transactions, a visitor sees only what the same login could read through a
-//! gateway.
+//! Of accounts and transactions, a visitor sees what the same login can read through a gateway, and
+//! no more (U3).
 //!
 //! Deliberately absent: anything that changes the bank.
 
@@ -14,6 +14,7 @@ mod ask;
 mod books;
 mod gatherer;
 mod overview;
+mod pairs;
 mod search;
 mod time_series;
 
@@ -22,12 +23,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::base::types::NodeId;
-use crate::ledger::Scope;
 use crate::node::http::pages::PageResponse;
 use crate::transport::admin::config_changes::SharedConfigState;
 use crate::transport::connections::Context;
 use crate::transport::connections::login::Login;
-use books::LedgerLookup;
 use gatherer::Gatherer;
 use search::{ConsoleSearch, SearchTarget};
 
@@ -40,17 +39,6 @@ pub(super) struct Console {
     config: SharedConfigState,
     /// `None` until the first visit.
     gatherer: Mutex<Option<Gatherer>>,
-}
-
-/// The parts of the page that a visitor may see without searching.
-#[derive(Clone, Debug)]
-struct Rights {
-    /// Whether the visitor may see the overview, which lists transfers of numbered accounts.
-    overview: bool,
-    /// Whether the visitor may see the totals and the journal entries of the whole bank.
-    journal: bool,
-    /// The account names to which the visitor is restricted, if there is a restriction.
-    scope: Option<Scope>,
 }
 
 impl Console {
@@ -80,11 +68,6 @@ impl Console {
         let search =
             ConsoleSearch::parse(query, accounts).map_err(|why| PageResponse::new(400, &why.to_string()))?;
         search.check(login).map_err(|denied| PageResponse::new(403, &denied.to_string()))?;
-        let rights = Rights {
-            overview: login.check_numbered().is_ok(),
-            journal: login.check(&LedgerLookup::Latest.op()).is_ok(),
-            scope: login.scope(),
-        };
         let mut gatherer = self.gatherer.lock();
         if gatherer.is_none() {
             let started = Gatherer::start(self.me, self.context.clone(), Arc::new(ask::poll_server));
@@ -98,7 +81,7 @@ impl Console {
         {
             gatherer.apply_config(config);
         }
-        Ok(gatherer.as_ref().map(|gatherer| gatherer.show(&search, accounts, rights)).unwrap_or_default())
+        Ok(gatherer.as_ref().map(|gatherer| gatherer.show(&search, accounts, login)).unwrap_or_default())
     }
 }
 

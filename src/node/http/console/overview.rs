@@ -1,4 +1,5 @@
 //! Builds the JSON for the console's overview and search results. The page turns it into sentences.
+//! Amounts and balances are strings, because JavaScript would round large numbers.
 //!
 //! A chart is divided into *steps* of equal length. A transaction is *in doubt* while a shard has
 //! voted YES and does not know the outcome.
@@ -304,9 +305,9 @@ fn in_doubt(context: &Context, clusters: &[ClusterHealth], servers: &KnownServer
     for (id, InDoubtTransaction { first, transfers, since }) in
         newest.iter().flat_map(|(known, _)| &known.in_doubt)
     {
-        let what = json!(
-            first.map(|t| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount, "more": transfers - 1}))
-        );
+        let what = json!(first.map(
+            |t| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount.to_string(), "more": transfers - 1})
+        ));
         let entry = seen.entry(*id).or_insert((what, *since));
         entry.1 = entry.1.min(*since);
     }
@@ -346,7 +347,7 @@ pub(super) fn account(context: &Context, account: AccountId, servers: &KnownServ
         let stored = known.status().zip(balance(known, account));
         let stale = stored.and_then(|(status, balance)| staleness(status, balance, current));
         let (balance, why) = match (known.balances.get(&account), &known.last_poll) {
-            (Some(Ok(balance)), _) => (Some(*balance), None),
+            (Some(Ok(balance)), _) => (Some(balance.to_string()), None),
             (Some(Err(why)), _) | (None, Some(Err(why))) => (None, Some(why.to_string())),
             (None, _) => (None, Some("has not answered yet".into())),
         };
@@ -356,7 +357,7 @@ pub(super) fn account(context: &Context, account: AccountId, servers: &KnownServ
     Some(json!({
         "account": account.0,
         "cluster": format!("C{}", shard.0),
-        "balance": current.map(|(_, balance)| balance),
+        "balance": current.map(|(_, balance)| balance.to_string()),
         "servers": balances,
     }))
 }
@@ -381,12 +382,10 @@ fn staleness(status: &Status, balance: u64, current: Option<(&Status, u64)>) -> 
 
 /// Describes the outcome of a transaction.
 pub(super) fn transaction(id: TxnId, found: &ConsoleResult) -> Value {
-    let end = found.as_ref().ok().map(|answer| &answer.fields);
-    json!({"id": id.to_string(), "found": end, "trouble": found.as_ref().err().map(describe_failure)})
+    json!({"id": id.to_string(), "found": found.as_ref().ok(), "trouble": found.as_ref().err().map(describe_failure)})
 }
 
-/// Describes the state of a named account. Amounts are strings, because JavaScript would round
-/// large numbers.
+/// Describes the state of a named account.
 pub(super) fn named_account(
     context: &Context,
     account: &Account,
@@ -397,11 +396,10 @@ pub(super) fn named_account(
     for growth in servers.values().filter_map(|known| known.status()?.growth.as_ref()) {
         map.learn(growth.split.map.cuts());
     }
-    let fields = found.as_ref().ok().map(|answer| &answer.fields);
     json!({
         "account": account.as_str(),
         "cluster": account.home_in(&map).map(|shard| format!("C{}", shard.0)),
-        "fields": fields,
+        "fields": found.as_ref().ok(),
         "trouble": found.as_ref().err().map(describe_failure),
     })
 }

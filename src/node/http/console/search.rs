@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use super::books::LedgerLookup;
+use super::pairs;
 use crate::base::types::{AccountId, MAX_KEY_BYTES, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::{Detail, Op};
@@ -34,6 +35,15 @@ impl SearchTarget {
             SearchTarget::Ledger(lookup) => lookup.field(),
         }
     }
+
+    /// Returns an operation that needs the same permissions as this lookup.
+    pub(super) fn op(&self) -> Op {
+        match self {
+            SearchTarget::Txn(id) => Op::Lookup(*id),
+            SearchTarget::Named(account) => Op::Account(account.clone()),
+            SearchTarget::Ledger(lookup) => lookup.op(),
+        }
+    }
 }
 
 /// The reason why a query string is malformed. No message echoes the visitor's input.
@@ -43,14 +53,16 @@ pub(super) enum Malformed {
     Account(u64),
     #[error(
         "a transaction is SESSION:NUMBER, as in D1-2:7, with a number from 1, or a stamp; \
-         a named account has a currency, as in alice/EUR"
+         a named account has a currency, as in alice/EUR; a key or a reference goes into its own field"
     )]
     Txn,
     #[error("a named account has at most 128 bytes, and ends in a currency in capitals, as in alice/EUR")]
     Name,
     #[error("a stamp has 13 digits, a dash and 12 more, as in 1798236286123-145600000002")]
     Stamp,
-    #[error("a key has 1 to {MAX_KEY_BYTES} bytes, and needs the named account that owns it")]
+    #[error(
+        "a key has 1 to {MAX_KEY_BYTES} bytes, and needs the named account that owns it, such as alice/EUR"
+    )]
     Key,
     #[error("a reference has 1 to {} bytes", Request::MAX_REFERENCE_BYTES)]
     Reference,
@@ -74,12 +86,11 @@ pub(super) enum Malformed {
 impl ConsoleSearch {
     /// Parses a query string. `accounts` is the number of numbered accounts in the bank.
     pub(super) fn parse(query: &str, accounts: u64) -> Result<ConsoleSearch, Malformed> {
-        let parts = query.split('&').filter_map(|part| part.split_once('='));
-        let parts: VecMap<&str, String> = parts.map(|(name, value)| (name, decode(value))).collect();
+        let parts: VecMap<String, String> = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         let named = |text: &str| text.parse::<Account>().map_err(|_| Malformed::Name);
         let mut search = ConsoleSearch::default();
         for (name, value) in &parts {
-            search.targets.push(match *name {
+            search.targets.push(match name.as_str() {
                 "account" => {
                     let account = value.parse().ok().filter(|account| (1..=accounts).contains(account));
                     search.account = Some(AccountId(account.ok_or(Malformed::Account(accounts))?));
@@ -96,11 +107,9 @@ impl ConsoleSearch {
                 }
                 "curve" => SearchTarget::Ledger(LedgerLookup::Curve(named(value)?)),
                 "key" => {
-                    let owner = parts.get("owner").filter(|_| (1..=MAX_KEY_BYTES).contains(&value.len()));
-                    SearchTarget::Ledger(LedgerLookup::Key(
-                        named(owner.ok_or(Malformed::Key)?)?,
-                        value.clone(),
-                    ))
+                    let owner = parts.get("owner").and_then(|owner| owner.parse().ok());
+                    let owner = owner.filter(|_| (1..=MAX_KEY_BYTES).contains(&value.len()));
+                    SearchTarget::Ledger(LedgerLookup::Key(owner.ok_or(Malformed::Key)?, value.clone()))
                 }
                 "stamp" => {
                     SearchTarget::Ledger(LedgerLookup::Stamp(value.parse().map_err(|_| Malformed::Stamp)?))
@@ -109,11 +118,16 @@ impl ConsoleSearch {
                     SearchTarget::Ledger(LedgerLookup::Reference(value.clone()))
                 }
                 "ref" => return Err(Malformed::Reference),
-                "meta" if value.is_empty() => return Err(Malformed::Metadata),
-                "meta" => SearchTarget::Ledger(LedgerLookup::Metadata(pairs(value)?)),
+                "meta" => match pairs::readings(value) {
+                    readings if readings.is_empty() => return Err(Malformed::Metadata),
+                    readings => SearchTarget::Ledger(LedgerLookup::Metadata(readings)),
+                },
                 "accounts" => SearchTarget::Ledger(LedgerLookup::Accounts {
                     prefix: parts.get("prefix").cloned().unwrap_or_default(),
-                    pairs: pairs(parts.get("with").map_or("", String::as_str))?,
+                    readings: match parts.get("with") {
+                        Some(text) if !text.is_empty() => pairs::readings(text),
+                        _ => vec![Metadata::default()],
+                    },
                     cursor: cursor::<AccountCursor>(value)?,
                 }),
                 "holds" => SearchTarget::Ledger(LedgerLookup::Holds { cursor: cursor::<HoldCursor>(value)? }),
@@ -127,18 +141,13 @@ impl ConsoleSearch {
     }
 
     /// Checks the permissions of a visitor. The gateway cannot do that, because the console sends
-    /// its lookups as its server, which may read everything, and all visitors share the answers.
+    /// its lookups as its server, which may read everything.
     pub(super) fn check(&self, login: &Login) -> Result<(), Denied> {
-        let op = |target: &SearchTarget| match target {
-            SearchTarget::Txn(id) => Op::Lookup(*id),
-            SearchTarget::Named(account) => Op::Account(account.clone()),
-            SearchTarget::Ledger(lookup) => lookup.op(),
-        };
         if let Some(account) = self.account {
             login.check(&Op::Read(account, Detail::Balance))?;
         }
         for target in &self.targets {
-            login.check(&op(target))?;
+            login.check(&target.op())?;
         }
         Ok(())
     }
@@ -152,35 +161,4 @@ fn cursor<T: FromStr>(text: &str) -> Result<Option<String>, Malformed> {
     }
     text.parse::<T>().map_err(|_| Malformed::Cursor)?;
     Ok(Some(text.into()))
-}
-
-/// Parses pairs such as `invoice=903&channel=web`, in which percent escapes stand for `=` and `&`.
-fn pairs(text: &str) -> Result<Metadata, Malformed> {
-    let mut list = Vec::new();
-    for pair in text.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').ok_or(Malformed::Metadata)?;
-        list.push((decode(name), decode(value)));
-    }
-
-    let list = list.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
-    Metadata::from_list(list).map_err(|_| Malformed::Metadata)
-}
-
-/// Decodes percent escapes such as `%3A`. An invalid escape is left unchanged.
-fn decode(text: &str) -> String {
-    let mut bytes = Vec::new();
-    let mut rest = text.as_bytes();
-    while let [first, after @ ..] = rest {
-        if *first == b'%'
-            && let Some(hex) = after.get(..2).and_then(|hex| std::str::from_utf8(hex).ok())
-            && let Ok(byte) = u8::from_str_radix(hex, 16)
-        {
-            bytes.push(byte);
-            rest = &after[2..];
-        } else {
-            bytes.push(*first);
-            rest = after;
-        }
-    }
-    String::from_utf8_lossy(&bytes).into()
 }

@@ -24,7 +24,6 @@ use crate::transport::admin::status::{ServerRole, Status};
 const LIMIT: Duration = Duration::from_secs(60);
 /// The accounts of a bank that began with 100,000 and has got 1500 more.
 const GROWN: u64 = 101_500;
-const ALL_RIGHTS: Rights = Rights { overview: true, journal: true, scope: None };
 
 fn context(clusters: u16) -> Context {
     let topology = Topology { clusters, accounts: 1000 * u64::from(clusters), ..Topology::default() };
@@ -52,7 +51,7 @@ fn answers(server: NodeId, accounts: &[AccountId]) -> PollAnswers {
 fn until<T>(gatherer: &Gatherer, search: &ConsoleSearch, shows: impl Fn(&Value) -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
-        let page: Value = serde_json::from_str(&gatherer.show(search, GROWN, ALL_RIGHTS)).expect("JSON");
+        let page: Value = serde_json::from_str(&gatherer.show(search, GROWN, &Login::Open)).expect("JSON");
         if let Some(shown) = shows(&page) {
             return shown;
         }
@@ -95,9 +94,9 @@ fn silent_servers_delay_nobody_and_are_named() {
     until(&gatherer, &search, is_waiting);
     let displayed = until(&gatherer, &search, |page| {
         let servers = page["account"]["servers"].as_array()?;
-        servers.iter().map(|server| server["balance"].as_u64()).collect::<Option<Vec<_>>>()
+        servers.iter().map(|server| server["balance"].as_str().map(String::from)).collect::<Option<Vec<_>>>()
     });
-    assert_eq!(displayed, [7, 8, 9]);
+    assert_eq!(displayed, ["7", "8", "9"]);
     let count = |server: usize| asked[server].load(Ordering::Relaxed);
     until(&gatherer, &search, |_| (count(1) >= 3).then_some(()));
     assert_eq!([4, 5, 6].map(count), [1; 3], "one question at a time");
@@ -160,6 +159,8 @@ fn a_search_names_an_account_or_a_transaction() {
         ("txn=%ff%é", "D1-2:7"),
         ("stamp=1798236286123", "a stamp has"),
         ("key=k", "the named account that owns it"),
+        ("key=k&owner=1501", "the named account that owns it"),
+        ("meta=invoice", "invoice=903"),
         ("key=&owner=a/EUR", "1 to 128 bytes"),
         ("statement=a/EUR&to=%3Cb%3E", "2026-11-30"),
         ("server=1", "the parameters are"),
@@ -185,8 +186,11 @@ fn visitors_see_only_what_they_may_read() {
         check(&format!("{query}alice/EUR"), [true, true, false]);
         check(&format!("{query}bob/EUR"), [true, false, false]);
     }
-    for query in ["books=", "latest=", "accounts=", "holds=", "ref=x", "stamp=1798236286123-145600000002"] {
+    for query in ["books=", "latest="] {
         check(query, [true, false, false]);
+    }
+    for query in ["accounts=", "holds=", "ref=x", "meta=a=1", "stamp=1798236286123-145600000002"] {
+        check(query, [true, true, false]);
     }
     for query in ["account=2", "txn=D1-2:7"] {
         check(query, [true, false, true]);
@@ -204,9 +208,9 @@ fn visitors_see_only_what_they_may_read() {
     let shown = logins.map(|login| {
         let page: Value =
             serde_json::from_str(&console.answer("", 0, &login).expect("a page")).expect("JSON");
-        (page["bank"].is_object(), page["may"]["journal"] == true)
+        (page["bank"].is_object(), page["may"]["lists"] == true, page["may"]["journal"] == true)
     });
-    assert_eq!(shown, [(true, true), (false, false), (true, false)]);
+    assert_eq!(shown, [(true, true, true), (false, true, false), (true, false, false)]);
 }
 
 /// S2 is disconnected, S3 has yet to apply a transfer, and C2 has lost its majority.
@@ -226,14 +230,14 @@ fn stale_balances_are_marked() {
             |page| {
                 let servers = page["account"]["servers"].as_array()?;
                 let stale: Value = servers.iter().map(|server| server["stale"].clone()).collect();
-                let is_whole = servers.iter().all(|server| server["balance"].is_u64());
+                let is_whole = servers.iter().all(|server| server["balance"].is_string());
                 is_whole.then(|| json!([page["account"]["balance"], stale]))
             },
         )
     };
-    assert_eq!(marks(1), json!([1, [null, "disconnected", "behind its leader"]]));
+    assert_eq!(marks(1), json!(["1", [null, "disconnected", "behind its leader"]]));
     assert_eq!(marks(1001), json!([null, ["no leader confirms it", "disconnected", "disconnected"]]));
-    assert_eq!(marks(2001), json!([7, [null, null, null]]));
+    assert_eq!(marks(2001), json!(["7", [null, null, null]]));
 }
 
 /// S2 was disconnected with five transfers in doubt, of which its cluster has decided four.
