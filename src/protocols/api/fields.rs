@@ -7,6 +7,7 @@ use std::fmt::{Display, NumBuffer};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use percent_encoding::percent_decode_str;
 use smallvec::SmallVec;
 
 use crate::base::types::digits;
@@ -269,17 +270,11 @@ pub(super) fn parse_query(query: &str) -> Result<Vec<Member<'static>>, Problem> 
 /// Decodes a part of a URL. A stray `%` is an error, because guessing its meaning could select the
 /// wrong account.
 pub(super) fn percent_decode(text: &str) -> Result<String, Problem> {
-    let decode = || {
-        let mut pieces = text.split('%');
-        let mut bytes = pieces.next()?.as_bytes().to_vec();
-        for piece in pieces {
-            let (hex, rest) = piece.split_at_checked(2).filter(|(hex, _)| !hex.starts_with('+'))?;
-            bytes.push(u8::from_str_radix(hex, 16).ok()?);
-            bytes.extend_from_slice(rest.as_bytes());
-        }
-        String::from_utf8(bytes).ok()
-    };
-    decode().ok_or_else(|| {
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let is_well_formed = text.split('%').skip(1).all(is_escape);
+
+    let decoded = percent_decode_str(text).decode_utf8().ok().filter(|_| is_well_formed);
+    decoded.map(Cow::into_owned).ok_or_else(|| {
         Problem::malformed(format!(
             "'{}' in the URL is not percent-encoded UTF-8; write % itself as %25",
             show(text.as_bytes())
