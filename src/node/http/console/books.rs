@@ -187,8 +187,8 @@ impl Reader<'_> {
         rows
     }
 
-    /// Returns the stamp of the transaction that reversed the payment with `stamp`, if there is one.
-    /// A reversal has the same accounts as its payment, so the visitor may read it.
+    /// Returns the stamp of the transaction that reversed the payment with `stamp`, if any. A
+    /// reversal has the same accounts as its payment, so the visitor may read it.
     fn reversal_of(self, stamp: Stamp) -> Result<Option<Stamp>, Failure> {
         // The key of a reversal depends on all transfers, and the visitor may have seen only some.
         let complete = entries(self.as_server, Subject::Entry(stamp).into())?;

@@ -1,8 +1,8 @@
 //! Reads metadata as people type it: `invoice=903`, or `invoice=903&channel=web`.
 //!
 //! Names and values may contain any character, and nobody escapes them in a search field. So a text
-//! can have several *readings*: `link=/?a=1&b=2` is one pair or two. The console searches for all of
-//! them, and the bank's data decides which one was meant.
+//! can have several *readings*: `link=/?a=1&b=2` is one pair or two. The console searches for all
+//! of them, and the bank's data decides which one was meant.
 
 use crate::ledger::Metadata;
 
