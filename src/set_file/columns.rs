@@ -9,16 +9,21 @@ use super::keyed::open_parentheses;
 use super::names::{Role, mentions, role_of};
 use super::notes::is_note;
 use super::{RowMistake, WarningKind, Warnings, invalid};
+use crate::base::vec_map::VecMap;
 
 /// The standard indexes of the columns for the live servers and for the contact servers.
 const LIVE: usize = 2;
 const CONTACTS: usize = 3;
 
+/// The most columns that a header may name.
+pub(super) const MOST_COLUMNS: usize = 1000;
+
 /// The lists of servers, each with its standard column and the name that errors suggest.
 const LISTS: [(Role, usize, &str); 2] =
     [(Role::Live, LIVE, "Live Servers"), (Role::Contacts, CONTACTS, "Contact Servers")];
 
-/// Returns the names in the fields of a header, up to the last non-empty one.
+/// Returns the names in the fields of a header, up to the last non-empty one. The list ends at the
+/// first one beyond [`MOST_COLUMNS`].
 pub(super) fn names(header: &[Cow<'_, str>]) -> Vec<String> {
     let mut names: Vec<String> = Vec::new();
     let mut depth = 0;
@@ -31,6 +36,7 @@ pub(super) fn names(header: &[Cow<'_, str>]) -> Vec<String> {
         depth = (depth + open_parentheses(field)).max(0);
     }
     names.truncate(names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1));
+    names.truncate(MOST_COLUMNS + 1);
     names
 }
 
@@ -130,6 +136,8 @@ pub(super) struct Columns {
     /// The name and the role of each column. A name without a role may be in another language, so
     /// its column may hold anything.
     named: Vec<(String, Option<Role>)>,
+    /// The first column of each role that occurs.
+    first_of: VecMap<Role, usize>,
 }
 
 impl Columns {
@@ -151,6 +159,9 @@ impl Columns {
                 }
                 role => role,
             };
+            if let Some(role) = role.filter(|role| columns.find(*role).is_none()) {
+                columns.first_of.insert(role, at);
+            }
             columns.named.push((name, role));
         }
         Ok(columns)
@@ -167,7 +178,7 @@ impl Columns {
     }
 
     fn find(&self, role: Role) -> Option<usize> {
-        self.named.iter().position(|(_, own)| *own == Some(role))
+        self.first_of.get(&role).copied()
     }
 
     /// Takes the idempotency key out of the fields of a row. It is empty if there is none.

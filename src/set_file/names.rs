@@ -4,10 +4,12 @@
 //! plurals and punctuation do not matter. A name that merely *mentions* a role never gets it for
 //! that. It only casts doubt on a role that the column would get from its position.
 
+use std::borrow::Cow;
+
 use super::text::plain;
 
 /// A part of a transfer.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Part {
     Sender,
     Receiver,
@@ -28,7 +30,7 @@ impl Part {
 }
 
 /// What a column holds.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Role {
     Set,
     /// A name such as `No` or `Test`, which holds the set numbers in the first column only.
@@ -153,8 +155,9 @@ const SPELLINGS: [Spelling; 14] = [
 const OTHER_SERVERS: &[&str] =
     &["byzantine", "malicious", "faulty", "failed", "down", "dead", "inactive", "not", "expected"];
 
-/// No name for a role has more letters. This bounds the recursion in [`Spelling::completes`].
-const LONGEST_NAME: usize = 64;
+/// Only so many bytes of a name are read. No name for a role is nearly as long, and this bounds
+/// the recursion in [`Spelling::completes`].
+const LONGEST_NAME: usize = 100;
 
 /// Returns the role for which `name` stands as a whole.
 pub(super) fn role_of(name: &str) -> Option<Role> {
@@ -193,13 +196,17 @@ pub(super) fn says_something(name: &str) -> bool {
     role_of(name).is_some() || mentioned_parts(name).next().is_some()
 }
 
+fn beginning(name: &str) -> Cow<'_, str> {
+    plain(&name[..name.floor_char_boundary(LONGEST_NAME)])
+}
+
 /// Returns the letters and digits of a name, in lower case.
 fn letters(name: &str) -> String {
-    plain(name).chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+    beginning(name).chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
 fn spelled_role(letters: &str) -> Option<Role> {
-    let may_be_name = letters.len() <= LONGEST_NAME && letters.starts_with(|c: char| c.is_ascii_alphabetic());
+    let may_be_name = letters.starts_with(|c: char| c.is_ascii_alphabetic());
     let found =
         SPELLINGS.iter().find(|spelling| may_be_name && spelling.completes(letters.as_bytes(), false));
     found.map(|spelling| spelling.role)
@@ -213,7 +220,7 @@ fn has_word_for(name: &str, role: Role) -> bool {
 /// and `toBank`. A longer word is also found at either end of `frombank` or `senderbalance`.
 fn has_word(name: &str, words: &[&str]) -> bool {
     let mut spaced = String::new();
-    for c in plain(name).chars() {
+    for c in beginning(name).chars() {
         if c.is_uppercase() && spaced.ends_with(char::is_lowercase) {
             spaced.push(' ');
         }

@@ -5,7 +5,9 @@ use std::borrow::Cow;
 
 use super::cell::excerpt;
 use super::cell_rows::begins_row;
-use super::columns::{self, Columns, LeadingColumns, named_transaction, numbered_sets, usual_transaction};
+use super::columns::{
+    self, Columns, LeadingColumns, MOST_COLUMNS, named_transaction, numbered_sets, usual_transaction,
+};
 use super::layout::ROWS_TO_LOOK_AT;
 use super::names::{Role, mentions, role_of, says_something};
 use super::rows::{RawRow, RawRows};
@@ -128,6 +130,10 @@ impl RowStructure {
         let line = table.first.line;
         let mut names = table.names();
         let mut fields = table.first.fields.clone();
+        if names.len() > MOST_COLUMNS {
+            return Err(table
+                .at_header(invalid("the header has too many columns", format!("at most {MOST_COLUMNS}"))));
+        }
 
         let transfer = find_transfer_columns(&names, table.first, table.later);
         let transfer = transfer.map_err(|doubt| table.at_header(doubt))?;

@@ -248,6 +248,10 @@ fn a_header_that_leaves_doubt_is_refused_with_its_column() {
     ] {
         assert!(refusal(text).starts_with(start), "{text}\n{}", refusal(text));
     }
+
+    let wide = |columns: usize| format!("Set,Transaction{}\n1,(1)", ",x".repeat(columns - 2));
+    parsed(&wide(1000));
+    assert_eq!(refusal(&wide(1001)), "1: the header has too many columns; accepted: at most 1000");
 }
 
 #[test]
