@@ -122,25 +122,6 @@ pub struct Bench {
     /// directory.
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
-    /// Has no effect except an explanation for scripts of earlier releases that pass it.
-    #[arg(
-        long,
-        hide = true,
-        conflicts_with_all = ["config", "clusters", "accounts", "cross", "reads", "skew", "mix", "rate", "floor", "report"]
-    )]
-    predict: bool,
-    /// Checked and ignored. Scripts may pass it together with `--report`.
-    #[arg(
-        long = "predict-clusters",
-        hide = true,
-        value_delimiter = ',',
-        value_name = "LIST",
-        value_parser = clap::value_parser!(u16).range(1..=1000)
-    )]
-    _predict_clusters: Vec<u16>,
-    /// Checked and ignored, like `--predict-clusters`.
-    #[arg(long = "network-us", hide = true, value_name = "US", value_parser = clap::value_parser!(u64).range(0..=1_000_000))]
-    _network_us: Option<u64>,
     /// Print one JSON object and nothing else.
     #[arg(long)]
     json: bool,
@@ -171,7 +152,6 @@ impl Bench {
     pub fn args(self) -> BenchArgs {
         let span = Duration::from_secs_f64(self.seconds);
         BenchArgs {
-            predict: self.predict,
             deployment: match (self.config, self.processes || self.tls) {
                 (Some(config), _) => Deployment::Existing(config),
                 (None, true) => Deployment::Processes,

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use serde_json::Value;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{self, Commas, model, parse, shape};
+use shardpaxosbank::internal::set_file::{self, Commas, SetCommand, model, parse, shape};
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -30,7 +30,7 @@ fn main() -> ExitCode {
 }
 
 fn expected(name: &str, bank: &[String]) -> Result<Value, String> {
-    let bytes = testset::read(name.as_ref()).map_err(|e| format!("{name}: {e}"))?;
+    let bytes = set_file::read(name.as_ref()).map_err(|e| format!("{name}: {e}"))?;
     let mut topology = Topology::default();
     let mut reset = bank.get(1).is_some_and(|word| word == "reset");
     if let Some(accounts) = bank.first() {
@@ -41,7 +41,7 @@ fn expected(name: &str, bank: &[String]) -> Result<Value, String> {
     }
     topology.validate()?;
     let file = parse(name, &bytes, &topology).map_err(|e| e.to_string())?;
-    if !file.partitions.is_empty() {
+    if file.commands().any(|row| matches!(row, SetCommand::Partition(_) | SetCommand::Heal)) {
         return Err(format!(
             "{name} has a partition, whose outcomes depend on who leads: run it with `bank run`"
         ));

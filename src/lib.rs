@@ -130,9 +130,6 @@ pub mod lab {
 }
 #[doc(hidden)]
 #[cfg(feature = "server")]
-pub use set_file::released as testset;
-#[doc(hidden)]
-#[cfg(feature = "server")]
 pub use sim::{serializability as history, workload};
 #[doc(hidden)]
 pub mod runtime {

@@ -56,10 +56,6 @@ use crate::terminal::print::layout::fold;
 use crate::terminal::print::progress;
 use crate::terminal::{print, signals};
 
-/// The error for `--predict`.
-const NO_FORECAST: &str = "--predict: the forecast for many clusters is gone, because it overestimated them; bank bench \
-                           measures instead, without --predict";
-
 /// The location of the servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Deployment {
@@ -102,18 +98,11 @@ pub struct BenchArgs {
     pub floor: Option<Duration>,
     /// Make many runs, and write a page with their results into this directory.
     pub report: Option<PathBuf>,
-    /// Whether `--predict` asked for a forecast, which this program no longer makes.
-    pub predict: bool,
     pub json: bool,
 }
 
 /// Runs the benchmark.
 pub fn run(args: &BenchArgs) -> Result<Exit, CommandError> {
-    if args.predict {
-        args.topology.validate().map_err(CommandError::usage)?;
-        args.work_dir()?;
-        return Err(CommandError::usage(NO_FORECAST));
-    }
     if args.named
         && args.application.is_none()
         && args.load.clients * args.load.in_flight > named::MAX_THREADS

@@ -136,9 +136,6 @@ pub use crate::base::types::{AccountId, Reason, Transfer, TxnId};
 pub use crate::calls::outcome::Found;
 pub use crate::calls::statement::{End as StatementEnd, Movement, Statement};
 pub use crate::client::config_file::ClusterConfig;
-#[doc(hidden)]
-#[cfg(feature = "server")]
-pub use crate::transport::admin::connection as admin;
 pub use error::Error;
 pub use ordered::Executed;
 pub use session::Session;

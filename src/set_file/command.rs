@@ -3,7 +3,6 @@
 //! Code that treats the kinds differently names all of them in its `match`, so the compiler lists
 //! the places that a new kind has to change.
 
-use std::borrow::Cow;
 use std::slice;
 use std::sync::Arc;
 
@@ -54,17 +53,6 @@ impl SetCommand {
             Self::Keyed(keyed) => keyed.request.transfers(),
             Self::Balance(_) => &[],
             Self::Fail(_) | Self::FailLeader | Self::Recover(_) | Self::Partition(_) | Self::Heal => &[],
-        }
-    }
-
-    /// Returns the transfers of the row for the released types that know nothing but transfers. They
-    /// show a `VOID` as a transfer of 0 from its account to itself.
-    pub(crate) fn listed_transfers(&self) -> Cow<'_, [Transfer]> {
-        match self {
-            Self::Keyed(keyed) if let Some(from) = keyed.request.lone_account() => {
-                vec![Transfer { from, to: from, amount: 0 }].into()
-            }
-            _ => self.transfers().into(),
         }
     }
 

@@ -10,7 +10,7 @@ use crate::base::config::{AccountMap, Topology};
 use crate::base::types::{AccountId, NodeId, ShardId};
 
 /// Returns the expected leader for each `LF` row of `set`, in the order of the rows.
-pub(super) fn expected(set: &Set, topology: &Topology, map: &AccountMap) -> Vec<NodeId> {
+pub fn expected_leaders(set: &Set, topology: &Topology, map: &AccountMap) -> Vec<NodeId> {
     let mut leaders = Vec::new();
     let mut up: BTreeSet<NodeId> = set.live.iter().copied().collect();
     let shard_of = |account| map.first_home_of(account);

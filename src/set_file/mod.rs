@@ -18,7 +18,6 @@
 //! * [`shape`] guesses the topology of the bank for which a file was written.
 //! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
 //!   servers with it, and `conflicts` uses it to find rows that would conflict on a lock.
-//! * [`released`] converts files for programs that were written for earlier releases.
 //!
 //! Deliberately absent: validation of transactions. A transfer with a negative amount or between
 //! unknown accounts is a valid row; the servers abort it.
@@ -44,7 +43,6 @@ mod numbers;
 pub mod parse;
 mod partition;
 mod parts;
-pub mod released;
 mod rows;
 pub mod shape;
 mod spaced;
@@ -67,7 +65,7 @@ pub use command::SetCommand;
 pub use conflicts::Conflict;
 pub use coordinator::CrashPoint;
 pub use keyed::Keyed;
-pub use leaders::cluster_of;
+pub use leaders::{cluster_of, expected_leaders};
 pub use letters::Letters;
 pub use mistake::{MistakeAtLine, RowMistake};
 pub use notes::ReportNote;

@@ -93,7 +93,7 @@ impl SetFileModel {
         self.up = set.live.iter().copied().collect();
         self.resume_recovery();
 
-        let mut leaders = leaders::expected(set, &self.topology, &self.account_map).into_iter();
+        let mut leaders = leaders::expected_leaders(set, &self.topology, &self.account_map).into_iter();
         let mut rows = Vec::with_capacity(set.rows.len());
         for row in &set.rows {
             if !row.command.runs_in_doubt() {
@@ -109,7 +109,7 @@ impl SetFileModel {
     }
 
     /// Runs one row. If it is `LF`, it fails the next of the expected `leaders`.
-    pub(super) fn run_command(
+    fn run_command(
         &mut self,
         command: &SetCommand,
         leaders: &mut dyn Iterator<Item = NodeId>,
@@ -144,11 +144,6 @@ impl SetFileModel {
     /// Returns the balance of an account, with or without a quorum.
     pub fn balance(&self, account: AccountId) -> u64 {
         self.changed.get(&account).copied().unwrap_or(self.topology.initial_balance)
-    }
-
-    /// Returns the servers that are up.
-    pub fn up(&self) -> &BTreeSet<NodeId> {
-        &self.up
     }
 
     pub fn has_quorum(&self, shard: ShardId) -> bool {

@@ -146,28 +146,10 @@ fn what_cannot_be_measured_is_refused_by_name() {
         (&["--config", "/nowhere/cluster.toml"], "/nowhere/cluster.toml"),
         (&["--config", "x.toml", "--accounts", "5"], "--accounts"),
         (&["--data-dir", "/nowhere"], "/nowhere"),
-        (&["--predict", "--clusters", "2"], "--clusters"),
-        (&["--predict", "--data-dir", "/nowhere"], "/nowhere"),
-        (&["--predict-clusters", "1001"], "--predict-clusters"),
-        (&["--predict-clusters", "3,x"], "--predict-clusters"),
-        (&["--network-us", "far"], "--network-us"),
     ] {
         let ran = run(&[&["bench"], arguments].concat()).with_code(2);
         assert!(ran.err.contains(part), "{arguments:?}: {}", ran.err);
     }
-}
-
-/// Scripts may still ask for the forecast of an earlier version, or pass its flags together with
-/// `--report`.
-#[test]
-fn the_former_forecast_is_refused_by_name() {
-    let predict = ["bench", "--predict", "--predict-clusters", "1,300", "--network-us", "60", "--json"];
-    let ran = run(&predict).with_code(2);
-    assert!(ran.err.contains("--predict: the forecast") && ran.err.contains("measures"), "{}", ran.err);
-    assert_eq!(ran.out, "");
-    // Other errors are reported first.
-    let ran = run(&[&predict[..], &["--servers", "2"]].concat()).with_code(2);
-    assert!(ran.err.contains("--servers 2") && !ran.err.contains("forecast"), "{}", ran.err);
 }
 
 /// A browser shows the page with a script that reports the size of each plot.
@@ -177,7 +159,7 @@ fn interop_a_report_shows_every_plot_in_a_browser() {
     let place = dir.path().join("report");
     let shown = place.display().to_string();
     let quick = ["--transfers", "300", "--warm-up", "0.1", "--batch", "20", "--accounts", "100"];
-    let shape = ["--clusters", "2", "--cross", "0.5", "--predict-clusters", "1,2,4", "--network-us", "60"];
+    let shape = ["--clusters", "2", "--cross", "0.5"];
     let ran = run(&[&["bench", "--report", &shown], &shape[..], &quick].concat());
     assert!(ran.with_code(0).out.contains("transfers/s committed"));
     let page = std::fs::read_to_string(place.join("index.html")).expect("the page");

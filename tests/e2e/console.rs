@@ -8,8 +8,9 @@ use std::path::Path;
 use std::process::Stdio;
 
 use serde_json::{Value, json};
-use shardpaxosbank::client::{AccountId, Bank, admin};
+use shardpaxosbank::client::{AccountId, Bank};
 use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::admin::connection as admin;
 use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::ledger::{Amount, Limit, Request};
 use shardpaxosbank::types::{NodeId, Transfer};

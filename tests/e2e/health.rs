@@ -24,8 +24,8 @@ use std::net::TcpStream;
 use std::path::Path;
 
 use serde_json::Value;
-use shardpaxosbank::client::admin;
 use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::admin::connection as admin;
 use shardpaxosbank::internal::admin::findings::{FindingKind, Severity};
 use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::internal::codec::{self, Opener, kind};

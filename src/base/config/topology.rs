@@ -1,11 +1,8 @@
 //! The shape of a bank, which is fixed when the bank is created.
 
-use std::ops::RangeInclusive;
-
 use serde::{Deserialize, Serialize};
 
 use super::{Placement, Roster};
-use crate::base::types::{AccountId, NodeId, ShardId};
 
 /// Numbers of clusters, servers and accounts. Two servers work together only if their topologies
 /// are equal.
@@ -74,56 +71,6 @@ impl Topology {
     #[inline]
     pub fn placement(&self) -> Placement {
         Placement::new(self.clusters, self.accounts)
-    }
-}
-
-/// Programs for earlier releases call these methods. `.clippy.toml` keeps this crate from doing so.
-#[doc(hidden)]
-impl Topology {
-    pub fn shards(&self) -> impl DoubleEndedIterator<Item = ShardId> + use<> {
-        self.roster().shards()
-    }
-
-    pub fn servers(&self) -> impl DoubleEndedIterator<Item = NodeId> + use<> {
-        self.roster().servers()
-    }
-
-    pub fn server_count(&self) -> usize {
-        self.roster().server_count()
-    }
-
-    pub fn contains_server(&self, server: NodeId) -> bool {
-        self.roster().has_server(server)
-    }
-
-    pub fn servers_of(&self, shard: ShardId) -> impl DoubleEndedIterator<Item = NodeId> + use<> {
-        self.roster().servers_of(shard)
-    }
-
-    pub fn shard_of_server(&self, server: NodeId) -> ShardId {
-        self.roster().shard_of(server)
-    }
-
-    pub fn majority(&self) -> usize {
-        self.roster().majority()
-    }
-
-    /// Returns `None` for an account that `bank grow` added. [`Topology::home_of`] covers those
-    /// too.
-    pub fn shard_of(&self, account: AccountId) -> Option<ShardId> {
-        self.unmoved().first_home_of(account)
-    }
-
-    pub fn shards_of(&self, one: AccountId, other: AccountId) -> Option<(ShardId, ShardId)> {
-        self.unmoved().first_homes_of(one, other)
-    }
-
-    pub fn home_of(&self, account: AccountId) -> Option<ShardId> {
-        self.unmoved().home_of(account)
-    }
-
-    pub fn accounts_of(&self, shard: ShardId) -> RangeInclusive<u64> {
-        self.placement().first_accounts(shard)
     }
 }
 

@@ -439,9 +439,6 @@ pub const MAX_RESERVATION_SECONDS: u64 = 366 * 24 * 3600;
 impl Transfer {
     /// The most transfers that one transaction may have.
     pub const MAX_PER_TRANSACTION: usize = 1000;
-    /// The name of this limit in release 0.2.0.
-    #[doc(hidden)]
-    pub const MOST_TOGETHER: usize = Transfer::MAX_PER_TRANSACTION;
 }
 
 /// Gives each type the same text for `Display` and `Debug`.

@@ -1,10 +1,9 @@
 //! Several transfers in one cell.
 
 use shardpaxosbank::internal::set_file::{self, SetCommand};
-use shardpaxosbank::testset::Command;
 use shardpaxosbank::types::{AccountId, Transfer};
 
-use super::{count_transactions, parse_text, released};
+use super::{count_transactions, parse_text};
 
 fn t(from: u64, to: u64, amount: i64) -> Transfer {
     Transfer { from: AccountId(from), to: AccountId(to), amount }
@@ -28,11 +27,6 @@ fn transfers_may_stand_side_by_side_however_they_are_written() {
         let file = parse_text(&text).unwrap_or_else(|e| panic!("{cell}: {e}"));
         let rows = &file.sets[0].rows;
         assert_eq!(rows[0].command, SetCommand::Transaction(expected.into()), "{cell}");
-        assert_eq!(
-            released::commands(&text)[0],
-            Command::Transfer(expected[0]),
-            "{cell}: for older programs"
-        );
         assert_eq!((rows.len(), count_transactions(&file)), (2, 1), "{cell}");
         assert_eq!(Vec::from_iter(rows[0].command.accounts()), [100, 501, 100, 1501].map(AccountId));
     }

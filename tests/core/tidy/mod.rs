@@ -197,9 +197,7 @@ fn check_imports(source: &Source) -> Vec<String> {
         let target: Vec<String> = around.iter().map(|name| name.to_string()).chain(below).collect();
         // What `super` leads to in a module inside a file may be no layer.
         let is_part = path[0] == "crate" || layers.iter().any(|folder| is_inside(&target, folder));
-        // Programs for earlier releases import this module as `client::admin`.
-        let is_old_path = module == ["client"] && target == ["transport", "admin", "connection"];
-        if is_part && !may_use(&target) && !is_old_path {
+        if is_part && !may_use(&target) {
             let target = target.join("::");
             complaints.push(format!("{}:{line}: {target} is in a later layer, or is not pure", source.path));
         }
@@ -327,13 +325,12 @@ fn the_folders_and_the_picture_of_the_manual_are_the_layers() {
     assert_eq!(Vec::from_iter(rows), LAYERS.map(|group| group.join(" < ")));
 }
 
-/// The exception is the released path `client::admin`.
 #[test]
 fn a_folder_is_wholly_the_clients_or_wholly_the_servers() {
     let is_divided = |source: &&Source| source.is_in("src/") && source.text.contains("feature = \"server\"");
     let divided: BTreeSet<&str> =
         SOURCES.iter().filter(is_divided).map(|source| source.path.as_str()).collect();
-    assert_eq!(divided, ["src/client/mod.rs", "src/lib.rs"].into());
+    assert_eq!(divided, ["src/lib.rs"].into());
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Searches, statements and texts on the page.
 
 use serde_json::{Value, json};
-use shardpaxosbank::client::{Bank, admin};
+use shardpaxosbank::client::Bank;
 use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::admin::connection as admin;
 use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
 use shardpaxosbank::types::{NodeId, ShardId};

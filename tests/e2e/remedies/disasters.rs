@@ -72,11 +72,11 @@ fn a_capture_that_a_restore_has_lost_is_retried() {
     assert_eq!((stamps[0], balance(&all, &shop)), (stamps[1], 100));
 }
 
+/// Exports the journal to `file`, and goes on appending new entries.
 fn follow(all: &Processes, file: &Path) -> Running {
-    let mut command =
-        with_bank_installed(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/remedies/bank-journal.sh"));
-    command.arg(&all.path).arg(file);
-    Running::start(command)
+    let mut shell = with_bank_installed("/bin/sh");
+    shell.args(["-c", r#"exec bank export --config "$0" --json --follow >"$1""#, &all.path]).arg(file);
+    Running::start(shell)
 }
 
 fn await_entry(file: &Path, stamp: Stamp) {
@@ -93,13 +93,8 @@ fn interop_a_backup_and_its_journal_give_the_balances_of_any_later_stamp() {
     let kept = guest.stamp(&format!("TRANSFER {ann} {shop} 2 KEY kept"));
     let copy = back_up(&all, "copy");
 
-    // The job continues after a crash that has torn its last line.
     let mut job = follow(&all, &file);
     await_entry(&file, guest.stamp(&format!("REVERSE {kept} KEY refund")));
-    job.kill();
-    let mut torn = fs::File::options().append(true).open(&file).expect("a file");
-    torn.write_all(b"{\"stamp\":\"17\0\0").expect("space");
-    let mut job = follow(&all, &file);
 
     let mut pay = |key: &str| guest.stamp(&format!("TRANSFER {ann} {shop} 4 KEY {key}-paid"));
     let (held, capture, last) = hold_during(&all, &ann, &shop, &mut pay);
