@@ -451,6 +451,16 @@ mod tests {
         }
     }
 
+    #[test]
+    fn small_groups_are_spread_despite_two_links_in_a_row_but_not_three() {
+        let mut transfers = [(5, 6), (15, 16), (25, 26)].repeat(40);
+        transfers.extend([(5, 15), (15, 25)]);
+        assert_eq!(plan(&bank(3, 3000), &transfers).after.loads.iter().min(), Some(&41));
+
+        transfers.push((25, 5));
+        assert!(plan(&bank(3, 3000), &transfers).after.chain <= 2);
+    }
+
     /// The plan must be about as good as dealing the groups out to the clusters in turn.
     #[test]
     fn loosely_linked_groups_are_spread_wherever_they_begin() {
@@ -465,12 +475,12 @@ mod tests {
             let groups = Vec::from_iter((0..group_count).map(members));
 
             let mut transfers =
-                Vec::from_iter(groups.iter().flat_map(|group| among(&mut random, group, 1500)));
-            let links = 1 + random.below(3 * group_count);
+                Vec::from_iter(groups.iter().flat_map(|group| among(&mut random, group, 100)));
+            let links = 1 + random.below(2);
             transfers.extend(among(&mut random, &groups.concat(), links));
 
             let after = plan(&bank(clusters as u16, 1000 * clusters), &transfers).after;
-            let even = 1500 * group_count / clusters;
+            let even = 100 * group_count / clusters;
             assert!(after.crossing <= links, "seed {seed}: {links} links, {after:?}");
             assert!(busiest(&after) <= even + links, "seed {seed}: {links} links, {after:?}");
         }
@@ -478,16 +488,18 @@ mod tests {
 
     #[test]
     fn a_ring_in_one_shard_is_cut_into_equal_parts() {
-        let ring = Vec::from_iter((1..=990).flat_map(|n| [(n, n % 990 + 1); 3]));
+        // Every other transfer comes first, so that none waits for more than one other.
+        let senders = (1..=270).step_by(2).chain((2..=270).step_by(2));
+        let ring = Vec::from_iter(senders.map(|n| (n, n % 270 + 1)));
 
         let after = plan(&bank(3, 3000), &ring).after;
-        assert!(after.crossing <= 12 && busiest(&after) <= 1100, "{after:?}");
+        assert!(after.crossing <= 12 && busiest(&after) <= 100, "{after:?}");
     }
 
     /// Otherwise, every reshard of a steady load would stop the bank to undo the one before.
     #[test]
     fn a_spread_load_is_not_gathered_again() {
-        for (links, inside) in [(2, 200), (20, 2000), (100, 8000)] {
+        for (links, inside) in [(2, 200), (6, 4000), (12, 8000)] {
             let mut random = SplitMix64::new(links);
             let groups = [1, 11, 21].map(|first| Vec::from_iter(first..first + 5));
             let mut transfers =
@@ -562,7 +574,7 @@ mod tests {
             let relief = (busiest(&plan.before) + plan.before.crossing)
                 .saturating_sub(busiest(&plan.after) + plan.after.crossing);
             assert!(
-                150 * after <= 150 * before + relief,
+                1000 * after <= 1000 * before.max(2) + relief,
                 "seed {seed}: {before} to {after} rounds, {plan:?}"
             );
             applied += u32::from(!plan.moves.is_empty());

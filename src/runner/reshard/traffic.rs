@@ -12,9 +12,12 @@
 
 /// The cost of a transfer that crosses shards, and of one on the busiest cluster. A move costs 1.
 pub(super) const TRANSFER_COST: u64 = 10;
-/// A two-phase commit that others wait for takes two rounds of Paxos, each with its sync. It is
-/// priced like this many transfers on the busiest cluster.
-const LINK_TRANSFERS: u64 = 150;
+/// A two-phase commit that others wait for takes two rounds of Paxos, each with its sync. That is as
+/// long as a cluster needs for about this many transfers in one slot.
+const LINK_TRANSFERS: u64 = 1000;
+/// A chain of up to this many commits takes a few milliseconds once. It must not keep busy groups,
+/// which a transfer or two link, from getting a cluster each.
+const SLIGHT_CHAIN: u64 = 2;
 /// A load of up to this many transfers strains no cluster, and says nothing about the future.
 pub(super) const SLIGHT_LOAD: u64 = 20;
 /// A plan must save as much as if this percentage of the transfers stopped crossing shards.
@@ -94,7 +97,7 @@ impl Traffic {
         let planned = after.crossing + after.busiest_load() + growth;
 
         // A shorter chain earns nothing, because the shortest is again that of one cluster.
-        let waiting = LINK_TRANSFERS * after.chain.saturating_sub(self.chain);
+        let waiting = LINK_TRANSFERS * after.chain.saturating_sub(self.chain.max(SLIGHT_CHAIN));
         let gain = saved(present, planned + waiting);
 
         if gain >= least {
