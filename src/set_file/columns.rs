@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::cell::{begins_with_server, excerpt, looks_like_number};
+use super::cell::{begins_with_server, excerpt, is_formula_error, looks_like_number};
 use super::cell_rows::{are_transactions, begins_row};
 use super::keyed::open_parentheses;
 use super::names::{Role, mentions, role_of};
@@ -17,6 +17,9 @@ const CONTACTS: usize = 3;
 
 /// The most columns that a header may name.
 pub(super) const MOST_COLUMNS: usize = 1000;
+
+/// What people and programs write into a field that has no value.
+const NO_VALUE: [&str; 6] = ["n/a", "na", "nan", "null", "none", "<na>"];
 
 /// The lists of servers, each with its standard column and the name that errors suggest.
 const LISTS: [(Role, usize, &str); 2] =
@@ -182,8 +185,19 @@ impl Columns {
     }
 
     /// Takes the idempotency key out of the fields of a row. It is empty if there is none.
-    pub(super) fn take_key<'a>(&self, fields: &mut [Cow<'a, str>]) -> Cow<'a, str> {
-        self.find(Role::Key).and_then(|at| fields.get_mut(at)).map(std::mem::take).unwrap_or_default()
+    ///
+    /// # Errors
+    ///
+    /// The field may stand for a missing key. As a key, it would make equal payments count once.
+    pub(super) fn take_key<'a>(&self, fields: &mut [Cow<'a, str>]) -> Result<Cow<'a, str>, RowMistake> {
+        let key =
+            self.find(Role::Key).and_then(|at| fields.get_mut(at)).map(std::mem::take).unwrap_or_default();
+        let is_sign = !key.is_empty() && !key.contains(char::is_alphanumeric);
+        if is_sign || is_formula_error(&key) || NO_VALUE.iter().any(|word| word.eq_ignore_ascii_case(&key)) {
+            let what = format!("{} in the column of keys may mean that the row has none", excerpt(&key));
+            return Err(invalid(what, "an empty field, or a real key"));
+        }
+        Ok(key)
     }
 
     /// Puts the fields of a row into the standard order: set number, transaction, live servers,

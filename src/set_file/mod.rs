@@ -9,12 +9,12 @@
 //!   each handle one aspect: `text` (encodings), `rows` (fields), `spaced` (tables with spaces
 //!   between their columns), `layout` (headers and comments), `structure` (what a header says about
 //!   the rows), `names` (the names of columns), `columns` (their order), `transfer_columns` (a
-//!   column each for sender, receiver and amount), `parts` (which is which), `cell_rows` (cells with
-//!   several rows), `triples` (transfers without parentheses), `cell` (transactions and servers),
-//!   `numbers` (numbers with a point), `live` (lists of live servers on later rows), `leaders`
-//!   (rows that fail a leader), `coordinator` (rows whose coordinator dies), `partition` (rows that
-//!   cut links), `transaction` (rows with several transfers), `keyed` (keys and reservations),
-//!   `letters` (accounts written as letters), and `notes` (requests for reports).
+//!   column each for sender, receiver and amount), `parts` (which is which), `cell_rows` (cells
+//!   with several rows), `triples` (transfers without parentheses), `cell` (transactions and
+//!   servers), `numbers` (numbers with a point), `live` (lists of live servers on later rows),
+//!   `leaders` (rows that fail a leader), `coordinator` (rows whose coordinator dies), `partition`
+//!   (rows that cut links), `transaction` (rows with several transfers), `keyed` (keys and
+//!   reservations), `letters` (accounts written as letters), and `notes` (requests for reports).
 //! * [`shape`] guesses the topology of the bank for which a file was written.
 //! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
 //!   servers with it, and `conflicts` uses it to find rows that would conflict on a lock.

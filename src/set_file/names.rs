@@ -103,7 +103,10 @@ const SPELLINGS: [Spelling; 14] = [
     },
     Spelling {
         role: Role::Part(Part::Sender),
-        words: &["from", "sender", "sending", "payer", "payor", "source", "src", "origin", "debit", "debtor"],
+        words: &[
+            "from", "sender", "sending", "sndr", "payer", "payor", "source", "src", "origin", "debit",
+            "debtor",
+        ],
         fillers: &[HOLDER, NUMBER, &["transfer", "paid", "sent"]],
     },
     Spelling {
@@ -112,6 +115,8 @@ const SPELLINGS: [Spelling; 14] = [
             "to",
             "receiver",
             "receiving",
+            "rcvr",
+            "into",
             "recipient",
             "payee",
             "beneficiary",
@@ -127,7 +132,7 @@ const SPELLINGS: [Spelling; 14] = [
     Spelling {
         role: Role::Part(Part::Amount),
         words: &["amount", "amt", "value", "sum", "unit"],
-        fillers: &[ROW, &["in", "unit"]],
+        fillers: &[ROW, &["in", "unit", "cent", "usd", "eur", "gbp", "dollar", "euro"]],
     },
     Spelling { role: Role::Key, words: &["key"], fillers: &[ROW, &["idempotency", "dedup", "retry"]] },
     Spelling { role: Role::Live, words: &["live", "alive", "active"], fillers: &[SERVER] },
@@ -152,8 +157,22 @@ const SPELLINGS: [Spelling; 14] = [
 
 /// A name that has one of these words is for [`Role::OtherServers`]. Such a column is only ever
 /// skipped, so one word is enough.
-const OTHER_SERVERS: &[&str] =
-    &["byzantine", "malicious", "faulty", "failed", "down", "dead", "inactive", "not", "expected"];
+const OTHER_SERVERS: &[&str] = &[
+    "byzantine",
+    "malicious",
+    "faulty",
+    "failed",
+    "down",
+    "dead",
+    "crashed",
+    "offline",
+    "disconnected",
+    "stopped",
+    "unavailable",
+    "inactive",
+    "not",
+    "expected",
+];
 
 /// Only so many bytes of a name are read. No name for a role is nearly as long, and this bounds
 /// the recursion in [`Spelling::completes`].

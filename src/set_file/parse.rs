@@ -263,8 +263,13 @@ impl SetsBuilder {
                 "set {} began with other live servers in line {}, and its F and R rows do not explain this list",
                 set.number, set.line
             );
-            let accepted =
-                "the same list, the servers that F and R have left up, an empty field, or another set number";
+            let other_set = match self.warnings.has(WarningKind::NoNumbers) {
+                true => "set numbers in a column called set, because ids are none",
+                false => "another set number",
+            };
+            let accepted = format!(
+                "the same list, the servers that F and R have left up, an empty field, or {other_set}"
+            );
             return Err(invalid(what, accepted));
         }
         if list != set.live && self.live.has_more_than(list) {

@@ -1,8 +1,8 @@
 //! Decides which columns hold the sender, the receiver and the amount.
 //!
-//! Their whole names decide. If a part has no such name, its position does, but only if exactly three
-//! columns may hold a part, and no name speaks against the usual order. Any other header is refused,
-//! because a wrong guess would move money backwards, or between other accounts.
+//! Their whole names decide. If a part has no such name, its position does, but only if exactly
+//! three columns may hold a part, and no name speaks against the usual order. Any other header is
+//! refused, because a wrong guess would move money backwards, or between other accounts.
 
 use super::cell::excerpt;
 use super::names::{Part, Role, mentioned_parts, mentions, role_of};

@@ -2,15 +2,16 @@
 //! and its lists, and puts each row into the standard order.
 
 use std::borrow::Cow;
+use std::iter::{once, once_with};
 
-use super::cell::excerpt;
-use super::cell_rows::begins_row;
+use super::cell::{excerpt, looks_like_number, set_number};
+use super::cell_rows::{are_transactions, begins_row};
 use super::columns::{
     self, Columns, LeadingColumns, MOST_COLUMNS, named_transaction, numbered_sets, usual_transaction,
 };
 use super::layout::ROWS_TO_LOOK_AT;
 use super::names::{Role, mentions, role_of, says_something};
-use super::rows::{RawRow, RawRows};
+use super::rows::{RawRow, RawRows, is_comment};
 use super::transfer_columns::TransferColumns;
 use super::triples::{self, ColumnOrder};
 use super::{MistakeAtLine, RowMistake, WarningKind, Warnings, invalid, parts};
@@ -58,6 +59,18 @@ impl<'a> Table<'_, 'a> {
             })
     }
 
+    /// Whether the column `at` counts up from 0 or 1, in steps of at most one.
+    fn counts_up(&self, at: usize) -> bool {
+        let later = self.later_rows().filter_map(|row| row.fields.into_iter().nth(at));
+        let mut last = 0;
+        once(self.first.fields[at].clone()).chain(later).filter(|field| !field.is_empty()).all(|field| {
+            set_number(&field).is_ok_and(|(number, _)| {
+                let before = std::mem::replace(&mut last, number);
+                number == before || number == before + 1
+            })
+        })
+    }
+
     /// Whether the column `at`, which is called `name` and is the first that remains before the
     /// transactions, must not be read as the set numbers. `has_sets` tells that another column has
     /// them.
@@ -72,10 +85,10 @@ impl<'a> Table<'_, 'a> {
             }
             None if name.is_empty() => has_sets || self.has_ids(at),
             // Before three columns of a transfer, a first column is as likely to be anything else.
-            None if is_spread => {
-                let has_digit = self.first.fields[at].contains(|c: char| c.is_ascii_digit());
+            None | Some(Role::Transaction) if is_spread => {
                 let is_about_more = says_something(name) || mentions(name, Role::Remark);
-                has_sets || !has_digit || is_about_more || self.has_ids(at)
+                let may_have_sets = has_digit(&self.first.fields[at]) && self.counts_up(at);
+                has_sets || is_about_more || !may_have_sets || self.has_ids(at)
             }
             _ => false,
         })
@@ -101,12 +114,39 @@ impl<'a> Table<'_, 'a> {
     }
 }
 
+/// A column before the transactions that is not read, such as one of ids.
+struct SkippedColumn {
+    name: String,
+    /// Whether it numbers the rows, so that a row with a word there is none of them.
+    has_numbers: bool,
+}
+
+impl SkippedColumn {
+    fn new(name: &str, first: &str) -> SkippedColumn {
+        let has_numbers = looks_like_number(first) || role_of(name) == Some(Role::Id) && has_digit(first);
+        SkippedColumn { name: name.into(), has_numbers }
+    }
+
+    /// Refuses a `field` such as `Total`, whose row would otherwise pass for a transfer.
+    fn check(&self, field: &str) -> Result<(), RowMistake> {
+        if !self.has_numbers || has_digit(field) {
+            return Ok(());
+        }
+        let what = format!("the row has {} where the first row has a number", excerpt(field));
+        Err(invalid(what, "a number there; a row of totals begins with #"))
+    }
+}
+
+fn has_digit(field: &str) -> bool {
+    field.contains(char::is_numeric)
+}
+
 /// The steps that put a row into the standard order, in the order of the fields.
 pub(super) struct RowStructure {
     /// The columns to merge into one transaction.
     transfer: Option<TransferColumns>,
-    /// The names of the first columns, if these are dropped.
-    skipped: Vec<String>,
+    /// The first columns, if these are dropped.
+    skipped: Vec<SkippedColumn>,
     /// The columns to move to the front, unless they are there.
     leading: Option<LeadingColumns>,
     /// Whether the rows have no set numbers. The file is then one set.
@@ -154,7 +194,7 @@ impl RowStructure {
             if !table.skips(skipped.len(), name, has_sets, transfer.is_some())? {
                 break;
             }
-            skipped.push(name.clone());
+            skipped.push(SkippedColumn::new(name, &fields[skipped.len()]));
         }
         names.drain(..skipped.len());
         fields.drain(..skipped.len());
@@ -172,6 +212,19 @@ impl RowStructure {
             });
             found.set = found.other_set;
         }
+
+        if transfer.is_some()
+            && leading.is_some_and(|found| found.set == Some(0))
+            && role_of(&names[0]).is_none()
+        {
+            warnings.add(WarningKind::OtherSetColumn, line, || {
+                format!("the set numbers are read from the column {}", excerpt(&names[0]))
+            });
+        }
+        let begins_with_text = match skipped.first() {
+            Some(column) => !column.has_numbers,
+            None => leading.is_some_and(|found| found.set != Some(0) && found.transaction > 0),
+        };
 
         let is_triple = leading.is_none() && triples::find(&fields).is_some();
         let is_bare = leading.map_or(is_triple || begins_row(&fields[0]), |found| found.set.is_none());
@@ -194,7 +247,33 @@ impl RowStructure {
         }
         let columns = Columns::new(is_bare.then(String::new).into_iter().chain(names));
         let columns = columns.map_err(|doubt| table.at_header(doubt))?;
-        Ok(RowStructure { transfer, skipped, leading, is_bare, order, columns, has_other_set_column })
+        let form = RowStructure { transfer, skipped, leading, is_bare, order, columns, has_other_set_column };
+        if begins_with_text {
+            form.check_comments(&table)?;
+        }
+        Ok(form)
+    }
+
+    /// Refuses a line such as `#1001,41,42,6` in a table whose first column has free text. It may
+    /// be a comment, or a row with the key `#1001`.
+    fn check_comments(&self, table: &Table<'_, '_>) -> Result<(), MistakeAtLine> {
+        let header = table.header.as_ref().map_or(0, |header| header.line);
+        for mut row in table.all.clone().map_while(Result::ok).filter(|row| row.line > header) {
+            let first = row.fields[0].clone();
+            let may_be_text =
+                is_comment(&first) && first.trim_start_matches(['#', '/']).starts_with(char::is_alphanumeric);
+            let has_transaction =
+                |fields: &[Cow<'_, str>]| fields.iter().take(2).any(|field| are_transactions(field));
+
+            if may_be_text && self.lead(&mut row.fields).is_ok() && has_transaction(&row.fields) {
+                let what = format!("{} may begin a comment or a row", excerpt(&first));
+                return Err((
+                    row.line,
+                    invalid(what, "a space after the sign of a comment, or a row without that sign"),
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the structure of a table that has only spaces between its columns.
@@ -210,7 +289,7 @@ impl RowStructure {
         if let Some(name) = header.split_whitespace().next().filter(|_| mentions(header, Role::Transaction))
             && table.skips(0, name, false, false)?
         {
-            skipped.push(name.to_string());
+            skipped.push(SkippedColumn::new(name, &table.first.fields[0]));
             warn_of_one_set(warnings, line, None);
         }
 
@@ -244,9 +323,10 @@ impl RowStructure {
         warnings: &mut Warnings,
     ) -> Result<(Vec<Cow<'a, str>>, Cow<'a, str>), MistakeAtLine> {
         let at_line = |mistake| (line, mistake);
-        for (at, (name, field)) in self.skipped.iter().zip(&fields).enumerate() {
+        for (at, (column, field)) in self.skipped.iter().zip(&fields).enumerate() {
             if !field.is_empty() {
-                warnings.add(WarningKind::FirstColumn(at), line, || columns::skipped(name));
+                column.check(field).map_err(at_line)?;
+                warnings.add(WarningKind::FirstColumn(at), line, || columns::skipped(&column.name));
             }
         }
 
@@ -256,7 +336,7 @@ impl RowStructure {
             fields.insert(0, Cow::Borrowed("1"));
         }
 
-        let key = self.columns.take_key(&mut fields);
+        let key = self.columns.take_key(&mut fields).map_err(at_line)?;
         Ok((self.columns.arrange(fields, line, warnings).map_err(at_line)?, key))
     }
 }
@@ -268,7 +348,7 @@ pub(super) fn find_transfer_columns(
     later: &RawRows<'_>,
 ) -> Result<Option<TransferColumns>, RowMistake> {
     let later = later.clone().map_while(Result::ok).filter(RawRow::is_filled).take(ROWS_TO_LOOK_AT);
-    let rows = std::iter::once_with(|| first.fields.clone()).chain(later.map(|row| row.fields));
+    let rows = once_with(|| first.fields.clone()).chain(later.map(|row| row.fields));
     TransferColumns::find(names, rows)
 }
 

@@ -12,8 +12,8 @@
 
 /// The cost of a transfer that crosses shards, and of one on the busiest cluster. A move costs 1.
 pub(super) const TRANSFER_COST: u64 = 10;
-/// A two-phase commit that others wait for takes two rounds of Paxos, each with its sync. That is as
-/// long as a cluster needs for about this many transfers in one slot.
+/// A two-phase commit that others wait for takes two rounds of Paxos, each with its sync. That is
+/// as long as a cluster needs for about this many transfers in one slot.
 const LINK_TRANSFERS: u64 = 1000;
 /// A chain of up to this many commits takes a few milliseconds once. It must not keep busy groups,
 /// which a transfer or two link, from getting a cluster each.

@@ -320,3 +320,60 @@ fn a_column_of_keys_gives_each_row_its_key() {
         assert!(error.starts_with(start), "{error}");
     }
 }
+
+#[test]
+fn a_row_of_totals_is_no_transfer() {
+    for (name, [one, other]) in
+        [("id", ["1", "2"]), ("id", ["t1", "t2"]), ("", ["0", "1"]), ("Beleg", ["7", "8"])]
+    {
+        let error = refusal(&format!("{name},from,to,amount\n{one},41,42,6\n{other},42,43,1\nTotal,83,85,7"));
+        assert!(error.starts_with("4: the row has \"Total\""), "{error}");
+    }
+}
+
+#[test]
+fn an_unknown_column_before_the_parts_has_the_sets_only_if_it_counts_like_them() {
+    let file = |name: &str, [a, b, c]: [&str; 3]| {
+        parsed(&format!(",{name},from,to,amount\n0,{a},1,2,3\n1,{b},4,5,6\n2,{c},7,8,9"))
+    };
+    for (name, cells) in
+        [("age", ["31", "31", "45"]), ("rank", ["2", "2", "1"]), ("Transfer", ["T1", "T2", "T3"])]
+    {
+        let file = file(name, cells);
+        assert!(file.sets.len() == 1 && names_as_skipped(&file, name), "{name}");
+    }
+
+    let file = file("Satz", ["1", "", "2"]);
+    assert_eq!(file.sets.len(), 2);
+    assert!(file.warnings.iter().any(|warning| warning.message.ends_with("read from the column \"Satz\"")));
+}
+
+#[test]
+fn a_first_cell_with_the_sign_of_a_comment_drops_no_row() {
+    for (header, transfer) in [("key,from,to,amount", "1,2,3"), ("memo,Transaction", "(1, 2, 3)")] {
+        for (rows, line) in [(["#1001", "k"], 2), (["k", "#1001"], 3), (["k", "\"//x\""], 3)] {
+            let error = refusal(&format!("{header}\n{},{transfer}\n{},{transfer}", rows[0], rows[1]));
+            assert!(
+                error.starts_with(&format!("{line}: ")) && error.contains("a comment or a row"),
+                "{error}"
+            );
+        }
+        assert_eq!(rows(&parsed(&format!("{header}\n# a,{transfer}\n#rent\nk,{transfer}"))).len(), 1);
+    }
+}
+
+#[test]
+fn a_placeholder_is_no_key() {
+    for key in ["N/A", "-", "NaN", "NULL", "#N/A", "?"] {
+        let error = refusal(&format!("from,to,amount,key\n1,2,3,{key}"));
+        assert!(error.starts_with(&format!("2: {key:?} in the column of keys")), "{error}");
+    }
+}
+
+#[test]
+fn servers_that_are_down_are_not_taken_for_the_live_ones() {
+    for name in ["Crashed Servers", "Offline", "Disconnected nodes", "stopped", "Unavailable", "Not live"] {
+        let file = parsed(&format!("Set,Transactions,{name}\n1,(1),[S3]"));
+        assert!(file.sets[0].live.len() == 9 && names_as_skipped(&file, name), "{name}");
+    }
+}
