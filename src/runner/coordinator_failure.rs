@@ -62,9 +62,6 @@ impl Runner {
 
     /// Returns what has become of the transactions of dead coordinators since the last call.
     pub(crate) fn take_orphan_reports(&mut self) -> Vec<CoordinatorFailure> {
-        if self.orphans.is_empty() {
-            self.end_recording();
-        }
         std::mem::take(&mut self.orphan_reports)
     }
 

@@ -25,13 +25,12 @@ mod unknown;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::Duration;
 
 use crossbeam::channel::{Receiver, never};
 
 use crate::base::config::Topology;
-use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Time, TxnId};
+use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, TxnId};
 use crate::base::vec_map::VecMap;
 use crate::calls::failure::Failure;
 use crate::calls::statement::Statement;
@@ -47,11 +46,10 @@ use crate::runner::report::{
     Scope, ServerChange, ServerState, SetReport,
 };
 use crate::runner::reshard::Reshards;
-use crate::runner::tracing::Tracing;
-use crate::set_file::{Letters, Partition, Set, SetCommand, SetFile, SetRow, cluster_of};
+use crate::runner::tracing::{Interlude, Tracing};
+use crate::set_file::{Letters, Partition, Set, SetCommand, SetRow, cluster_of};
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::print::progress::row_bar;
-use crate::trace::Recorder;
 use crate::trace::story::RowSubject;
 use crate::transport::admin::command::{AdminCommand, AdminReport};
 use coordinator_failure::Orphan;
@@ -213,28 +211,6 @@ impl Runner {
         &self.interrupt
     }
 
-    /// Records all further sets for a trace page in `dir`. This replaces any earlier trace.
-    pub(crate) fn start_trace(
-        &mut self,
-        dir: &Path,
-        title: &str,
-        file: &SetFile,
-    ) -> Result<(), CommandError> {
-        self.end_recording();
-        self.tracing = Some(Tracing::new(dir, title, file, self.servers.fleet.as_ref())?);
-        Ok(())
-    }
-
-    /// Whether a recording is still open, for a typed transfer whose coordinator has died.
-    pub(crate) fn is_recording(&self) -> bool {
-        self.tracing.as_ref().is_some_and(Tracing::is_open)
-    }
-
-    /// Writes the page with the sets so far, if this run is traced. Returns its path.
-    pub(crate) fn write_trace(&self) -> Result<Option<&Path>, CommandError> {
-        self.tracing.as_ref().map(Tracing::write).transpose()
-    }
-
     pub fn topology(&self) -> &Topology {
         self.servers.topology()
     }
@@ -246,7 +222,6 @@ impl Runner {
 
     /// Runs a set of a file, on a new bank if each set has its own.
     pub fn run_set(&mut self, set: &Set) -> Result<SetReport, CommandError> {
-        self.end_recording();
         self.reset_for(set)?;
         self.run_traced(set, false)
     }
@@ -259,41 +234,14 @@ impl Runner {
 
     fn run_traced(&mut self, set: &Set, is_typed: bool) -> Result<SetReport, CommandError> {
         self.is_bank_used = true;
-        self.subjects.clear();
-        if let Some(recorder) = self.servers.fleet.recorder()
-            && let Some(tracing) = &mut self.tracing
-        {
-            let servers = self.servers.topology().roster().servers();
-            let down = servers.filter(|server| !self.servers.state(*server).is_up());
-            tracing.begin(
-                recorder,
-                set,
-                is_typed,
-                down.collect(),
-                self.servers.account_map().moved().clone(),
-            );
-        }
+        self.trace_set(set, is_typed);
         self.contacts.clone_from(&set.contacts);
         let report = self.run_to_end(set, is_typed);
         self.contacts.clear();
-        if let Ok(report) = &report
-            && let Some(tracing) = &mut self.tracing
-        {
-            tracing.add_rows(report, std::mem::take(&mut self.subjects));
-        }
-        // A typed transfer whose coordinator has died is recorded until its recovery.
-        if !is_typed || self.orphans.is_empty() {
-            self.end_recording();
+        if let Ok(report) = &report {
+            self.trace_rows(report);
         }
         report
-    }
-
-    pub(crate) fn end_recording(&mut self) {
-        if let Some(recorder) = self.servers.fleet.recorder()
-            && let Some(tracing) = &mut self.tracing
-        {
-            tracing.end(recorder);
-        }
     }
 
     fn run_to_end(&mut self, set: &Set, is_typed: bool) -> Result<SetReport, CommandError> {
@@ -309,6 +257,7 @@ impl Runner {
             self.await_inherited_locks()?;
         }
         let takeovers = self.hand_over_to_contacts(&set.contacts)?;
+        self.trace_interlude(Interlude::BeforeRows);
         let before = self.servers.begin_measuring();
         let bar = row_bar(if self.options.progress { set.rows.len() } else { 0 }, set.number);
         let results = Vec::with_capacity(set.rows.len());
@@ -424,11 +373,6 @@ impl Runner {
         run.results.push(RowReport { outcome: RowOutcome::Done, ..pending });
         run.bar.inc(1);
         Ok(())
-    }
-
-    /// The current time on the trace recorder's clock, or zero without a recorder.
-    fn trace_time(&self) -> Time {
-        self.servers.fleet.recorder().map_or(Time::default(), Recorder::now)
     }
 
     /// Returns the report of a row that has no outcome yet. `n` is the row's number in its set.

@@ -1,5 +1,6 @@
 //! Begins a set on a new bank, and keeps the figures of the earlier banks apart from its own.
 
+use super::tracing::Interlude;
 use super::unknown::{CommittedKeys, UnknownTransfer};
 use super::{RunServers, Runner, start_coordinator};
 use crate::base::types::NodeId;
@@ -74,6 +75,7 @@ impl Runner {
             self.partition(&Partition::default())?;
             self.figures.failovers.truncate(failovers);
             self.orphan_reports.clear();
+            self.trace_interlude(Interlude::BeforeReset);
         }
         let resolved = self.take_resolved().into_iter();
         self.earlier.resolved = resolved.map(|late| Resolved { is_of_earlier_bank: true, ..late }).collect();
@@ -97,6 +99,7 @@ impl Runner {
         self.leaders.clear();
         self.needs_catch_up = true;
         self.is_bank_used = false;
+        self.trace_new_period();
         // A browser that shows the console stays with the run.
         let port = old.fleet.console_port();
         drop(old);

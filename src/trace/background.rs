@@ -3,20 +3,47 @@
 
 use std::collections::BTreeSet;
 
-use super::recorder::Actor;
+use super::recorder::{Actor, TraceEvent, TraceEventKind};
 use super::step::{Role, RowStep, TraceStep};
 use crate::base::config::Roster;
 use crate::base::types::{NodeId, ShardId, Time};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardResponse;
-use crate::paxos::Message;
+use crate::paxos::{self, Message};
 
-/// A period in which a server was down.
+/// A time in which a server was down, or led its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Outage {
+pub(crate) struct ServerSpan {
     pub server: NodeId,
     pub from: Time,
     pub until: Option<Time>,
+}
+
+impl ServerSpan {
+    fn since_beginning(server: &NodeId) -> ServerSpan {
+        ServerSpan { server: *server, from: Time::default(), until: None }
+    }
+}
+
+/// Returns the times in which servers thought that they led, in the order of their elections.
+/// `leaders` lists those that did when the recording began.
+pub(crate) fn terms(events: &[TraceEvent], leaders: &[NodeId]) -> Vec<ServerSpan> {
+    let mut terms = Vec::from_iter(leaders.iter().map(ServerSpan::since_beginning));
+    for event in events {
+        let Actor::Server(server) = event.actor else { continue };
+        match event.what {
+            TraceEventKind::Paxos(paxos::Event::Leading { .. }) => {
+                terms.push(ServerSpan { server, from: event.at, until: None });
+            }
+            TraceEventKind::Paxos(paxos::Event::LostLeadership { .. }) | TraceEventKind::Down => {
+                for term in terms.iter_mut().filter(|term| term.server == server) {
+                    term.until.get_or_insert(event.at);
+                }
+            }
+            _ => {}
+        }
+    }
+    terms
 }
 
 /// Collects the background steps of a recording, in chronological order.
@@ -24,7 +51,7 @@ pub(crate) struct Background {
     roster: Roster,
     /// The steps of elections, failures, recoveries and catching up.
     changes: Vec<RowStep>,
-    outages: Vec<Outage>,
+    outages: Vec<ServerSpan>,
     /// The last pre-vote or heartbeat that each server sent to each peer, by sender and receiver.
     calls: VecMap<(NodeId, NodeId), RowStep>,
     /// The searches that have found no leader yet, by the searching coordinator and the probed
@@ -48,12 +75,11 @@ fn part(step: usize, role: Role) -> RowStep {
 impl Background {
     /// `down` lists the servers that were down when the recording began.
     pub(crate) fn new(roster: Roster, down: &[NodeId]) -> Background {
-        let outage = |server: &NodeId| Outage { server: *server, from: Time::default(), until: None };
-        let outages = down.iter().map(outage).collect();
+        let outages = down.iter().map(ServerSpan::since_beginning).collect();
         Background { roster, changes: Vec::new(), outages, calls: VecMap::new(), searches: VecMap::new() }
     }
 
-    pub(crate) fn into_outages(self) -> Vec<Outage> {
+    pub(crate) fn into_outages(self) -> Vec<ServerSpan> {
         self.outages
     }
 
@@ -66,7 +92,7 @@ impl Background {
     pub(crate) fn set_down(&mut self, at: Time, server: NodeId, is_down: bool) -> bool {
         let open = self.outages.iter_mut().find(|outage| outage.server == server && outage.until.is_none());
         match (is_down, open) {
-            (true, None) => self.outages.push(Outage { server, from: at, until: None }),
+            (true, None) => self.outages.push(ServerSpan { server, from: at, until: None }),
             (false, Some(outage)) => outage.until = Some(at),
             _ => return false,
         }

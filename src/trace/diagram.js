@@ -2,6 +2,7 @@
 //
 // A `place` is a participant: a server (a positive number), a coordinator (a negative one), or CLIENT. A `part` is one
 // step of a row. An `act` is one action of one shard, such as a prepare. An `item` is a group of parts on one line.
+// A `period` has the rows and the steps of one recording, which may cover several sets.
 
 /** Extends the page’s description of the bank with lookups for shards and servers. `moved` lists the accounts outside their ranges. */
 function bank(about, moved = []) {
@@ -9,7 +10,7 @@ function bank(about, moved = []) {
   const founding = about.ranges.at(-1)[1];
   const byRange = (account) => account > founding
     // A bank that grows gives its new accounts to the shards round-robin, in blocks.
-    ? (Math.floor((account - founding - 1) / about.block) % about.ranges.length) + 1
+    ? Number(((BigInt(account) - BigInt(founding + 1)) / BigInt(about.block)) % BigInt(about.ranges.length)) + 1
     : about.ranges.findIndex(([first, last]) => first <= account && account <= last) + 1;
   const homes = new Map(moved);
   const shardOf = (account) => homes.get(account) ?? byRange(account);
@@ -30,9 +31,10 @@ const CLIENT = "client";
 const PAUSE = 200_000;
 
 /** Collects everything about one row: its participants, votes and steps. */
-function transaction(about, set, index) {
-  const row = set.rows[index];
-  const [submitted, answered, path, rawActs] = set.stories[index];
+function transaction(period, index) {
+  const { about } = period;
+  const row = period.rows[index];
+  const [submitted, answered, path, rawActs] = period.stories[index];
   const acts = rawActs.map(([shard, slot, purpose, id, answer, changes = [], again]) => ({
     shard, slot, purpose, id, answer, again,
     changes: changes.map(([account, before, after, held]) => ({ account, before, after, held })),
@@ -42,7 +44,7 @@ function transaction(about, set, index) {
   const shards = [...new Set(asked.map((act) => act.shard))].sort((a, b) => a - b);
   const attempts = [...new Set(acts.filter(isAttempt).map((act) => act.id))];
   const tx = {
-    about, attempts, set, index, row, acts, shards, submitted, answered,
+    about, attempts, period, index, row, acts, shards, submitted, answered,
     isCross: about.partiesOf(row).length > 1,
     majority: Math.floor(about.servers / 2) + 1,
     // Latencies are measured from the first request, which may have to wait until the coordinator knows all leaders.
@@ -53,7 +55,7 @@ function transaction(about, set, index) {
     name: (place) => (place === CLIENT ? "the client" : place > 0 ? `S${place}` : "the coordinator"),
     isDown: (place, at) => (place < 0
       ? tx.death?.from === place && tx.death.at <= at
-      : set.outages.some(([server, from, until]) => server === place && from <= at && (until === null || at < until))),
+      : serversAt(period.outages, at).includes(place)),
     leader: (shard) => (tx.leaderOf[shard] ? `S${tx.leaderOf[shard]}` : "the leader"),
   };
   // If a transfer was retried under a new id, its last vote applies. Duplicate requests only replay the same answer.
@@ -63,15 +65,15 @@ function transaction(about, set, index) {
   }
   // The idempotency key of a row may show that it is a duplicate. The client is then answered “committed”.
   tx.isRepeated = row.outcome === "committed" && Object.values(tx.votes).some((act) => act.answer === "no done-before");
-  // A row that fails or recovers a server is only about the shard of that server.
-  const onlyShard = row.server && about.shardOfServer(Number(row.server.slice(1)));
-  const parts = partsOf(set, path, acts).filter((part) => !onlyShard || about.shardOfServer(part.from) === onlyShard);
+  const parts = concerning(tx, partsOf(period, path, acts));
   for (const { role, from, act } of parts) {
     if (role === "Leads") tx.leaderOf[about.shardOfServer(from)] = from;
     if (act && ["Accept", "Answer"].includes(role)) tx.leaderOf[act.shard] = act.leader = from;
   }
   tx.parts = parts;
-  tx.leaders = leadersOf(parts);
+  // A row without requests shows no step of the leaders that it finds in office.
+  tx.incumbents = accountsOf(row).length ? [] : serversAt(period.terms, submitted);
+  tx.leaders = leadersOf(tx.incumbents, parts);
   tx.waited = (parts.find((part) => part.role === "Request")?.at ?? submitted) - submitted;
   tx.death = parts.find((part) => part.role === "Down" && part.from < 0);
   // The shards that a dead coordinator never asked to vote. Their first word about the row is a fence.
@@ -79,17 +81,28 @@ function transaction(about, set, index) {
   tx.recoverers = [...new Set(parts.filter((part) => part.role === "Recovering").map((part) => tx.name(part.from)))];
   // Retries look alike, so the overview shows only the first and the last attempt.
   const hidden = EXPANDED ? [] : attempts.slice(1, -1);
-  const shown = hidden.length ? partsOf(set, path, acts, hidden) : parts;
+  const shown = hidden.length ? partsOf(period, path, acts, hidden) : parts;
   tx.items = group(tx, [...shown, ...clientParts(tx, parts)].sort((a, b) => a.at - b.at || a.order - b.order));
-  tx.origin = onlyShard || row.groups || submitted === null ? tx.items[0]?.at : submitted;
+  tx.origin = !accountsOf(row).length || submitted === null ? tx.items[0]?.at : submitted;
   tx.lanes = lanesOf(tx);
   tx.locks = locksOf(tx);
   return tx;
 }
 
-/** Returns the servers that act as leaders in these steps, in the order in which they came to lead. */
-function leadersOf(parts) {
-  const leaders = new Set();
+/** Returns the servers whose span of time includes `at`. */
+const serversAt = (spans, at) => spans.filter(([, from, until]) => from <= at && (until === null || at < until)).map(([server]) => server);
+
+/** Leaves out what other shards did while a row changed some servers. */
+function concerning({ about, row }, parts) {
+  if (accountsOf(row).length || row.groups) return parts;
+  const changed = parts.filter(({ role }) => ["Leads", "Down", "Up"].includes(role)).map(({ from }) => from);
+  const shards = new Set([...changed, ...serversOf(row).map(numberOf)].map(about.shardOfServer));
+  return parts.filter(({ from }) => shards.has(about.shardOfServer(from)));
+}
+
+/** Returns the `incumbents` and the servers that act as leaders in these steps, in the order in which they came to lead. */
+function leadersOf(incumbents, parts) {
+  const leaders = new Set(incumbents);
   for (const { role, from, act } of parts) {
     if (role === "Leads") leaders.delete(from);
     if (role === "Leads" || (act && ["Accept", "Heartbeat", "Answer"].includes(role))) leaders.add(from);
@@ -101,7 +114,8 @@ function leadersOf(parts) {
 function officeOf(tx, server) {
   if (!tx.leaders.includes(server)) return "";
   const leaders = tx.leaders.filter((other) => tx.about.shardOfServer(other) === tx.about.shardOfServer(server));
-  if (server !== leaders.at(-1)) return "old leader";
+  const hasLeft = tx.incumbents.includes(server) && !serversAt(tx.period.terms, tx.answered).includes(server);
+  if (hasLeft || server !== leaders.at(-1)) return "old leader";
   const first = tx.parts.find(({ role, from, act }) => from === server && (role === "Leads" || (act && role === "Accept")));
   return leaders.length > 1 || first?.role === "Leads" ? "new leader" : "leader";
 }
@@ -110,11 +124,11 @@ const isAttempt = (act) => ["prepare", "execute"].includes(act.purpose);
 const isOutcome = (act) => ["commit", "abort"].includes(act?.purpose);
 
 /** Returns the steps of a row, except those of the attempts whose ids are in `hidden`. */
-function partsOf(set, path, acts, hidden = []) {
-  const flat = set.paths[path];
+function partsOf(period, path, acts, hidden = []) {
+  const flat = period.paths[path];
   const parts = new Map();
   for (let i = 0; i < flat.length; i += 3) {
-    const [at, lasted, from, to, ballot, slot, value, carried = []] = set.steps[flat[i]];
+    const [at, lasted, from, to, ballot, slot, value, carried = []] = period.steps[flat[i]];
     const role = DATA.about.roles[flat[i + 1]];
     const act = acts[flat[i + 2]];
     if (hidden.includes(act?.id)) continue;
@@ -253,14 +267,14 @@ function blockersOf(tx) {
   const conflict = tx.parts.find((part) => part.role === "ReadWaits" || (part.role === "Applied" && part.act.answer === "no lock-contention"));
   if (!conflict) return [];
   const mine = accountsIn(tx, conflict.act.shard);
-  const candidates = tx.set.rows.flatMap((row, index) => {
+  const candidates = tx.period.rows.flatMap((row, index) => {
     const account = accountsOf(row).find((account) => mine.includes(account));
-    const [submitted] = tx.set.stories[index];
+    const [submitted] = tx.period.stories[index];
     return index !== tx.index && account && isAcross(row) && submitted !== null && submitted < conflict.at ? [{ row, index, account }] : [];
   });
   // A set may have thousands of rows on one account, and locks are short. The latest rows suffice.
   return candidates.slice(-50)
-    .map((other) => ({ ...other, locks: transaction(tx.about, tx.set, other.index).locks.filter((lock) => tx.about.shardOfServer(lock.server) === conflict.act.shard) }))
+    .map((other) => ({ ...other, locks: transaction(tx.period, other.index).locks.filter((lock) => tx.about.shardOfServer(lock.server) === conflict.act.shard) }))
     .filter(({ locks }) => locks.some((lock) => lock.server === conflict.from && lock.begun <= conflict.at && conflict.at <= lock.ended));
 }
 
@@ -372,7 +386,7 @@ function phaseOf(tx, item) {
 
 /** Returns the notes beside a mark: balances, locks and ballots. */
 function notesOf(tx, item, { role, act, ballot, slots, value }) {
-  const blocked = tx.blockers.slice(0, 1).map(({ account, row }) => `${account} locked by row ${row.n}`);
+  const blocked = tx.blockers.slice(0, 1).map(({ account, row }) => `${account} locked by ${rowsText(tx, [row])}`);
   if (role === "Leads") return [`leader, ballot ${ballot}`];
   if (role === "Adopts") return [`slot ${slots[0]} keeps ${value ?? "its value"}`];
   if (role === "Overwrites") return [`slot ${slots[0]} loses ${value ?? "its value"}`];

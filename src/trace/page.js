@@ -2,13 +2,32 @@
 
 const DATA = JSON.parse(document.getElementById("data").textContent);
 const ABOUT = bank(DATA.about);
-for (const set of DATA.sets) {
-  set.about = bank(DATA.about, set.moved);
-  for (const row of set.rows) row.parties = set.about.partiesOf(row);
+const LATE = new Map(DATA.about.late);
+/** The names of the sets that are in no file. Their rows are numbered through the whole page. */
+const UNNUMBERED = { typed: "Typed at the prompt", between: "Between the sets" };
+const counts = new Map();
+const count = (name) => counts.set(name, (counts.get(name) ?? 0) + 1).get(name);
+for (const period of DATA.periods) {
+  period.about = bank(DATA.about, period.moved);
+  for (const set of period.sets) {
+    // A set can run twice. Its second run is then called “2-2” in links.
+    const run = UNNUMBERED[set.name] ? 1 : count(set.name);
+    set.key = ABOUT.simulated ? "1" : run > 1 ? `${set.name}-${run}` : set.name;
+  }
+  const sets = period.sets.flatMap((set) => Array(set.count).fill(set));
+  period.rows.forEach((row, index) => {
+    const set = sets[index];
+    Object.assign(row, { set, n: UNNUMBERED[set.name] ? count(set.name) : row.n, late: LATE.get(row.tag), parties: period.about.partiesOf(row) });
+  });
 }
-for (const [set, row, late] of DATA.about.late) DATA.sets[set].rows[row].late = late;
+/** The name of a row in links: the number of its set, and its own. */
+const keyOf = (row) => `${row.set.key}.${row.n}`;
 /** The number of rows that the list shows at first, and that each click on “Show more” adds. */
 const SHOWN = 1000;
+/** The number of messages that the explanation of a step lists. */
+const LISTED = 12;
+/** The pixels by which an arrow key scrolls. */
+const STRIDE = 120;
 const ZOOM = [0, 0.5, 1, 2, 4, 8, 16];
 
 const $ = (id) => document.getElementById(id);
@@ -35,17 +54,20 @@ function element(name, attributes = {}, ...children) {
 
 /** The labels that highlight a row in the list, by the role of a step that the row contains. */
 const EVENTS = { Recovering: "recovery", Adopts: "adopted value", Overwrites: "overwritten value", Leads: "election" };
-const EVENTS_OF = new Map(DATA.sets.map((set) => [set, set.paths.map((flat) => {
-  const roles = new Set(flat.filter((_, i) => i % 3 === 1).map((role) => ABOUT.roles[role]));
-  return EVENTS[Object.keys(EVENTS).find((role) => roles.has(role))];
-})]));
-const eventOf = (set, r) => EVENTS_OF.get(set)[set.stories[r][2]];
 
-const ROWS = DATA.sets.flatMap((set, s) => set.rows.map((row, r) => ({
-  set, row, key: `${s + 1}.${r + 1}`, r, event: eventOf(set, r),
-  text: [titleOf(row), eventOf(set, r), outcomeOf(row), row.scope, row.kind, row.key, `set ${set.name}`, row.account, row.from,
-    ...transfersOf(row).flatMap(({ from, to, amount }) => [from, to, amount])].join(" ").toLowerCase(),
-})));
+const ROWS = DATA.periods.flatMap((period) => {
+  const events = period.paths.map((flat) => {
+    const roles = new Set(flat.filter((_, i) => i % 3 === 1).map((role) => ABOUT.roles[role]));
+    return EVENTS[Object.keys(EVENTS).find((role) => roles.has(role))];
+  });
+  return period.rows.map((row, index) => {
+    const event = events[period.stories[index][2]];
+    const words = [titleOf(row), event, outcomeOf(row), row.scope, row.kind, row.key, `set ${row.set.name}`, row.account, row.from,
+      ...transfersOf(row).flatMap(({ from, to, amount }) => [from, to, amount])];
+    return { period, index, row, set: row.set, key: keyOf(row), event, text: words.join(" ").toLowerCase() };
+  });
+});
+const SET_KEYS = new Set(ROWS.map(({ set }) => set.key));
 
 function search() {
   const words = $("search").value.toLowerCase().split(/[\s,()]+/).filter(Boolean);
@@ -59,7 +81,7 @@ function showRows() {
   const nodes = [];
   let set = null;
   for (const entry of found.slice(0, limit)) {
-    if (entry.set !== set && DATA.sets.length > 1) nodes.push(element("h2", { class: "set" }, setTitle(entry.set)));
+    if (entry.set.key !== set?.key && SET_KEYS.size > 1) nodes.push(element("h2", { class: "set" }, setTitle(entry.set)));
     if (entry.set !== set && entry.set.comment) nodes.push(commentNode(entry.set.comment));
     set = entry.set;
     nodes.push(rowNode(entry));
@@ -78,7 +100,7 @@ function commentNode(comment) {
   return rest ? element("details", { class: "comment" }, element("summary", {}, first), rest) : element("p", { class: "comment" }, comment);
 }
 
-const setTitle = (set) => (ABOUT.simulated ? set.name : { typed: "Typed at the prompt", reshard: "Between the sets" }[set.name] ?? `Set ${set.name}`);
+const setTitle = (set) => (ABOUT.simulated ? set.name : UNNUMBERED[set.name] ?? `Set ${set.name}`);
 
 const isAcross = (row) => row.scope && row.parties.length > 1;
 const shardsText = (row) => (row.parties.length === 2 ? "two shards" : `${row.parties.length} shards`);
@@ -96,20 +118,25 @@ function rowNode({ row, key, event }) {
 
 // ---- One transaction ------------------------------------------------------------------------------
 
-/** Shows the row that `target` names as “set.row”, and selects a step if one follows, as in “1.5/7”. */
+/**
+ * Shows the row that `target` names as “set.row”, and selects a step if one follows, as in “1.5/7”. “Every message” has
+ * other steps than the overview, so its links say “1.5/all/7”.
+ */
 function open(target, focus = false) {
-  const [key, step] = target.split("/");
+  const [, key, all, step] = target.match(/^([^/]*)(\/all)?(?:\/(\d+))?/);
   const entry = ROWS.find((row) => row.key === key);
   if (!entry) return openBest();
+  if (all || step) EXPANDED = Boolean(all);
   if (current !== key || focus) chosen = -1;
-  if (step) chosen = (parseInt(step, 10) || 0) - 1;
+  if (step) chosen = Number(step) - 1;
   current = key;
   for (const node of document.querySelectorAll(".row")) node.setAttribute("aria-selected", String(node.dataset.key === key));
   document.querySelector(`.row[data-key="${key}"]`)?.scrollIntoView({ block: "nearest" });
   document.body.dataset.view = "story";
-  tx = transaction(entry.set.about, entry.set, entry.r);
+  tx = transaction(entry.period, entry.index);
   tx.blockers = blockersOf(tx);
   $("story").replaceChildren(...storyNodes(entry));
+  fit();
   choose(chosen);
   if (focus && !step) $("main").scrollTop = 0;
 }
@@ -118,11 +145,11 @@ function open(target, focus = false) {
 function openBest() {
   const across = ROWS.filter(({ row }) => isAcross(row));
   const committed = across.filter(({ row }) => row.outcome === "committed");
-  const best = committed.find(({ event }) => !event) ?? committed[0] ?? across[0] ?? ROWS[0];
+  const best = committed.find(({ event }) => !event) ?? committed[0] ?? across[0] ?? ROWS.find(({ row }) => row.kind !== "start") ?? ROWS[0];
   if (best) open(best.key, true);
 }
 
-function storyNodes({ set, row }) {
+function storyNodes({ period, set, row }) {
   const back = element("button", { class: "back", onclick: () => { location.hash = ""; } }, "‹ All transactions");
   const place = `${setTitle(set)} · row ${row.n}`;
   const facts = [
@@ -131,8 +158,8 @@ function storyNodes({ set, row }) {
     row.scope ? element("span", {}, isAcross(row) ? `across ${shardsText(row)}` : "inside one shard") : "",
   ];
   const head = element("header", {}, back, element("h2", {}, headingOf(row)), element("p", { class: "facts" }, ...facts, element("span", {}, place)), tx.items.length ? tools() : "");
-  const isMissing = tx.parts.length === 0 && (set.cut || tx.items.length === 0);
-  return [head, isMissing ? notRecorded(set) : steps(), summary(), timeNodes()];
+  const isMissing = tx.parts.length === 0 && (period.cut || tx.items.length === 0);
+  return [head, isMissing ? notRecorded(period) : steps(), summary(), timeNodes()];
 }
 
 /** Describes the latency. It is measured from the first message, whereas the diagram starts at the client’s request. */
@@ -142,8 +169,8 @@ function latencyText(row) {
   return differs ? `answered after ${time(whole)}, ${time(row.latency_us)} after the first message` : `answered after ${time(row.latency_us)}`;
 }
 
-function notRecorded(set) {
-  const why = set.cut ? `This recording shows only the beginning: it ends after ${ABOUT.limit.toLocaleString("en")} events.` : "No message of this row was recorded.";
+function notRecorded(period) {
+  const why = period.cut ? `This recording shows only the beginning: it ends after ${ABOUT.limit.toLocaleString("en")} events.` : "No message of this row was recorded.";
   return element("p", { class: "note" }, why);
 }
 
@@ -156,9 +183,10 @@ function summary() {
   const verbs = { committed: "Why it committed", aborted: "Why it aborted", unknown: tx.unasked.length ? "Why the client got no answer" : row.late ? "Why it was unknown at first" : "Why nobody knows" };
   const cards = [];
   const bullets = (texts) => element("ul", {}, ...texts.map((text) => element("li", {}, text)));
-  const recovery = recoveryText(tx);
+  const [unfinished, recovery] = [unfinishedText(tx), recoveryText(tx)];
+  if (unfinished.length) cards.push(card("The shards have not finished it", [bullets(unfinished)]));
   if (recovery.length) cards.push(card("How the shards finished it", [bullets(recovery)]));
-  const links = tx.blockers.map(({ row, index }) => element("p", {}, element("a", { href: `#${DATA.sets.indexOf(tx.set) + 1}.${index + 1}` }, `Row ${row.n}: ${headingOf(row)}`)));
+  const links = tx.blockers.map(({ row }) => element("p", {}, element("a", { href: `#${keyOf(row)}` }, `${upper(rowsText(tx, [row]))}: ${headingOf(row)}`)));
   cards.push(card(verbs[row.outcome] ?? "What happened", [bullets(whyText(tx)), ...links]), lecture());
   if (tx.isCross && tx.shards.length && row.reason !== "unknown-account") {
     const parties = row.parties;
@@ -219,7 +247,9 @@ function steps() {
   tx.items.forEach((item, index) => {
     const before = tx.items[index - 1]?.at ?? item.at;
     const line = (text, kind) => element("h3", { class: `phase ${kind}` }, element("span", {}, text), element("div", { class: "lanes" }, ...lifelines(tx, index - 0.5, item.at - 1)));
-    if (item.at - before >= PAUSE) nodes.push(line(`${time(item.at - before)} later`, "pause"));
+    const during = duringText(tx, item.at);
+    const isNextSet = during !== "" && during !== duringText(tx, before) && item.at > tx.origin;
+    if (isNextSet || item.at - before >= PAUSE) nodes.push(line(`${time(item.at - before)} later${isNextSet ? `,${during}` : ""}`, "pause"));
     const next = phaseOf(tx, item);
     if (next && next[0] !== phase) nodes.push(line(...next));
     phase = next?.[0] ?? phase;
@@ -230,7 +260,17 @@ function steps() {
     element("div", { class: "heads" }, legend(), laneHeads()), element("div", { id: "items" }, ...nodes),
     element("p", { class: "hint" }, "Choose a step to read what it is for.",
       EXPANDED ? "" : ` Steps of one kind share a line, with the time of one of them.${attempts} “Every message” shows the exact order.`),
-    element("p", { class: "hint keys" }, "Keys: ↑ ↓ steps, ← → rows, + − zoom, m every message, / search"));
+    element("p", { class: "hint keys" }, "Keys: ↑ ↓ steps, ← → rows, Page Up, Page Down, Home, End and Shift with an arrow scroll, + − zoom, m every message, / search"));
+}
+
+/** Puts each caption above its arrows if there is no space for it beside them. */
+function fit() {
+  const node = document.querySelector(".steps");
+  if (!node) return;
+  node.classList.remove("stacked");
+  node.classList.toggle("stacked", innerWidth < 1200 || node.offsetWidth > $("story").clientWidth);
+  // A selected step must not end up below the heads of the lines.
+  $("main").style.scrollPaddingTop = `${node.querySelector(".heads").offsetHeight}px`;
 }
 
 function legend() {
@@ -258,10 +298,11 @@ function laneHeads() {
   const shardHead = (shard) => element("span", {},
     element("b", {}, element("span", { class: "word" }, "Shard "), tx.shardName(shard)), ` on ${ABOUT.servers > 1 ? "cluster " : ""}C${shard}`,
     element("small", {}, `accounts ${range(shard)}`));
-  const isDown = (place) => [tx.items[0].at, tx.answered ?? tx.items[0].at].every((at) => place > 0 && tx.isDown(place, at));
+  const moments = accountsOf(tx.row).length ? [tx.items[0].at, tx.answered ?? tx.items[0].at] : [tx.answered];
+  const isDown = (place) => place > 0 && moments.every((at) => tx.isDown(place, at));
   const state = ({ place }) => {
-    if (isDown(place)) return element("small", { class: "down" }, " down");
     const office = officeOf(tx, place);
+    if (isDown(place) && !office) return element("small", { class: "down" }, " down");
     return office && element("small", { class: office === "leader" ? "" : "changed" }, ` ${office}`);
   };
   return element("div", {},
@@ -288,7 +329,7 @@ function choose(index) {
   for (const node of document.querySelectorAll(".step")) node.setAttribute("aria-expanded", String(Number(node.dataset.step) === chosen));
   const dock = $("dock");
   dock.hidden = chosen < 0;
-  if (document.body.dataset.view === "story") history.replaceState(null, "", `#${current}${chosen < 0 ? "" : `/${chosen + 1}`}`);
+  if (document.body.dataset.view === "story") history.replaceState(null, "", `#${current}${EXPANDED ? "/all" : ""}${chosen < 0 ? "" : `/${chosen + 1}`}`);
   if (chosen < 0) return;
   const item = tx.items[chosen];
   const [text, rule] = explain(tx, item);
@@ -299,14 +340,16 @@ function choose(index) {
     const lasted = part.lasted < 0 ? ", did not arrive" : part.lasted ? `, took ${time(part.lasted)}` : "";
     return element("li", {}, `${ends} `, element("small", {}, `at ${since(part.at - tx.origin)}${lasted}`));
   };
+  const more = item.members.length - LISTED;
   dock.replaceChildren(
     element("button", { class: "close", "aria-label": "Close", onclick: () => choose(-1) }, "×"),
     element("div", { class: "what" }, element("h3", {}, caption(tx, item)),
       ...terms.map((name) => element("p", { class: "term" }, element("b", { class: protocolOf(name) }, `${name}. `), ARROWS[name][1])),
       element("p", {}, text),
       rule ? element("p", { class: "rule" }, element("b", {}, `Rule ${rule}: ${RULES[rule][0]}. `), RULES[rule][1]) : "",
-      item.members.some((part) => part.lasted) ? element("ul", { class: "messages" }, ...item.members.map(message)) : ""),
+      item.members.some((part) => part.lasted) ? element("ul", { class: "messages" }, ...item.members.slice(0, LISTED).map(message), more > 0 ? element("li", {}, `and ${more} more`) : "") : ""),
     what ? element("div", { class: "if" }, element("h3", {}, "What if the coordinator had died right after this?"), element("p", {}, what)) : "");
+  dock.scrollTop = 0;
   const node = document.querySelector(`.step[data-step="${chosen}"]`);
   node?.scrollIntoView({ block: "nearest" });
 }
@@ -344,8 +387,28 @@ function neighbour(by) {
   if (next) location.hash = next.key;
 }
 
+/** Scrolls the explanation of the selected step, or the diagram once the explanation has reached its end. */
+function scrollDown(distance) {
+  const top = $("dock").scrollTop;
+  $("dock").scrollBy(0, distance($("dock")));
+  if ($("dock").scrollTop === top) $("main").scrollBy(0, distance($("main")));
+}
+
+/** Selects the next step. After the last one, it goes on to the cards below. */
+const nextStep = () => (chosen + 1 < (tx?.items.length ?? 0) ? choose(chosen + 1) : scrollDown(() => STRIDE));
+
+/** The height of a box without the part that stays in place. */
+const pageOf = (box) => Math.max(STRIDE / 2, box.clientHeight - (box.querySelector(".heads")?.offsetHeight ?? 0) - STRIDE / 4);
+
+const SHIFT_KEYS = {
+  ArrowDown: () => scrollDown(() => STRIDE), ArrowUp: () => scrollDown(() => -STRIDE),
+  ArrowRight: () => $("main").scrollBy(STRIDE, 0), ArrowLeft: () => $("main").scrollBy(-STRIDE, 0),
+};
+
 const KEYS = {
-  ArrowDown: () => choose(chosen + 1), j: () => choose(chosen + 1),
+  PageDown: () => scrollDown(pageOf), PageUp: () => scrollDown((box) => -pageOf(box)),
+  Home: () => $("main").scrollTo(0, 0), End: () => $("main").scrollTo(0, $("main").scrollHeight),
+  ArrowDown: nextStep, j: nextStep,
   ArrowUp: () => choose(Math.max(0, chosen - 1)), k: () => choose(Math.max(0, chosen - 1)),
   ArrowRight: () => neighbour(1), ArrowLeft: () => neighbour(-1),
   "+": () => setZoom(zoom + 1), "=": () => setZoom(zoom + 1), "-": () => setZoom(zoom - 1), 0: () => setZoom(0),
@@ -358,17 +421,18 @@ addEventListener("keydown", (event) => {
     if (event.key === "Escape" || event.key === "Enter") { $("search").blur(); if (event.key === "Enter" && found[0]) location.hash = found[0].key; }
     return;
   }
-  const action = KEYS[event.key];
+  const action = (event.shiftKey && SHIFT_KEYS[event.key]) || KEYS[event.key];
   if (!action) return;
   event.preventDefault();
   action();
 });
 addEventListener("hashchange", follow);
+addEventListener("resize", fit);
 $("search").addEventListener("input", search);
 
 $("title").textContent = ABOUT.title;
-$("intro").textContent = ABOUT.simulated ? "A simulated run, in virtual time." : `${plural(ROWS.length, "row")}, ${plural(DATA.sets.length, "set")}. Choose one to see its way through the servers.`;
-if (DATA.sets.some((set) => set.cut)) {
+$("intro").textContent = ABOUT.simulated ? "A simulated run, in virtual time." : `${plural(ROWS.length, "row")}, ${plural([...SET_KEYS].filter((key) => !UNNUMBERED[key]).length, "set")}. Choose one to see its way through the servers.`;
+if (DATA.periods.some((period) => period.cut)) {
   $("intro").append(` Only the beginning has steps: a recording ends after ${ABOUT.limit.toLocaleString("en")} events.`);
 }
 search();

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use serde_json::{Value, json};
 
-use super::background::Outage;
+use super::background::{self, ServerSpan};
 use super::recorder::{Actor, MAX_EVENTS, TraceRecording};
 use super::replay::TxnEffect;
 use super::step::{ReportedValue, Role, RowStep, TraceStep};
@@ -32,44 +32,86 @@ pub struct PageInfo {
     pub is_simulated: bool,
 }
 
-/// One recorded set, or one simulation.
+/// The part of a run that one recording covers. A row shows steps of its period only.
+#[derive(Default)]
+pub struct TracedPeriod {
+    /// The servers that were down at the beginning.
+    pub down: Vec<NodeId>,
+    /// The servers that thought that they led at the beginning, in the order of their elections.
+    pub leaders: Vec<NodeId>,
+    pub moved: MovedAccounts,
+    pub sets: Vec<TracedSet>,
+}
+
+/// A set of a file, what a command at the prompt has done, or a simulation.
+#[derive(Default)]
 pub struct TracedSet {
     pub name: String,
     /// The comment above the set in its file.
     pub comment: String,
-    /// The servers that were down at the beginning.
-    pub down: Vec<NodeId>,
-    pub moved: MovedAccounts,
+    pub begun: Time,
     /// Each row as `bank run --json` prints it, with the subject that selects its steps.
     pub rows: Vec<(Value, RowSubject)>,
 }
 
-/// Serializes one set as JSON, for [`html`].
-pub fn data(about: &PageInfo, record: &TraceRecording, set: TracedSet) -> String {
+/// Serializes one period as JSON, for [`html`].
+pub fn data(about: &PageInfo, record: &TraceRecording, period: &TracedPeriod) -> String {
     let start = record.events.first().map_or(Time::default(), |event| event.at);
-    let subjects: Vec<RowSubject> = set.rows.iter().map(|(_, subject)| *subject).collect();
-    let map = AccountMap::new(&about.topology, set.moved);
-    let story = story::build(&about.topology, &map, record, &subjects, &set.down);
+    let subjects = Vec::from_iter(period.sets.iter().flat_map(|set| &set.rows).map(|(_, subject)| *subject));
+    let map = AccountMap::new(&about.topology, period.moved.clone());
+    let story = story::build(&about.topology, &map, record, &subjects, &period.down);
+
     let mut paths = Paths::default();
-    let stories: Vec<Value> = story.rows.iter().map(|row| row_data(start, row, &mut paths)).collect();
-    let rows: Vec<Value> = set.rows.into_iter().map(|(row, _)| row).collect();
-    json!({
-        "name": set.name,
-        "comment": set.comment,
-        "moved": map.moved().all(),
-        "cut": record.is_truncated,
-        "rows": rows,
-        "stories": stories,
-        "paths": paths.all,
-        "steps": story.steps.iter().map(|step| step_data(start, step)).collect::<Vec<_>>(),
-        "outages": story.outages.iter().map(|outage| outage_data(start, outage)).collect::<Vec<_>>(),
-    })
-    .to_string()
+    let mut row_stories = story.rows.iter();
+    let mut sets = Vec::new();
+    let mut rows = Vec::new();
+    let mut stories = Vec::new();
+    for set in &period.sets {
+        let earlier = rows.len();
+        for ((row, subject), story) in set.rows.iter().zip(&mut row_stories) {
+            if !(matches!(subject, RowSubject::Interlude(..)) && story.parts.is_empty()) {
+                rows.push(exact(row.clone()));
+                stories.push(row_data(start, story, &mut paths));
+            }
+        }
+        let count = rows.len() - earlier;
+        let begun = since(start, set.begun);
+        sets.push(json!({"name": set.name, "comment": set.comment, "begun": begun, "count": count}));
+    }
+
+    let spans = |spans: &[ServerSpan]| Value::from_iter(spans.iter().map(|span| span_data(start, span)));
+    let fields = [
+        ("sets", sets.into()),
+        ("moved", json!(map.moved().all())),
+        ("cut", record.is_truncated.into()),
+        ("rows", rows.into()),
+        ("stories", stories.into()),
+        ("paths", paths.all.into()),
+        ("steps", Value::from_iter(story.steps.iter().map(|step| step_data(start, step)))),
+        ("outages", spans(&story.outages)),
+        ("terms", spans(&background::terms(&record.events, &period.leaders))),
+    ];
+    Value::from_iter(fields).to_string()
 }
 
-/// Builds the page. `sets` holds the results of [`data`]. `late` has a triple for each unknown row
-/// that was resolved: the indices of its set and of the row, and its outcome.
-pub(crate) fn html(about: &PageInfo, sets: &[String], late: &[Value]) -> String {
+/// Replaces the integers that JavaScript would round by strings of their digits.
+fn exact(mut value: Value) -> Value {
+    const MAX_SAFE_INTEGER: u128 = (1 << 53) - 1;
+    let replace = |inner: &mut Value| *inner = exact(inner.take());
+    match &mut value {
+        Value::Number(number) if number.as_i128().is_some_and(|n| n.unsigned_abs() > MAX_SAFE_INTEGER) => {
+            return number.to_string().into();
+        }
+        Value::Array(items) => items.iter_mut().for_each(replace),
+        Value::Object(fields) => fields.values_mut().for_each(replace),
+        _ => {}
+    }
+    value
+}
+
+/// Builds the page. `periods` holds the results of [`data`]. `late` has a pair for each unknown row
+/// that was resolved: the `tag` of the row, and its outcome.
+pub(crate) fn html(about: &PageInfo, periods: &[String], late: &[Value]) -> String {
     let topology = about.topology;
     let ranges =
         topology.roster().shards().map(|shard| topology.placement().first_accounts(shard).into_inner());
@@ -84,7 +126,7 @@ pub(crate) fn html(about: &PageInfo, sets: &[String], late: &[Value]) -> String 
         "late": late,
         "roles": Role::ALL.map(Role::name),
     });
-    let data = format!("{{\"about\":{whole},\"sets\":[{}]}}", sets.join(","));
+    let data = format!("{{\"about\":{whole},\"periods\":[{}]}}", periods.join(","));
     // Inside a script element, only `<` could end the element early.
     let data = data.replace('<', "\\u003c");
     let mut page = String::with_capacity(data.len() + 100_000);
@@ -144,9 +186,8 @@ fn reported_data(value: &ReportedValue) -> Value {
     json!([value.slot.0, value.ballot.to_string(), value.transfer.map(|one| one.to_string())])
 }
 
-fn outage_data(start: Time, outage: &Outage) -> Value {
-    let from = since(start, outage.from).max(0);
-    json!([outage.server.0, from, outage.until.map(|until| since(start, until))])
+fn span_data(start: Time, span: &ServerSpan) -> Value {
+    json!([span.server.0, since(start, span.from), span.until.map(|until| since(start, until))])
 }
 
 /// The distinct lists of steps, numbered so that rows can share them.
@@ -184,7 +225,7 @@ fn act_data(act: &Act) -> Value {
         Some(TxnEffect { status, is_duplicate, changes }) => {
             let changes: Vec<Value> = changes
                 .iter()
-                .map(|c| json!([c.account.0, c.before, c.after, u8::from(c.is_locked)]))
+                .map(|c| exact(json!([c.account.0, c.before, c.after, u8::from(c.is_locked)])))
                 .collect();
             json!([act.shard.0, slot, purpose, id, answer(*status), changes, u8::from(*is_duplicate)])
         }

@@ -51,7 +51,7 @@ pub enum TraceEventKind {
         from: Actor,
         packet: TracePacket,
     },
-    /// The state of a server when its recording began.
+    /// The state of a server when its recording began, or went on after a gap.
     State(Box<Bank>),
     /// The server has finished a sync that began at `since`. Its votes for the slots in `votes` are
     /// now durable.
@@ -101,8 +101,8 @@ pub enum TraceEventKind {
     },
 }
 
-/// A finished recording.
-#[derive(Debug)]
+/// The events of a recording.
+#[derive(Default, Debug)]
 pub struct TraceRecording {
     /// The events in chronological order.
     pub events: Vec<TraceEvent>,
@@ -116,7 +116,7 @@ pub struct Recorder(Arc<RecorderState>);
 
 #[derive(Debug)]
 struct RecorderState {
-    /// The number of the current recording, or 0 if there is none.
+    /// The number of the current recording, or 0 if there is none or it is paused.
     recording: AtomicU64,
     /// The number of recordings begun so far.
     recordings: AtomicU64,
@@ -147,7 +147,7 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    /// The number of the current recording, or 0 if there is none.
+    /// The number of the current recording, or 0 if there is none or it is paused.
     #[inline]
     pub fn recording_number(&self) -> u64 {
         self.0.recording.load(Ordering::Relaxed)
@@ -165,40 +165,70 @@ impl Recorder {
 
     /// Begins a recording of at most `limit` events.
     pub fn begin(&self, limit: usize) {
+        self.begin_paused(limit);
+        self.resume();
+    }
+
+    /// Like [`Recorder::begin`], but records nothing until [`Recorder::resume`].
+    pub(crate) fn begin_paused(&self, limit: usize) {
+        self.pause();
         self.0.chunks.1.try_iter().for_each(drop);
         self.0.events_left.store(limit, Ordering::Relaxed);
         self.0.is_truncated.store(false, Ordering::Relaxed);
-        let recording = self.0.recordings.fetch_add(1, Ordering::Relaxed) + 1;
-        self.0.recording.store(recording, Ordering::Release);
+        self.0.recordings.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn pause(&self) {
+        self.0.recording.store(0, Ordering::Release);
+    }
+
+    /// Continues the last recording, if there is one and it is not full.
+    pub(crate) fn resume(&self) {
+        if !self.is_truncated() {
+            self.0.recording.store(self.0.recordings.load(Ordering::Relaxed), Ordering::Release);
+        }
+    }
+
+    /// Whether the last recording has reached its limit of events.
+    pub(crate) fn is_truncated(&self) -> bool {
+        self.0.is_truncated.load(Ordering::Relaxed)
+    }
+
+    /// Moves the events so far to `record`, which has the earlier events of the same recording.
+    pub(crate) fn collect(&self, record: &mut TraceRecording) {
+        let recording = self.0.recordings.load(Ordering::Relaxed);
+        let chunks = self.0.chunks.1.try_iter().filter(|chunk| chunk.recording == recording);
+        record.events.extend(chunks.flat_map(|chunk| chunk.events));
+        // The sort is stable, so events of one server keep their order.
+        record.events.sort_by_key(|event| event.at);
+        record.is_truncated = self.is_truncated();
     }
 
     /// Ends the recording and returns it.
     pub fn end(&self) -> TraceRecording {
-        let recording = self.0.recordings.load(Ordering::Relaxed);
-        self.0.recording.store(0, Ordering::Release);
-        let chunks = self.0.chunks.1.try_iter().filter(|chunk| chunk.recording == recording);
-        let mut events: Vec<TraceEvent> = chunks.flat_map(|chunk| chunk.events).collect();
-        // The sort is stable, so events of one server keep their order.
-        events.sort_by_key(|event| event.at);
-        TraceRecording { events, is_truncated: self.0.is_truncated.load(Ordering::Relaxed) }
+        self.pause();
+        let mut record = TraceRecording::default();
+        self.collect(&mut record);
+        record
     }
 
     /// Adds the events of one thread, which are in chronological order. If they exceed the limit,
-    /// they are dropped and the recording ends.
-    pub fn add(&self, events: Vec<TraceEvent>) {
+    /// they are dropped and the recording ends. Returns whether it goes on.
+    pub fn add(&self, events: Vec<TraceEvent>) -> bool {
         let recording = self.recording_number();
         let count = events.len();
         if recording == 0 || count == 0 {
-            return;
+            return recording != 0;
         }
         let take = |left: usize| left.checked_sub(count);
         if self.0.events_left.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
             self.0.is_truncated.store(true, Ordering::Relaxed);
-            self.0.recording.store(0, Ordering::Release);
-            return;
+            self.pause();
+            return false;
         }
         // The send cannot fail, because the recorder also owns the receiver.
         let _ = self.0.chunks.0.send(RecordedChunk { recording, events });
+        true
     }
 
     pub(crate) fn add_one(&self, at: Time, actor: Actor, what: TraceEventKind) {

@@ -64,7 +64,9 @@ impl ServerTap {
         let at = clock(ports);
         let mut tapped =
             Tapped { since: at, unsynced: Vec::new(), events: Vec::new(), tap: self, ports, clock };
-        if tapped.tap.recording != tapped.tap.recorder.recording_number() {
+        // The server may have applied slots while the recording was paused.
+        let has_gap = tapped.tap.applied != shard.bank().applied();
+        if has_gap || tapped.tap.recording != tapped.tap.recorder.recording_number() {
             tapped.begin(at, shard);
         }
         for input in &inputs {
@@ -72,7 +74,10 @@ impl ServerTap {
         }
         let done = drive::turn(now, shard, wal, inputs, &mut tapped);
         let events = tapped.events;
-        self.recorder.add(events);
+        if !self.recorder.add(events) {
+            // The turn is missing from the recording, so the next one records the state again.
+            self.recording = 0;
+        }
         done
     }
 }

@@ -18,6 +18,7 @@ pub(crate) struct TraceStep {
     /// The ballot of a Paxos message, or the ballot in which a server begins to lead.
     pub ballot: Option<Ballot>,
     /// The slot of a value that is adopted or overwritten, and its first transfer if it has one.
+    /// For a server that begins to lead, it is the last slot that was decided before.
     pub value: Option<(Slot, Option<Transfer>)>,
     /// The accepted values that a `Promise` carries.
     pub reported: Vec<ReportedValue>,

@@ -1,17 +1,18 @@
 //! Turns recorded events into steps, and finds the steps that belong to each row.
 //!
 //! A *step* is a message, or work inside a server. Messages have no ids on the wire, so a send is
-//! matched to its receipt by content, in the order of sending. Messages carry batches: a request,
-//! or a slot of a log, refers to many transactions. Such a *carrier* collects its steps once, and
-//! each row takes the steps of its carriers.
+//! matched to its receipt by content. Messages carry batches: a request, or a slot of a log, refers
+//! to many transactions. Such a *carrier* collects its steps once, and each row takes the steps of
+//! its carriers.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap};
 
-use super::background::{Background, Outage};
+use super::background::{Background, ServerSpan};
 use super::callers::callers;
 use super::recorder::{Actor, TraceEvent, TraceEventKind, TracePacket, TraceRecording};
 use super::replay::{self, Purpose, ReplayedTxn, TxnEffect};
 use super::step::{Role, RowStep, TraceStep, ballot_of, reported_by};
+use crate::bank::TxnStatus;
 use crate::base::config::{AccountMap, Topology};
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Time, TxnId, Value};
 use crate::coordinator::message::ShardRequest;
@@ -27,8 +28,9 @@ pub enum RowSubject {
     Operation { tag: u64 },
     /// The events between two times, such as the failure of a server.
     Between(Time, Time),
-    /// Nothing was recorded.
-    Nothing,
+    /// Like `Between`, for a time that gets a row only if a server is elected, goes down or comes
+    /// back in it.
+    Interlude(Time, Time),
 }
 
 /// One action of one shard for a transaction, such as a prepare or a commit.
@@ -56,7 +58,7 @@ pub(crate) struct Story {
     pub steps: Vec<TraceStep>,
     /// One story per subject.
     pub rows: Vec<RowStory>,
-    pub outages: Vec<Outage>,
+    pub outages: Vec<ServerSpan>,
 }
 
 /// Assigns the steps of a recording to the rows in `subjects`. `down` lists the servers that were
@@ -140,7 +142,7 @@ struct StoryBuilder<'a> {
     steps: Vec<TraceStep>,
     /// The messages that have not arrived, each with its step, by destination and in the order of
     /// sending.
-    in_transit: HashMap<Actor, VecDeque<(usize, &'a TracePacket)>>,
+    in_transit: HashMap<Actor, Vec<(usize, &'a TracePacket)>>,
     /// The carriers of requests, by sender, server and request number.
     requests: HashMap<(Actor, Actor, u64), usize>,
     /// The tags of reads, by sender, server and request number.
@@ -256,9 +258,10 @@ impl<'a> StoryBuilder<'a> {
             TraceEventKind::Overwritten { slot, ballot, value } => {
                 self.value_step(at, actor, Role::Overwrites, *ballot, *slot, value);
             }
-            TraceEventKind::Paxos(paxos::Event::Leading { ballot, .. }) => {
+            TraceEventKind::Paxos(paxos::Event::Leading { ballot, decided, .. }) => {
                 let step = self.instant_step(at, actor);
                 self.steps[step].ballot = Some(*ballot);
+                self.steps[step].value = Some((*decided, None));
                 self.background.add(step, Role::Leads);
             }
             TraceEventKind::Shard(shard::Event::Recovering { id }) => {
@@ -325,7 +328,7 @@ impl<'a> StoryBuilder<'a> {
             self.add_adoptions(at, actor, accept);
         }
         let step = self.step(TraceStep::new(at, None, actor, to));
-        self.in_transit.entry(to).or_default().push_back((step, packet));
+        self.in_transit.entry(to).or_default().push((step, packet));
         match packet {
             TracePacket::Peer(message) => self.peer_sent(actor, to, step, message),
             TracePacket::Request(request) => self.request_sent(actor, to, step, request),
@@ -423,8 +426,9 @@ impl<'a> StoryBuilder<'a> {
 
     fn received(&mut self, at: Time, actor: Actor, from: Actor, packet: &'a TracePacket) {
         let Some(queue) = self.in_transit.get_mut(&actor) else { return };
-        let found = queue.iter().position(|(step, sent)| self.steps[*step].from == from && *sent == packet);
-        let Some((step, _)) = found.and_then(|found| queue.remove(found)) else { return };
+        // A message is repeated if it was lost, so of several equal ones, the last arrives.
+        let found = queue.iter().rposition(|(step, sent)| self.steps[*step].from == from && *sent == packet);
+        let Some((step, _)) = found.map(|found| queue.remove(found)) else { return };
         self.steps[step].until = Some(at);
         match packet {
             TracePacket::Peer(message) => {
@@ -494,17 +498,21 @@ impl<'a> StoryBuilder<'a> {
         }
         let rows = subjects.iter().map(|subject| match subject {
             RowSubject::Operation { tag } => self.row(*tag, &occurrences),
-            RowSubject::Between(from, until) => RowStory {
-                submitted: Some(*from),
-                answered: Some(*until),
-                acts: Vec::new(),
-                parts: self.background.between(&self.steps, *from, *until).to_vec(),
-            },
-            RowSubject::Nothing => RowStory::default(),
+            RowSubject::Between(from, until) => self.row_between(*from, *until),
+            RowSubject::Interlude(from, until) => {
+                let row = self.row_between(*from, *until);
+                let is_change = |part: &RowStep| matches!(part.role, Role::Leads | Role::Down | Role::Up);
+                if row.parts.iter().any(is_change) { row } else { RowStory::default() }
+            }
         });
         let mut rows: Vec<RowStory> = rows.collect();
         let steps = keep_used(std::mem::take(&mut self.steps), &mut rows);
         Story { steps, rows, outages: self.background.into_outages() }
+    }
+
+    fn row_between(&self, from: Time, until: Time) -> RowStory {
+        let parts = self.background.between(&self.steps, from, until).to_vec();
+        RowStory { submitted: Some(from), answered: Some(until), acts: Vec::new(), parts }
     }
 
     fn row(&self, tag: u64, occurrences: &HashMap<CarriedItem, Vec<(usize, usize)>>) -> RowStory {
@@ -551,18 +559,49 @@ impl<'a> StoryBuilder<'a> {
         let is_death = |part: &&RowStep| part.role == Role::Down && self.steps[part.step].from == coordinator;
         let death =
             || self.background.between(&self.steps, from, Time(u64::MAX)).iter().find(is_death).map(at);
-        let ended = asked.map(at).chain(row.answered.or_else(death)).max().unwrap_or(from);
+        let ends = asked.map(at).chain(row.answered.or_else(death)).chain(self.end_of_doubt(row));
+        let ended = ends.max().unwrap_or(from);
+
         // A server that was down receives the slots long after the operation has ended. From the
-        // time after that end, the row shows only the steps in which servers come back.
+        // time after that end, the row shows only the steps in which such a server comes back.
         let caught_up = row.parts.iter().map(at).fold(ended, Time::max);
-        row.parts.extend(self.background.between(&self.steps, from, caught_up).iter().filter(|part| {
-            (at(part) <= ended || part.role == Role::Up)
-                && self.background.concerns(&self.steps[part.step], part.role, coordinator, &operation.shards)
-        }));
+        let acts_after = |up: &TraceStep| {
+            row.parts
+                .iter()
+                .map(|own| &self.steps[own.step])
+                .any(|own| own.from == up.from && own.at >= up.at)
+        };
+        let is_shown = |part: &&RowStep| {
+            let step = &self.steps[part.step];
+            (step.at <= ended || part.role == Role::Up && acts_after(step))
+                && self.background.concerns(step, part.role, coordinator, &operation.shards)
+        };
+        let shown =
+            Vec::from_iter(self.background.between(&self.steps, from, caught_up).iter().filter(is_shown));
+        row.parts.extend(shown);
+
         // Of the pre-votes and heartbeats, only the lost ones explain why a server has no majority.
         row.parts.extend(operation.failed_search.iter().filter(|part| {
             !matches!(part.role, Role::PreVote | Role::Heartbeat) || self.steps[part.step].until.is_none()
         }));
+    }
+
+    /// Returns the time at which the last shard that voted YES applied the outcome, or the end of
+    /// time if one never did. The locks last that long, even if nobody sends anything.
+    fn end_of_doubt(&self, row: &RowStory) -> Option<Time> {
+        let is_yes = |act: &&Act| {
+            act.purpose == Purpose::Prepare && act.effect.as_ref().is_some_and(|e| e.status == TxnStatus::Yes)
+        };
+        let end = |vote: &Act| {
+            let is_outcome = |act: &Act| {
+                matches!(act.purpose, Purpose::Commit | Purpose::Abort)
+                    && (act.shard, act.id) == (vote.shard, vote.id)
+            };
+            let applied = row.parts.iter().filter(|part| part.role == Role::Applied);
+            let outcomes = applied.filter(|part| part.act.is_some_and(|act| is_outcome(&row.acts[act])));
+            outcomes.map(|part| self.steps[part.step].at).min().unwrap_or(Time(u64::MAX))
+        };
+        row.acts.iter().filter(is_yes).map(end).max()
     }
 }
 

@@ -139,6 +139,27 @@ fn equal_probes_that_overtake_each_other_confuse_no_connections() {
 }
 
 #[test]
+fn a_message_that_was_repeated_shows_its_first_copy_as_lost() {
+    let (mut world, client) = world(TOPOLOGY);
+    let recorder = record(&mut world);
+    let subjects = [RowSubject::Operation { tag: run(&mut world, client, &[transfer(1, 2, 3)])[0] }];
+    let mut record = recorder.end();
+    let is_accept = |event: &TraceEvent| {
+        let TraceEventKind::Sent { packet: TracePacket::Peer(message), .. } = &event.what else {
+            return false;
+        };
+        matches!(message, crate::paxos::Message::Accept(_))
+    };
+    let first = record.events.iter().position(is_accept).expect("an Accept");
+    record.events.insert(first, record.events[first].clone());
+
+    let story = story::build(&TOPOLOGY, &TOPOLOGY.unmoved(), &record, &subjects, &[]);
+    let accepts = story.rows[0].parts.iter().filter(|part| part.role == Role::Accept);
+    let has_arrived = Vec::from_iter(accepts.map(|part| story.steps[part.step].until.is_some()));
+    assert_eq!(has_arrived[..2], [false, true]);
+}
+
+#[test]
 fn transactions_that_share_messages_share_the_steps_and_have_their_own_effects() {
     let (mut world, client) = world(TOPOLOGY);
     let (record, story) =
@@ -162,17 +183,8 @@ fn transactions_that_share_messages_share_the_steps_and_have_their_own_effects()
     };
     let rows = operations(&TOPOLOGY, &record);
     assert_eq!(rows.len(), 3);
-    let data = page::data(
-        &about,
-        &record,
-        page::TracedSet {
-            name: "one".into(),
-            comment: "</script>".into(),
-            down: vec![],
-            moved: Default::default(),
-            rows,
-        },
-    );
+    let set = page::TracedSet { name: "one".into(), comment: "</script>".into(), rows, ..Default::default() };
+    let data = page::data(&about, &record, &page::TracedPeriod { sets: vec![set], ..Default::default() });
     let data: Value = serde_json::from_str(&data).expect("JSON");
     assert_eq!(data["paths"].as_array().map(Vec::len), Some(1), "the steps are there once");
     assert_eq!(data["rows"][2]["reason"], json!("insufficient-balance"));
@@ -403,6 +415,23 @@ fn a_recording_holds_so_many_events_and_says_if_there_were_more() {
     assert!(!recorder.is_on(), "a full recording costs nothing more");
     let record = recorder.end();
     assert_eq!((record.events.len(), record.is_truncated), (2, true));
+}
+
+#[test]
+fn a_recording_that_was_paused_has_the_balances_after_the_pause() {
+    let (mut world, client) = world(TOPOLOGY);
+    let recorder = record(&mut world);
+    run(&mut world, client, &[transfer(1, 2, 1)]);
+    recorder.pause();
+    run(&mut world, client, &[transfer(1, 2, 2)]);
+    recorder.resume();
+    let subjects = [RowSubject::Operation { tag: run(&mut world, client, &[transfer(1, 2, 3)])[0] }];
+
+    let record = recorder.end();
+    assert_eq!(operations(&TOPOLOGY, &record).len(), 2);
+    let story = story::build(&TOPOLOGY, &TOPOLOGY.unmoved(), &record, &subjects, &[]);
+    let effect = story.rows[0].acts[0].effect.as_ref().expect("the slot was applied");
+    assert_eq!((effect.changes[0].before, effect.changes[0].after), (7, 4));
 }
 
 #[test]

@@ -1,4 +1,6 @@
 // The texts of the page. Every function returns plain text: users' input never becomes HTML.
+//
+// An amount, a balance or an account above 2^53 arrives as a string of digits, so arithmetic on them uses BigInt.
 
 const RULES = {
   P1: ["Disk first", "A server writes to its disk before it answers. Otherwise a power failure could erase something that others already rely on."],
@@ -66,7 +68,7 @@ function list(words, last = "and") {
   return all.length < 2 ? all.join("") : `${all.slice(0, -1).join(", ")} ${last} ${all.at(-1)}`;
 }
 
-const plural = (count, one, many = one + "s") => `${count} ${count === 1 ? one : many}`;
+const plural = (count, one, many = one + "s") => `${count} ${String(count) === "1" ? one : many}`;
 const verb = (names, one, many) => (new Set(names).size === 1 ? one : many);
 const isNo = (act) => act?.answer?.startsWith("no") ?? false;
 const units = (count) => plural(count, "unit");
@@ -86,7 +88,11 @@ function accountsOf(row) {
 }
 
 /** The highest account of a row, which is the one most likely not to exist yet. */
-const lastOf = (row) => Math.max(...transfersOf(row).flatMap(({ from, to }) => [from, to]), row.from ?? 0);
+const lastOf = (row) => transfersOf(row).flatMap(({ from, to }) => [from, to]).reduce((a, b) => (BigInt(a) > BigInt(b) ? a : b), row.from ?? 0);
+
+/** The names of the servers that a row fails, recovers or restarts. */
+const serversOf = (row) => row.servers ?? (row.server ? [row.server] : []);
+const numberOf = (server) => Number(server.slice(1));
 
 const accountsIn = (tx, shard) => accountsOf(tx.row).filter((account) => tx.about.shardOf(account) === shard);
 
@@ -94,14 +100,40 @@ const accountsIn = (tx, shard) => accountsOf(tx.row).filter((account) => tx.abou
 function payersIn(tx, shard) {
   const sums = new Map();
   for (const { from, to, amount } of transfersOf(tx.row)) {
-    sums.set(from, (sums.get(from) ?? 0) + amount);
-    sums.set(to, (sums.get(to) ?? 0) - amount);
+    sums.set(from, (sums.get(from) ?? 0n) + BigInt(amount));
+    sums.set(to, (sums.get(to) ?? 0n) - BigInt(amount));
   }
   return [...sums].filter(([account, sum]) => sum > 0 && tx.about.shardOf(account) === shard);
 }
 
 /** The noun that the texts use for a row. */
 const noun = (row) => ({ transaction: "transaction", hold: "request", void: "request", cancel: "request" }[row.kind] ?? "transfer");
+
+/** The rows that change servers: the verb of the title for one and for several, and the sentence that explains it. */
+const CHANGES = {
+  fail: ["fails", "fail", "was disconnected from everybody else", "were disconnected from everybody else"],
+  recover: ["returns", "return", "came back", "came back"],
+  crash: ["crashes", "crash", "stopped, and kept only its disk", "stopped, and kept only their disks"],
+  restart: ["restarts", "restart", "started again from its disk", "started again from their disks"],
+  rejoin: ["rejoins", "rejoin", "started again on an empty disk", "started again on empty disks"],
+};
+
+/** “set 2”, or what stands for the rows that are in no set. */
+const setText = (set) => ({ typed: "the typed commands", between: "the time between the sets" }[set.name] ?? `set ${set.name}`);
+
+/** “row 2”, or “rows 2 and 3 of set 1” if they are not in the set of `tx`. */
+function rowsText(tx, rows) {
+  return list([...Map.groupBy(rows, (row) => row.set.key).values()].map((same) => {
+    const [{ set }] = same;
+    return `${verb(same, "row", "rows")} ${list(same.map(({ n }) => n))}${set.key === tx.row.set.key ? "" : ` of ${setText(set)}`}`;
+  }));
+}
+
+/** “ during set 2” if the time `at` lies in a later set than the row, or else nothing. */
+function duringText(tx, at) {
+  const set = tx.period.sets.findLast(({ begun }) => begun <= at);
+  return !set || set.key === tx.row.set.key ? "" : ` during ${setText(set)}`;
+}
 
 /** The title of a row in the list, without its amount. */
 function titleOf(row) {
@@ -113,8 +145,9 @@ function titleOf(row) {
   if (row.kind === "cancel") return `Cancel ${row.from}`;
   if (row.kind === "void") return `Void ${row.from}`;
   if (row.kind === "balance") return `Balance of ${row.account}`;
-  if (row.kind === "fail") return `${row.server} fails`;
-  if (row.kind === "recover") return `${row.server} returns`;
+  if (CHANGES[row.kind]) return `${list(serversOf(row))} ${verb(serversOf(row), ...CHANGES[row.kind])}`;
+  if (row.kind === "start") return row.set.name === "typed" ? "Before the next command" : "Before the first row";
+  if (row.kind === "end") return "Before the bank is replaced";
   if (row.kind === "partition") return `Partition ${row.groups.map((group) => `[${group.join(", ")}]`).join(" ")}`;
   if (row.kind === "heal") return "The network heals";
   if (row.kind === "reshard") return `Reshard with ${plural(row.moves, "move")}`;
@@ -178,7 +211,7 @@ function voteReason(tx, act) {
   const reason = (act.answer ?? "").slice(3);
   for (const [account, amount] of reason === "insufficient-balance" ? payers : []) {
     const before = act.changes.find((c) => c.account === account)?.before;
-    if (before < amount) return `account ${account} has only ${units(before)}, too few for ${amount}`;
+    if (before !== undefined && BigInt(before) < amount) return `account ${account} has only ${units(before)}, too few for ${amount}`;
   }
   if (reason === "lock-contention" && tx.blockers.length) return blockedText(tx);
   return reasonOf(tx.row, reason) ?? "it could not take part";
@@ -186,8 +219,8 @@ function voteReason(tx, act) {
 
 /** Names the blocking locks, as in “account 5 was locked by row 2, whose outcome the shard did not know yet”. */
 function blockedText(tx) {
-  const [accounts, rows] = [[...new Set(tx.blockers.map(({ account }) => account))], tx.blockers.map(({ row }) => row.n)];
-  return `${named(accounts)} ${verb(accounts, "was", "were")} locked by ${verb(rows, "row", "rows")} ${list(rows)}, whose outcome the shard did not know yet`;
+  const accounts = [...new Set(tx.blockers.map(({ account }) => account))];
+  return `${named(accounts)} ${verb(accounts, "was", "were")} locked by ${rowsText(tx, tx.blockers.map(({ row }) => row))}, whose outcome the shard did not know yet`;
 }
 
 /** Describes the effect of a row that a single shard has executed. */
@@ -214,7 +247,8 @@ const READ_AGAIN = "A read in the log counts only if the earlier rows of its acc
 /** Explains the outcome of a row in a few sentences. */
 function whyText(tx) {
   const said = [...endText(tx), ...missingText(tx), ...unansweredText(tx), ...valueText(tx)];
-  if (tx.row.late?.outcome === "committed") said.push(`Later, the ${noun(tx.row)} turned out to be committed. ${effectText(tx.row)}`);
+  if (tx.period.cut && shardsInDoubt(tx).length) said.push("The recording ended before the shards had finished.");
+  if (tx.row.late?.outcome === "committed") said.push(`Later, the ${noun(tx.row)} turned out to be committed.`, ...(tx.isCross ? movedText(tx) : [effectText(tx.row)]));
   else if (tx.row.late && !tx.acts.some((act) => isFencedOut(tx, act))) said.push(`Later, the ${noun(tx.row)} turned out to be aborted. No money moved.`);
   if (tx.row.kind === "balance" && tx.blockers.length) said.push(`The read had to wait, because ${blockedText(tx)}.`);
   else if (tx.row.reason !== "lock-contention" && tx.blockers.length) said.push(`At first, ${blockedText(tx)}.`);
@@ -222,18 +256,26 @@ function whyText(tx) {
   return said;
 }
 
-/** The acts whose leader proposed them, but never learned of a majority. */
-const undecided = (tx) => tx.acts.filter((act) => isAttempt(act) && isLogged(act) && !act.answer && act.leader);
+const proposalOf = (tx, act) => tx.parts.find((part) => part.act === act && part.role === "Accept");
+
+/** The acts that a leader proposed, and that no majority had accepted when the client was answered. */
+function undecided(tx) {
+  const isLate = (act) => tx.row.outcome === "unknown" && tx.answered !== null
+    && !tx.parts.some((part) => part.act === act && part.role === "Applied" && part.at <= tx.answered);
+  return tx.acts.filter((act) => isAttempt(act) && proposalOf(tx, act) && ((!act.answer && !tx.period.cut) || isLate(act)));
+}
 
 /** Describes the requests that a leader without a majority could not answer. */
 function unansweredText(tx) {
   const said = undecided(tx).map((act) => {
-    const { ballot } = tx.parts.find((part) => part.act === act && part.role === "Accept") ?? {};
-    const rival = tx.parts.find((part) => part.role === "Accept" && part.act.shard === act.shard && part.act.slot === act.slot && part.ballot !== ballot);
-    const end = rival ? `${tx.name(rival.from)} proposed another value for that slot in the higher ballot ${rival.ballot}.`
-      : tx.row.late?.outcome === "committed" ? "A later majority decided that value. If a new leader found it in phase 1, the row labelled “adopted value” shows that."
+    const { from, ballot } = proposalOf(tx, act);
+    const rival = tx.parts.find((part) => part.role === "Accept" && part.act !== act && part.act.shard === act.shard && part.act.slot === act.slot && part.ballot !== ballot);
+    const chosen = tx.parts.find((part) => part.act === act && part.role === "Applied");
+    const end = chosen ? `A later majority decided that value${duringText(tx, chosen.at)}.`
+      : rival ? `${tx.name(rival.from)} proposed another value for that slot in the higher ballot ${rival.ballot}.`
+      : tx.row.late ? "A later majority decided that slot."
       : "A later leader either finds the value in phase 1 and adopts it, or decides another one.";
-    return `${tx.name(act.leader)} accepted the ${noun(tx.row)} in slot ${act.slot} with ballot ${ballot}, but no majority did. ${end}`;
+    return `${tx.name(from)} accepted the ${noun(tx.row)} in slot ${act.slot} with ballot ${ballot}, but no majority did. ${end}`;
   });
   if (said.length && tx.acts.some((act) => isFencedOut(tx, act))) said.push("The coordinator’s query, the fence, found no vote and wrote NO. So the row is resolved as aborted, and no money moved.");
   const asked = tx.parts.filter((part) => part.role === "Heartbeat" && part.act).map((part) => part.from);
@@ -258,22 +300,51 @@ function reportsText(tx, item) {
 
 /** Lists the values that each promise of an item carries. */
 function carriedText(tx, item) {
-  return item.members.map(({ from, reported }) => {
+  return item.members.map((promise) => {
+    const { from, reported } = promise;
     const values = reported.slice(0, 3).map((one) => `${valueOf(one)} in slot ${one.slot}, accepted in ballot ${one.ballot}`);
     if (reported.length > 3) values.push(`and ${reported.length - 3} more`);
-    return values.length ? ` The promise of ${tx.name(from)} carries ${values.join("; ")}.` : "";
+    if (!values.length) return "";
+    const decided = reported.filter(({ slot }) => isDecidedBefore(tx, promise, slot)).map(({ slot }) => slot);
+    const ignored = decided.length ? ` ${tx.name(promise.to)} adopts nothing for ${verb(decided, "slot", "slots")} ${list(decided)}, which ${verb(decided, "is", "are")} already decided.` : "";
+    return ` The promise of ${tx.name(from)} carries ${values.join("; ")}.${ignored}`;
   }).join("");
+}
+
+/** Whether the candidate that got `promise` knew that `slot` was decided when it began to lead. */
+const isDecidedBefore = (tx, promise, slot) => tx.parts.some((part) => part.role === "Leads" && part.ballot === promise.ballot && slot <= part.slots[0]);
+
+/** Returns the last promise in which a server reported the value that it overwrites in `part`. */
+function promiseBefore(tx, { from, at, ballot, slots: [slot] }) {
+  const reports = (part) => part.reported.some((one) => one.slot === slot && one.ballot === ballot);
+  return tx.parts.findLast((part) => part.role === "Promise" && part.from === from && part.at <= at && reports(part));
+}
+
+/** Whether a server overwrites a value that it has reported, because the slot was decided before the election. */
+function isOutdated(tx, part) {
+  const promise = promiseBefore(tx, part);
+  return Boolean(promise) && isDecidedBefore(tx, promise, part.slots[0]);
 }
 
 /** Explains why a value is adopted or overwritten. */
 function fateText(tx, part) {
   const [server, [slot]] = [tx.name(part.from), part.slots];
-  return part.role === "Adopts"
-    ? `In phase 1, ${server} found ${valueOf(part)} in slot ${slot}. It cannot know whether a majority has accepted it, so it must propose the same value in its ballot ${part.ballot}.`
-    : `${server} had accepted ${valueOf(part)} in slot ${slot} with ballot ${part.ballot}. No majority had, so the value of a higher ballot replaces it.`;
+  if (part.role === "Adopts") return `In phase 1, ${server} found ${valueOf(part)} in slot ${slot}. It cannot know whether a majority has accepted it, so it must propose the same value in its ballot ${part.ballot}.`;
+  const accepted = `${server} had accepted ${valueOf(part)} in slot ${slot} with ballot ${part.ballot}`;
+  if (isOutdated(tx, part)) return `${accepted}, and reported it in its promise. But slot ${slot} was already decided with another value, which replaces it. This does not break Paxos: a new leader adopts reported values only for slots that may still be undecided.`;
+  const promise = promiseBefore(tx, part);
+  const isOutbid = promise && tx.parts.some((other) => other.role === "Adopts" && other.ballot === promise.ballot && other.slots[0] === slot);
+  if (isOutbid) return `${accepted}, and reported it in its promise. But ${tx.name(promise.to)} also found a value of a higher ballot for that slot, and had to adopt that one.`;
+  return `${accepted}. No majority had, so the value of a higher ballot replaces it.`;
 }
 
 const valueText = (tx) => tx.parts.filter(({ role }) => ["Adopts", "Overwrites"].includes(role)).map((part) => fateText(tx, part));
+
+/** Says that a committed transfer across shards has moved the money, if every shard has done so. */
+function movedText(tx) {
+  if (!tx.about.partiesOf(tx.row).every((shard) => outcomeIn(tx, shard)?.act.purpose === "commit")) return [];
+  return ["The shards moved the money at different moments. Nobody could read an account before its shard had done so, so the money was never seen twice or not at all."];
+}
 
 function endText(tx) {
   const { row, votes } = tx;
@@ -318,7 +389,7 @@ function endText(tx) {
   } else if (row.outcome === "committed") {
     said.push(`Every shard that takes part voted YES. This alone is what commits a ${noun(row)}.`);
     said.push(tx.about.servers > 1 ? `Each vote was on the disks of at least ${tx.majority} of ${tx.about.servers} servers, so no single failure could erase it.` : "Each vote was on disk, so no crash could erase it.");
-    if (!isUnfinished(tx)) said.push("The shards moved the money at different moments. Nobody could read an account before its shard had done so, so the money was never seen twice or not at all.");
+    said.push(...movedText(tx));
   } else if (row.outcome === "aborted") {
     if (said.length === 0) said.push(`It aborted, because ${reasonOf(row, row.reason) ?? row.reason}.`);
     said.push(Object.values(votes).some(isNo) ? "A single NO is enough to abort. No money moved." : "A commit needs a YES from every shard. No money moved.");
@@ -334,7 +405,7 @@ function missingIn(tx, shard) {
 
 /** Describes which shards of a row had lost their majority. */
 function missingText(tx) {
-  if (tx.row.reason !== "no-quorum" && tx.row.kind !== "fail") return [];
+  if (tx.row.reason !== "no-quorum" && !["fail", "crash", "start"].includes(tx.row.kind)) return [];
   const shards = [...new Set(tx.lanes.map((lane) => lane.shard))].filter((shard) => shard && missingIn(tx, shard).length);
   const said = shards.map((shard) => {
     const down = missingIn(tx, shard).map(tx.name);
@@ -343,19 +414,49 @@ function missingText(tx) {
   return said.length ? [...said, "Without a majority, Paxos can neither elect a leader nor choose a value. The remaining servers must not decide alone, because the missing ones might know better."] : [];
 }
 
+/** Describes each election of a row, with the leader that it replaces. */
+function electionsText(tx) {
+  const elections = tx.parts.filter((part) => part.role === "Leads");
+  const said = elections.map(({ from, ballot, at }) => {
+    const shard = tx.about.shardOfServer(from);
+    const resigned = tx.parts.findLast((part) => part.role === "Resign" && part.to === from && part.at <= at);
+    const handover = resigned ? `${tx.name(resigned.from)} handed the leadership to ${tx.name(from)}. ` : "";
+    return `${handover}${tx.name(from)} was elected leader of ${tx.shardName(shard)} in ballot ${ballot}.`;
+  });
+  const how = "An election is phase 1 of Paxos: the candidate sends Prepare, and a majority promises to follow, the candidate included. The promises cover all later slots. So until the next election, each transaction needs only phase 2: Accept and Accepted.";
+  return said.length ? [...said, how] : [];
+}
+
+/** Names the leaders that a partition leaves in a group without a majority. */
+function cutOffText(tx) {
+  const groupOf = (server) => tx.row.groups.findIndex((group) => group.map(numberOf).includes(server));
+  const reach = (server) => tx.about.serversOf(tx.about.shardOfServer(server)).filter((other) => groupOf(other) === groupOf(server)).length;
+  const cutOff = serversAt(tx.period.terms, tx.answered).filter((server) => reach(server) < tx.majority);
+  return cutOff.map((server) => `${tx.name(server)} is cut off from a majority, but still thinks that it leads ${tx.shardName(tx.about.shardOfServer(server))}.`);
+}
+
+/** Names the servers that went down or came back without a row that asked for it. */
+function comingsText(tx) {
+  return [["Down", "went down"], ["Up", "came back"]].flatMap(([role, what]) => {
+    const servers = tx.parts.filter((part) => part.role === role).map((part) => tx.name(part.from));
+    return servers.length ? [`${list(servers)} ${what}.`] : [];
+  });
+}
+
 function changeText(tx) {
   const { row } = tx;
-  const leads = tx.parts.filter((part) => part.role === "Leads").flatMap(({ from, ballot }) => [
-    `${tx.name(from)} was elected leader of ${tx.shardName(tx.about.shardOfServer(from))} in ballot ${ballot}. This is phase 1 of Paxos: it sent Prepare, and a majority promised to follow, ${tx.name(from)} included.`,
-    "The promises cover all later slots. So until the next election, each transaction needs only phase 2: Accept and Accepted.",
-  ]);
-  if (row.kind === "recover") return [`${row.server} was connected again, and fetched what it had missed.`, ...leads];
-  if (row.kind === "partition") return ["All servers keep running, but the messages between these groups are lost. A leader that is cut off still thinks that it leads.", ...leads];
+  const leads = electionsText(tx);
+  if (row.kind === "partition") return ["All servers keep running, but the messages between these groups are lost.", ...cutOffText(tx), ...leads];
   if (row.kind === "heal") return ["All servers reach each other again, and fetch what they have missed.", ...leads];
-  if (row.kind === "reshard") return ["The servers stopped, the accounts moved, and the servers started again. From here on, the logs and the ballots begin anew."];
-  if (row.kind !== "fail") return leads;
-  const carriedOn = leads.length || missingText(tx).length ? [] : ["The other servers carried on; no election was necessary."];
-  return [`${row.server} was disconnected from everybody else.`, ...leads, ...carriedOn];
+  if (row.kind === "reshard") return ["The servers stopped, the accounts moved, and the servers started again. From here on, the logs and the ballots begin anew.", ...leads];
+  if (row.kind === "end") return ["The next set starts on a new bank. The run first brought all servers together, so that every unknown row got its outcome.", ...comingsText(tx), ...leads];
+  if (row.kind === "start") return [...comingsText(tx), ...leads];
+  const changed = `${list(serversOf(row))} ${verb(serversOf(row), ...CHANGES[row.kind].slice(2))}.`;
+  const fetched = tx.parts.filter((part) => part.role === "CatchUp" && part.lasted >= 0).map((part) => tx.name(part.to)).filter((name) => serversOf(row).includes(name));
+  const caughtUp = fetched.length ? [`${list(fetched)} fetched what ${verb(fetched, "it", "they")} had missed.`] : [];
+  const hasLeader = (server) => serversAt(tx.period.terms, tx.answered).some((leader) => tx.about.shardOfServer(leader) === tx.about.shardOfServer(numberOf(server)));
+  const carriedOn = ["fail", "crash"].includes(row.kind) && !leads.length && !missingText(tx).length && serversOf(row).every(hasLeader);
+  return [changed, ...caughtUp, ...leads, ...(carriedOn ? ["The other servers carried on; no election was necessary."] : [])];
 }
 
 /** Whether a fence of `act` found no vote, and wrote NO. */
@@ -367,33 +468,44 @@ function isInDoubt(tx, server, at) {
   return locks.some((lock) => lock.begun <= at) && locks.every((lock) => at < lock.ended);
 }
 
+/** Whether `server` itself had taken a lock of this row before the time `at`. */
+const hadLock = (tx, server, at) => tx.locks.some((lock) => lock.server === server && lock.begun <= at);
+
 /** Describes the elections, returns and lost majorities that the locks of a row have outlasted. */
 function outlastedText(tx) {
-  const said = tx.parts.filter(({ from, at }) => from > 0 && isInDoubt(tx, from, at)).flatMap(({ role, from, at }) => {
+  const isLocked = (at) => tx.locks.some((lock) => isInDoubt(tx, lock.server, at));
+  const changes = tx.parts.filter(({ role, from, at }) => from > 0 && ["Leads", "Up", "Down"].includes(role) && isLocked(at));
+  const said = changes.flatMap(({ role, from, at }) => {
     const shard = tx.about.shardOfServer(from);
     const down = tx.about.serversOf(shard).filter((server) => tx.isDown(server, at));
-    if (role === "Leads") return [`${tx.name(from)} became the leader of ${tx.shardName(shard)}, and held the same lock, because the vote is in the log.`];
-    if (role === "Up") return [`${tx.name(from)} came back, and had the lock again from its log.`];
-    if (role !== "Down" || down.length !== tx.about.servers - tx.majority + 1) return [];
+    if (role === "Leads") return [`${tx.name(from)} became the leader of ${tx.shardName(shard)}${isInDoubt(tx, from, at) ? ", and held the same lock, because the vote is in the log" : ""}.`];
+    if (role === "Up") return [`${tx.name(from)} came back${isInDoubt(tx, from, at) && hadLock(tx, from, at) ? ", and had the lock again" : ""}.`];
+    if (down.length !== tx.about.servers - tx.majority + 1) return [];
     return [`${tx.shardName(shard)} lost its majority, so nobody could read its vote. No timeout releases a lock.`];
   });
   return [...new Set(said)];
 }
 
-/** The outcome that a shard sent to the others in place of the coordinator. */
-const recoveredOutcome = (tx) => tx.parts.findLast(({ role, from, act }) => role === "Request" && from > 0 && isOutcome(act))?.act.purpose;
+/** Returns the step in which a shard first applied the outcome of the row's last attempt. */
+const outcomeIn = (tx, shard) => tx.parts.find(({ role, act }) => role === "Applied" && isOutcome(act) && act.shard === shard && act.id === tx.votes[shard]?.id);
 
-/** Whether the transfer of a dead coordinator was still in doubt when the recording ended. */
-const isUnfinished = (tx) => Boolean(tx.death) && !recoveredOutcome(tx) && tx.locks.some((lock) => lock.until === Infinity);
+/** The shards that voted YES, and still lacked the outcome when the recording ended. */
+const shardsInDoubt = (tx) => tx.shards.filter((shard) => tx.votes[shard]?.answer === "yes" && !outcomeIn(tx, shard));
+
+/** Describes the locks that are still held. */
+function unfinishedText(tx) {
+  const shards = shardsInDoubt(tx);
+  // A recording that is full does not show how the locks ended.
+  if (!shards.length || tx.period.cut) return [];
+  const cause = tx.death ? "The coordinator died before every shard had the outcome." : "The outcome has not reached every shard.";
+  const [names, accounts] = [shards.map(tx.shardName), shards.flatMap((shard) => accountsIn(tx, shard))];
+  return [cause, ...outlastedText(tx), `${upper(named(accounts))} ${verb(accounts, "is", "are")} still locked, and ${list(names)} ${verb(names, "has", "have")} moved no money.`];
+}
 
 /** Describes how the shards finished a transfer without its coordinator (T4). */
 function recoveryText(tx) {
-  const outcome = recoveredOutcome(tx);
-  if (isUnfinished(tx)) {
-    return ["The coordinator died, and the recording ended before the shards had finished.", ...outlastedText(tx)];
-  }
   const begun = tx.parts.find((part) => part.role === "Recovering");
-  if (!begun) return [];
+  if (!begun || shardsInDoubt(tx).length) return [];
   const askers = tx.recoverers.filter((name) => tx.parts.some((part) => part.role === "Request" && tx.name(part.from) === name));
   const locked = [...new Set(tx.locks.flatMap((lock) => accountsIn(tx, tx.about.shardOfServer(lock.server))))];
   const fenced = tx.acts.filter((act) => isFencedOut(tx, act)).map((act) => tx.shardName(act.shard));
@@ -403,8 +515,19 @@ function recoveryText(tx) {
     ...outlastedText(tx),
     `Here the votes are the decision, and Paxos keeps each of them in the log of its shard. ${time(begun.at - tx.origin)} after the request, ${list(askers.length ? askers : tx.recoverers)} began to ask for them (2PC QUERY).`,
     ...(fenced.length ? [`${list(fenced)} had no vote, so this query, the fence, wrote NO. A late request would find that NO.`] : []),
-    ...(outcome ? [outcome === "commit" ? "Every vote was YES, so the shards committed among themselves (2PC COMMIT)." : "Not every vote was YES, so the shards aborted among themselves (2PC ABORT), and the locked money was available again."] : []),
+    ...finisherText(tx),
   ];
+}
+
+/** Names the servers that logged or sent the outcome in place of the coordinator. */
+function finisherText(tx) {
+  const outcomes = tx.parts.filter(({ role, act }) => ["Request", "Accept"].includes(role) && isOutcome(act) && act.id === tx.attempts.at(-1));
+  const sent = outcomes.filter(({ role }) => role === "Request");
+  const finishers = (sent.length ? sent : outcomes).filter(({ from }) => from > 0);
+  if (!finishers.length) return [];
+  const [{ act, at }] = finishers;
+  const how = act.purpose === "commit" ? "Every vote was YES, so the shards committed among themselves (2PC COMMIT)." : "Not every vote was YES, so the shards aborted among themselves (2PC ABORT), and the locked money was available again.";
+  return [`${how} ${list(finishers.map(({ from }) => tx.name(from)))} finished the ${noun(tx.row)}${duringText(tx, at)}.`];
 }
 
 /** Returns “both” or “all”, for sentences about the shards that take part. */
@@ -524,7 +647,7 @@ function captionText(tx, item) {
     case "AcceptDecided": return `${from} send${s} the chosen entry to ${to}`;
     case "Adopts": return `${from} must adopt ${valueOf(item.members[0])}`;
     case "AcceptAdopted": return `${from} propose${s} it again`;
-    case "Overwrites": return `${from} overwrite${s} ${valueOf(item.members[0])}`;
+    case "Overwrites": return `${from} overwrite${s} ${valueOf(item.members[0])}${item.members.every((part) => isOutdated(tx, part)) ? ", because its slot is already decided" : ""}`;
     case "AcceptedAdopted":
     case "Accepted": return `${from} accept${s} it`;
     case "Disk": return `${from} write${s} it to disk: ${item.members.length > 1 ? "up to " : ""}${time(Math.max(...item.members.map((m) => m.lasted)))}`;
@@ -647,7 +770,7 @@ function explain(tx, item) {
       return [`A majority has promised to follow ${from}. It first completes what earlier leaders left unfinished.`, "P2"];
     case "Down": if (item.members[0].from < 0) return ["The coordinator stops permanently. A shard that voted YES and lacks the outcome may neither commit nor abort on its own, so it keeps its locks until it learns the other votes.", "T4"];
       return [`${from} reaches nobody any more. Its shard works as long as ${majority} servers are up.`, null];
-    case "Up": if (isInDoubt(tx, item.members[0].from, item.members[0].at)) return [`${from} is back. The vote is in its write-ahead log, so it holds the lock even after a restart.`, "T5"];
+    case "Up": if (item.members.every((up) => isInDoubt(tx, up.from, up.at) && hadLock(tx, up.from, up.at))) return [`${from} is back. The vote is in its write-ahead log, so it holds the lock even after a restart.`, "T5"];
       return [`${from} is connected again, and fetches what it has missed.`, null];
     default: return ["", null];
   }
@@ -662,7 +785,7 @@ function appliedText(tx, item) {
     const shard = tx.shardName(act.shard);
     if (act.purpose === "prepare" && act.answer) {
       said.push(`${shard} votes ${act.answer === "yes" ? "YES" : "NO"}: ${voteReason(tx, act)}.`);
-      const aside = tx.row.kind === "post" ? 0 : payersIn(tx, act.shard).reduce((sum, [, amount]) => sum + amount, 0);
+      const aside = tx.row.kind === "post" ? 0 : payersIn(tx, act.shard).reduce((sum, [, amount]) => sum + amount, 0n);
       if (act.answer === "yes" && aside) said.push(`It sets these ${units(aside)} aside, so that nothing else can spend them before the outcome is known.`);
     } else if (act.purpose === "execute") {
       rule = { committed: "P2", "no done-before": "B3" }[act.answer] ?? "B1";

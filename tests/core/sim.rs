@@ -82,14 +82,9 @@ fn a_recorded_run_is_the_same_and_shows_why_transfers_committed() {
         let timeouts = plan.options.timeouts;
         let about = PageInfo { title: String::new(), topology, timeouts, is_simulated: true };
         let rows = operations(&topology, &record);
-        let set = page::TracedSet {
-            name: String::new(),
-            comment: String::new(),
-            down: vec![],
-            moved: Default::default(),
-            rows,
-        };
-        let data: Value = serde_json::from_str(&page::data(&about, &record, set)).expect("JSON");
+        let sets = vec![page::TracedSet { rows, ..Default::default() }];
+        let period = page::TracedPeriod { sets, ..Default::default() };
+        let data: Value = serde_json::from_str(&page::data(&about, &record, &period)).expect("JSON");
         let rows = data["rows"].as_array().expect("rows").iter().enumerate();
         for (i, row) in rows.filter(|(_, row)| row["kind"] == "transfer" && row["outcome"] == "committed") {
             let crosses = row["scope"] == "cross-shard";

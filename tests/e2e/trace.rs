@@ -1,5 +1,9 @@
 //! The page of `bank run --trace`, in a browser, compared with the output of `--json`.
 
+mod generated;
+pub mod page;
+mod whole_run;
+
 use serde_json::{Value, json};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::types::AccountId;
@@ -65,7 +69,10 @@ fn interop_the_page_of_a_traced_run_says_what_the_output_says_and_explains_it() 
                 row.querySelector('.latency').title]);";
     let rows = sets.iter().flat_map(|set| set["results"].as_array().expect("rows"));
     let expected: Vec<Value> = rows.map(shown).collect();
-    assert_eq!(in_browser(dir.path(), &page, 1400, list), json!(expected));
+    let Value::Array(mut listed) = in_browser(dir.path(), &page, 1400, list) else { panic!("no rows") };
+    let before_sets = Vec::from_iter(listed.extract_if(.., |row| row[0] == "0"));
+    assert_eq!(listed, expected);
+    assert!(before_sets.iter().all(|row| row[1] == "Before the first row"), "{before_sets:?}");
 
     // Each step of the transfer from 501 to 1650, with its explanation, as somebody would click
     // through it. On a telephone, the list leads to the same page.
@@ -144,7 +151,7 @@ fn interop_the_page_of_an_adoption_names_both_leaders_and_the_promised_value() {
                  return [...document.querySelectorAll('.names small')].map((word) =>\
                  word.parentNode.firstChild.textContent + word.textContent); });";
     let heads = in_browser(dir.path(), &page, 1400, heads);
-    assert_eq!(heads, json!([["S1 old leader", "S2 new leader"], ["S2 new leader"]]));
+    assert_eq!(heads, json!([["S1 old leader", "S2 new leader"], ["S1 old leader", "S2 new leader"]]));
 
     for width in [400, 1366] {
         let row = in_browser(dir.path(), &page, width, &format!("{LOOK} open('1.3'); return look();"));
@@ -183,7 +190,7 @@ const LOOK: &str = "const all = (query) => [...document.querySelectorAll(query)]
       fits: $('main').scrollWidth <= $('main').clientWidth }; };";
 
 /// Looks at every row of a page by its address, on a laptop and on a telephone. Checks that all
-/// of them are readable, and returns them as the laptop shows them.
+/// of them are readable, and returns those of the file as the laptop shows them.
 fn looks(dir: &std::path::Path, page: &str) -> Vec<Value> {
     let script = format!(
         "{LOOK} return ROWS.map(({{ key }}) => {{ location.hash = key; follow(); return look(); }});"
@@ -202,7 +209,7 @@ fn looks(dir: &std::path::Path, page: &str) -> Vec<Value> {
         }
         rows
     });
-    laptop
+    laptop.into_iter().filter(|row| row["address"] != "#1.0").collect()
 }
 
 /// Checks that labels which begin with these words appear in this order, and returns them.
@@ -333,7 +340,7 @@ fn interop_every_kind_of_row_has_texts_that_fit() {
 
     let accounts: Vec<u64> = (1..20_000).step_by(333).collect();
     let read = format!(
-        "const texts = ROWS.map(({{ key }}) => {{ open(key); return $('story').textContent +\
+        "const texts = ROWS.filter(({{ row }}) => row.n > 0).map(({{ key }}) => {{ open(key); return $('story').textContent +\
          [...document.querySelectorAll('.step')].map((step) => {{ step.click(); return $('dock').textContent; }}); }});\
          return {{ texts, shards: {accounts:?}.map(ABOUT.shardOf) }};"
     );

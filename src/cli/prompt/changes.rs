@@ -28,6 +28,7 @@ pub(crate) fn apply(
             wanted.push(server);
         }
     }
+    let begun = runner.trace_time();
     let results = runner.change_all(&wanted, change)?;
     let mut changed = Vec::new();
     let mut notes = Vec::new();
@@ -48,6 +49,8 @@ pub(crate) fn apply(
             }
         }
     }
+    runner.trace_change(begun, change, &changed);
+
     let (done, needless) = wording(change);
     let say = |servers: &[NodeId], [one, several]: [&str; 2]| match servers {
         [] => String::new(),
@@ -63,10 +66,13 @@ pub(crate) fn apply(
 pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<String, CommandError> {
     let failovers = runner.figures().failovers.len();
     let before = runner.servers.up();
+    let begun = runner.trace_time();
     let server = runner.fail_leader(cluster)?;
-    let text = match before.contains(&server) {
-        true => format!("{server} has failed; it was the leader, and is disconnected"),
-        false => "there is no leader to disconnect".into(),
+    let text = if before.contains(&server) {
+        runner.trace_change(begun, ServerChange::Fail, &[server]);
+        format!("{server} has failed; it was the leader, and is disconnected")
+    } else {
+        "there is no leader to disconnect".into()
     };
     Ok(with_consequences(runner, text, failovers))
 }

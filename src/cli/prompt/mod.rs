@@ -91,7 +91,8 @@ pub(super) fn interact(
     };
     print::line(stack([session.greeting(), session.introduction()]))?;
     loop {
-        let command = match prompt.read(&session.prompt_text(), session.runner.interrupt()) {
+        let read = || prompt.read(&session.prompt_text(), session.runner.interrupt());
+        let command = match session.runner.untraced(read) {
             Err(e) if e.kind() == ErrorKind::Interrupted => {
                 return Err(CommandError::new(Exit::Interrupted, "interrupted").into());
             }
@@ -124,11 +125,8 @@ pub(super) fn interact(
     if !recovered.is_empty() {
         print::line(recovered)?;
     }
-    // The path of the trace page may be among the parts that were never shown, and the page lacks
-    // a transfer that is still in doubt.
-    let is_page_due = !session.pager.is_empty() || session.runner.is_recording();
-    session.runner.end_recording();
-    let unseen = if is_page_due { write_trace_page(session.runner) } else { String::new() };
+    // The path of the trace page may be among the parts that were never shown.
+    let unseen = if session.pager.is_empty() { String::new() } else { write_trace_page(session.runner) };
     if !unseen.is_empty() {
         print::line(unseen)?;
     }
@@ -297,11 +295,11 @@ impl PromptSession<'_> {
             PromptCommand::Trace(dir) => self.trace(&dir)?,
             PromptCommand::FailLeader => {
                 let text = changes::fail_leader(runner, last_cluster(runner, self.last.as_ref()))?;
-                dead_coordinator::with_locks(runner, text)?
+                stack([dead_coordinator::with_locks(runner, text)?, write_trace_page(runner)])
             }
             PromptCommand::Change(change, servers) => {
                 let text = changes::apply(runner, change, &servers)?;
-                dead_coordinator::with_locks(runner, text)?
+                stack([dead_coordinator::with_locks(runner, text)?, write_trace_page(runner)])
             }
             PromptCommand::Help(text) => text,
             PromptCommand::Clear if print::out_is_terminal() => print::CLEAR.into(),
@@ -411,7 +409,7 @@ impl PromptSession<'_> {
                 check_crosses_shards(transfers, self.runner.servers.account_map())
                     .map_err(CommandError::usage)?;
                 let outcome = self.run_typed(row)?;
-                Ok(stack([outcome, dead_coordinator::announce(self.runner)?]))
+                Ok(stack([outcome, write_trace_page(self.runner), dead_coordinator::announce(self.runner)?]))
             }
             SetCommand::Partition(_) | SetCommand::Heal => {
                 let (text, resolved) = changes::partition(self.runner, row)?;
@@ -456,13 +454,7 @@ impl PromptSession<'_> {
 
 /// Writes the page of a traced run, and returns a line with its path or with an error. Returns an
 /// empty string if the run is not traced.
-///
-/// While the transfer of a dead coordinator awaits recovery, this does nothing: that transfer, and
-/// those that conflicted with its locks, are added to the page only afterwards.
-fn write_trace_page(runner: &Runner) -> String {
-    if runner.is_recording() {
-        return String::new();
-    }
+fn write_trace_page(runner: &mut Runner) -> String {
     match runner.write_trace() {
         Ok(None) => String::new(),
         Ok(Some(page)) => format!("trace: {}", page.display()),

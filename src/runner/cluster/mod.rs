@@ -715,6 +715,8 @@ impl Fleet for ThreadFleet {
         let console_port = self.console_port();
         self.console = None;
         self.stop_all();
+        // The recording of the new bank must have no event of the old one.
+        self.recorder.resume();
         let earlier = self.exchange(write).map_err(|e| e.about("no account has moved"));
         if earlier.is_ok() {
             // The logs of the new bank begin anew.

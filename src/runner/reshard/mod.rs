@@ -102,7 +102,6 @@ impl Runner {
     /// Makes `moves`, to which there is no [obstacle](Runner::obstacle_to). If the new bank cannot
     /// be written, the old one runs on. Every error says whether the accounts have moved.
     pub(crate) fn reshard(&mut self, moves: &[Move], rewrite: Rewrite) -> Result<(), CommandError> {
-        self.end_recording();
         let roles = self.server_roles().map_err(before_any_move)?;
         let replaced = self.replace_with_moved(moves, rewrite);
         let fate = match &replaced {
@@ -119,9 +118,7 @@ impl Runner {
             .get_or_insert(Reshards { rewrite, earlier_dirs: Vec::new() })
             .earlier_dirs
             .push(earlier);
-        if let Some(tracing) = &mut self.tracing {
-            tracing.add_reshard(moves.len());
-        }
+        self.trace_reshard(moves.len());
         resumed
     }
 
@@ -159,12 +156,14 @@ impl Runner {
     /// must then [resume](Runner::resume).
     fn replace_with_moved(&mut self, moves: &[Move], rewrite: Rewrite) -> Result<PathBuf, CommandError> {
         self.coordinator.stop();
+        self.trace_restart();
         self.servers.replace_bank(&|data, to| rewrite(data, to, moves))
     }
 
     /// Starts a coordinator, and gives the restarted servers their `roles` back.
     fn resume(&mut self, roles: ServerRoles) -> Result<(), CommandError> {
         let ServerRoles { live, failed, crashed, leaders, elections } = roles;
+        self.trace_moves();
         self.coordinator = start_coordinator(self.servers.fleet.as_ref(), self.coordinator_number)?;
 
         // A server that starts waits for its witnesses (W4), so all of them come up first.

@@ -54,14 +54,9 @@ fn page_of(seed: u64, record: &TraceRecording) -> String {
     let sim::Options { topology, timeouts, .. } = sim::Plan::draw(seed).options;
     let about = PageInfo { title: format!("seed {seed}"), topology, timeouts, is_simulated: true };
     let rows = trace::operations(&topology, record);
-    let set = page::TracedSet {
-        name: format!("Seed {seed}"),
-        comment: String::new(),
-        down: Vec::new(),
-        moved: Default::default(),
-        rows,
-    };
-    page::html(&about, &[page::data(&about, record, set)], &[])
+    let set = page::TracedSet { name: format!("Seed {seed}"), rows, ..Default::default() };
+    let period = page::TracedPeriod { sets: vec![set], ..Default::default() };
+    page::html(&about, &[page::data(&about, record, &period)], &[])
 }
 
 fn run_and_print(seed: u64, log: bool, recorder: Option<&Recorder>) -> bool {

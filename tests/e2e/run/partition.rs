@@ -96,11 +96,12 @@ fn the_trace_has_the_fate_of_a_transfer_and_the_slot_that_the_run_names() {
     let slot = ran.out.split_once("see `slot ").and_then(|(_, rest)| rest.split_once('`')).expect(&ran.out).0;
 
     let page = std::fs::read_to_string(dir.path().join("index.html")).expect("the page");
-    let data =
-        page.split_once("{\"about\":").and_then(|(_, rest)| rest.split_once("</script>")).expect("data").0;
-    let data: Value = serde_json::from_str(&format!("{{\"about\":{data}")).expect("JSON");
-    assert_eq!(data["about"]["late"], json!([[0, 1, {"outcome": "aborted", "reason": "no-quorum"}]]));
-    let steps = data["sets"][1]["steps"].as_array().expect("steps");
+    let data = crate::trace::page::data_of(&page);
+    let period = &data["periods"][0];
+    let fate = json!({"outcome": "aborted", "reason": "no-quorum"});
+    assert_eq!(period["rows"][2]["outcome"], "unknown");
+    assert_eq!(data["about"]["late"], json!([[period["rows"][2]["tag"], fate]]));
+    let steps = period["steps"].as_array().expect("steps");
     let lost = Vec::from_iter(
         steps.iter().filter(|step| !step[5].is_null()).map(|step| (step[5].to_string(), &step[6])),
     );

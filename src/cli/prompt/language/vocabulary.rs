@@ -427,9 +427,9 @@ static LOOK: &[Spec] = &[
         "trace",
         Takes::Directory("bank-trace", PromptCommand::Trace),
         "a page of all messages",
-        "Records the messages of all further sets and transfers, and draws them on the page DIR/index.html. DIR \
-         is bank-trace unless it is given. If a recording is under way, `trace` alone names its page. The page \
-         leaves out named accounts, `transact` and `cancel`.",
+        "Records the messages of all further sets, transfers and failures, and draws them on the page \
+         DIR/index.html. DIR is bank-trace unless it is given. If a recording is under way, `trace` alone names its \
+         page. The page leaves out named accounts, `transact` and `cancel`.",
     )
     .only(Availability::Threads("`bank run FILE` and `bank demo` have servers that can be traced")),
     spec(

@@ -1,0 +1,212 @@
+//! The rows of a page whose steps lie outside a single set, and the ways to reach every step.
+
+use serde_json::{Value, json};
+
+use super::assert_says;
+use super::page::{Traced, Viewer};
+
+/// The coordinator dies, and D3 loses first its leader and then its majority.
+const STUCK: &str = "1,\"CF (700, 2700, 8)\"\n,F(S7)\n,F(S8)\n";
+/// The live list of set 2 brings the majority of D3 back.
+const FINISHED_LATER: &str = "1,\"CF (700, 2700, 8)\",\"[S1, S2, S3, S4, S5, S6, S7, S8, S9]\"\n,F(S8)\n,F(S9)\n\
+                              2,(2700),\"[S1, S2, S3, S4, S5, S6, S7, S8, S9]\"\n";
+/// A live list makes S2 the leader, and a contact server S3.
+const LISTS: &str = "3,\"(41, 42, 1)\",\"[S1, S2, S3]\",\"[S1]\"\n5,\"(41, 42, 2)\",\"[S2, S3]\",\"[S2]\"\n\
+                     8,\"(41, 42, 3)\",\"[S1, S2, S3]\",\"[S3]\"\n";
+/// After the sets of [`LISTS`], these commands elect a leader four times.
+const CHANGES: &str =
+    "next\nnext\nnext\ncrash S3\nrecover S3\nLF\nfail S2\nrecover S1\nrecover S2\nfail S1\nviews\n";
+/// S1 reports a value to S3, which knows that S2 has decided another one for the slot.
+const TWO_CUTS: &str = "1,\"partition [S1] [S2, S3]\"\n,\"(41, 42, 6)\"\n2,\"partition [S1, S3] [S2]\"\n";
+const ONE_CLUSTER: [&str; 2] = ["--clusters", "1"];
+
+/// Returns the steps of a row in the data of a page, each as its role and its fields.
+fn steps_of<'a>(data: &'a Value, period: &'a Value, row: usize) -> Vec<(&'a str, &'a Value)> {
+    let index = |value: &Value| value.as_u64().expect("an index") as usize;
+    let path = period["paths"][index(&period["stories"][row][2])].as_array().expect("a path");
+    let role = |part: &[Value]| data["about"]["roles"][index(&part[1])].as_str().expect("a role");
+    path.chunks(3).map(|part| (role(part), &period["steps"][index(&part[0])])).collect()
+}
+
+#[test]
+fn a_row_has_the_failures_that_its_locks_outlast() {
+    let data = Traced::run(STUCK, &[], "next\n").data();
+    let steps = steps_of(&data, &data["periods"][0], 1);
+    let changes = steps.iter().filter(|(role, _)| ["Down", "Leads"].contains(role));
+    let changes = Vec::from_iter(changes.map(|(role, step)| format!("{role} {}", step[2])));
+    assert_eq!(changes, ["Down -1", "Down 7", "Leads 8", "Down 8"]);
+}
+
+#[test]
+fn a_row_has_the_commits_of_a_later_set() {
+    let data = Traced::run(FINISHED_LATER, &[], "next\nnext\n").data();
+    let acts = data["periods"][0]["stories"][1][3].as_array().expect("acts");
+    for shard in [1, 3] {
+        assert!(acts.iter().any(|act| act[0] == shard && act[2] == "commit"), "{acts:?}");
+    }
+}
+
+#[test]
+fn each_election_of_a_list_or_a_command_is_in_one_row() {
+    let run = Traced::run(LISTS, &ONE_CLUSTER, CHANGES);
+    let data = run.data();
+    let mut drawn = Vec::new();
+    for period in data["periods"].as_array().expect("periods") {
+        let steps =
+            (0..period["rows"].as_array().expect("rows").len()).flat_map(|row| steps_of(&data, period, row));
+        drawn.extend(steps.filter(|(role, _)| *role == "Leads").filter_map(|(_, step)| step[4].as_str()));
+    }
+
+    let listed = Vec::from_iter(run.said.split_whitespace().filter(|word| word.contains(".S")));
+    assert_eq!((drawn.len(), &drawn), (7, &listed), "{}", run.said);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_the_page_follows_locks_and_leaders_through_the_whole_run() {
+    let mut viewer = Viewer::start();
+
+    viewer.load(&Traced::run(STUCK, &[], "next\n"), "");
+    let row = viewer.row("1.1");
+    let end = "Accounts 700 and 2700 are still locked, and D1 and D3 have moved no money";
+    assert_says(&row, &["The coordinator dies", "S8 became the leader of D3", "D3 lost its majority", end]);
+    assert!(!row["text"].to_string().contains("moved the money"), "{row}");
+
+    viewer.load(&Traced::run(FINISHED_LATER, &[], "next\ntransfer 700 701 5\nnext\n"), "");
+    let row = viewer.row("1.1");
+    let end = ["2PC COMMIT", "700: 10 → 2", "2700: 10 → 18", " finished the transfer during set 2"];
+    assert_says(&row, &end);
+    assert_says(&viewer.row("typed.1"), &["account 700 was locked by row 1 of set 1"]);
+
+    viewer.load(&Traced::run(LISTS, &ONE_CLUSTER, CHANGES), "");
+    for (link, title, heads) in [
+        ("5.0", "Before the first row", json!(["S1 old leader", "S2 new leader"])),
+        ("8.0", "Before the first row", json!(["S2 old leader", "S3 new leader"])),
+        ("typed.1", "S3 crashes", json!(["S1 new leader", "S3 old leader"])),
+        ("typed.3", "S1 fails", json!(["S1 old leader", "S2 new leader"])),
+        ("typed.5", "S1 returns", json!(["S1 new leader", "S2 down"])),
+        ("typed.7", "S1 fails", json!(["S1 old leader", "S2 new leader"])),
+    ] {
+        let row = viewer.row(link);
+        assert_eq!([&row["title"], &row["heads"]], [&json!(title), &heads], "{link}");
+        assert_says(&row, &["Prepare (ballot ", "Promise (ballot ", "was elected leader of D1"]);
+    }
+
+    viewer.load(&Traced::run(TWO_CUTS, &ONE_CLUSTER, "next\nnext\n"), "");
+    assert_eq!(viewer.row("1.1")["heads"], json!(["S1 old leader", "S2 new leader"]));
+    let row = viewer.row("2.1");
+    assert_eq!(row["heads"], json!(["S1 old leader", "S2 old leader", "S3 new leader"]));
+    let decided = "S1 overwrites the transfer (41, 42, 6), because its slot is already decided";
+    assert_says(&row, &["reports (41, 42, 6) in slot ", decided, "This does not break Paxos"]);
+    assert!(row["explanations"].to_string().contains("S3 adopts nothing for slot "), "{row}");
+}
+
+/// Every bank and every reshard begins with elections, and an unknown row outlasts its set.
+#[cfg_attr(feature = "full", test)]
+fn interop_the_page_follows_a_run_through_resets_and_reshards() {
+    let sets = "1,\"(1, 1001, 2)\"\n2,\"partition [S1] [S2] [S3]\"\n,\"(1, 2, 3)\"\n3,\"(1, 1001, 4)\"\n";
+    let commands = "next\nreshard --apply\nnext\nnext\nviews --whole-run\n";
+    let run = Traced::run(sets, &["--reset-each-set"], commands);
+    let mut viewer = Viewer::start();
+    viewer.load(&run, "");
+
+    let drawn =
+        viewer.value("ROWS.filter(({ row }) => !row.scope).flatMap(({ key }) => row(key).elections).sort()");
+    let mut listed = Vec::from_iter(run.said.split_whitespace().filter(|word| word.contains(".S")));
+    listed.sort_unstable();
+    assert_eq!(drawn, json!(listed), "{}", run.said);
+
+    assert_says(&viewer.row("between.1"), &["Reshard with 1 move"]);
+    assert_says(
+        &viewer.row("between.2"),
+        &["Before the bank is replaced", "must adopt the transfer (1, 2, 3)"],
+    );
+    assert_says(&viewer.row("2.2"), &["unknown, then committed", "but no majority did", "1: 10 → 7"]);
+    assert_says(&viewer.row("3.1"), &["inside one shard", "1001: 10 → 14"]);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_a_link_opens_the_step_from_which_it_was_made() {
+    let run = Traced::run("7,\"(1, 1001, 2)\"\n1,\"(5, 6, 3)\"\n", &[], "next\nnext\nskip 7\nnext\n");
+    let mut viewer = Viewer::start();
+    for (link, title) in [("#7.1", "2 units"), ("#1.1", "3 units"), ("#7-2.1", "2 units")] {
+        viewer.load(&run, link);
+        let shown = viewer.value("[location.hash, texts('#story h2')[0].slice(0, 7)]");
+        assert_eq!(shown, json!([link, title]));
+    }
+
+    let selected = "[location.hash, all('.step').length, $('dock').textContent, $('dock').hidden]";
+    viewer.load(&run, "#7.1");
+    let mut seen = Vec::new();
+    for _ in ["every message", "the overview"] {
+        viewer.press("m");
+        for _ in 0..9 {
+            viewer.press("ArrowDown");
+        }
+        seen.push(viewer.value(selected));
+    }
+    assert_ne!(seen[0][1], seen[1][1], "the views have other steps");
+    for step in &seen {
+        viewer.load(&run, step[0].as_str().expect("a link"));
+        assert_eq!((&viewer.value(selected), &step[3]), (step, &json!(false)));
+    }
+
+    // A link to the overview also works in a window that shows every message.
+    viewer.press("m");
+    assert_eq!(viewer.value(&format!("(location.hash = {}, follow(), {selected})", seen[1][0])), seen[1]);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_keys_reach_every_part_of_a_wide_row_on_a_small_screen() {
+    let is_visible = |query: &str| {
+        format!(
+            "((node, main) => node.right <= main.right && node.bottom < main.bottom + 1 && node.bottom > main.top)\
+             (all('{query}').at(-1).getBoundingClientRect(), $('main').getBoundingClientRect())"
+        )
+    };
+    let last_server = is_visible(".names > div");
+    let last_card = is_visible(".time .hint");
+    let is_explained = format!(
+        "$('dock').scrollHeight <= $('dock').clientHeight && $('dock').getBoundingClientRect().bottom <= innerHeight && {}",
+        is_visible(".step[aria-expanded=true]")
+    );
+    let sets = "1,\"(1, 1001, 2) (2, 2001, 3)\"\n";
+    let mut viewer = Viewer::start();
+
+    let run = Traced::run(sets, &["--servers", "5"], "next\n");
+    viewer.load(&run, "#1.1");
+    assert_eq!([viewer.value(&last_server), viewer.value(&last_card)], [true, false]);
+    for step in 0..viewer.value("all('.step').length").as_u64().expect("a count") {
+        viewer.press("ArrowDown");
+        assert_eq!(viewer.value(&is_explained), true, "step {step}");
+    }
+    for key in ["ArrowDown", "Home", "PageDown", "Home", "Shift+ArrowDown", "Home", "End"] {
+        let is_there = (0..100).any(|_| {
+            viewer.press(key);
+            viewer.value(&last_card) == (key != "Home")
+        });
+        assert!(is_there, "{key}");
+    }
+
+    // Here the lines do not fit, even without the captions beside them.
+    viewer.set_width(940);
+    viewer.load(&run, "#1.1");
+    assert_eq!(viewer.value(&last_server), false);
+    viewer.press("Shift+ArrowRight");
+    assert_eq!([viewer.value(&last_server), viewer.value("location.hash")], [json!(true), json!("#1.1")]);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_numbers_above_two_to_the_53_keep_their_digits() {
+    let sets = "1,\"(1, 401, 9007199254740993)\"\n,(401)\n,\"(1, 2, 9007199254740993)\"\n\
+                ,\"(5, 6, 4503599627370497) (5, 406, 4503599627370498)\"\n,\"(7, 9007199254740993, 1)\"\n";
+    let mut viewer = Viewer::start();
+    viewer.load(&Traced::run(sets, &["--balance", "10000000000000001", "--accounts", "900"], "next\n"), "");
+
+    let moved = ["1: 10000000000000001 → 992800745259008", "401: 10000000000000001 → 19007199254740994"];
+    assert_says(&viewer.row("1.1"), &[&["9007199254740993 units from account 1"], &moved[..]].concat());
+    assert_says(&viewer.row("1.2"), &["Account 401 has 19007199254740994 units"]);
+    assert_says(&viewer.row("1.3"), &["has only 992800745259008 units, too few for 9007199254740993"]);
+    assert_says(&viewer.row("1.4"), &["has 10000000000000001 units, enough for 9007199254740995"]);
+    assert_says(&viewer.row("1.5"), &["to account 9007199254740993"]);
+    assert_eq!(viewer.value("texts('.row .what')[1]"), "1 → 401: 9007199254740993 units");
+}
