@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crossbeam::channel::unbounded;
 use serde_json::Value;
 
 use super::SearchTarget;
@@ -11,7 +12,7 @@ use crate::calls::failure::{Code, Failure};
 use crate::calls::{ReadOutcome, results};
 use crate::client::relay::Relay;
 use crate::coordinator::Op;
-use crate::ledger::Query;
+use crate::ledger::{Query, Reading};
 use crate::transport::admin::activity::{Activity, Sample};
 use crate::transport::admin::command::{AdminCommand, AdminReport};
 use crate::transport::admin::connection::{AdminConnection, AskError};
@@ -88,27 +89,42 @@ pub(super) fn look_up(
 ) -> ConsoleResult {
     let relay = Relay::start_at(context, servers.to_vec()).map_err(|e| Failure::new(Code::Err, e))?;
 
-    // U3: the gateway sees only the login of this server, so take its steps for that of the reader.
-    let fetch = |mut op: Op, reader: &Login, timeout| {
-        reader.attach_user(&mut op);
-        let mut reply = relay.ask(op.clone(), timeout).map_err(|_| Failure::ReadUnanswered)?;
-        reader.redact(&mut reply.outcome);
+    // U3: the gateway sees only the login of this server, so take its steps for that of the visitor.
+    let fetch = |mut op: Op| {
+        login.attach_user(&mut op);
+        let mut reply = relay.ask(op.clone(), LOOKUP_TIMEOUT).map_err(|_| Failure::ReadUnanswered)?;
+        login.redact(&mut reply.outcome);
         reply.into_result(|outcome, _| results::of_read(&op, outcome))
     };
 
     if let SearchTarget::Ledger(lookup) = target {
-        let read =
-            |query: Query, reader, timeout| fetch(Op::Query(query.into()), reader, timeout)?.into_reading();
         return lookup.fetch(Reader {
-            as_visitor: &|query| read(query, login, LOOKUP_TIMEOUT),
-            as_server: &|query| read(query, &Login::Open, REVERSAL_TIMEOUT),
+            as_visitor: &|query| fetch(Op::Query(query.into()))?.into_reading(),
+            as_server: &|queries| read_together(&relay, queries),
         });
     }
-    match fetch(target.op(), login, LOOKUP_TIMEOUT)? {
+    match fetch(target.op())? {
         ReadOutcome::Found(found) => Ok(found.to_string().into()),
         ReadOutcome::Account(info) => Ok(info.to_json()),
         _ => Err(results::mismatched_answer()),
     }
+}
+
+/// Sends all `queries` at once, and returns the answer to each, or `None` if it has failed. The
+/// waiting ends when no answer has come for [`REVERSAL_TIMEOUT`].
+fn read_together(relay: &Relay, queries: Vec<Query>) -> Vec<Option<Reading>> {
+    let ops = Vec::from_iter(queries.into_iter().map(|query| Op::Query(query.into())));
+    let mut readings = vec![None; ops.len()];
+    let (to, replies) = unbounded();
+    relay.submit(ops.iter().cloned().enumerate().collect(), &to);
+
+    let arriving = std::iter::from_fn(|| replies.recv_timeout(REVERSAL_TIMEOUT).ok());
+    for reply in arriving.flatten().take(ops.len()) {
+        let at = reply.number;
+        let outcome = reply.into_result(|outcome, _| results::of_read(&ops[at], outcome));
+        readings[at] = outcome.and_then(ReadOutcome::into_reading).ok();
+    }
+    readings
 }
 
 /// Formats a failure for the page.

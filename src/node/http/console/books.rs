@@ -154,48 +154,82 @@ type QueryFn<'a> = &'a dyn Fn(Query) -> Result<Reading, Failure>;
 pub(super) struct Reader<'a> {
     /// Reads what the visitor may see (U3).
     pub as_visitor: QueryFn<'a>,
-    /// Reads everything. Of its answers, only the stamp of a reversal reaches the visitor.
-    pub as_server: QueryFn<'a>,
+    /// Reads everything, for many queries at once. An answer is `None` if its query has failed. Of
+    /// the answers, only the stamp of a reversal reaches the visitor.
+    pub as_server: &'a dyn Fn(Vec<Query>) -> Vec<Option<Reading>>,
 }
 
 impl Reader<'_> {
     /// Converts entries for the page. Every view of entries gets them from here, so each one shows
     /// whether a payment was reversed. `more` counts the transfers beyond `max_transfers`.
     fn rows(self, entries: Vec<Entry>, max_transfers: usize) -> Vec<Value> {
+        let payments = entries.iter().filter(|entry| entry.kind.moves_money());
+        let reversals = self.reversals_of(payments.map(|entry| entry.stamp));
+
         let mut rows = Vec::new();
-        let mut has_failed = false;
         for mut entry in entries {
             let more = entry.transfers.len().saturating_sub(max_transfers);
             entry.transfers.truncate(max_transfers);
             let mut row = entry.to_json();
             row["more"] = more.into();
 
-            // The entries are shown even while another shard is down, and only the first one waits
-            // for it. The failure may name accounts that the visitor may not see, so it is omitted.
-            if entry.kind.moves_money() {
-                match (!has_failed).then(|| self.reversal_of(entry.stamp)) {
-                    Some(Ok(None)) => {}
-                    Some(Ok(Some(stamp))) => row["reversed_by"] = stamp.to_string().into(),
-                    Some(Err(_)) | None => {
-                        has_failed = true;
-                        row["is_reversal_unknown"] = true.into();
-                    }
-                }
+            // The entries are shown even while another shard is down.
+            match reversals.get(&entry.stamp) {
+                Some(Some(stamp)) => row["reversed_by"] = stamp.to_string().into(),
+                None if entry.kind.moves_money() => row["is_reversal_unknown"] = true.into(),
+                Some(None) | None => {}
             }
             rows.push(row);
         }
         rows
     }
 
-    /// Returns the stamp of the transaction that reversed the payment with `stamp`, if any. A
-    /// reversal has the same accounts as its payment, so the visitor may read it.
-    fn reversal_of(self, stamp: Stamp) -> Result<Option<Stamp>, Failure> {
+    /// Returns for each payment the stamp of the transaction that reversed it, if any. A payment is
+    /// missing if the bank cannot tell. A reversal has the same accounts as its payment, so the
+    /// visitor may read it.
+    fn reversals_of(self, payments: impl Iterator<Item = Stamp>) -> VecMap<Stamp, Option<Stamp>> {
         // The key of a reversal depends on all transfers, and the visitor may have seen only some.
-        let complete = entries(self.as_server, Subject::Entry(stamp).into())?;
-        let Some((account, key)) = complete.first().and_then(reversal::key_of) else { return Ok(None) };
+        let complete = self.read_all(payments.map(|stamp| (stamp, Subject::Entry(stamp).into())).collect());
 
-        let lines = entries(self.as_server, Query::Lookup { account, key })?;
-        Ok(lines.iter().find(|line| line.kind == EntryKind::Transfer).map(|line| line.stamp))
+        let mut reversals = VecMap::new();
+        let mut lookups = Vec::new();
+        for (payment, found) in complete {
+            match found.first().and_then(reversal::key_of) {
+                Some((account, key)) => lookups.push((payment, Query::Lookup { account, key })),
+                None => _ = reversals.insert(payment, None),
+            }
+        }
+
+        for (payment, lines) in self.read_all(lookups) {
+            let reversal = lines.iter().find(|line| line.kind == EntryKind::Transfer);
+            reversals.insert(payment, reversal.map(|line| line.stamp));
+        }
+        reversals
+    }
+
+    /// Returns the entries from all pages of the answer to each query, with the stamp that the
+    /// query has. A query that fails is left out.
+    fn read_all(self, queries: Vec<(Stamp, Query)>) -> Vec<(Stamp, Vec<Entry>)> {
+        let begin = |(stamp, query)| (stamp, Read::unlimited(query, None), Vec::new());
+        let mut unfinished = Vec::from_iter(queries.into_iter().map(begin));
+        let mut finished = Vec::new();
+
+        while !unfinished.is_empty() {
+            let pages =
+                (self.as_server)(unfinished.iter().map(|(_, read, _)| read.query().clone()).collect());
+            for ((stamp, mut read, mut entries), page) in
+                std::mem::take(&mut unfinished).into_iter().zip(pages)
+            {
+                let Some(Reading::Page(page)) = page else { continue };
+                let needs_more = read.advance(&page) == Ok(true);
+                entries.extend(page.entries);
+                match needs_more {
+                    true => unfinished.push((stamp, read, entries)),
+                    false => finished.push((stamp, entries)),
+                }
+            }
+        }
+        finished
     }
 }
 
