@@ -61,6 +61,7 @@ mod proposals;
 mod reading;
 #[cfg(linux_calls)]
 mod real_time;
+mod recorded_imports;
 mod recover;
 #[cfg(linux_calls)]
 mod refused_calls;
