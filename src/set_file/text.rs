@@ -1,9 +1,15 @@
-//! Reads a set file and decodes its bytes, whichever program saved them. `bank import` uses the
-//! same rules.
+//! Reads a set file and decodes its bytes, whichever program saved them. `bank import` decodes with
+//! the same [`transcode`].
+//!
+//! The code page of a file that is not Unicode is never guessed. The manual names Windows-1252, and
+//! the stored fingerprints of imported rows depend on it. `chardetng` takes some Western statements
+//! for Windows-1250, and their rows would then be booked again.
 
 use std::borrow::Cow;
-use std::io;
+use std::io::{self, BufRead, Cursor, Seek, Write};
 use std::path::Path;
+
+use encoding_rs::{CoderResult, Encoding, UTF_8, WINDOWS_1252};
 
 use super::{RowMistake, invalid};
 use crate::base::os::whole;
@@ -20,12 +26,12 @@ const NOT_TEXT: &[(&[u8], &str, &str)] = &[
     (b"<html", "a web page", "text, so download the file itself"),
 ];
 
-/// The characters 0x80 to 0x9F of Windows-1252. All others equal Latin-1, whose numbers are those
-/// of Unicode.
-const WINDOWS_1252: [char; 32] = [
-    '€', '\u{81}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{8d}', 'Ž', '\u{8f}', '\u{90}',
-    '‘', '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', '\u{9d}', 'ž', 'Ÿ',
-];
+/// How the bytes of a file were decoded.
+pub(crate) struct Decoding {
+    pub encoding: &'static Encoding,
+    /// Whether some bytes are invalid in that encoding, and have become U+FFFD.
+    pub is_damaged: bool,
+}
 
 /// Reads the bytes of a set file.
 ///
@@ -36,30 +42,58 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     whole::read(path, whole::SET_FILE)
 }
 
-/// Decodes a file from UTF-8 or UTF-16, and otherwise from Windows-1252. A wrong guess changes no
-/// account or amount: those are ASCII, and a misread character among them is an error. The lines of
-/// the result end in LF.
+/// Decodes a set file. A wrong encoding changes no account or amount: those are ASCII, and a
+/// misread character among them is an error. The lines of the result end in LF.
 ///
 /// # Errors
 ///
 /// The file is not text. The message says what it is.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, RowMistake> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, RowMistake> {
     if let Some(mistake) = other_format_error(bytes) {
         return Err(mistake);
     }
-    let text = match (utf16_of(bytes), std::str::from_utf8(bytes)) {
-        (Some(unit), _) => Cow::Owned(utf16(bytes, unit)),
-        (None, Ok(text)) => Cow::Borrowed(text),
-        (None, Err(_)) => Cow::Owned(bytes.iter().map(|byte| windows_1252(*byte)).collect()),
-    };
+
+    let mut text = Vec::with_capacity(bytes.len());
+    transcode(Cursor::new(bytes), &mut text).expect("memory does not fail");
+
     // Concatenated files have a byte-order mark in the middle.
-    let text = if text.contains('\u{feff}') { Cow::Owned(text.replace('\u{feff}', "")) } else { text };
-    Ok(with_line_feeds(text))
+    Ok(with_line_feeds(String::from_utf8_lossy(&text).replace('\u{feff}', "")))
+}
+
+/// Writes a file to `output` as UTF-8. A byte-order mark names its encoding, and is dropped. A file
+/// without one is UTF-8 if it is valid as such, and otherwise Windows-1252.
+pub(crate) fn transcode(mut input: impl BufRead + Seek, output: &mut dyn Write) -> io::Result<Decoding> {
+    let is_utf8 = !transcode_from(UTF_8, &mut input, &mut io::sink())?.is_damaged;
+    input.rewind()?;
+    transcode_from(if is_utf8 { UTF_8 } else { WINDOWS_1252 }, &mut input, output)
+}
+
+/// The decoder uses `encoding` only if the input has no byte-order mark.
+fn transcode_from(
+    encoding: &'static Encoding,
+    input: &mut dyn BufRead,
+    output: &mut dyn Write,
+) -> io::Result<Decoding> {
+    let mut decoder = encoding.new_decoder();
+    let mut text = vec![0; 1 << 16];
+    let mut is_damaged = false;
+    loop {
+        let bytes = input.fill_buf()?;
+        let is_last = bytes.is_empty();
+        let (result, read, written, has_errors) = decoder.decode_to_utf8(bytes, &mut text, is_last);
+        input.consume(read);
+        output.write_all(&text[..written])?;
+
+        is_damaged |= has_errors;
+        if is_last && result == CoderResult::InputEmpty {
+            return Ok(Decoding { encoding: decoder.encoding(), is_damaged });
+        }
+    }
 }
 
 /// Converts all line ends to LF. Carriage returns before an LF are part of that line end. Any other
 /// carriage return ends a line by itself, as in the CSV files of Excel for the Mac.
-fn with_line_feeds(text: Cow<'_, str>) -> Cow<'_, str> {
+fn with_line_feeds(text: String) -> String {
     if !text.contains('\r') {
         return text;
     }
@@ -70,38 +104,23 @@ fn with_line_feeds(text: Cow<'_, str>) -> Cow<'_, str> {
     }
     // The last line had no LF.
     result.pop();
-    Cow::Owned(result)
+    result
 }
 
-/// Returns an error if the file begins like another format.
+/// Returns an error if the file begins like another format, or like an encoding that is not read.
 pub(crate) fn other_format_error(bytes: &[u8]) -> Option<RowMistake> {
     let begins = |start: &[u8]| bytes.get(..start.len()).is_some_and(|b| b.eq_ignore_ascii_case(start));
-    NOT_TEXT.iter().find(|(start, ..)| begins(start)).map(|(_, what, accepted)| invalid(what, accepted))
-}
-
-/// A function that decodes a UTF-16 code unit in one byte order.
-pub(crate) type Utf16 = fn([u8; 2]) -> u16;
-
-/// Returns the decoder for the byte order of a file that begins like UTF-16, with or without a
-/// byte-order mark.
-pub(crate) fn utf16_of(bytes: &[u8]) -> Option<Utf16> {
-    match bytes {
-        [0xFF, 0xFE, ..] | [1..=255, 0, ..] => Some(u16::from_le_bytes),
-        [0xFE, 0xFF, ..] | [0, 1..=255, ..] => Some(u16::from_be_bytes),
-        _ => None,
+    if let Some((_, what, accepted)) = NOT_TEXT.iter().find(|(start, ..)| begins(start)) {
+        return Some(invalid(what, accepted));
     }
-}
 
-fn utf16(bytes: &[u8], unit: Utf16) -> String {
-    let (pairs, _) = bytes.as_chunks();
-    char::decode_utf16(pairs.iter().map(|pair| unit(*pair))).map(|c| c.unwrap_or('\u{fffd}')).collect()
-}
-
-pub(crate) fn windows_1252(byte: u8) -> char {
-    match byte {
-        0x80..=0x9F => WINDOWS_1252[usize::from(byte - 0x80)],
-        _ => char::from(byte),
-    }
+    let (start, ..) = UTF_8.decode(&bytes[..bytes.len().min(4)]);
+    start.contains('\0').then(|| {
+        invalid(
+            "UTF-32, UTF-16 without a byte-order mark, or no text at all",
+            "UTF-8, so save the file as CSV UTF-8",
+        )
+    })
 }
 
 /// Replaces typographic characters of a cell by ASCII: quotes, dashes and spaces of word

@@ -7,11 +7,12 @@
 
 use std::path::{Path, PathBuf};
 
+use encoding_rs::{UTF_16BE, UTF_16LE};
 use serde::Deserialize;
 
 use crate::import::export;
 use crate::support::processes::Processes;
-use crate::support::{Ran, run};
+use crate::support::{Ran, put, run};
 
 #[derive(Deserialize)]
 struct RecordedImport {
@@ -49,7 +50,17 @@ fn rows_keep_their_keys_and_fingerprints() {
     let all = Processes::builder().clusters(1).servers(1).patient().start();
 
     for RecordedImport { file, flags, .. } in &recorded {
-        import(&all, &sample(file), flags).with_code(0);
+        let mut path = sample(file);
+        // UTF-16 without a byte-order mark is refused. Saved as UTF-8, it has the same rows.
+        if file.ends_with("-unmarked.csv") {
+            let refusal = import(&all, &path, flags).with_code(2).err;
+            assert!(refusal.contains("save the file as CSV UTF-8"), "{refusal}");
+
+            let encoding = if file.starts_with("utf16le") { UTF_16LE } else { UTF_16BE };
+            let bytes = std::fs::read(&path).expect("the sample");
+            path = put(all.dir.path(), file, &encoding.decode(&bytes).0).into();
+        }
+        import(&all, &path, flags).with_code(0);
     }
 
     let mut booked = imported_entries(&all).into_iter();

@@ -2,13 +2,19 @@
 //!
 //! The copy can be read several times even if the file is a pipe, and nobody can change it between
 //! the check and the import. It is an anonymous file, so it disappears with the process.
+//!
+//! Any bytes are valid Windows-1252. The import therefore refuses such a file if it has another
+//! script, or lines in UTF-8: misread names would be other accounts, and misread rows would get
+//! other keys.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek};
 use std::path::Path;
 
+use encoding_rs::{UTF_16BE, UTF_16LE, WINDOWS_1252};
+
 use super::mistake::ImportMistake;
-use crate::set_file::text::{Utf16, other_format_error, utf16_of, windows_1252};
+use crate::set_file::text::{Decoding, other_format_error, transcode};
 
 /// The number of leading bytes from which the format of a file is detected.
 const START_BYTES: u64 = 16;
@@ -43,68 +49,30 @@ impl InputFile {
         if let Some(mistake) = other_format_error(&start) {
             return Err(ImportMistake::File(mistake.to_string()));
         }
-        if start.windows(2).take(3).any(|pair| pair == [0, 0]) {
-            return Err(ImportMistake::File(format!("is UTF-32, or no text at all; {SAVE_AS_UTF8}")));
+
+        let mut raw = tempfile::tempfile()?;
+        io::copy(&mut start.chain(input), &mut raw)?;
+        let mut copy = tempfile::tempfile()?;
+        let Decoding { encoding, is_damaged } = transcode(from_start(&raw)?, &mut copy)?;
+
+        if is_damaged && [UTF_16LE, UTF_16BE].contains(&encoding) {
+            return Err(ImportMistake::File(format!("is damaged or incomplete UTF-16; {SAVE_AS_UTF8}")));
         }
-        let mut raw = InputFile { copy: tempfile::tempfile()?, first_non_utf8_line: None };
-        io::copy(&mut start.chain(input), &mut raw.copy)?;
-        if let Some(unit) = utf16_of(&start) {
-            return Ok(InputFile { copy: from_utf16(raw.bytes()?, unit)?, first_non_utf8_line: None });
-        }
-        if is_ascii(raw.bytes()?)? {
-            return Ok(raw);
-        }
-        let Some(line) = first_legacy_line(raw.bytes()?)? else { return Ok(raw) };
-        let text = raw.bytes()?.bytes().map(|byte| Ok(windows_1252(byte?)));
-        Ok(InputFile { copy: write_utf8(text)?, first_non_utf8_line: Some(line) })
+        let is_unicode = !is_damaged && encoding != WINDOWS_1252;
+        let first_non_utf8_line = if is_unicode { None } else { first_legacy_line(from_start(&raw)?)? };
+        Ok(InputFile { copy, first_non_utf8_line })
     }
 
     /// Starts a pass over the text. All passes share one file position, so a pass must end before
     /// the next one starts.
     pub(super) fn bytes(&self) -> io::Result<BufReader<&File>> {
-        (&self.copy).rewind()?;
-        Ok(BufReader::with_capacity(BUFFER_BYTES, &self.copy))
+        from_start(&self.copy)
     }
 }
 
-fn is_ascii(mut input: impl BufRead) -> io::Result<bool> {
-    loop {
-        let buffer = input.fill_buf()?;
-        if buffer.is_empty() || !buffer.is_ascii() {
-            return Ok(buffer.is_empty());
-        }
-        let length = buffer.len();
-        input.consume(length);
-    }
-}
-
-/// Writes `text` as UTF-8 to a new temporary file.
-fn write_utf8(text: impl Iterator<Item = Result<char, ImportMistake>>) -> Result<File, ImportMistake> {
-    let mut copy = BufWriter::new(tempfile::tempfile()?);
-    for c in text {
-        copy.write_all(c?.encode_utf8(&mut [0; 4]).as_bytes())?;
-    }
-    Ok(copy.into_inner().map_err(io::IntoInnerError::into_error)?)
-}
-
-fn from_utf16(mut input: impl BufRead, unit: Utf16) -> Result<File, ImportMistake> {
-    let mut failure = Ok(());
-    let units = std::iter::from_fn(|| {
-        let mut pair = [0; 2];
-        failure = match input.fill_buf() {
-            Ok([]) => return None,
-            Ok(_) => input.read_exact(&mut pair),
-            Err(e) => Err(e),
-        };
-        failure.is_ok().then(|| unit(pair))
-    });
-    let broken = || ImportMistake::File(format!("is damaged or incomplete UTF-16; {SAVE_AS_UTF8}"));
-    let copy = write_utf8(char::decode_utf16(units).map(|c| c.map_err(|_| broken())))?;
-    match failure {
-        Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => Err(broken()),
-        Err(e) => Err(e.into()),
-        Ok(()) => Ok(copy),
-    }
+fn from_start(mut file: &File) -> io::Result<BufReader<&File>> {
+    file.rewind()?;
+    Ok(BufReader::with_capacity(BUFFER_BYTES, file))
 }
 
 /// Returns the first line that is not UTF-8, if there is one. Fails if the file is not UTF-8 and
@@ -123,7 +91,7 @@ fn first_legacy_line(input: impl BufRead) -> Result<Option<usize>, ImportMistake
             if str::from_utf8(&non_ascii).is_ok() {
                 has_utf8 = true;
             } else if non_ascii.len() > MAX_WESTERN_NON_ASCII
-                || non_ascii.iter().any(|byte| windows_1252(*byte).is_control())
+                || WINDOWS_1252.decode_without_bom_handling(&non_ascii).0.contains(char::is_control)
             {
                 let what = "the text is neither UTF-8 nor Western European";
                 return Err(ImportMistake::at(line, format!("{what}; {SAVE_AS_UTF8}")));

@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn a_file_may_be_saved_by_any_program() {
         let clean = "account,from,to\n7,c1,c2\n2007,c3,c1\n";
-        let utf16 = Vec::from_iter(clean.encode_utf16().flat_map(u16::to_le_bytes));
+        let utf16 = Vec::from_iter(format!("\u{feff}{clean}").encode_utf16().flat_map(u16::to_le_bytes));
         for bytes in [
             clean.as_bytes(),
             &utf16,

@@ -198,6 +198,7 @@ fn what_is_no_text_is_named() {
         (b"\xD0\xCF\x11\xE0\xA1\xB1", "Excel workbook"),
         (b"<!DOCTYPE html>\n<html>", "web page"),
         (b"{\\rtf1\\ansi", "rich text"),
+        (b"1\0,\0(\0", "UTF-16 without a byte-order mark"),
     ] {
         let error = parse("f.csv", bytes, &Topology::default()).unwrap_err();
         assert!(error.line == 1 && error.message.contains(what), "{error}");

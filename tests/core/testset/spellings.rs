@@ -21,7 +21,7 @@ enum Quotes {
 enum Encoding {
     Utf8,
     Utf8WithMark,
-    Utf16 { big: bool, mark: bool },
+    Utf16 { big: bool },
     Windows1252,
 }
 
@@ -46,15 +46,12 @@ struct Style {
 }
 
 fn style() -> impl Strategy<Value = Style> {
-    let utf16 = |big, mark| Encoding::Utf16 { big, mark };
     let encodings = vec![
         Encoding::Utf8,
         Encoding::Utf8WithMark,
         Encoding::Windows1252,
-        utf16(false, true),
-        utf16(true, true),
-        utf16(false, false),
-        utf16(true, false),
+        Encoding::Utf16 { big: false },
+        Encoding::Utf16 { big: true },
     ];
     let heads: Vec<&'static [&'static str]> = vec![
         &[],
@@ -181,9 +178,8 @@ impl Style {
                 };
                 text.chars().map(byte).collect()
             }
-            Encoding::Utf16 { big, mark } => {
-                let mark = mark.then_some('\u{feff}').into_iter();
-                let units: Vec<u16> = mark.chain(text.chars()).collect::<String>().encode_utf16().collect();
+            Encoding::Utf16 { big } => {
+                let units: Vec<u16> = format!("\u{feff}{text}").encode_utf16().collect();
                 units
                     .iter()
                     .flat_map(|unit| if big { unit.to_be_bytes() } else { unit.to_le_bytes() })

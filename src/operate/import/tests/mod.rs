@@ -211,13 +211,27 @@ fn the_way_of_saving_changes_nothing() {
     ];
     let encoded = [
         utf16(&format!("\u{feff}{}", separated("\t")), u16::to_le_bytes),
-        utf16(SAMPLE, u16::to_be_bytes),
+        utf16(&format!("\u{feff}{SAMPLE}"), u16::to_be_bytes),
         SAMPLE.chars().map(|c| c as u8).collect(),
     ];
     let expected = requests(SAMPLE, FileKind::Transfers);
     for file in texts.map(String::into_bytes).into_iter().chain(encoded) {
         assert_eq!(requests(&file, FileKind::Transfers), expected, "{}", String::from_utf8_lossy(&file));
     }
+}
+
+#[test]
+fn characters_survive_the_ends_of_buffers() {
+    let copy_of = |bytes: Vec<u8>| {
+        let source = InputFile::copy(&bytes[..]).expect("a copy");
+        std::io::read_to_string(source.bytes().expect("a copy")).expect("UTF-8")
+    };
+    let text = "a€𝄞𝄞".repeat(source::BUFFER_BYTES / 4);
+    let utf16 = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert!(copy_of(text.clone().into_bytes()) == text && copy_of(utf16) == text);
+
+    let ascii = "a".repeat(2 * source::BUFFER_BYTES);
+    assert!(copy_of([ascii.as_bytes(), b"\xe9"].concat()) == ascii + "é");
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -266,7 +280,13 @@ fn a_mistake_of_the_whole_file_is_named() {
     for (file, said) in [
         (&b""[..], "has no rows"),
         (b"PK\x03\x04", "an Excel workbook"),
-        (b"\xff\xfe\0\0k\0\0\0", "is UTF-32"),
+        (b"\xff\xfe\0\0k\0\0\0", "UTF-32"),
+        (b"\0\0\xfe\xff\0\0\0k", "UTF-32"),
+        (b"k\0e\0y\0", "UTF-32, UTF-16 without a byte-order mark"),
+        (b"\0k\0e\0y", "UTF-32, UTF-16 without a byte-order mark"),
+        (b"\xfe\xff\0k\xd8\0\0e", "is damaged or incomplete UTF-16"),
+        (b"\xef\xbb\xbfkey,from,to,amount\nk,\xe9/E,b/E,1\n", "line 2: the text is not UTF-8, but"),
+        (b"key,from,to,amount\nk,\x8d/E,b/E,1\n", "line 2: the text is neither"),
         (b"\xff\xfek\0e", "is damaged or incomplete UTF-16"),
         (b"account,limit\na/E,0\n", "line 1: no row names the columns"),
         (b"Title\nkey;from;to;sum\n", "line 2: the header lacks amount"),
