@@ -5,10 +5,17 @@
 //! than the comma ignores the quotes of a cell, so a formula after a semicolon, tab or line break
 //! gets an escape, too.
 //!
-//! The `csv` crate is not used, because it does not report whether a cell was quoted, and only a
-//! quoted cell keeps its surrounding white space.
+//! `csv-core` finds the cells and removes their quotes. The reader also looks at each cell as it is
+//! written, for two reasons that rule out the `csv` crate:
+//!
+//! * Only a quoted cell keeps its surrounding white space. Exports rely on that, and so do the keys
+//!   that imports have stored.
+//! * The library accepts any quotes. One that is never closed would swallow the payments below it.
 
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Read};
+
+use csv_core::ReadFieldResult;
+use memchr::{memchr_iter, memchr2};
 
 use crate::ledger::Labels;
 use crate::operate::conversions::may_be_converted;
@@ -114,6 +121,16 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
+    /// Replaces the content, like [`Cell::from_written`] but without allocating for most cells.
+    fn set(&mut self, written: &str) {
+        if written.contains(ESCAPE) {
+            *self = Cell::from_written(written);
+        } else {
+            written.clone_into(&mut self.text);
+            self.is_escaped = false;
+        }
+    }
+
     /// Creates a cell from its text in the file, and removes the escapes. An apostrophe before a
     /// letter is not an escape, so `'s-Hertogenbosch` needs no escaping in a hand-written file.
     fn from_written(written: &str) -> Cell {
@@ -150,43 +167,6 @@ pub(crate) struct CsvRow {
     pub has_line_break: bool,
 }
 
-impl CsvRow {
-    /// Splits `line` into this row's cells, reusing their memory. This is the fast path: it returns
-    /// `None` if a quote is not at the very start or end of a cell, or if there are too many cells.
-    fn split_simple(&mut self, mut line: &str, separator: u8) -> Option<()> {
-        let may_have_escapes = line.contains(ESCAPE);
-        let mut count = 0;
-        loop {
-            let (text, rest) = match line.strip_prefix('"') {
-                Some(quoted) => quoted.split_once('"')?,
-                None => {
-                    let end = line.bytes().position(|byte| byte == separator || byte == b'"');
-                    let (bare, rest) = line.split_at(end.unwrap_or(line.len()));
-                    (bare.trim_matches(is_blank), rest)
-                }
-            };
-            if count == self.cells.len() {
-                self.cells.push(Cell::default());
-            }
-            let cell = &mut self.cells[count];
-            if may_have_escapes && text.contains(ESCAPE) {
-                *cell = Cell::from_written(text);
-            } else {
-                text.clone_into(&mut cell.text);
-                cell.is_escaped = false;
-            }
-            count += 1;
-            match rest.bytes().next() {
-                Some(byte) if byte == separator && count < MAX_CELLS => line = &rest[1..],
-                Some(_) => return None,
-                None => break,
-            }
-        }
-        self.cells.truncate(count);
-        Some(())
-    }
-}
-
 /// The reason why a row cannot be read. The numbers are line numbers.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RowError {
@@ -211,109 +191,37 @@ pub(crate) enum RowError {
 pub(crate) struct RowReader<R> {
     input: R,
     separator: u8,
+    parser: csv_core::Reader,
+    /// The current cell as it is in the file.
+    written: Vec<u8>,
+    /// The parser's output, which begins with the current cell.
+    unquoted: Vec<u8>,
     /// The line number of the next byte.
     line: usize,
     /// The line on which the current row begins.
     row_line: usize,
-    /// The number of bytes of the current row that have been read.
-    row_bytes: usize,
-    /// The total size of the rows that [`RowReader::read`] consumed before the current row.
-    earlier_bytes: usize,
+    /// The number of bytes before the current row.
+    row_start: usize,
+    bytes_read: usize,
 }
 
 impl<R: BufRead> RowReader<R> {
     pub(crate) fn new(input: R, separator: u8) -> RowReader<R> {
-        RowReader { input, separator, line: 1, row_line: 1, row_bytes: 0, earlier_bytes: 0 }
+        RowReader {
+            input,
+            separator,
+            parser: csv_core::ReaderBuilder::new().delimiter(separator).build(),
+            written: Vec::new(),
+            unquoted: vec![0; 256],
+            line: 1,
+            row_line: 1,
+            row_start: 0,
+            bytes_read: 0,
+        }
     }
 
-    /// The number of bytes that [`RowReader::read`] has consumed so far. Rows that
-    /// [`RowReader::read_into`] reads on its fast path are not counted.
     pub(crate) fn bytes_read(&self) -> usize {
-        self.earlier_bytes + self.row_bytes
-    }
-
-    /// Skips consecutive separators, that is, empty cells, in one step.
-    fn skip_separators(&mut self) -> io::Result<()> {
-        let count = self.input.fill_buf()?.iter().take_while(|byte| **byte == self.separator).count();
-        self.input.consume(count);
-        self.row_bytes += count;
-        Ok(())
-    }
-
-    fn peek(&mut self) -> io::Result<Option<u8>> {
-        Ok(self.input.fill_buf()?.first().copied())
-    }
-
-    fn read_byte(&mut self) -> Result<Option<u8>, RowError> {
-        let Some(byte) = self.peek()? else { return Ok(None) };
-        self.input.consume(1);
-        if byte == b'\n' || byte == b'\r' && self.peek()? != Some(b'\n') {
-            self.line += 1;
-        }
-        self.row_bytes += 1;
-        if self.row_bytes > MAX_ROW_BYTES { Err(RowError::TooLong(self.row_line)) } else { Ok(Some(byte)) }
-    }
-
-    /// Reads the content of a quoted cell, whose opening quote has been consumed, and consumes the
-    /// closing quote.
-    fn read_quoted(&mut self) -> Result<Vec<u8>, RowError> {
-        let mut bytes = Vec::new();
-        loop {
-            let byte = self.read_byte()?.ok_or(RowError::OpenQuote(self.row_line))?;
-            if byte == b'"' {
-                if self.peek()? != Some(b'"') {
-                    return Ok(bytes);
-                }
-                self.read_byte()?;
-            }
-            bytes.push(byte);
-        }
-    }
-
-    /// Reads a cell. Also returns the byte that ends it, or `None` at the end of the input.
-    fn read_cell(&mut self) -> Result<(Cell, Option<u8>), RowError> {
-        let mut bare = Vec::new();
-        let mut quoted = None;
-        let mut may_open = true;
-        let end = loop {
-            match self.read_byte()? {
-                Some(b'"')
-                    if std::mem::take(&mut may_open)
-                        && String::from_utf8_lossy(&bare).chars().all(is_blank) =>
-                {
-                    quoted = Some(self.read_quoted()?);
-                }
-                Some(b'\r') if self.peek()? == Some(b'\n') => {}
-                Some(byte) if ![self.separator, b'\r', b'\n'].contains(&byte) => bare.push(byte),
-                end => break end,
-            }
-        };
-        match (quoted, String::from_utf8_lossy(&bare).trim_matches(is_blank)) {
-            (None, bare) => Ok((Cell::from_written(bare), end)),
-            (Some(quoted), "") => Ok((Cell::from_written(&String::from_utf8_lossy(&quoted)), end)),
-            (Some(_), _) => Err(RowError::TextAfterQuote(self.row_line)),
-        }
-    }
-
-    /// Reads the next row into `row`, like [`RowReader::read`] but without allocating for most
-    /// rows. Returns `false` at the end of the input.
-    pub(crate) fn read_into(&mut self, row: &mut CsvRow) -> Result<bool, RowError> {
-        let buffer = self.input.fill_buf()?;
-        if let Some(end) = buffer.iter().position(|byte| matches!(byte, b'\r' | b'\n'))
-            && end + 1 < buffer.len().min(MAX_ROW_BYTES)
-            && let Ok(line) = str::from_utf8(&buffer[..end])
-            && row.split_simple(line, self.separator).is_some()
-        {
-            let length = end + if buffer[end..].starts_with(b"\r\n") { 2 } else { 1 };
-            self.input.consume(length);
-            row.line = self.line;
-            row.has_line_break = true;
-            self.line += 1;
-            return Ok(true);
-        }
-        let Some(next) = self.read()? else { return Ok(false) };
-        *row = next;
-        Ok(true)
+        self.bytes_read
     }
 
     /// Returns the next row, or `None` at the end.
@@ -322,31 +230,126 @@ impl<R: BufRead> RowReader<R> {
     ///
     /// The row is malformed. The next call continues after the error.
     pub(crate) fn read(&mut self) -> Result<Option<CsvRow>, RowError> {
-        if self.peek()?.is_none() {
-            return Ok(None);
+        let mut row = CsvRow::default();
+        Ok(self.read_into(&mut row)?.then_some(row))
+    }
+
+    /// Like [`RowReader::read`], but reuses the memory of `row`. Returns `false` at the end.
+    pub(crate) fn read_into(&mut self, row: &mut CsvRow) -> Result<bool, RowError> {
+        if self.input.fill_buf()?.is_empty() {
+            return Ok(false);
         }
         self.row_line = self.line;
-        self.earlier_bytes += std::mem::take(&mut self.row_bytes);
-        let mut cells = Vec::new();
+        self.row_start = self.bytes_read;
+        self.restart_parser();
+
+        let mut count = 0;
         let mut is_too_wide = false;
-        loop {
-            if cells.len() == MAX_CELLS {
-                self.skip_separators()?;
+        let end = loop {
+            if count == row.cells.len() {
+                row.cells.push(Cell::default());
             }
-            let (cell, end) = self.read_cell()?;
-            if cells.len() < MAX_CELLS {
-                cells.push(cell);
+            let end = self.read_cell(&mut row.cells[count])?;
+            if count < MAX_CELLS {
+                count += 1;
             } else {
-                is_too_wide |= !cell.text.is_empty();
+                is_too_wide |= !row.cells[count].text.is_empty();
             }
             if end != Some(self.separator) {
-                if is_too_wide {
-                    return Err(RowError::TooWide(self.row_line));
-                }
-                return Ok(Some(CsvRow { line: self.row_line, cells, has_line_break: end.is_some() }));
+                break end;
+            }
+        };
+
+        row.cells.truncate(count);
+        row.line = self.row_line;
+        row.has_line_break = end.is_some();
+        if is_too_wide { Err(RowError::TooWide(self.row_line)) } else { Ok(true) }
+    }
+
+    /// Resets the parser to its state after a separator, in which it skips no empty lines.
+    fn restart_parser(&mut self) {
+        self.parser.reset();
+        self.parser.read_field(&[self.separator], &mut [0]);
+    }
+
+    /// Reads a cell, and returns the byte that ends it, or `None` at the end of the input.
+    fn read_cell(&mut self, cell: &mut Cell) -> Result<Option<u8>, RowError> {
+        let (mut length, mut end) = self.parse_cell(&[])?;
+        let written = as_text(&self.written)?;
+        let trimmed = written.trim_start_matches(is_blank);
+        if !trimmed.starts_with('"') {
+            cell.set(trimmed.trim_end_matches(is_blank));
+            return self.finish_line(end);
+        }
+
+        // The parser takes a quote after white space for text, so parse again from the quote.
+        if trimmed.len() < written.len() {
+            let start = Vec::from_iter(trimmed.bytes().chain(end));
+            self.bytes_read -= start.len();
+            self.restart_parser();
+            (length, end) = self.parse_cell(&start)?;
+        }
+        self.finish_line(end)?;
+
+        let written = as_text(&self.written)?;
+        let unquoted = as_text(&self.unquoted[..length])?;
+        if memchr2(b'\r', b'\n', &self.written).is_some() {
+            self.line += written.matches(['\r', '\n']).count() - written.matches("\r\n").count();
+        }
+
+        // A well-formed cell has two quotes around its text, and two for each quote within it.
+        let quotes = |text: &str| memchr_iter(b'"', text.as_bytes()).count();
+        let padding = &written[written.trim_end_matches(is_blank).len()..];
+        if quotes(written) == 2 + 2 * quotes(unquoted) && written.trim_suffix(padding).ends_with('"') {
+            cell.set(unquoted.trim_suffix(padding));
+            Ok(end)
+        } else if written[1..] == unquoted.replace('"', "\"\"") {
+            Err(RowError::OpenQuote(self.row_line))
+        } else {
+            Err(RowError::TextAfterQuote(self.row_line))
+        }
+    }
+
+    /// Parses a cell that begins with `start` and continues in the input. Returns its length in
+    /// `unquoted`, and the byte that ends it.
+    fn parse_cell(&mut self, start: &[u8]) -> Result<(usize, Option<u8>), RowError> {
+        let mut input = start.chain(&mut self.input);
+        let mut length = 0;
+        self.written.clear();
+        loop {
+            let bytes = input.fill_buf()?;
+            let (result, read, wrote) = self.parser.read_field(bytes, &mut self.unquoted[length..]);
+            self.written.extend_from_slice(&bytes[..read]);
+            input.consume(read);
+            self.bytes_read += read;
+            length += wrote;
+
+            if self.bytes_read - self.row_start > MAX_ROW_BYTES {
+                return Err(RowError::TooLong(self.row_line));
+            }
+            match result {
+                ReadFieldResult::InputEmpty => {}
+                ReadFieldResult::OutputFull => self.unquoted.resize(2 * length, 0),
+                ReadFieldResult::Field { .. } if read > 0 => return Ok((length, self.written.pop())),
+                ReadFieldResult::Field { .. } | ReadFieldResult::End => return Ok((length, None)),
             }
         }
     }
+
+    /// Counts the line if the byte `end` of a cell ends one, and consumes the LF of a CRLF. The
+    /// parser would count only LFs. Returns `end`.
+    fn finish_line(&mut self, end: Option<u8>) -> Result<Option<u8>, RowError> {
+        if end == Some(b'\r') && self.input.fill_buf()?.starts_with(b"\n") {
+            self.input.consume(1);
+            self.bytes_read += 1;
+        }
+        self.line += usize::from(matches!(end, Some(b'\r' | b'\n')));
+        Ok(end)
+    }
+}
+
+fn as_text(bytes: &[u8]) -> io::Result<&str> {
+    str::from_utf8(bytes).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
 }
 
 #[cfg(test)]
@@ -396,13 +399,13 @@ mod tests {
         }
 
         #[test]
-        fn both_ways_of_reading_agree(file in "([a,,'=; é\"\r\n]|,\"a,\"|\r\n){0,40}", capacity in 1..60usize) {
-            let mut slow = RowReader::new(file.as_bytes(), b',');
-            let mut fast = RowReader::new(io::BufReader::with_capacity(capacity, file.as_bytes()), b',');
+        fn the_size_of_the_buffer_changes_nothing(file in "([a,,'=; é\u{feff}\"\r\n]|,\"a,\"|\r\n){0,40}", capacity in 1..60usize) {
+            let mut whole = RowReader::new(file.as_bytes(), b',');
+            let mut buffered = RowReader::new(io::BufReader::with_capacity(capacity, file.as_bytes()), b',');
             let mut row = CsvRow::default();
             for _ in 0..=file.len() {
-                let read = fast.read_into(&mut row).map(|has_row| has_row.then_some(&row));
-                prop_assert_eq!(format!("{read:?}"), format!("{:?}", slow.read()));
+                let read = buffered.read_into(&mut row).map(|has_row| has_row.then_some(&row));
+                prop_assert_eq!(format!("{read:?}"), format!("{:?}", whole.read()));
             }
         }
 
