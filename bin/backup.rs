@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use jiff::{Span, SpanRelativeTo};
 use shardpaxosbank::client::config_file::CERTIFICATES;
 use shardpaxosbank::internal::exit::{CommandError, Exit};
 use shardpaxosbank::internal::operate::backup::{self, FollowArgs, RestoreArgs};
@@ -63,7 +64,7 @@ pub struct Backup {
     follow: bool,
     /// With --follow: the age at which the image of numbered accounts and users is renewed, such
     /// as 90s or 1h.
-    #[arg(long, value_name = "TIME", requires = "follow", default_value = "5m", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", requires = "follow", default_value = "5m", value_parser = duration)]
     renew_after: Duration,
     /// Do not clear the alert BankBackupOld. A job does that with --report, after its other steps.
     #[arg(long, requires = "to", conflicts_with = "dirs")]
@@ -132,4 +133,9 @@ impl Restore {
         let until = until.map(Moment::end).filter(|end| *end != Stamp::MAX);
         backup::restore(&RestoreArgs { from: backup, to, cluster_id, certificates, servers, moves, until })
     }
+}
+
+/// Parses a duration such as `90s`, `1h` or `2d`.
+fn duration(text: &str) -> Result<Duration, jiff::Error> {
+    text.parse::<Span>()?.to_duration(SpanRelativeTo::days_are_24_hours())?.try_into()
 }

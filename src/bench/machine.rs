@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use serde::Serialize;
 
 use crate::base::shell::shell_word;
-use crate::terminal::print::layout::count;
+use crate::terminal::print::layout::{count, utc_time};
 
 use crate::base::os;
 
@@ -34,7 +34,7 @@ impl Machine {
         let memory = os::total_memory().map_or(String::new(), |bytes| {
             format!(", {:.0} GiB of memory", bytes as f64 / f64::from(1 << 30))
         });
-        let date = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+        let date = utc_time(SystemTime::now());
         Machine {
             date: date.replace('T', " ").replace('Z', " UTC"),
             version: env!("CARGO_PKG_VERSION"),

@@ -3,7 +3,6 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::ffi::OsString;
 use std::io::Write;
-use std::time::SystemTime;
 
 use env_logger::{Target, WriteStyle};
 use log::LevelFilter;
@@ -93,12 +92,12 @@ pub fn begin(is_server: bool) {
                 return writeln!(out, "{line}");
             }
             // Each server's thread carries its name, and many servers may write to one log.
-            let time = humantime::format_rfc3339_micros(SystemTime::now());
+            let time = jiff::Timestamp::now();
             let thread = std::thread::current();
             let name = thread.name().unwrap_or("-");
             let style = out.default_level_style(level);
             let what = print::escape_hidden(&record.args().to_string());
-            writeln!(out, "[{time} {style}{level:<5}{style:#} {name} {target}] {what}")
+            writeln!(out, "[{time:.6} {style}{level:<5}{style:#} {name} {target}] {what}")
         })
         .init();
     if is_filter_invalid {

@@ -2,6 +2,9 @@
 
 use std::str::FromStr;
 
+use jiff::fmt::temporal::Pieces;
+use jiff::{Timestamp, civil};
+
 use crate::base::types::{ShardId, digits};
 use crate::ledger::invalid::excerpt;
 use crate::ledger::{Date, Invalid, Stamp};
@@ -80,6 +83,28 @@ impl Moment {
         }
     }
 
+    /// Returns the moment that covers one unit of the last digit of `clock`, such as `14:05:00.25`.
+    fn at(day: Date, clock: &str, zone: &str) -> Option<Moment> {
+        // ISO 8601 has shorter forms than RFC 3339, whose last digit is no second.
+        let (places, beyond_nanos) = match clock.as_bytes() {
+            [_, _, b':', _, _, b':', _, _] => (0, &[][..]),
+            [_, _, b':', _, _, b':', _, _, b'.', fraction @ ..] => {
+                (fraction.len().min(9), fraction.get(9..).unwrap_or_default())
+            }
+            _ => return None,
+        };
+        if !beyond_nanos.iter().all(u8::is_ascii_digit) {
+            return None;
+        }
+
+        // A `Timestamp` could not hold the last day of 9999, which users write for "no end".
+        let text = format!("{day}T{}{zone}", &clock[..clock.len() - beyond_nanos.len()]);
+        let pieces = Pieces::parse(&text).ok()?;
+        let local = unix_nanos(pieces.date().to_datetime(pieces.time()?));
+        let offset = i128::from(pieces.to_numeric_offset()?.seconds()) * SECOND;
+        Some(Moment::span(local - offset, SECOND / 10_i128.pow(places as u32)))
+    }
+
     /// Parses a time without `(`. The error tells the user what to write instead.
     fn parse(text: &str) -> Result<Moment, &'static str> {
         const FORMS: &str =
@@ -103,14 +128,16 @@ impl Moment {
             (Some(millis), None) => Ok(Moment::span(i128::from(millis) * MILLISECOND, MILLISECOND)),
             (Some(millis), Some(Some(sequence))) => Ok(Moment::id(millis, sequence)),
             _ => match text.split_once(['T', 't', ' ']) {
-                None => Ok(Moment::span(midnight(text).ok_or(FORMS)?, DAY)),
+                None => {
+                    let day = text.parse::<Date>().map_err(|_| FORMS)?;
+                    Ok(Moment::span(unix_nanos(day.to_civil().into()), DAY))
+                }
                 Some((day, time)) => {
-                    let midnight = midnight(day).ok_or(FORMS)?;
+                    let day = day.parse::<Date>().map_err(|_| FORMS)?;
                     let zone = time.find(['Z', 'z', '+', '-']);
-                    let (time, zone) =
+                    let (clock, zone) =
                         time.split_at(zone.ok_or("add Z for UTC, or an offset such as +01:00")?);
-                    let ((nanos, length), offset) = time_of_day(time).zip(offset(zone)).ok_or(FORMS)?;
-                    Ok(Moment::span(midnight + nanos - offset, length))
+                    Moment::at(day, clock, zone).ok_or(FORMS)
                 }
             },
         }
@@ -130,71 +157,15 @@ impl FromStr for Moment {
     }
 }
 
-/// The nanoseconds from 1970 to the beginning of a day.
-fn midnight(day: &str) -> Option<i128> {
-    let code = i128::from(day.parse::<Date>().ok()?.code());
-    Some((days_before(code / 10_000 * 12 + code / 100 % 100 - 1) + code % 100 - 1) * DAY)
-}
-
-/// The days from 1970 to the beginning of a month. January of the year 0 is month 0.
-fn days_before(month: i128) -> i128 {
-    const DAYS_BEFORE_1970: i128 = 719_468;
-    // In this calculation, years begin in March, so that a leap day is the last day of its year.
-    let year = (month - 2) / 12;
-    let month = (month - 2) % 12;
-    year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 - DAYS_BEFORE_1970
-}
-
-/// Parses `14:05:00.25` into the nanoseconds since midnight, and the nanoseconds that one unit of
-/// its last digit is worth.
-fn time_of_day(text: &str) -> Option<(i128, i128)> {
-    let (whole, fraction) = text.split_once('.').map_or((text, None), |(one, other)| (one, Some(other)));
-    let (before_seconds, seconds) = whole.rsplit_once(':')?;
-    // Unix time has no leap seconds, and repeats the second before one.
-    let nanos = hours_and_minutes(before_seconds)? + two_digits(seconds, 60)?.min(59) * SECOND;
-    let Some(fraction) = fraction else { return Some((nanos, SECOND)) };
-    let places = fraction.len().min(9);
-    let length = SECOND / 10_i128.pow(places as u32);
-    let is_number = fraction.bytes().all(|byte| byte.is_ascii_digit());
-    Some((nanos + digits::<i128>(is_number.then(|| &fraction[..places])?)? * length, length))
-}
-
-/// The nanoseconds by which a zone such as `+01:00` is ahead of UTC.
-fn offset(zone: &str) -> Option<i128> {
-    match zone.split_at_checked(1)? {
-        ("Z" | "z", "") => Some(0),
-        ("+", rest) => hours_and_minutes(rest),
-        ("-", rest) => hours_and_minutes(rest).map(|nanos| -nanos),
-        _ => None,
-    }
-}
-
-fn hours_and_minutes(text: &str) -> Option<i128> {
-    let (hours, minutes) = text.split_once(':')?;
-    Some((two_digits(hours, 23)? * 60 + two_digits(minutes, 59)?) * 60 * SECOND)
-}
-
-fn two_digits(text: &str, max: i128) -> Option<i128> {
-    digits(text).filter(|number| text.len() == 2 && *number <= max)
+/// The nanoseconds from 1970 to a time in UTC.
+fn unix_nanos(time: civil::DateTime) -> i128 {
+    time.duration_since(civil::date(1970, 1, 1).into()).as_nanos()
 }
 
 impl Stamp {
     /// The time of the stamp in UTC and to the millisecond, such as `2026-12-25T22:04:46.123Z`.
     pub fn to_rfc3339(self) -> String {
-        let days = i128::from(self.nanos()) / DAY;
-        let millis = i128::from(self.nanos()) % DAY / MILLISECOND;
-        // No year has more than 366 days, so the search begins early enough.
-        let mut month = 1970 * 12 + days * 12 / 366 - 1;
-        while days_before(month + 1) <= days {
-            month += 1;
-        }
-        let year = month / 12;
-        let day = days - days_before(month) + 1;
-        let month = month % 12 + 1;
-        let hour = millis / 3_600_000;
-        let minute = millis / 60_000 % 60;
-        let second = millis / 1000 % 60;
-        format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", millis % 1000)
+        format!("{:.3}", Timestamp::UNIX_EPOCH + self.unix_time())
     }
 }
 
@@ -218,6 +189,8 @@ mod tests {
             ("(1798236286123", "1798236286124-100000000000", "1798236286122-199999965535"),
             ("2026-12-25", "1798156800000-100000000000", "1798243199999-199999965535"),
             ("2026-12-25T22:04:46Z", "1798236286000-100000000000", "1798236286999-199999965535"),
+            ("2016-12-31T23:59:60z", "1483228799000-100000000000", "1483228799999-199999965535"),
+            ("2026-1-2T00:00:00-00:00", "1767312000000-100000000000", "1767312000999-199999965535"),
             ("2026-12-26 03:34:46.12+05:30", "1798236286120-100000000000", "1798236286129-199999965535"),
             (
                 "2026-12-25t14:04:46.1234560009-08:00",
@@ -251,7 +224,13 @@ mod tests {
         for text in ["-", "0", "0-0", "0-1", "(0", "(0-0", "0001-01-01", "1970-01-01T00:00:00+01:00"] {
             assert!(moment(text).start().nanos() <= 1_000_000, "{text}");
         }
-        for text in ["+", "9999-12-31", "9223372036854775807", "18446744073709551615-18446744073709551615"] {
+        for text in [
+            "+",
+            "9999-12-31",
+            "9999-12-31T23:59:59-12:00",
+            "9223372036854775807",
+            "18446744073709551615-18446744073709551615",
+        ] {
             assert_eq!(moment(text).end(), Stamp::MAX, "{text}");
         }
     }

@@ -4,6 +4,7 @@ use std::fmt::{self, NumBuffer};
 use std::str::FromStr;
 use std::time::Duration;
 
+use jiff::{ToSpan, civil};
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::{ShardId, digits};
@@ -135,15 +136,22 @@ pub struct Date(u32);
 impl Date {
     /// Returns `None` if the calendar has no such day, or the year is not from 1 to 9999.
     pub fn new(year: u32, month: u32, day: u32) -> Option<Date> {
-        let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-        let days = match month {
-            2 => 28 + u32::from(is_leap),
-            4 | 6 | 9 | 11 => 30,
-            1..=12 => 31,
-            _ => 0,
-        };
-        ((1..=9999).contains(&year) && (1..=days).contains(&day))
-            .then(|| Date(year * 10_000 + month * 100 + day))
+        let date = civil::Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?);
+        Date::from_civil(date.ok()?)
+    }
+
+    fn from_civil(date: civil::Date) -> Option<Date> {
+        let code = i32::from(date.year()) * 10_000 + i32::from(date.month()) * 100 + i32::from(date.day());
+        (date.year() >= 1).then_some(Date(code.cast_unsigned()))
+    }
+
+    pub(super) fn to_civil(self) -> civil::Date {
+        civil::date((self.0 / 10_000) as i16, (self.0 / 100 % 100) as i8, (self.0 % 100) as i8)
+    }
+
+    /// Returns `None` if the result is not in the years from 1 to 9999.
+    pub(crate) fn plus_days(self, days: i8) -> Option<Date> {
+        Date::from_civil(self.to_civil().checked_add(days.days()).ok()?)
     }
 
     /// The number that encodes the date in the log, such as 20261130. It is never 0.
@@ -202,6 +210,14 @@ mod tests {
         {
             assert_eq!(text.parse::<Date>(), Err(Invalid::Date(text.into())));
         }
+    }
+
+    #[test]
+    fn dates_lie_in_the_years_1_to_9999() {
+        let first = Date::new(1, 1, 1).expect("the first day");
+        let last = Date::new(9999, 12, 31).expect("the last day");
+        assert_eq!([first.plus_days(-1), last.plus_days(1)], [None; 2]);
+        assert_eq!([Date::new(0, 12, 31), Date::new(10_000, 1, 1), Date::new(2026, 257, 1)], [None; 3]);
     }
 
     proptest! {

@@ -24,7 +24,8 @@ fn records(log: &str, server: &str) -> Vec<(String, String)> {
         assert!(!line.contains(['\x1b', '\u{202e}']), "{line:?}");
         let record: Value = serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {line}"));
         let field = |name| record[name].as_str().unwrap_or_else(|| panic!("no {name}: {line}")).to_string();
-        humantime::parse_rfc3339(&field("time")).expect("a time");
+        let time: jiff::Timestamp = field("time").parse().expect("a time");
+        assert_eq!(field("time"), time.strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string());
         assert_eq!(field("server"), server);
         (field("level"), field("message"))
     };

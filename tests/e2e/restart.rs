@@ -43,8 +43,14 @@ impl Shared {
         // each line.
         let line = |out: &mut env_logger::fmt::Formatter, record: &log::Record| {
             let thread = std::thread::current();
-            let now = humantime::format_rfc3339_micros(std::time::SystemTime::now());
-            writeln!(out, "{now} {} in {}: {}", record.level(), thread.name().unwrap_or("?"), record.args())
+            let now = jiff::Timestamp::now();
+            writeln!(
+                out,
+                "{now:.6} {} in {}: {}",
+                record.level(),
+                thread.name().unwrap_or("?"),
+                record.args()
+            )
         };
         // Another test may have set up the logger.
         let _ = env_logger::Builder::from_default_env().format(line).try_init();

@@ -176,9 +176,9 @@ impl<D: SharedDisk> Node<D> {
         for cut in own.skip(self.inspection.logged_cuts) {
             let parent = cut.parent.0;
             let child = cut.child.0;
-            let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_nanos(cut.nanos));
+            let time = jiff::Timestamp::UNIX_EPOCH + Duration::from_nanos(cut.nanos);
             log::info!(
-                "{me}: C{parent} gave half of its named accounts to C{child} in the cutover at {time}"
+                "{me}: C{parent} gave half of its named accounts to C{child} in the cutover at {time:.3}"
             );
             self.inspection.logged_cuts += 1;
         }

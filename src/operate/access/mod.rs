@@ -28,7 +28,7 @@ use crate::net::security::{self, OPERATOR, SecretsLock};
 use crate::operate::configuration::advise_start;
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::print;
-use crate::terminal::print::layout::{Grid, GridCell, Tone, count};
+use crate::terminal::print::layout::{Grid, GridCell, Tone, count, utc_time};
 use crate::transport::authority::{self, Authority};
 use crate::transport::connections::Context;
 use crate::transport::connections::login::Login;
@@ -342,7 +342,7 @@ pub fn list_certificates(path: &Path) -> Result<String, CommandError> {
             Some(CertificateSubject::User(name)) => (name.clone(), "a user"),
         };
         let expires = SystemTime::now() + Duration::from_secs(left.max(0) as u64);
-        let date = humantime::format_rfc3339_seconds(expires).to_string();
+        let date = utc_time(expires);
         let date = date.split('T').next().unwrap_or_default();
         let (date, tone) = match left {
             _ if revoked.contains_key(&serial) => ("is revoked", Tone::Bad),

@@ -195,7 +195,7 @@ impl Manifest {
 
     /// The time at which the backup began, if the release that wrote it recorded that.
     pub(super) fn made_at(&self) -> Option<SystemTime> {
-        humantime::parse_rfc3339(&self.details.as_ref()?.made_at).ok()
+        self.details.as_ref()?.made_at.parse::<jiff::Timestamp>().ok()?.try_into().ok()
     }
 
     /// The last slot of `shard` that was known to be decided, and the end of the journal at that

@@ -70,6 +70,7 @@ use crate::operate::configuration;
 use crate::operate::data_dirs::servers;
 use crate::terminal::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::terminal::print;
+use crate::terminal::print::layout::utc_time;
 use crate::wal::bulk::write_bulk;
 
 use crate::base::types::records::Records;
@@ -229,7 +230,7 @@ fn write_files(
     let owners = banks.iter().map(Bank::ledger).filter(|ledger| ledger.has_buckets());
     let settled = owners.map(|ledger| ledger.all_settled()).min().filter(|time| *time > 0);
     let up_to = settled.map(|time| Stamp::last_of(time).to_string());
-    let made_at = humantime::format_rfc3339_seconds(made_at).to_string();
+    let made_at = utc_time(made_at);
     let cluster_id = format!("{cluster_id:032x}");
     let topology = *topology;
     let left_out = left_out.clone();

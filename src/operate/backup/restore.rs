@@ -28,7 +28,7 @@ use crate::shard::numbered::key_limit::keys_in_use;
 use crate::shard::witness::Memory;
 use crate::terminal::exit::{CommandError, Exit, ResultExt};
 use crate::terminal::print;
-use crate::terminal::print::layout::{count, joined, whole_seconds};
+use crate::terminal::print::layout::{count, joined, utc_time, whole_seconds};
 use crate::wal::{DirectoryIdentity, Disk, ExpectedIdentity, FileDisk, Wal};
 
 /// Arguments of `bank restore`.
@@ -178,7 +178,7 @@ fn describe_images(manifest: &Manifest, banks: &[Bank]) -> String {
     if let Some(made_at) = manifest.made_at() {
         text += &format!(
             "numbered accounts and users are those of the image of {}, which is {} old\n",
-            humantime::format_rfc3339_seconds(made_at),
+            utc_time(made_at),
             whole_seconds(made_at.elapsed().unwrap_or_default())
         );
     }

@@ -173,7 +173,7 @@ fn meaning(text: &str, allows_short_year: bool) -> Result<DateMeaning, DateError
     let parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
     let date = |year: &str, month: &str, day: &str| {
         let day = digits(day).filter(|_| day.len() <= 2)?;
-        shifted(year_of(year)?, month_of(month)?, day, shift)
+        Date::new(year_of(year)?, month_of(month)?, day)?.plus_days(shift)
     };
     let certain = match parts[..] {
         // This must be `YYYYMMDD`: if the year came last, the month would be 19 or 20.
@@ -211,24 +211,9 @@ fn year_of(text: &str) -> Option<u32> {
     }
 }
 
-/// Returns the given date, or the day before if `shift` is negative, or the day after if it is
-/// positive.
-fn shifted(year: u32, month: u32, day: u32, shift: i32) -> Option<Date> {
-    let written = Date::new(year, month, day)?;
-    match shift {
-        0 => Some(written),
-        1.. => {
-            Date::new(year, month, day + 1).or(Date::new(year, month + 1, 1)).or(Date::new(year + 1, 1, 1))
-        }
-        _ => Date::new(year, month, day - 1)
-            .or((28..=31).rev().find_map(|last| Date::new(year, month - 1, last)))
-            .or(Date::new(year - 1, 12, 31)),
-    }
-}
-
 /// Strips the time of day from `text`. Also returns the number of days from the written date to the
 /// date in UTC. Midnight keeps its date in every zone, because programs write plain dates that way.
-fn without_time(text: &str) -> Result<(&str, i32), DateError> {
+fn without_time(text: &str) -> Result<(&str, i8), DateError> {
     let Some(colon) = text.find(':') else { return Ok((text, 0)) };
     let (day, time) = text.split_at(text[..colon].rfind([' ', 't']).ok_or(DateError::NoDate)?);
     let rest = time[1..].trim_start_matches(|c: char| c.is_ascii_digit() || c == ':' || c == '.');
@@ -243,7 +228,7 @@ fn without_time(text: &str) -> Result<(&str, i32), DateError> {
         _ => None,
     };
     let utc = minutes_of(clock).ok_or(DateError::NoDate)? - offset.ok_or(DateError::Zone)?;
-    Ok((day, utc.div_euclid(MINUTES_PER_DAY)))
+    Ok((day, utc.div_euclid(MINUTES_PER_DAY) as i8))
 }
 
 /// Converts `14`, `1405`, `14:05` or `14:05:59` to minutes since midnight.

@@ -12,7 +12,7 @@ use crate::operate::backup::GivenBackup;
 use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::copy::slots;
 use crate::operate::reconcile::Extension;
-use crate::terminal::print::layout::{count, whole_seconds};
+use crate::terminal::print::layout::{count, utc_time, whole_seconds};
 use crate::wal::FileDisk;
 
 /// The tolerance for comparing the times of backups. Servers record them by their own clocks, in
@@ -129,7 +129,7 @@ pub(super) fn newer_backup(dirs: &[PathBuf], given: &[GivenBackup]) -> Option<St
     let is_given =
         given.iter().filter_map(|backup| backup.made_at).any(|made_at| made_at + TIME_TOLERANCE >= last);
     (!is_given).then(|| {
-        let time = humantime::format_rfc3339_seconds(last);
+        let time = utc_time(last);
         format!("not given: the backup made at {time} may have more; name it among the directories")
     })
 }

@@ -7,12 +7,14 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anstream::adapter::strip_str;
 use anstyle::{AnsiColor, Effects, Style};
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{Attribute, Cell, CellAlignment, Color, ContentArrangement, Table};
+use jiff::Timestamp;
+use jiff::fmt::friendly::SpanPrinter;
 
 use crate::base::config::Topology;
 use crate::base::types::ShardId;
@@ -372,7 +374,12 @@ pub(crate) fn duration(duration: Duration) -> String {
 
 /// A duration that may be long, such as `2h 5m 1s`.
 pub(crate) fn whole_seconds(duration: Duration) -> String {
-    humantime::format_duration(Duration::from_secs(duration.as_secs())).to_string()
+    SpanPrinter::new().unsigned_duration_to_string(&Duration::from_secs(duration.as_secs()))
+}
+
+/// A time to the second, such as `2026-11-30T14:05:00Z`. The manifests of backups store this form.
+pub(crate) fn utc_time(time: SystemTime) -> String {
+    format!("{:.0}", Timestamp::try_from(time).unwrap_or(Timestamp::MAX))
 }
 
 pub(crate) fn bytes(bytes: u64) -> String {

@@ -21,7 +21,6 @@ use std::cell::Cell;
 use std::fmt::Display;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, StdoutLock, Write};
 use std::sync::OnceLock;
-use std::time::SystemTime;
 
 use anstream::adapter::strip_str;
 use anstream::{AutoStream, ColorChoice};
@@ -52,7 +51,7 @@ pub(crate) fn logs_in_json() -> bool {
 pub(crate) fn json_record(level: Level, module: Option<&str>, message: impl Display) -> Option<String> {
     let server = JSON_SERVER.get()?;
     let record = json!({
-        "time": humantime::format_rfc3339_micros(SystemTime::now()).to_string(),
+        "time": format!("{:.6}", jiff::Timestamp::now()),
         "level": level.as_str().to_lowercase(),
         "server": server,
         "message": message.to_string(),
