@@ -1,4 +1,8 @@
-//! Variable-length integers (varints), with seven bits in each byte, lowest bits first.
+//! Variable-length integers (varints) in LEB128: seven bits in each byte, lowest bits first.
+//!
+//! A client may have padded a number with zeros, so a stored one need not have its shortest form.
+
+use leb128fmt::{decode_uint_slice, encode_uint_slice};
 
 /// The maximum encoded size of a 64-bit number.
 pub(crate) const MAX_BYTES: usize = 10;
@@ -12,12 +16,8 @@ pub(crate) fn encoded_bytes(number: u64) -> usize {
 }
 
 /// Appends a length to `out`.
-pub(crate) fn put(out: &mut Vec<u8>, mut length: usize) {
-    while length >= 0x80 {
-        out.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    out.push(length as u8);
+pub(crate) fn put(out: &mut Vec<u8>, length: usize) {
+    VarintWriter::append(out, MAX_BYTES, |out| out.number(length as u64));
 }
 
 /// Writes to the end of a vector, into space that was allocated in advance.
@@ -31,8 +31,7 @@ impl VarintWriter<'_> {
     #[inline(always)]
     pub(crate) fn append(out: &mut Vec<u8>, max_bytes: usize, write: impl FnOnce(&mut VarintWriter<'_>)) {
         let start = out.len();
-        // A number is written as a whole word, even if it is shorter.
-        out.resize(start + max_bytes + size_of::<u64>(), 0);
+        out.resize(start + max_bytes, 0);
         let mut writer = VarintWriter { rest: &mut out[start..] };
         write(&mut writer);
         let unused = writer.rest.len();
@@ -59,83 +58,28 @@ impl VarintWriter<'_> {
     }
 
     #[inline(always)]
-    pub(crate) fn number(&mut self, number: impl Into<u128>) {
-        let number = number.into();
-        if number < 0x80 {
-            self.bytes(&[number as u8]);
-        } else if number < 1 << 28 {
-            // The lengths of amounts and times are unpredictable, so up to eight bytes take no
-            // loop.
-            self.groups(spread(number as u32).into());
-        } else if number < 1 << 56 {
-            let low = spread(number as u32 & 0x0fff_ffff);
-            self.groups(u64::from(spread((number >> 28) as u32)) << 32 | u64::from(low));
-        } else {
-            let bytes = put_wide(self.rest, number);
-            self.advance(bytes);
-        }
-    }
-
-    /// Writes a number that has seven bits in each byte of `word`.
-    #[inline(always)]
-    fn groups(&mut self, word: u64) {
-        let last = (word | 1).ilog2() as usize / 8;
-        let continued = 0x0080_8080_8080_8080 >> (56 - 8 * last);
-        self.rest[..size_of::<u64>()].copy_from_slice(&(word | continued).to_le_bytes());
-        self.advance(last + 1);
+    pub(crate) fn number(&mut self, number: impl Into<u64>) {
+        let bytes = encode_uint_slice::<u64, 64>(number.into(), self.rest, &mut 0);
+        self.advance(bytes.expect("the space was allocated"));
     }
 
     /// Writes a signed number in zigzag encoding, which is short for small numbers of either sign.
     #[inline(always)]
     pub(crate) fn signed(&mut self, number: i128) {
-        self.number(((number << 1) ^ (number >> 127)) as u128);
+        let zigzag = ((number << 1) ^ (number >> 127)).cast_unsigned();
+        let bytes = encode_uint_slice::<u128, 128>(zigzag, self.rest, &mut 0);
+        self.advance(bytes.expect("the space was allocated"));
     }
-}
-
-/// Gives each group of seven bits of a 28-bit number a byte of its own.
-#[inline(always)]
-fn spread(number: u32) -> u32 {
-    // Adding bits to themselves shifts them by one place, and adding them three times by two.
-    let halves = number + 3 * (number & 0x0fff_c000);
-    halves + (halves & 0x3f80_3f80)
-}
-
-/// Writes a number of any size to the start of `out`, and returns its size.
-#[cold]
-fn put_wide(out: &mut [u8], mut number: u128) -> usize {
-    let mut last = 0;
-    while number >= 0x80 {
-        out[last] = number as u8 | 0x80;
-        number >>= 7;
-        last += 1;
-    }
-    out[last] = number as u8;
-    last + 1
 }
 
 /// Reads a number from the front of `rest`, and advances `rest`. Returns `None` if the number is
 /// incomplete or does not fit into `T`.
 #[inline(always)]
 pub(crate) fn take<T: TryFrom<u128>>(rest: &mut &[u8]) -> Option<T> {
-    // The fast path for numbers of at most four bytes, which nearly all are.
-    if let Some(word) = rest.first_chunk().map(|word| u32::from_le_bytes(*word))
-        && !word & 0x8080_8080 != 0
-    {
-        // The number ends with the first byte whose highest bit is clear.
-        let bytes = (!word & 0x8080_8080).trailing_zeros() / 8 + 1;
-        let number = (0..4).fold(0, |number, n| number | (word >> n & 0x7f << (7 * n)));
-        *rest = &rest[bytes as usize..];
-        return u128::from(number & ((1 << (7 * bytes)) - 1)).try_into().ok();
-    }
-    let mut number = 0;
-    for shift in (0..u128::BITS).step_by(7) {
-        let byte = *rest.split_off_first()?;
-        number |= u128::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return number.try_into().ok();
-        }
-    }
-    None
+    let mut bytes = 0;
+    let number = decode_uint_slice::<u128, 128>(rest, &mut bytes).ok()?;
+    *rest = &rest[bytes..];
+    number.try_into().ok()
 }
 
 /// Advances `rest` past `count` numbers. Returns `None` if it has fewer.
@@ -169,6 +113,22 @@ mod tests {
         }
         let rest = &mut &bytes[..];
         assert!(std::iter::from_fn(|| take::<u64>(rest)).eq(numbers));
+    }
+
+    #[test]
+    fn numbers_have_the_bytes_that_earlier_releases_have_stored() {
+        let mut bytes = Vec::new();
+        put(&mut bytes, 300);
+        VarintWriter::append(&mut bytes, 6, |out| {
+            out.number(624_485_u32);
+            out.signed(-65);
+            out.signed(1);
+        });
+        assert_eq!(bytes, [0xac, 0x02, 0xe5, 0x8e, 0x26, 0x81, 0x01, 0x02]);
+
+        let padded = [&[0x85][..], &[0x80; MAX_WIDE_BYTES - 2], &[0]].concat();
+        assert_eq!(take(&mut &padded[..]), Some(5_u16));
+        assert_eq!(take::<u64>(&mut &padded[..MAX_WIDE_BYTES - 1]), None);
     }
 
     #[test]
