@@ -1,8 +1,14 @@
 //! SHA-256 of short messages that come in parts.
 //!
-//! Every transfer of named accounts needs several hashes of one to three blocks. Padding a message
-//! in one step is faster than a hasher that takes bytes as they come. On an x86 CPU without SHA
-//! instructions, the vector code of `ring` is faster than the portable code of `sha2`.
+//! Every transfer of named accounts needs several hashes of one to three blocks on each server.
+//! Measurements keep three pieces of our own, because batches would be slower without any of them:
+//!
+//! * Messages are padded in one step, and ahead of time. With SHA instructions, a key then takes
+//!   42 ns instead of the 81 ns of `sha2`'s hasher, and a link of a chain 139 ns instead of 171 ns.
+//! * On an x86 CPU without them, single messages go to the vector code of `ring`. A link then takes
+//!   6,900 instructions, and 10,700 with `sha2`.
+//! * There, `sha256_avx2` hashes the keys of a batch eight at a time, which neither library can. A
+//!   key takes 860 instructions instead of 2,660. The rest of a transfer takes 17,500.
 
 use sha2::block_api::compress256;
 use smallvec::{Array, SmallVec};

@@ -1,5 +1,5 @@
 //! The compression function of SHA-256 (FIPS 180-4), for eight messages at once. Each vector holds
-//! the same word of all eight.
+//! the same word of all eight. The header of `sha256` has the measurement that keeps this code.
 
 use std::arch::x86_64::{
     __m256i as Vector, _mm256_add_epi32 as add, _mm256_and_si256 as and, _mm256_set1_epi32 as repeat,

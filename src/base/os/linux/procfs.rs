@@ -1,4 +1,7 @@
 //! Reads what `/proc` says about processes and the machine.
+//!
+//! The `procfs` crate is not used because of a measurement: it takes 4 seconds of CPU time to
+//! compile, and would add 2 to 3 % to the first `make run` for these few fields.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
