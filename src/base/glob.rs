@@ -1,25 +1,37 @@
 //! Matches names against patterns, in which `*` stands for any text.
 
+use wildcard::WildcardBuilder;
+
 /// Whether all of `name` matches `pattern`. The byte `any_one`, if there is one, stands for any
-/// single byte.
-///
-/// Each part between two stars takes its first match. The search never backtracks, so its cost is
-/// at most the product of both lengths.
+/// single byte. No other byte has a special meaning.
 pub(crate) fn matches(name: &[u8], pattern: &[u8], any_one: Option<u8>) -> bool {
-    let fits = |text: &[u8], part: &[u8]| {
-        text.len() == part.len() && text.iter().zip(part).all(|(t, p)| t == p || Some(*p) == any_one)
+    let builder = WildcardBuilder::new(pattern).without_escape();
+    let builder = match any_one {
+        Some(symbol) => builder.with_one_metasymbol(symbol),
+        None => builder.without_one_metasymbol(),
     };
-    let mut parts = pattern.split(|byte| *byte == b'*');
-    let first = parts.next().unwrap_or_default();
-    let Some(last) = parts.next_back() else { return fits(name, first) };
-    if name.len() < first.len() + last.len() {
-        return false;
+    builder.build().expect("without escapes, every pattern is valid").is_match(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_star_and_the_chosen_byte_are_special() {
+        for (name, pattern, any_one, is_match) in [
+            ("shop/a/EUR", "shop/*", None, true),
+            ("shop/a/EUR", "*/**/EUR", None, true),
+            ("Shop/EUR", "shop/*", None, false),
+            ("aba", "ab*ba", None, false),
+            ("ab/EUR", "a?/EUR", None, false),
+            ("a?/EUR", "a?/EUR", None, true),
+            ("ab/EUR", "a?/EUR", Some(b'?'), true),
+            ("a\\b/EUR", "a\\*", None, true),
+            ("a\\", "a\\", None, true),
+            ("a", "", None, false),
+        ] {
+            assert_eq!(matches(name.as_bytes(), pattern.as_bytes(), any_one), is_match, "{name} {pattern}");
+        }
     }
-    let (start, rest) = name.split_at(first.len());
-    let (mut middle, end) = rest.split_at(rest.len() - last.len());
-    for part in parts.filter(|part| !part.is_empty()) {
-        let Some(at) = middle.windows(part.len()).position(|text| fits(text, part)) else { return false };
-        middle = &middle[at + part.len()..];
-    }
-    fits(start, first) && fits(end, last)
 }
