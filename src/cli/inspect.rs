@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
 
+use data_encoding::HEXLOWER;
 use serde::Serialize;
 use serde_json::json;
 
@@ -397,9 +398,7 @@ fn list(
             let (key, key_hex) = match key.map(|key| (key, std::str::from_utf8(key))) {
                 None => (None, None),
                 Some((_, Ok(text))) => (Some(text.to_string()), None),
-                Some((key, Err(_))) => {
-                    (Some(key_text(key)), Some(key.iter().map(|byte| format!("{byte:02x}")).collect()))
-                }
+                Some((key, Err(_))) => (Some(key_text(key)), Some(HEXLOWER.encode(key))),
             };
             let line =
                 TransferLine { server: server(), slot, id, from, to, amount: t.amount, scope, key, key_hex };

@@ -32,8 +32,3 @@ pub(crate) fn json_line(value: &serde_json::Value) -> String {
     }
     line
 }
-
-/// Formats bytes as lower-case hexadecimal digits.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}

@@ -4,6 +4,8 @@
 use std::fmt;
 use std::path::Path;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+
 use crate::bank::named::Anchor;
 use crate::base::os::whole;
 use crate::base::types::{ShardId, digits};
@@ -21,11 +23,7 @@ pub(super) struct AuditProof {
 
 impl fmt::Display for AuditProof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:", self.shard, self.anchor.position)?;
-        for byte in &self.anchor.hash {
-            write!(f, "{byte:02x}")?;
-        }
-        Ok(())
+        write!(f, "{}:{}:{}", self.shard, self.anchor.position, HEXLOWER.encode(&self.anchor.hash))
     }
 }
 
@@ -60,8 +58,7 @@ impl AuditProof {
 
     fn parse(word: &str) -> Option<AuditProof> {
         let [shard, position, hex] = word.get(1..)?.split(':').collect::<Vec<_>>()[..] else { return None };
-        let byte = |n: usize| u8::from_str_radix(hex.get(2 * n..2 * n + 2)?, 16).ok();
-        let hash = (0..hex.len().div_ceil(2)).map(byte).collect::<Option<Vec<u8>>>()?.try_into().ok()?;
+        let hash = HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok()?.try_into().ok()?;
         Some(AuditProof {
             shard: ShardId(digits(shard)?),
             anchor: Anchor { position: digits(position)?, hash },

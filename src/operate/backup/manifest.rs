@@ -5,6 +5,7 @@ use std::fs::File;
 use std::path::Path;
 use std::time::SystemTime;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde::{Deserialize, Serialize};
 
 use super::copy::StateLineage;
@@ -15,7 +16,6 @@ use crate::bank::named::Anchor;
 use crate::base::config::Topology;
 use crate::base::hash::crc32c;
 use crate::base::os::whole;
-use crate::base::types::text::hex;
 use crate::base::types::{ShardId, Slot};
 use crate::ledger::Stamp;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
@@ -123,11 +123,7 @@ pub(super) fn format_for(banks: &[Bank]) -> u32 {
 }
 
 fn parse_hash(hex: &str) -> Option<[u8; 32]> {
-    let mut hash = [0; 32];
-    for (index, byte) in hash.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(hex.get(2 * index..2 * index + 2)?, 16).ok()?;
-    }
-    Some(hash)
+    HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok()?.try_into().ok()
 }
 
 pub(super) fn crc(part: &impl Serialize) -> u32 {
@@ -150,7 +146,7 @@ impl Manifest {
     ) -> Manifest {
         let store = |lineage: &StateLineage| StoredLineage {
             snapshot_slot: lineage.snapshot.0,
-            log_hash: hex(&lineage.hash.0),
+            log_hash: HEXLOWER.encode(&lineage.hash.0),
         };
         let lineages: Vec<_> = lineages.iter().map(store).collect();
         Manifest {

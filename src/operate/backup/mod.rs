@@ -39,6 +39,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use data_encoding::HEXLOWER;
+
 use self::copy::{BackupStates, DiskSource, ReadOptions};
 pub use self::follow::{FollowArgs, follow};
 use self::followed::Followed;
@@ -61,7 +63,6 @@ use crate::base::config::{Topology, limits};
 use crate::base::hash::crc32c;
 use crate::base::os::durable;
 use crate::base::os::whole::{self, SizeLimit};
-use crate::base::types::text::hex;
 use crate::client::cluster_config;
 use crate::journal::JournalCopy;
 use crate::ledger::Stamp;
@@ -217,7 +218,7 @@ fn write_files(
             restoration,
             decided_slot,
             journal_bytes: position,
-            journal_hash: hex(&hash),
+            journal_hash: HEXLOWER.encode(&hash),
         });
     }
     let users = users_in(banks).or_else(|| settings.users.clone());

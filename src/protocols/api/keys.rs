@@ -3,11 +3,11 @@
 
 use std::borrow::Cow;
 
+use data_encoding::HEXLOWER;
 use smol_str::SmolStr;
 
 use crate::base::hash::sha256;
 use crate::base::types::MAX_KEY_BYTES;
-use crate::base::types::text::hex;
 
 /// Removes the quotes from a key, if it has any. The IETF draft puts the header in quotes, but most
 /// clients do not. Both forms mean the same key.
@@ -26,7 +26,7 @@ pub(super) fn shortened(key: &str) -> Cow<'_, str> {
     if key.len() <= MAX_KEY_BYTES {
         return key.into();
     }
-    format!("sha256:{}", hex(&sha256::of(&[key.as_bytes()]))).into()
+    format!("sha256:{}", HEXLOWER.encode(&sha256::of(&[key.as_bytes()]))).into()
 }
 
 /// Returns the key that a header with the text `written` would have set: a header loses the white
