@@ -31,11 +31,6 @@ const REQUEST_NUMBER: u64 = 0;
 /// applied.
 const WINDOW_BYTES: u64 = 4 * MAX_COPY_BYTES as u64;
 
-/// The requests that a parent of release 0.6.0 or earlier queues. It drops further ones.
-const EXCERPTS_OF_OLD_PARENT: usize = 2;
-/// For this number of election timeouts after a loss, the parent is assumed to be that old.
-const CAUTIOUS_ELECTIONS: u32 = 32;
-
 /// A block may hold this number of bytes even if the limit for batches is smaller.
 const MIN_COPY_BYTES: usize = 64;
 /// The number of requests per heartbeat interval that a child sends once it has caught up.
@@ -69,8 +64,6 @@ pub(crate) struct Copier {
     excerpts: BulkRequests<u64, Excerpt>,
     /// Whether the last excerpt was full, so that more are likely to follow.
     is_behind: bool,
-    /// Until this time, no more requests are under way than an old parent queues.
-    cautious_until: Time,
     /// The journal position up to which bytes have been queued for proposal.
     proposed: u64,
     /// The end of the last complete event that has been received.
@@ -92,7 +85,6 @@ impl Default for Copier {
             source: None,
             excerpts: BulkRequests::new(MAX_COPY_BYTES as u64),
             is_behind: false,
-            cautious_until: Time::default(),
             proposed: 0,
             boundary: 0,
             progress: (0, Time::default()),
@@ -130,10 +122,6 @@ impl Copier {
                 ..
             } => {
                 self.last_answer = Some(now);
-                let has_overtaken = self.excerpts.under_way().skip(1).any(|later| *later == position);
-                if has_overtaken {
-                    self.cautious_until = now + settings.timeouts.election() * CAUTIOUS_ELECTIONS;
-                }
                 self.excerpts.record_answer(now, position, Excerpt { bytes, boundary });
                 return None;
             }
@@ -191,10 +179,7 @@ impl Copier {
             return;
         }
         if self.excerpts.is_overdue(now) {
-            let is_silent = self.source.take().is_some();
-            if is_silent && self.is_behind {
-                self.cautious_until = now + settings.timeouts.election() * CAUTIOUS_ELECTIONS;
-            }
+            self.source = None;
             self.excerpts.restart();
             self.server_switches += 1;
         }
@@ -234,8 +219,7 @@ impl Copier {
             self.source = self.source.filter(|source| connected.contains(source)).or(next);
         }
         let Some(source) = self.source else { return };
-        let most = if now < self.cautious_until { EXCERPTS_OF_OLD_PARENT } else { MAX_EXCERPTS };
-        let count = if self.is_behind { most } else { 1 };
+        let count = if self.is_behind { MAX_EXCERPTS } else { 1 };
         let wanted: Vec<u64> = (self.proposed..).step_by(MAX_COPY_BYTES).take(count).collect();
         let event = if self.boundary <= self.proposed { self.boundary.max(copy.copied) } else { copy.copied };
         for position in self.excerpts.request(now, &wanted, settings.timeouts.election()) {
@@ -287,9 +271,8 @@ mod tests {
         assert_eq!((queue.len(), queue.blocks().map(record_bytes).sum::<u64>()), (13, demand), "W1");
     }
 
-    /// Copies 200 excerpts from a far parent that queues `capacity` requests. Returns the numbers
-    /// of round trips and of answers.
-    fn copy_from_afar(capacity: usize) -> (usize, usize) {
+    /// Copies 200 excerpts from a far parent. Returns the numbers of round trips and of answers.
+    fn copy_from_afar() -> (usize, usize) {
         let (settings, mut copy) = child();
         let full = Value(vec![1; MAX_COPY_BYTES].into());
         let mut copier = Copier::default();
@@ -309,7 +292,7 @@ mod tests {
             if copy.next >= 200 * MAX_COPY_BYTES as u64 {
                 return (round_trips, answers);
             }
-            for (from, request) in out.remote.drain(..).take(capacity) {
+            for (from, request) in out.remote.drain(..).take(MAX_EXCERPTS) {
                 let ShardRequest::Journal { request, position, .. } = request else { panic!("{request:?}") };
                 let response =
                     ShardResponse::Journal { request, position, bytes: full.clone(), boundary: position };
@@ -323,14 +306,8 @@ mod tests {
 
     #[test]
     fn a_far_child_gets_a_window_of_excerpts_in_each_round_trip() {
-        let (round_trips, answers) = copy_from_afar(MAX_EXCERPTS);
+        let (round_trips, answers) = copy_from_afar();
         assert!(round_trips <= 16 && answers < 200 + MAX_EXCERPTS, "Q7: {round_trips}, {answers}");
-    }
-
-    #[test]
-    fn a_parent_that_queues_two_requests_loses_few() {
-        let (round_trips, answers) = copy_from_afar(2);
-        assert!(round_trips <= 120 && answers <= 210, "Q7: {round_trips}, {answers}");
     }
 
     #[test]
