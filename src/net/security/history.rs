@@ -15,8 +15,7 @@ use super::certificate::parse_serial;
 use super::users::{User, UserRole, Users, check_name};
 use crate::base::types::records::{Record, Records, Version};
 
-/// The prefix of a line of the history in `users.toml`. The line is a comment for TOML and for
-/// release 0.2.0.
+/// The prefix of a line of the history in `users.toml`. The line is a comment for TOML.
 pub(super) const LINE: &str = "#:: ";
 
 /// The second half of the version of a removal.

@@ -24,9 +24,9 @@ use crate::ledger::Account;
 
 pub(crate) const FILE: &str = "users.toml";
 
-/// The prefix of a line that servers of release 0.2.0 would refuse or misunderstand. They treat the
-/// line as a comment, and later releases read it like any other.
-const NEWER: &str = "#: ";
+/// Releases up to 0.9.0 have written some lines after this prefix, which hid them from release
+/// 0.2.0. Such a line looks like a comment, but is in force.
+const HIDDEN: &str = "#: ";
 
 /// The maximum length of a user's name.
 const NAME_BYTES: usize = 64;
@@ -54,10 +54,6 @@ pub enum UserError {
     Names(String),
     #[error("an operator may debit all accounts, so it cannot have a list of them")]
     LimitedOperator,
-    #[error(
-        "release 0.2.0 would see this user without its names, and allow it all accounts; begin all its lines with {NEWER:?}, or none"
-    )]
-    HiddenNames,
     #[error("a password must be given here as its hash, which `bank user add --password` writes")]
     PlainPassword,
 }
@@ -248,13 +244,6 @@ impl User {
     pub fn has_treasury(&self) -> bool {
         self.role == UserRole::Operator || self.role == UserRole::Transfer && self.treasury
     }
-
-    /// Whether release 0.2.0, which has no named accounts, would mistake this bound user for an
-    /// unbound one. That release must then not see the user at all.
-    fn depends_on_names(&self) -> bool {
-        let has_list = self.accounts.as_ref().is_some_and(|accounts| *accounts != AccountRanges::all());
-        self.names.is_some() && !(has_list && self.role == UserRole::Transfer)
-    }
 }
 
 /// All users, and the history of their changes.
@@ -281,21 +270,15 @@ impl Users {
         require(&path, CREATE)?;
         let text = read_secret(&path, whole::USERS)?;
         let text = text.trim_start_matches('\u{feff}');
-        // The file as release 0.2.0 sees it.
-        let older: toml::Table = text.parse().unwrap_or_default();
         let lines = text.split_inclusive('\n');
-        let text: String = lines.map(|line| line.trim_start().strip_prefix(NEWER).unwrap_or(line)).collect();
+        let text: String = lines.map(|line| line.trim_start().strip_prefix(HIDDEN).unwrap_or(line)).collect();
         let by_name: BTreeMap<String, User> = toml::from_str(&text).map_err(|e| {
             let line =
                 e.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
             SecurityError::Syntax { path: path.clone(), line, message: e.message().replace('\n', " ") }
         })?;
         for (name, user) in &by_name {
-            let hides_names = older.get(name).is_some_and(|seen| seen.get("names").is_none());
-            let checked = match hides_names && user.depends_on_names() {
-                true => Err(UserError::HiddenNames),
-                false => check_name(name).and_then(|()| user.check()),
-            };
+            let checked = check_name(name).and_then(|()| user.check());
             checked.map_err(|e| invalid(&path, format!("[{name}]: {e}")))?;
         }
         let mut users = Users::from(by_name);
@@ -322,20 +305,12 @@ impl Users {
 
     /// Returns the contents of `users.toml`.
     pub(crate) fn to_text(&self) -> String {
-        let mut text = format!(
-            "# The users of this bank; see `bank user --help`. Once the bank holds them, it ignores edits by hand.\n\
-             # Keep the lines that begin with {:?}. They are in force, and only release 0.2.0 skips them.\n",
-            NEWER.trim()
+        let mut text = String::from(
+            "# The users of this bank; see `bank user --help`. Once the bank holds them, it ignores edits by hand.\n",
         );
         for (name, user) in &self.by_name {
-            text.push('\n');
             let fields = toml::to_string(user).expect("a table of texts");
-            for line in format!("[{name}]\n{fields}").lines() {
-                let is_newer = user.depends_on_names()
-                    || ["generation ", "names ", "treasury "].iter().any(|field| line.starts_with(field))
-                    || line.starts_with("accounts ") && user.role == UserRole::Read;
-                text += &format!("{}{line}\n", if is_newer { NEWER } else { "" });
-            }
+            text += &format!("\n[{name}]\n{fields}");
         }
         let lines: String = self.history.lines().map(|line| format!("{}{line}\n", history::LINE)).collect();
         if !lines.is_empty() {
@@ -441,47 +416,37 @@ mod tests {
         }
     }
 
-    /// Release 0.2.0 refuses a file with an unknown field, or with accounts for a reader.
     #[test]
-    fn fields_that_older_servers_would_refuse_are_comments_for_them() {
+    fn users_are_stored_as_plain_toml_and_load_unchanged() {
         let dir = tempfile::tempdir().expect("a directory");
         let accounts = "2-4".parse().ok();
         let generation = Some(User::new_generation());
         let shop = User { accounts, generation, treasury: true, ..User::new(UserRole::Transfer) };
         let paused = User { role: UserRole::Read, ..shop.clone() };
-        let users = Users::from(BTreeMap::from([("shop".into(), shop), ("7".into(), paused)]));
+        let names = r#"o'b"r\ien#*, shop/EUR"#.parse().ok();
+        let app = User { names, password: Some(hash_password("x")), ..User::new(UserRole::Transfer) };
+        let by_name = BTreeMap::from([("shop".into(), shop), ("7".into(), paused), ("app".into(), app)]);
+
+        let users = Users::from(by_name.clone());
         users.store(dir.path()).expect("a file");
         assert_eq!(Users::load(dir.path()).ok(), Some(users));
         let text = std::fs::read_to_string(dir.path().join(FILE)).expect("the file");
-        let older = "[7]\nrole = 'read'\n[shop]\nrole = 'transfer'\naccounts = '2-4'";
-        assert_eq!(text.parse::<toml::Table>(), older.parse::<toml::Table>());
+        assert_eq!(toml::from_str(&text), Ok(by_name));
     }
 
     #[test]
-    fn older_servers_never_take_a_user_with_names_for_an_unbound_one() {
+    fn lines_that_earlier_releases_have_hidden_are_in_force() {
         let dir = tempfile::tempdir().expect("a directory");
-        let names = r#"o'b"r\ien#*, shop/EUR"#.parse().ok();
-        let app = User { names, password: Some(hash_password("x")), ..User::new(UserRole::Transfer) };
-        let both = User { accounts: "2-4".parse().ok(), password: None, ..app.clone() };
-        let wide = User { accounts: Some(AccountRanges::all()), ..both.clone() };
-        let viewer = User { role: UserRole::Read, ..both.clone() };
-        let users = [("app", app), ("both", both), ("viewer", viewer), ("wide", wide)];
-        let users = Users::from(BTreeMap::from(users.map(|(name, user)| (name.into(), user))));
-        users.store(dir.path()).expect("a file");
-        assert_eq!(Users::load(dir.path()).ok(), Some(users));
-        let file = dir.path().join(FILE);
-        let older = "[both]\nrole = 'transfer'\naccounts = '2-4'".parse::<toml::Table>();
-        assert_eq!(std::fs::read_to_string(&file).expect("the file").parse(), older);
-
-        // Release 0.2.0 refuses the first of these files, and would misunderstand the second.
-        let edited = |text: &str| {
-            write(&file, text, SECRET).expect("a file");
-            Users::load(dir.path()).map(drop).map_err(|e| e.to_string())
+        let load = |text: &str| {
+            write(&dir.path().join(FILE), text, SECRET).expect("a file");
+            Users::load(dir.path()).map_err(|e| e.to_string())
         };
-        assert_eq!(edited("[app]\nrole = 'read'\nnames = 'a*'"), Ok(()));
-        let refusal = edited("[app]\nrole = 'read'\n#: names = 'a*'").expect_err("a refusal");
-        assert!(refusal.contains("[app]: release 0.2.0 would see this user without its names"), "{refusal}");
-        assert!(edited("[app]\nrole = 'operator'\nnames = 'a*'").is_err());
+
+        let app = User { names: "a*".parse().ok(), ..User::new(UserRole::Read) };
+        let users = Users::from(BTreeMap::from([("app".into(), app)]));
+        assert_eq!(load("#: [app]\n#: role = 'read'\n#: names = 'a*'"), Ok(users.clone()));
+        assert_eq!(load("[app]\nrole = 'read'\n#: names = 'a*'"), Ok(users));
+        assert!(load("[app]\nrole = 'operator'\nnames = 'a*'").is_err());
     }
 
     #[test]
