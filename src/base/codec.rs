@@ -18,97 +18,21 @@ use crate::base::types::NodeId;
 pub(crate) const MAGIC: u64 = u64::from_le_bytes(*b"SHPXBANK");
 /// The newest version of the wire format that this release speaks.
 pub(crate) const VERSION: u32 = 19;
-/// The oldest version that this release speaks. A connection begins in this version, so that
-/// servers of both releases of a rolling upgrade understand it.
-pub(crate) const OLDEST_VERSION: u32 = 11;
-/// The last version of release 0.1.0, whose hellos name no capabilities.
-const LAST_WITHOUT_CAPABILITIES: u32 = 10;
+/// The oldest version that this release speaks: the newest one of [`OLDEST_RELEASE`]. Its hellos
+/// name this version, so older servers refuse them.
+pub(crate) const OLDEST_VERSION: u32 = 19;
+/// The oldest release whose servers, commands and programs work with this one.
+const OLDEST_RELEASE: &str = "0.9.0";
+/// The version in the hellos of all releases from 0.2.0 to 0.9.0. Only the capabilities that follow
+/// such a hello tell them apart.
+const OLDEST_HELLO_VERSION: u32 = 11;
 /// The number of this release, for error messages.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// A feature that a server supports from a certain version of the wire format on.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum WireFeature {
-    /// Calls for named accounts and their history.
-    NamedAccounts,
-    /// Calls that cancel the key of a numbered account, or choose the account that owns it.
-    KeyOperations,
-    /// Ordered calls.
-    Sequences,
-    /// Calls with a reference, and reversals.
-    Labels,
-    /// Calls for searches, lists and sums.
-    Searches,
-    /// Calls that an import marks as replayed.
-    Replays,
-    /// A status includes the server's findings.
-    Findings,
-    /// The console's samples include their tallies.
-    Tallies,
-    /// A status includes the figures of named accounts.
-    LedgerFigures,
-    /// A server reads and changes the users for an operator.
-    Users,
-    /// A status names the newest version of its server, and the state of a split.
-    VersionInStatus,
-    /// A server shows single slots, and lists its log with 2PC phases and with transfers of named
-    /// accounts.
-    FullLog,
-    /// An audit receives the locks of the state that it checks.
-    LocksInAudit,
-    /// A backup can query a log that the server has opened for it.
-    OpenedLogs,
-    /// A listed log comes with its ballots.
-    Ballots,
-    /// A leader transfers its leadership on request.
-    HandOver,
-    /// A server lists its locks.
-    Locks,
-    /// A server shows the newest records of its write-ahead log.
-    WalRecords,
-    /// An audit can have a server verify its journal.
-    Verify,
-    /// Calls with a request key.
-    RequestKeys,
-    /// The child of a split reports whether it hears from its parent.
-    ParentContact,
-    /// A status includes the server's timeouts and round trips, and peers answer pings.
-    Pace,
-    /// A gateway with a sick disk tells programs to use another one.
-    SickGateways,
-    /// A leader refuses a query whose answer does not fit into its send buffer. An older one drops
-    /// the answer.
-    RefusedOverflow,
-    /// A server that has dialled a client address accepts the capabilities of the other end.
-    ReturnedCapabilities,
-    /// A program understands that a hold was refused because clocks disagree.
-    TimeInDoubt,
-    /// Calls and answers with sections of tagged fields, and searches by metadata.
-    Sections,
-    /// A backup can follow the journal, and a status says how far it has got.
-    Following,
-}
-
-impl WireFeature {
-    /// The first version that has this feature.
-    pub(crate) const fn version(self) -> u32 {
-        use WireFeature::*;
-        match self {
-            Findings => 12,
-            NamedAccounts | KeyOperations | Tallies | LedgerFigures | Users => 13,
-            Sequences | Labels | Searches | VersionInStatus | FullLog | LocksInAudit | OpenedLogs => 14,
-            Replays | Ballots | HandOver | Locks | WalRecords | Verify => 15,
-            RequestKeys | ParentContact => 16,
-            Pace | SickGateways | RefusedOverflow => 18,
-            ReturnedCapabilities | TimeInDoubt | Sections | Following => 19,
-        }
-    }
-
-    /// Whether a program that speaks `version` has the feature.
-    pub(crate) const fn is_in(self, version: u32) -> bool {
-        version >= self.version()
-    }
-}
+/// The content of a variant that no supported release sends. Bincode encodes a variant by its
+/// position, so the variant has to stay, but it cannot be created or decoded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Retired {}
 
 /// Frame kinds. The opener of a connection sends a hello and its capabilities, then messages.
 pub mod kind {
@@ -124,11 +48,10 @@ pub mod kind {
     /// An admin command.
     pub const ADMIN: u8 = 6;
     /// The report that answers a command.
-    pub(crate) const REPORT: u8 = 7;
+    pub const REPORT: u8 = 7;
     /// The [`Capabilities`](super::Capabilities) of the opener, directly after its hello. A server
     /// sends this frame again to carry a testimony or a note on users, and a client program to
-    /// carry its [failures](crate::transport::admin::failures). Release 0.2.0 skips all three
-    /// additions.
+    /// carry its [failures](crate::transport::admin::failures).
     pub const CAPABILITIES: u8 = 8;
     /// An operation for the gateway of a server, as a [`crate::net::call::Call`].
     pub(crate) const CALL: u8 = 9;
@@ -163,13 +86,12 @@ pub enum Opener {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Hello {
     pub magic: u64,
-    /// The version in which the opener speaks on this connection.
+    /// The oldest version that the opener speaks. An acceptor that does not know it refuses.
     pub version: u32,
     /// Identifies the whole bank, and its [moved accounts](Hello::with_moved_accounts).
     pub cluster_id: u128,
     pub topology: Topology,
-    /// The opener's timeouts. They may differ from the acceptor's, unless the acceptor runs release
-    /// 0.2.0.
+    /// The opener's timeouts. They may differ from the acceptor's.
     pub timeouts: Timeouts,
     /// The server that the opener wants to reach.
     pub to: NodeId,
@@ -189,8 +111,8 @@ pub enum Mismatch {
     )]
     Bank { theirs: u128, ours: u128 },
     #[error(
-        "its table of moved accounts is missing or differs; use release 0.6.0 or later, and the cluster.toml \
-         with the [moved] that the reshard wrote"
+        "its table of moved accounts is missing or differs; use the cluster.toml with the [moved] \
+         that the reshard wrote"
     )]
     MovedAccounts,
     #[error(
@@ -239,7 +161,7 @@ impl Hello {
         let roster = own.topology.roster();
         Err(match self.opener {
             _ if self.magic != MAGIC => Mismatch::Magic,
-            _ if !(OLDEST_VERSION..=VERSION).contains(&self.version) => Mismatch::Version(self.version),
+            _ if !(OLDEST_HELLO_VERSION..=VERSION).contains(&self.version) => Mismatch::Version(self.version),
             _ if self.cluster_id != own.cluster_id => {
                 Mismatch::Bank { theirs: self.cluster_id, ours: own.cluster_id }
             }
@@ -257,10 +179,11 @@ impl Hello {
 
 /// Returns the advice for a peer that speaks the unsupported wire `version`.
 fn remedy(version: u32) -> String {
-    if version <= LAST_WITHOUT_CAPABILITIES {
+    if version < OLDEST_VERSION {
         format!(
-            "release 0.1.0 cannot work with release {RELEASE}: stop all servers and clients of the bank, and start \
-             them with release {RELEASE}"
+            "release {RELEASE} does not work with releases before {OLDEST_RELEASE}, so upgrade older commands and \
+             Rust programs; servers upgrade one by one only from {OLDEST_RELEASE}, so stop all servers of an older \
+             bank, and start them with release {RELEASE}"
         )
     } else {
         format!(
@@ -286,21 +209,19 @@ impl Capabilities {
     }
 }
 
-/// Decodes the reason for a refusal, and adds the remedy where an old server leaves it out: release
-/// 0.1.0 names only the wire versions, and release 0.2.0 only the timeout that differs.
+/// Decodes the reason for a refusal. A server that is too old for this release cannot know the
+/// remedy, so its advice is replaced.
 pub(crate) fn decode_rejection(payload: &[u8]) -> Result<String, DecodeError> {
     let reason: String = decode(payload)?;
-    let version = reason.rsplit_once(", this is ").and_then(|(said, version)| {
+    let cause = reason.split_once("; ").map_or(&reason[..], |(cause, _)| cause);
+    let version = cause.rsplit_once(", this is ").and_then(|(said, version)| {
         let is_about_versions = said.contains("it speaks wire version");
         version.parse().ok().filter(|_| is_about_versions)
     });
+
     Ok(match version {
-        Some(version) => format!("{reason}; {}", remedy(version)),
-        None if reason.contains("its configuration differs: [timeouts]") => format!(
-            "{reason}; that server runs release 0.2.0, which needs equal timeouts: change them only when \
-             all servers are upgraded"
-        ),
-        None => reason,
+        Some(version) if version < OLDEST_VERSION => format!("{cause}; {}", remedy(version)),
+        _ => reason,
     })
 }
 
@@ -369,10 +290,10 @@ mod tests {
         hello(version).check(&hello(VERSION)).expect_err("another version").to_string()
     }
 
-    /// Release 0.1.0 decodes this layout, compares the version, and refuses the connection by name.
+    /// Every release decodes this layout, compares the version, and refuses the connection by name.
     #[test]
     fn hellos_keep_their_layout() {
-        let mut expected = [&b"SHPXBANK"[..], &11u32.to_le_bytes(), &7u128.to_le_bytes()].concat();
+        let mut expected = [&b"SHPXBANK"[..], &19u32.to_le_bytes(), &7u128.to_le_bytes()].concat();
         for number in &[3u16, 3] {
             expected.extend(number.to_le_bytes());
         }
@@ -389,12 +310,9 @@ mod tests {
 
     #[test]
     fn programs_without_a_common_version_are_refused_with_a_remedy() {
+        const REMEDY: &str = "only from 0.9.0, so stop all servers of an older bank";
         let old = refusal(8);
-        assert!(
-            old.starts_with("it speaks wire version 8, this is 19; release 0.1.0 cannot work with"),
-            "{old}"
-        );
-        assert!(old.contains("stop all servers and clients"), "{old}");
+        assert!(old.starts_with("it speaks wire version 8, this is 19; ") && old.contains(REMEDY), "{old}");
         let later = refusal(99);
         assert!(later.starts_with("it speaks wire version 99, this is 19; this is release"), "{later}");
 
@@ -403,16 +321,17 @@ mod tests {
             encode(&reason, &mut payload);
             decode_rejection(&payload).expect("a text")
         };
-        let said = explained("S1 turned it away: it speaks wire version 11, this is 8");
-        assert!(said.contains("this is 8; release 0.1.0 cannot work with release"), "{said}");
-        let said = explained(
-            "S1 turned it away: its configuration differs: [timeouts] read_timeout_ms is 9, here it is 5000",
-        );
-        assert!(
-            said.contains("here it is 5000; that server runs release 0.2.0, which needs equal"),
-            "{said}"
-        );
-        for reason in ["S1 turned it away: it looks for S2, this is S1", &later] {
+        // The refusals of the releases 0.1.0 and 0.8.0.
+        for reason in [
+            "S1 turned it away: it speaks wire version 19, this is 8",
+            "S1 turned it away: it speaks wire version 19, this is 18; this is release 0.8.0, and the two have \
+             no version in common: run a release between them first",
+        ] {
+            let said = explained(reason);
+            assert!(said.starts_with("S1 turned it away: it speaks wire version 19, this is "), "{said}");
+            assert!(said.contains(REMEDY) && !said.contains("a release between"), "{said}");
+        }
+        for reason in ["S1 turned it away: it looks for S2, this is S1", &old, &later] {
             assert_eq!(explained(reason), reason);
         }
     }

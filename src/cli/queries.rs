@@ -335,12 +335,7 @@ fn count_money(servers: &mut RunServers, statuses: &[(NodeId, Option<Status>)], 
     let mut shards: Vec<ShardMoney> = topology.roster().shards().map(nothing).collect();
     // Added clusters have no numbered accounts.
     for (server, status) in statuses.iter().take(topology.roster().server_count()) {
-        let money = match status {
-            Some(status) if status.is_of_older_release() => {
-                Err(CommandError::failure("an older release, which does not add up its money"))
-            }
-            _ => money(servers, *server, about),
-        };
+        let money = money(servers, *server, about);
         let shard = &mut shards[topology.roster().shard_of(*server).index()];
         let is_leader = status.as_ref().is_some_and(|status| leads(status, status.uptime));
         shard.has_leader |= is_leader && money.is_ok() && !servers.state(*server).is_stale();

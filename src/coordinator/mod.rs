@@ -124,12 +124,6 @@ impl Coordinator {
         self.driver.set_timeouts(timeouts);
     }
 
-    /// Records that `server` refuses the queries whose answers it cannot send, so that it may get
-    /// more of them than its buffer holds (Q3). This lasts until its connection closes.
-    pub(crate) fn allow_wide_windows(&mut self, server: NodeId) {
-        self.driver.links.of_server(server).allow_wide_windows(server);
-    }
-
     /// Handles one input, and appends the resulting requests, answers and events to `out`.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Output) {
         let Coordinator { front, driver } = self;

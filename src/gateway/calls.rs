@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::base::codec::{VERSION, WireFeature};
+use crate::base::codec::VERSION;
 use crate::base::types::{AccountId, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Time, Transfer};
 use crate::coordinator::{ControlOutcome, Input, NumberedRequest, Op, Outcome, WriteOutcome};
 use crate::gateway::{Gateway, OutcomeRecipient, ReplyShape, Sockets};
@@ -112,9 +112,7 @@ impl Gateway {
         }
         let accepts_calls = !self.is_stopping() && !conns.is_user_unconfirmed(token);
         Some(match call {
-            Call::Ping if self.is_disk_sick && conns.supports(token, WireFeature::SickGateways) => {
-                CallResult::Sick(VERSION, self.coordinator.timeouts())
-            }
+            Call::Ping if self.is_disk_sick => CallResult::Sick(VERSION, self.coordinator.timeouts()),
             Call::Ping => CallResult::Version(VERSION, self.timeouts_for_programs),
             Call::Role if accepts_calls => {
                 CallResult::Leads(self.leads, self.coordinator.map().cuts().to_vec())
@@ -166,19 +164,8 @@ impl Gateway {
             login.redact(&mut outcome);
         }
         let obstacle = self.obstacle(now, op, &outcome);
-        let result = CallResult::done(known_to_program(conns, token, outcome), obstacle)
-            .for_peer(conns.supports(token, WireFeature::Sections));
+        let result = CallResult::done(outcome, obstacle);
         conns.answer_call(token, CallAnswer { call: CallId::Op(tag), result });
-    }
-}
-
-/// Replaces an outcome that the program on connection `token` could not decode.
-pub(super) fn known_to_program(conns: &dyn Sockets, token: usize, outcome: Outcome) -> Outcome {
-    match outcome {
-        Outcome::Write(WriteOutcome::TimeInDoubt) if !conns.supports(token, WireFeature::TimeInDoubt) => {
-            WriteOutcome::Unknown.into()
-        }
-        outcome => outcome,
     }
 }
 

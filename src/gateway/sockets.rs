@@ -3,7 +3,6 @@
 
 use zerocopy::IntoBytes;
 
-use crate::base::codec::WireFeature;
 use crate::base::codec::kind;
 use crate::net::call::CallAnswer;
 use crate::net::call::named::Stamped;
@@ -17,9 +16,6 @@ use crate::transport::connections::login::{Login, LoginError, Visitor};
 pub(crate) trait Sockets {
     /// Describes the other end of a connection, for logs.
     fn name(&self, token: usize) -> String;
-
-    /// Whether the program at the other end has announced `feature`.
-    fn supports(&self, token: usize, feature: WireFeature) -> bool;
 
     /// Returns the identity that the other end has proved with its certificate.
     fn login(&mut self, token: usize) -> Result<Login, LoginError>;
@@ -72,10 +68,6 @@ pub(crate) trait Sockets {
 impl Sockets for Conns {
     fn name(&self, token: usize) -> String {
         Conns::name(self, token)
-    }
-
-    fn supports(&self, token: usize, feature: WireFeature) -> bool {
-        Conns::supports(self, token, feature)
     }
 
     fn login(&mut self, token: usize) -> Result<Login, LoginError> {

@@ -11,6 +11,7 @@ use super::stored::{Inventory, StoredFile};
 use crate::bank::command::{self, Command};
 use crate::bank::named::{AccountRows, Anchor, SplitStatus};
 use crate::bank::{Bank, LockTable};
+use crate::base::codec::Retired;
 use crate::base::types::{Slot, Value};
 use crate::ledger::Account;
 use crate::shard::{EventChunk, Shard};
@@ -22,17 +23,14 @@ const PAGE_ITEMS: usize = 8192;
 /// A request of an auditor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum AuditRequest {
-    /// Captures the current state, and requests its first page.
-    Begin,
+    Begin(Retired),
     /// Requests the next page of the state that this connection has captured.
     Continue,
     /// Requests bytes of a journal file.
     Read(Extent),
-    /// Like `Begin`, but the pages include [`AuditAnswer::Votes`] and [`AuditAnswer::Growth`]. It
-    /// needs version 14 of the wire format.
+    /// Captures the current state, and requests its first page.
     BeginWithVotes,
-    /// Makes the server verify the file that contains this journal position, and repair it. It
-    /// needs version 15 of the wire format.
+    /// Makes the server verify the file that contains this journal position, and repair it.
     Verify(u64),
 }
 
@@ -95,11 +93,6 @@ impl AuditedState {
         let growth =
             (ledger.added_clusters() > 0 || !ledger.has_buckets()).then(|| bank.split_status().into());
         AuditedState { head, settled, rows, growth, tail: Vec::new(), locks, unapplied: Vec::new() }
-    }
-
-    /// Leaves out the pages that auditors of release 0.3.0 cannot decode: `Votes` and `Growth`.
-    pub(crate) fn without_votes(self) -> AuditedState {
-        AuditedState { locks: LockTable::default(), unapplied: Vec::new(), growth: None, ..self }
     }
 
     /// Returns the contents of [`AuditAnswer::Votes`].

@@ -148,8 +148,8 @@ pub struct Decline {
     pub mention: Mention,
 }
 
-/// Two refusals are special cases of [`Cause::KeyReused`], which is all that older releases see of
-/// them. Otherwise that cause concerns the owner.
+/// Two refusals are special cases of [`Cause::KeyReused`], and are stored and sent as
+/// such. Otherwise that cause concerns the owner.
 impl Decline {
     /// A `POST` exceeds its reservation.
     pub(crate) const ABOVE_HOLD: Decline = Decline { cause: Cause::KeyReused, mention: Mention(1) };

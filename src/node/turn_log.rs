@@ -402,7 +402,7 @@ impl StatusPublisher {
 }
 
 fn sample(status: &Status, half_commits: u64, failures: Failures) -> Sample {
-    Sample::of(status, Some(Tally { half_commits, failures, syncs: status.metrics.sync_durations }))
+    Sample::of(status, Tally { half_commits, failures, syncs: status.metrics.sync_durations })
 }
 
 fn role(standing: Standing, votes: bool) -> ServerRole {

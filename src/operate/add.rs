@@ -78,21 +78,18 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     if context.security().is_some() {
         certify_added(path, config, &servers)?;
     }
-    let file_before = |added| path.with_extension(format!("before-{}.toml", cluster(added)));
-    let copy = file_before(args.cluster);
+    let copy = path.with_extension(format!("before-{}.toml", cluster(args.cluster)));
     durable::copy(path, &copy).or_usage(cannot_be("written", &copy))?;
     if !args.config_only {
         format_founders(data, context.cluster_id, context.topology, servers.iter().copied())?;
     }
     replace(path, &text).or_usage(cannot_be("written", path))?;
-    // The copy of the configuration from before the first added cluster. A restored bank has none.
-    let first = file_before(ShardId(context.topology.clusters + 1));
-    let first = if first.exists() { format!(", {}", first.display()) } else { String::new() };
     Ok(format!(
-        "Added {} with {} to {}.\nPrograms of earlier releases need the file without added clusters{first}.\n{advice}{}",
+        "Added {} with {} to {}.\nThe previous file is kept as {}.\n{advice}{}",
         cluster(args.cluster),
         list(&servers),
         path.display(),
+        copy.display(),
         next_steps(args, &context)
     ))
 }
@@ -240,10 +237,7 @@ mod tests {
         for (added, hint) in [(3, "C1 C3"), (4, "C2 C4")] {
             args.cluster = ShardId(added);
             let said = add(&args).expect("a new cluster");
-            assert!(said.contains("before-C2.toml") && said.contains(hint), "{said}");
+            assert!(said.contains(&format!("before-C{added}.toml")) && said.contains(hint), "{said}");
         }
-        fs::remove_file(dir.path().join("cluster.before-C2.toml")).expect("a file");
-        args.cluster = ShardId(5);
-        assert!(add(&args).is_ok_and(|said| !said.contains("before-")));
     }
 }

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::base::codec::{VERSION, WireFeature};
+use crate::base::codec::VERSION;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::types::NodeId;
 use crate::base::vec_map::VecMap;
@@ -51,7 +51,7 @@ pub fn lead(path: &Path, name: &str) -> Result<String, CommandError> {
     if leader == server {
         // The leader would otherwise hand over to a preferred server.
         let has_preferred = context.roster().peers_of(server).any(|peer| context.is_preferred_leader(peer));
-        if has_preferred && own.supports(WireFeature::HandOver) {
+        if has_preferred {
             send(context, leader, &AdminCommand::HandOver(server))?;
         }
         return Ok(format!("{server} leads {name} already"));
@@ -59,10 +59,6 @@ pub fn lead(path: &Path, name: &str) -> Result<String, CommandError> {
     readiness(own, own.uptime).map_err(|why| {
         CommandError::failure(format!("{server} is not ready ({why}), so {leader} still leads"))
     })?;
-    if !statuses[&leader].as_ref().is_ok_and(|status| status.supports(WireFeature::HandOver)) {
-        let why = format!("{leader} leads with a release before 0.5.0; it hands over when you restart it");
-        return Err(CommandError::failure(why));
-    }
     send(context, leader, &AdminCommand::HandOver(server))?;
     match leader_in(&poll_until(context, |statuses| leader_in(statuses).is_some())) {
         Some(new) if new == server => Ok(format!("{server} now leads {name} in place of {leader}")),
@@ -152,11 +148,10 @@ fn poll_until(context: &Context, is_done: impl Fn(&Statuses) -> bool) -> Statuse
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::codec::OLDEST_VERSION;
 
     #[test]
     fn no_level_is_raised_while_a_server_runs_any_earlier_release() {
-        for version in OLDEST_VERSION..=VERSION + 1 {
+        for version in VERSION - 1..=VERSION + 1 {
             let mut status = Status::new(NodeId(6));
             status.wire_version = Some(version);
             assert_eq!(check_release(&status).is_ok(), version >= VERSION, "{version}");

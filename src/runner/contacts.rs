@@ -1,7 +1,6 @@
 //! Makes the contact servers of a set, which the set file names, the leaders of their clusters.
 
 use super::Runner;
-use crate::base::codec::WireFeature;
 use crate::base::types::NodeId;
 use crate::runner::report::{ServerState, Takeover};
 use crate::terminal::exit::CommandError;
@@ -35,9 +34,7 @@ impl Runner {
             if leader.server == contact {
                 return Ok(takeover);
             }
-            let obstacle = if !leader.supports(WireFeature::HandOver) {
-                "it runs an earlier release, which cannot hand over on request"
-            } else if self.servers.state(contact) == ServerState::CutOff {
+            let obstacle = if self.servers.state(contact) == ServerState::CutOff {
                 "the contact server is cut off until `heal`"
             } else if attempts == ATTEMPTS {
                 "the contact server was not able to take over in time"

@@ -327,15 +327,13 @@ pub struct CommittedLog {
     pub keys: BTreeMap<TxnId, Vec<u8>>,
     /// The prepares and outcomes of two-phase commits, if they were requested.
     pub phases: Vec<PhaseEntry>,
-    /// The ballot of each slot. Empty if the server's release does not report ballots.
+    /// The ballot of each slot.
     pub ballots: Ballots,
     /// The payments between named accounts in the server's journal, from `journal_start` on.
     pub payments: Vec<JournalPayment>,
     pub journal_start: u64,
     /// Whether the events before `journal_start` are missing or damaged.
     pub has_journal_gap: bool,
-    /// Whether the server runs an older release, which lists neither phases nor payments.
-    pub is_of_older_release: bool,
 }
 
 /// A committed transaction between named accounts.

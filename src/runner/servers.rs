@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::bank::Committed;
 use crate::bank::named::JournalEvent;
-use crate::base::codec::WireFeature;
 use crate::base::config::rules::Feature;
 use crate::base::config::{AccountMap, BucketMap, Roster, Topology};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot};
@@ -26,8 +25,7 @@ use crate::shard::history::committed_log::{Listing, SlotState};
 use crate::support::metrics::ServerMetrics;
 use crate::terminal::exit::CommandError;
 use crate::terminal::print::layout::{Tone, fold};
-use crate::transport::admin::activity::Sample;
-use crate::transport::admin::command::{AdminCommand, AdminReport, CommittedLogReport, LogDetail};
+use crate::transport::admin::command::{AdminCommand, AdminReport, CommittedLogReport};
 use crate::transport::admin::held_locks::HeldLocks;
 use crate::transport::admin::status::Status;
 use crate::transport::connections::Context;
@@ -350,7 +348,7 @@ impl RunServers {
                     Ok(AdminReport::Activity(activity)) => activity.samples.last().copied(),
                     _ => None,
                 };
-            last.unwrap_or_else(|| Sample::of(&status, None)).half_commits()
+            last.map_or(0, |sample| sample.tally.half_commits)
         };
         statuses.into_iter().map(|(server, status)| (server, status.map_or(0, &mut halves))).collect()
     }
@@ -427,51 +425,31 @@ impl RunServers {
             AdminReport::Status(status) if let Some(growth) = &status.growth => growth.split.map.clone(),
             _ => self.topology.placement().founding_map(),
         };
-        let command = match report {
-            AdminReport::Status(status) if status.supports(WireFeature::FullLog) => {
-                AdminCommand::Log(LogDetail::Full { with_phases, journal_end })
-            }
-            AdminReport::Status(status) if Feature::Transactions.is_in(status.level) => {
-                AdminCommand::Log(LogDetail::Keys)
-            }
-            _ => AdminCommand::Log(LogDetail::Transfers),
-        };
-        let older = CommittedLog { is_of_older_release: true, ..CommittedLog::default() };
-        let (Listing { committed, gaps, .. }, rest) = match self.fleet.ask(server, command)? {
-            AdminReport::Log(log) if log.events.is_none() => {
-                (log.listing, CommittedLog { keys: log.keys.unwrap_or_default(), ..older })
-            }
-            AdminReport::Log(log) => {
-                let CommittedLogReport { listing, keys, phases, events, ballots } = *log;
-                let keys = keys.unwrap_or_default();
-                let events = events.expect("a log without events was handled above");
-                let payments =
-                    events.iter().filter_map(|(position, event)| payment(position, event, &map)).collect();
-                (
-                    listing,
-                    CommittedLog {
-                        keys,
-                        phases,
-                        ballots,
-                        payments,
-                        journal_start: events.start,
-                        has_journal_gap: events.starts_after_gap(),
-                        ..CommittedLog::default()
-                    },
-                )
-            }
+        let log = match self.fleet.ask(server, AdminCommand::Log { with_phases, journal_end })? {
+            AdminReport::Log(log) => *log,
             other => return Err(unexpected(server, other)),
         };
+
+        let CommittedLogReport { listing: Listing { committed, gaps, .. }, keys, phases, events, ballots } =
+            log;
         let line = |l: Committed| {
             let scope = self.account_map.scope_of(&l.transfer)?;
             Some(LogLine { slot: l.slot, id: l.id, transfer: l.transfer, scope })
         };
-        Ok(CommittedLog { lines: committed.into_iter().filter_map(line).collect(), gaps, ..rest })
+        Ok(CommittedLog {
+            lines: committed.into_iter().filter_map(line).collect(),
+            gaps,
+            keys,
+            phases,
+            ballots,
+            payments: events.iter().filter_map(|(position, event)| payment(position, event, &map)).collect(),
+            journal_start: events.start,
+            has_journal_gap: events.starts_after_gap(),
+        })
     }
 
     /// Fetches one slot of a server's log.
     pub(crate) fn slot(&mut self, server: NodeId, slot: Slot) -> Result<SlotState, CommandError> {
-        self.require(server, WireFeature::FullLog, "slots")?;
         match self.fleet.ask(server, AdminCommand::Slot(slot))? {
             AdminReport::Slot(state) => Ok(state),
             other => Err(unexpected(server, other)),
@@ -480,7 +458,6 @@ impl RunServers {
 
     /// Fetches the locks that a server holds.
     pub(crate) fn locks(&mut self, server: NodeId) -> Result<HeldLocks, CommandError> {
-        self.require(server, WireFeature::Locks, "locks")?;
         match self.fleet.ask(server, AdminCommand::Locks)? {
             AdminReport::Locks(locks) => Ok(locks),
             other => Err(unexpected(server, other)),
@@ -489,24 +466,9 @@ impl RunServers {
 
     /// Fetches the newest records in a server's write-ahead log.
     pub(crate) fn wal(&mut self, server: NodeId) -> Result<Vec<StoredRecord>, CommandError> {
-        self.require(server, WireFeature::WalRecords, "records")?;
         match self.fleet.ask(server, AdminCommand::Wal)? {
             AdminReport::Wal(records) => Ok(records),
             other => Err(unexpected(server, other)),
-        }
-    }
-
-    /// Fails if the server's release does not support `feature`. `what` names the requested data in
-    /// the error message.
-    fn require(&mut self, server: NodeId, feature: WireFeature, what: &str) -> Result<(), CommandError> {
-        if self.are_threads() {
-            return Ok(());
-        }
-        match self.fleet.ask(server, AdminCommand::Status)? {
-            AdminReport::Status(status) if !status.supports(feature) => Err(CommandError::failure(format!(
-                "{server} runs an earlier release, which does not show {what}"
-            ))),
-            _ => Ok(()),
         }
     }
 

@@ -83,7 +83,6 @@ impl Runner {
         for server in self.servers.roster().servers() {
             match statuses.iter().find(|status| status.server == server) {
                 Some(status) if status.failed => absent.push(server),
-                Some(status) if status.is_of_older_release() => {}
                 Some(_) => listeners.push(server),
                 // A process that does not answer the runner may still answer its peers.
                 None if !self.servers.are_threads() => {}

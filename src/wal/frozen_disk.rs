@@ -8,9 +8,9 @@ use super::{FrozenContent, FrozenFile};
 use crate::base::vec_map::VecMap;
 
 /// A function that fills a buffer with the stored bytes of one file, from an offset on.
-pub(crate) type ReadStored = Box<dyn Fn(&mut [u8], u64) -> io::Result<()>>;
-/// A function that opens a frozen file, given the number of its bytes that are stored.
-type OpenStored = Box<dyn Fn(&FrozenFile, u64) -> io::Result<ReadStored>>;
+type ReadStored = Box<dyn Fn(&mut [u8], u64) -> io::Result<()>>;
+/// A function that opens a frozen file whose bytes are stored.
+type OpenStored = Box<dyn Fn(&FrozenFile) -> io::Result<ReadStored>>;
 
 /// The log of a server at one point in time.
 pub(crate) struct FrozenDisk {
@@ -29,7 +29,7 @@ pub(crate) struct OpenFile {
 impl FrozenDisk {
     pub(crate) fn new(
         files: io::Result<Vec<FrozenFile>>,
-        open_stored: impl Fn(&FrozenFile, u64) -> io::Result<ReadStored> + 'static,
+        open_stored: impl Fn(&FrozenFile) -> io::Result<ReadStored> + 'static,
     ) -> FrozenDisk {
         let files = files.map(|files| files.into_iter().map(|file| (file.name.clone(), file)).collect());
         FrozenDisk { files: files.map_err(|e| e.to_string()), open_stored: Box::new(open_stored) }
@@ -37,7 +37,7 @@ impl FrozenDisk {
 
     /// Creates a frozen disk that reads `files` from `disk`, on which they were frozen.
     pub(crate) fn on<D: Disk<File: 'static> + 'static>(disk: D, files: Vec<FrozenFile>) -> FrozenDisk {
-        FrozenDisk::new(Ok(files), move |frozen, _| {
+        FrozenDisk::new(Ok(files), move |frozen| {
             let file = disk.open(&frozen.name)?;
             Ok(Box::new(move |buf, offset| file.read_at(buf, offset)))
         })
@@ -56,9 +56,7 @@ impl Disk for FrozenDisk {
             self.files()?.get(name).ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such file"))?;
         let length = file.length;
         Ok(match file.content.clone() {
-            FrozenContent::Stored(filled) => {
-                OpenFile { length, filled, read: (self.open_stored)(file, filled)? }
-            }
+            FrozenContent::Stored(filled) => OpenFile { length, filled, read: (self.open_stored)(file)? },
             FrozenContent::Given(bytes) => OpenFile {
                 length,
                 filled: bytes.len() as u64,

@@ -30,7 +30,7 @@ pub struct FrozenFile {
 pub enum FrozenContent {
     /// The bytes themselves.
     Given(Vec<u8>),
-    /// The number of bytes, which stay on the server's disk. [`read_frozen`] returns them.
+    /// The number of bytes, which stay on the server's disk.
     Stored(u64),
 }
 
@@ -39,12 +39,6 @@ impl FrozenFile {
         let length = bytes.len() as u64;
         bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
         FrozenFile { name: name.into(), length, content: FrozenContent::Given(bytes) }
-    }
-
-    /// Whether this file is a snapshot, which is the same on all servers of a cluster that have it,
-    /// apart from its header.
-    pub(crate) fn is_shared(&self) -> bool {
-        snapshot::slot_of(&self.name).is_some()
     }
 }
 
@@ -97,19 +91,6 @@ fn read_whole(disk: &impl Disk, name: &str) -> io::Result<Vec<u8>> {
     file.read_at(&mut bytes, 0).map(|()| bytes)
 }
 
-/// Reads a part of a segment or a snapshot.
-///
-/// # Errors
-///
-/// Fails if `name` is any other file, or if the file does not have the requested bytes.
-pub(crate) fn read_frozen(disk: &impl Disk, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
-    if segment_number(name).is_none() && snapshot::slot_of(name).is_none() {
-        return Err(io::Error::other(format!("{name:?} is neither a segment of the log nor a snapshot")));
-    }
-    let mut bytes = vec![0; length];
-    disk.open(name)?.read_at(&mut bytes, offset).map(|()| bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,7 +122,7 @@ mod tests {
         }
 
         let copy = Overlay::new(FrozenDisk::on(disk.clone(), files));
-        assert!(copy.open("notes").is_err() && read_frozen(&disk, "notes", 0, 1).is_err());
+        assert!(copy.open("notes").is_err());
         let (_, found) =
             Wal::open(copy, ExpectedIdentity { cluster_id: Some(1), topology, server }).expect("a log");
         assert_eq!((found.votes.len(), found.torn, found.damaged), (7, None, Vec::new()));

@@ -4,13 +4,18 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
+use serde::Serialize;
 use shardpaxosbank::config::{Topology, limits};
-use shardpaxosbank::internal::codec::{self, Hello, Opener, kind};
+use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::codec::{self, Capabilities, Hello, Opener, kind};
+use shardpaxosbank::internal::coordinator::message::ShardRequest;
 use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::net::{FrameReader, encode};
+use shardpaxosbank::internal::paxos::Message;
+use shardpaxosbank::internal::shard::PeerMessage;
 use shardpaxosbank::internal::wal::{FileDisk, read_identity};
 use shardpaxosbank::lab::workload::SplitMix64;
-use shardpaxosbank::types::NodeId;
+use shardpaxosbank::types::{Ballot, NodeId};
 
 use crate::support::processes::{Guest, Processes};
 use crate::support::{LIMIT, audit, audit_set, eventually, peak_memory_kb, put, run, set_text};
@@ -21,10 +26,14 @@ fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn hello(hello: &Hello) -> Vec<u8> {
+fn encoded(message: &impl Serialize) -> Vec<u8> {
     let mut payload = Vec::new();
-    codec::encode(hello, &mut payload);
-    frame(kind::HELLO, &payload)
+    codec::encode(message, &mut payload);
+    payload
+}
+
+fn hello(hello: &Hello) -> Vec<u8> {
+    frame(kind::HELLO, &encoded(hello))
 }
 
 /// Sends bytes and, if `cut`, closes the sending direction. The server must close the connection.
@@ -134,6 +143,70 @@ fn nothing_that_arrives_stops_the_bank() {
     let ran = run(&["run", &check, "--config", &bank.all.path, "--json"]).with_code(0);
     let stored = audit(&ran.sets()[0], &bank.all.topology());
     assert_eq!([1, 2, 3, 4].map(|a| stored[&a]), [98, 102, 98, 102]);
+}
+
+/// Releases 0.2.0 to 0.9.0 all send a hello of version 11. Only their capabilities differ.
+#[test]
+fn openers_of_releases_before_0_9_0_are_refused_with_the_remedy() {
+    let mut bank = Bank::start();
+    bank.works();
+    bank.all.kill(3);
+
+    let capabilities = |newest_version| {
+        frame(
+            kind::CAPABILITIES,
+            &encoded(&Capabilities { oldest_version: 11, newest_version, highest_level: 9 }),
+        )
+    };
+    let resign = frame(
+        kind::PEER,
+        &encoded(&PeerMessage::from(Message::Resign { ballot: Ballot::new(1, NodeId(3)) })),
+    );
+    let probe = frame(kind::REQUEST, &encoded(&ShardRequest::Probe { request: 1, campaign: false }));
+    let status = frame(kind::ADMIN, &encoded(&AdminCommand::Status));
+
+    for (opener, message) in [(bank.peer(3), &resign), (Opener::Client, &probe), (Opener::Admin, &status)] {
+        let begin = hello(&Hello { version: 11, ..bank.hello(opener) });
+        for (version, announced) in [(18, capabilities(18)), (11, capabilities(11)), (11, Vec::new())] {
+            // A peer is turned away without a reason until the server has missed the real S3.
+            let frames = [&begin[..], &announced, message].concat();
+            let said = eventually("a refusal", || attack(bank.address(), &frames, true));
+            assert!(said.contains(&format!("it speaks wire version {version}, this is ")), "P4: {said}");
+            assert!(said.contains("upgrade older commands and Rust programs"), "{said}");
+            assert!(
+                said.contains("servers upgrade one by one only from 0.9.0, so stop all servers"),
+                "{said}"
+            );
+        }
+    }
+    bank.complains_of("servers upgrade one by one only from 0.9.0");
+
+    for (opener, message, answer) in
+        [(Opener::Client, &probe, kind::RESPONSE), (Opener::Admin, &status, kind::REPORT)]
+    {
+        let begin = hello(&Hello { version: 11, ..bank.hello(opener) });
+        let frames = [&begin[..], &capabilities(19), message].concat();
+        assert_eq!(first_answer(bank.address(), &frames), answer, "release 0.9.0 is served");
+    }
+    bank.all.launch_all(&[3]);
+    bank.works();
+}
+
+/// Sends `frames`, and returns the kind of the first frame that comes back.
+fn first_answer(address: SocketAddr, frames: &[u8]) -> u8 {
+    let mut stream = TcpStream::connect(address).expect("the server accepts connections");
+    stream.set_read_timeout(Some(LIMIT)).expect("a limit");
+    stream.write_all(frames).expect("it is read");
+
+    let mut reader = FrameReader::new();
+    loop {
+        if let Some(frame) = reader.next_frame(limits::PEER_FRAME_BYTES).expect("a sound frame") {
+            return frame.kind;
+        }
+        let count = stream.read(reader.space(limits::PEER_FRAME_BYTES)).expect("an answer");
+        assert!(count > 0, "the server has closed the connection");
+        reader.filled(count);
+    }
 }
 
 /// Sends no frame at all, or a malformed one.

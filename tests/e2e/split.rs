@@ -7,24 +7,18 @@ mod outage;
 mod under_load;
 
 use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::TcpStream;
 
 use serde_json::{Value, json};
 use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::cluster_config;
-use shardpaxosbank::internal::codec::{self, Capabilities, Opener, kind};
-use shardpaxosbank::internal::coordinator::message::ShardRequest;
-use shardpaxosbank::internal::journal::AuditRequest;
-use shardpaxosbank::internal::net::encode;
 use shardpaxosbank::types::NodeId;
 
 use crate::support::builder::ProcessBuilder;
 use crate::support::local::{Local, Stops, get};
 use crate::support::processes::Processes;
 use crate::support::programs::traced;
-use crate::support::{LIMIT, Ran, Running, bank, eventually, put, run, signal};
+use crate::support::{Ran, Running, bank, eventually, put, run, signal};
 
 /// A running bank that gains clusters.
 struct Growing {
@@ -214,24 +208,4 @@ fn the_tools_know_a_cluster_that_was_added() {
             .err
             .contains("has added clusters")
     );
-    assert!(answer_to_older_coordinator(&old_file).contains("know no splits; upgrade this program"));
-    let context = cluster_config::load(old_file.as_ref()).expect("a configuration").context;
-    let older_audit = connection::ask(&context, NodeId(1), &AdminCommand::Audit(AuditRequest::Begin));
-    assert!(format!("{older_audit:?}").contains("older releases cannot check that"), "{older_audit:?}");
-}
-
-/// Asks S1 whether it leads, as release 0.3.0 does, and reads until S1 closes the connection.
-fn answer_to_older_coordinator(config: &str) -> String {
-    let context = cluster_config::load(config.as_ref()).expect("a configuration").context;
-    let mut frames = Vec::new();
-    let mut answer = Vec::new();
-    encode(kind::HELLO, &mut frames, |out| codec::encode(&context.hello(NodeId(1), Opener::Client), out));
-    encode(kind::CAPABILITIES, &mut frames, |out| codec::encode(&Capabilities::up_to_level(5), out));
-    encode(kind::REQUEST, &mut frames, |out| {
-        codec::encode(&ShardRequest::Probe { request: 1, campaign: false }, out)
-    });
-    let mut stream = TcpStream::connect(context.addresses[&NodeId(1)].client.to_string()).expect("S1");
-    stream.set_read_timeout(Some(LIMIT)).and_then(|()| stream.write_all(&frames)).expect("a connection");
-    stream.read_to_end(&mut answer).expect("S1 closes the connection");
-    String::from_utf8_lossy(&answer).into()
 }

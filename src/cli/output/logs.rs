@@ -151,9 +151,7 @@ fn notes(replicas: &[ReplicaLog]) -> Vec<String> {
 
 /// Returns a note on what the server's list of transactions leaves out, if anything.
 fn omission(server: NodeId, log: &CommittedLog) -> Option<String> {
-    if log.is_of_older_release {
-        Some(format!("{server} runs an earlier release, which lists neither phases nor named accounts."))
-    } else if log.has_journal_gap {
+    if log.has_journal_gap {
         Some(format!("The journal of {server} has missing or damaged events, and is listed from there on."))
     } else {
         (log.journal_start > 0)

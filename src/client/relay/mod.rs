@@ -36,17 +36,15 @@ use crossbeam::channel::{Receiver, Sender, TryRecvError};
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
-use crate::base::codec::{OLDEST_VERSION, VERSION, WireFeature, kind};
-use crate::base::config::rules::Feature;
+use crate::base::codec::kind;
 use crate::base::config::{Cut, Timeouts};
 use crate::base::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::base::types::{NodeId, Reason, Time};
 use crate::base::vec_map::VecMap;
 use crate::calls::failure::Failure;
-use crate::calls::{LedgerEntry, NumberedRequest, Op, Outcome, Unserved, WriteOutcome};
+use crate::calls::{Op, Outcome, Unserved, WriteOutcome};
 use crate::client::config_reload::ReloadedConfig;
 use crate::client::relay::links::{Links, Received, ReceivedItem};
-use crate::ledger::Query;
 use crate::net::call::named::{self, Stamped};
 use crate::net::call::outcome::FrozenOutcome;
 use crate::net::call::{Call, CallAnswer, CallId, CallResult};
@@ -173,45 +171,6 @@ fn is_safe_to_retry(op: &Op, outcome: &Outcome) -> bool {
     !op.is_transaction() || op.is_identified() && outcome.is_unknown()
 }
 
-/// The first wire version whose gateways can decode a request of named accounts. The *replays* here
-/// are requests that an import marks as replayed, and not the relay's own.
-fn version_of(entry: LedgerEntry<'_>) -> u32 {
-    let feature = match entry.feature() {
-        _ if entry.has_section() => WireFeature::Sections,
-        Feature::RequestKeys => WireFeature::RequestKeys,
-        Feature::Replays => WireFeature::Replays,
-        Feature::Labels => WireFeature::Labels,
-        _ => WireFeature::NamedAccounts,
-    };
-    feature.version()
-}
-
-/// The first wire version whose gateways can decode the operation.
-fn first_version(op: &Op) -> u32 {
-    match op {
-        Op::Sequence { calls, .. } => {
-            named::entries(&calls.0).map(version_of).fold(WireFeature::Sequences.version(), u32::max)
-        }
-        Op::Ledger { request, .. } => version_of(request.entry()),
-        Op::Query(query) if query.feature() == Feature::Metadata => WireFeature::Sections.version(),
-        Op::Query(query) if matches!(**query, Query::Search(..)) => WireFeature::Searches.version(),
-        Op::Account(_) | Op::NamedBalance(_) | Op::Query(_) => WireFeature::NamedAccounts.version(),
-        Op::Keyed { owner: Some(_), .. } | Op::Keyed { request: NumberedRequest::Cancel(_), .. } => {
-            WireFeature::KeyOperations.version()
-        }
-        _ => OLDEST_VERSION,
-    }
-}
-
-/// Returns the wire version of a gateway, given its answer to a ping.
-fn version_in(answer: &CallResult) -> u32 {
-    match answer {
-        CallResult::Version(version, _) | CallResult::Sick(version, _) => *version,
-        CallResult::Done(..) => OLDEST_VERSION,
-        _ => VERSION,
-    }
-}
-
 /// Returns the operation with which to probe the next server after `outcome`, or `None` if a probe
 /// would not help or is unsafe.
 fn probe_for(op: &Op, outcome: &Outcome) -> Option<Op> {
@@ -244,9 +203,6 @@ struct GatewayState {
     is_pinged: bool,
     /// Whether the gateway has answered its first ping.
     is_ready: bool,
-    /// The gateway's wire version. The gateway would close the connection on a call from a later
-    /// version.
-    version: u32,
     /// Set when the relay has decided to switch. The gateway gets no more calls, and has until this
     /// time to answer the transactions in progress.
     leave_by: Option<Time>,
@@ -482,7 +438,6 @@ impl RelayLoop {
     fn on_ping_answer(&mut self, now: Time, answer: &CallResult) {
         let own = self.conns.context.timeouts;
         self.gateway.is_ready = true;
-        self.gateway.version = version_in(answer);
         self.rejections.remove(&self.servers[0]);
 
         if matches!(answer, CallResult::Sick(..)) && now >= self.gateway.stay_until {
@@ -498,8 +453,7 @@ impl RelayLoop {
 
         let timeouts = match answer {
             CallResult::Version(_, timeouts) | CallResult::Sick(_, timeouts) => *timeouts,
-            // Release 0.2.0 reports no timeouts, but serves only programs whose timeouts equal its
-            // own.
+            // The gateway denies this user everything, and each call will say so.
             _ => own,
         };
         self.failures = 0;
@@ -572,12 +526,8 @@ impl RelayLoop {
             Received::Established => _ = self.conns.send(token, kind::CALL, &<Call>::Ping),
             // Send the copy only after the ping is answered. A suspended server would execute it
             // when it resumes, however late that is.
-            Received::CallAnswer(CallAnswer { call: CallId::Ping, result }) => {
-                if first_version(op) <= version_in(&result) {
-                    self.conns.send(token, kind::CALL, &Call::Op { tag: PROBE, op: op.clone() });
-                } else {
-                    *until = now;
-                }
+            Received::CallAnswer(CallAnswer { call: CallId::Ping, .. }) => {
+                self.conns.send(token, kind::CALL, &Call::Op { tag: PROBE, op: op.clone() });
             }
             Received::CallAnswer(CallAnswer { result: CallResult::Done(outcome, _), .. })
                 if !suggests_unreachable_shard(&outcome.clone().into_outcome_of(op)) =>
@@ -664,8 +614,7 @@ impl RelayLoop {
     }
 
     /// Dials the gateway and the server to probe, pings the gateway, and sends the waiting calls.
-    /// Each step is taken only if it is due. Calls that the gateway is too old to decode are
-    /// answered with `Unsupported`.
+    /// Each step is taken only if it is due.
     fn send(&mut self, now: Time) {
         if !self.is_lent && std::mem::take(&mut self.is_probe_undialled) && self.probe.is_some() {
             self.conns.dial(now, self.servers[1]);
@@ -696,15 +645,6 @@ impl RelayLoop {
         }
         if self.is_lane && gateway.role_due <= now && self.conns.send(token, kind::CALL, &<Call>::Role) {
             gateway.role_due = now + ROLE_INTERVAL;
-        }
-        let version = self.gateway.version;
-        if version < VERSION && self.unsent.iter().any(|next| first_version(&next.op) > version) {
-            let (too_new, supported): (VecDeque<_>, _) =
-                self.unsent.drain(..).partition(|next| first_version(&next.op) > version);
-            self.unsent = supported;
-            for pending in too_new {
-                self.fail(pending, Unserved::Unsupported, None);
-            }
         }
         while self.sent.len() < self.window(now)
             && let Some(next) = self.unsent.front()

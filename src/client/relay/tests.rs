@@ -8,13 +8,13 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::base::codec;
+use crate::base::codec::{self, VERSION};
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::calls::{ControlOutcome, Detail, NumberedRequest, ReadOutcome};
 use crate::client::Bank;
 use crate::client::cluster_config::ClusterConfig;
-use crate::ledger::{Account, Metadata, Request, Selection, Stamp, Subject};
+use crate::ledger::{Account, Request, Stamp};
 use crate::net::address::Address;
 use crate::net::{FrameReader, encode};
 
@@ -337,42 +337,6 @@ fn an_operation_that_has_waited_for_too_long_is_never_sent() {
     relay.give_up_unsent(after);
     assert_eq!(relay.unsent.iter().map(|pending| pending.since).collect::<Vec<_>>(), [after]);
     assert_eq!(relay.replies[0].1[0].outcome, Outcome::Write(WriteOutcome::Unknown));
-}
-
-/// Such a gateway would close the connection, and the outcomes of all other calls would be unknown.
-#[test]
-fn a_gateway_of_release_0_2_0_gets_no_call_that_it_cannot_decode() {
-    let read = Op::Account("alice/EUR".parse().expect("a name"));
-    let (program, mut old) = Program::connected();
-    program.submit(&[read.clone(), READ]);
-    assert_eq!(program.outcomes(), [Unserved::Unsupported.into()]);
-    old.expect(READ);
-
-    let program = Program::start();
-    program.submit(std::slice::from_ref(&read));
-    let mut new = program.accept(1);
-    new.serve_call(Call::Ping, CallResult::Version(codec::VERSION, Timeouts::default()));
-    new.expect(read);
-}
-
-#[test]
-fn a_gateway_of_release_0_8_0_gets_no_metadata() {
-    let account: Account = "alice/EUR".parse().expect("a name");
-    let pairs = Metadata::default().with("tier", "gold");
-    let search = Subject::Entries { reference: String::new(), pairs, selection: Selection::ALL };
-    let program = Program::start();
-    program.submit(&[
-        Op::ledger(Request::unfreeze(&account).metadata("tier", "gold")),
-        Op::ledger(Request::edit_metadata(&account).remove_metadata("tier")),
-        Op::Query(Arc::new(search.into())),
-        READ,
-    ]);
-
-    let mut old = program.accept(1);
-    old.serve_call(Call::Ping, CallResult::Version(WireFeature::Sections.version() - 1, Timeouts::default()));
-    old.expect(READ);
-    let refused = Outcome::Write(WriteOutcome::Unsupported);
-    assert_eq!(program.outcomes(), [refused.clone(), refused, Unserved::Unsupported.into()], "L13");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::base::config::Timeouts;
 use crate::base::types::{Incidental, NodeId, Session, ShardId, Time};
 use crate::coordinator::links::clock::ShardClock;
 use crate::coordinator::links::level::KnownLevel;
-use crate::coordinator::links::reads::{QueryBacklog, ReadKind, ShardRead, narrowest_window};
+use crate::coordinator::links::reads::{QueryBacklog, ReadKind, ShardRead};
 use crate::coordinator::links::servers::ShardServers;
 use crate::two_phase::{GroupId, Request};
 
@@ -160,8 +160,6 @@ pub(crate) struct ShardLink {
     histories: usize,
     /// The queries among the tasks, by their cost.
     backlogs: Incidental<[QueryBacklog; ReadKind::BACKLOGS]>,
-    /// The server that may get [wide windows](super::reads) of queries while it leads.
-    wide_server: Incidental<Option<NodeId>>,
     /// The requests in flight, by number. Those in `sent` time out in order. Reads may wait for a
     /// lock (T6), so they have a longer timeout.
     sent: BTreeMap<u64, SentRequest>,
@@ -205,7 +203,6 @@ impl ShardLink {
             ready: BTreeSet::new(),
             histories: 0,
             backlogs: Incidental::default(),
-            wide_server: Incidental(None),
             sent: BTreeMap::new(),
             sent_reads: BTreeMap::new(),
             late: BTreeMap::new(),
@@ -401,12 +398,7 @@ impl ShardLink {
     /// The number of reads of this class that may be in flight. `read` needs the leader's disk.
     pub(crate) fn window(&self, read: ReadKind) -> usize {
         let ReadKind::Books { cost: Some(cost), .. } = read else { return ReadKind::MAX_HISTORIES };
-        let may_widen = self.leader().is_some_and(|leader| self.wide_server.0 == Some(leader));
-        if may_widen { self.backlogs.0[cost as usize].window(cost) } else { narrowest_window(cost) }
-    }
-
-    pub(crate) fn allow_wide_windows(&mut self, server: NodeId) {
-        self.wide_server.0 = Some(server);
+        self.backlogs.0[cost as usize].window(cost)
     }
 
     /// Whether a read that needs the leader's disk may wait for locks there. Half of its window is
@@ -525,8 +517,6 @@ impl ShardLink {
         if !connected {
             self.late.retain(|_, sent| sent.to != server);
             self.clock.forget(|_, _| true);
-            // The server may come back with an older release.
-            self.wide_server.0.take_if(|wide| *wide == server);
             // A failed attempt to connect is not a loss.
             self.lost_connections += u64::from(self.servers.is_connected(server) && !self.is_in_process);
         }

@@ -4,9 +4,8 @@
 //! flight. A narrow window keeps slow reads and long answers from piling up at the leader. It
 //! widens while the answers are short and quick, so that many reads share one heartbeat round.
 //!
-//! Any answer may fill a page, so those of a wide window may overflow the leader's send buffer. A
-//! leader of 0.7.0 or earlier drops them silently. A window therefore widens only for a leader that
-//! is known to refuse such queries instead, because it has told its wire version.
+//! Any answer may fill a page, so those of a wide window may overflow the leader's send buffer. The
+//! leader then refuses those queries.
 //!
 //! A query that the shard cannot answer in time is refused at once (Q10). The time between a
 //! shard's last answers predicts how long its queue takes. Only answers that were slow count, so a
@@ -28,7 +27,7 @@ const MAX_WINDOW: usize = 64;
 const SHORT_ANSWER_BYTES: usize = CLIENT_BUFFER_BYTES / 2 / MAX_WINDOW;
 
 /// The window for queries with this cost whose answers may all be full pages.
-pub(crate) fn narrowest_window(cost: QueryCost) -> usize {
+fn narrowest_window(cost: QueryCost) -> usize {
     match cost {
         QueryCost::Lookup => 16,
         QueryCost::Page => 12,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use super::named::{account_in, client};
 use super::*;
 use crate::base::config::rules::{LEVEL_OF_0_3, LEVEL_OF_0_4};
-use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::message::{QueryRound, QueryRoundAnswer};
 use crate::ledger::cost::QueryCost;
 use crate::ledger::labels::Annex;
@@ -285,11 +284,6 @@ fn page_of(entries: Vec<Entry>) -> QueryRoundAnswer {
 }
 
 fn widen(world: &mut World) {
-    world.coordinator.allow_wide_windows(S1);
-    answer_short_statements(world);
-}
-
-fn answer_short_statements(world: &mut World) {
     for tag in 0..60 {
         let out = world.turn([statement(tag)]);
         tell(world, &out, [page_of(Vec::new())]);
@@ -302,23 +296,6 @@ fn more_statements_share_a_round_after_short_answers() {
     widen(&mut world);
     let out = world.turn((100..120).map(statement));
     assert_eq!(asks(&out).filter(|(.., ask)| matches!(ask, QueryRound::Read { .. })).count(), 20);
-}
-
-#[test]
-fn a_leader_that_may_drop_answers_keeps_a_narrow_window() {
-    let mut world = client();
-    answer_short_statements(&mut world);
-    assert_eq!(burst(&mut world).len(), 12, "Q3");
-}
-
-#[test]
-fn a_window_narrows_when_its_leader_reconnects() {
-    let mut world = client();
-    widen(&mut world);
-    let link = &mut world.coordinator.driver.links[0];
-    link.set_connected(S1, false);
-    link.set_connected(S1, true);
-    assert_eq!(link.window(ReadKind::Books { cost: Some(QueryCost::Page), may_wait: false }), 12, "Q3");
 }
 
 #[test]

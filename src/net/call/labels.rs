@@ -1,8 +1,8 @@
-//! The wire layouts of requests and entries of named accounts for peers below version 19. Release
-//! 0.3.0 froze them without fields for a reference, a link to another entry, a request key and the
-//! flag of a replayed request. These values are packed into other fields, so that messages without
-//! them keep their bytes. Newer peers get [sections](super::sections) instead, so nothing is ever
-//! added here.
+//! The forms that serde gives to requests and entries of named accounts. They are frozen without
+//! fields for a reference, a link to another entry, a request key and the flag of a replayed
+//! request, so these values are packed into other fields. Programs may have stored both forms, and
+//! a single call carries a request without a section in this one. Nothing is ever added here: new
+//! fields travel in [sections](super::sections).
 //!
 //! ```text
 //! labels    the link as a stamp, a space, the reference
@@ -25,8 +25,6 @@ use crate::base::types::decode_small;
 use crate::ledger::{Annex, Date, Direction, Kind, Labels, Link, NamedTransfer, Request};
 
 fn encode_labels(labels: &Labels) -> String {
-    // Release 0.4.0 ignores a first word that is not a stamp, so `#` hides this kind of link from
-    // it.
     let sign = if labels.post_key().is_some() { "#" } else { "" };
     let link = labels.link().map(|link| link.to_stored().to_text()).unwrap_or_default();
     format!("{sign}{link} {}", labels.reference())
@@ -41,8 +39,7 @@ fn decode_labels(text: &str) -> Labels {
 #[serde(rename = "Request")]
 struct FrozenLedgerRequest {
     kind: Kind,
-    /// The name of the account, with what the layout lacks. No name contains a control character,
-    /// so older releases refuse what they cannot honour.
+    /// The name of the account, with what the layout lacks. No name contains a control character.
     account: SmolStr,
     #[serde(deserialize_with = "decode_small")]
     transfers: SmallVec<[NamedTransfer; 1]>,
@@ -96,13 +93,13 @@ fn split_request_key(text: &str) -> Option<(&str, &str)> {
     rest.split_at_checked(bytes.parse().ok()?)
 }
 
-/// An [`Annex`] as one list of numbers. Release 0.3.0 reads only the first ones: the index of each
-/// transfer in its request.
+/// An [`Annex`] as one list of numbers. The first ones are the index of each transfer in its
+/// request.
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
 struct FrozenAnnex(Vec<u16>);
 
-/// These flags follow the indexes of the transfers, where older releases ignore them.
+/// These flags follow the indexes of the transfers.
 const REPLAYED: u16 = 0x8000;
 const FREEZES_IN: u16 = 0x8001;
 const FREEZES_OUT: u16 = 0x8002;

@@ -73,7 +73,7 @@ pub(crate) struct FrozenCall<'a> {
 }
 
 /// A ping and a question for the role travel as `Settle`, which every gateway answers itself, with
-/// these tags. No program of an earlier release uses them.
+/// these tags.
 const PING_TAG: u64 = u64::MAX;
 const ROLE_TAG: u64 = u64::MAX - 1;
 

@@ -28,12 +28,9 @@ pub enum Call<O = Op> {
     Op { tag: u64, op: O },
     /// A request of named accounts that has failed its check. The gateway refuses it.
     Invalid { tag: u64 },
-    /// Checks whether a gateway serves this program. It answers with [`CallResult::Version`]. A
-    /// gateway of release 0.2.0 answers *idle*, and the library then refuses the calls that this
-    /// server cannot decode.
+    /// Checks whether a gateway serves this program. It answers with [`CallResult::Version`].
     Ping,
-    /// Checks whether the server leads its shard. A server that accepts no payments answers *idle*,
-    /// and so do servers of earlier releases.
+    /// Checks whether the server leads its shard. A server that accepts no payments answers *idle*.
     Role,
 }
 
@@ -93,23 +90,14 @@ pub(crate) enum CallResult {
 }
 
 impl CallResult {
-    /// Returns the result for an outcome. A program below version 16 cannot decode
-    /// [`Unread::Copied`], so that refusal travels as a denial that begins with its code, as in
-    /// RESP.
+    /// Returns the result for an outcome. In wire version 19, [`Unread::Copied`] travels as a denial
+    /// that begins with its code, as in RESP.
     pub(crate) fn done(outcome: Outcome, obstacle: Option<Reason>) -> CallResult {
         match outcome {
             Outcome::Read(ReadOutcome::Query(result)) if *result == Err(Unread::Copied) => {
                 CallResult::Denied(format!("{} {}", Code::Copied, Unread::Copied))
             }
-            outcome => CallResult::Done(outcome.into(), obstacle),
-        }
-    }
-
-    /// Chooses the layout for a program that `has_sections`, or for an older one.
-    pub(crate) fn for_peer(self, has_sections: bool) -> CallResult {
-        match self {
-            CallResult::Done(outcome, obstacle) => CallResult::Done(outcome.for_peer(has_sections), obstacle),
-            other => other,
+            outcome => CallResult::Done(FrozenOutcome::from(outcome).with_sections(), obstacle),
         }
     }
 

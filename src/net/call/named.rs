@@ -74,16 +74,6 @@ pub(crate) fn decode_calls(mut payload: &[u8]) -> Option<Vec<NamedCall>> {
     )
 }
 
-/// Returns the requests of the calls in `payload`.
-pub(crate) fn entries(mut payload: &[u8]) -> impl Iterator<Item = LedgerEntry<'_>> {
-    std::iter::from_fn(move || {
-        let rest = payload.get(size_of::<u64>()..)?;
-        let entry = LedgerEntry::decode(rest)?;
-        payload = &rest[entry.bytes.len()..];
-        Some(entry)
-    })
-}
-
 /// The answer to a call that has taken effect.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]

@@ -7,7 +7,7 @@ use crate::base::types::{Reason, Session};
 use crate::calls::statement::Statement;
 use crate::calls::{ControlOutcome, Found, Op, Outcome, ReadOutcome, ShardReach, Unserved, WriteOutcome};
 use crate::ledger::{AccountInfo, Decline, Reading, Stamp, Unread};
-use crate::net::call::sections::{TaggedAccount, TaggedReading, adapt_to_older_peer};
+use crate::net::call::sections::{TaggedAccount, TaggedReading};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum FrozenOutcome {
@@ -54,16 +54,12 @@ pub(crate) enum FrozenStep {
 }
 
 impl FrozenOutcome {
-    /// Chooses the layout for a program that `has_sections`, or for an older one.
-    pub(crate) fn for_peer(self, has_sections: bool) -> FrozenOutcome {
+    /// Moves an account or a reading into the layout that has a place for its sections.
+    pub(crate) fn with_sections(self) -> FrozenOutcome {
         match self {
-            FrozenOutcome::Account(info) if has_sections => FrozenOutcome::TaggedAccount(info.into()),
+            FrozenOutcome::Account(info) => FrozenOutcome::TaggedAccount(info.into()),
             FrozenOutcome::Read(result) => match *result {
-                Ok(reading) if has_sections => FrozenOutcome::TaggedRead(Box::new(reading.into())),
-                Ok(mut reading) => {
-                    adapt_to_older_peer(&mut reading);
-                    FrozenOutcome::Read(Box::new(Ok(reading)))
-                }
+                Ok(reading) => FrozenOutcome::TaggedRead(Box::new(reading.into())),
                 Err(why) => FrozenOutcome::Read(Box::new(Err(why))),
             },
             other => other,

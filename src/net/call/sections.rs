@@ -1,14 +1,13 @@
 //! Carries the [sections](crate::ledger::section) of an answer to a peer.
 //!
-//! The layouts of entries and accounts are frozen without a place for sections. From wire version
-//! 19 on, the sections therefore follow the answer, one for each of its items. An older peer gets
-//! the labels that it knows [inside other fields](super::labels), and nothing else.
+//! The layouts of entries and accounts are frozen without a place for sections. The sections
+//! therefore follow the answer, one for each of its items.
 
 use std::mem::take;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ledger::{AccountInfo, Direction, Entry, EntryKind, Labels, ListedAccount, Reading};
+use crate::ledger::{AccountInfo, Direction, Entry, Labels, ListedAccount, Reading};
 
 /// A [`Reading`] whose optional fields travel beside it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -81,14 +80,5 @@ impl From<TaggedAccount> for Box<AccountInfo> {
     fn from(TaggedAccount { mut bare, labels }: TaggedAccount) -> Box<AccountInfo> {
         bare.labels = labels;
         bare
-    }
-}
-
-/// Makes an answer decodable for a peer below version 19. An edit of metadata becomes an entry that
-/// sets the limit which the account has anyway, so that no stamp and no key goes missing.
-pub(crate) fn adapt_to_older_peer(reading: &mut Reading) {
-    let (entries, _) = items(reading);
-    for edit in entries.iter_mut().filter(|entry| entry.kind == EntryKind::Metadata) {
-        edit.kind = EntryKind::Limit;
     }
 }

@@ -9,9 +9,8 @@ use std::time::Duration;
 use crossbeam::channel::{Sender, TryRecvError};
 
 use crate::bank::command::SplitStep;
-use crate::base::codec::{OLDEST_VERSION, kind};
+use crate::base::codec::kind;
 use crate::base::types::{NodeId, Slot, Time, Transfer, TxnId};
-use crate::base::vec_map::VecMap;
 use crate::journal::{AuditRequest, JournalRange};
 use crate::net::refusals;
 use crate::node::event_loop::listing::ListingJob;
@@ -49,8 +48,6 @@ pub(super) struct PendingCommands {
     handovers: Vec<ReportDestination>,
     /// Listings of the log, which run one after the other.
     listings: Vec<(Box<ListingJob>, ReportDestination)>,
-    /// The newest wire version that each operator's connection supports, by token.
-    pub(super) versions: VecMap<usize, u32>,
     /// The last step of a split that was logged. Operators send each step many times, and it is
     /// logged only once.
     logged_step: Option<SplitStep>,
@@ -71,7 +68,6 @@ impl PendingCommands {
 
     /// Drops the commands of a connection that has closed.
     pub(super) fn forget(&mut self, token: usize) {
-        self.versions.remove(&token);
         self.awaited_slots.retain(|(_, reply)| !reply.is_connection(token));
         self.handovers.retain(|reply| !reply.is_connection(token));
         self.listings.retain(|(_, reply)| !reply.is_connection(token));
@@ -86,7 +82,7 @@ impl PendingCommands {
             | AdminCommand::HandOver(_)
             | AdminCommand::ReleaseLevel
             | AdminCommand::Accounts { at_least: 1.. }
-            | AdminCommand::Audit(AuditRequest::Begin | AuditRequest::BeginWithVotes)
+            | AdminCommand::Audit(AuditRequest::BeginWithVotes)
             | AdminCommand::Backup(
                 BackupRequest::Freeze | BackupRequest::Users | BackupRequest::Done { .. },
             ) => true,
@@ -252,7 +248,7 @@ impl<D: SharedDisk> Node<D> {
             | AdminCommand::Slot(_)
             | AdminCommand::Locks
             | AdminCommand::Wal
-            | AdminCommand::Log(_) => match state.read(command) {
+            | AdminCommand::Log { .. } => match state.read(command) {
                 ReadProgress::Done(report) => report,
                 ReadProgress::Listing(job) => return self.operator.pending.listings.push((job, reply)),
             },
@@ -332,7 +328,7 @@ impl<D: SharedDisk> Node<D> {
         inputs.extend(step.map(Input::Split));
         let space = if ledger.has_buckets() { None } else { state.wal.disk().space() };
         let status = leads.then(|| state.shard.bank().split_status());
-        AdminReport::Split(SplitReport { status, space, hears_parent: Some(state.shard.hears_parent(now)) })
+        AdminReport::Split(SplitReport { status, space, hears_parent: state.shard.hears_parent(now) })
     }
 
     /// Closes the connections of the `absent` peers, because the messages that they sent before
@@ -363,8 +359,7 @@ impl<D: SharedDisk> Node<D> {
             // The sender of the command may have stopped waiting.
             ReportDestination::Channel(channel) => _ = channel.send(report),
             ReportDestination::Connection(token) => {
-                let version = self.operator.pending.versions.get(&token).copied().unwrap_or(OLDEST_VERSION);
-                self.conns.send(token, kind::REPORT, &wire::report_for(version, report));
+                _ = self.conns.send(token, kind::REPORT, &wire::frozen_report(report))
             }
         }
     }
@@ -424,8 +419,6 @@ mod tests {
 
     #[test]
     fn the_start_of_every_audit_is_logged_with_its_sender() {
-        for begin in [AuditRequest::Begin, AuditRequest::BeginWithVotes] {
-            assert!(PendingCommands::default().should_log(&AdminCommand::Audit(begin)));
-        }
+        assert!(PendingCommands::default().should_log(&AdminCommand::Audit(AuditRequest::BeginWithVotes)));
     }
 }

@@ -70,12 +70,6 @@ impl Audits {
         disk: &impl SharedDisk,
     ) {
         let state = match request {
-            AuditRequest::Begin if !shard.bank().ledger().map().cuts().is_empty() => {
-                let why = "a cluster of this bank was split, and `bank audit` of older releases cannot \
-                           check that; upgrade this program";
-                return self.worker.refuse((reply, AdminReport::Failed(format!("{}: {why}", self.me))));
-            }
-            AuditRequest::Begin => Some(AuditedState::of(shard).without_votes().into()),
             AuditRequest::BeginWithVotes => Some(AuditedState::of(shard).into()),
             AuditRequest::Continue | AuditRequest::Read(_) | AuditRequest::Verify(_) => None,
         };

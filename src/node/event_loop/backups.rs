@@ -8,11 +8,10 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::base::os::whole;
-use crate::base::types::Value;
 use crate::journal::Inventory;
-use crate::transport::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupRequest, fingerprint};
+use crate::transport::admin::backup::{BackupAnswer, BackupRequest};
 use crate::transport::admin::backup_log::OpenLog;
-use crate::wal::{Disk, FrozenDisk, FrozenFile, Overlay, SharedDisk, freeze, read_frozen, read_identity};
+use crate::wal::{Disk, FrozenDisk, FrozenFile, Overlay, SharedDisk, freeze, read_identity};
 
 /// The prefix of the name of the file that records the time of the last backup.
 const LAST_BACKUP_PREFIX: &str = "backup-";
@@ -58,13 +57,6 @@ pub(super) fn answer(
             BackupAnswer::Frozen(log.files.insert(files).clone())
         }
         BackupRequest::Log(request) => BackupAnswer::Log(log.open(disk)?.answer(request)?),
-        BackupRequest::Read { name, offset, length, unless } => {
-            let bytes = read_frozen(disk, &name, offset, length.min(BLOCK_BYTES) as usize)?;
-            match unless.is_some_and(|known| known == fingerprint(&bytes)) {
-                true => BackupAnswer::Same,
-                false => BackupAnswer::Bytes(Value(bytes.into())),
-            }
-        }
         BackupRequest::Journal { from } => {
             let later = Inventory::of(disk)?.files.into_iter().filter(|file| file.position >= from);
             BackupAnswer::Journal(later.take(PAGE_FILES).collect())

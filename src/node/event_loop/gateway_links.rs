@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::codec::WireFeature;
 use crate::base::types::{ClientId, NodeId, Time};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::ShardRequest;
@@ -109,9 +108,5 @@ impl CoordinatorLinks for GatewayLinks {
         } else {
             self.conns.connect(now, to);
         }
-    }
-
-    fn server_supports(&self, to: NodeId, feature: WireFeature) -> bool {
-        to == self.me || self.conns.server_supports(to, feature)
     }
 }

@@ -3,8 +3,8 @@
 use super::state::NodeState;
 use crate::journal::RecentEventsQuery;
 use crate::shard::history::committed_log::{CommitLister, Listing, Phase};
-use crate::transport::admin::command::{AdminReport, CommittedLogReport, LogDetail, refusal_if_disputed};
-use crate::wal::SharedDisk;
+use crate::transport::admin::command::{AdminReport, CommittedLogReport, refusal_if_disputed};
+use crate::wal::{Ballots, SharedDisk};
 
 /// The maximum number of transactions in one report. This many fit into one frame and into a
 /// server's memory.
@@ -14,81 +14,71 @@ const TEXT_WEIGHT: usize = 4;
 
 /// A listing that is being read from the log.
 pub(super) struct ListingJob {
-    detail: LogDetail,
+    journal_end: u64,
     replay: CommitLister,
     listing: Listing,
     /// The size of the listing so far, measured in transactions.
     size: usize,
 }
 
-/// The report of a listing. It may still lack the newest events of the journal, which the event
-/// loop must not read (Q6).
-pub(super) struct Listed {
-    report: AdminReport,
-    events: Option<RecentEventsQuery>,
-}
-
-impl From<AdminReport> for Listed {
-    fn from(report: AdminReport) -> Listed {
-        Listed { report, events: None }
-    }
+/// The end of a listing.
+pub(super) enum Listed {
+    Failed(AdminReport),
+    /// It still lacks the newest events of the journal, which the event loop must not read (Q6).
+    Complete(Box<(Listing, Ballots, RecentEventsQuery)>),
 }
 
 impl Listed {
-    pub(super) fn finish(mut self, disk: &impl SharedDisk) -> AdminReport {
-        if let AdminReport::Log(log) = &mut self.report {
-            log.events = self.events.map(|query| query.read(disk));
-        }
-        self.report
+    pub(super) fn finish(self, disk: &impl SharedDisk) -> AdminReport {
+        let (mut listing, ballots, query) = match self {
+            Listed::Failed(report) => return report,
+            Listed::Complete(parts) => *parts,
+        };
+
+        let keys = listing.take_keys();
+        let phases = std::mem::take(&mut listing.phases);
+        let events = query.read(disk);
+        AdminReport::Log(Box::new(CommittedLogReport { listing, keys, events, phases, ballots }))
     }
 }
 
 impl ListingJob {
-    pub(super) fn new<D: SharedDisk>(detail: LogDetail, state: &NodeState<D>) -> ListingJob {
-        let with_phases = matches!(detail, LogDetail::Full { with_phases: true, .. });
+    pub(super) fn new<D: SharedDisk>(
+        with_phases: bool,
+        journal_end: u64,
+        state: &NodeState<D>,
+    ) -> ListingJob {
         let replay = CommitLister::new(&state.wal, state.shard.bank().applied()).with_phases(with_phases);
-        ListingJob { detail, replay, listing: Listing::default(), size: 0 }
+        ListingJob { journal_end, replay, listing: Listing::default(), size: 0 }
     }
 
     /// Reads the next part. Returns the report once the listing is complete or has failed.
     pub(super) fn advance<D: SharedDisk>(&mut self, state: &mut NodeState<D>) -> Option<Listed> {
         let me = state.shard.id();
-        let (mut part, is_last) = match self.replay.advance(&state.wal, &state.shard) {
-            _ if state.shard.is_silent() => return refusal_if_disputed(&state.shard).map(Listed::from),
+        let (part, is_last) = match self.replay.advance(&state.wal, &state.shard) {
+            _ if state.shard.is_silent() => return refusal_if_disputed(&state.shard).map(Listed::Failed),
             Ok(read) => read,
             // This damage affects only the history. The core detects damage to its own state by
             // itself.
             Err(e) => {
                 state.damage.push(e.what());
-                return Some(AdminReport::Failed(format!("{me}: {}", e.what())).into());
+                return Some(Listed::Failed(AdminReport::Failed(format!("{me}: {}", e.what()))));
             }
         };
-        if self.detail == LogDetail::Transfers {
-            part.keys.clear();
-        }
         self.size += size_of_part(&part);
         if self.size > MAX_TRANSACTIONS {
-            return Some(AdminReport::Failed(format!(
+            return Some(Listed::Failed(AdminReport::Failed(format!(
                 "{me}: its log has more than {MAX_TRANSACTIONS} transactions; list them where its directory is, with \
                  `bank log DIR`"
-            )).into());
+            ))));
         }
         self.listing.append(part);
         is_last.then(|| self.report(state))
     }
 
     fn report<D: SharedDisk>(&mut self, state: &NodeState<D>) -> Listed {
-        let keys = self.listing.take_keys();
-        let phases = std::mem::take(&mut self.listing.phases);
-        let listing = std::mem::take(&mut self.listing);
-        let keys = if self.detail == LogDetail::Transfers { None } else { Some(keys) };
-        let mut log = CommittedLogReport { listing, keys, phases, ..CommittedLogReport::default() };
-        let mut events = None;
-        if let LogDetail::Full { journal_end, .. } = self.detail {
-            events = Some(RecentEventsQuery::new(&state.shard, journal_end));
-            log.ballots = self.replay.ballots().clone();
-        }
-        Listed { report: AdminReport::Log(Box::new(log)), events }
+        let query = RecentEventsQuery::new(&state.shard, self.journal_end);
+        Listed::Complete(Box::new((std::mem::take(&mut self.listing), self.replay.ballots().clone(), query)))
     }
 }
 

@@ -58,7 +58,6 @@ mod tests;
 mod users;
 mod volumes;
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,9 +68,8 @@ use mio::{Events, Poll, Token, Waker};
 use parking_lot::Mutex;
 
 use crate::base::clock::{Clock, until, uptime};
-use crate::base::codec::{Capabilities, Hello, Opener, WireFeature, kind};
+use crate::base::codec::{Capabilities, Hello, Mismatch, Opener, kind};
 use crate::base::config::Settings;
-use crate::base::config::rules::Feature;
 use crate::base::types::{ClientId, NodeId, Slot, Time};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
@@ -221,8 +219,6 @@ struct Admission {
     /// The rejections that this server has received, and those that it has sent.
     rejections: Refusals,
     sent_rejections: RecentRejections,
-    /// The connections of coordinators whose release does not support splits.
-    older_coordinators: BTreeSet<usize>,
     other_timeouts: OtherTimeouts,
     other_offsets: OtherOffsets,
 }
@@ -370,7 +366,6 @@ impl<D: SharedDisk> Node<D> {
             handshake: Handshake::new(me, admin),
             rejections: Refusals::default(),
             sent_rejections: RecentRejections::default(),
-            older_coordinators: BTreeSet::new(),
             other_timeouts: OtherTimeouts::default(),
             other_offsets: OtherOffsets::default(),
         };
@@ -742,7 +737,15 @@ impl<D: SharedDisk> Node<D> {
                 self.conns.return_capabilities(token);
                 return;
             }
-            Received::Capabilities(theirs) => return self.handle_capabilities(token, role, theirs, inputs),
+            Received::Capabilities(theirs) => {
+                let ConnectionRole::Peer(server) = role else { return };
+                self.record_timeouts(server, token);
+                return inputs.push(Input::Supports { server, level: theirs.highest_level });
+            }
+            Received::TooOld(version) => {
+                self.reject(token, &Mismatch::Version(version).to_string());
+                return self.handle_closed(token, role, inputs);
+            }
             // Witnesses would tell an old leader that its cluster has gone on.
             Received::Testimony(..) if self.is_cut_off() => return,
             Received::Testimony(testimony, clock) => {
@@ -801,7 +804,7 @@ impl<D: SharedDisk> Node<D> {
                 let why = "this program sends requests directly to shards, which needs the role operator";
                 return self.reject(token, why);
             }
-            Received::Request(request) => self.handle_request(state, token, request, inputs),
+            Received::Request(request) => self.handle_request(token, request, inputs),
             Received::Response(response) => {
                 let ConnectionRole::Dialled(from) = role else { return };
                 inputs.push(Input::Remote(LinkEvent::Response { from, response }));
@@ -821,43 +824,7 @@ impl<D: SharedDisk> Node<D> {
         self.publisher.turn().messages_in += 1;
     }
 
-    fn handle_capabilities(
-        &mut self,
-        token: usize,
-        role: ConnectionRole,
-        theirs: Capabilities,
-        inputs: &mut Vec<Input>,
-    ) {
-        match role {
-            ConnectionRole::Admin => _ = self.operator.pending.versions.insert(token, theirs.newest_version),
-            ConnectionRole::Client if !Feature::Splits.is_in(theirs.highest_level) => {
-                _ = self.admission.older_coordinators.insert(token)
-            }
-            ConnectionRole::Peer(server) => {
-                self.record_timeouts(server, token);
-                self.reports.round_trips.set_support(server, WireFeature::Pace.is_in(theirs.newest_version));
-                inputs.push(Input::Supports { server, level: theirs.highest_level });
-            }
-            _ => {}
-        }
-    }
-
-    fn handle_request(
-        &mut self,
-        state: &NodeState<D>,
-        token: usize,
-        request: ShardRequest,
-        inputs: &mut Vec<Input>,
-    ) {
-        // G6: an older coordinator cannot decode the answer *moved*, which a shard gives even
-        // before the cut.
-        if state.shard.bank().ledger().added_clusters() > 0
-            && self.admission.older_coordinators.contains(&token)
-        {
-            let why = "the bank has grown, and the coordinators of release 0.3.0 and earlier know no splits; \
-                       upgrade this program";
-            return self.reject(token, why);
-        }
+    fn handle_request(&mut self, token: usize, request: ShardRequest, inputs: &mut Vec<Input>) {
         // U2: a probe is exempt, because it only asks who leads, and may start the election that
         // this server is waiting for.
         if self.conns.is_user_unconfirmed(token) && !matches!(request, ShardRequest::Probe { .. }) {
@@ -892,14 +859,12 @@ impl<D: SharedDisk> Node<D> {
         token: usize,
         role: ConnectionRole,
         from: NodeId,
-        wall: Option<u64>,
+        wall: u64,
     ) -> bool {
         // A server of another cluster connects as a client.
         if role == ConnectionRole::Client && !self.peers.contains(&from) && self.exempt_server(token, from) {
             self.record_timeouts(from, token);
-            if let Some(wall) = wall {
-                self.reports.clocks.record(now, from, wall);
-            }
+            self.reports.clocks.record(now, from, wall);
             return true;
         }
         role == ConnectionRole::Peer(from)
@@ -935,7 +900,6 @@ impl<D: SharedDisk> Node<D> {
     fn handle_closed(&mut self, token: usize, role: ConnectionRole, inputs: &mut Vec<Input>) {
         self.admission.other_timeouts.closed(token);
         self.admission.other_offsets.closed(token);
-        self.admission.older_coordinators.remove(&token);
         match role {
             ConnectionRole::Resp | ConnectionRole::Http | ConnectionRole::Caller => {
                 self.gateway.disconnected(token)

@@ -2,7 +2,7 @@
 
 use super::gateway_links::OWN_GATEWAY;
 use crate::base::clock::{Clock, uptime};
-use crate::base::codec::{Opener, WireFeature, kind};
+use crate::base::codec::{Opener, kind};
 use crate::base::config::Rules;
 use crate::base::config::limits::CLIENT_BUFFER_BYTES;
 use crate::base::types::{ClientId, NodeId, Time};
@@ -16,7 +16,7 @@ use crate::shard::witness::Testimony;
 use crate::shard::{self, DetectedRollback, Notice, PeerMessage, Shard};
 use crate::transport::admin::status::{Won, lost_slots_message};
 use crate::transport::connections::Conns;
-use crate::transport::wire::response_for;
+use crate::transport::wire::with_sections;
 use crate::wal::CommitStats;
 
 /// The [`Ports`] through which the core's output leaves during one turn.
@@ -62,8 +62,7 @@ pub(super) fn respond(
     if to != OWN_GATEWAY {
         let token = to.0 as usize;
         let response = fit(response, conns.queued_bytes(token));
-        let has_sections = conns.supports(token, WireFeature::Sections);
-        return conns.send(token, kind::RESPONSE, &response_for(response, has_sections));
+        return conns.send(token, kind::RESPONSE, &with_sections(response));
     }
     gateway.receive(now, LinkEvent::Response { from: me, response }.into());
     true

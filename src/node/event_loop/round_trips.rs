@@ -18,23 +18,14 @@ const LIFETIME: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct RoundTrips {
-    /// The peers whose release answers pings, each with its latest samples and their times.
+    /// The latest samples of each peer, and their times.
     peers: VecMap<NodeId, VecDeque<(Time, Duration)>>,
     ping_due: Time,
 }
 
 impl RoundTrips {
-    /// Records whether the release of a peer that has connected answers pings.
-    pub(super) fn set_support(&mut self, peer: NodeId, answers_pings: bool) {
-        if answers_pings {
-            self.peers.entry(peer).or_default();
-        } else {
-            self.peers.remove(&peer);
-        }
-    }
-
     fn record(&mut self, now: Time, peer: NodeId, sent: Time) {
-        let Some(samples) = self.peers.get_mut(&peer) else { return };
+        let samples = self.peers.entry(peer).or_default();
         // The answer may be for an earlier process of this server, whose clock was further on.
         if sent <= now {
             samples.truncate(SAMPLES - 1);
@@ -59,9 +50,7 @@ impl<D: SharedDisk> Node<D> {
         }
 
         self.reports.round_trips.ping_due = now + PING_INTERVAL;
-        for peer in
-            self.reports.round_trips.peers.keys().filter(|peer| !self.operator.lost_peers.contains(peer))
-        {
+        for peer in self.peers.iter().filter(|peer| !self.operator.lost_peers.contains(peer)) {
             self.conns.send_peer_ping(*peer, PeerPing::Request(now.0));
         }
     }
@@ -82,7 +71,6 @@ mod tests {
     fn a_round_trip_ignores_a_sync_and_follows_a_slower_link() {
         let peer = NodeId(2);
         let mut round_trips = RoundTrips::default();
-        round_trips.set_support(peer, true);
 
         let mut now = Time::default();
         let shown = [1, 90, 1, 400, 400, 400].map(|ms| {

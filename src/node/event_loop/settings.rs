@@ -58,18 +58,14 @@ impl OtherTimeouts {
     }
 }
 
-/// The `max_clock_offset_ms` of each witness that has announced it, with the token of its
-/// connection. Stamps follow real time only within the smallest offset of a bank (L12).
+/// The `max_clock_offset_ms` of each witness, with the token of its connection. Stamps follow real
+/// time only within the smallest offset of a bank (L12).
 #[derive(Default)]
 pub(super) struct OtherOffsets(VecMap<NodeId, (usize, Duration)>);
 
 impl OtherOffsets {
-    /// `offset` is `None` if the release of `server` announces none.
-    pub(super) fn record(&mut self, server: NodeId, token: usize, offset: Option<Duration>) {
-        match offset {
-            Some(offset) => self.0.insert(server, (token, offset)),
-            None => self.0.remove(&server),
-        };
+    pub(super) fn record(&mut self, server: NodeId, token: usize, offset: Duration) {
+        self.0.insert(server, (token, offset));
     }
 
     pub(super) fn closed(&mut self, token: usize) {
@@ -139,17 +135,15 @@ mod tests {
     fn a_differing_offset_is_reported_while_its_server_announces_it() {
         let own = Duration::from_millis(5);
         let mut others = OtherOffsets::default();
-        for (server, offset) in
-            [(2, Some(own)), (3, None), (4, Some(Duration::ZERO)), (5, Some(Duration::ZERO))]
-        {
+        for (server, offset) in [(2, own), (4, Duration::ZERO), (5, Duration::ZERO)] {
             others.record(NodeId(server), server.into(), offset);
         }
         let text = others.finding(own).expect("L12: a finding").text;
         assert!(text.starts_with("max_clock_offset_ms is 5 here, and 0 at S4 and S5,"), "{text}");
 
-        // S4 stops, and S5 goes back to an earlier release.
+        // S4 stops, and S5 restarts with the right offset.
         others.closed(4);
-        others.record(NodeId(5), 6, None);
+        others.record(NodeId(5), 6, own);
         assert_eq!(others.finding(own), None);
     }
 }

@@ -58,8 +58,8 @@ impl<D: SharedDisk> NodeState<D> {
             },
             AdminCommand::Locks => AdminReport::Locks(HeldLocks::of(shard.bank())),
             AdminCommand::Wal => wal_report(shard.id(), self.wal.disk()),
-            AdminCommand::Log(detail) => {
-                return ReadProgress::Listing(Box::new(ListingJob::new(detail, self)));
+            AdminCommand::Log { with_phases, journal_end } => {
+                return ReadProgress::Listing(Box::new(ListingJob::new(with_phases, journal_end, self)));
             }
             other => unreachable!("{other:?} needs the event loop"),
         })
@@ -137,7 +137,6 @@ mod tests {
     use crate::base::types::{AccountId, NodeId, Origin, Time};
     use crate::runner::cluster::{IfUnformatted, open_log};
     use crate::shard::drive::{self, ServerConfig};
-    use crate::transport::admin::command::LogDetail;
     use crate::transport::admin::command::tests::disputed;
 
     #[test]
@@ -154,7 +153,7 @@ mod tests {
         // No event loop runs, so these answers come through the lock.
         assert_matches!(read(), Ok(AdminReport::Balances(balances)) if balances == [Some(10)]);
         assert_matches!(
-            reader.read(AdminCommand::Log(LogDetail::Transfers), Duration::ZERO),
+            reader.read(AdminCommand::Log { with_phases: false, journal_end: u64::MAX }, Duration::ZERO),
             Ok(AdminReport::Log(_))
         );
         state.lock().shard = disputed();

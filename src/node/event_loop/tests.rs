@@ -1,12 +1,9 @@
 //! The requests that a server passes on to its core. Its loop does not run by itself.
 
 use super::*;
-use crate::bank::command::{self, SplitStep};
-use crate::bank::{Bank, BlockResult, SlotEffects};
-use crate::base::codec::WireFeature;
-use crate::base::config::rules::LEVEL_OF_0_4;
+use crate::bank::{Bank, BlockResult};
 use crate::base::config::{Timeouts, Topology, limits};
-use crate::base::types::{AccountId, Ballot, Origin, Session, ShardId, Slot, Transfer, Value};
+use crate::base::types::{AccountId, Ballot, Origin, Session, ShardId, Slot, Transfer};
 use crate::coordinator::{self, Op};
 use crate::paxos::message::Heartbeat;
 use crate::paxos::{DurableState, Message, Replica};
@@ -40,46 +37,6 @@ fn node_of(topology: Topology, dir: &std::path::Path) -> (Node<FileDisk>, Poll) 
     };
     let setup = prepare(ME, context, Settings::default(), Clock::start(), log, event_loop).expect("a core");
     Node::start(setup).expect("a server")
-}
-
-/// A core whose bank an added cluster has joined, as happens before a split (G2).
-fn grown_shard() -> Shard {
-    let mut bank = Bank::new(TOPOLOGY, ShardId(1)).with_shipped_rules();
-    let mut blocks = Vec::new();
-    command::put_split(&mut blocks, SplitStep::Count(2));
-    bank.apply(Slot(1), &Value(blocks.into()), &mut SlotEffects::default());
-    assert_eq!(bank.ledger().added_clusters(), 1);
-    let durable = DurableState { decided: Slot(1), ..DurableState::default() };
-    let replica = Replica::new(ME, vec![ME], Timeouts::default(), Time(0), 1, durable);
-    Shard::new(ME, TOPOLOGY, Timeouts::default(), Time(0), replica, bank)
-}
-
-#[test]
-fn an_older_coordinator_is_served_only_until_the_bank_grows() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (mut node, _poll) = node_in(dir.path());
-    let state = node.state.clone();
-    let mut is_served = |level: u32| {
-        let token = FIRST_CONN + level as usize;
-        let mut inputs = Vec::new();
-        node.handle_capabilities(
-            token,
-            ConnectionRole::Client,
-            Capabilities::up_to_level(level),
-            &mut inputs,
-        );
-        node.handle_request(
-            &state.lock(),
-            token,
-            ShardRequest::Probe { request: 1, campaign: false },
-            &mut inputs,
-        );
-        !inputs.is_empty()
-    };
-    assert!(is_served(LEVEL_OF_0_4 - 1));
-    state.lock().shard = grown_shard();
-    assert!(!is_served(LEVEL_OF_0_4 - 1), "G6: it cannot find the accounts that have moved");
-    assert!(is_served(LEVEL_OF_0_4) && is_served(LEVEL_OF_0_4 + 1));
 }
 
 #[test]
@@ -130,10 +87,6 @@ struct IdleLeaders {
 }
 
 impl CoordinatorLinks for IdleLeaders {
-    fn server_supports(&self, _: NodeId, _: WireFeature) -> bool {
-        true
-    }
-
     fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<LinkEvent>> {
         let response = match request {
             ShardRequest::Probe { request, .. } => {

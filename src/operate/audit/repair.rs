@@ -9,7 +9,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::report::Differences;
-use crate::base::codec::WireFeature;
 use crate::base::types::NodeId;
 use crate::journal::AuditRequest;
 use crate::operate::configuration;
@@ -43,10 +42,6 @@ fn request_verification(
     positions: &BTreeSet<u64>,
 ) -> Result<(), AskError> {
     let mut connection = AdminConnection::open(context, server, ANSWER_TIMEOUT)?;
-    let report = connection.ask(&AdminCommand::Status)?;
-    if !matches!(report, AdminReport::Status(status) if status.supports(WireFeature::Verify)) {
-        return Err(AskError::Refused(format!("{server} runs an earlier release")));
-    }
     for position in positions {
         if let AdminReport::Failed(why) =
             connection.ask(&AdminCommand::Audit(AuditRequest::Verify(*position)))?

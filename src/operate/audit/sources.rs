@@ -11,7 +11,6 @@ use super::cuts::Cuts;
 use super::memories::Memories;
 use super::report::{AuditDifference, Differences};
 use crate::bank::named::{Anchor, SplitStatus};
-use crate::base::codec::WireFeature;
 use crate::base::config::rules::Feature;
 use crate::base::config::{Cut, Topology};
 use crate::base::types::{NodeId, ShardId};
@@ -49,8 +48,6 @@ pub(super) struct ClaimedState {
     pub balances: Vec<(Account, i128)>,
     /// See [`AuditAnswer::Votes`].
     pub votes: BTreeSet<u128>,
-    /// Whether `votes` is unknown, because the server runs release 0.3.0, which does not list them.
-    pub hides_votes: bool,
     /// The length of the journal before the audit read any state. All participants had voted on the
     /// transactions up to that position. It is `None` for a backup, and if only one shard is
     /// audited from directories; all events then count as written before the audit.
@@ -109,14 +106,12 @@ impl AuditSource {
         Ok(source)
     }
 
-    /// Queries a running server. A server below the level of named accounts has no journal, and may
-    /// run a release that does not support audits.
+    /// Queries a running server. A server below the level of named accounts has no journal.
     fn of_server(context: &Context, server: NodeId, status: &Status) -> io::Result<AuditSource> {
         let mut connection = AdminConnection::open(context, server, ANSWER_TIMEOUT)
             .map(ReadAhead::new)
             .map_err(io::Error::other)?;
-        let hides_votes = !status.supports(WireFeature::LocksInAudit);
-        let mut request = if hides_votes { AuditRequest::Begin } else { AuditRequest::BeginWithVotes };
+        let mut request = AuditRequest::BeginWithVotes;
         let mut pages = Vec::new();
         while Feature::NamedAccounts.is_in(status.level) && !matches!(pages.last(), Some(AuditAnswer::End)) {
             pages.push(ask(&mut connection, &[AdminCommand::Audit(request)])?);
@@ -127,7 +122,7 @@ impl AuditSource {
             _ => Err(io::Error::other("the server sent an unexpected answer")),
         };
         let earlier_length = Some(status.ledger.as_ref().map_or(0, |ledger| ledger.journal.length));
-        let claim = ClaimedState { hides_votes, earlier_length, ..ClaimedState::default() };
+        let claim = ClaimedState { earlier_length, ..ClaimedState::default() };
         let mut source = AuditSource { claim, copy: JournalCopy::new(server.to_string(), read) };
         for page in pages {
             source.add(page);

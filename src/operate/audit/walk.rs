@@ -113,7 +113,7 @@ impl JournalWalk {
     /// Whether the shard may hold a lock for the request with this
     /// [identity](crate::bank::command::LedgerEntry::identity).
     pub(super) fn may_hold_lock(&self, request: u128) -> bool {
-        self.claims.iter().any(|claim| claim.hides_votes || claim.votes.contains(&request))
+        self.claims.iter().any(|claim| claim.votes.contains(&request))
     }
 
     /// Whether the event at `position` was written before the audit read any state.

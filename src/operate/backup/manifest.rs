@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::copy::StateLineage;
 use super::place::LayeredDir;
 use super::{read_file, unusable};
-use crate::bank::Bank;
 use crate::bank::named::Anchor;
 use crate::base::config::Topology;
 use crate::base::hash::crc32c;
@@ -23,13 +22,9 @@ use crate::transport::admin::backup_log::LogHash;
 use crate::wal::Disk;
 
 pub(super) const MANIFEST: &str = "backup.json";
-/// The newest format, which is used for backups with added clusters.
-const FORMAT: u32 = 4;
-/// The format of backups with a journal but without added clusters. Release 0.3.0 can read it.
-const FORMAT_WITHOUT_GROWTH: u32 = 3;
-/// The format of backups with neither a journal nor added clusters. Release 0.2.0 can read it. The
-/// states in it may have parts that earlier releases do not know.
-const FORMAT_WITHOUT_JOURNAL: u32 = 2;
+/// The format that this release writes. Format 3 has no added clusters, and format 2 no journal
+/// either.
+pub(super) const FORMAT: u32 = 4;
 /// The oldest format that this release reads.
 const OLDEST_FORMAT: u32 = 1;
 
@@ -38,12 +33,11 @@ pub(super) struct Manifest {
     /// The CRC-32C of the content as compact JSON.
     crc32c: u32,
     pub content: ManifestContent,
-    /// The checksum of `details`. Release 0.2.0 ignores both fields. They are not in `content`,
-    /// because that release would then compute a different checksum.
+    /// The checksum of `details`. Backups of release 0.2.0 and earlier lack both fields.
     details_crc32c: Option<u32>,
     pub details: Option<ManifestDetails>,
-    /// The checksum of `lineages`, which has one [`StateLineage`] for each shard. Release 0.3.0
-    /// ignores both fields, which are not in `details` for the same reason.
+    /// The checksum of `lineages`, which has one [`StateLineage`] for each shard. Backups of
+    /// release 0.3.0 and earlier lack both fields.
     lineages_crc32c: Option<u32>,
     lineages: Option<Vec<StoredLineage>>,
 }
@@ -108,17 +102,6 @@ impl BackupHistory {
     pub(super) fn decided(&self) -> Option<(Slot, Anchor)> {
         let hash = parse_hash(&self.journal_hash)?;
         Some((Slot(self.decided_slot), Anchor { position: self.journal_bytes, hash }))
-    }
-}
-
-/// Returns the oldest format that can hold these states.
-pub(super) fn format_for(banks: &[Bank]) -> u32 {
-    if banks.iter().any(|bank| bank.ledger().added_clusters() > 0) {
-        FORMAT
-    } else if banks.iter().any(|bank| bank.ledger().head().position > 0) {
-        FORMAT_WITHOUT_GROWTH
-    } else {
-        FORMAT_WITHOUT_JOURNAL
     }
 }
 

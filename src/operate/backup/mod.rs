@@ -49,7 +49,7 @@ pub(crate) use self::journal::{journal_dir, journal_disk};
 use self::logged_events::LoggedEvents;
 pub(crate) use self::manifest::find_manifest;
 use self::manifest::{
-    BackupHistory, MANIFEST, Manifest, ManifestContent, ManifestDetails, ShardFile, format_for,
+    BackupHistory, FORMAT, MANIFEST, Manifest, ManifestContent, ManifestDetails, ShardFile,
 };
 pub use self::network::{backup_servers, report_backup};
 use self::place::LayeredDir;
@@ -227,7 +227,6 @@ fn write_files(
         create(&to.join(name), |mut file| file.write_all(text.as_bytes()))?;
         files.insert(name.into(), crc32c::crc32c(text.as_bytes()));
     }
-    let format = format_for(banks);
     let owners = banks.iter().map(Bank::ledger).filter(|ledger| ledger.has_buckets());
     let settled = owners.map(|ledger| ledger.all_settled()).min().filter(|time| *time > 0);
     let up_to = settled.map(|time| Stamp::last_of(time).to_string());
@@ -235,7 +234,7 @@ fn write_files(
     let cluster_id = format!("{cluster_id:032x}");
     let topology = *topology;
     let left_out = left_out.clone();
-    let content = ManifestContent { format, cluster_id, topology, shards, left_out };
+    let content = ManifestContent { format: FORMAT, cluster_id, topology, shards, left_out };
     let manifest = Manifest::new(content, ManifestDetails { made_at, up_to, files, histories }, lineages);
     create(&to.join(MANIFEST), |mut file| writeln!(file, "{}", serde_json::to_string_pretty(&manifest)?))?;
     Ok(describe_shards(&manifest, banks) + &currencies::describe(banks) + &manifest.describe(None))

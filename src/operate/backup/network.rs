@@ -10,7 +10,7 @@ use super::journal::{self, FetchError, files_in, journal_dir};
 use super::logged_events::LoggedEvents;
 use super::manifest::{BackupHistory, Manifest, find_manifest};
 use super::place::BackupDir;
-use super::remote::{self, BlockCache, RemoteServer};
+use super::remote::{self, RemoteServer};
 use super::settings::OldSettings;
 use super::update::JournalFileUpdate;
 use super::{check_complete, create, finish, read_state, with_shards, write_files};
@@ -189,11 +189,7 @@ fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, V
     let mut absent = Vec::new();
     for (server, answer) in answers {
         match answer {
-            Ok(status) if !status.is_of_older_release() => usable.push(status),
-            Ok(_) => absent.push((
-                server,
-                format!("{server} runs release 0.2.0, which cannot be copied over the network"),
-            )),
+            Ok(status) => usable.push(status),
             Err(e) => absent.push((server, e.to_string())),
         }
     }
@@ -288,26 +284,16 @@ impl NetworkBackup {
     fn fetch_states(&self, previous: VecMap<ShardId, Rc<Base>>) -> Result<BackupStates, CommandError> {
         // W8: temporary files may still be open when the directory of the new files is renamed.
         let dir = &self.backup_dir.dir;
-        let file = tempfile::tempfile_in(dir).or_failure(cannot_be("written", dir))?;
         let bar = progress::bar(true, u64::MAX, "reading the states and their logs: {decimal_bytes}");
-        let cache = Rc::new(BlockCache::new(file, bar.clone()));
         let source = |server: &Rc<RemoteServer>| {
             let server = server.clone();
-            let cache = cache.clone();
-            DiskSource {
-                name: server.id.to_string(),
-                open: move || Overlay::new(remote::freeze(&server, &cache)),
-            }
+            DiskSource { name: server.id.to_string(), open: move || Overlay::new(remote::freeze(&server)) }
         };
-        let servers =
-            self.servers.iter().filter_map(|server| Some((server.id, server.log(bar.clone())?))).collect();
+        let servers = self.servers.iter().map(|server| (server.id, server.log(bar.clone()))).collect();
         let options =
             ReadOptions { scratch: Some(dir.clone()), servers, previous, reread_interval: REREAD_INTERVAL };
         let backup = copy::read(&self.servers.iter().map(source).collect::<Vec<_>>(), options);
         bar.finish_and_clear();
-        if let Some(e) = cache.failure.take() {
-            return Err(e).or_failure(cannot_be("written", dir));
-        }
         backup
     }
 

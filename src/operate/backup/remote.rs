@@ -2,37 +2,27 @@
 //!
 //! Each time the disk is opened, it shows the log frozen at one point in time (`wal::freeze`). The
 //! server reads that frozen log itself, and answers queries about it (`admin::backup_log`).
-//!
-//! A server of release 0.3.0 cannot do that. Its files are fetched block by block as they are read,
-//! and cached in a temporary file. A block that was fetched before, even from another server of the
-//! cluster, is only compared by its fingerprint.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
-use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
 use crate::base::codec;
-use crate::base::codec::WireFeature;
 use crate::base::types::{NodeId, ShardId};
 use crate::journal::cold::reported_error;
 use crate::journal::{AuditAnswer, AuditRequest, JournalCopy};
 use crate::operate::read_ahead::{ReadAhead, reads_of};
 use crate::shard::EventChunk;
-use crate::transport::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupRequest, fingerprint};
+use crate::transport::admin::backup::{BackupAnswer, BackupRequest};
 use crate::transport::admin::backup_log::{LogRequest, LogRequester};
 use crate::transport::admin::command::{AdminCommand, AdminReport};
 use crate::transport::admin::connection::{AdminConnection, AskError};
 use crate::transport::admin::status::Status;
 use crate::transport::connections::Context;
-use crate::wal::bulk::write_cached;
-use crate::wal::{FrozenDisk, FrozenFile};
+use crate::wal::FrozenDisk;
 
 /// The time that a server may take for one answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,15 +34,11 @@ const OPENED_BYTES_PER_SECOND: u64 = 20_000_000;
 const SLOW_FAILURE: Duration = Duration::from_secs(1);
 /// The first sample includes the connection's handshake, and a busy server delays any of them.
 const ROUND_TRIP_SAMPLES: usize = 4;
-/// The first block of a file is its header, which differs from server to server.
-const HEADER_BYTES: u64 = 4096;
 
 /// A server, and the connection to it.
 pub(super) struct RemoteServer {
     pub id: NodeId,
     pub shard: ShardId,
-    /// Whether the server supports [`BackupRequest::Log`].
-    opens_logs: bool,
     /// The size of the log that the server froze last.
     frozen_bytes: Cell<u64>,
     context: Rc<Context>,
@@ -75,7 +61,6 @@ impl RemoteServer {
         RemoteServer {
             id: status.server,
             shard: context.roster().shard_of(status.server),
-            opens_logs: status.supports(WireFeature::OpenedLogs),
             frozen_bytes: Cell::new(0),
             context,
             connection: RefCell::new(None),
@@ -135,11 +120,10 @@ impl RemoteServer {
         shortest
     }
 
-    /// Returns a function that queries the log that the server froze last, or `None` if the
-    /// server's release cannot open a frozen log.
-    pub(super) fn log(self: &Rc<RemoteServer>, progress: ProgressBar) -> Option<LogRequester> {
-        let server = self.opens_logs.then(|| self.clone())?;
-        Some(Rc::new(move |requests| {
+    /// Returns a function that queries the log that the server froze last.
+    pub(super) fn log(self: &Rc<RemoteServer>, progress: ProgressBar) -> LogRequester {
+        let server = self.clone();
+        Rc::new(move |requests| {
             let commands: Vec<_> =
                 requests.iter().map(|request| AdminCommand::Backup(BackupRequest::Log(*request))).collect();
             let AdminReport::Backup(BackupAnswer::Log(answer)) = server.command(&commands)? else {
@@ -149,7 +133,7 @@ impl RemoteServer {
             server.log_bytes.update(|sum| sum + bytes);
             progress.inc(bytes);
             Ok(answer)
-        }))
+        })
     }
 
     /// Like [`RemoteServer::journal`], but includes the events that are in no file yet.
@@ -166,7 +150,7 @@ impl RemoteServer {
 
     fn unwritten_events(&self) -> io::Result<Vec<EventChunk>> {
         let mut tail = Vec::new();
-        let mut request = if self.opens_logs { AuditRequest::BeginWithVotes } else { AuditRequest::Begin };
+        let mut request = AuditRequest::BeginWithVotes;
         loop {
             match self.command(&[AdminCommand::Audit(request)])? {
                 AdminReport::Audit(AuditAnswer::End) => return Ok(tail),
@@ -207,114 +191,13 @@ impl RemoteServer {
     }
 }
 
-/// A block in the temporary file.
-#[derive(Clone, Copy)]
-struct CachedBlock {
-    at: u64,
-    fingerprint: [u8; 32],
-}
-
-/// The cache key of a block: (shard, server, file name, offset). The server is `None` if all
-/// servers of the shard have the same bytes.
-type BlockKey = (ShardId, Option<NodeId>, String, u64);
-
-/// The blocks that were fetched. They are kept in a file, because memory would have to hold each
-/// log once for every server.
-pub(super) struct BlockCache {
-    file: File,
-    length: Cell<u64>,
-    latest: RefCell<BTreeMap<BlockKey, CachedBlock>>,
-    progress: ProgressBar,
-    /// The error with which writing the cache file failed. It is kept here because readers would
-    /// mistake it for a fault of a server.
-    pub failure: RefCell<Option<io::Error>>,
-}
-
-impl BlockCache {
-    pub(super) fn new(file: File, progress: ProgressBar) -> BlockCache {
-        BlockCache {
-            file,
-            length: Cell::new(0),
-            latest: RefCell::default(),
-            progress,
-            failure: RefCell::new(None),
-        }
-    }
-
-    fn fetch(&self, server: &RemoteServer, file: &FrozenFile, range: Range<u64>) -> io::Result<CachedBlock> {
-        let offset = range.start;
-        let length = (range.end - range.start) as u32;
-        let owner = (!file.is_shared() || offset == 0).then_some(server.id);
-        let name = (server.shard, owner, file.name.clone(), offset);
-        let known = self.latest.borrow().get(&name).copied();
-        let unless = known.map(|block| block.fingerprint);
-        let bytes =
-            match server.ask(BackupRequest::Read { name: file.name.clone(), offset, length, unless })? {
-                BackupAnswer::Same => return known.ok_or_else(unexpected_answer),
-                BackupAnswer::Bytes(bytes) if bytes.len() == length as usize => bytes.0,
-                _ => return Err(unexpected_answer()),
-            };
-        let block = CachedBlock { at: self.length.get(), fingerprint: fingerprint(&bytes) };
-        if let Err(e) = write_cached(&self.file, &bytes, block.at) {
-            let kind = e.kind();
-            self.failure.replace(Some(e));
-            return Err(kind.into());
-        }
-        self.length.set(block.at + u64::from(length));
-        self.latest.borrow_mut().insert(name, block);
-        server.log_bytes.update(|sum| sum + u64::from(length));
-        self.progress.inc(length.into());
-        Ok(block)
-    }
-}
-
-/// Freezes the current log of a server, and returns it as a disk.
-pub(super) fn freeze(server: &Rc<RemoteServer>, cache: &Rc<BlockCache>) -> FrozenDisk {
+/// Freezes the current log of a server, and returns it as a disk. The disk lists all files, but has
+/// the contents of only the small ones. [`RemoteServer::log`] queries the others.
+pub(super) fn freeze(server: &RemoteServer) -> FrozenDisk {
     let files = match server.ask(BackupRequest::Freeze) {
         Ok(BackupAnswer::Frozen(files)) => Ok(files),
         other => Err(other.err().unwrap_or_else(unexpected_answer)),
     };
     server.frozen_bytes.set(files.iter().flatten().map(|file| file.length).sum());
-    let reader =
-        Rc::new(FrozenLogReader { server: server.clone(), cache: cache.clone(), blocks: RefCell::default() });
-    FrozenDisk::new(files, move |file, stored| {
-        let reader = reader.clone();
-        let file = file.clone();
-        Ok(Box::new(move |buf, offset| reader.read(&file, stored, buf, offset)))
-    })
-}
-
-/// Reads the files of one frozen log.
-struct FrozenLogReader {
-    server: Rc<RemoteServer>,
-    cache: Rc<BlockCache>,
-    /// The blocks that were read, by file and offset. A failed read is not retried, because WAL
-    /// recovery would retry it for every sector.
-    blocks: RefCell<BTreeMap<(String, u64), Result<CachedBlock, String>>>,
-}
-
-/// Returns the byte range of the block that contains `offset`.
-fn block_around(offset: u64) -> Range<u64> {
-    let Some(past_header) = offset.checked_sub(HEADER_BYTES) else { return 0..HEADER_BYTES };
-    let start = offset - past_header % u64::from(BLOCK_BYTES);
-    start..start + u64::from(BLOCK_BYTES)
-}
-
-impl FrozenLogReader {
-    /// Fills `buf` with the bytes of `file` at `offset`. Only the first `stored` bytes of the file
-    /// are ever fetched.
-    fn read(&self, file: &FrozenFile, stored: u64, mut buf: &mut [u8], mut offset: u64) -> io::Result<()> {
-        while !buf.is_empty() {
-            let Range { start, end } = block_around(offset);
-            let end = end.min(stored);
-            let fetch = || self.cache.fetch(&self.server, file, start..end).map_err(|e| e.to_string());
-            let block =
-                self.blocks.borrow_mut().entry((file.name.clone(), start)).or_insert_with(fetch).clone();
-            let (part, rest) = buf.split_at_mut(buf.len().min((end - offset) as usize));
-            self.cache.file.read_exact_at(part, block.map_err(io::Error::other)?.at + offset - start)?;
-            offset += part.len() as u64;
-            buf = rest;
-        }
-        Ok(())
-    }
+    FrozenDisk::new(files, |_| Err(io::Error::other("only the server reads this file")))
 }

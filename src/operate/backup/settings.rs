@@ -115,8 +115,7 @@ impl OldSettings {
             ),
         };
         if !map.moved().is_empty() {
-            message +=
-                "Servers and clients are refused without its table [moved], which needs release 0.6.0.\n";
+            message += "Servers and clients are refused without its table [moved].\n";
         }
         if is_secured && !keeps_path {
             self.write_certificates(&dir.join(CERTIFICATES), &path)?;

@@ -19,8 +19,7 @@ pub(super) const FULL_CHUNK: usize = 32_000;
 /// The size of the first chunk. Later sizes adapt to the bank's speed, because the progress bar
 /// moves, and an interrupt is noticed, only between chunks.
 const FIRST_CHUNK: usize = 4;
-/// The size of the first chunk with `--keep-going`. A gateway of an earlier release needs one round
-/// trip for each row.
+/// The size of the first chunk with `--keep-going`.
 const FIRST_PIPELINED_CHUNK: usize = 500;
 /// An import is considered slow if it has run for this long and is not half done.
 const SLOW_AFTER: Duration = Duration::from_secs(2);

@@ -30,7 +30,7 @@ pub(super) struct Leaders<'a> {
     /// The last known leader of each shard.
     known: VecMap<ShardId, NodeId>,
     /// See [`SplitReport::hears_parent`]; from the last report of the child's leader.
-    hears_parent: Option<bool>,
+    hears_parent: bool,
 }
 
 impl Leaders<'_> {
@@ -40,7 +40,7 @@ impl Leaders<'_> {
             child,
             connections: AdminConnections::default(),
             known: VecMap::new(),
-            hears_parent: None,
+            hears_parent: false,
         }
     }
 
@@ -65,15 +65,12 @@ impl Leaders<'_> {
     /// Sends a step to the leader that reported the shard's last state. The answer is ignored: the
     /// next state shows whether the step took effect.
     pub(super) fn propose(&mut self, shard: ShardId, step: SplitStep) {
-        let is_of_older_release = self.hears_parent.is_none();
-        let step = if is_of_older_release { step.without_floor() } else { step };
         let _ = self.ask(self.known[&shard], Some(step));
     }
 
-    /// Whether the child was in contact with its parent at the last query. A child of release 0.5.0
-    /// or earlier does not tell, and is assumed to be.
+    /// Whether the child was in contact with its parent at the last query.
     pub(super) fn child_hears_parent(&self) -> bool {
-        self.hears_parent.unwrap_or(true)
+        self.hears_parent
     }
 
     /// Returns the disk space of each server of the child that answers.

@@ -156,8 +156,7 @@ impl Stalls {
         })
     }
 
-    /// Whether `peer` stalls for less than `delay`. Earlier releases report no stall, and count as
-    /// quick.
+    /// Whether `peer` stalls for less than `delay`. A peer that has never reported counts as quick.
     pub(crate) fn is_quicker(&self, now: Time, peer: NodeId, delay: Duration) -> bool {
         let report = self.reports.iter().find(|report| report.server == peer);
         report.is_none_or(|report| report.stall < delay && Some(now) < report.expires)
@@ -180,7 +179,7 @@ impl Stalls {
         self.count_much_quicker(now, self.own(), settings).in_bank > 0
     }
 
-    /// A stall of zero shows nothing: it comes from an earlier release, or before a measurement.
+    /// A stall of zero shows nothing: it comes before the first measurement.
     fn count_much_quicker(&self, now: Time, stall: Duration, settings: &CoreSettings) -> QuickerServers {
         let mut count = QuickerServers::default();
         for report in self.live_reports(now) {

@@ -3,7 +3,6 @@
 
 use super::GatewayClient;
 use super::wires::{ToGateway, Wires};
-use crate::base::codec::WireFeature;
 use crate::base::config::Settings;
 use crate::base::types::{NodeId, Time};
 use crate::coordinator::message::ShardRequest;
@@ -60,10 +59,6 @@ impl CoordinatorLinks for GatewayOutput {
 
     fn connect(&mut self, _: Time, to: NodeId) {
         self.dials.push(to);
-    }
-
-    fn server_supports(&self, _: NodeId, _: WireFeature) -> bool {
-        true
     }
 }
 

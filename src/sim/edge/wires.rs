@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 
-use crate::base::codec::WireFeature;
 use crate::base::types::Time;
 use crate::base::vec_map::VecMap;
 use crate::gateway::Sockets;
@@ -170,10 +169,6 @@ impl Wires {
 impl Sockets for Wires {
     fn name(&self, token: usize) -> String {
         format!("connection {token}")
-    }
-
-    fn supports(&self, _: usize, _: WireFeature) -> bool {
-        true
     }
 
     fn login(&mut self, _: usize) -> Result<Login, LoginError> {

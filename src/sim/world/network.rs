@@ -22,7 +22,7 @@ use crate::shard::witness::Testimony;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::bandwidth::Bandwidth;
-use crate::transport::wire::response_for;
+use crate::transport::wire::with_sections;
 
 /// An end of a link.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -99,7 +99,7 @@ impl Packet {
             }
             Packet::Request(_, request) | Packet::Late(request) => check(request),
             Packet::Response(_, response) => {
-                check_sent_as(response, &response_for(ShardResponse::clone(response), true))
+                check_sent_as(response, &with_sections(ShardResponse::clone(response)))
             }
             _ => {}
         }

@@ -83,7 +83,7 @@ pub struct ServerMetrics {
     pub led_latency: Latencies,
     /// The times of all such slots in fixed ranges.
     pub led_durations: Durations,
-    /// Time from the first proposal to the last decision. Only clients of release 0.2.0 show it.
+    /// Time from the first proposal to the last decision. It is part of a frozen layout.
     pub led_span: Duration,
     /// Time of the first proposal on the server's own clock.
     pub led_first: Option<Duration>,

@@ -32,10 +32,9 @@ pub struct Sample {
     pub transfers: Durations,
     /// The latencies from proposing a slot to applying its decision.
     pub decisions: Durations,
-    /// Sent separately from the sample, whose layout is frozen since release 0.2.0. `None` from
-    /// servers of that release.
+    /// Sent separately from the sample, whose layout is frozen.
     #[serde(skip)]
-    pub tally: Option<Tally>,
+    pub tally: Tally,
 }
 
 /// The counters of one server that only the console shows.
@@ -54,7 +53,7 @@ pub struct Tally {
 /// [`AdminCommand::Activity`](crate::transport::admin::command::AdminCommand::Activity).
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Activity {
-    /// Oldest first. The last sample has the current values, except in release 0.2.0.
+    /// Oldest first. The last sample has the current values.
     pub samples: Vec<Sample>,
     /// Some of the transfers about which the server's shard is in doubt: it has voted YES, and has
     /// not learned their outcome.
@@ -72,19 +71,13 @@ pub(crate) struct Samples {
 }
 
 impl Sample {
-    pub fn of(status: &Status, tally: Option<Tally>) -> Sample {
+    pub fn of(status: &Status, tally: Tally) -> Sample {
         let metrics = &status.metrics;
         let mut transfers = metrics.served.within;
         transfers.add(&metrics.served.across);
         let uptime = status.uptime;
         let decisions = metrics.led_durations;
         Sample { uptime, counts: metrics.counts, transfers, decisions, tally }
-    }
-
-    /// This shard's contribution to the committed transactions, in halves. Release 0.2.0 counts a
-    /// cross-shard transaction as a whole one in each shard.
-    pub(crate) fn half_commits(&self) -> u64 {
-        self.tally.map_or(2 * self.counts.committed, |tally| tally.half_commits)
     }
 }
 
@@ -125,7 +118,7 @@ mod tests {
         for second in 0..1000 {
             status.uptime = Duration::from_secs(second);
             status.metrics.counts.committed = second;
-            samples.observe(status.uptime, || Sample::of(&status, None));
+            samples.observe(status.uptime, || Sample::of(&status, Tally::default()));
         }
         let seconds = |after: Option<u64>| -> Vec<u64> {
             let taken = samples.after(after.map(Duration::from_secs));

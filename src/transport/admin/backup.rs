@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::bank::named::Anchor;
+use crate::base::codec::Retired;
 use crate::base::config::Cut;
 use crate::base::types::{Time, Value};
 use crate::journal::StoredFile;
@@ -14,43 +14,44 @@ use crate::shard::Shard;
 use crate::transport::admin::backup_log::{LogAnswer, LogRequest};
 use crate::wal::FrozenFile;
 
-/// The maximum number of bytes that one request reads. An event loop sends them in about a
-/// millisecond.
-pub(crate) const BLOCK_BYTES: u32 = 1024 * 1024;
-
 /// A request of `bank backup`. The events of the journal are read with the requests of an audit
 /// instead.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BackupRequest {
     /// Captures the files of the log as they are now, and lists them.
     Freeze,
-    /// Reads a part of a frozen file. `unless` is the [`fingerprint`] of the bytes that the sender
-    /// already has, if any. If the part matches it, the answer is [`BackupAnswer::Same`].
-    Read { name: String, offset: u64, length: u32, unless: Option<[u8; 32]> },
+    Read(Retired),
     /// Lists the next files of the journal that begin at or after the position `from`. An empty
     /// answer means that none are left.
-    Journal { from: u64 },
+    Journal {
+        from: u64,
+    },
     /// Requests the text of `users.toml`.
     Users,
     /// Reports that a backup is complete, and that it began `age` ago.
-    Done { age: Duration },
-    /// A request about the log of the last `Freeze`. Release 0.3.0 does not support it.
+    Done {
+        age: Duration,
+    },
+    /// A request about the log of the last `Freeze`.
     Log(LogRequest),
     /// Requests the end of the journal, and reports that a followed backup is complete up to the
-    /// time `followed`, in nanoseconds since 1970. This request and the next need
-    /// [`WireFeature::Following`](crate::base::codec::WireFeature::Following).
-    Head { followed: u64 },
+    /// time `followed`, in nanoseconds since 1970.
+    Head {
+        followed: u64,
+    },
     /// Reads bytes of the journal, whether they are in a file yet or not. The answer is shorter if
     /// the server lacks some.
-    Events { position: u64, length: u32 },
+    Events {
+        position: u64,
+        length: u32,
+    },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum BackupAnswer {
     Frozen(Vec<FrozenFile>),
     Bytes(Value),
-    /// The requested bytes have the fingerprint `unless`, and are not sent.
-    Same,
+    Same(Retired),
     Journal(Vec<StoredFile>),
     Users(Option<String>),
     /// The answer to `Done`: the time at which the last backup began, in seconds since 1970 on the
@@ -91,8 +92,4 @@ impl JournalHead {
             is_leader: shard.replica().is_leader(),
         }
     }
-}
-
-pub(crate) fn fingerprint(bytes: &[u8]) -> [u8; 32] {
-    Sha256::digest(bytes).into()
 }

@@ -32,7 +32,13 @@ pub enum AdminCommand {
     AwaitApplied(Slot),
     /// Requests the transactions committed at this server, in log order, read from disk. The answer
     /// names the ranges of slots whose transactions the server no longer knows.
-    Log(LogDetail),
+    ///
+    /// It also has the journal's last events before the position `journal_end`, and the log entries
+    /// of two-phase commits if `with_phases` is set.
+    Log {
+        with_phases: bool,
+        journal_end: u64,
+    },
     Status,
     /// Requests the samples that the server took after the uptime `after`, and the transactions
     /// that are in doubt at this server.
@@ -40,37 +46,28 @@ pub enum AdminCommand {
         after: Option<Duration>,
     },
     /// Requests the number of accounts in the bank, as far as this server knows. A leader also
-    /// grows the bank to `at_least` accounts. Only servers whose shard has
-    /// [`Feature::Growth`](crate::base::config::rules::Feature::Growth) are sure to support this
-    /// command.
+    /// grows the bank to `at_least` accounts.
     Accounts {
         at_least: u64,
     },
     /// Requests the total money of the server's shard, and which of the transactions in `about` it
-    /// has committed. Servers of an [older release](Status::is_of_older_release) do not support
-    /// this command.
+    /// has committed.
     Money {
         about: Vec<TxnId>,
     },
-    /// A request of `bank audit`. Only servers whose shard has named accounts are sure to support
-    /// this command.
+    /// A request of `bank audit`.
     Audit(AuditRequest),
-    /// A request of `bank backup`. Servers of an [older release](Status::is_of_older_release) do
-    /// not support this command.
+    /// A request of `bank backup`.
     Backup(BackupRequest),
     /// Reports that these peers of the server are down, and all others are up. The server does at
-    /// once what it would do after its timeouts. Servers of an [older
-    /// release](Status::is_of_older_release) do not support this command.
+    /// once what it would do after its timeouts.
     Absent(Vec<NodeId>),
-    /// Requests the server's own entry for one slot of the log. Servers support this command if
-    /// they support [`LogDetail::Full`].
+    /// Requests the server's own entry for one slot of the log.
     Slot(Slot),
-    /// Requests the state of a split. A leader also proposes the step, if one is given. Servers
-    /// support this command if their shard can split.
+    /// Requests the state of a split. A leader also proposes the step, if one is given.
     Split(Option<SplitStep>),
     /// If the server leads, it transfers its leadership to this peer. It answers when it follows a
-    /// leader or has given up. This command and the next three each need their
-    /// [`WireFeature`](crate::base::codec::WireFeature).
+    /// leader or has given up.
     HandOver(NodeId),
     /// Requests the locks of the transactions in doubt.
     Locks,
@@ -78,21 +75,6 @@ pub enum AdminCommand {
     Wal,
     /// Ends the server's hold on the level, so that its cluster can rise to that of its release.
     ReleaseLevel,
-}
-
-/// The level of detail in a server's list of its committed transactions.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LogDetail {
-    Transfers,
-    /// Also the idempotency keys of the transactions, in a shard whose rules have keys.
-    Keys,
-    /// Also the journal's last events before the position `journal_end`, and the log entries of
-    /// two-phase commits if `with_phases` is set. This needs
-    /// [`WireFeature::FullLog`](crate::base::codec::WireFeature::FullLog).
-    Full {
-        with_phases: bool,
-        journal_end: u64,
-    },
 }
 
 impl AdminCommand {
@@ -106,7 +88,7 @@ impl AdminCommand {
     /// Whether the command only reads balances, locks or the log, and so needs no event loop.
     pub(crate) fn reads_state(&self) -> bool {
         use AdminCommand::{Balances, Locks, Log, Money, Slot, Wal};
-        matches!(self, Balances(_) | Money { .. } | Slot(_) | Locks | Wal | Log(_))
+        matches!(self, Balances(_) | Money { .. } | Slot(_) | Locks | Wal | Log { .. })
     }
 }
 
@@ -136,14 +118,13 @@ pub enum AdminReport {
 }
 
 /// The answer to [`AdminCommand::Log`].
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Debug)]
 pub struct CommittedLogReport {
     pub listing: Listing,
-    /// The idempotency keys by transaction. `None` for [`LogDetail::Transfers`].
-    pub keys: Option<BTreeMap<TxnId, Vec<u8>>>,
-    /// The last events of the journal. Unless the detail is [`LogDetail::Full`], this is `None` and
-    /// the fields below are empty.
-    pub events: Option<RecentEvents>,
+    /// The idempotency keys by transaction.
+    pub keys: BTreeMap<TxnId, Vec<u8>>,
+    /// The last events of the journal.
+    pub events: RecentEvents,
     pub phases: Vec<PhaseEntry>,
     pub ballots: Ballots,
 }

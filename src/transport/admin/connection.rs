@@ -305,10 +305,7 @@ mod tests {
                 for number in numbers {
                     encode(kind::REPORT, &mut frames, |out| {
                         codec::encode(
-                            &crate::transport::wire::report_for(
-                                codec::VERSION,
-                                AdminReport::Accounts(*number),
-                            ),
+                            &crate::transport::wire::frozen_report(AdminReport::Accounts(*number)),
                             out,
                         )
                     });

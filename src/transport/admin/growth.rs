@@ -25,9 +25,9 @@ pub struct SplitReport {
     /// The space in the server's data directory, if its shard has no buckets yet.
     pub space: Option<DiskSpace>,
     /// Whether the server leads a child, and has just had an answer from the parent. It is sent
-    /// beside the report, and servers up to release 0.5.0 send none.
+    /// beside the report.
     #[serde(skip)]
-    pub hears_parent: Option<bool>,
+    pub hears_parent: bool,
 }
 
 impl GrowthStatus {

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec::{VERSION, WireFeature};
+use crate::base::codec::VERSION;
 use crate::base::types::{Ballot, NodeId, Slot, named_enum};
 use crate::calls::failure::ErrorCounts;
 use crate::shard::Shard;
@@ -73,7 +73,7 @@ pub struct Status {
     #[serde(skip)]
     pub last_backup: u64,
     /// The time up to which a followed backup is complete, in seconds since 1970, or 0. Sent
-    /// separately from the status. Servers up to release 0.8.0 send none.
+    /// separately from the status.
     #[serde(skip)]
     pub followed_backup: u64,
     #[serde(skip)]
@@ -96,16 +96,16 @@ pub struct Status {
     pub leaving: bool,
     /// The reason why the server stopped permanently, if it did.
     pub stopped: Option<String>,
-    /// Sent separately from the status, whose layout earlier releases have frozen.
+    /// Sent separately from the status, whose layout is frozen.
     #[serde(skip)]
     pub findings: Vec<Finding>,
-    /// Sent separately from the status. Servers of release 0.2.0 send none.
+    /// Sent separately from the status.
     #[serde(skip)]
     pub ledger: Option<LedgerStatus>,
-    /// Sent separately from the status. Servers up to release 0.3.0 send none.
+    /// Sent separately from the status.
     #[serde(skip)]
     pub growth: Option<GrowthStatus>,
-    /// Sent separately from the status. Servers up to release 0.7.0 send none.
+    /// Sent separately from the status.
     #[serde(skip)]
     pub pace: Option<Pace>,
     /// The newest wire version of the server, if the status came over the wire.
@@ -202,23 +202,11 @@ pub struct Won {
 }
 
 impl Status {
-    /// Whether the server supports `feature`. A server closes the connection if it gets a command
-    /// that it does not support.
-    pub(crate) fn supports(&self, feature: WireFeature) -> bool {
-        self.wire_version.is_none_or(|newest| feature.is_in(newest))
-    }
-
     /// The server's release, as far as its newest wire version shows it.
     pub(crate) fn release(&self) -> &'static str {
         match self.wire_version {
             None | Some(VERSION) => env!("CARGO_PKG_VERSION"),
-            Some(..=11) => "0.2.0",
-            Some(12 | 13) => "0.3.0",
-            Some(14) => "0.4.0",
-            Some(15) => "0.5.0",
-            Some(16) => "0.6.0",
-            Some(17) => "0.7.0",
-            Some(18) => "0.8.0",
+            Some(..VERSION) => concat!("earlier than ", env!("CARGO_PKG_VERSION")),
             Some(_) => concat!("later than ", env!("CARGO_PKG_VERSION")),
         }
     }
@@ -228,11 +216,6 @@ impl Status {
     pub(crate) fn followed_backup_age(&self) -> Option<Duration> {
         let complete = UNIX_EPOCH.checked_add(Duration::from_secs(self.followed_backup))?;
         (self.followed_backup > 0).then(|| complete.elapsed().unwrap_or_default())
-    }
-
-    /// Whether the server speaks only the oldest version, that of release 0.2.0.
-    pub(crate) fn is_of_older_release(&self) -> bool {
-        !self.supports(WireFeature::Findings)
     }
 
     pub fn new(server: NodeId) -> Status {

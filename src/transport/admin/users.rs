@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec::{Opener, WireFeature, kind};
+use crate::base::codec::{Opener, kind};
 use crate::base::types::NodeId;
 use crate::base::types::records::Records;
-use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::net::context::Context;
 use crate::transport::admin::connection::{AdminConnection, AskError};
 
@@ -61,26 +60,18 @@ pub(crate) enum UsersAnswer {
 /// A blocking connection for [`UsersRequest`]s. It does not depend on `allow_admin`.
 pub(crate) struct UsersConnection {
     connection: AdminConnection,
-    /// Whether the server's release does not know requests about users. It then gets none, and its
-    /// answer is taken to be [`UsersAnswer::OnlyFile`].
-    is_of_older_release: bool,
 }
 
 impl UsersConnection {
     /// Connects to `server`. Each of its answers may take up to `timeout`.
     pub(crate) fn open(context: &Context, server: NodeId, timeout: Duration) -> Result<Self, AskError> {
-        let mut connection = AdminConnection::open_as(context, server, Opener::Client, timeout)?;
-        let CallAnswer { result, .. } = connection.exchange(kind::CALL, &<Call>::Ping, kind::CALL_ANSWER)?;
-        let is_of_older_release = !matches!(result, CallResult::Version(version, _) | CallResult::Sick(version, _) if WireFeature::Users.is_in(version));
-        Ok(UsersConnection { connection, is_of_older_release })
+        let connection = AdminConnection::open_as(context, server, Opener::Client, timeout)?;
+        Ok(UsersConnection { connection })
     }
 
     /// Sends `request`, and waits for the answer. After an error, the connection cannot be used
     /// again.
     pub(crate) fn ask(&mut self, request: &UsersRequest) -> Result<UsersAnswer, AskError> {
-        if self.is_of_older_release {
-            return Ok(UsersAnswer::OnlyFile);
-        }
         match self.connection.exchange(kind::USERS, request, kind::USERS_ANSWER)? {
             UsersAnswer::Refused(why) => Err(AskError::Refused(why)),
             answer => Ok(answer),

@@ -1,7 +1,7 @@
 //! Runs a pure coordinator on real connections. The gateway of a server, the coordinator thread and
 //! `bank bench` share this code.
 
-use crate::base::codec::{Opener, WireFeature, kind};
+use crate::base::codec::{Opener, kind};
 use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardRequest;
@@ -53,9 +53,6 @@ pub(crate) trait CoordinatorLinks {
 
     /// Begins to connect to `to`, unless there is a connection already.
     fn connect(&mut self, now: Time, to: NodeId);
-
-    /// Whether the server `to` is known to have a feature.
-    fn server_supports(&self, to: NodeId, feature: WireFeature) -> bool;
 }
 
 impl CoordinatorLinks for Conns {
@@ -65,10 +62,6 @@ impl CoordinatorLinks for Conns {
 
     fn connect(&mut self, now: Time, to: NodeId) {
         self.dial(now, to, Opener::Client);
-    }
-
-    fn server_supports(&self, to: NodeId, feature: WireFeature) -> bool {
-        self.dialled(to).is_some_and(|token| self.supports(token, feature))
     }
 }
 
@@ -99,10 +92,6 @@ pub(crate) fn end_turn(
         log::debug!("coordinator: {event:?}");
     }
     for (to, request) in turn.send {
-        let is_query = matches!(request, ShardRequest::Books { .. });
-        if is_query && links.server_supports(to, WireFeature::RefusedOverflow) {
-            coordinator.allow_wide_windows(to);
-        }
         if let Err(failure) = links.send(to, request) {
             coordinator.step(now, Input::Link(*failure), out);
         }

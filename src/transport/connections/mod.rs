@@ -29,7 +29,7 @@ use mio::net::TcpStream;
 use mio::{Registry, Token, Waker};
 use serde::Serialize;
 
-use crate::base::codec::{self, Capabilities, OLDEST_VERSION, WireFeature, kind};
+use crate::base::codec::{self, Capabilities, VERSION, kind};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Timeouts, limits};
 use crate::base::hash::DenseMap;
@@ -95,7 +95,7 @@ struct Conn {
     is_stall_logged: bool,
     /// The timeouts in the hello of the other end.
     timeouts: Option<Timeouts>,
-    /// The newest wire version that the other end has announced.
+    /// The newest wire version that the other end has announced, in its hello or since.
     version: u32,
     allowance: Allowance,
     /// Whether the last decoding stopped because it needs more bytes.
@@ -266,18 +266,11 @@ impl Conns {
         self.conns.get(&token)?.timeouts
     }
 
-    /// Whether the other end of an accepted connection has announced `feature`.
-    pub(crate) fn supports(&self, token: usize, feature: WireFeature) -> bool {
-        self.conns.get(&token).is_some_and(|conn| feature.is_in(conn.version))
-    }
-
-    /// Tells this end's version to the server that has dialled the connection, if it understands
-    /// that. Its gateway needs the version to choose its windows (Q3).
+    /// Tells this end's version to the server that has dialled the connection. A gateway of release
+    /// 0.9.0 keeps its windows narrow without it (Q3).
     pub(crate) fn return_capabilities(&mut self, token: usize) {
-        if self.supports(token, WireFeature::ReturnedCapabilities) {
-            let capabilities = self.capabilities;
-            self.send(token, kind::CAPABILITIES, &capabilities);
-        }
+        let capabilities = self.capabilities;
+        self.send(token, kind::CAPABILITIES, &capabilities);
     }
 
     /// The audience of the listener that accepted a connection.
@@ -330,7 +323,7 @@ impl Conns {
             blocked: Blocked::default(),
             is_stall_logged: false,
             timeouts: None,
-            version: OLDEST_VERSION,
+            version: VERSION,
             allowance: Allowance::Unlimited,
             awaits_bytes: false,
             http: http::IncomingHttpRequest::default(),

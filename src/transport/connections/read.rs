@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::base::codec::{self, Capabilities, DecodeError, Hello, kind};
+use crate::base::codec::{self, Capabilities, DecodeError, Hello, OLDEST_VERSION, kind};
 use crate::base::config::limits;
 use crate::base::types::NodeId;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
@@ -189,10 +189,20 @@ fn take(
             }
         };
         match &message {
-            Received::Hello(hello) => conn.timeouts = Some(hello.timeouts),
+            Received::Hello(hello) => {
+                conn.timeouts = Some(hello.timeouts);
+                conn.version = hello.version;
+            }
             Received::Capabilities(capabilities) => conn.version = capabilities.newest_version,
             _ => {}
         }
+
+        // P4: after its hello, nothing is taken from an opener that has not shown a supported version.
+        if conn.role != ConnectionRole::Stranger && conn.version < OLDEST_VERSION {
+            received.push(ReceivedItem { token, role: conn.role, received: Received::TooOld(conn.version) });
+            return Ok(DecodeStop::Interrupted);
+        }
+
         quota.spend(message.requests(), pending - conn.connection.pending().len());
         if conn.role == ConnectionRole::Admin {
             // A single command may outlast the turn, for example by reading a segment of the log.
@@ -265,19 +275,12 @@ fn decode_frame(role: ConnectionRole, Frame { kind, payload }: Frame<'_>) -> Res
             kind::CAPABILITIES,
         ) => {
             let (capabilities, rest) = codec::decode_prefix(payload)?;
-            // Later releases append further messages to the capabilities, where older ones ignore
-            // them.
+            // Optional messages follow the capabilities, where a release that lacks them skips them.
             match codec::decode_prefix::<Option<Box<Testimony>>>(rest) {
                 Ok((Some(mut testimony), rest)) => {
-                    let mut clock = WitnessClock::default();
-                    if let Ok((wall, _)) = codec::decode_prefix(rest) {
-                        clock.wall = Some(wall);
-                    }
-                    if let Ok(((_wall, stall), rest)) = codec::decode_prefix::<(u64, Duration)>(rest) {
-                        testimony.stall = stall;
-                        clock.offset = codec::decode_prefix(rest).ok().map(|(offset, _)| offset);
-                    }
-                    Received::Testimony(testimony, clock)
+                    let ((wall, stall, offset), _) = codec::decode_prefix(rest)?;
+                    testimony.stall = stall;
+                    Received::Testimony(testimony, WitnessClock { wall, offset })
                 }
                 Ok((None, rest)) if let Ok((failures, _)) = codec::decode_prefix(rest) => {
                     Received::Failures(failures)
@@ -376,13 +379,13 @@ pub(crate) enum PeerPing {
     Reply(u64),
 }
 
-/// A witness's report about its clock. Earlier releases omit some of the fields.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+/// A witness's report about its clock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct WitnessClock {
     /// Nanoseconds since 1970.
-    pub wall: Option<u64>,
+    pub wall: u64,
     /// Its `max_clock_offset_ms`.
-    pub offset: Option<Duration>,
+    pub offset: Duration,
 }
 
 /// One decoded message, or a change of the connection.
@@ -391,6 +394,8 @@ pub(crate) enum Received {
     Hello(Hello),
     /// Follows the hello.
     Capabilities(Capabilities),
+    /// Replaces any message of an opener whose newest wire version, this one, is not supported.
+    TooOld(u32),
     /// A server that has dialled as a client names itself.
     Server(NodeId),
     /// A peer cannot reach the client addresses of these servers (Q9).

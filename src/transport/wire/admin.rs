@@ -7,13 +7,13 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::bank::Money;
 use crate::bank::command::SplitStep;
-use crate::base::codec::{OLDEST_VERSION, VERSION, WireFeature, encode_as};
+use crate::base::codec::{Retired, VERSION, encode_as};
 use crate::base::types::{AccountId, NodeId, Slot, TxnId};
 use crate::journal::{AuditAnswer, AuditRequest, RecentEvents};
 use crate::shard::history::committed_log::{Listing, PhaseEntry, SlotState};
 use crate::transport::admin::activity::{Activity, Tally};
 use crate::transport::admin::backup::{BackupAnswer, BackupRequest};
-use crate::transport::admin::command::{AdminCommand, AdminReport, CommittedLogReport, LogDetail};
+use crate::transport::admin::command::{AdminCommand, AdminReport, CommittedLogReport};
 use crate::transport::admin::findings::Finding;
 use crate::transport::admin::growth::{GrowthStatus, SplitReport};
 use crate::transport::admin::held_locks::HeldLocks;
@@ -26,11 +26,11 @@ pub(super) enum FrozenCommand {
     Recover,
     Balances(Vec<AccountId>),
     AwaitApplied(Slot),
-    Log,
+    Log(Retired),
     Status,
     Activity { after: Option<Duration> },
     Accounts { at_least: u64 },
-    KeyedLog,
+    KeyedLog(Retired),
     Money { about: Vec<TxnId> },
     Audit(AuditRequest),
     Backup(BackupRequest),
@@ -49,13 +49,9 @@ encode_as!(AdminCommand => FrozenCommand);
 impl From<&AdminCommand> for FrozenCommand {
     fn from(message: &AdminCommand) -> FrozenCommand {
         match message {
-            AdminCommand::Log(detail) => match *detail {
-                LogDetail::Transfers => FrozenCommand::Log,
-                LogDetail::Keys => FrozenCommand::KeyedLog,
-                LogDetail::Full { with_phases, journal_end } => {
-                    FrozenCommand::FullLog { with_phases, journal_end }
-                }
-            },
+            &AdminCommand::Log { with_phases, journal_end } => {
+                FrozenCommand::FullLog { with_phases, journal_end }
+            }
             AdminCommand::Fail => FrozenCommand::Fail,
             AdminCommand::Recover => FrozenCommand::Recover,
             AdminCommand::Balances(accounts) => FrozenCommand::Balances(accounts.clone()),
@@ -80,10 +76,8 @@ impl From<&AdminCommand> for FrozenCommand {
 impl From<FrozenCommand> for AdminCommand {
     fn from(frozen: FrozenCommand) -> AdminCommand {
         match frozen {
-            FrozenCommand::Log => AdminCommand::Log(LogDetail::Transfers),
-            FrozenCommand::KeyedLog => AdminCommand::Log(LogDetail::Keys),
             FrozenCommand::FullLog { with_phases, journal_end } => {
-                AdminCommand::Log(LogDetail::Full { with_phases, journal_end })
+                AdminCommand::Log { with_phases, journal_end }
             }
             FrozenCommand::Fail => AdminCommand::Fail,
             FrozenCommand::Recover => AdminCommand::Recover,
@@ -116,23 +110,23 @@ pub(super) enum FrozenReport {
         applied: Slot,
     },
     Balances(Vec<Option<u64>>),
-    Log(Listing),
-    Status(Box<Status>),
-    Activity(Activity),
+    Log(Retired),
+    Status(Retired),
+    Activity(Retired),
     Accounts(u64),
-    KeyedLog(Listing, BTreeMap<TxnId, Vec<u8>>),
-    StatusWithFindings(Box<Status>, Vec<Finding>),
+    KeyedLog(Retired),
+    StatusWithFindings(Retired),
     /// With the tally of each sample, and [`Activity::named_in_doubt`].
     ActivityWithTallies(Activity, Vec<Option<Tally>>, Vec<TxnId>),
     Money(Money),
-    StatusWithLedger(Box<Status>, Vec<Finding>, Option<LedgerStatus>),
+    StatusWithLedger(Retired),
     Audit(AuditAnswer),
     Backup(BackupAnswer),
     /// The `u32` is the newest wire version of the reporting server.
     StatusWithVersion(Box<Status>, Vec<Finding>, Option<LedgerStatus>, u32, Option<Box<GrowthStatus>>),
-    FullLog(Box<FullLog>),
+    FullLog(Retired),
     Slot(SlotState),
-    Split(SplitReport),
+    Split(Retired),
     FullLogWithBallots(Box<FullLog>, Ballots),
     Locks(HeldLocks),
     Wal(Vec<StoredRecord>),
@@ -159,18 +153,19 @@ pub(super) struct FullLog {
     events: RecentEvents,
 }
 
-/// Converts `report` to the richest layout that a program whose newest wire version is `version`
-/// can decode.
-pub(crate) fn report_for(version: u32, report: AdminReport) -> impl Serialize {
+/// Converts `report` to its layout. It takes the report by value, because a log may be large.
+pub(crate) fn frozen_report(report: AdminReport) -> impl Serialize {
     match report {
-        AdminReport::Status(status) => status_for(version, status),
-        AdminReport::Log(log) => log_for(version, *log),
-        AdminReport::Activity(mut activity) if WireFeature::Tallies.is_in(version) => {
-            let tallies = activity.samples.iter().map(|sample| sample.tally).collect();
+        AdminReport::Status(status) => frozen_status(status),
+        AdminReport::Log(log) => {
+            let CommittedLogReport { listing, keys, events, phases, ballots } = *log;
+            FrozenReport::FullLogWithBallots(Box::new(FullLog { listing, keys, phases, events }), ballots)
+        }
+        AdminReport::Activity(mut activity) => {
+            let tallies = activity.samples.iter().map(|sample| Some(sample.tally)).collect();
             let named_in_doubt = std::mem::take(&mut activity.named_in_doubt);
             FrozenReport::ActivityWithTallies(activity, tallies, named_in_doubt)
         }
-        AdminReport::Activity(activity) => FrozenReport::Activity(activity),
         AdminReport::Done => FrozenReport::Done,
         AdminReport::Behind { applied } => FrozenReport::Behind { applied },
         AdminReport::Failed(why) => FrozenReport::Failed(why),
@@ -180,51 +175,27 @@ pub(crate) fn report_for(version: u32, report: AdminReport) -> impl Serialize {
         AdminReport::Audit(answer) => FrozenReport::Audit(answer),
         AdminReport::Backup(answer) => FrozenReport::Backup(answer),
         AdminReport::Slot(state) => FrozenReport::Slot(state),
-        AdminReport::Split(split)
-            if WireFeature::ParentContact.is_in(version)
-                && let Some(hears_parent) = split.hears_parent =>
-        {
+        AdminReport::Split(split @ SplitReport { hears_parent, .. }) => {
             FrozenReport::SplitWithContact(split, hears_parent)
         }
-        AdminReport::Split(split) => FrozenReport::Split(split),
         AdminReport::Locks(locks) => FrozenReport::Locks(locks),
         AdminReport::Wal(records) => FrozenReport::Wal(records),
     }
 }
 
-fn status_for(version: u32, mut status: Box<Status>) -> FrozenReport {
+fn frozen_status(mut status: Box<Status>) -> FrozenReport {
     let findings = std::mem::take(&mut status.findings);
     let ledger = status.ledger;
-    if WireFeature::VersionInStatus.is_in(version) {
-        let growth = status.growth.take().map(Box::new);
-        let own_version = status.wire_version.unwrap_or(VERSION);
-        let followed = status.followed_backup;
-        match status.pace.take().filter(|_| WireFeature::Pace.is_in(version)) {
-            Some(pace) if followed > 0 && WireFeature::Following.is_in(version) => {
-                FrozenReport::StatusWithBackup(status, findings, ledger, own_version, growth, pace, followed)
-            }
-            Some(pace) => FrozenReport::StatusWithPace(status, findings, ledger, own_version, growth, pace),
-            None => FrozenReport::StatusWithVersion(status, findings, ledger, own_version, growth),
-        }
-    } else if WireFeature::LedgerFigures.is_in(version) {
-        FrozenReport::StatusWithLedger(status, findings, ledger)
-    } else if WireFeature::Findings.is_in(version) {
-        FrozenReport::StatusWithFindings(status, findings)
-    } else {
-        FrozenReport::Status(status)
-    }
-}
+    let version = status.wire_version.unwrap_or(VERSION);
+    let growth = status.growth.take().map(Box::new);
+    let followed = status.followed_backup;
 
-fn log_for(
-    version: u32,
-    CommittedLogReport { listing, keys, events, phases, ballots }: CommittedLogReport,
-) -> FrozenReport {
-    let Some(keys) = keys else { return FrozenReport::Log(listing) };
-    let Some(events) = events else { return FrozenReport::KeyedLog(listing, keys) };
-    let log = Box::new(FullLog { listing, keys, phases, events });
-    match WireFeature::Ballots.is_in(version) {
-        true => FrozenReport::FullLogWithBallots(log, ballots),
-        false => FrozenReport::FullLog(log),
+    match status.pace.take() {
+        Some(pace) if followed > 0 => {
+            FrozenReport::StatusWithBackup(status, findings, ledger, version, growth, pace, followed)
+        }
+        Some(pace) => FrozenReport::StatusWithPace(status, findings, ledger, version, growth, pace),
+        None => FrozenReport::StatusWithVersion(status, findings, ledger, version, growth),
     }
 }
 
@@ -236,53 +207,27 @@ impl<'de> Deserialize<'de> for AdminReport {
 
 impl From<FrozenReport> for AdminReport {
     fn from(frozen: FrozenReport) -> AdminReport {
-        let status_report = |status: Box<Status>, findings, ledger, version| {
-            AdminReport::Status(Box::new(Status { findings, ledger, wire_version: Some(version), ..*status }))
-        };
-        let log_report = |FullLog { listing, keys, phases, events }, ballots| {
-            AdminReport::Log(Box::new(CommittedLogReport {
-                listing,
-                keys: Some(keys),
-                events: Some(events),
-                phases,
-                ballots,
-            }))
-        };
         match frozen {
-            FrozenReport::Status(status) => status_report(status, Vec::new(), None, OLDEST_VERSION),
-            FrozenReport::StatusWithFindings(status, findings) => {
-                status_report(status, findings, None, WireFeature::Findings.version())
-            }
-            FrozenReport::StatusWithLedger(status, findings, ledger) => {
-                status_report(status, findings, ledger, WireFeature::LedgerFigures.version())
-            }
-            FrozenReport::StatusWithVersion(mut status, findings, ledger, version, growth) => {
-                status.growth = growth.map(|growth| *growth);
-                status_report(status, findings, ledger, version)
+            FrozenReport::StatusWithVersion(status, findings, ledger, version, growth) => {
+                let wire_version = Some(version);
+                let growth = growth.map(|growth| *growth);
+                AdminReport::Status(Box::new(Status { findings, ledger, wire_version, growth, ..*status }))
             }
             FrozenReport::StatusWithPace(mut status, findings, ledger, version, growth, pace) => {
-                status.growth = growth.map(|growth| *growth);
                 status.pace = Some(pace);
-                status_report(status, findings, ledger, version)
+                FrozenReport::StatusWithVersion(status, findings, ledger, version, growth).into()
             }
             FrozenReport::StatusWithBackup(mut status, findings, ledger, version, growth, pace, followed) => {
                 status.followed_backup = followed;
                 FrozenReport::StatusWithPace(status, findings, ledger, version, growth, pace).into()
             }
-            FrozenReport::Log(listing) => {
-                AdminReport::Log(Box::new(CommittedLogReport { listing, ..CommittedLogReport::default() }))
+            FrozenReport::FullLogWithBallots(log, ballots) => {
+                let FullLog { listing, keys, phases, events } = *log;
+                AdminReport::Log(Box::new(CommittedLogReport { listing, keys, events, phases, ballots }))
             }
-            FrozenReport::KeyedLog(listing, keys) => AdminReport::Log(Box::new(CommittedLogReport {
-                listing,
-                keys: Some(keys),
-                ..CommittedLogReport::default()
-            })),
-            FrozenReport::FullLog(log) => log_report(*log, Ballots::default()),
-            FrozenReport::FullLogWithBallots(log, ballots) => log_report(*log, ballots),
-            FrozenReport::Activity(activity) => AdminReport::Activity(activity),
             FrozenReport::ActivityWithTallies(mut activity, tallies, named_in_doubt) => {
                 for (sample, tally) in activity.samples.iter_mut().zip(tallies) {
-                    sample.tally = tally;
+                    sample.tally = tally.unwrap_or_default();
                 }
                 AdminReport::Activity(Activity { named_in_doubt, ..activity })
             }
@@ -295,9 +240,8 @@ impl From<FrozenReport> for AdminReport {
             FrozenReport::Audit(answer) => AdminReport::Audit(answer),
             FrozenReport::Backup(answer) => AdminReport::Backup(answer),
             FrozenReport::Slot(state) => AdminReport::Slot(state),
-            FrozenReport::Split(split) => AdminReport::Split(split),
             FrozenReport::SplitWithContact(split, hears_parent) => {
-                AdminReport::Split(SplitReport { hears_parent: Some(hears_parent), ..split })
+                AdminReport::Split(SplitReport { hears_parent, ..split })
             }
             FrozenReport::Locks(locks) => AdminReport::Locks(locks),
             FrozenReport::Wal(records) => AdminReport::Wal(records),

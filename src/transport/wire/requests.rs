@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::bank::{BlockResult, Fingerprint};
-use crate::base::codec::encode_as;
+use crate::base::codec::{Retired, encode_as};
 use crate::base::config::Cut;
 use crate::base::types::{AccountId, Ballot, Reason, ShardId, Slot, TxnId, Value};
 use crate::calls::statement::Statement;
@@ -14,7 +14,7 @@ use crate::coordinator::message::{
     Detail, QueryRound, QueryRoundAnswer, ServerRefusal, ShardRequest, ShardResponse,
 };
 use crate::ledger::{Account, AccountInfo, Reading, Stamp, Unread};
-use crate::net::call::sections::{TaggedAccount, TaggedReading, adapt_to_older_peer};
+use crate::net::call::sections::{TaggedAccount, TaggedReading};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FrozenRequest {
@@ -27,17 +27,12 @@ pub(super) enum FrozenRequest {
         account: AccountId,
         local: bool,
     },
-    /// Earlier releases send this to shards of level 0, and accept `Found` as its answer. This
-    /// release sends `Inquire` instead.
-    Status {
-        request: u64,
-        id: TxnId,
-    },
+    Status(Retired),
     Probe {
         request: u64,
         campaign: bool,
     },
-    /// The current layout of [`ShardRequest::Status`].
+    /// The layout of [`ShardRequest::Status`].
     Inquire {
         request: u64,
         id: TxnId,
@@ -100,13 +95,7 @@ pub(super) enum FrozenResponse<'a> {
         request: u64,
         balance: Result<u64, Reason>,
     },
-    /// Only earlier releases send this. This release sends `Found` instead.
-    Status {
-        request: u64,
-        status: Option<u8>,
-        name: Option<Fingerprint>,
-        participants: Option<[ShardId; 2]>,
-    },
+    Status(Retired),
     Leading {
         request: u64,
         ballot: Ballot,
@@ -120,7 +109,7 @@ pub(super) enum FrozenResponse<'a> {
     Unsure {
         request: u64,
     },
-    /// The current layout of [`ShardResponse::Status`].
+    /// The layout of [`ShardResponse::Status`].
     Found {
         request: u64,
         status: Option<u8>,
@@ -184,7 +173,7 @@ pub(super) enum FrozenResponse<'a> {
     },
 }
 
-/// A response in the layout for one coordinator.
+/// A response on its way to a coordinator.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Outgoing {
@@ -192,20 +181,17 @@ enum Outgoing {
     Tagged(FrozenResponse<'static>),
 }
 
-/// Chooses the layout for a coordinator that `has_sections`, or for an older one.
-pub(crate) fn response_for(mut response: ShardResponse, has_sections: bool) -> impl Serialize {
+/// Moves an account or a reading into the layout that has a place for its sections.
+pub(crate) fn with_sections(mut response: ShardResponse) -> impl Serialize {
     if let ShardResponse::Books { request, told } = &mut response
         && let Ok(QueryRoundAnswer::Reading(reading)) = &mut **told
     {
-        if has_sections {
-            let reading = std::mem::replace(reading, Reading::Hidden).into();
-            return Outgoing::Tagged(FrozenResponse::TaggedBooks { request: *request, reading });
-        }
-        adapt_to_older_peer(reading);
+        let reading = std::mem::replace(reading, Reading::Hidden).into();
+        return Outgoing::Tagged(FrozenResponse::TaggedBooks { request: *request, reading });
     }
 
     match response {
-        ShardResponse::Account { request, info: Ok(info) } if has_sections => {
+        ShardResponse::Account { request, info: Ok(info) } => {
             Outgoing::Tagged(FrozenResponse::TaggedAccount { request, account: info.into() })
         }
         other => Outgoing::Plain(other),
@@ -256,9 +242,7 @@ impl From<&ShardRequest> for FrozenRequest {
 impl From<FrozenRequest> for ShardRequest {
     fn from(frozen: FrozenRequest) -> ShardRequest {
         match frozen {
-            FrozenRequest::Status { request, id } | FrozenRequest::Inquire { request, id } => {
-                ShardRequest::Status { request, id }
-            }
+            FrozenRequest::Inquire { request, id } => ShardRequest::Status { request, id },
             FrozenRequest::Read { request, account, local: true } => {
                 ShardRequest::LocalRead { request, account }
             }
@@ -353,9 +337,6 @@ impl From<FrozenResponse<'_>> for ShardResponse {
             }
             FrozenResponse::LeadingWithCuts { request, ballot, decided, level, cuts } => {
                 ShardResponse::Leading { request, ballot, decided, level, cuts }
-            }
-            FrozenResponse::Status { request, status, name, participants } => {
-                ShardResponse::Status { request, status, name, participants: participants.map(Vec::from) }
             }
             FrozenResponse::Found { request, status, name, participants } => {
                 ShardResponse::Status { request, status, name, participants }

@@ -1,4 +1,4 @@
-//! Checks the layouts against the messages in `tests/frames`, which earlier releases have encoded.
+//! Checks the layouts against the messages in `tests/frames`, which the last release has encoded.
 //! A file begins with the newest wire version of its release. Each further line has a kind, a
 //! payload in hexadecimal, and the value as the release printed it.
 
@@ -7,7 +7,6 @@ mod invent;
 #[cfg(feature = "full")]
 mod record;
 
-use std::assert_matches;
 use std::fmt::Debug;
 use std::fs;
 use std::path::Path;
@@ -17,11 +16,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::admin::{FrozenCommand, FrozenReport};
+use super::frozen_report;
 use super::peers::FrozenPeer;
-use super::report_for;
 use super::requests::{FrozenRequest, FrozenResponse};
-use crate::base::codec::{self, Capabilities, Hello, WireFeature};
-use crate::base::types::{AccountId, NodeId, Transfers};
+use crate::base::codec::{self, Capabilities, Hello};
+use crate::base::types::{AccountId, Transfers};
 use crate::calls::NumberedRequest;
 use crate::coordinator::Op;
 use crate::coordinator::message::{ShardRequest, ShardResponse};
@@ -29,9 +28,7 @@ use crate::net::call::layout::FrozenCall;
 use crate::net::call::outcome::FrozenOutcome;
 use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::shard::PeerMessage;
-use crate::transport::admin::activity::{Activity, Sample, Tally};
-use crate::transport::admin::command::{AdminCommand, AdminReport};
-use crate::transport::admin::status::{LedgerStatus, Status};
+use crate::transport::admin::command::AdminCommand;
 use crate::transport::admin::users::{UsersAnswer, UsersRequest};
 
 /// The text of each file in `tests/frames`.
@@ -42,7 +39,6 @@ static RELEASES: LazyLock<Vec<String>> = LazyLock::new(|| {
 });
 
 struct Recorded {
-    version: u32,
     payload: Vec<u8>,
     printed: &'static str,
 }
@@ -52,7 +48,8 @@ fn recorded(kind: &str) -> Vec<Recorded> {
     for file in &*RELEASES {
         let mut lines = file.lines();
         let version = lines.next().and_then(|line| line.strip_prefix("version\t")?.parse().ok());
-        let version = version.expect("a wire version in the first line");
+        let version: u32 = version.expect("a wire version in the first line");
+        assert!(version >= codec::OLDEST_VERSION, "delete the frames of version {version}");
 
         for line in lines {
             let Some(rest) = line.strip_prefix(kind).and_then(|rest| rest.strip_prefix('\t')) else {
@@ -60,16 +57,35 @@ fn recorded(kind: &str) -> Vec<Recorded> {
             };
             let (hex, printed) = rest.split_once('\t').expect("three fields");
             let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal digits");
-            all.push(Recorded { version, payload: (0..hex.len()).step_by(2).map(byte).collect(), printed });
+            all.push(Recorded { payload: (0..hex.len()).step_by(2).map(byte).collect(), printed });
         }
     }
     assert!(!all.is_empty(), "no {kind} is recorded");
     all
 }
 
-/// The messages of the releases 0.3.0 and 0.4.0, whose working types were still their layouts.
-fn recorded_early(kind: &str) -> Vec<Recorded> {
-    recorded(kind).into_iter().filter(Recorded::is_early).collect()
+/// The beginnings of the commands and reports that release 0.9.0 exchanges only with releases before
+/// it. Their variants are retired.
+const RETIRED: [&str; 8] = [
+    "admin Log",
+    "admin KeyedLog",
+    "admin Audit(Begin)",
+    "admin Backup(Read ",
+    "report Log(",
+    "report KeyedLog(",
+    "report Split(",
+    "report Backup(Same)",
+];
+
+/// Returns the messages of a kind that are still sent. Checks that the others cannot be decoded.
+fn still_sent<Frozen: DeserializeOwned>(kind: &str) -> Vec<Recorded> {
+    let mut messages = recorded(kind);
+    messages.retain(|message| {
+        let is_retired = RETIRED.iter().any(|start| format!("{kind} {}", message.printed).starts_with(start));
+        assert_eq!(codec::decode::<Frozen>(&message.payload).is_err(), is_retired, "{}", message.printed);
+        !is_retired
+    });
+    messages
 }
 
 fn encoded(message: &impl Serialize) -> Vec<u8> {
@@ -87,48 +103,14 @@ impl Recorded {
         codec::decode(&self.payload).unwrap_or_else(|error| panic!("{error}: {}", self.printed))
     }
 
-    fn is_early(&self) -> bool {
-        self.version <= 14
-    }
-
-    fn variant(&self) -> &str {
-        words(self.printed).next().expect("a value has a name")
-    }
-
     /// Checks that a value has the recorded names and numbers in their order. It may have more,
     /// because types have gained fields that are not sent.
     fn assert_means(&self, value: &impl Debug) {
         let text = format!("{value:?}");
         let mut own = words(&text);
-        // Early notes print in another form. A test of their own checks them.
-        if self.is_early() && self.printed.contains("Noted(") {
-            return;
-        }
-        // These two fields were never sent, and the layouts do not have them.
+        // These two fields are sent beside their types, and are no longer optional.
         let printed =
-            self.printed.replace(", is_of_older_release: false", "").replace(", user: \"\" }", " }");
-        // Release 0.3.0 had another name for this variant.
-        let printed = printed.replace("op: Named {", "op: WithClientId {");
-        // Earlier releases had other names for these. Names are not sent.
-        let printed = printed
-            .replace("FrozenCall {", "Call {")
-            .replace("Call {", "FrozenCall {")
-            .replace("CallAnswer { tag: 18446744073709551615", "CallAnswer { call: Ping")
-            .replace("CallAnswer { tag: 18446744073709551614", "CallAnswer { call: Role")
-            .replace("CallAnswer { tag:", "CallAnswer { call:")
-            .replace("Search(Reference { text:", "Search(Entries { reference:")
-            .replace("is_cut:", "is_truncated:")
-            .replace("Done(Settled,", "Done(Idle,")
-            .replace("Done(Statement(", "Done(History(");
-        // Labels print only the fields that they have.
-        let wrappers = [
-            "Labels(None)",
-            "Labels(Some((",
-            "\", None)))",
-            "Labels(Some(LabelFields { reference:",
-            "link: None, request_key:",
-        ];
-        let printed = wrappers.iter().fold(printed, |text, wrapper| text.replace(wrapper, " "));
+            self.printed.replace("tally: None", "tally").replace("hears_parent: None", "hears_parent");
         for word in words(&printed) {
             assert!(own.any(|other| other == word), "{word} is missing in\n{text}\nof\n{}", self.printed);
         }
@@ -155,42 +137,8 @@ fn messages_between_peers_keep_their_bytes() {
 
 #[test]
 fn requests_and_responses_keep_their_bytes() {
-    let is_still_sent = |message: &Recorded| message.variant() != "Status";
-    assert_compatible::<FrozenRequest, ShardRequest>(
-        recorded("request").into_iter().filter(is_still_sent).collect(),
-    );
-    assert_compatible::<FrozenResponse<'_>, ShardResponse>(
-        recorded("response").into_iter().filter(is_still_sent).collect(),
-    );
-}
-
-#[test]
-fn notes_mean_the_same_stamps_and_declines() {
-    let noted: Vec<Recorded> =
-        recorded_early("response").into_iter().filter(|done| done.printed.contains("Noted(")).collect();
-    assert!(!noted.is_empty());
-    for message in noted {
-        let ShardResponse::Done { results, .. } = message.decode() else { panic!("{}", message.printed) };
-        for note in results.iter().flat_map(|result| result.notes()).flatten() {
-            let printed = match note.stamp() {
-                Some(stamp) => format!("Stamp({stamp:?})"),
-                None => format!("Decline({:?})", note.decline().expect("a known cause")),
-            };
-            assert!(message.printed.contains(&printed), "{printed} is not in {}", message.printed);
-        }
-    }
-}
-
-#[test]
-fn the_first_layouts_of_a_lookup_are_still_understood() {
-    let of_lookups = |kind| recorded(kind).into_iter().filter(|message| message.variant() == "Status");
-    assert!(of_lookups("request").count() > 0 && of_lookups("response").count() > 0);
-    for message in of_lookups("request") {
-        message.assert_means(&message.decode::<ShardRequest>());
-    }
-    for message in of_lookups("response") {
-        message.assert_means(&message.decode::<ShardResponse>());
-    }
+    assert_compatible::<FrozenRequest, ShardRequest>(recorded("request"));
+    assert_compatible::<FrozenResponse<'_>, ShardResponse>(recorded("response"));
 }
 
 /// A round trip would not show it if two similar variants were swapped in both conversions.
@@ -198,7 +146,7 @@ fn the_first_layouts_of_a_lookup_are_still_understood() {
 fn twins_become_the_variants_that_they_stand_for() {
     fn assert_becomes<Working: DeserializeOwned + Debug>(kind: &str, old: &str, new: &str) {
         let twins: Vec<Recorded> =
-            recorded_early(kind).into_iter().filter(|message| message.printed.contains(old)).collect();
+            recorded(kind).into_iter().filter(|message| message.printed.contains(old)).collect();
         assert!(!twins.is_empty(), "no {kind} has {old}");
         for twin in twins {
             let text = format!("{:?}", twin.decode::<Working>());
@@ -211,13 +159,22 @@ fn twins_become_the_variants_that_they_stand_for() {
     assert_becomes::<ShardResponse>("response", "FullBalance", "reserved: Some");
     assert_becomes::<Call>("call", "op: Read(", ", Balance)");
     assert_becomes::<Call>("call", "op: ReadFull(", ", WithReserved)");
-    assert_becomes::<Call>("call", "intent: Hold", "owner: None");
+    assert_becomes::<Call>("call", "op: Keyed {", "owner: None");
     assert_becomes::<Call>("call", "intent: Void", "request: Void(");
     assert_becomes::<Call>("call", "intent: Cancel", "request: Cancel(");
-    assert_becomes::<Call>("call", "615, op: Settle", "Ping");
     assert_becomes::<Call>("call", "op: KeyedBy {", "owner: Some");
-    assert_becomes::<AdminCommand>("admin", "KeyedLog", "Log(Keys)");
     assert_becomes::<PeerMessage>("peer", "Indexed(", "has_cold_files: true");
+}
+
+/// The recording has neither of these calls.
+#[test]
+fn a_ping_and_a_question_for_the_role_keep_their_bytes() {
+    const SETTLE: u32 = 10;
+    for (call, tag) in [(<Call>::Ping, u64::MAX), (Call::Role, u64::MAX - 1)] {
+        let bytes = encoded(&(tag, SETTLE));
+        assert_eq!(encoded(&call), bytes);
+        assert_eq!(codec::decode(&bytes).ok(), Some(call));
+    }
 }
 
 /// Whether a generated call is a hold, a void or a cancellation that every release denies, because
@@ -258,7 +215,7 @@ fn calls_and_their_answers_keep_their_bytes() {
         for op in ops {
             let mut again = FrozenOutcome::from(frozen.clone().into_outcome_of(op));
             if matches!(frozen, FrozenOutcome::TaggedAccount(_) | FrozenOutcome::TaggedRead(_)) {
-                again = again.for_peer(true);
+                again = again.with_sections();
             }
             assert_eq!(encoded(&again), encoded(&frozen), "{}", message.printed);
         }
@@ -285,53 +242,14 @@ fn an_announced_length_reserves_no_memory() {
 
 #[test]
 fn the_messages_of_operators_keep_their_bytes() {
-    assert_compatible::<FrozenCommand, AdminCommand>(recorded("admin"));
+    assert_compatible::<FrozenCommand, AdminCommand>(still_sent::<FrozenCommand>("admin"));
     assert_compatible::<UsersRequest, UsersRequest>(recorded("users"));
     assert_compatible::<UsersAnswer, UsersAnswer>(recorded("users-answer"));
-    for message in recorded("report") {
+    for message in still_sent::<FrozenReport>("report") {
         message.assert_means(&message.decode::<FrozenReport>());
-        // A server sends the older layouts to programs of older versions.
-        let version = match message.variant() {
-            "Status" | "Activity" => codec::OLDEST_VERSION,
-            "StatusWithFindings" => WireFeature::Findings.version(),
-            "StatusWithLedger" => WireFeature::LedgerFigures.version(),
-            _ => message.version,
-        };
-        assert_eq!(encoded(&report_for(version, message.decode())), message.payload, "{}", message.printed);
+        // The recording has invented samples without tallies, which no server sends.
+        if !message.printed.ends_with("[None, None], [])") {
+            assert_eq!(encoded(&frozen_report(message.decode())), message.payload, "{}", message.printed);
+        }
     }
-}
-
-#[test]
-fn the_figures_of_named_accounts_reach_only_those_who_know_them() {
-    let ledger = Some(LedgerStatus { accounts: 7, ..LedgerStatus::default() });
-    let report = |ledger| AdminReport::Status(Box::new(Status { ledger, ..Status::new(NodeId(1)) }));
-    assert_eq!(
-        encoded(&report_for(codec::OLDEST_VERSION, report(ledger))),
-        encoded(&report_for(codec::OLDEST_VERSION, report(None)))
-    );
-    for (version, expected) in [
-        (codec::OLDEST_VERSION, None),
-        (WireFeature::Findings.version(), None),
-        (WireFeature::LedgerFigures.version(), ledger),
-        (codec::VERSION, ledger),
-    ] {
-        let received = codec::decode(&encoded(&report_for(version, report(ledger))));
-        let Ok(AdminReport::Status(status)) = received else { panic!("{received:?}") };
-        assert_eq!((status.ledger, status.wire_version), (expected, Some(version)));
-    }
-}
-
-/// The console of release 0.2.0 knows neither the new report nor more fields in the old one.
-#[test]
-fn tallies_reach_only_those_who_know_them() {
-    let activity = |tally: Option<Tally>| {
-        let samples = vec![Sample::of(&Status::new(NodeId(1)), tally)];
-        let named_in_doubt = tally.map(|_| "D1-2:7".parse().expect("an id")).into_iter().collect();
-        Activity { samples, in_doubt: Vec::new(), named_in_doubt }
-    };
-    let full = activity(Some(Tally { half_commits: 7, ..Tally::default() }));
-    let packed = |version| encoded(&report_for(version, AdminReport::Activity(full.clone())));
-    assert_eq!(packed(codec::OLDEST_VERSION), encoded(&FrozenReport::Activity(activity(None))));
-    let received = codec::decode(&packed(codec::VERSION));
-    assert_matches!(received, Ok(AdminReport::Activity(activity)) if activity == full);
 }

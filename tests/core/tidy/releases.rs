@@ -1,24 +1,17 @@
-//! Every release leaves samples of what it stored and sent, which the later ones must understand.
+//! Every release leaves samples of what it stored, which all later ones must understand, and of
+//! what it sent, which the next one must.
 
 use std::fs;
 
 use super::{assert_clean, root};
 
-/// These releases have no frames. The first cannot talk to any later one, and 0.3.0 has recorded
-/// the layouts of the second.
-const WITHOUT_FRAMES: [&str; 2] = ["0.1.0", "0.2.0"];
-
 /// Complains about the missing samples of each release but the one `in_development`.
 fn check_samples(changelog: &str, in_development: &str, exists: impl Fn(&str) -> bool) -> Vec<String> {
-    let releases = changelog.lines().filter_map(|line| line.strip_prefix("## "));
+    let headings = changelog.lines().filter_map(|line| line.strip_prefix("## "));
+    let releases: Vec<&str> = headings.filter(|release| *release != in_development).collect();
 
-    let mut samples = Vec::new();
-    for release in releases.filter(|release| *release != in_development) {
-        samples.push(format!("tests/stored/{release}"));
-        if !WITHOUT_FRAMES.contains(&release) {
-            samples.push(format!("tests/frames/{release}.txt"));
-        }
-    }
+    let mut samples: Vec<String> = releases.iter().map(|release| format!("tests/stored/{release}")).collect();
+    samples.extend(releases.first().map(|last| format!("tests/frames/{last}.txt")));
 
     let missing = samples.into_iter().filter(|path| !exists(path));
     missing.map(|path| format!("{path} is missing; see \"Releasing\" in CONTRIBUTING.md")).collect()

@@ -89,7 +89,7 @@ fn the_first_line_and_the_first_key_outlive_three_disks_and_a_restore() {
     backup(all.dir.path(), &copy).with_code(0);
     fetch_three_times(&all, &copy);
     let manifest = fs::read_to_string(copy.join("backup.json")).expect("a file");
-    assert!(manifest.contains("\"format\": 3"), "earlier releases would restore it without its journal");
+    assert!(manifest.contains("\"format\": 4"), "{manifest}");
     for server in SERVERS {
         all.kill(server);
     }

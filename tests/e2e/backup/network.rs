@@ -101,12 +101,12 @@ fn a_directory_may_be_named_verify() {
     here(&["backup", "verify", "--to", "copy"]).with_code(0);
     assert!(here(&["backup", "verify", "copy"]).with_code(0).out.contains("made at 2"));
     here(&["backup", "verify"]).with_code(2);
-    // Release 0.2.0 computes the checksum from the fields that it knows.
+    // The last release computes the checksum from the fields that it knows.
     let manifest = manifest(&dir.path().join("copy"));
     let fields: Vec<&String> = manifest["content"].as_object().expect("fields").keys().collect();
     assert_eq!(fields, ["format", "cluster_id", "topology", "shards"]);
     assert_eq!(manifest["crc32c"], crc32c::crc32c(manifest["content"].to_string().as_bytes()));
-    assert_eq!(manifest["content"]["format"], 2);
+    assert_eq!(manifest["content"]["format"], 4);
 }
 
 #[test]

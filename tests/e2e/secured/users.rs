@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{BufRead, Write};
 use std::path::PathBuf;
 
-use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport, LogDetail};
+use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::net::BlockingConnection;
 use shardpaxosbank::internal::security::certificate;
@@ -157,7 +157,7 @@ fn a_server_with_an_empty_disk_and_an_old_file_serves_no_removed_user() {
     let listed = connection::ask(
         &config_of(&all.0, "operator").context,
         NodeId(1),
-        &AdminCommand::Log(LogDetail::Transfers),
+        &AdminCommand::Log { with_phases: false, journal_end: u64::MAX },
     );
     assert_matches!(listed, Ok(AdminReport::Failed(why)) if why.contains("no leader"));
 

@@ -13,7 +13,7 @@ use crate::calls::{ReadOutcome, results};
 use crate::client::relay::Relay;
 use crate::coordinator::Op;
 use crate::ledger::{Query, Reading};
-use crate::transport::admin::activity::{Activity, Sample};
+use crate::transport::admin::activity::Activity;
 use crate::transport::admin::command::{AdminCommand, AdminReport};
 use crate::transport::admin::connection::{AdminConnection, AskError};
 use crate::transport::admin::status::Status;
@@ -67,15 +67,9 @@ pub(super) fn poll_server(
     }
     // If the server has restarted, its uptime began again at zero, so request all samples.
     let after = after.filter(|after| *after <= status.uptime);
-    // An older release does not support this command, and closes the connection.
-    let mut activity = match connection.ask(&AdminCommand::Activity { after }) {
-        Ok(AdminReport::Activity(activity)) => activity,
-        _ => Activity::default(),
+    let AdminReport::Activity(activity) = connection.ask(&AdminCommand::Activity { after })? else {
+        return Err(unexpected());
     };
-    if activity.samples.last().is_none_or(|last| last.uptime < status.uptime) {
-        // Release 0.2.0 sends no sample of the current state.
-        activity.samples.push(Sample::of(&status, None));
-    }
     Ok(PollAnswers { status, activity, balances })
 }
 

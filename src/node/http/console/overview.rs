@@ -167,8 +167,8 @@ fn describe_server(server: NodeId, known: &KnownServer, newest: u64) -> Value {
     };
     // A leader waits for a majority, and a follower only for its own disk.
     let (latency_of, durations): (_, fn(&Sample) -> _) = match status.role {
-        ServerRole::Leader => ("decision", |sample| Some(sample.decisions)),
-        _ => ("sync", |sample| Some(sample.tally?.syncs)),
+        ServerRole::Leader => ("decision", |sample| sample.decisions),
+        _ => ("sync", |sample| sample.tally.syncs),
     };
     json!({
         "name": server.to_string(),
@@ -194,16 +194,12 @@ fn role(status: &Status) -> &'static str {
 
 /// Returns the servers of a cluster, starting with the one whose transaction counts are most up to
 /// date. Every server counts all transactions, but one that is catching up counts them late.
-/// Servers of release 0.2.0 are omitted if there are others.
 fn most_current_first<'a>(
     context: &Context,
     cluster: &ClusterHealth,
     servers: &'a KnownServers,
 ) -> Vec<&'a KnownServer> {
     let mut members: Vec<(NodeId, &KnownServer)> = members(context, cluster.shard, servers).collect();
-    if members.iter().any(|(_, known)| known.series.has_tallies()) {
-        members.retain(|(_, known)| known.series.has_tallies());
-    }
     members.sort_by_key(|(server, known)| {
         (cluster.leader != Some(*server), known.status().map_or(u64::MAX, |status| status.lag))
     });
@@ -279,13 +275,11 @@ fn outcomes(
     }
     let mut aborted: Vec<(&str, u64)> = failures.aborted().collect();
     aborted.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    let older = servers.iter().filter(|(_, known)| known.status().is_some() && !known.series.has_tallies());
     json!({
         "seconds": seconds.min(WINDOW.as_secs_f64()),
         "committed": clusters.iter().filter_map(of_cluster).sum::<u64>().div_ceil(2),
         "aborted": aborted,
         "unknown": failures.unknown,
-        "older_servers": older.map(|(server, _)| server.to_string()).collect::<Vec<_>>(),
     })
 }
 

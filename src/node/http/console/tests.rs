@@ -281,26 +281,21 @@ fn busy(seconds: u64) -> Sample {
         tally.failures.count(&transfer, &Outcome::Write(WriteOutcome::Aborted(Reason::NoQuorum)));
         tally.syncs.record(Duration::from_millis(2));
     }
-    Sample::of(&status, Some(tally))
+    Sample::of(&status, tally)
 }
 
-/// S1 and S4 run release 0.2.0, and so does all of C3.
 #[test]
 fn totals_take_commits_from_one_server_of_a_cluster_and_aborts_from_all() {
     let ask: Arc<PollFn> = Arc::new(|_, server, accounts, after| {
-        let is_old = matches!(server.0, 1 | 4 | 7..);
-        let sample = |seconds| Sample { tally: busy(seconds).tally.filter(|_| !is_old), ..busy(seconds) };
         let mut answers = answers(server, accounts);
-        answers.activity.samples =
-            after.is_none().then(|| sample(0)).into_iter().chain([sample(10)]).collect();
+        answers.activity.samples = after.is_none().then(|| busy(0)).into_iter().chain([busy(10)]).collect();
         Ok(answers)
     });
     let gatherer = Gatherer::start(NodeId(1), context(3), ask).expect("a thread");
     let page = page_with(&gatherer, "All 3");
     let outcomes = &page["bank"]["outcomes"];
-    assert_eq!(outcomes["committed"], 100 + 100 + 200);
-    assert_eq!(outcomes["aborted"], json!([["no-quorum", 40]]));
-    assert_eq!(outcomes["older_servers"], json!(["S1", "S4", "S7", "S8", "S9"]));
+    assert_eq!(outcomes["committed"], 3 * 100);
+    assert_eq!(outcomes["aborted"], json!([["no-quorum", 9 * 10]]));
 }
 
 /// S1 has restarted on an empty disk, and applied the whole log a second time.
@@ -343,7 +338,7 @@ fn rates_follow_from_samples_at_any_time() {
 
 #[test]
 fn an_idle_server_has_no_rate_and_keeps_its_last_latency() {
-    let syncs = |sample: &Sample| Some(sample.tally?.syncs);
+    let syncs = |sample: &Sample| sample.tally.syncs;
     let figures = |course: &TimeSeries| (course.rate(2.0), course.mean(2.0, syncs).map(f64::round));
     let mut course = TimeSeries::default();
     course.add(0.0, &[0, 5, 10].map(busy));

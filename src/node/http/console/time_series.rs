@@ -71,11 +71,11 @@ pub(super) struct OutcomeTotals {
 fn totals_between(earlier: &Sample, later: &Sample) -> Option<OutcomeTotals> {
     later.uptime.checked_sub(earlier.uptime)?;
     later.counts.committed.checked_sub(earlier.counts.committed)?;
-    let before = earlier.tally.unwrap_or_default();
-    let after = later.tally.unwrap_or_default();
+    let before = earlier.tally;
+    let after = later.tally;
     after.syncs.count().checked_sub(before.syncs.count())?;
     Some(OutcomeTotals {
-        half_commits: later.half_commits().checked_sub(earlier.half_commits())?,
+        half_commits: after.half_commits.checked_sub(before.half_commits)?,
         failures: after.failures.since(&before.failures)?,
     })
 }
@@ -116,12 +116,6 @@ impl TimeSeries {
         Some(self.points.last()?.sample.uptime)
     }
 
-    /// Whether the server's samples include a tally of commits, failures and syncs. Those of
-    /// release 0.2.0 do not.
-    pub(crate) fn has_tallies(&self) -> bool {
-        self.points.last().is_some_and(|point| point.sample.tally.is_some())
-    }
-
     /// Returns the change between two times, or `None` if the samples of one process do not cover
     /// that interval.
     pub(crate) fn between(&self, from: Seconds, to: Seconds) -> Option<CounterChange> {
@@ -151,7 +145,7 @@ impl TimeSeries {
         let first = &before.sample;
         let last = &after.sample;
         let change = CounterChange {
-            committed: mix(first.half_commits(), last.half_commits()) / 2.0,
+            committed: mix(first.tally.half_commits, last.tally.half_commits) / 2.0,
             transfers: ranges(&first.transfers, &last.transfers),
             decisions: ranges(&first.decisions, &last.decisions),
         };
@@ -189,11 +183,10 @@ impl TimeSeries {
 
     /// Returns the mean of the durations that `of` selects over the last `seconds`, in
     /// milliseconds. If there were none, looks further back until it finds some.
-    pub(crate) fn mean(&self, seconds: Seconds, of: impl Fn(&Sample) -> Option<Durations>) -> Option<f64> {
+    pub(crate) fn mean(&self, seconds: Seconds, of: impl Fn(&Sample) -> Durations) -> Option<f64> {
         let (last, earlier) = self.looking_back(seconds)?;
-        let last = of(&last.sample)?;
-        let first =
-            earlier.filter_map(|point| of(&point.sample)).find(|first| first.count() < last.count())?;
+        let last = of(&last.sample);
+        let first = earlier.map(|point| of(&point.sample)).find(|first| first.count() < last.count())?;
         let sum = last.sum().saturating_sub(first.sum());
         Some(sum.as_secs_f64() * 1e3 / (last.count() - first.count()) as f64)
     }

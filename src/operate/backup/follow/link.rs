@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use crate::base::codec::WireFeature;
 use crate::base::types::NodeId;
 use crate::journal::Extent;
 use crate::net::context::Context;
@@ -100,17 +99,7 @@ impl ServerLink {
 }
 
 fn connect(context: &Context, server: NodeId) -> Result<ReadAhead, AskError> {
-    let mut connection = AdminConnection::open(context, server, HEAD_TIMEOUT)?;
-    match connection.ask(&AdminCommand::Status)? {
-        AdminReport::Status(status) if status.supports(WireFeature::Following) => {
-            Ok(ReadAhead::new(connection))
-        }
-        AdminReport::Status(status) => Err(AskError::Refused(format!(
-            "{server} runs release {}, which cannot be followed; upgrade it",
-            status.release()
-        ))),
-        _ => Err(unexpected_answer(server)),
-    }
+    AdminConnection::open(context, server, HEAD_TIMEOUT).map(ReadAhead::new)
 }
 
 fn unexpected_answer(server: NodeId) -> AskError {

@@ -466,36 +466,14 @@ fn a_hello_is_something_that_is_heard() {
 }
 
 #[test]
-fn capabilities_are_returned_only_to_a_server_that_understands_them() {
-    for (version, is_returned) in [(18, false), (19, true)] {
-        let mut end = End::new(&[]);
-        let (token, _other) = end.accept(START);
-        end.conns.assign_role(token, ConnectionRole::Client);
-        end.conns.conns.get_mut(&token).expect("a connection").version = version;
+fn capabilities_are_returned_to_a_server() {
+    let mut end = End::new(&[]);
+    let (token, _other) = end.accept(START);
+    end.conns.assign_role(token, ConnectionRole::Client);
+    assert_eq!(end.conns.queued_bytes(token), 0);
 
-        end.conns.return_capabilities(token);
-        assert_eq!(end.conns.queued_bytes(token) > 0, is_returned);
-    }
-}
-
-#[test]
-fn a_dialled_server_has_a_feature_once_it_has_returned_its_capabilities() {
-    use coordinator_io::CoordinatorLinks;
-
-    let mut end = End::new(&[S2]);
-    let token = end.conns.dial(START, S2, Opener::Client).expect("it listens");
-    let (mut other, _) = end.listener.accept().expect("a dial");
-    assert!(!end.conns.server_supports(S2, WireFeature::RefusedOverflow), "Q3");
-
-    let mut frame = Vec::new();
-    crate::net::encode(kind::CAPABILITIES, &mut frame, |out| codec::encode(&end.conns.capabilities, out));
-    other.write_all(&frame).expect("room");
-    let start = Instant::now();
-    while !end.conns.server_supports(S2, WireFeature::RefusedOverflow) {
-        assert!(start.elapsed() < TEST_TIMEOUT, "the version stays unknown");
-        end.conns.mark_ready(token);
-        end.conns.receive(START, &mut Vec::new());
-    }
+    end.conns.return_capabilities(token);
+    assert!(end.conns.queued_bytes(token) > 0, "Q3");
 }
 
 /// After `QUIT`, or after the client closes its side, queued replies must still arrive. Some may

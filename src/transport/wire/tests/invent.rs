@@ -138,6 +138,10 @@ impl<'de> Deserializer<'de> for &mut Inventor {
         variants: Names,
         visitor: V,
     ) -> Result<V::Value, Error> {
+        if variants.is_empty() {
+            return Err(serde::de::Error::custom("a retired variant has no value"));
+        }
+
         let index = self.below(variants.len()) as u32;
         visitor.visit_enum(Variant { inventor: self, index })
     }

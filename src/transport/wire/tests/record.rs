@@ -23,8 +23,8 @@ use crate::shard::PeerMessage;
 use crate::transport::admin::command::AdminCommand;
 use crate::transport::admin::users::{UsersAnswer, UsersRequest};
 use crate::transport::wire::admin::{FrozenCommand, FrozenReport};
+use crate::transport::wire::frozen_report;
 use crate::transport::wire::peers::FrozenPeer;
-use crate::transport::wire::report_for;
 use crate::transport::wire::requests::{FrozenRequest, FrozenResponse};
 
 /// The number of messages to invent of each kind. More of them add almost nothing.
@@ -122,13 +122,16 @@ fn resend_answer(payload: &[u8]) -> Option<Vec<u8>> {
         obstacle,
     ) = answer.result
     {
-        answer.result = CallResult::Done(tagged.into_outcome_of(&Op::Open).into(), obstacle).for_peer(true);
+        answer.result = CallResult::Done(
+            FrozenOutcome::from(tagged.into_outcome_of(&Op::Open)).with_sections(),
+            obstacle,
+        );
     }
     Some(encoded(&answer))
 }
 
 fn resend_report(payload: &[u8]) -> Option<Vec<u8>> {
-    codec::decode(payload).ok().map(|report| encoded(&report_for(codec::VERSION, report)))
+    codec::decode(payload).ok().map(|report| encoded(&frozen_report(report)))
 }
 
 /// Writes the recording only if `BANK_RECORD_FRAMES` names a file.
