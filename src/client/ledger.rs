@@ -28,7 +28,7 @@ impl Bank {
     /// its key.
     ///
     /// [`Error::UnknownKey`] if the outcome was still unknown at the timeout; [`Error::Denied`];
-    /// [`Error::KeyRefused`] if a server runs an older release, or its clocks are too far apart for
+    /// [`Error::KeyRefused`] if a cluster follows older rules, or its clocks are too far apart for
     /// a hold; [`Error::Broken`].
     pub fn execute(&self, request: Request) -> Result<Stamp, Error> {
         self.execute_all([request]).remove(0)
@@ -70,8 +70,8 @@ impl Bank {
     ///
     /// # Errors
     ///
-    /// [`Error::Declined`] if the account has not been opened, [`Error::Refused`] if a server runs
-    /// an older release, and otherwise the same as for [`Bank::balance`].
+    /// [`Error::Declined`] if the account has not been opened, [`Error::Refused`] if a cluster
+    /// follows older rules, and otherwise the same as for [`Bank::balance`].
     pub fn account(&self, account: &Account) -> Result<AccountInfo, Error> {
         match self.fetch(Op::Account(account.clone()), self.deadline())? {
             ReadOutcome::Account(info) => Ok(*info),

@@ -302,7 +302,7 @@ impl Bank {
     ///
     /// # Errors
     ///
-    /// The same as for [`Bank::balance`], and [`Error::Refused`] if a server runs an older release.
+    /// The same as for [`Bank::balance`], and [`Error::Refused`] if a cluster follows older rules.
     pub fn history(&self, account: AccountId, count: u32) -> Result<Statement, Error> {
         match self.fetch(Op::History(account, count.min(MAX_HISTORY)), self.deadline())? {
             ReadOutcome::History(statement) => Ok(statement),

@@ -151,7 +151,7 @@ impl BucketMap {
 
     /// Returns the code for a shard's bucket range. Writes and reads carry it, so that the shard
     /// can detect a stale map (G6, G7). It is the end of the range, or 0 for a range that no cut
-    /// has changed, which is also what older releases send.
+    /// has changed.
     #[inline]
     pub fn range_code(&self, shard: ShardId) -> u16 {
         let has_cut = self.cuts().iter().any(|cut| cut.parent == shard || cut.child == shard);

@@ -90,8 +90,8 @@ pub(crate) enum CallResult {
 }
 
 impl CallResult {
-    /// Returns the result for an outcome. In wire version 19, [`Unread::Copied`] travels as a denial
-    /// that begins with its code, as in RESP.
+    /// Returns the result for an outcome. In wire version 19, [`Unread::Copied`] travels as a
+    /// denial that begins with its code, as in RESP.
     pub(crate) fn done(outcome: Outcome, obstacle: Option<Reason>) -> CallResult {
         match outcome {
             Outcome::Read(ReadOutcome::Query(result)) if *result == Err(Unread::Copied) => {

@@ -35,7 +35,7 @@ impl Reporter {
         self.due = now + REPORT_EVERY;
         let servers = self.last_responder.into_iter().chain(conns.context.roster().servers());
         let token = servers.filter_map(|server| conns.dialled(server)).find(|token| conns.is_usable(*token));
-        // The failures travel as an optional message, after the capabilities and an empty testimony.
+        // The failures are an optional message, after the capabilities and an empty testimony.
         let report = (conns.capabilities, None::<Testimony>, self.unsent);
         if token.is_some_and(|token| conns.send(token, kind::CAPABILITIES, &report)) {
             self.unsent = Failures::default();

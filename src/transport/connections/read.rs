@@ -197,7 +197,7 @@ fn take(
             _ => {}
         }
 
-        // P4: after its hello, nothing is taken from an opener that has not shown a supported version.
+        // P4: only the hello is taken from an opener that has not shown a supported version.
         if conn.role != ConnectionRole::Stranger && conn.version < OLDEST_VERSION {
             received.push(ReceivedItem { token, role: conn.role, received: Received::TooOld(conn.version) });
             return Ok(DecodeStop::Interrupted);
@@ -275,7 +275,7 @@ fn decode_frame(role: ConnectionRole, Frame { kind, payload }: Frame<'_>) -> Res
             kind::CAPABILITIES,
         ) => {
             let (capabilities, rest) = codec::decode_prefix(payload)?;
-            // Optional messages follow the capabilities, where a release that lacks them skips them.
+            // Optional messages follow the capabilities, and unknown ones are skipped.
             match codec::decode_prefix::<Option<Box<Testimony>>>(rest) {
                 Ok((Some(mut testimony), rest)) => {
                     let ((wall, stall, offset), _) = codec::decode_prefix(rest)?;

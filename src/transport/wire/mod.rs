@@ -26,9 +26,9 @@
 //! These messages travel as extra fields of a resent capabilities frame. A receiver skips those
 //! that it does not know.
 //!
-//! 1. A witness's *testimony* (W4). The sender's wall time follows as a u64, and serves only to warn
-//!    of wrong clocks. Then come its stall (P6) and its `max_clock_offset_ms`, each as seconds (u64)
-//!    and nanoseconds (u32). A secured bank requires a certificate that names the sender.
+//! 1. A witness's *testimony* (W4). The sender's wall time follows as a u64, and serves only to
+//!    warn of wrong clocks. Then come its stall (P6) and its `max_clock_offset_ms`, each as seconds
+//!    (u64) and nanoseconds (u32). A secured bank requires a certificate that names the sender.
 //! 2. After an empty testimony, the aborted and unknown transactions of `bank run` or the prompt.
 //!    They go to one server, at most ten times a second. A secured bank requires an operator.
 //! 3. After the byte 2, a `UsersNote`. From level 5, a secured server sends the digest of its users
