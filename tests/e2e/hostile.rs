@@ -165,6 +165,15 @@ fn openers_of_releases_before_0_9_0_are_refused_with_the_remedy() {
     let probe = frame(kind::REQUEST, &encoded(&ShardRequest::Probe { request: 1, campaign: false }));
     let status = frame(kind::ADMIN, &encoded(&AdminCommand::Status));
 
+    for (opener, message, answer) in
+        [(Opener::Client, &probe, kind::RESPONSE), (Opener::Admin, &status, kind::REPORT)]
+    {
+        let begin = hello(&Hello { version: 11, ..bank.hello(opener) });
+        let answer_to =
+            |version| first_answer(bank.address(), &[&begin[..], &capabilities(version), message].concat());
+        assert_eq!([18, 19].map(answer_to), [kind::REJECT, answer], "P4");
+    }
+
     for (opener, message) in [(bank.peer(3), &resign), (Opener::Client, &probe), (Opener::Admin, &status)] {
         let begin = hello(&Hello { version: 11, ..bank.hello(opener) });
         for (version, announced) in [(18, capabilities(18)), (11, capabilities(11)), (11, Vec::new())] {
@@ -181,13 +190,6 @@ fn openers_of_releases_before_0_9_0_are_refused_with_the_remedy() {
     }
     bank.complains_of("servers upgrade one by one only from 0.9.0");
 
-    for (opener, message, answer) in
-        [(Opener::Client, &probe, kind::RESPONSE), (Opener::Admin, &status, kind::REPORT)]
-    {
-        let begin = hello(&Hello { version: 11, ..bank.hello(opener) });
-        let frames = [&begin[..], &capabilities(19), message].concat();
-        assert_eq!(first_answer(bank.address(), &frames), answer, "release 0.9.0 is served");
-    }
     bank.all.launch_all(&[3]);
     bank.works();
 }
