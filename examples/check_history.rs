@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use generate::{Shape, topology, with_final_reads};
-use shardpaxosbank::lab::history::check;
+use shardpaxosbank::internal::sim::serializability::check;
 
 fn main() -> ExitCode {
     let numbers: Result<Vec<u64>, _> = std::env::args().skip(1).map(|a| a.parse()).collect();

@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
+use shardpaxosbank::internal::sim::workload::{SetFileOptions, random_set_file};
 
 fn main() -> ExitCode {
     let numbers: Result<Vec<u64>, _> = std::env::args().skip(1).map(|a| a.parse()).collect();

@@ -72,8 +72,7 @@ mod base;
 mod calls;
 pub mod client;
 pub mod ledger;
-#[doc(hidden)]
-pub mod net;
+mod net;
 pub use base::{config, types};
 
 // The core.
@@ -122,23 +121,6 @@ mod set_file;
 #[cfg(feature = "server")]
 mod sim;
 
-// Programs for earlier releases import a few items by these paths.
-#[doc(hidden)]
-#[cfg(feature = "server")]
-pub mod lab {
-    pub use crate::{history, workload};
-}
-#[doc(hidden)]
-#[cfg(feature = "server")]
-pub use sim::{serializability as history, workload};
-#[doc(hidden)]
-pub mod runtime {
-    pub use crate::client::config_file;
-    pub mod conns {
-        pub use crate::net::released::{Context, Endpoints};
-    }
-}
-
 /// The items that the executable, the tests and the benchmarks of this package need. They change
 /// without notice. An item is `pub` instead of `pub(crate)` only if it is reached from here.
 #[doc(hidden)]
@@ -153,7 +135,7 @@ pub mod internal {
     }
     expose!(bank, bench, cli, journal, node, operate, paxos, runner, shard, sim, coordinator, wal);
     expose!(clock in base, codec in base, data_files in support, exit in terminal, metrics in support);
-    expose!(print in terminal, authority in transport, cluster_config in client);
+    expose!(print in terminal, authority in transport);
     expose!(vec_map in base, admin in transport, security in net, relay in client, resp in protocols, trace);
     expose!(set_file);
     pub mod grammar {

@@ -15,7 +15,7 @@ use shardpaxosbank::config::{Settings, Topology};
 use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
 
 const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 3, accounts: 10, initial_balance: 0 };

@@ -4,11 +4,11 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::client::Bank;
+use shardpaxosbank::client::config_file::ClusterConfig;
 use shardpaxosbank::config::{Settings, Topology};
-use shardpaxosbank::internal::cluster_config::ClusterConfig;
 use shardpaxosbank::internal::metrics::quantile;
 use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
 
 const SERVERS: u16 = 3;
@@ -24,7 +24,7 @@ pub fn start(clusters: u16) -> ThreadFleet {
 pub fn connect(servers: &ThreadFleet) -> Bank {
     let context = servers.context().clone();
     let settings = Settings::default();
-    let bank = Bank::connect_to(&ClusterConfig { context, settings, allow_admin: false }.into());
+    let bank = Bank::connect_to(&ClusterConfig { context, settings, allow_admin: false });
     bank.expect("a connection").with_timeout(Duration::from_secs(600))
 }
 

@@ -4,7 +4,7 @@
 //! transfers share, one of 10,000 customers, and a channel that half of all transfers have.
 
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Metadata, Request, Selection};
 
 use crate::load::{SENDERS, connect, open, send_batches, start, timed, transfer};

@@ -11,7 +11,7 @@ use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::runner::cluster::Fleet;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, AccountCursor, Amount, HoldCursor, Request, Selection};
 
 use crate::load::{connect, open, pick, print_latencies, send_batches, start, timed, transfer};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crossbeam::channel::tick;
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::Account;
 
 use crate::load::{SENDERS, execute, open, pick, print_latencies, timed, transfer};

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use shardpaxosbank::config::Timeouts;
 use shardpaxosbank::internal::sim::bounds;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::Account;
 use shardpaxosbank::types::ShardId;
 

@@ -29,7 +29,7 @@ use shardpaxosbank::internal::net::{FrameReader, encode};
 use shardpaxosbank::internal::node::http;
 use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::shard::witness::Testimony;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer, Value};
 

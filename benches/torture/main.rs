@@ -28,7 +28,7 @@ use rustix::process::Signal;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::metrics::median;
 use shardpaxosbank::internal::sim::bounds;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::types::ShardId;
 
 use faults::Tally;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::sim::bounds;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 
 use crate::load::draw::of_same_shard;
 use crate::servers::{FOUNDERS, Servers};

@@ -8,12 +8,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
+use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::admin::status::ServerRole;
 use shardpaxosbank::internal::admin::status::Status;
-use shardpaxosbank::internal::cluster_config::{self, ClusterConfig};
 use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::sim::bounds;
 use shardpaxosbank::types::{NodeId, ShardId};
@@ -74,7 +74,7 @@ impl Servers {
             let path = config_path(dir, reader);
             std::fs::write(&path, text(reader)).map_err(|e| format!("{}: {e}", path.display()))?;
         }
-        let config = cluster_config::load(&config_path(dir, 0))?;
+        let config = config_file::load(&config_path(dir, 0))?;
         let running = (1..=SERVERS).map(|_| None).collect();
         let mut all = Servers { dir: dir.into(), config, running, proxies };
         for server in 1..=SERVERS {

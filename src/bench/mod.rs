@@ -47,7 +47,7 @@ use crate::bench::draw::OpGenerator;
 use crate::bench::figures::{CLIENTS, Figures, ResourceUse};
 use crate::bench::named::Twins;
 use crate::cli::{build, local};
-use crate::client::cluster_config::{self, ClusterConfig};
+use crate::client::config_file::{self, ClusterConfig};
 use crate::node::health::poll;
 use crate::operate::init::{InitArgs, init, port_stride};
 use crate::runner::cluster::{DataDir, Fleet, Processes, ThreadFleet};
@@ -148,7 +148,7 @@ fn measure_transfers(args: &BenchArgs, stop: &AtomicBool) -> Result<String, Comm
 
 /// Reads the configuration file of a bank.
 fn load(config: &Path) -> Result<ClusterConfig, CommandError> {
-    cluster_config::load(config).map_err(CommandError::usage)
+    config_file::load(config).map_err(CommandError::usage)
 }
 
 /// Warns that the run changes the balances of a running bank. At a terminal, it asks for

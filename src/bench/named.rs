@@ -19,7 +19,7 @@ use crate::bench::drive::{EndCondition, Finished, Load, MAX_SLEEP, Measured, OpC
 use crate::bench::figures::CLIENTS;
 use crate::bench::usage;
 use crate::client::Bank;
-use crate::client::cluster_config::ClusterConfig;
+use crate::client::config_file::ClusterConfig;
 use crate::coordinator::WriteOutcome;
 use crate::ledger::{Account, Amount, Limit, Query, Request};
 use crate::terminal::exit::{CommandError, ResultExt};

@@ -12,7 +12,7 @@ use crate::calls::results::{self, Success};
 use crate::cli::answer::{self, aborted, unknown};
 use crate::cli::prompt::describe_shortfall;
 use crate::cli::request::{BegunRequest, TypedRequest};
-use crate::client::cluster_config::ClusterConfig;
+use crate::client::config_file::ClusterConfig;
 use crate::client::relay::{Relay, RelayReply, shuffled_servers};
 use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::coordinator::{Detail, Op};

@@ -17,7 +17,7 @@ use crate::base::config::{Settings, limits};
 use crate::base::os::{flush, socket_of};
 use crate::base::types::{NodeId, Origin};
 use crate::cli::own_address::{self, Bound};
-use crate::client::cluster_config::{self, ClusterConfig};
+use crate::client::config_file::{self, ClusterConfig};
 use crate::client::config_reload::ReloadedConfig;
 use crate::journal::cold::ColdOptions;
 use crate::net::address::Address;
@@ -203,7 +203,7 @@ pub(super) fn configure(
     name: &str,
 ) -> Result<(NodeId, ClusterConfig, Option<ReloadedConfig>), CommandError> {
     let (mut config, file) = ReloadedConfig::open(path).map_err(CommandError::usage)?;
-    let server = cluster_config::server_in(config.context.roster(), name).or_usage("--server")?;
+    let server = config_file::server_in(config.context.roster(), name).or_usage("--server")?;
     config.context.act_as(CertificateSubject::Server(server));
     if let Some(security) = config.context.security() {
         security.check().or_usage(server)?;

@@ -17,7 +17,7 @@ use crate::cli::run_warnings::{
 };
 use crate::cli::tour::{self, FigureSource, PageDir};
 use crate::cli::{demo, reshard};
-use crate::client::cluster_config::ClusterConfig;
+use crate::client::config_file::ClusterConfig;
 use crate::node::bank_dir::{remove_server_dirs, undo_interrupted};
 use crate::operate::configuration::{self, advise_start};
 use crate::runner::capacity::shared_timeouts;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::base::types::NodeId;
-use crate::client::cluster_config::{self, ClusterConfig};
+use crate::client::config_file::{self, ClusterConfig};
 use crate::net::context::{Context, Endpoints};
 use crate::net::security::reloaded::Reloaded;
 
@@ -26,17 +26,17 @@ impl ReloadedConfig {
         let Some(absolute_path) =
             std::path::absolute(path).ok().filter(|absolute_path| absolute_path.is_file())
         else {
-            return Ok((cluster_config::load(path)?, None));
+            return Ok((config_file::load(path)?, None));
         };
         let contents = Reloaded::new(vec![absolute_path.clone()]);
-        let config = ClusterConfig::clone(&*contents.get(|_| cluster_config::load(path))?);
+        let config = ClusterConfig::clone(&*contents.get(|_| config_file::load(path))?);
         Ok((config, Some(ReloadedConfig { path: absolute_path, contents })))
     }
 
     /// Returns the last valid contents. Checks the file for changes at most once a second.
     pub(crate) fn current(&self) -> Arc<ClusterConfig> {
         let read = |earlier: Option<&ClusterConfig>| {
-            let config = cluster_config::load(&self.path)?;
+            let config = config_file::load(&self.path)?;
             match earlier.and_then(|earlier| differing_identity_key(&earlier.context, &config.context)) {
                 Some(key) => {
                     Err(format!("{}: describes another bank, its {key} differs", self.path.display()))

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::unbounded;
 use parking_lot::Mutex;
 
-use super::cluster_config::ClusterConfig;
+use super::config_file::ClusterConfig;
 use super::config_reload::ReloadedConfig;
 use super::relay::{Relay, ReplySender, shuffled_servers};
 use crate::base::config::BucketMap;

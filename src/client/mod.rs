@@ -101,7 +101,6 @@
 
 mod books;
 mod call;
-pub(crate) mod cluster_config;
 pub mod config_file;
 pub(crate) mod config_reload;
 mod error;
@@ -205,14 +204,11 @@ impl Bank {
     /// accepts the connection and one of them reported that the configuration or the certificate
     /// does not match; [`Error::Broken`] if the system has no threads or file descriptors left.
     pub fn connect_to(config: &ClusterConfig) -> Result<Bank, Error> {
-        Bank::start(&config.to_inner(), None)
+        Bank::start(config, None)
     }
 
     /// Connects. With `file`, the library follows servers that move.
-    pub(crate) fn start(
-        config: &cluster_config::ClusterConfig,
-        file: Option<ReloadedConfig>,
-    ) -> Result<Bank, Error> {
+    pub(crate) fn start(config: &ClusterConfig, file: Option<ReloadedConfig>) -> Result<Bank, Error> {
         if let Some(security) = config.context.security() {
             security.check().map_err(|e| Error::Config(e.to_string()))?;
         }

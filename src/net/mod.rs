@@ -10,8 +10,7 @@
 //! * [`redial`] decides when and how a server is dialled again.
 //!
 //! [`call`] has the messages of the library, and [`context`] has the settings of one end.
-//! [`released`] converts them for the public API. The connections and messages of servers are in
-//! `transport`.
+//! The connections and messages of servers are in `transport`.
 //!
 //! Two rules hold everywhere. No input makes a server allocate more than a limit that was set
 //! before the input arrived. And no peer can affect other connections with garbage, silence, a
@@ -35,13 +34,11 @@ pub(crate) mod frame;
 pub(crate) mod memory;
 pub(crate) mod redial;
 pub(crate) mod refusals;
-pub(crate) mod released;
 pub(crate) mod security;
 
 pub(crate) use address::Resolver;
 pub(crate) use connection::{BufferLimits, Connection, ReadStatus};
 pub(crate) use frame::{Frame, FrameReader, encode};
-pub use released::Address;
 
 /// Decides when a buffer frees memory: at once if it is far too large, otherwise after a period in
 /// which it stayed nearly empty. Freeing after every large frame would make a busy connection

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::base::types::NodeId;
-use crate::client::cluster_config::ClusterConfig;
+use crate::client::config_file::ClusterConfig;
 use crate::client::config_reload::{ReloadedConfig, updated_addresses};
 use crate::net::security::reloaded::RELOAD_INTERVAL;
 use crate::transport::admin::config_changes::ConfigState;

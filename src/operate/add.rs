@@ -16,7 +16,7 @@ use toml::Spanned;
 use crate::base::config::Topology;
 use crate::base::os::{durable, whole};
 use crate::base::types::{NodeId, ShardId};
-use crate::client::cluster_config;
+use crate::client::config_file;
 use crate::node::bank_dir::server_dir;
 use crate::node::health::list;
 use crate::operate::access::certify_added;
@@ -61,7 +61,7 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
         CommandError::usage("[servers] needs one line for each server, as `bank init` writes it")
             .about(path.display())
     })?;
-    let config = cluster_config::check(path, &text).map_err(CommandError::usage)?;
+    let config = config_file::check(path, &text).map_err(CommandError::usage)?;
     let hosts = config.context.addresses.values().map(|at| at.peer.host().to_string());
     let advice = match context.clock_offset.is_zero() && has_several_clocks(&Vec::from_iter(hosts)) {
         true => {

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 pub use crate::base::shell::quoted;
-use crate::client::cluster_config::{self, ClusterConfig};
+use crate::client::config_file::{self, ClusterConfig};
 use crate::node::bank_dir::refuse_interrupted;
 use crate::node::health::poll;
 use crate::terminal::exit::CommandError;
@@ -37,7 +37,7 @@ pub fn load(path: &Path) -> Result<ClusterConfig, CommandError> {
     if let Some(dir) = std::path::absolute(path).ok().as_deref().and_then(Path::parent) {
         refuse_interrupted(dir)?;
     }
-    let config = cluster_config::load(path).map_err(|what| {
+    let config = config_file::load(path).map_err(|what| {
         let advice = match (path.exists(), path.extension()) {
             (true, _) => String::new(),
             (false, None) => format!("; `bank init {}` creates a bank there", quoted(path)),

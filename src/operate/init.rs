@@ -7,7 +7,7 @@ use crate::base::config::{Locks, Topology};
 use crate::base::os::durable;
 use crate::base::types::{NodeId, Origin};
 use crate::base::vec_map::VecMap;
-use crate::client::cluster_config;
+use crate::client::config_file;
 use crate::net::security::Tls;
 use crate::node::bank_dir::{format_log, server_dir};
 use crate::operate::access::create_certificates;
@@ -46,7 +46,7 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     let path = args.dir.join(configuration::DEFAULT);
     let shown = path.display();
     // Validate the configuration before anything is created.
-    cluster_config::check(&path, &text).map_err(CommandError::usage)?;
+    config_file::check(&path, &text).map_err(CommandError::usage)?;
     durable::create_dirs(&args.dir).or_usage(cannot_be("created", &args.dir))?;
     let has_directory = |server: &NodeId| server_dir(&args.dir, *server).exists();
     if let Some(server) = args.topology.roster().servers().find(has_directory) {

@@ -8,7 +8,7 @@ use crate::base::codec::VERSION;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::types::NodeId;
 use crate::base::vec_map::VecMap;
-use crate::client::cluster_config::server_in;
+use crate::client::config_file::server_in;
 use crate::node::health::ClusterHealth;
 use crate::node::health::poll::{self, StatusResult};
 use crate::node::http::readiness;

@@ -20,7 +20,7 @@ use std::thread;
 
 use shardpaxosbank::client::{AccountId, Bank, Error, Found, Transfer, TxnId};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
+use shardpaxosbank::internal::sim::workload::{SetFileOptions, random_set_file};
 use shardpaxosbank::ledger::{Account, Stamp};
 
 use crate::support::processes::{Guest, Processes, name_in};

@@ -1,7 +1,7 @@
 //! Reads take no slots of the log, and the reversals and statements of a pipeline run together
 //! without changing its results (O1).
 
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::Stamp;
 
 use crate::support::processes::{Guest, Processes};

@@ -8,7 +8,7 @@ use std::thread;
 
 use serde_json::Value;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
+use shardpaxosbank::internal::sim::workload::{SetFileOptions, random_set_file};
 
 use crate::support::processes::{Guest, Processes};
 use crate::support::{Running, bank, eventually, numbered, put, run};

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::process::Stdio;
 
 use serde_json::{Value, json};
+use shardpaxosbank::client::config_file;
 use shardpaxosbank::client::{AccountId, Bank};
 use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::admin::connection as admin;
-use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::ledger::{Amount, Limit, Request};
 use shardpaxosbank::types::{NodeId, Transfer};
 
@@ -109,7 +109,7 @@ fn interop_large_numbered_amounts_are_exact() {
 fn interop_processes_count_each_transaction_once_and_show_an_outage() {
     let local = Processes::builder().clusters(3).up();
     let path = local.config.clone();
-    let config = cluster_config::load(Path::new(&path)).expect("a sound configuration").context;
+    let config = config_file::load(Path::new(&path)).expect("a sound configuration").context;
     let endpoints = &config.addresses[&NodeId(1)];
 
     let mut guest = Guest::at(&endpoints.client.to_string());
@@ -275,7 +275,7 @@ fn a_payment_shows_its_reversal_by_stamp_and_by_key() {
 #[cfg_attr(feature = "full", test)]
 fn interop_people_see_the_bank_and_find_accounts_and_transactions() {
     let bank = Processes::builder().accounts(1000).balance(10).up();
-    let config = cluster_config::load(Path::new(&bank.config)).expect("a sound configuration").context;
+    let config = config_file::load(Path::new(&bank.config)).expect("a sound configuration").context;
     let endpoints = &config.addresses[&NodeId(2)];
     let mut guest = Guest::at(&endpoints.client.to_string());
     let id = format!("{}:1", guest.ask("SESSION"));

@@ -24,10 +24,10 @@ use std::net::TcpStream;
 use std::path::Path;
 
 use serde_json::Value;
+use shardpaxosbank::client::config_file;
 use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::admin::connection as admin;
 use shardpaxosbank::internal::admin::findings::{FindingKind, Severity};
-use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::internal::codec::{self, Opener, kind};
 use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::net::encode;
@@ -142,7 +142,7 @@ impl Watched {
 }
 
 fn context_of(path: &str) -> Context {
-    cluster_config::load(Path::new(path)).expect("a sound configuration").context
+    config_file::load(Path::new(path)).expect("a sound configuration").context
 }
 
 fn replace_ports(path: &str, replaced: &[(u16, u16)]) -> String {

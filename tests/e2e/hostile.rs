@@ -13,8 +13,8 @@ use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::net::{FrameReader, encode};
 use shardpaxosbank::internal::paxos::Message;
 use shardpaxosbank::internal::shard::PeerMessage;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::internal::wal::{FileDisk, read_identity};
-use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::{Ballot, NodeId};
 
 use crate::support::processes::{Guest, Processes};

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::Value;
 use shardpaxosbank::client::{AccountId, Bank, Transfer};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
+use shardpaxosbank::internal::sim::workload::{SetFileOptions, random_set_file};
 
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, audit, audit_set, data, eventually, put, run, set_text, temp, typed};

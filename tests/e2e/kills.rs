@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
+use shardpaxosbank::client::config_file;
 use shardpaxosbank::internal::admin::status::ServerRole;
-use shardpaxosbank::internal::cluster_config;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer};
 
 use crate::inspect::transfer;
@@ -204,7 +204,7 @@ impl Torture {
 fn servers_that_are_killed_again_and_again_lose_and_repeat_nothing() -> Result<(), String> {
     let kills: u64 = std::env::var("TORTURE_KILLS").ok().and_then(|n| n.parse().ok()).unwrap_or(8);
     let mut torture = Torture::new(kills);
-    let context = cluster_config::load(torture.all.path.as_ref())?.context;
+    let context = config_file::load(torture.all.path.as_ref())?.context;
     let load = Load::start(&context, kills, LIMIT)?;
     for server in 1..=FOUNDERS {
         let has_one = || !numbered(&torture.all.place(server), "snapshot-", ".snap").is_empty();

@@ -4,8 +4,8 @@ use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use shardpaxosbank::client::config_file;
 use shardpaxosbank::client::{AccountId, Bank, Error, Found, Reason, Receipt, Transfer, TxnId};
-use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::internal::coordinator::{self, Op};
 use shardpaxosbank::internal::relay::Relay;
 use shardpaxosbank::ledger::{
@@ -350,7 +350,7 @@ fn a_batch_outlives_its_gateways() {
 #[cfg_attr(feature = "full", test)]
 fn a_program_leaves_a_server_that_is_disconnected_from_the_others() {
     let mut all = Processes::builder().start();
-    let context = cluster_config::load(all.path.as_ref()).expect("a sound configuration").context;
+    let context = config_file::load(all.path.as_ref()).expect("a sound configuration").context;
     // S1 starts again with wrong addresses of the other servers.
     let mut ports = free_ports(3);
     ports[0] = context.addresses[&NodeId(1)].client.port();

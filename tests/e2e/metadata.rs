@@ -132,7 +132,7 @@ fn redis_clients_write_edit_and_search_metadata() {
 #[test]
 fn http_clients_write_edit_and_search_metadata() {
     let all = Processes::builder().clusters(2).servers(1).patient().start();
-    let config = shardpaxosbank::internal::cluster_config::load(all.path.as_ref()).expect("a configuration");
+    let config = shardpaxosbank::client::config_file::load(all.path.as_ref()).expect("a configuration");
     let mut http = Http::to(&config, 1);
     let [a, b] = [1, 2].map(|shard| name_in(&all, shard));
     http.ask(&format!(r#"PUT /accounts/{a} {{"limit":99,"metadata":{{"tier":"free","old":"x"}}}}"#)).stamp();

@@ -6,7 +6,7 @@
 use std::io::Write;
 
 use shardpaxosbank::client::{Bank, Error};
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Cause, Limit, Request, Stamp};
 
 use crate::support::eventually;

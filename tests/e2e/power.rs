@@ -18,8 +18,8 @@ use shardpaxosbank::internal::net::connections::{Audience, Context, Endpoints};
 use shardpaxosbank::internal::net::{Address, listen};
 use shardpaxosbank::internal::node::event_loop::{self, Control, Setup, poll_and_waker};
 use shardpaxosbank::internal::sim::MemoryBuilder;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::internal::wal::{Kept, MemDisk, Retention};
-use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::NodeId;
 
 use crate::support::LIMIT;

@@ -18,8 +18,8 @@ use shardpaxosbank::internal::runner::report::{
 use shardpaxosbank::internal::runner::{RunOptions, Runner};
 use shardpaxosbank::internal::set_file::model::{ExpectedOutcome, SetFileModel};
 use shardpaxosbank::internal::set_file::{Set, parse};
+use shardpaxosbank::internal::sim::workload::{SetFileOptions, random_set_file};
 use shardpaxosbank::internal::vec_map::VecMap;
-use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 use shardpaxosbank::types::{AccountId, NodeId, ShardId};
 
 use crate::support::eventually;

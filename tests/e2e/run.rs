@@ -17,7 +17,7 @@ mod warnings;
 use serde_json::json;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::set_file::parse;
-use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
+use shardpaxosbank::internal::sim::workload::{SetFileOptions, random_set_file};
 
 use crate::support::{
     Running, agreed_balances, assert_as_model, audit, audit_set, bank, data, load, model_of, put, run, temp,

@@ -12,8 +12,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
-use shardpaxosbank::internal::cluster_config::{self, ClusterConfig};
 use shardpaxosbank::internal::coordinator::{ControlOutcome, Op, Outcome, WriteOutcome};
 use shardpaxosbank::internal::net::connections::Endpoints;
 use shardpaxosbank::internal::net::{Address, BlockingConnection};
@@ -63,13 +63,13 @@ fn add_user(all: &Processes, name: &str, role: &str, accounts: &str, password: O
 
 /// The configuration from the view of a user.
 fn config_of(all: &Processes, user: &str) -> ClusterConfig {
-    let mut config = cluster_config::load(Path::new(&all.path)).expect("a sound configuration");
+    let mut config = config_file::load(Path::new(&all.path)).expect("a sound configuration");
     config.context.act_as(CertificateSubject::User(user.into()));
     config
 }
 
 fn connect(all: &Processes, user: &str) -> Bank {
-    Bank::connect_to(&config_of(all, user).into()).expect("a bank").with_timeout(LIMIT)
+    Bank::connect_to(&config_of(all, user)).expect("a bank").with_timeout(LIMIT)
 }
 
 /// A client of the Redis protocol with an encrypted connection.
@@ -273,7 +273,7 @@ fn wrong_certificates_are_refused_with_their_cause() {
         let mut config = config_of(&all, user);
         let security = config_of(&other, user).context.security().cloned().expect("it is secured");
         config.context.security = Some(security);
-        Bank::connect_to(&config.into()).map(drop).expect_err("another bank's certificate")
+        Bank::connect_to(&config).map(drop).expect_err("another bank's certificate")
     };
     let why = foreign("operator").to_string();
     assert!(why.contains("its certificate does not come from this bank's authority"), "{why}");

@@ -9,9 +9,9 @@ mod under_load;
 use std::fs::{self, File};
 
 use serde_json::{Value, json};
+use shardpaxosbank::client::config_file;
 use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::admin::connection;
-use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::types::NodeId;
 
 use crate::support::builder::ProcessBuilder;

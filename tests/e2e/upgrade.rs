@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 
 use crate::stored::reach_level;
 use crate::support::processes::{Guest, Processes, name_in};

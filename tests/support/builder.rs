@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use shardpaxosbank::internal::cluster_config;
+use shardpaxosbank::client::config_file;
 
 use super::local::Local;
 use super::ports::free_ports;
@@ -141,7 +141,7 @@ impl ProcessBuilder {
     pub fn prepare(self) -> Processes {
         let dir = temp();
         let path = put(dir.path(), "cluster.toml", &self.text());
-        let config = cluster_config::load(Path::new(&path)).expect("a sound configuration");
+        let config = config_file::load(Path::new(&path)).expect("a sound configuration");
         let running = config.context.roster().servers().map(|_| None).collect();
         Processes { dir, path, config, running }
     }

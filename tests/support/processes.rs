@@ -5,12 +5,12 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 
+use shardpaxosbank::client::config_file::ClusterConfig;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::admin::status::ServerRole;
 use shardpaxosbank::internal::admin::status::Status;
-use shardpaxosbank::internal::cluster_config::ClusterConfig;
 use shardpaxosbank::internal::resp::reply_reader::read_token;
 use shardpaxosbank::ledger::{Account, Stamp};
 use shardpaxosbank::types::{NodeId, ShardId};

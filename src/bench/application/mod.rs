@@ -13,7 +13,7 @@ use crate::base::config::Settings;
 use crate::base::os::flush;
 use crate::bench::figures::grouped;
 use crate::bench::{BankUnderTest, BenchArgs, EndCondition, Interface, check};
-use crate::client::cluster_config::ClusterConfig;
+use crate::client::config_file::ClusterConfig;
 use crate::client::{Bank, Error};
 use crate::ledger::Request;
 use crate::terminal::exit::{CommandError, ResultExt};

@@ -15,7 +15,7 @@ use crate::base::types::{NodeId, ShardId};
 use crate::base::vec_map::VecMap;
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
 use crate::cli::local::{cut_off, directions};
-use crate::client::cluster_config::{self, ClusterConfig};
+use crate::client::config_file::{self, ClusterConfig};
 use crate::coordinator::{ControlOutcome, Op, Outcome, ShardReach};
 use crate::node::bank_dir::server_dir;
 use crate::operate::configuration;
@@ -308,7 +308,7 @@ fn servers_in(data: &Path) -> impl Iterator<Item = NodeId> {
 /// No server runs and the configuration cannot be used, or a server does not exit in time. In the
 /// second case, the error names the server.
 pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
-    let broken = cluster_config::load(path).err();
+    let broken = config_file::load(path).err();
     let data = data_dir(path, data).map_err(|e| broken.clone().map_or(e, CommandError::usage))?;
     let ending = running_among(&data, servers_in(&data));
     match broken {

@@ -22,7 +22,7 @@ use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
 use crate::cli::local::processes::{data_dir, pids, running};
 use crate::cli::local::readiness::{self, ServerReadiness};
 use crate::cli::node;
-use crate::client::cluster_config::ClusterConfig;
+use crate::client::config_file::ClusterConfig;
 use crate::net::address::Address;
 use crate::node::bank_dir::server_dir;
 use crate::node::health::poll;

@@ -13,7 +13,7 @@ use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{AccountId, ShardId, Transfer};
 use crate::calls::{ControlOutcome, Detail, NumberedRequest, ReadOutcome};
 use crate::client::Bank;
-use crate::client::cluster_config::ClusterConfig;
+use crate::client::config_file::ClusterConfig;
 use crate::ledger::{Account, Request, Stamp};
 use crate::net::address::Address;
 use crate::net::{FrameReader, encode};

@@ -18,7 +18,7 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::base::os::{durable, whole};
 use crate::base::types::NodeId;
-use crate::client::cluster_config::{self, ClusterConfig};
+use crate::client::config_file::{self, ClusterConfig};
 use crate::net::security::certificate::{self, AUTHORITY, Certificate, CertificateSubject};
 use crate::net::security::names::NamePatterns;
 use crate::net::security::users::{
@@ -51,7 +51,7 @@ struct SecuredBank {
 
 impl SecuredBank {
     fn open(path: &Path) -> Result<SecuredBank, CommandError> {
-        let (config, dir) = cluster_config::load_with_certificates(path).map_err(CommandError::usage)?;
+        let (config, dir) = config_file::load_with_certificates(path).map_err(CommandError::usage)?;
         Ok(SecuredBank { config, path: path.into(), dir })
     }
 

@@ -63,7 +63,7 @@ use crate::base::config::{Topology, limits};
 use crate::base::hash::crc32c;
 use crate::base::os::durable;
 use crate::base::os::whole::{self, SizeLimit};
-use crate::client::cluster_config;
+use crate::client::config_file;
 use crate::journal::JournalCopy;
 use crate::ledger::Stamp;
 use crate::net::security::users::{self, Users};
@@ -160,7 +160,7 @@ fn settings_beside(dirs: &[PathBuf], cluster_id: u128) -> Result<OldSettings, Co
 }
 
 fn configures_bank(path: &Path, cluster_id: u128) -> bool {
-    cluster_config::load(path).is_ok_and(|config| config.context.cluster_id == cluster_id)
+    config_file::load(path).is_ok_and(|config| config.context.cluster_id == cluster_id)
 }
 
 /// Prints a warning for each faulty disk. Fails if the backup has gaps, unless `salvage` is set.

@@ -18,7 +18,7 @@ use crate::bank::named::Anchor;
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::base::vec_map::VecMap;
 use crate::client;
-use crate::client::cluster_config::ClusterConfig;
+use crate::client::config_file::ClusterConfig;
 use crate::journal::JournalCopy;
 use crate::net::security::users;
 use crate::node::health::poll::ask_all;

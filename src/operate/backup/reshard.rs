@@ -9,7 +9,7 @@ use super::{assemble_journal, configures_bank, settings_beside, sources, with_sh
 use crate::bank::{Prolonging, begin_resharded};
 use crate::base::config::Move;
 use crate::base::os::dirs;
-use crate::client::cluster_config;
+use crate::client::config_file;
 use crate::operate::configuration;
 use crate::operate::data_dirs::servers;
 use crate::terminal::exit::{CommandError, ResultExt};
@@ -48,7 +48,7 @@ pub(crate) fn write_resharded(data: &Path, to: &Path, moves: &[Move]) -> Result<
 fn check_configurations(data: &Path, cluster_id: u128) -> Result<(), CommandError> {
     let usual = data.join(configuration::DEFAULT);
     if usual.exists() {
-        return cluster_config::load(&usual).map(drop).map_err(CommandError::failure);
+        return config_file::load(&usual).map(drop).map_err(CommandError::failure);
     }
     let paths = dirs::names(data).or_failure(data.display())?.into_iter().map(|name| data.join(name));
     for path in paths.filter(|path| path.extension().is_some_and(|ending| ending == "toml")) {

@@ -61,7 +61,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::client::cluster_config;
+    use crate::client::config_file;
 
     #[test]
     fn each_cluster_stays_on_its_hosts() {
@@ -70,8 +70,7 @@ mod tests {
              [servers]\nS1 = \"a:7001\"\n[servers.S2]\npeer = \"private:7001\"\nclient = \"b:7001\"\n[keep]\naudit_days = 3\n",
             1
         );
-        let load =
-            |text: &str| cluster_config::check(Path::new("cluster.toml"), text).expect("a configuration");
+        let load = |text: &str| config_file::check(Path::new("cluster.toml"), text).expect("a configuration");
         let old = load(&text);
         let topology = Topology { servers_per_cluster: 3, ..old.context.topology };
         let new = load(&resize(&text, &old.context, topology).expect("TOML"));
@@ -82,7 +81,7 @@ mod tests {
 
     #[test]
     fn the_same_hosts_stay_preferred_at_every_size() {
-        let load = |text: &str| cluster_config::check(Path::new("cluster.toml"), text).expect(text).context;
+        let load = |text: &str| config_file::check(Path::new("cluster.toml"), text).expect(text).context;
         let preferred_hosts = |context: &Context| -> Vec<String> {
             let host = |server| context.addresses[server].peer.host().to_string();
             context.preferred_leaders.iter().map(host).collect()

@@ -10,7 +10,7 @@ use super::config_tables::with_moved;
 use super::resize::resize;
 use crate::base::config::{AccountMap, Locks, Topology};
 use crate::base::os::{durable, whole};
-use crate::client::cluster_config;
+use crate::client::config_file;
 use crate::net::security::certificate::AUTHORITY;
 use crate::net::security::{OPERATOR, users};
 use crate::operate::access::{certify_all_servers, create_certificates};
@@ -46,7 +46,7 @@ impl OldSettings {
     /// Reads a configuration file and, if it enables TLS, the users file in its certificate
     /// directory if there is one.
     pub(crate) fn read(path: &Path) -> Result<OldSettings, CommandError> {
-        let (config, dir) = cluster_config::load_with_certificates(path).map_err(CommandError::usage)?;
+        let (config, dir) = config_file::load_with_certificates(path).map_err(CommandError::usage)?;
         let configuration =
             Some(whole::read_text(path, whole::CONFIGURATION).or_usage(cannot_be("read", path))?);
         let certificates = config.context.security().map(|_| dir);
@@ -66,7 +66,7 @@ impl OldSettings {
     pub(super) fn check_clusters(&self, counted: usize) -> Result<u16, CommandError> {
         let Some(text) = &self.configuration else { return Ok(counted as u16) };
         let config =
-            cluster_config::check(Path::new(configuration::DEFAULT), text).map_err(CommandError::failure)?;
+            config_file::check(Path::new(configuration::DEFAULT), text).map_err(CommandError::failure)?;
         let listed = config.context.roster().clusters();
         if usize::from(listed) < counted {
             return Err(CommandError::usage(format!(
@@ -99,7 +99,7 @@ impl OldSettings {
         };
         let text = with_moved(&text, map);
         let is_secured =
-            cluster_config::check(&shown, &text).map_err(CommandError::failure)?.context.security().is_some();
+            config_file::check(&shown, &text).map_err(CommandError::failure)?.context.security().is_some();
         durable::write(&path, text).or_failure(cannot_be("written", &path))?;
         let file = shown.display();
         let bank = argument(&shown);
@@ -153,7 +153,7 @@ impl OldSettings {
 
     /// The number of keys of numbered accounts that a shard may remember.
     pub(super) fn key_limit(&self) -> usize {
-        let check = |text| cluster_config::check(Path::new(configuration::DEFAULT), text).ok();
+        let check = |text| config_file::check(Path::new(configuration::DEFAULT), text).ok();
         let config = self.configuration.as_deref().and_then(check);
         config.map(|config| config.settings.keep).unwrap_or_default().keys as usize
     }
@@ -163,7 +163,7 @@ impl OldSettings {
     fn resized(&self, topology: Topology) -> Result<Option<String>, CommandError> {
         let Some(text) = &self.configuration else { return Ok(None) };
         let old =
-            cluster_config::check(Path::new(configuration::DEFAULT), text).map_err(CommandError::failure)?;
+            config_file::check(Path::new(configuration::DEFAULT), text).map_err(CommandError::failure)?;
         if old.context.topology == topology {
             return Ok(None);
         }
@@ -293,8 +293,7 @@ mod tests {
     fn a_new_configuration_lists_added_clusters_and_keeps_the_founding() {
         let topology = Topology::default();
         let text = default_configuration(1, topology, 12).expect("free ports");
-        let context =
-            cluster_config::check(Path::new("cluster.toml"), &text).expect("a configuration").context;
+        let context = config_file::check(Path::new("cluster.toml"), &text).expect("a configuration").context;
         assert_eq!((context.topology, context.roster().clusters()), (topology, 12));
         let settings = OldSettings { configuration: Some(text), ..OldSettings::default() };
         assert!(settings.check_clusters(13).is_err_and(|e| e.message.contains("lacks C13")));

@@ -56,7 +56,7 @@ use crossbeam::channel::{Receiver, never};
 
 use crate::base::shell::shell_word;
 use crate::client::Bank;
-use crate::client::cluster_config::ClusterConfig;
+use crate::client::config_file::ClusterConfig;
 use crate::ledger::{Limit, Request, Stamp};
 use crate::node::health::poll::is_down;
 use crate::operate::configuration::{self, advise_start};

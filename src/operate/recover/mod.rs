@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use crate::bank::Bank;
 use crate::base::os::whole;
 use crate::base::types::{AccountId, ShardId};
-use crate::client::cluster_config;
+use crate::client::config_file;
 use crate::node::health::poll::listens;
 use crate::operate::backup::copy::DiskSource;
 use crate::operate::backup::copy::remains::{self, Remains};
@@ -68,7 +68,7 @@ struct RecoveredBank {
 pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     // Load the file without checking certificates, because the surviving host has no operator's
     // certificate.
-    let config = cluster_config::load(&args.config).map_err(CommandError::usage)?;
+    let config = config_file::load(&args.config).map_err(CommandError::usage)?;
     let (dirs, backups) = separate_backups(&args.dirs)?;
     target::check(&args.to).map_err(CommandError::usage)?;
     let running: Vec<_> =

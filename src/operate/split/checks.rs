@@ -187,12 +187,12 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::client::cluster_config;
+    use crate::client::config_file;
     use crate::transport::admin::status::ServerRole;
 
     fn context() -> Context {
         let text = include_str!("../../../data/cluster.toml").replace("clusters = 3", "clusters = 2");
-        cluster_config::check(Path::new(""), &text).expect("a sound file").context
+        config_file::check(Path::new(""), &text).expect("a sound file").context
     }
 
     #[test]

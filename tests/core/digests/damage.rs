@@ -2,7 +2,7 @@
 
 use shardpaxosbank::internal::bank::SlotEffects;
 use shardpaxosbank::internal::bank::command::{self, Command};
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::types::Value;
 
 use super::log::Log;

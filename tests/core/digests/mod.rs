@@ -25,7 +25,7 @@ use std::sync::LazyLock;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Locks, Rules};
 use shardpaxosbank::internal::bank::{KeyAnswer, SlotEffects, TxnStatus};
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::Cause;
 use shardpaxosbank::types::Reason;
 

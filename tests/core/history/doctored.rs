@@ -2,7 +2,7 @@
 //! possible. The right one must be accepted. The doctored one (`wrong`) must be rejected, and the
 //! reported operations must belong to the scene.
 
-use shardpaxosbank::lab::history::{Call, Failure, Reply, check};
+use shardpaxosbank::internal::sim::serializability::{Call, Failure, Reply, check};
 use shardpaxosbank::types::{AccountId, Reason};
 
 use super::story::Story;

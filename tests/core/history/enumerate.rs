@@ -2,7 +2,7 @@
 //! transcripts only.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::lab::history::{Call, Operation, Reply};
+use shardpaxosbank::internal::sim::serializability::{Call, Operation, Reply};
 use shardpaxosbank::types::Reason;
 
 use super::generate::transaction;

@@ -2,8 +2,8 @@
 //! instant within its interval.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::lab::history::{Call, Operation, Reply};
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::serializability::{Call, Operation, Reply};
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::types::{AccountId, Reason, Transfer};
 
 /// The properties of a transcript. Probabilities are in per cent.

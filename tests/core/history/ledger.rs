@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::sim::{Plan, ledger_transcript};
-use shardpaxosbank::lab::history::ledger::{
+use shardpaxosbank::internal::sim::serializability::ledger::{
     AnsweredQuery, AppliedEvent, ReadAnswer, ShardVote, Transcript, Write, WriteReply,
 };
+use shardpaxosbank::internal::sim::{Plan, ledger_transcript};
 use shardpaxosbank::ledger::{
     Account, Amount, Cause, Direction, Kind, Limit, Page, Query, Reading, Request, Stamp, Unread,
 };

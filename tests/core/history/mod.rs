@@ -12,8 +12,8 @@ use std::assert_matches;
 use enumerate::is_explicable;
 use generate::{Shape, topology, with_final_reads};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::lab::history::{Call, Failure, Operation, Reply, check, check_within};
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::serializability::{Call, Failure, Operation, Reply, check, check_within};
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::types::{AccountId, Reason, Transfer};
 
 fn accepts(name: &str, shape: Shape, seeds: u64) {

@@ -1,7 +1,7 @@
 //! A right transcript that has come to rest, to which a test adds a scene.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::lab::history::{Call, Operation, Reply};
+use shardpaxosbank::internal::sim::serializability::{Call, Operation, Reply};
 use shardpaxosbank::types::{AccountId, Reason, Transfer};
 
 use super::generate::{Shape, generate, topology};

@@ -2,7 +2,7 @@
 //! result, or a refusal.
 
 use shardpaxosbank::internal::set_file::{SetCommand, SetFile};
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 
 use super::{keys, parse_text, refusal};
 

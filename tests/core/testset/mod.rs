@@ -22,7 +22,7 @@ use proptest::prelude::*;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::set_file::model::{self, ExpectedOutcome};
 use shardpaxosbank::internal::set_file::{Set, SetCommand, SetFile, parse};
-use shardpaxosbank::lab::workload::{SetFileOptions, SplitMix64, random_set_file};
+use shardpaxosbank::internal::sim::workload::{SetFileOptions, SplitMix64, random_set_file};
 use shardpaxosbank::types::{AccountId, NodeId, Reason, Transfer};
 
 fn parse_text(text: &str) -> Result<SetFile, String> {

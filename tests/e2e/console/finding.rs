@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 use shardpaxosbank::client::Bank;
+use shardpaxosbank::client::config_file;
 use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::admin::connection as admin;
-use shardpaxosbank::internal::cluster_config;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
 use shardpaxosbank::types::{NodeId, ShardId};
 
@@ -49,7 +49,7 @@ impl Shop {
 #[cfg_attr(feature = "full", test)]
 fn interop_people_find_what_they_type_and_see_it_whole() {
     let local = Processes::builder().clusters(2).servers(1).up();
-    let config = cluster_config::load(local.config.as_ref()).expect("a sound configuration").context;
+    let config = config_file::load(local.config.as_ref()).expect("a sound configuration").context;
     let names = (0..).map(|n| format!("user{n}/EUR").parse::<Account>().expect("a name"));
     let mut in_c1 = names.filter(|name| name.home(&config.topology.placement()) == Some(ShardId(1)));
     let mut shop = Shop {

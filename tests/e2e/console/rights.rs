@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::internal::cluster_config;
+use shardpaxosbank::client::config_file;
 use shardpaxosbank::internal::net::BlockingConnection;
 use shardpaxosbank::internal::security::certificate::CertificateSubject;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
@@ -58,7 +58,7 @@ impl Market {
     /// status and the body.
     fn get(&self, user: &str, path: &str) -> (u16, String) {
         let server = NodeId(1);
-        let mut context = cluster_config::load(self.local.config.as_ref()).expect("a configuration").context;
+        let mut context = config_file::load(self.local.config.as_ref()).expect("a configuration").context;
         context.act_as(CertificateSubject::User(user.into()));
         let endpoints = &context.addresses[&server];
         let address = if path.starts_with("/v1/") {

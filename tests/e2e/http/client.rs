@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::sync::LazyLock;
 
 use serde_json::Value;
+use shardpaxosbank::client::config_file::ClusterConfig;
 use shardpaxosbank::internal::cli::request::MANUAL;
-use shardpaxosbank::internal::cluster_config::ClusterConfig;
 use shardpaxosbank::internal::net::BlockingConnection;
 use shardpaxosbank::types::NodeId;
 

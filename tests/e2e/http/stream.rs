@@ -44,7 +44,7 @@ fn readers_wait_for_the_next_entry_and_let_their_server_stop() {
 fn an_event_stream_resumes_exactly_under_kills() {
     const PAYMENTS: usize = 40;
     let mut all = Processes::builder().clusters(2).start();
-    let bank = Bank::connect_to(&all.config.clone().into()).expect("a bank").with_timeout(LIMIT);
+    let bank = Bank::connect_to(&all.config).expect("a bank").with_timeout(LIMIT);
     let [a, b] = [1, 2].map(|shard| name_in(&all, shard).parse::<Account>().expect("a name"));
     let execute = |request: Request| eventually("a stamp", || bank.execute(request.clone()).ok());
     for account in [&a, &b] {

@@ -6,7 +6,7 @@ use shardpaxosbank::internal::runner::json::SetJson;
 use shardpaxosbank::internal::runner::report::{RowOutcome, SetReport};
 use shardpaxosbank::internal::runner::{Factory, RunOptions, Runner};
 use shardpaxosbank::internal::set_file::parse;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId};
 
 use crate::support::{assert_as_model, model_of, put, run, temp};

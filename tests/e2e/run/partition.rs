@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 
 use super::tour::assert_in_order;
 use crate::support::{audit, audit_set, data, put, run, set_text, temp, typed};

@@ -54,8 +54,7 @@ impl Growing {
 
     /// Takes the steps of a split up to its cut.
     fn count_child(&self) {
-        let context =
-            cluster_config::load(self.file("cluster.toml").as_ref()).expect("a configuration").context;
+        let context = config_file::load(self.file("cluster.toml").as_ref()).expect("a configuration").context;
         let ask = |server, step| match connection::ask(&context, NodeId(server), &AdminCommand::Split(step)) {
             Ok(AdminReport::Split(report)) => report.status,
             other => panic!("{other:?}"),
@@ -189,7 +188,7 @@ fn a_child_that_keeps_one_of_three_disks_before_its_cut_needs_no_recovery() {
         (replaced, others.map(|server| bank.format(&NodeId(server).to_string())).collect::<Vec<_>>())
     };
     let topology =
-        cluster_config::load(bank.file("cluster.toml").as_ref()).expect("a configuration").context.topology;
+        config_file::load(bank.file("cluster.toml").as_ref()).expect("a configuration").context.topology;
     eventually("a decision that S6 remembers as a witness", || {
         let expected = ExpectedIdentity { cluster_id: None, topology, server: NodeId(6) };
         let (wal, _) = Wal::open(Overlay::new(FileDisk::open_read_only(bank.file("S6"))), expected).ok()?;

@@ -7,10 +7,10 @@ use std::thread;
 use std::time::Duration;
 
 use shardpaxosbank::client::Bank;
+use shardpaxosbank::client::config_file;
 use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection::ask;
-use shardpaxosbank::internal::cluster_config;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Selection, Stamp};
 use shardpaxosbank::types::ShardId;
 
@@ -78,8 +78,7 @@ impl Drop for Ends<'_> {
 
 impl Growing {
     fn kill_leader(&self, shard: u16) {
-        let context =
-            cluster_config::load(self.file("cluster.toml").as_ref()).expect("a configuration").context;
+        let context = config_file::load(self.file("cluster.toml").as_ref()).expect("a configuration").context;
         let leads = |server| matches!(ask(&context, server, &AdminCommand::Split(None)), Ok(AdminReport::Split(report)) if report.status.is_some());
         self.kill(eventually("a leader", || {
             context.roster().servers_of(ShardId(shard)).find(|server| leads(*server))

@@ -8,7 +8,7 @@ use shardpaxosbank::internal::coordinator::{Detail, Op, Outcome, ReadOutcome, Wr
 use shardpaxosbank::internal::runner::coordinator_thread::{
     CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp,
 };
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 
 use super::record::{Answer, Entry, Identity, Record, Request};
 use super::{POLL, Shared, draw};

@@ -1,7 +1,7 @@
 //! Draws random requests for accounts of all shards.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::types::{AccountId, Transfer};
 
 use super::record::Request;

@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::net::connections::Context;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::types::ShardId;
 
 use record::{Answer, Entry, Feature, Record, Request};

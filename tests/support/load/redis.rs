@@ -11,7 +11,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::Kind;
 use shardpaxosbank::types::{AccountId, MAX_RESERVATION_SECONDS, NodeId, Reason, Transfer};
 

@@ -4,7 +4,7 @@
 //! Each reservation has an *escrow* account behind those of the bank. `HOLD` pays into it. `POST`
 //! pays out to the receiver and the rest to the payer; `VOID` and the expiry pay everything back.
 
-use shardpaxosbank::lab::history::{Call, Reply};
+use shardpaxosbank::internal::sim::serializability::{Call, Reply};
 use shardpaxosbank::types::{AccountId, Reason, Transfer};
 
 use super::record::{Answer, Request};

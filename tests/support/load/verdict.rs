@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
-use shardpaxosbank::lab::history::{self, Call, Failure, Operation, Reply};
+use shardpaxosbank::internal::sim::serializability::{self, Call, Failure, Operation, Reply};
 use shardpaxosbank::types::{AccountId, Reason, ShardId, Transfer};
 
 use super::named;
@@ -143,7 +143,7 @@ impl<'a> Ledger<'a> {
 
     fn check_history(&self) -> Vec<String> {
         let topology = Topology { accounts: self.last_account(), ..self.topology };
-        match history::check(&topology, &self.operations) {
+        match serializability::check(&topology, &self.operations) {
             Ok(report) => {
                 println!(
                     "history: strictly serializable: {} operations, {} committed, {} observations of balances, \

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, Sender, bounded};
 
 use crate::client::Bank;
-use crate::client::cluster_config::ClusterConfig;
+use crate::client::config_file::ClusterConfig;
 use crate::ledger::{Selection, Stamp};
 use crate::operate::backup::network::{UpdateOptions, update};
 use crate::terminal::exit::{CommandError, ResultExt};

@@ -32,7 +32,7 @@ use super::followed;
 use super::manifest::{Manifest, find_manifest};
 use super::network::{previous_histories, refuse_to_replace};
 use crate::base::os::{durable, whole};
-use crate::client::cluster_config::ClusterConfig;
+use crate::client::config_file::ClusterConfig;
 use crate::ledger::Stamp;
 use crate::node::health::poll::is_down;
 use crate::operate::configuration::{self, advise_start};

@@ -11,11 +11,11 @@ pub mod past;
 pub mod readers;
 pub mod verdict;
 
-use shardpaxosbank::lab::history::ledger::reversal_of;
+use shardpaxosbank::internal::sim::serializability::ledger::reversal_of;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Kind, Limit, NamedTransfer, Request};
 use shardpaxosbank::types::MAX_RESERVATION_SECONDS;
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use shardpaxosbank::lab::history::ledger::expected_kind;
+use shardpaxosbank::internal::sim::serializability::ledger::expected_kind;
 use shardpaxosbank::ledger::{Account, EntryKind, Kind, NamedTransfer, Request, Stamp};
 
 use super::readers::{Sight, Streamed, fingerprint};

@@ -5,11 +5,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use shardpaxosbank::client::config_file::ClusterConfig;
 use shardpaxosbank::client::{Bank, Error};
 use shardpaxosbank::config::Settings;
-use shardpaxosbank::internal::cluster_config::ClusterConfig;
 use shardpaxosbank::internal::net::connections::Context;
-use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Cause, Entry, EntryKind, NamedTransfer, Selection, Stamp};
 
 use super::super::record::{Feature, Record};
@@ -62,7 +62,7 @@ pub struct Sight {
 fn connect(context: &Context) -> Result<Bank, Error> {
     let config =
         ClusterConfig { context: context.clone(), settings: Settings::default(), allow_admin: false };
-    Ok(Bank::connect_to(&config.into())?.with_timeout(TIMEOUT))
+    Ok(Bank::connect_to(&config)?.with_timeout(TIMEOUT))
 }
 
 /// Asks one question after the other until `ask` returns `true`.

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use shardpaxosbank::lab::history::ledger::NamedAccountsModel;
+use shardpaxosbank::internal::sim::serializability::ledger::NamedAccountsModel;
 use shardpaxosbank::ledger::{Account, Kind, Request, Stamp};
 use shardpaxosbank::types::Reason;
 
