@@ -561,7 +561,7 @@ impl<'a> LedgerEntry<'a> {
                 str::from_utf8(bytes).ok().map(Into::into)
             }
         };
-        let mut transfers = SmallVec::<[NamedTransfer; 1]>::new();
+        let mut transfers = SmallVec::<NamedTransfer, 1>::new();
         let mut rest = self.transfers;
         while !rest.is_empty() {
             let EntryTransfer { from, to, amount, .. } = take_transfer(&mut rest, self.is_list())?;

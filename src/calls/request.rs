@@ -116,10 +116,10 @@ impl fmt::Debug for EncodedRequest {
 /// Builds many [`EncodedRequest`]s with few allocations.
 #[derive(Default)]
 pub(crate) struct RequestPacker {
-    finished: SmallVec<[EncodedRequest; 1]>,
+    finished: SmallVec<EncodedRequest, 1>,
     /// The pack that is being filled, and its entries.
     pack: Vec<u8>,
-    summaries: SmallVec<[EntrySummary; 4]>,
+    summaries: SmallVec<EntrySummary, 4>,
 }
 
 impl RequestPacker {
@@ -172,7 +172,7 @@ impl RequestPacker {
     }
 
     /// Returns the requests in the order in which they were added.
-    pub(crate) fn finish(mut self) -> SmallVec<[EncodedRequest; 1]> {
+    pub(crate) fn finish(mut self) -> SmallVec<EncodedRequest, 1> {
         self.end_pack();
         self.finished
     }

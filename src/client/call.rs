@@ -127,7 +127,7 @@ impl Bank {
         let began = transport.now();
         while unfinished > 0 && last_attempt.is_none_or(|last| transport.wall_time() <= last) {
             let now = transport.now();
-            let ready: SmallVec<[usize; 4]> = std::iter::from_fn(|| scheduler.next()).collect();
+            let ready: SmallVec<usize, 4> = std::iter::from_fn(|| scheduler.next()).collect();
             let mut due: Vec<_> = ready.into_iter().map(op_with_index).collect();
             if let Some(payments) = &payments {
                 payments.divert(&mut due, &to);

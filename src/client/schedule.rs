@@ -32,7 +32,7 @@ pub(crate) struct Scheduler {
 struct ScheduledRow {
     state: ScheduledRowState,
     /// The rows that wait for this row. A row appears once for each shared account.
-    successors: SmallVec<[usize; 2]>,
+    successors: SmallVec<usize, 2>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

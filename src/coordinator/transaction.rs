@@ -195,7 +195,7 @@ impl Participants {
     /// Collects `shards`, which may be in any order and contain duplicates.
     #[inline]
     pub(crate) fn among(shards: impl Iterator<Item = ShardId>) -> Participants {
-        let mut all = SmallVec::<[ShardId; 4]>::new();
+        let mut all = SmallVec::<ShardId, 4>::new();
         for shard in shards {
             all.push(shard);
         }

@@ -30,7 +30,7 @@ impl SyncProgress {
 
     /// The position that a majority has synced, this server included.
     pub(super) fn position(&self) -> u64 {
-        let mut reports: SmallVec<[u64; 8]> = self.peers.values().copied().collect();
+        let mut reports: SmallVec<u64, 8> = self.peers.values().copied().collect();
         reports.sort_unstable();
         reports.get(reports.len() / 2).map_or(self.locally_synced, |report| self.locally_synced.min(*report))
     }

@@ -135,7 +135,7 @@ pub struct Request {
     pub(crate) kind: Kind,
     /// The account to which the request and its key belong.
     pub(crate) account: Account,
-    pub(crate) transfers: SmallVec<[NamedTransfer; 1]>,
+    pub(crate) transfers: SmallVec<NamedTransfer, 1>,
     pub(crate) key: Option<SmolStr>,
     pub(crate) memo: SmolStr,
     pub(crate) date: Option<Date>,

@@ -174,7 +174,7 @@ impl Leader {
 
 /// The highest value that at least `n` of the given ones reach.
 fn nth_highest<T: Ord>(values: impl Iterator<Item = T>, n: usize) -> T {
-    let mut all: SmallVec<[T; 8]> = values.collect();
+    let mut all: SmallVec<T, 8> = values.collect();
     all.sort_unstable();
     let index = all.len() - n;
     all.swap_remove(index)

@@ -39,7 +39,7 @@ impl<P> CommitMachine<P> {
         let may_harm = !group.has_client_id() && commits.contains(&false);
         let is_foreign = |vote| matches!(vote, TxnStatus::Committed | TxnStatus::Aborted(Reason::IdReused));
         group.commits = Some(commits);
-        let mut receivers = SmallVec::<[ShardId; 4]>::new();
+        let mut receivers = SmallVec::<ShardId, 4>::new();
         for (position, votes) in group.votes.iter().enumerate() {
             let Some(votes) = votes else {
                 // A shard whose vote a recovery did not await finishes the transaction itself (T4).

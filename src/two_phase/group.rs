@@ -30,7 +30,7 @@ pub(crate) struct Group<P> {
     /// For each participant, the sequence number of the earliest register that its vote reads,
     /// because the payload makes it conditional on earlier votes.
     /// Empty if the votes depend on no earlier ones.
-    pub reads_from: SmallVec<[u64; 2]>,
+    pub reads_from: SmallVec<u64, 2>,
     /// The participant that is asked last, and applies the outcome as it votes, if there is one
     /// (O7).
     pub last_voter: Option<ShardId>,
@@ -40,7 +40,7 @@ pub(crate) struct Group<P> {
     pub(super) early_commits: Vec<bool>,
     pub(super) commits: Option<Vec<bool>>,
     /// For each participant, whether it has applied the outcome or needs none from this machine.
-    pub(super) confirmed: SmallVec<[bool; 8]>,
+    pub(super) confirmed: SmallVec<bool, 8>,
     pub(super) first_sent: Option<Time>,
     pub(super) is_fenced: bool,
     /// In a recovery, the shard that has the transaction in doubt.
@@ -60,7 +60,7 @@ impl<P> Group<P> {
             notes: Vec::new(),
             early_commits: Vec::new(),
             commits: None,
-            confirmed: SmallVec::from_elem(false, participants.len()),
+            confirmed: smallvec::from_elem(false, participants.len()),
             first_sent: None,
             is_fenced: false,
             recovery_home: None,

@@ -56,8 +56,7 @@ impl fmt::Display for Fingerprint {
 
 /// Returns the cryptographic hash of a list of transfers.
 pub(crate) fn hash_contents(transfers: &[Transfer]) -> u128 {
-    let records: SmallVec<[TransferRecord; 2]> =
-        transfers.iter().map(|transfer| (*transfer).into()).collect();
+    let records: SmallVec<TransferRecord, 2> = transfers.iter().map(|transfer| (*transfer).into()).collect();
     sha256::truncate(sha256::of(&[records.as_bytes()]))
 }
 

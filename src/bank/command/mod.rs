@@ -499,7 +499,7 @@ pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
 
 /// A short byte string that is stored inline. A slot may have thousands of blocks with one
 /// transaction each, so their results must not allocate.
-pub(crate) type Bytes = SmallVec<[u8; 16]>;
+pub(crate) type Bytes = SmallVec<u8, 16>;
 
 /// Consecutive session numbers of one shard, from `first` to `last` inclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -28,9 +28,9 @@ pub(in crate::bank) struct EntryBlock<'a, I> {
     rest: I,
     /// The current batch of decoded entries, by their index in the block modulo
     /// [`Ledger::LOOK_AHEAD`].
-    batch: SmallVec<[LedgerEntry<'a>; 1]>,
+    batch: SmallVec<LedgerEntry<'a>, 1>,
     /// The results of the look-ahead for each entry of the batch.
-    resolved: SmallVec<[ResolvedEntry<'a>; 1]>,
+    resolved: SmallVec<ResolvedEntry<'a>, 1>,
     /// The plan of the current transaction.
     plan: LedgerPlan,
     /// The locks of the block, from its first YES vote on.
@@ -50,7 +50,7 @@ impl Ledger {
     ) -> EntryBlock<'a, impl Iterator<Item = LedgerEntry<'a>>> {
         self.end_overdue(block.wall, events);
         let batch_size = Ledger::LOOK_AHEAD.min(block.range.count as usize);
-        let resolved = SmallVec::from_elem(ResolvedEntry::default(), batch_size);
+        let resolved = smallvec::from_elem(ResolvedEntry::default(), batch_size);
         EntryBlock {
             ledger: self,
             events,
@@ -132,7 +132,7 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
         Some(StoredLock::image_bytes(participants, plan.legs.len(), plan.key.is_some(), entry.bytes.len()))
     }
 
-    fn charged_participants(&self) -> SmallVec<[ShardId; 4]> {
+    fn charged_participants(&self) -> SmallVec<ShardId, 4> {
         self.block.participants().collect()
     }
 

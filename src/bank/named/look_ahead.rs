@@ -67,7 +67,7 @@ impl Ledger {
         resolved: &mut [ResolvedEntry<'a>],
     ) {
         let resolved = &mut resolved[..entries.len()];
-        let mut hashes = SmallVec::<[_; Ledger::LOOK_AHEAD]>::new();
+        let mut hashes = SmallVec::<_, { Ledger::LOOK_AHEAD }>::new();
         for (entry, resolved) in entries.iter().zip(&mut *resolved) {
             let first = entry.transfers().next();
             let other_name =
@@ -87,7 +87,7 @@ impl Ledger {
                 self.hash_name(other_name, resolved.other),
             ));
         }
-        let mut owned = SmallVec::<[usize; Ledger::LOOK_AHEAD]>::new();
+        let mut owned = SmallVec::<usize, { Ledger::LOOK_AHEAD }>::new();
         for (n, (resolved, (owner, other))) in resolved.iter_mut().zip(&hashes).enumerate() {
             if let Some(position) = owner.and_then(|hash| self.accounts.guess(hash)) {
                 resolved.owner = Place::Row(position);

@@ -83,7 +83,7 @@ pub(crate) struct LedgerPlan {
     pub(super) key: Option<OwnKey>,
     /// The opening of a new account has no legs. A `HOLD` has the leg of its payer, then that of
     /// the key's owner, both without a change.
-    pub(super) legs: SmallVec<[NamedLeg; 2]>,
+    pub(super) legs: SmallVec<NamedLeg, 2>,
 }
 
 /// The effect that a request is allowed to have on its key.
@@ -348,7 +348,7 @@ impl Planning<'_> {
     fn payment_legs(
         &self,
         spent: Option<NamedLeg>,
-        legs: &mut SmallVec<[NamedLeg; 2]>,
+        legs: &mut SmallVec<NamedLeg, 2>,
     ) -> Result<(), PlanRefusal> {
         if let Some(leg) = spent {
             legs.push(leg);
@@ -382,7 +382,7 @@ impl Planning<'_> {
 
     /// Appends the legs that a transfer has in this shard, or returns the first reason against it.
     #[inline(always)]
-    fn add_legs(&self, transfer: &EntryTransfer<'_>, legs: &mut SmallVec<[NamedLeg; 2]>) -> Option<Decline> {
+    fn add_legs(&self, transfer: &EntryTransfer<'_>, legs: &mut SmallVec<NamedLeg, 2>) -> Option<Decline> {
         match (self.leg(transfer, Direction::Out), self.leg(transfer, Direction::In)) {
             (Ok(debit), Ok(credit)) => {
                 if let Some(debit) = debit {
@@ -494,7 +494,7 @@ impl Planning<'_> {
 }
 
 /// Merges the legs into one for each account, in the order of the accounts' first mentions.
-fn merge_legs(legs: &mut SmallVec<[NamedLeg; 2]>) {
+fn merge_legs(legs: &mut SmallVec<NamedLeg, 2>) {
     legs.sort_unstable_by_key(|leg| (leg.position, leg.mention));
     legs.dedup_by(|next, sum| {
         let is_same = next.position == sum.position;

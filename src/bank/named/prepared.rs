@@ -28,13 +28,13 @@ const KEY_BYTES: usize = 36;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct PreparedBlock {
-    participants: SmallVec<[ShardId; 4]>,
-    txns: SmallVec<[PreparedTxn; 1]>,
+    participants: SmallVec<ShardId, 4>,
+    txns: SmallVec<PreparedTxn, 1>,
     /// The encoded entries, one after the other.
     entries: Vec<u8>,
-    legs: SmallVec<[NamedLeg; 1]>,
+    legs: SmallVec<NamedLeg, 1>,
     /// The idempotency keys that belong to this shard.
-    keys: SmallVec<[OwnKey; 1]>,
+    keys: SmallVec<OwnKey, 1>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -78,7 +78,7 @@ impl PreparedBlock {
     /// Creates an empty record with space for `count` transfers whose entries take `entry_bytes`.
     #[inline]
     pub(super) fn with_capacity(
-        participants: SmallVec<[ShardId; 4]>,
+        participants: SmallVec<ShardId, 4>,
         count: usize,
         entry_bytes: usize,
     ) -> PreparedBlock {

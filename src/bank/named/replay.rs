@@ -100,7 +100,7 @@ impl Ledger {
             |event: &JournalEvent<'_>| event.entry.is_none_or(|entry| entry.is_known_at(level));
         let mut all = JournalEvent::all(bytes).take_while(is_supported).fuse().peekable();
         while all.peek().is_some() {
-            let next: SmallVec<[JournalEvent<'_>; Ledger::LOOK_AHEAD]> =
+            let next: SmallVec<JournalEvent<'_>, { Ledger::LOOK_AHEAD }> =
                 all.by_ref().take(Ledger::LOOK_AHEAD).collect();
             let mut keys = self.look_ahead_at_events(&next).into_iter();
             for event in &next {

@@ -134,7 +134,7 @@ impl Block for GeneralBlock<'_> {
         })
     }
 
-    fn charged_participants(&self) -> SmallVec<[ShardId; 4]> {
+    fn charged_participants(&self) -> SmallVec<ShardId, 4> {
         self.transaction.participants().collect()
     }
 

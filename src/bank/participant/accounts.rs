@@ -64,7 +64,7 @@ pub(crate) trait Block {
     }
 
     /// The participants whose quota the [locks are charged to](Block::lock_bytes) (Q3).
-    fn charged_participants(&self) -> SmallVec<[ShardId; 4]> {
+    fn charged_participants(&self) -> SmallVec<ShardId, 4> {
         SmallVec::new()
     }
 

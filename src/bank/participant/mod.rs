@@ -85,7 +85,7 @@ pub struct SlotTally {
     pub aborted: Vec<Option<Reason>>,
     /// The committed cross-shard transactions other than plain transfers, as ranges, each with
     /// all its participants.
-    general_commits: Vec<(TxnRange, SmallVec<[ShardId; 4]>)>,
+    general_commits: Vec<(TxnRange, SmallVec<ShardId, 4>)>,
     /// The results for the current block so far.
     statuses: Vec<TxnStatus>,
     /// Takes the place of `statuses` if the results have notes.
@@ -112,7 +112,7 @@ impl SlotTally {
             Some((range, shards)) if range.id(range.seqs().end) == id && shards[..] == *participants => {
                 range.count += 1
             }
-            _ => self.general_commits.push((TxnRange::one(id), SmallVec::from_slice(participants))),
+            _ => self.general_commits.push((TxnRange::one(id), SmallVec::from(participants))),
         }
     }
 

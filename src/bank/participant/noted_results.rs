@@ -17,7 +17,7 @@ use super::notes::NoteRange;
 type NotedResult = (u8, Option<VoteNote>);
 
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct NotedResults(SmallVec<[ResultRange; 1]>);
+pub struct NotedResults(SmallVec<ResultRange, 1>);
 
 /// Consecutive transactions with the same status code and [consecutive](VoteNote::advanced) notes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]

@@ -143,10 +143,8 @@ pub enum BlockResult {
         count: u32,
         /// The code of the status of every transaction whose bit is set.
         common: u8,
-        #[serde(deserialize_with = "crate::base::types::decode_small")]
         bits: Bytes,
         /// The status codes of the other transactions, in order.
-        #[serde(deserialize_with = "crate::base::types::decode_small")]
         rest: Bytes,
     },
     /// The status code and the note of each transaction, for accounts that use notes.
@@ -161,10 +159,10 @@ impl BlockResult {
     pub(crate) fn pack(common: TxnStatus, statuses: &[TxnStatus]) -> BlockResult {
         // Marks and the outcomes of single requests have one status.
         if statuses == [common] {
-            let bits = Bytes::from_slice(&[1]);
+            let bits = Bytes::from([1]);
             return BlockResult::Statuses { count: 1, common: common.code(), bits, rest: Bytes::new() };
         }
-        let mut bits = Bytes::from_elem(!0, statuses.len().div_ceil(8));
+        let mut bits: Bytes = smallvec::from_elem(!0, statuses.len().div_ceil(8));
         let mut rest = Bytes::new();
         if let Some(last) = bits.last_mut() {
             *last >>= statuses.len().next_multiple_of(8) - statuses.len();

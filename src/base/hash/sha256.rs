@@ -11,7 +11,7 @@
 //!   key takes 860 instructions instead of 2,660. The rest of a transfer takes 17,500.
 
 use sha2::block_api::compress256;
-use smallvec::{Array, SmallVec};
+use smallvec::SmallVec;
 
 const BLOCK: usize = 64;
 /// The initial state, from FIPS 180-4.
@@ -34,16 +34,16 @@ fn lacks_sha_instructions() -> bool {
 
 #[inline]
 fn by_ring(parts: &[&[u8]]) -> [u8; 32] {
-    let mut message = SmallVec::<[u8; 4 * BLOCK]>::new();
+    let mut message = SmallVec::<u8, { 4 * BLOCK }>::new();
     for part in parts {
-        message.extend_from_slice(part);
+        message.extend_from_slice_copy(part);
     }
     ring::digest::digest(&ring::digest::SHA256, &message).as_ref().as_chunks().0[0]
 }
 
 #[inline]
 fn by_blocks(parts: &[&[u8]]) -> [u8; 32] {
-    let mut blocks = SmallVec::<[_; 4]>::new();
+    let mut blocks = SmallVec::<_, 4>::new();
     pad(parts, &mut blocks);
     compress(&blocks)
 }
@@ -61,8 +61,8 @@ pub(crate) fn of_each<'a, const PARTS: usize>(
         }
         return;
     }
-    let mut blocks = SmallVec::<[_; 32]>::new();
-    let mut ranges = SmallVec::<[_; 32]>::new();
+    let mut blocks = SmallVec::<_, 32>::new();
+    let mut ranges = SmallVec::<_, 32>::new();
     for parts in messages {
         let start = blocks.len();
         pad(&parts, &mut blocks);
@@ -90,7 +90,7 @@ pub(crate) fn chain<'a>(mut hash: [u8; 32], messages: impl Iterator<Item = &'a [
         first[..hash.len()].copy_from_slice(&hash);
         compress(blocks)
     };
-    let mut current = &mut SmallVec::<[_; 4]>::new();
+    let mut current = &mut SmallVec::<_, 4>::new();
     let mut next = &mut SmallVec::new();
     for message in messages {
         next.clear();
@@ -146,7 +146,7 @@ pub(crate) fn truncate(hash: [u8; 32]) -> u128 {
 
 /// Appends the blocks of a message: its bytes, a single bit, zeros, and its length in bits.
 #[inline(always)]
-fn pad(parts: &[&[u8]], blocks: &mut SmallVec<impl Array<Item = [u8; BLOCK]>>) {
+fn pad<const INLINE: usize>(parts: &[&[u8]], blocks: &mut SmallVec<[u8; BLOCK], INLINE>) {
     let start = blocks.len();
     let length = parts.iter().map(|part| part.len()).sum::<usize>();
     for _ in 0..(length + 1 + size_of::<u64>()).div_ceil(BLOCK) {
@@ -198,7 +198,7 @@ mod tests {
     fn messages_of_different_lengths_can_be_hashed_side_by_side() {
         let messages: Vec<Vec<u8>> =
             (0..43).map(|n| (n..=u8::MAX).take(usize::from(n) * 37 % 200).collect()).collect();
-        let mut blocks = SmallVec::<[_; 1]>::new();
+        let mut blocks = SmallVec::<_, 1>::new();
         let mut ranges = Vec::new();
         for message in &messages {
             let start = blocks.len();

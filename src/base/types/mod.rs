@@ -415,19 +415,9 @@ pub struct Transfer {
 
 /// The idempotency key that a client gives to a transaction. A key up to the length of a UUID needs
 /// no allocation.
-pub type KeyText = SmallVec<[u8; 36]>;
+pub type KeyText = SmallVec<u8, 36>;
 /// The transfers of a transaction. A single one needs no allocation.
-pub type Transfers = SmallVec<[Transfer; 1]>;
-
-/// Decodes a `SmallVec` by way of a `Vec`. Its own decoder would reserve whatever length a peer
-/// announces.
-pub(crate) fn decode_small<'de, D, A>(from: D) -> Result<SmallVec<A>, D::Error>
-where
-    D: Deserializer<'de>,
-    A: smallvec::Array<Item: Deserialize<'de>>,
-{
-    Vec::deserialize(from).map(SmallVec::from_vec)
-}
+pub type Transfers = SmallVec<Transfer, 1>;
 
 /// Size of the longest key that a client may give to a transaction.
 pub const MAX_KEY_BYTES: usize = 128;

@@ -365,7 +365,7 @@ pub(crate) struct Batches {
 #[derive(Clone, Default, Debug)]
 struct BucketOrder {
     /// The positions of the batches with the same participants, in ascending order.
-    by_participants: VecMap<Participants, SmallVec<[usize; 2]>>,
+    by_participants: VecMap<Participants, SmallVec<usize, 2>>,
     /// For each bucket, the position of the last batch that has one of its accounts.
     by_bucket: DenseMap<u32, usize>,
 }

@@ -115,7 +115,7 @@ impl Driver {
     /// the first unused id of the current session.
     fn put_marks(&mut self, now: Time, index: usize, next_id: Option<TxnId>, frame: &mut SubmitFrame) {
         let shard = self.links[index].shard;
-        let mut sessions: SmallVec<[Session; 2]> = self.machine.marks().sessions(shard).collect();
+        let mut sessions: SmallVec<Session, 2> = self.machine.marks().sessions(shard).collect();
         if let Some(TxnId { session, .. }) = next_id
             && let Err(position) = sessions.binary_search(&session)
             && self.links.may_use(shard, session)
@@ -219,7 +219,7 @@ impl Driver {
         let deadline = self.read_deadline(now);
         let link = &mut self.links[read.shard.index()];
         out.send.push((to, clients.read_request(now, read, request, link)));
-        let tasks = SmallVec::from_slice(&[id]);
+        let tasks = SmallVec::from([id]);
         let sent = SentRequest { to, deadline, sent_at: now, tasks, marks: 0, blocks: Vec::new() };
         link.record_sent_read(request, sent);
     }
@@ -254,7 +254,7 @@ impl Driver {
 #[derive(Default)]
 struct SubmitFrame {
     blocks: Vec<u8>,
-    tasks: SmallVec<[TaskId; 4]>,
+    tasks: SmallVec<TaskId, 4>,
     /// The number of blocks of each task.
     counts: Vec<BlockCount>,
     /// The number of low-water marks, which precede the blocks of the tasks.

@@ -74,7 +74,7 @@ pub(crate) struct SentRequest {
     /// The time at which the request times out.
     pub deadline: Time,
     pub sent_at: Time,
-    pub tasks: SmallVec<[TaskId; 4]>,
+    pub tasks: SmallVec<TaskId, 4>,
     /// The number of blocks with low-water marks, which precede the blocks of the tasks.
     pub marks: usize,
     /// The number of blocks of each task. The task itself may be gone when the response arrives.

@@ -42,7 +42,7 @@ pub(crate) struct NamedTxn {
     /// Whether a read has shown that the idempotency key is used.
     has_used_key: bool,
     /// The buckets of the participating accounts. Empty in a bank with one shard, which needs none.
-    buckets: SmallVec<[u16; 8]>,
+    buckets: SmallVec<u16, 8>,
 }
 
 /// Returns the founding shards of the accounts of a transfer. `world` adds none, because it uses
@@ -54,7 +54,7 @@ fn homes<'a>(placement: &'a Placement, transfer: &'a NamedTransfer) -> impl Iter
 /// Returns the buckets of the accounts whose shards take part in a request. That of the owner comes
 /// first.
 #[inline(always)]
-fn participating_buckets(entry: &LedgerEntry<'_>) -> SmallVec<[u16; 8]> {
+fn participating_buckets(entry: &LedgerEntry<'_>) -> SmallVec<u16, 8> {
     let mut buckets = SmallVec::new();
     buckets.push(bucket_of(entry.account));
     if entry.kind.pays() {

@@ -49,7 +49,7 @@ pub(crate) struct Guards {
     needs_success: bool,
     edges: Vec<Edge>,
     gate: Option<ShardId>,
-    awaited: SmallVec<[AwaitedPredecessor; 2]>,
+    awaited: SmallVec<AwaitedPredecessor, 2>,
     /// Whether the gate stays shut until it can end all locks: it then also awaits the group's own
     /// foreign votes, and the decisions on predecessors without an early outcome (O7).
     awaits_outcomes: bool,
@@ -120,7 +120,7 @@ impl Guards {
         out: &mut Vec<u8>,
     ) {
         let own = self.edges.iter().filter(|edge| edge.checked_by & (1 << participant_index) != 0);
-        let guards: SmallVec<[Guard; 8]> = own.map(|edge| Guard::new(edge.index, edge.distance)).collect();
+        let guards: SmallVec<Guard, 8> = own.map(|edge| Guard::new(edge.index, edge.distance)).collect();
         GuardBlock {
             range,
             needs_success: self.needs_success,
@@ -225,7 +225,7 @@ impl TxnGroup {
 /// The ids of the groups whose gates are shut, in ascending order, each with the groups that it
 /// waits for.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Gates(Vec<(u64, SmallVec<[u64; 2]>)>);
+pub(super) struct Gates(Vec<(u64, SmallVec<u64, 2>)>);
 
 impl Gates {
     pub(super) fn add(&mut self, id: u64, guards: &Guards) {

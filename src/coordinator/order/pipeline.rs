@@ -372,7 +372,7 @@ impl Pipeline {
 }
 
 /// The numbers of operations in their pipeline, which begin at 1.
-pub(super) type Numbers = SmallVec<[u64; 2]>;
+pub(super) type Numbers = SmallVec<u64, 2>;
 
 /// The size up to which the table keeps accounts that no unfinished operation uses.
 const MIN_ACCOUNTS: usize = 4096;

@@ -120,7 +120,7 @@ pub(super) fn no_request_key() -> Invalid {
 /// Checks the length of an idempotency key, which may have any bytes.
 pub fn parse_key(word: &[u8]) -> Result<KeyText, Invalid> {
     match word.len() {
-        1..=MAX_KEY_BYTES => Ok(KeyText::from_slice(word)),
+        1..=MAX_KEY_BYTES => Ok(KeyText::from(word)),
         bytes => Err(Invalid::KeyLength { bytes }),
     }
 }

@@ -57,7 +57,7 @@ fn numbered_accounts_come_here_only_for_transact_and_cancel() {
         assert_eq!(parsed(line), None, "{line}");
     }
     let account = AccountId(2);
-    let key = KeyText::from_slice(b"k");
+    let key = KeyText::from(*b"k");
     assert_eq!(checked("CANCEL 2 KEY k"), Ok(Command::Cancel { account, key: key.clone() }));
     let transfers =
         [(2, 3), (1, 2)].map(|(a, b)| Transfer { from: AccountId(a), to: AccountId(b), amount: 5 });

@@ -21,7 +21,6 @@ use smallvec::SmallVec;
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::base::codec::encode_as;
-use crate::base::types::decode_small;
 use crate::ledger::{Annex, Date, Direction, Kind, Labels, Link, NamedTransfer, Request};
 
 fn encode_labels(labels: &Labels) -> String {
@@ -41,8 +40,7 @@ struct FrozenLedgerRequest {
     kind: Kind,
     /// The name of the account, with what the layout lacks. No name contains a control character.
     account: SmolStr,
-    #[serde(deserialize_with = "decode_small")]
-    transfers: SmallVec<[NamedTransfer; 1]>,
+    transfers: SmallVec<NamedTransfer, 1>,
     key: Option<SmolStr>,
     memo: SmolStr,
     date: Option<Date>,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::base::codec::encode_as;
-use crate::base::types::{AccountId, KeyText, Transfer, Transfers, TxnId, Value, decode_small};
+use crate::base::types::{AccountId, KeyText, Transfer, Transfers, TxnId, Value};
 use crate::calls::{Detail, Intent, NumberedRequest, Op};
 use crate::ledger::{Account, Query, Request};
 use crate::net::call::{Call, CallId, named};
@@ -23,15 +23,12 @@ enum FrozenOp<'a> {
     },
     Transaction {
         id: Option<TxnId>,
-        #[serde(deserialize_with = "decode_small")]
         transfers: Transfers,
     },
     /// An operation with an idempotency key. A void or a cancellation names its account by a
     /// transfer of 0 to itself.
     Keyed {
-        #[serde(deserialize_with = "decode_small")]
         key: KeyText,
-        #[serde(deserialize_with = "decode_small")]
         transfers: Transfers,
         intent: Intent,
     },
@@ -46,9 +43,7 @@ enum FrozenOp<'a> {
     /// `Keyed` with an explicit `account` that owns the key.
     KeyedBy {
         account: AccountId,
-        #[serde(deserialize_with = "decode_small")]
         key: KeyText,
-        #[serde(deserialize_with = "decode_small")]
         transfers: Transfers,
         intent: Intent,
     },

@@ -58,7 +58,7 @@ pub(crate) fn encode_sequence<'a>(requests: impl Iterator<Item = &'a EncodedRequ
 
 pub(crate) fn decode_calls(mut payload: &[u8]) -> Option<Vec<NamedCall>> {
     let mut packer = RequestPacker::default();
-    let mut tags = SmallVec::<[_; 4]>::new();
+    let mut tags = SmallVec::<_, 4>::new();
     while !payload.is_empty() {
         let (tag, rest) = payload.split_first_chunk()?;
         let entry = LedgerEntry::decode(rest)?;

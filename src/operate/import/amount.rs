@@ -190,7 +190,7 @@ fn split_at_last_mark(number: &str) -> Option<(&str, usize, &str)> {
 /// Whether `number` consists of digits, with at most one kind of thousands separator.
 fn is_integer(number: &str) -> bool {
     let Some(separator) = number.chars().find(|c| !c.is_ascii_digit()) else { return !number.is_empty() };
-    let groups: SmallVec<[&str; 7]> = number.split(separator).collect();
+    let groups: SmallVec<&str, 7> = number.split(separator).collect();
     (SPACERS.contains(&separator) || MARKS.contains(&separator)) && are_thousands(&groups)
 }
 

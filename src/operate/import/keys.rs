@@ -49,14 +49,14 @@ fn digest<'a>(
     memo: impl Iterator<Item = u8>,
     cells: impl Iterator<Item = &'a str>,
 ) -> [u8; DIGEST_BYTES] {
-    let mut hashed = SmallVec::<[u8; 256]>::new();
-    hashed.extend_from_slice(&amount.0.to_le_bytes());
-    hashed.extend_from_slice(&date.map_or(0, Date::code).to_le_bytes());
+    let mut hashed = SmallVec::<u8, 256>::new();
+    hashed.extend_from_slice_copy(&amount.0.to_le_bytes());
+    hashed.extend_from_slice_copy(&date.map_or(0, Date::code).to_le_bytes());
     hashed.extend(memo);
     for text in [from.as_str(), to.as_str()].into_iter().chain(cells) {
         // This byte never occurs in UTF-8, so it separates the texts.
         hashed.push(0xff);
-        hashed.extend_from_slice(text.as_bytes());
+        hashed.extend_from_slice_copy(text.as_bytes());
     }
     *sha256::of(&[&hashed]).first_chunk().expect("a hash is longer than a digest")
 }

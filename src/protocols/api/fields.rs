@@ -241,7 +241,7 @@ impl<'a> RequestFields<'a> {
         &self,
         name: &'static str,
         known: &[&str],
-    ) -> Result<SmallVec<[RequestFields<'a>; 2]>, Problem> {
+    ) -> Result<SmallVec<RequestFields<'a>, 2>, Problem> {
         let wrong = || self.invalid(name, format!("it must be a list of objects with {}", known.join(", ")));
         let items = match self.value(name)? {
             None | Some(JsonValue::Null) => &[][..],

@@ -198,7 +198,7 @@ named_enum! {
 
 /// The values of each [`HeaderName`], in the order of the request.
 #[derive(Default)]
-struct Headers<'a>([SmallVec<[&'a [u8]; 1]>; HeaderName::ALL.len()]);
+struct Headers<'a>([SmallVec<&'a [u8], 1>; HeaderName::ALL.len()]);
 
 impl<'a> Headers<'a> {
     /// Records a header, unless the server has no use for it.

@@ -262,7 +262,7 @@ impl Stalls {
         now: Time,
         shard: ShardId,
         settings: &CoreSettings,
-    ) -> SmallVec<[(Duration, NodeId); 8]> {
+    ) -> SmallVec<(Duration, NodeId), 8> {
         let mut stalls = SmallVec::new();
         if shard == settings.shard {
             stalls.push((self.own(), settings.me));

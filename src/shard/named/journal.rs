@@ -68,7 +68,7 @@ impl EventChunk {
 pub(crate) struct ListedEvents {
     pub start: u64,
     pub end: u64,
-    pub records: SmallVec<[IndexRecord; 4]>,
+    pub records: SmallVec<IndexRecord, 4>,
 }
 
 /// The positions of the journal that its files and its index have reached.
@@ -286,7 +286,7 @@ impl JournalState {
     pub(crate) fn applied(&mut self, slot: Slot, start: Anchor, end: Anchor, events: &EventBuffer) {
         self.tail.applied(slot, start, end, events.bytes());
         if end.position > start.position {
-            let records = SmallVec::from_slice(events.index_records());
+            let records = SmallVec::from(events.index_records());
             self.listed.push_back((slot, ListedEvents { start: start.position, end: end.position, records }));
         }
     }

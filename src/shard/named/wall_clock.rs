@@ -201,7 +201,7 @@ impl WallClocks {
     /// Returns how far the majority's time would leap beyond `wall` if the missing clocks were
     /// ahead of it. A leap within the tolerance counts as none.
     pub(crate) fn possible_leap(&self, wall: u64, now: Time, settings: &CoreSettings) -> Duration {
-        let mut times: SmallVec<[u64; 8]> = self.times(now, settings).map(|(_, time)| time).collect();
+        let mut times: SmallVec<u64, 8> = self.times(now, settings).map(|(_, time)| time).collect();
         times.sort_unstable();
 
         let latest = times.get(settings.topology.roster().majority() - 1).copied().unwrap_or(wall);
@@ -223,7 +223,7 @@ impl WallClocks {
 
     /// The latest time that a majority of the clocks has reached.
     pub(crate) fn majority_time(&self, now: Time, settings: &CoreSettings) -> Option<u64> {
-        let mut times: SmallVec<[u64; 8]> = self.times(now, settings).map(|(_, wall)| wall).collect();
+        let mut times: SmallVec<u64, 8> = self.times(now, settings).map(|(_, wall)| wall).collect();
         times.sort_unstable_by(|one, other| other.cmp(one));
         times.get(settings.topology.roster().majority() - 1).copied()
     }

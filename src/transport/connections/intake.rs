@@ -120,7 +120,7 @@ impl Conns {
         let is_client = |conn: &Conn| conn.role.is_client() || conn.role == ConnectionRole::Admin;
         let ready = self.ready.sorted();
         let mut clients = Vec::with_capacity(ready.len());
-        let mut others: SmallVec<[usize; 16]> = SmallVec::new();
+        let mut others: SmallVec<usize, 16> = SmallVec::new();
         for &token in ready {
             if self.conns.get(&token).is_some_and(is_client) {
                 clients.push(token);

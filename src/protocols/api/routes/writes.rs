@@ -146,7 +146,7 @@ fn complete(input: &RouteInput<'_>, mut request: Request) -> Result<Request, Pro
     Ok(request)
 }
 
-fn transfers(fields: &RequestFields<'_>) -> Result<SmallVec<[NamedTransfer; 1]>, Problem> {
+fn transfers(fields: &RequestFields<'_>) -> Result<SmallVec<NamedTransfer, 1>, Problem> {
     let mut transfers = SmallVec::new();
     for object in &fields.objects("transfers", &["from", "to", "amount"])? {
         transfers.push(transfer(object)?);
