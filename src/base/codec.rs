@@ -16,8 +16,9 @@ use crate::base::types::NodeId;
 
 /// The first bytes of the first frame on every connection.
 pub(crate) const MAGIC: u64 = u64::from_le_bytes(*b"SHPXBANK");
-/// The newest version of the wire format that this release speaks.
-pub(crate) const VERSION: u32 = 19;
+/// The newest version of the wire format that this release speaks. Each release has its own,
+/// because a status shows the release of its server by it.
+pub(crate) const VERSION: u32 = 20;
 /// The oldest version that this release speaks: the newest one of [`OLDEST_RELEASE`]. Its hellos
 /// name this version, so older servers refuse them.
 pub(crate) const OLDEST_VERSION: u32 = 19;
@@ -312,9 +313,9 @@ mod tests {
     fn programs_without_a_common_version_are_refused_with_a_remedy() {
         const REMEDY: &str = "only from 0.9.0, so stop all servers of an older bank";
         let old = refusal(8);
-        assert!(old.starts_with("it speaks wire version 8, this is 19; ") && old.contains(REMEDY), "{old}");
+        assert!(old.starts_with("it speaks wire version 8, this is 20; ") && old.contains(REMEDY), "{old}");
         let later = refusal(99);
-        assert!(later.starts_with("it speaks wire version 99, this is 19; this is release"), "{later}");
+        assert!(later.starts_with("it speaks wire version 99, this is 20; this is release"), "{later}");
 
         let explained = |reason: &str| {
             let mut payload = Vec::new();

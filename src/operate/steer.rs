@@ -148,13 +148,15 @@ fn poll_until(context: &Context, is_done: impl Fn(&Statuses) -> bool) -> Statuse
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::codec::OLDEST_VERSION;
 
     #[test]
     fn no_level_is_raised_while_a_server_runs_any_earlier_release() {
-        for version in VERSION - 1..=VERSION + 1 {
+        for version in OLDEST_VERSION..=VERSION + 1 {
             let mut status = Status::new(NodeId(6));
             status.wire_version = Some(version);
-            assert_eq!(check_release(&status).is_ok(), version >= VERSION, "{version}");
+            assert_eq!(check_release(&status).is_ok(), version > OLDEST_VERSION, "{version}");
+            assert_eq!(status.release().starts_with("earlier"), version == OLDEST_VERSION, "{version}");
         }
     }
 }

@@ -5,7 +5,7 @@
 //! variant beside the first. A variant that no supported release sends any more keeps its position,
 //! and holds [`Retired`](crate::base::codec::Retired).
 //!
-//! **Messages that the next wire version adds or changes have tagged fields, so that no new twin is
+//! **Messages that a later wire version adds or changes have tagged fields, so that no new twin is
 //! needed.** A further field is then a further tag, as in a [section](crate::ledger::section).
 //!
 //! The rest of the program has *working types* with one variant for each idea. This folder
