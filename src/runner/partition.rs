@@ -89,6 +89,7 @@ impl Runner {
         // The new links are cut before any is mended, so that no majority meets that neither
         // partition allows. In between, an old leader that gets a majority back is deposed.
         let earlier = self.servers.cut_links(partition)?;
+        self.trace_partition();
         for (&shard, &server) in &self.leaders {
             if partition.cuts_off(server, roster) {
                 let old = OldLeader {

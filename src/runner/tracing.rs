@@ -227,6 +227,13 @@ impl Runner {
         self.end_period_if_settled();
     }
 
+    /// Notes the partition that has just come into force.
+    pub(super) fn trace_partition(&mut self) {
+        if let Some(tracing) = &mut self.tracing {
+            tracing.period.partitions.push((tracing.recorder.now(), self.servers.partition().0.clone()));
+        }
+    }
+
     /// Notes where the accounts are, after the servers of the period have started.
     pub(super) fn trace_moves(&mut self) {
         if let Some(tracing) = &mut self.tracing {
@@ -284,6 +291,7 @@ impl Runner {
         TracedPeriod {
             down: servers.filter(|server| !self.servers.state(*server).is_up()).collect(),
             leaders: self.old_leaders().chain(self.leaders.values().copied()).collect(),
+            partitions: vec![(Time::default(), self.servers.partition().0.clone())],
             moved: self.servers.account_map().moved().clone(),
             sets: Vec::new(),
         }

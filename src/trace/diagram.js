@@ -92,6 +92,34 @@ function transaction(period, index) {
 /** Returns the servers whose span of time includes `at`. */
 const serversAt = (spans, at) => spans.filter(([, from, until]) => from <= at && (until === null || at < until)).map(([server]) => server);
 
+/** Returns the servers of a shard in the groups that the partition in force at the time `at` makes of them. */
+function groupsIn({ about, period }, shard, at) {
+  const [, groups = []] = period.partitions.findLast(([from]) => from <= at) ?? [];
+  return [...Map.groupBy(about.serversOf(shard), (server) => groups.findIndex((group) => group.includes(server))).values()];
+}
+
+const isSplit = (tx, shard, at) => groupsIn(tx, shard, at).length > 1;
+
+/** Returns the majority of a shard that is up and connected at the time `at`, or no servers if there is none. */
+function majorityIn(tx, shard, at) {
+  const groups = groupsIn(tx, shard, at).map((group) => group.filter((server) => !tx.isDown(server, at)));
+  return groups.find((group) => group.length >= tx.majority) ?? [];
+}
+
+/** Whether a partition is in force in the shard of `server`, and the server is not part of a majority. */
+function isCutOff(tx, server, at) {
+  const shard = tx.about.shardOfServer(server);
+  return isSplit(tx, shard, at) && !majorityIn(tx, shard, at).includes(server);
+}
+
+/** Whether a row fails a server that is already down, or recovers one that is already up. */
+function isNeedless(period, index) {
+  const [{ kind, server }, [begun]] = [period.rows[index], period.stories[index]];
+  // A recording that is full does not show which servers are down.
+  if (!ALREADY[kind] || !server || period.cut) return false;
+  return serversAt(period.outages, begun).includes(numberOf(server)) === (kind === "fail");
+}
+
 /** Leaves out what other shards did while a row changed some servers. */
 function concerning({ about, row }, parts) {
   if (accountsOf(row).length || row.groups) return parts;

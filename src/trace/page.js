@@ -18,6 +18,7 @@ for (const period of DATA.periods) {
   period.rows.forEach((row, index) => {
     const set = sets[index];
     Object.assign(row, { set, n: UNNUMBERED[set.name] ? count(set.name) : row.n, late: LATE.get(row.tag), parties: period.about.partiesOf(row) });
+    row.isNeedless = isNeedless(period, index);
   });
 }
 /** The name of a row in links: the number of its set, and its own. */
@@ -125,20 +126,35 @@ function rowNode({ row, key, event }) {
 function open(target, focus = false) {
   const [, key, all, step] = target.match(/^([^/]*)(\/all)?(?:\/(\d+))?/);
   const entry = ROWS.find((row) => row.key === key);
-  if (!entry) return openBest();
   if (all || step) EXPANDED = Boolean(all);
   if (current !== key || focus) chosen = -1;
   if (step) chosen = Number(step) - 1;
   current = key;
   for (const node of document.querySelectorAll(".row")) node.setAttribute("aria-selected", String(node.dataset.key === key));
-  document.querySelector(`.row[data-key="${key}"]`)?.scrollIntoView({ block: "nearest" });
   document.body.dataset.view = "story";
+  if (!entry) return showNoRow(key);
+  document.querySelector(`.row[data-key="${key}"]`)?.scrollIntoView({ block: "nearest" });
   tx = transaction(entry.period, entry.index);
   tx.blockers = blockersOf(tx);
   $("story").replaceChildren(...storyNodes(entry));
+  if (step && !tx.items[chosen]) {
+    chosen = -1;
+    $("story").querySelector("header").after(element("p", { class: "note" }, `This row has no step ${step}.`));
+  }
   fit();
   choose(chosen);
-  if (focus && !step) $("main").scrollTop = 0;
+  if (focus && chosen < 0) $("main").scrollTop = 0;
+}
+
+const backButton = () => element("button", { class: "back", onclick: () => { location.hash = ""; } }, "‹ All transactions");
+
+/** Says that a link names a row that the page does not have. */
+function showNoRow(key) {
+  current = tx = null;
+  choose(-1);
+  $("story").replaceChildren(
+    element("header", {}, backButton(), element("h2", {}, "There is no such row")),
+    element("p", { class: "note" }, `The link asks for row “${key}”, which is not in this trace. Choose a row from the list.`));
 }
 
 /** Shows the most instructive row: a committed transfer across shards, if there is one. */
@@ -150,14 +166,13 @@ function openBest() {
 }
 
 function storyNodes({ period, set, row }) {
-  const back = element("button", { class: "back", onclick: () => { location.hash = ""; } }, "‹ All transactions");
   const place = `${setTitle(set)} · row ${row.n}`;
   const facts = [
     element("span", { class: `outcome ${(row.late ?? row).outcome ?? "done"}` }, outcomeOf(row)),
     row.latency_us === undefined ? "" : element("span", { class: "latency", title: `${row.latency_us} µs` }, latencyText(row)),
     row.scope ? element("span", {}, isAcross(row) ? `across ${shardsText(row)}` : "inside one shard") : "",
   ];
-  const head = element("header", {}, back, element("h2", {}, headingOf(row)), element("p", { class: "facts" }, ...facts, element("span", {}, place)), tx.items.length ? tools() : "");
+  const head = element("header", {}, backButton(), element("h2", {}, headingOf(row)), element("p", { class: "facts" }, ...facts, element("span", {}, place)), tx.items.length ? tools() : "");
   const isMissing = tx.parts.length === 0 && (period.cut || tx.items.length === 0);
   return [head, isMissing ? notRecorded(period) : steps(), summary(), timeNodes()];
 }
@@ -329,7 +344,7 @@ function choose(index) {
   for (const node of document.querySelectorAll(".step")) node.setAttribute("aria-expanded", String(Number(node.dataset.step) === chosen));
   const dock = $("dock");
   dock.hidden = chosen < 0;
-  if (document.body.dataset.view === "story") history.replaceState(null, "", `#${current}${EXPANDED ? "/all" : ""}${chosen < 0 ? "" : `/${chosen + 1}`}`);
+  if (current && document.body.dataset.view === "story") history.replaceState(null, "", `#${current}${EXPANDED ? "/all" : ""}${chosen < 0 ? "" : `/${chosen + 1}`}`);
   if (chosen < 0) return;
   const item = tx.items[chosen];
   const [text, rule] = explain(tx, item);

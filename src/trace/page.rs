@@ -39,6 +39,9 @@ pub struct TracedPeriod {
     pub down: Vec<NodeId>,
     /// The servers that thought that they led at the beginning, in the order of their elections.
     pub leaders: Vec<NodeId>,
+    /// The groups of each partition, with the time from which it was in force. A network that has
+    /// healed has no groups.
+    pub partitions: Vec<(Time, Vec<Vec<NodeId>>)>,
     pub moved: MovedAccounts,
     pub sets: Vec<TracedSet>,
 }
@@ -89,6 +92,10 @@ pub fn data(about: &PageInfo, record: &TraceRecording, period: &TracedPeriod) ->
         ("paths", paths.all.into()),
         ("steps", Value::from_iter(story.steps.iter().map(|step| step_data(start, step)))),
         ("outages", spans(&story.outages)),
+        (
+            "partitions",
+            period.partitions.iter().map(|(at, groups)| partition_data(start, *at, groups)).collect(),
+        ),
         ("terms", spans(&background::terms(&record.events, &period.leaders))),
     ];
     Value::from_iter(fields).to_string()
@@ -188,6 +195,11 @@ fn reported_data(value: &ReportedValue) -> Value {
 
 fn span_data(start: Time, span: &ServerSpan) -> Value {
     json!([span.server.0, since(start, span.from), span.until.map(|until| since(start, until))])
+}
+
+fn partition_data(start: Time, from: Time, groups: &[Vec<NodeId>]) -> Value {
+    let groups = groups.iter().map(|group| Value::from_iter(group.iter().map(|server| server.0)));
+    json!([since(start, from), Value::from_iter(groups)])
 }
 
 /// The distinct lists of steps, numbered so that rows can share them.

@@ -118,8 +118,11 @@ const CHANGES = {
   rejoin: ["rejoins", "rejoin", "started again on an empty disk", "started again on empty disks"],
 };
 
-/** “set 2”, or what stands for the rows that are in no set. */
-const setText = (set) => ({ typed: "the typed commands", between: "the time between the sets" }[set.name] ?? `set ${set.name}`);
+/** The state in which a row finds its server if it has nothing to change. */
+const ALREADY = { fail: "already down", recover: "already up" };
+
+/** “set 2”, or what stands for the rows that were typed. */
+const setText = (set) => (set.name === "typed" ? "the typed commands" : `set ${set.name}`);
 
 /** “row 2”, or “rows 2 and 3 of set 1” if they are not in the set of `tx`. */
 function rowsText(tx, rows) {
@@ -129,10 +132,11 @@ function rowsText(tx, rows) {
   }));
 }
 
-/** “ during set 2” if the time `at` lies in a later set than the row, or else nothing. */
+/** “ during set 2” or “ between the sets” if the time `at` lies after the set of the row, or else nothing. */
 function duringText(tx, at) {
   const set = tx.period.sets.findLast(({ begun }) => begun <= at);
-  return !set || set.key === tx.row.set.key ? "" : ` during ${setText(set)}`;
+  if (!set || set.key === tx.row.set.key) return "";
+  return set.name === "between" ? " between the sets" : ` during ${setText(set)}`;
 }
 
 /** The title of a row in the list, without its amount. */
@@ -145,6 +149,7 @@ function titleOf(row) {
   if (row.kind === "cancel") return `Cancel ${row.from}`;
   if (row.kind === "void") return `Void ${row.from}`;
   if (row.kind === "balance") return `Balance of ${row.account}`;
+  if (row.isNeedless) return `${row.server} is ${ALREADY[row.kind]}`;
   if (CHANGES[row.kind]) return `${list(serversOf(row))} ${verb(serversOf(row), ...CHANGES[row.kind])}`;
   if (row.kind === "start") return row.set.name === "typed" ? "Before the next command" : "Before the first row";
   if (row.kind === "end") return "Before the bank is replaced";
@@ -397,20 +402,33 @@ function endText(tx) {
   return said;
 }
 
-/** The servers of a shard that were down when a row ended, if they left it without a majority. */
-function missingIn(tx, shard) {
-  const down = tx.about.serversOf(shard).filter((server) => tx.isDown(server, tx.answered ?? 0));
-  return down.length > tx.about.servers - tx.majority ? down : [];
+/** Whether the recording was full before a row began. It then does not show which servers were down, or who led. */
+const isUnrecorded = (tx) => tx.period.cut && !tx.parts.length;
+
+/** The shards whose servers or links a row changes. */
+function changedShards(tx) {
+  if (!tx.row.groups) return serversOf(tx.row).map(numberOf).map(tx.about.shardOfServer);
+  return tx.about.ranges.map((_, i) => i + 1).filter((shard) => [tx.submitted, tx.answered].some((at) => isSplit(tx, shard, at)));
 }
 
-/** Describes which shards of a row had lost their majority. */
+/** Says why a shard has no majority at the time `at`: servers are down, a partition divides it, or both. */
+function lackText(tx, shard, at) {
+  const down = tx.about.serversOf(shard).filter((server) => tx.isDown(server, at)).map(tx.name);
+  const wereDown = `${list(down)} ${verb(down, "was", "were")} down`;
+  if (tx.about.servers - down.length < tx.majority) return wereDown;
+  const groups = groupsIn(tx, shard, at).map((group) => `[${group.map(tx.name).join(", ")}]`);
+  return `the partition had split them into ${groups.join(" ")}${down.length ? `, while ${wereDown}` : ""}`;
+}
+
+/** Describes which shards of a row had no majority when it ended. */
 function missingText(tx) {
-  if (tx.row.reason !== "no-quorum" && !["fail", "crash", "start"].includes(tx.row.kind)) return [];
-  const shards = [...new Set(tx.lanes.map((lane) => lane.shard))].filter((shard) => shard && missingIn(tx, shard).length);
-  const said = shards.map((shard) => {
-    const down = missingIn(tx, shard).map(tx.name);
-    return `Shard ${tx.shardName(shard)} needs ${tx.majority} of its ${plural(tx.about.servers, "server")}, and ${list(down)} ${verb(down, "was", "were")} down.`;
-  });
+  const { row } = tx;
+  if (row.reason !== "no-quorum" && !CHANGES[row.kind] && !row.groups && row.kind !== "start") return [];
+  if (isUnrecorded(tx)) return [];
+  const at = tx.answered ?? 0;
+  const shards = new Set([...tx.lanes.map((lane) => lane.shard), ...changedShards(tx)]);
+  const said = [...shards].filter((shard) => shard && !majorityIn(tx, shard, at).length)
+    .map((shard) => `Shard ${tx.shardName(shard)} needs ${tx.majority} of its ${plural(tx.about.servers, "server")}, and ${lackText(tx, shard, at)}.`);
   return said.length ? [...said, "Without a majority, Paxos can neither elect a leader nor choose a value. The remaining servers must not decide alone, because the missing ones might know better."] : [];
 }
 
@@ -429,9 +447,9 @@ function electionsText(tx) {
 
 /** Names the leaders that a partition leaves in a group without a majority. */
 function cutOffText(tx) {
-  const groupOf = (server) => tx.row.groups.findIndex((group) => group.map(numberOf).includes(server));
-  const reach = (server) => tx.about.serversOf(tx.about.shardOfServer(server)).filter((other) => groupOf(other) === groupOf(server)).length;
-  const cutOff = serversAt(tx.period.terms, tx.answered).filter((server) => reach(server) < tx.majority);
+  if (isUnrecorded(tx)) return [];
+  const isConcerned = (server) => changedShards(tx).includes(tx.about.shardOfServer(server)) && !tx.isDown(server, tx.answered);
+  const cutOff = serversAt(tx.period.terms, tx.answered).filter((server) => isConcerned(server) && isCutOff(tx, server, tx.answered));
   return cutOff.map((server) => `${tx.name(server)} is cut off from a majority, but still thinks that it leads ${tx.shardName(tx.about.shardOfServer(server))}.`);
 }
 
@@ -443,20 +461,36 @@ function comingsText(tx) {
   });
 }
 
+/** Explains why the servers that were down take part in the elections after a reshard. */
+function wokenText(tx) {
+  const woken = tx.parts.filter((part) => part.role === "Up").map((part) => tx.name(part.from));
+  if (!woken.length) return [];
+  return [`All servers start with the new state, even those that were down. So ${list(woken)} came back for a moment, and ${verb(woken, "was", "were")} then taken down again.`];
+}
+
+/** Says that the shards of a failed server needed no election, if each still has a majority with a leader. */
+function carriedOnText(tx) {
+  const [shards, leaders] = [changedShards(tx), serversAt(tx.period.terms, tx.answered)];
+  const majorities = shards.map((shard) => majorityIn(tx, shard, tx.answered));
+  if (!majorities.every((majority) => majority.some((server) => leaders.includes(server)))) return [];
+  const who = shards.some((shard) => isSplit(tx, shard, tx.answered)) ? `${list(majorities.flat().map(tx.name))} still had a majority, and` : "The other servers";
+  return [`${who} carried on; no election was necessary.`];
+}
+
 function changeText(tx) {
   const { row } = tx;
   const leads = electionsText(tx);
-  if (row.kind === "partition") return ["All servers keep running, but the messages between these groups are lost.", ...cutOffText(tx), ...leads];
-  if (row.kind === "heal") return ["All servers reach each other again, and fetch what they have missed.", ...leads];
-  if (row.kind === "reshard") return ["The servers stopped, the accounts moved, and the servers started again. From here on, the logs and the ballots begin anew.", ...leads];
+  if (row.kind === "partition") return ["No server stops, but the messages between these groups are lost.", ...cutOffText(tx), ...leads];
+  if (row.kind === "heal") return ["The servers that are up reach each other again, and fetch what they have missed.", ...leads];
+  if (row.kind === "reshard") return ["The servers stopped, the accounts moved, and the servers started again. From here on, the logs and the ballots begin anew.", ...wokenText(tx), ...leads];
   if (row.kind === "end") return ["The next set starts on a new bank. The run first brought all servers together, so that every unknown row got its outcome.", ...comingsText(tx), ...leads];
   if (row.kind === "start") return [...comingsText(tx), ...leads];
+  if (row.isNeedless) return [`${row.server} was ${ALREADY[row.kind]}, so this row changed nothing.`, ...leads];
   const changed = `${list(serversOf(row))} ${verb(serversOf(row), ...CHANGES[row.kind].slice(2))}.`;
   const fetched = tx.parts.filter((part) => part.role === "CatchUp" && part.lasted >= 0).map((part) => tx.name(part.to)).filter((name) => serversOf(row).includes(name));
   const caughtUp = fetched.length ? [`${list(fetched)} fetched what ${verb(fetched, "it", "they")} had missed.`] : [];
-  const hasLeader = (server) => serversAt(tx.period.terms, tx.answered).some((leader) => tx.about.shardOfServer(leader) === tx.about.shardOfServer(numberOf(server)));
-  const carriedOn = ["fail", "crash"].includes(row.kind) && !leads.length && !missingText(tx).length && serversOf(row).every(hasLeader);
-  return [changed, ...caughtUp, ...leads, ...(carriedOn ? ["The other servers carried on; no election was necessary."] : [])];
+  const carriedOn = ["fail", "crash"].includes(row.kind) && !leads.length && !isUnrecorded(tx) ? carriedOnText(tx) : [];
+  return [changed, ...caughtUp, ...cutOffText(tx), ...leads, ...carriedOn];
 }
 
 /** Whether a fence of `act` found no vote, and wrote NO. */
@@ -474,14 +508,14 @@ const hadLock = (tx, server, at) => tx.locks.some((lock) => lock.server === serv
 /** Describes the elections, returns and lost majorities that the locks of a row have outlasted. */
 function outlastedText(tx) {
   const isLocked = (at) => tx.locks.some((lock) => isInDoubt(tx, lock.server, at));
-  const changes = tx.parts.filter(({ role, from, at }) => from > 0 && ["Leads", "Up", "Down"].includes(role) && isLocked(at));
-  const said = changes.flatMap(({ role, from, at }) => {
-    const shard = tx.about.shardOfServer(from);
-    const down = tx.about.serversOf(shard).filter((server) => tx.isDown(server, at));
+  const ofServers = tx.parts.filter(({ role, from }) => from > 0 && ["Leads", "Up", "Down"].includes(role));
+  const partitions = tx.period.partitions.flatMap(([at]) => tx.shards.map((shard) => ({ role: "Partition", shard, at })));
+  const changes = [...ofServers, ...partitions].filter(({ at }) => isLocked(at)).sort((a, b) => a.at - b.at);
+  const said = changes.flatMap(({ role, from, at, shard = tx.about.shardOfServer(from) }) => {
     if (role === "Leads") return [`${tx.name(from)} became the leader of ${tx.shardName(shard)}${isInDoubt(tx, from, at) ? ", and held the same lock, because the vote is in the log" : ""}.`];
     if (role === "Up") return [`${tx.name(from)} came back${isInDoubt(tx, from, at) && hadLock(tx, from, at) ? ", and had the lock again" : ""}.`];
-    if (down.length !== tx.about.servers - tx.majority + 1) return [];
-    return [`${tx.shardName(shard)} lost its majority, so nobody could read its vote. No timeout releases a lock.`];
+    if (majorityIn(tx, shard, at).length || !majorityIn(tx, shard, at - 1).length) return [];
+    return [`${tx.shardName(shard)} lost its majority${role === "Partition" ? " in a partition" : ""}, so nobody could read its vote. No timeout releases a lock.`];
   });
   return [...new Set(said)];
 }
@@ -769,8 +803,10 @@ function explain(tx, item) {
     case "Leads": if (isInDoubt(tx, item.members[0].from, item.members[0].at)) return [`A majority has promised to follow ${from}. The vote is in the log, so ${from} holds the same lock as the leader before.`, "T5"];
       return [`A majority has promised to follow ${from}. It first completes what earlier leaders left unfinished.`, "P2"];
     case "Down": if (item.members[0].from < 0) return ["The coordinator stops permanently. A shard that voted YES and lacks the outcome may neither commit nor abort on its own, so it keeps its locks until it learns the other votes.", "T4"];
-      return [`${from} reaches nobody any more. Its shard works as long as ${majority} servers are up.`, null];
+      return [`${from} reaches nobody any more. Its shard works as long as ${majority} servers are up and reach each other.`, null];
     case "Up": if (item.members.every((up) => isInDoubt(tx, up.from, up.at) && hadLock(tx, up.from, up.at))) return [`${from} is back. The vote is in its write-ahead log, so it holds the lock even after a restart.`, "T5"];
+      if (tx.row.kind === "reshard") return ["After a reshard, all servers start with the new state. Those that were down are then taken down again.", null];
+      if (item.members.every((up) => isCutOff(tx, up.from, up.at))) return [`${from} ${verb(froms(tx, item), "is", "are")} back, but in a group of the partition that has no majority.`, null];
       return [`${from} is connected again, and fetches what it has missed.`, null];
     default: return ["", null];
   }

@@ -251,7 +251,7 @@ fn interop_the_page_opens_on_a_transfer_across_shards_whose_arrows_have_the_name
 
     let linked = "return ['1.1/2', '7.7'].map((place) => { location.hash = place; follow();\
                   return [location.hash, $('dock').hidden]; });";
-    assert_eq!(in_browser(dir.path(), &page, 1366, linked), json!([["#1.1/2", false], ["#1.3", true]]));
+    assert_eq!(in_browser(dir.path(), &page, 1366, linked), json!([["#1.1/2", false], ["#7.7", true]]));
 }
 
 #[cfg_attr(feature = "full", test)]

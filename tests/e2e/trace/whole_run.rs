@@ -18,6 +18,13 @@ const CHANGES: &str =
     "next\nnext\nnext\ncrash S3\nrecover S3\nLF\nfail S2\nrecover S1\nrecover S2\nfail S1\nviews\n";
 /// S1 reports a value to S3, which knows that S2 has decided another one for the slot.
 const TWO_CUTS: &str = "1,\"partition [S1] [S2, S3]\"\n,\"(41, 42, 6)\"\n2,\"partition [S1, S3] [S2]\"\n";
+/// Each cluster loses its majority through a partition, a failure, or both. Sets 2 and 4 begin
+/// with the partition of the set before.
+const SPLITS: &str = "1,\"partition [S1] [S2, S3]\"\n2,F(S3)\n,R(S3)\n,F(S1)\n,R(S1)\n\
+                      3,\"partition [S4] [S5] [S6] [S7, S8]\"\n4,F(S5)\n,F(S8)\n,heal\n";
+/// A partition takes the majority of D2 while it holds a lock. Rows 4 and 5 change nothing.
+const SPLIT_IN_DOUBT: &str =
+    "1,\"CF (1, 1001, 2)\"\n,\"partition [S4] [S5] [S6]\"\n,F(S9)\n,F(S9)\n,R(S2)\n,R(S9)\n";
 const ONE_CLUSTER: [&str; 2] = ["--clusters", "1"];
 
 /// Returns the steps of a row in the data of a page, each as its role and its fields.
@@ -26,6 +33,10 @@ fn steps_of<'a>(data: &'a Value, period: &'a Value, row: usize) -> Vec<(&'a str,
     let path = period["paths"][index(&period["stories"][row][2])].as_array().expect("a path");
     let role = |part: &[Value]| data["about"]["roles"][index(&part[1])].as_str().expect("a role");
     path.chunks(3).map(|part| (role(part), &period["steps"][index(&part[0])])).collect()
+}
+
+fn assert_omits(row: &Value, part: &str) {
+    assert!(!row["text"].as_str().expect("text").contains(part), "{part}: {row}");
 }
 
 #[test]
@@ -98,6 +109,38 @@ fn interop_the_page_follows_locks_and_leaders_through_the_whole_run() {
     let decided = "S1 overwrites the transfer (41, 42, 6), because its slot is already decided";
     assert_says(&row, &["reports (41, 42, 6) in slot ", decided, "This does not break Paxos"]);
     assert!(row["explanations"].to_string().contains("S3 adopts nothing for slot "), "{row}");
+
+    viewer.load(&Traced::run(SPLITS, &[], "next\nnext\nnext\nnext\n"), "");
+    for (link, shard, cause) in [
+        ("2.1", "D1", "[S1] [S2, S3], while S3 was down."),
+        ("3.1", "D2", "[S4] [S5] [S6]."),
+        ("4.1", "D2", "[S4] [S5] [S6], while S5 was down."),
+        ("4.2", "D3", "[S7, S8] [S9], while S8 was down."),
+    ] {
+        let row = viewer.row(link);
+        let lack = format!("{shard} needs 2 of its 3 servers, and the partition had split them into {cause}");
+        assert_says(&row, &[&lack, "Without a majority"]);
+        assert_omits(&row, "carried on");
+    }
+    assert_says(&viewer.row("2.3"), &["S2 and S3 still had a majority, and carried on"]);
+    for link in ["1.1", "2.2", "2.3", "4.3"] {
+        assert_omits(&viewer.row(link), "Without a majority");
+    }
+
+    viewer.load(&Traced::run(SPLIT_IN_DOUBT, &[], "next\n"), "");
+    let row = viewer.row("1.1");
+    assert_says(&row, &["D2 lost its majority in a partition", "Accounts 1 and 1001 are still locked"]);
+    assert_omits(&row, "D1 lost its majority");
+    assert_says(&viewer.row("1.3"), &["S9 was disconnected", "The other servers carried on"]);
+    for (link, said, untrue) in [
+        ("1.4", ["S9 is already down", "S9 was already down"], "was disconnected"),
+        ("1.5", ["S2 is already up", "S2 was already up"], "came back"),
+    ] {
+        let row = viewer.row(link);
+        assert_says(&row, &said);
+        assert_omits(&row, untrue);
+    }
+    assert_says(&viewer.row("1.6"), &["S9 returns", "S9 came back"]);
 }
 
 /// Every bank and every reshard begins with elections, and an unknown row outlasts its set.
@@ -121,7 +164,13 @@ fn interop_the_page_follows_a_run_through_resets_and_reshards() {
         &["Before the bank is replaced", "must adopt the transfer (1, 2, 3)"],
     );
     assert_says(&viewer.row("2.2"), &["unknown, then committed", "but no majority did", "1: 10 → 7"]);
+    assert_says(&viewer.row("2.2"), &["A later majority decided that value between the sets."]);
     assert_says(&viewer.row("3.1"), &["inside one shard", "1001: 10 → 14"]);
+    assert_omits(&viewer.row("between.1"), "even those that were down");
+
+    viewer.load(&Traced::run("1,\"(1, 1001, 2)\"\n,F(S4)\n", &[], "next\nreshard --apply\n"), "");
+    let why = "even those that were down. So S4 came back for a moment, and was then taken down again.";
+    assert_says(&viewer.row("between.1"), &["S4 is back", "S4 goes down", why]);
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -133,6 +182,21 @@ fn interop_a_link_opens_the_step_from_which_it_was_made() {
         let shown = viewer.value("[location.hash, texts('#story h2')[0].slice(0, 7)]");
         assert_eq!(shown, json!([link, title]));
     }
+
+    viewer.load(&run, "#3.1");
+    let shown =
+        "[location.hash, texts('#story h2')[0], all('.row[aria-selected=true]').length, $('dock').hidden]";
+    let no_row = json!(["#3.1", "There is no such row", 0, true]);
+    assert_eq!(viewer.value(shown), no_row);
+    viewer.load(&run, "#7.1/2");
+    assert_eq!(viewer.value(&format!("(location.hash = '#3.1', follow(), {shown})")), no_row);
+    for key in ["ArrowDown", "m"] {
+        viewer.press(key);
+        assert_eq!(viewer.value(shown), no_row, "{key}");
+    }
+    viewer.load(&run, "#7.1/999");
+    let shown = viewer.value("[texts('#story .note'), $('dock').hidden]");
+    assert_eq!(shown, json!([["This row has no step 999."], true]));
 
     let selected = "[location.hash, all('.step').length, $('dock').textContent, $('dock').hidden]";
     viewer.load(&run, "#7.1");
