@@ -263,9 +263,17 @@ function whyText(tx) {
 
 const proposalOf = (tx, act) => tx.parts.find((part) => part.act === act && part.role === "Accept");
 
+/** Whether the leader that proposed `act` had a majority when the client was answered, and decided it in its own ballot. */
+function isDecidedAsUsual(tx, act) {
+  const { from, ballot } = proposalOf(tx, act);
+  const own = tx.parts.filter((part) => part.act === act);
+  return majorityIn(tx, act.shard, tx.answered).includes(from) && own.some((part) => part.role === "Applied")
+    && own.every((part) => part.role !== "Accept" || part.ballot === ballot);
+}
+
 /** The acts that a leader proposed, and that no majority had accepted when the client was answered. */
 function undecided(tx) {
-  const isLate = (act) => tx.row.outcome === "unknown" && tx.answered !== null
+  const isLate = (act) => tx.row.outcome === "unknown" && tx.answered !== null && !isDecidedAsUsual(tx, act)
     && !tx.parts.some((part) => part.act === act && part.role === "Applied" && part.at <= tx.answered);
   return tx.acts.filter((act) => isAttempt(act) && proposalOf(tx, act) && ((!act.answer && !tx.period.cut) || isLate(act)));
 }

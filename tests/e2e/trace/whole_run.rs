@@ -127,6 +127,14 @@ fn interop_the_page_follows_locks_and_leaders_through_the_whole_run() {
         assert_omits(&viewer.row(link), "Without a majority");
     }
 
+    // The client may hear "unknown" before the shard that is whole has voted. Moving the answer to
+    // the time of the last proposal of a vote makes that certain.
+    viewer.load(&Traced::run("1,\"partition [S4] [S5, S6]\"\n,\"(1041, 41, 2)\"\n", &[], "next\n"), "#1.2");
+    viewer.value("tx.period.stories[tx.index][1] = Math.max(...tx.acts.filter(isAttempt).map((act) => proposalOf(tx, act).at))");
+    let row = viewer.row("1.2");
+    assert_says(&row, &["Shard D1 voted YES", "with ballot 1.S4, but no majority did"]);
+    assert_omits(&row, "with ballot 1.S1, but no majority did");
+
     viewer.load(&Traced::run(SPLIT_IN_DOUBT, &[], "next\n"), "");
     let row = viewer.row("1.1");
     assert_says(&row, &["D2 lost its majority in a partition", "Accounts 1 and 1001 are still locked"]);
