@@ -83,7 +83,8 @@ pub(super) fn look_up(
 ) -> ConsoleResult {
     let relay = Relay::start_at(context, servers.to_vec()).map_err(|e| Failure::new(Code::Err, e))?;
 
-    // U3: the gateway sees only the login of this server, so take its steps for that of the visitor.
+    // U3: the gateway sees only the login of this server, so take its steps for that of the
+    // visitor.
     let fetch = |mut op: Op| {
         login.attach_user(&mut op);
         let mut reply = relay.ask(op.clone(), LOOKUP_TIMEOUT).map_err(|_| Failure::ReadUnanswered)?;
