@@ -35,6 +35,15 @@ fn steps_of<'a>(data: &'a Value, period: &'a Value, row: usize) -> Vec<(&'a str,
     path.chunks(3).map(|part| (role(part), &period["steps"][index(&part[0])])).collect()
 }
 
+/// Returns the ballots in the tables of `views`. A path may contain `.S`, too.
+fn ballots_in(output: &str) -> Vec<&str> {
+    let is_number = |text: &str| text.parse::<u64>().is_ok();
+    let is_ballot = |word: &&str| {
+        word.split_once(".S").is_some_and(|(round, server)| is_number(round) && is_number(server))
+    };
+    output.split_whitespace().filter(is_ballot).collect()
+}
+
 fn assert_omits(row: &Value, part: &str) {
     assert!(!row["text"].as_str().expect("text").contains(part), "{part}: {row}");
 }
@@ -68,7 +77,7 @@ fn each_election_of_a_list_or_a_command_is_in_one_row() {
         drawn.extend(steps.filter(|(role, _)| *role == "Leads").filter_map(|(_, step)| step[4].as_str()));
     }
 
-    let listed = Vec::from_iter(run.said.split_whitespace().filter(|word| word.contains(".S")));
+    let listed = ballots_in(&run.said);
     assert_eq!((drawn.len(), &drawn), (7, &listed), "{}", run.said);
 }
 
@@ -162,7 +171,7 @@ fn interop_the_page_follows_a_run_through_resets_and_reshards() {
 
     let drawn =
         viewer.value("ROWS.filter(({ row }) => !row.scope).flatMap(({ key }) => row(key).elections).sort()");
-    let mut listed = Vec::from_iter(run.said.split_whitespace().filter(|word| word.contains(".S")));
+    let mut listed = ballots_in(&run.said);
     listed.sort_unstable();
     assert_eq!(drawn, json!(listed), "{}", run.said);
 
