@@ -465,9 +465,6 @@ struct Node {
     /// Write the process id to this file once the server listens.
     #[arg(long, value_name = "FILE")]
     pid_file: Option<PathBuf>,
-    /// Support the rules only up to this level, like an earlier release. For tests of upgrades.
-    #[arg(long, hide = true, value_name = "LEVEL")]
-    highest_level: Option<u32>,
     #[command(flatten)]
     hold: steer::HoldLevel,
 }
@@ -627,7 +624,6 @@ fn execute(command: Command, typed: Option<TypedRequest>) -> Result<Exit, Comman
             rejoin: node.rejoin,
             listen: node.listen,
             pid_file: node.pid_file,
-            highest_level: node.highest_level,
             hold_level: node.hold.level,
         })?,
         Command::Init(init) => {

@@ -293,7 +293,10 @@ fn hello(random: &mut SplitMix64) -> bool {
                 let opener = [peer, Opener::Client, Opener::Admin][below(random, 3)];
                 codec::encode(&Hello::new(7, topology, timeouts, NodeId(1), opener), &mut bytes);
             }
-            1 => codec::encode(&Capabilities::up_to_level(3), &mut bytes),
+            1 => codec::encode(
+                &Capabilities::up_to_level(shardpaxosbank::config::rules::HIGHEST_LEVEL),
+                &mut bytes,
+            ),
             2 => codec::encode(
                 &ShardRequest::Submit { request: 1, blocks: Value(vec![7; 40].into()) },
                 &mut bytes,

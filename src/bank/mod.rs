@@ -17,6 +17,7 @@
 //! collections and the digest, `command` the blocks of the log, and `participant` the votes and the
 //! locks. `numbered` and `named` are the two kinds of accounts, which are independent of each
 //! other. `apply` joins all of them into a [`Bank`], and `image` serializes a bank for a snapshot.
+//! `levels` says which rules apply to the slots of earlier releases.
 //!
 //! This module deliberately has no clocks, timeouts or messages. [`crate::shard`] and
 //! [`crate::coordinator`] handle requests and responses.
@@ -24,6 +25,7 @@
 pub(crate) mod apply;
 pub mod command;
 mod image;
+mod levels;
 pub mod named;
 pub mod numbered;
 pub(crate) mod participant;

@@ -24,7 +24,6 @@ use smallvec::SmallVec;
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::base::config::rules::Feature;
 use crate::base::hash::sha256;
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, ShardId, Transfer};
 use crate::base::varint::{self, VarintWriter};
@@ -255,8 +254,7 @@ impl<'a> LedgerEntry<'a> {
         self.link.map(|stored| Link::from_stored(stored.get()))
     }
 
-    /// Whether the entry has a reference, a link, a request key or a section, which need at least
-    /// [`Feature::Labels`].
+    /// Whether the entry has a reference, a link, a request key or a section.
     #[inline]
     pub(crate) fn has_labels(&self) -> bool {
         !self.reference.is_empty()
@@ -315,27 +313,6 @@ impl<'a> LedgerEntry<'a> {
     /// For an edit in the journal: the metadata that its account had before.
     pub(crate) fn earlier_metadata(&self) -> Pairs<'a> {
         Pairs(self.section().get(Tag::EarlierMetadata))
-    }
-
-    /// Whether the rules of `level` know everything in the entry (L13).
-    pub(crate) fn is_known_at(&self, level: u32) -> bool {
-        self.feature().is_in(level) && self.section().is_known_at(level)
-    }
-
-    /// The newest feature that a shard needs in order to decode the entry.
-    #[inline]
-    pub(crate) fn feature(&self) -> Feature {
-        if self.has_section() {
-            self.section().feature().unwrap_or(Feature::Metadata)
-        } else if !self.request_key.is_empty() {
-            Feature::RequestKeys
-        } else if self.is_replayed {
-            Feature::Replays
-        } else if self.has_labels() {
-            Feature::Labels
-        } else {
-            Feature::NamedAccounts
-        }
     }
 
     /// Returns the labels of the request, or `None` if they are malformed.

@@ -3,8 +3,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::config::rules::Feature;
-
 /// The time in milliseconds by which a shard's keys and reservations of numbered accounts expire.
 /// It is unrelated to wall time and to stamps. Only the shard's log advances it (see
 /// `NumberedKeys::tick`), so it stops while the shard has no leader or remembers no keys.
@@ -91,14 +89,5 @@ impl<End> Intent<End> {
     /// Whether only the payer's shard takes part, wherever the receiver is.
     pub fn is_local(self) -> bool {
         matches!(self, Intent::Hold(_) | Intent::Void | Intent::Cancel)
-    }
-
-    /// Returns the feature that a shard's rules need for an attempt with `transfers` transfers.
-    pub(crate) fn feature(self, transfers: usize) -> Feature {
-        match self {
-            Intent::Cancel => Feature::CancelledKeys,
-            Intent::Post if transfers > 1 => Feature::PostLists,
-            _ => Feature::Transactions,
-        }
     }
 }

@@ -60,8 +60,6 @@ pub struct NodeArgs {
     pub listen: Option<String>,
     /// The file that receives the process id once the server listens.
     pub pid_file: Option<PathBuf>,
-    /// Caps the level (the version of the rules) below the highest one that this release supports.
-    pub highest_level: Option<u32>,
     /// The level above which the cluster must not rise. The directory remembers it.
     pub hold_level: Option<u32>,
 }
@@ -121,9 +119,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         LoopResources { poll, waker, listeners, control: commands, status: status.clone(), admin, reach };
     let connections =
         affordable_connections(config.settings.connections, 1, &config.context.grown_topology());
-    let own_level = config.settings.highest_level;
-    let highest_level = args.highest_level.map_or(own_level, |level| level.min(own_level));
-    let settings = Settings { connections, highest_level, ..config.settings };
+    let settings = Settings { connections, ..config.settings };
     let context = config.context;
     let mut setup = prepare(server, context.clone(), settings, clock, (wal, recovered), resources)?;
     check_placement(&context, &setup.state.lock().shard).or_usage(server)?;

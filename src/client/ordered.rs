@@ -26,8 +26,6 @@ const FIRST_WINDOW: usize = 256;
 
 const OVERTAKEN_MESSAGE: &str = "its answer was lost, and it has probably been refused; it was not sent again, \
                            because a later request of its account has taken effect";
-const AFTER_UNSUPPORTED_MESSAGE: &str = "this call did not try the request, because one before it needs the rules of a \
-                                  newer release; an earlier call may have executed it, so keep its key";
 
 /// A transaction of an ordered call that has taken effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -267,9 +265,6 @@ impl<'a> OrderedCall<'a> {
         match self.bank.attempt(op, deadline) {
             Some(RelayReply { denied: Some(why), .. }) => self.record_results([Err(Failure::Denied(why))]),
             Some(RelayReply { outcome: Outcome::Sequence(steps), .. }) => self.record_steps(&steps),
-            Some(RelayReply { outcome: Outcome::Write(WriteOutcome::Unsupported), .. }) => {
-                self.execute_first()
-            }
             lost => {
                 self.rejection = lost.and_then(|reply| reply.refusal).or(self.rejection.take());
                 self.record_steps(&vec![WriteOutcome::Unknown; count]);
@@ -277,37 +272,15 @@ impl<'a> OrderedCall<'a> {
         }
     }
 
-    /// Records the outcomes of a sequence. If its first request needs newer rules, all pending
-    /// requests may fail as well.
+    /// Records the outcomes of a sequence.
     fn record_steps(&mut self, steps: &[WriteOutcome]) {
         self.has_new_lost_answer |= steps.contains(&WriteOutcome::Unknown);
-        let needs_newer_rules = steps.first() == Some(&WriteOutcome::Unsupported)
-            && steps.iter().all(|step| matches!(step, WriteOutcome::Unsupported | WriteOutcome::Skipped));
-        let first_has_no_unknown_attempt =
-            self.pending.front().is_some_and(|first| !first.attempts.has_unknown_attempt());
         let results = self
             .pending
             .iter()
             .zip(steps)
             .map(|(tracked, step)| executed(&tracked.op, &(*step).into(), None));
         self.record_results(results.collect::<Vec<_>>());
-        if needs_newer_rules && first_has_no_unknown_attempt {
-            self.give_up_after_unsupported();
-        }
-    }
-
-    /// Fails all pending requests after one that needs newer rules, because each of them would wait
-    /// for those rules too. The bank has not checked them, so an earlier call may have executed any
-    /// of them.
-    fn give_up_after_unsupported(&mut self) {
-        while let Some(tracked) = self.pending.pop_front() {
-            let error = if tracked.attempts.has_unknown_attempt() {
-                tracked.unknown(Some(Failure::Unsupported.to_string()))
-            } else {
-                Error::KeyRefused(AFTER_UNSUPPORTED_MESSAGE.into())
-            };
-            self.fail(&tracked, error);
-        }
     }
 
     /// Records `results`, which belong to the first pending requests. Requests that have to be
@@ -331,36 +304,6 @@ impl<'a> OrderedCall<'a> {
         }
         for tracked in to_retry.into_iter().rev() {
             self.pending.push_front(tracked);
-        }
-    }
-
-    /// Executes the first pending request on its own, for a gateway whose release has no sequences.
-    fn execute_first(&mut self) {
-        let Some(tracked) = self.pending.front() else { return };
-        let Request { account, key, .. } = &tracked.request().decode();
-        // Such a gateway does not report whether the request had already taken effect, so look up
-        // the existing stamps first.
-        let earlier: Vec<Stamp> = match key {
-            Some(key) => {
-                self.bank.lookup_key(account, key).into_iter().flatten().map(|entry| entry.stamp).collect()
-            }
-            None => self.bank.account(account).into_iter().map(|info| info.opened).collect(),
-        };
-        let interpret = |op: &Op, outcome, obstacle| {
-            let Executed { stamp, .. } = executed(op, &outcome, obstacle)?;
-            Ok(Executed::new(stamp, earlier.contains(&stamp)))
-        };
-        let results = self.bank.call_with_retries(
-            &[&tracked.op],
-            self.bank.deadline().into(),
-            interpret,
-            |_, failure| failure,
-        );
-        let needs_newer_rules =
-            results == [Err(Failure::Unsupported)] && !tracked.attempts.has_unknown_attempt();
-        self.record_results(results);
-        if needs_newer_rules {
-            self.give_up_after_unsupported();
         }
     }
 }

@@ -4,12 +4,11 @@
 
 use crate::bank::VoteNote;
 use crate::bank::command::{self, Fingerprint, ReadTarget};
-use crate::base::config::rules::Feature;
 use crate::base::config::{AccountMap, BucketMap, ClusterTimeouts, Limits};
 use crate::base::types::{ShardId, Time, Transfer};
 use crate::calls::op::Op;
 use crate::calls::outcome::WriteOutcome;
-use crate::coordinator::admission::readiness::{LogReserve, Needs, NotAdmitted, TxnReadiness};
+use crate::coordinator::admission::readiness::{LogReserve, NotAdmitted, TxnReadiness};
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::named::block::NamedTxns;
@@ -88,16 +87,6 @@ impl Transaction for AnyTxn {
 }
 
 impl TxnReadiness for AnyTxn {
-    #[inline]
-    fn needs(&self) -> Option<Needs> {
-        any_txn!(self, kind => kind.needs())
-    }
-
-    #[inline]
-    fn key_read_feature(&self) -> Feature {
-        any_txn!(self, kind => kind.key_read_feature())
-    }
-
     #[inline]
     fn accepted(&mut self, links: &ShardLinks) {
         any_txn!(self, kind => kind.accepted(links))
@@ -232,14 +221,6 @@ impl AnyTxn {
             AnyTxn::Named(_) => BlockKind::Named,
         }
     }
-
-    /// Records that the idempotency key is used, so that the transaction continues as a duplicate
-    /// of the earlier request.
-    pub(crate) fn note_used_key(&mut self) {
-        if let AnyTxn::Named(txn) = self {
-            txn.note_used_key();
-        }
-    }
 }
 
 impl Default for GroupContents {
@@ -308,7 +289,7 @@ impl GroupContents {
 
     /// Whether the votes carry stamps, which a block of guards can raise in all participants.
     pub(crate) fn has_raisable_time(&self) -> bool {
-        matches!(self, GroupContents::Named(block) if block.sends_all_transfers)
+        matches!(self, GroupContents::Named(_))
     }
 
     /// The account of transaction `i`, if the transaction freezes it or changes its limit.

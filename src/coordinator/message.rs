@@ -64,12 +64,12 @@ pub enum QueryRound {
     /// Evaluates the query at the stamp `at`, which some shard or clock has reached. If `at` is
     /// `None`, no other shard takes part, and this shard chooses the stamp.
     Read { query: Arc<Query>, at: Option<Stamp> },
-    /// Like `Read`, for a stream with a [cursor](Query::cursor), from level 6 on. If the cursor
+    /// Like `Read`, for a stream with a [cursor](Query::cursor). If the cursor
     /// follows the last restore and is not a stamp in this shard's journal, the page begins with
     /// that restore (J5).
     Resume { query: Arc<Query>, at: Stamp },
-    /// Like `Read` or `Resume`, for a query that [names a stamp](Query::named_stamp), from level 8
-    /// on. The answer is [`Unread::Copied`] if this shard has no entry with that stamp, and
+    /// Like `Read` or `Resume`, for a query that [names a stamp](Query::named_stamp).
+    /// The answer is [`Unread::Copied`] if this shard has no entry with that stamp, and
     /// imported entries follow it (L9).
     CheckedRead { query: Arc<Query>, at: Option<Stamp> },
 }

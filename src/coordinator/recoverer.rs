@@ -1,12 +1,10 @@
 //! A server's recoverer, which finishes the transactions and sessions of other coordinators (T4,
 //! T7). It is the commit machine with its driver, and has no clients.
 
-use crate::base::config::rules::Feature;
 use crate::base::config::{ClusterTimeouts, Limits, Roster, Timeouts, Topology};
 use crate::base::types::{Session, ShardId, Time};
 use crate::coordinator::driver::{Clients, Driver, WantedLeaders};
 use crate::coordinator::io::{LinkEvent, Output};
-use crate::coordinator::links::level::ask_for_level;
 use crate::coordinator::links::link::TaskKind;
 use crate::two_phase::{Expiry, InDoubtTxn, Request};
 
@@ -19,8 +17,6 @@ pub(crate) enum RecoveryInput {
     /// Stops all recoveries and expiries, because this server lost the leadership or leads in
     /// another ballot.
     Abandon,
-    /// Asks the leaders of all shards for their levels.
-    AskLevels,
     TurnEnd,
 }
 
@@ -33,17 +29,13 @@ impl From<LinkEvent> for RecoveryInput {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Recoverer {
     pub(super) driver: Driver,
-    clients: NoClients,
 }
 
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct NoClients {
-    awaits_levels: bool,
-}
+struct NoClients;
 
 impl Clients for NoClients {
     fn wanted_leaders(&self) -> WantedLeaders {
-        if self.awaits_levels { WantedLeaders::All } else { WantedLeaders::None }
+        WantedLeaders::None
     }
 }
 
@@ -52,14 +44,13 @@ impl Recoverer {
         Recoverer {
             // A recovery takes its participants from the lock, and routes no account.
             driver: Driver::lazy(topology, topology.unmoved(), timeouts, now),
-            clients: NoClients { awaits_levels: false },
         }
     }
 
     /// Adds the clusters that were added after the bank was created. Call this before the first
     /// step.
     pub(crate) fn with_roster(self, roster: Roster, now: Time) -> Recoverer {
-        Recoverer { driver: self.driver.with_roster(roster, now), ..self }
+        Recoverer { driver: self.driver.with_roster(roster, now) }
     }
 
     pub(crate) fn set_timeouts(&mut self, timeouts: &ClusterTimeouts) {
@@ -73,7 +64,8 @@ impl Recoverer {
 
     /// Handles one input, and appends the resulting requests and events to `out`.
     pub(crate) fn step(&mut self, now: Time, input: RecoveryInput, out: &mut Output) {
-        let Recoverer { driver, clients } = self;
+        let driver = &mut self.driver;
+        let clients = &mut NoClients;
         driver.dormant &= matches!(input, RecoveryInput::TurnEnd | RecoveryInput::Link(_));
         match input {
             RecoveryInput::Link(event) => driver.on_link_event(now, event, clients, out),
@@ -90,47 +82,28 @@ impl Recoverer {
                 driver.machine.drop_expiries();
                 driver.advance(now, clients, out);
             }
-            RecoveryInput::AskLevels => {
-                clients.awaits_levels = true;
-                for index in 0..driver.links.len() {
-                    driver.links.search(now, index);
-                }
-            }
             RecoveryInput::TurnEnd if driver.dormant => {}
             RecoveryInput::TurnEnd => {
                 driver.check_links(now, clients, out);
                 driver.send(now, clients, out);
-                clients.awaits_levels &= driver.links.is_searching();
-                driver.rest_if_quiet(!clients.awaits_levels);
+                driver.rest_if_quiet(true);
             }
         }
     }
 
     fn expire(&mut self, now: Time, session: Session, expiry: Expiry, out: &mut Output) {
-        let Recoverer { driver, clients } = self;
+        let driver = &mut self.driver;
         // If too many expiries are in progress, the leader requests this one again later.
         if driver.machine.expiries().len() < driver.limits.recoveries {
             driver.links.extend_to(ShardId(expiry.shard_count), now);
             driver.machine.expire(session, expiry);
-            driver.advance(now, clients, out);
-        }
-        // G11: the expiry may be waiting for a shard that has been upgraded since.
-        let Driver { links, timeouts, .. } = driver;
-        if links.is_added(session.shard()) {
-            for shard in links.shards() {
-                ask_for_level(now, shard, Feature::AddedIssuers, links, timeouts, out);
-            }
+            driver.advance(now, &mut NoClients, out);
         }
     }
 
     /// The time at which the recoverer needs a turn even if no input arrives.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        if self.driver.dormant { None } else { self.driver.next_deadline(&self.clients) }
-    }
-
-    /// Whether every founding shard other than `except` is known to support `feature`.
-    pub(crate) fn other_founders_have(&self, except: ShardId, feature: Feature) -> bool {
-        self.driver.links.founders().iter().all(|link| link.shard == except || link.level.has(feature))
+        if self.driver.dormant { None } else { self.driver.next_deadline(&NoClients) }
     }
 
     /// An upper bound for the bytes that all expiries in progress may still send to any one shard.

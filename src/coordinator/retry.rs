@@ -180,13 +180,13 @@ impl Retrier {
                 && group.has_failed_for(i, Decision::Abort, Reason::NoQuorum)
                 && group.votes_on(i).iter().any(|vote| vote == TxnStatus::Aborted(Reason::NoQuorum));
             if group.never_executed(i) || was_too_slow || reason == Some(RetryReason::DryRunPassed) {
-                retry_at_once(now, group, i, admission, links);
+                retry_at_once(now, group, i, admission);
             } else if is_moved || waits || group.is_contended(i) {
                 let tag = group.payload.tags[i];
                 let first_sent = group.first_sent().unwrap_or(now);
                 let has_key = group.payload.contents.identity(i).key_home().is_some();
                 if let Some(end) = self.add(now, tag, first_sent, timeout, has_key, is_moved) {
-                    admission.park(Wait::Backoff(end), next_attempt(now, group, i, links));
+                    admission.park(Wait::Backoff(end), next_attempt(now, group, i));
                     group.hand_over(i);
                     transfers += 1;
                 }
@@ -199,20 +199,14 @@ impl Retrier {
 }
 
 /// Queues transaction `i` of `group` again, without a backoff.
-pub(super) fn retry_at_once(
-    now: Time,
-    group: &mut TxnGroup,
-    i: usize,
-    admission: &mut AdmissionQueue,
-    links: &ShardLinks,
-) {
+pub(super) fn retry_at_once(now: Time, group: &mut TxnGroup, i: usize, admission: &mut AdmissionQueue) {
     group.hand_over(i);
-    admission.push(next_attempt(now, group, i, links));
+    admission.push(next_attempt(now, group, i));
 }
 
 /// Builds the retry of transaction `i` of `group`.
-fn next_attempt(now: Time, group: &TxnGroup, i: usize, links: &ShardLinks) -> Unsent {
+fn next_attempt(now: Time, group: &TxnGroup, i: usize) -> Unsent {
     let mut txn = group.txn(i);
     txn.retried(group.payload.contents.retry(i, group.votes_on(i)));
-    Unsent::new(now, group.payload.tags[i], ValidOp::Txn(txn), links)
+    Unsent::new(now, group.payload.tags[i], ValidOp::Txn(txn))
 }

@@ -1,6 +1,6 @@
 //! Tells whether other clusters hold up the coordinator of a server (Q14).
 //!
-//! The accounts of an operation do not show that. It may also wait for a session, a level or a
+//! The accounts of an operation do not show that. It may also wait for a session or a
 //! lock that depends on a third cluster. So this module looks at the links, which all waits pass.
 
 use crate::base::config::ClusterTimeouts;

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::config::rules::Feature;
 use crate::base::types::{MAX_KEY_BYTES, ShardId};
 use crate::ledger::{Account, Entry, Labels, Limit, List, Metadata, Pairs, Scope, Stamp, State, Subject};
 
@@ -249,17 +248,6 @@ impl Query {
     /// The pairs of metadata that the query searches for.
     pub(crate) fn pairs(&self) -> Pairs<'_> {
         if let Query::Search(subject, _) = self { subject.pairs() } else { Pairs::default() }
-    }
-
-    /// The feature that a shard needs to answer the query.
-    pub(crate) fn feature(&self) -> Feature {
-        match self {
-            Query::Search(Subject::HeldTexts(_), _) => Feature::HeldTexts,
-            Query::Search(subject, _) if !subject.pairs().is_empty() => Feature::Metadata,
-            Query::Search(Subject::Imported { .. }, _) => Feature::Metadata,
-            Query::Search(..) => Feature::Searches,
-            _ => Feature::NamedAccounts,
-        }
     }
 
     pub(crate) fn is_sum(&self) -> bool {

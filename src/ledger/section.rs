@@ -8,7 +8,6 @@
 //!
 //! An empty field is left out, so equal contents have equal bytes.
 
-use crate::base::config::rules::Feature;
 use crate::base::varint;
 
 /// The name of a field. The numbers are stored, and never change.
@@ -34,15 +33,6 @@ impl Tag {
 
     pub(crate) fn of(number: u8) -> Option<Tag> {
         Tag::ALL.into_iter().find(|tag| *tag as u8 == number)
-    }
-
-    /// The feature with which a shard knows the field.
-    pub(crate) fn feature(self) -> Feature {
-        match self {
-            Tag::Reference | Tag::Link => Feature::Labels,
-            Tag::RequestKey => Feature::RequestKeys,
-            Tag::Metadata | Tag::EarlierMetadata | Tag::Fingerprint => Feature::Metadata,
-        }
     }
 }
 
@@ -90,17 +80,6 @@ impl<'a> Section<'a> {
         let size: usize = self.fields().map(|(_, bytes)| field_bytes(bytes)).sum();
         size == self.0.len() && self.fields().is_sorted_by(|(one, _), (next, _)| one < next)
     }
-
-    /// Whether the rules of `level` know every field.
-    pub(crate) fn is_known_at(self, level: u32) -> bool {
-        self.fields().all(|(number, _)| Tag::of(number).is_some_and(|tag| tag.feature().is_in(level)))
-    }
-
-    /// The newest feature that the known fields need.
-    pub(crate) fn feature(self) -> Option<Feature> {
-        let features = self.fields().filter_map(|(number, _)| Tag::of(number)).map(Tag::feature);
-        features.max_by_key(|feature| feature.level())
-    }
 }
 
 /// Returns the size of a field with `bytes`.
@@ -124,7 +103,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::base::config::rules::{HIGHEST_LEVEL, LEVEL_OF_0_6};
 
     proptest! {
         #[test]
@@ -154,13 +132,5 @@ mod tests {
         {
             assert!(!Section(wrong).is_well_formed(), "{wrong:?}");
         }
-    }
-
-    #[test]
-    fn a_level_knows_neither_newer_nor_unassigned_tags() {
-        let is_known = |bytes| [LEVEL_OF_0_6, HIGHEST_LEVEL].map(|level| Section(bytes).is_known_at(level));
-        assert_eq!(is_known(b"\x01\x01a"), [true, true]);
-        assert_eq!(is_known(b"\x01\x01a\x04\x01b"), [false, true]);
-        assert_eq!(is_known(b"\x01\x01a\x7f\x01b"), [false, false]);
     }
 }

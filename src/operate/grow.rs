@@ -6,25 +6,21 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::unbounded;
 
 use crate::base::config::Topology;
-use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId};
-use crate::node::health::{poll, servers_are};
+use crate::node::health::poll;
 use crate::operate::configuration::{self, advise_start};
 use crate::terminal::exit::CommandError;
 use crate::transport::admin::command::{AdminCommand, AdminReport};
 use crate::transport::admin::connection::{self, AskError};
 use crate::transport::connections::Context;
 
-/// The time that a cluster may take to raise its level, or go without progress while it should add
-/// accounts. It allows for the election of a leader.
+/// The time that a cluster may go without progress while it should add accounts. It allows for
+/// the election of a leader.
 const GROW_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time between two polls of a cluster that is adding accounts, or is about to raise its level.
+/// The time between two polls of a cluster that is adding accounts.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The request is sent again after this many polls, because the leader may change.
 const POLLS_PER_REQUEST: u32 = 25;
-/// The uptime below which a server is considered newly started. A cluster raises its level soon
-/// after its last server has started, so if all servers have run for longer, waiting does not help.
-const NEWLY_STARTED: Duration = Duration::from_secs(10);
 
 /// The maximum number of accounts that one command adds. A mistyped number could otherwise use up
 /// the servers' memory permanently.
@@ -40,7 +36,7 @@ pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
     let config = configuration::load(path)?;
     configuration::check_clusters(&config.context, path)?;
     let context = &poll::counted(&config.context);
-    let before = wait_for_level(context, path)?;
+    let before = current_accounts(context, path)?;
     if accounts < before {
         let what = format!("--accounts {accounts}: the bank has {before}, and accounts cannot be removed");
         return Err(CommandError::usage(what));
@@ -67,52 +63,19 @@ pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
     })
 }
 
-/// Waits until every shard is at a level that allows more accounts. Returns the current number of
-/// accounts.
-fn wait_for_level(context: &Context, path: &Path) -> Result<u64, CommandError> {
-    let begun = Instant::now();
-    loop {
-        let statuses = poll::ask_all(context);
-        let mut max_accounts = context.topology.accounts;
-        let mut outdated = None;
-        let mut is_newly_started = false;
-        for shard in context.roster().shards() {
-            let mut level = None;
-            let mut down = Vec::new();
-            for server in context.roster().servers_of(shard) {
-                match &statuses[&server] {
-                    Ok(status) => {
-                        level = level.max(Some(status.level));
-                        max_accounts = max_accounts.max(status.accounts);
-                        is_newly_started |= status.uptime < NEWLY_STARTED;
-                    }
-                    Err(e @ AskError::Refused(_)) => return Err(CommandError::usage(e)),
-                    Err(AskError::Unreachable(_)) => down.push(server),
-                }
-            }
-            let level = level.ok_or_else(|| CommandError::failure(advise_start(context, path)))?;
-            if outdated.is_none() && !Feature::Growth.is_in(level) {
-                outdated = Some((shard, down));
-            }
-        }
-        match outdated {
-            None => return Ok(max_accounts),
-            Some(_) if is_newly_started && begun.elapsed() < GROW_TIMEOUT => {
-                std::thread::sleep(POLL_INTERVAL)
-            }
-            Some((shard, down)) => return Err(CommandError::failure(advise_new_rules(shard, &down))),
-        }
+/// Returns the number of accounts that the bank has. Some server of each cluster must be up.
+fn current_accounts(context: &Context, path: &Path) -> Result<u64, CommandError> {
+    let statuses = poll::ask_all(context);
+    if let Some(Err(e)) = statuses.values().find(|status| matches!(status, Err(AskError::Refused(_)))) {
+        return Err(CommandError::usage(e));
     }
-}
 
-/// Explains why a cluster is still at a level that cannot add accounts. `down` lists its
-/// unreachable servers.
-fn advise_new_rules(ShardId(cluster): ShardId, down: &[NodeId]) -> String {
-    let remedy = match down {
-        [] => "upgrade all of its servers first".to_string(),
-        down => format!("all of its servers must be up first, but {}", servers_are(down, "down")),
-    };
-    format!("C{cluster} still follows the rules of an older release, which has no new accounts; {remedy}")
+    let roster = context.roster();
+    let is_up = |shard| roster.servers_of(shard).any(|server| statuses[&server].is_ok());
+    if !roster.shards().all(is_up) {
+        return Err(CommandError::failure(advise_start(context, path)));
+    }
+    Ok(statuses.values().flatten().map(|status| status.accounts).fold(context.topology.accounts, u64::max))
 }
 
 /// Asks the leader of `shard` to raise the bank's number of accounts to `accounts`, and waits until

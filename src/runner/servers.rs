@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::bank::Committed;
 use crate::bank::named::JournalEvent;
-use crate::base::config::rules::Feature;
 use crate::base::config::{AccountMap, BucketMap, Roster, Topology};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot};
 use crate::base::vec_map::VecMap;
@@ -255,9 +254,8 @@ impl RunServers {
     fn update_account_count(&mut self, statuses: &[(NodeId, Option<Status>)]) -> u64 {
         for status in statuses.iter().filter_map(|(_, status)| status.as_ref()) {
             // Only servers that are threads of this process include the number in their status.
-            let has_to_ask = status.accounts == 0 && Feature::Growth.is_in(status.level);
             let mut accounts = status.accounts;
-            if has_to_ask
+            if accounts == 0
                 && let Ok(Some(AdminReport::Accounts(reported))) =
                     self.ask(status.server, AdminCommand::Accounts { at_least: 0 })
             {

@@ -274,7 +274,7 @@ impl Shard {
             self.digest_comparison.next_deadline(),
             self.session_expiry.next_deadline(&self.replica),
             self.key_clock.next_deadline(&self.bank, &self.settings),
-            self.services.wall_clocks.next_report(&self.bank, &self.settings),
+            self.services.wall_clocks.next_report(&self.settings),
             self.slow_leader.next_deadline(),
             self.handover.map(|handover| handover.until),
             self.services.copier.0.next_deadline(),
@@ -381,7 +381,7 @@ impl Shard {
             Input::HandOver(to) => self.begin_handover(now, to),
             Input::Grow { .. } | Input::Split(_) if !self.is_established_leader() => {}
             Input::Grow { total } => propose_growth(total, &self.bank, &mut self.requests),
-            Input::Split(step) => propose_split(step, &self.bank, self.settings.roster, &mut self.requests),
+            Input::Split(step) => propose_split(step, self.settings.roster, &mut self.requests),
             Input::Stopped(peer) => self.note_stopped(now, peer),
             Input::Resume => {
                 self.digest_comparison.resume();
@@ -439,17 +439,6 @@ impl Shard {
         self.follow_witness(now, out);
         self.recover_in_doubt(now, out);
         self.expire_idle_sessions(now, out);
-        let ask_levels = self.rule_changes.propose_more_sessions(
-            now,
-            &self.bank,
-            &self.replica,
-            &self.recoverer,
-            &self.settings,
-            &mut self.requests,
-        );
-        if let Some(input) = ask_levels {
-            self.recovery_step(now, input, out);
-        }
         self.recovery_step(now, RecoveryInput::TurnEnd, out);
         let role = self.leader_status(now);
         self.key_clock.propose_tick(now, role, &self.bank, &self.settings, &mut self.requests);
@@ -624,14 +613,14 @@ impl Shard {
                 self.recovery_step(now, input, out);
             }
             ResponseTarget::Clock => self.key_clock.on_tick_response(now, &response),
-            ResponseTarget::Upkeep | ResponseTarget::Nobody => {}
+            ResponseTarget::Upkeep | ResponseTarget::Rules | ResponseTarget::Nobody => {}
         }
     }
 
     /// Continues, ends or begins the drain of `accounts` (T6).
     fn drain(&mut self, now: Time, accounts: &ReadAccounts, out: &mut Output) {
         let conditions = DrainConditions {
-            is_phase1_decided: self.replica.phase1_decided(),
+            is_established: self.is_established_leader(),
             is_stepping_down: self.step_down_reason(now).is_some(),
             longest_in_doubt: self.recovery_timers.longest_recent(),
             shared_timeouts: self.settings.shared_timeouts,

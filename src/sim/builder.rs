@@ -7,7 +7,7 @@ use crate::base::types::{NodeId, Origin, Time};
 use crate::journal;
 use crate::shard::Shard;
 use crate::shard::drive::{self, ServerConfig};
-use crate::sim::releases::Releases;
+use crate::sim::rollout::Rollout;
 use crate::sim::{Options, TraceSink, Weather, World};
 use crate::wal::{DirectoryIdentity, Disk, ExpectedIdentity, RecoveredLog, Retention, StorageError, Wal};
 
@@ -37,7 +37,9 @@ impl MemoryBuilder {
             lines: false,
             odd_clocks: false,
             provisional: BTreeSet::new(),
-            releases: Releases::default(),
+            has_old_logs: false,
+            has_full_logs: false,
+            rollout: Rollout::default(),
             trace: TraceSink::Off,
         };
         MemoryBuilder { options, cluster_id: 1 }
@@ -66,7 +68,14 @@ impl MemoryBuilder {
     }
 
     pub fn locks(mut self, locks: Locks) -> MemoryBuilder {
-        self.options.releases = Releases::newest(locks);
+        self.options.rollout = Rollout::with_locks(locks);
+        self
+    }
+
+    /// Starts from the logs of an older release. With `are_full`, they have filled their disks.
+    pub fn old_logs(mut self, are_full: bool) -> MemoryBuilder {
+        self.options.has_old_logs = true;
+        self.options.has_full_logs = are_full;
         self
     }
 

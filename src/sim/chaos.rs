@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::config::Limits;
-use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId, Value};
 use crate::coordinator::{Detail, Op, Outcome, WriteOutcome};
 use crate::sim::checks::bounds;
@@ -235,7 +234,7 @@ impl Simulation {
         self.continue_reading();
         self.continue_listing_holds();
         self.continue_pipelining();
-        self.disasters.take_sample(&self.world, self.ledger.submissions);
+        self.disasters.take_sample(&self.world);
         if self.plan.swarm.give_up > 0
             && self.chance(self.plan.swarm.give_up)
             && let Some(client) = self.any_client()
@@ -597,14 +596,7 @@ impl Simulation {
     /// Submits `op` and waits for its final answer or a timeout. Returns the outcomes received
     /// until then.
     pub(crate) fn submit_and_wait(&mut self, client: u32, op: Op) -> Vec<Outcome> {
-        let mut end = self.world.now + bounds::HEALED_REQUEST;
-        // While some shard has rules without labels, a request with labels first waits for newer
-        // rules.
-        if matches!(&op, Op::Ledger { request, .. } if request.entry().has_labels())
-            && !Feature::Splits.is_in(self.world.checker.lowest_level())
-        {
-            end = end + self.world.options.timeouts.read();
-        }
+        let end = self.world.now + bounds::HEALED_REQUEST;
         let tag = self.world.submit(client, op);
         while !self.world.clients[&client].submissions[&tag].is_answered() && self.world.now < end {
             self.pass_time(1_000);
@@ -635,14 +627,6 @@ impl Simulation {
     /// a short idle timeout.
     fn check_sessions_expire(&mut self) {
         if self.world.options.timeouts.session_idle_timeout_ms > FORGETFUL_MS {
-            return;
-        }
-        // G11: the sessions that a child shard has issued do not expire until all shards accept
-        // them.
-        let checker = &self.world.checker;
-        if !Feature::AddedIssuers.is_in(checker.lowest_level())
-            && checker.coverage.count(Seen::IssuedByChild) > 0
-        {
             return;
         }
         let end = self.world.now + bounds::HEALING;

@@ -46,4 +46,4 @@ pub use world::network::{Endpoint, Weather};
 pub use world::outbox::{Outbox, Sent, TimedOutput};
 pub use world::server::Harm;
 pub use world::trace::TraceSink;
-pub use world::{Options, World, releases};
+pub use world::{Options, World, rollout};

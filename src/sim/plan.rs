@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::config::limits::CLIENT_BUFFER_BYTES;
-use crate::base::config::rules::{LEVEL_OF_0_2, LEVEL_OF_0_3, LEVEL_OF_0_5, LEVEL_OF_0_6};
 use crate::base::config::{Limits, Locks, Timeouts, Topology};
 use crate::base::types::AccountId;
 use crate::sim::faults::wall_clocks::WallFaults;
@@ -14,7 +13,7 @@ use crate::sim::load::splits::PlannedSplit;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::Options;
 use crate::sim::world::network::Weather;
-use crate::sim::world::releases::Releases;
+use crate::sim::world::rollout::Rollout;
 use crate::sim::world::trace::TraceSink;
 use crate::wal::Retention;
 
@@ -174,20 +173,22 @@ impl Plan {
             // A mixture: some directories of a new bank were lost before their first use.
             plan.options.provisional = topology.roster().servers().filter(|_| rng.one_in(2)).collect();
         }
-        plan.options.releases = Releases::draw(rng, &topology.roster().servers().collect());
+        // A quarter of the banks are like the first ones: they have exclusive locks, and only
+        // numbered accounts.
+        let age = rng.below(4);
+        let locks = if age < 2 { Locks::Exclusive } else { Locks::Shared };
+        plan.options.rollout = Rollout::draw(rng, &topology.roster().servers().collect(), locks);
         plan.swarm.transactions = if rng.one_in(2) { 30 + rng.below(250) } else { 0 };
         plan.swarm.keyed = if rng.one_in(4) { 100 + rng.below(600) } else { 0 };
         plan.choose_key_limits(rng);
         plan.choose_later_accounts(rng);
         if rng.one_in(2) {
-            plan.options.releases = plan.options.releases.with_witnesses();
+            plan.options.rollout = plan.options.rollout.with_witnesses();
             plan.swarm.image = zero_or_below(rng, 100);
         }
-        if rng.one_in(2) {
-            plan.options.releases = plan.options.releases.with_old_level(LEVEL_OF_0_2);
-        }
+        plan.options.has_old_logs = rng.one_in(2) && plan.options.provisional.is_empty();
         plan.wall_faults = WallFaults::draw(rng, topology.roster());
-        if !plan.options.releases.keeps_first_rules() && rng.below(5) < 2 {
+        if age > 0 && rng.below(5) < 2 {
             plan.use_named_accounts(rng);
         }
         // The seed decides, because a draw would change the runs that the planted bugs name.
@@ -197,15 +198,7 @@ impl Plan {
         if rng.one_in(3) {
             plan.shrink_buffers(rng);
         }
-        if rng.one_in(3) {
-            plan.options.releases = plan.options.releases.with_old_level(LEVEL_OF_0_3);
-        }
-        if seed % 7 == 3 {
-            plan.options.releases = plan.options.releases.with_old_level(LEVEL_OF_0_5);
-        }
-        if seed % 7 == 5 {
-            plan.options.releases = plan.options.releases.with_old_level(LEVEL_OF_0_6);
-        }
+        plan.options.has_full_logs = rng.one_in(3) && plan.options.has_old_logs && plan.swarm.full > 0;
         plan.choose_splits();
         if rng.one_in(2) {
             plan.charge_for_bytes(rng);
@@ -248,7 +241,8 @@ impl Plan {
         plan.options.limits =
             Limits { reserve_bytes, batch_bytes, frame_bytes, group_max, ..Limits::default() };
         plan.options.timeouts = Timeouts::default();
-        plan.options.releases = Releases::newest(Locks::Shared).with_witnesses();
+        plan.options.rollout = Rollout::with_locks(Locks::Shared).with_witnesses();
+        plan.options.has_old_logs = false;
         plan.steady_us = FAST_US;
         // These faults leave nothing that could strike after the healing.
         let Swarm { crash, fail, stall, partition, rupture, death, mend, keyed, transactions, .. } =
@@ -316,7 +310,9 @@ impl Plan {
             retention: Retention::default(),
             lines: false,
             provisional: BTreeSet::new(),
-            releases: Releases::default(),
+            has_old_logs: false,
+            has_full_logs: false,
+            rollout: Rollout::default(),
             trace: TraceSink::Off,
         };
         let reads = 100 + rng.below(600);
@@ -371,7 +367,7 @@ impl Plan {
         let new = Timeouts { session_idle_timeout_ms, ..odd_timeouts(rng) };
         self.steady_us = self.steady_us.min(longest_delay_us(&new));
         let servers = self.options.topology.roster().servers().filter(|_| rng.one_in(2)).collect();
-        self.options.releases = self.options.releases.clone().with_new_timeouts(new, servers);
+        self.options.rollout = self.options.rollout.clone().with_new_timeouts(new, servers);
     }
 
     /// In half of the runs, lets idle sessions expire soon. Half of those runs also allow only a

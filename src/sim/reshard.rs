@@ -19,7 +19,7 @@ use crate::sim::faults::power::StopCause;
 use crate::sim::plan::{Plan, Swarm};
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::network::SimNetwork;
-use crate::sim::world::releases::Releases;
+use crate::sim::world::rollout::Rollout;
 use crate::sim::world::server::SimServer;
 use crate::sim::world::trace::TraceSink;
 use crate::sim::world::{Options, World};
@@ -65,7 +65,7 @@ fn draw_plan(rng: &mut SplitMix64) -> Plan {
     };
     plan.swarm = Swarm { keyed: 500, client_ids: 200, scenario: 0, mend: plan.swarm.mend + 20, ..plan.swarm };
     let locks = if rng.one_in(3) { Locks::Exclusive } else { Locks::Shared };
-    plan.options.releases = Releases::newest(locks).with_witnesses();
+    plan.options.rollout = Rollout::with_locks(locks).with_witnesses();
     plan.options.provisional.clear();
     // Keys and ids make the state large, and each piece of a snapshot takes a round trip.
     plan.options.limits.piece_bytes = plan.options.limits.piece_bytes.max(256);

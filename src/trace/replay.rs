@@ -168,7 +168,7 @@ fn apply_all(
 ) {
     let mut next = Slot::ZERO;
     while let Some(((_, applied), bank)) = states.range((shard, next)..=(shard, Slot(u64::MAX))).next() {
-        let mut shard_replay = ShardReplay::new((*bank).clone().with_all_rules());
+        let mut shard_replay = ShardReplay::new((*bank).clone());
         next = applied.next();
         while let Some(entries) = values.get(&(shard, next)).and_then(|value| shard_replay.apply(&value.0)) {
             slots.insert((shard, next), entries);

@@ -27,9 +27,7 @@ pub(crate) struct Expiry {
     pub shard_count: u16,
     /// A span around the session in which all other sessions have expired. It lets a shard remember
     /// expired sessions in little space.
-    pub expired_around: Option<SessionSpan>,
-    /// The older sessions of the same issuer that have not expired. Used only if there is no span.
-    pub live: Vec<Session>,
+    pub expired_around: SessionSpan,
     /// The shards that have closed the session and have none of its transactions in doubt.
     clean: BTreeSet<ShardId>,
     /// The number of shards that have forgotten the session.
@@ -37,8 +35,8 @@ pub(crate) struct Expiry {
 }
 
 impl Expiry {
-    pub(crate) fn new(shard_count: u16, expired_around: Option<SessionSpan>, live: Vec<Session>) -> Expiry {
-        Expiry { shard_count, expired_around, live, clean: BTreeSet::new(), forgotten: 0 }
+    pub(crate) fn new(shard_count: u16, expired_around: SessionSpan) -> Expiry {
+        Expiry { shard_count, expired_around, clean: BTreeSet::new(), forgotten: 0 }
     }
 
     pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {

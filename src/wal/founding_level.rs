@@ -1,10 +1,9 @@
 //! The *founding level*: the highest level (version) of rules that is supported by the release that
 //! formatted the directories of all servers together.
 //!
-//! The level is stored in the name of an empty file, such as `level-4`, so it cannot be torn. It is
-//! not part of the identity, because release 0.2.0 rewrites the identity without the fields that it
-//! does not know. Without the file, the level is 0, and a leader merely waits for all servers to
-//! report their levels.
+//! The level is stored in the name of an empty file, such as `level-10`, so it cannot be torn.
+//! Without the file, the level is 0, and a leader waits for the reports of all servers before it
+//! goes beyond the level at which its shard serves.
 
 use std::io;
 

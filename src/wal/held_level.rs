@@ -1,7 +1,7 @@
 //! The *held level*: a level of rules that an operator does not want the cluster to exceed, so that
 //! its servers can go back to an earlier release.
 //!
-//! The level is stored in the name of an empty file, such as `hold-7`, which earlier releases
+//! The level is stored in the name of an empty file, such as `hold-9`, which earlier releases
 //! ignore. A restart without the operator's flag therefore does not make an upgrade final.
 
 use std::io;
@@ -9,8 +9,18 @@ use std::io;
 use super::disk::Disk;
 use super::retention::remove_if_present;
 use super::writer::{Wal, fatal_error};
+use crate::base::config::Rules;
+use crate::base::config::rules::SERVING_LEVEL;
 
 const PREFIX: &str = "hold-";
+
+/// The error of a directory whose hold keeps its shard from serving.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the data directory is held at level {0}, and this release serves only from level {SERVING_LEVEL} on, so nothing \
+     was raised; `--hold-level {SERVING_LEVEL}` raises it that far, after which no release before 0.9.0 can open it"
+)]
+pub(crate) struct HeldTooLow(u32);
 
 pub(super) fn file_name(level: u32) -> String {
     format!("{PREFIX}{level}")
@@ -24,6 +34,14 @@ pub(super) fn among(names: &[String]) -> Option<u32> {
 impl<D: Disk> Wal<D> {
     pub(crate) fn held_level(&self) -> Option<u32> {
         self.held_level
+    }
+
+    /// Checks that a shard with `rules` serves, or may be raised until it does (P8).
+    pub(crate) fn check_hold(&self, rules: Rules) -> Result<(), HeldTooLow> {
+        match self.held_level {
+            Some(held) if held < SERVING_LEVEL && !rules.can_serve() => Err(HeldTooLow(held)),
+            _ => Ok(()),
+        }
     }
 
     /// Stores the held level durably, or removes it.

@@ -16,8 +16,8 @@ use shardpaxosbank::types::{
 
 const ME: NodeId = NodeId(1);
 const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 4, initial_balance: 10 };
-/// The first leader proposes the newest rules, and then more sessions.
-const OWN_SLOTS: u64 = 2;
+/// The first leader proposes the newest rules and more sessions in one slot.
+const OWN_SLOTS: u64 = 1;
 const SEGMENT: u64 = 1 << 20;
 
 struct Nobody;

@@ -14,9 +14,9 @@ use shardpaxosbank::ledger::{
 
 use crate::import::{export, import_text, old_lines, sorted_accounts, sorted_rows};
 use crate::recover::recover_from;
+use crate::support::old_bank::OldBank;
 use crate::support::processes::{Processes, name_in};
 use crate::support::{LIMIT, eventually, run};
-use crate::upgrade::upgrade;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -155,23 +155,6 @@ fn what_an_older_import_has_forced_is_not_paid_again() {
     }
 }
 
-#[cfg_attr(feature = "full", test)]
-fn a_bank_with_older_rules_stops_the_import_until_it_is_upgraded() {
-    let mut all =
-        Processes::builder().highest_level(6).settings("[timeouts]\nread_timeout_ms = 2000").start();
-    let lines = overtaken_and_late().concat();
-    let ran = import_text(&all, &lines, &[]).with_code(1);
-    assert!(
-        ran.err.contains("have this release yet") && ran.err.contains("line 4: c:p/E is frozen"),
-        "{ran:?}"
-    );
-    for server in 1..=3 {
-        upgrade(&mut all, server);
-    }
-    eventually("the new rules", || (import_text(&all, &lines, &[]).code == Some(0)).then_some(()));
-    assert_eq!(sorted_accounts(&all), ["c:p/E,-8,99,open"]);
-}
-
 #[test]
 fn a_payee_sees_the_texts_of_a_captured_hold() {
     let all = Processes::builder().clusters(2).start();
@@ -197,11 +180,11 @@ fn a_payee_sees_the_texts_of_a_captured_hold() {
     }
 }
 
-/// Executes transactions of which a recovery without S4 and S5 keeps only a part, and returns them.
-fn lose_parts(all: &mut Processes) -> Vec<Request> {
+/// Writes old logs with transactions of which a recovery keeps only a part, and returns these.
+fn lose_parts(all: &Processes) -> Vec<Request> {
     let [near, far] = &[1, 2].map(|shard| account(&name_in(all, shard)));
     let world = &far.world();
-    let bank = connect(&all.path);
+    let mut old = OldBank::new(all);
     let mut requests = vec![
         Request::open(near, Limit::NONE),
         Request::open(far, Limit::NONE),
@@ -219,12 +202,11 @@ fn lose_parts(all: &mut Processes) -> Vec<Request> {
     ]);
     for (number, request) in requests.iter().enumerate() {
         if number == kept {
-            all.agree();
-            all.stop(6);
+            old.stop(all, [6]);
         }
-        bank.execute(request.clone()).expect("it takes effect");
+        old.execute(request);
     }
-    bank.account(near).expect("its shard has applied all outcomes");
+    old.stop(all, 1..=3);
     requests
 }
 
@@ -333,8 +315,8 @@ fn a_random_history_that_is_copied_in_pieces_answers_as_the_original() {
     let seed = std::env::var("SEED").map_or_else(|_| rand::random(), |seed| seed.parse().expect("a number"));
     println!("SEED={seed}");
     let rng = &mut SmallRng::seed_from_u64(seed);
-    let mut first = Processes::builder().clusters(2).highest_level(5).start();
-    let mut requests = lose_parts(&mut first);
+    let mut first = Processes::builder().clusters(2).prepare();
+    let mut requests = lose_parts(&first);
     let (report, stops) = recover_from(&mut first, &["S1", "S2", "S3", "S6"]);
     assert_eq!(report.matches("in part: ").count(), 4, "{report}");
     let original = connect(&stops.0);

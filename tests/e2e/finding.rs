@@ -9,6 +9,7 @@ use shardpaxosbank::client::{Bank, Error};
 use shardpaxosbank::ledger::{Account, AccountCursor, Amount, HoldCursor, Limit, Request, Selection, Stamp};
 
 use crate::reading::{ask, assert_refused, reply, stamps};
+use crate::support::old_bank::OldBank;
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, eventually, put, run};
 use crate::typed_requests::script;
@@ -254,41 +255,19 @@ fn large_lists_take_several_messages_and_one_currency_is_found_among_thousands()
 }
 
 #[cfg_attr(feature = "full", test)]
-fn older_rules_refuse_the_new_requests_and_their_entries_can_be_reversed_later() {
-    let mut all = Processes::builder().clusters(2).highest_level(5).start();
-    let a = name_in(&all, 1);
-    let b = name_in(&all, 2);
-    let mut guest = Guest::of(&all, 1);
-    for name in [&a, &b] {
-        guest.stamp(&format!("OPEN {name}"));
+fn a_payment_of_which_each_shard_has_only_its_own_transfer_can_be_reversed() {
+    let mut all = Processes::builder().clusters(2).servers(1).prepare();
+    let [a, b] = &[1, 2].map(|shard| name_in(&all, shard).parse::<Account>().expect("a name"));
+    let mut old = OldBank::new(&all);
+    for account in [a, b] {
+        old.execute(&Request::open(account, Limit::ZERO));
     }
-    // Each shard keeps only its own transfer.
-    let paid = guest.stamp(&format!("TRANSACT {a} KEY k TRANSFER world/EUR {a} 5 TRANSFER world/EUR {b} 7"));
-    let requests = [
-        "ACCOUNTS",
-        "HOLDS",
-        "SUM PREFIX a",
-        "FIND x",
-        "BOOKS AT 0",
-        "OPEN c/EUR REF x\r\nOPEN c/EUR",
-        &format!("REVERSE {paid}"),
-    ];
-    let mut guests = requests.map(|_| Guest::of(&all, 2));
-    for (guest, request) in guests.iter_mut().zip(requests) {
-        guest.send(request);
-    }
-    for guest in &mut guests {
-        assert_refused(&reply(guest), "-ERR a cluster still follows the rules of an older release");
-    }
-    let behind = reply(&mut guests[5]);
-    assert!(behind.as_str().is_some_and(|text| text.parse::<Stamp>().is_ok()), "{behind}");
-    assert_eq!(ask(&mut guest, "BOOKS")[1], json!([["EUR", "12", "12"]]));
-    for server in 1..=6 {
-        all.stop(server);
-        all.launch_all(&[server]);
-    }
+    let paid = old.execute(&Request::deposit("k", a, Amount(5)).and_transfer(&b.world(), b, Amount(7)));
+    old.stop(&all, 1..=2);
+
+    all.launch_all(&[1, 2]);
     let bank = connect(&all);
-    let reversed = eventually("level 6", || bank.reverse(paid).ok());
+    let reversed = bank.reverse(paid).expect("a reversal");
     let entry = bank.entry(reversed).expect("an answer").expect("an entry");
     assert_eq!((entry.reverses(), entry.transfers.len()), (Some(paid), 2));
 }

@@ -1,6 +1,7 @@
 //! How a bank begins: on the directories of `bank init`, or with servers whose start commands
 //! always contain `--format`, as those of containers do.
 
+use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::internal::admin::status::ServerRole;
 
 use crate::support::processes::{Guest, Processes};
@@ -98,11 +99,10 @@ fn an_initialized_bank_has_all_features_with_a_majority() {
     assert_eq!([guest.ask("EXEC"), guest.line(), guest.line()], ["*2", "+OK", "+OK"]);
     assert_eq!([guest.ask("BALANCE 1"), guest.ask("BALANCE 11")], [":87", ":113"]);
 
-    // A server that comes late with an older release stops, and joins once it is upgraded.
-    all.launch_with_level(3, 0);
-    all.listens(3);
-    let why = all.running[2].take().expect("it was launched").finish().with_code(1).err;
-    assert!(why.contains("which this server does not support"), "{why}");
+    // The founding level tells the leaders what their absent servers support.
+    for server in [1, 4] {
+        eventually("the newest rules", || (all.status(server)?.level == HIGHEST_LEVEL).then_some(()));
+    }
     all.launch_all(&[3, 6]);
     all.agree();
 }

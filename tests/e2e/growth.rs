@@ -114,34 +114,3 @@ fn new_accounts_work_for_everybody_and_stay() {
     assert_eq!(FIRST.map(|account| bank.balance(account)), [Ok(25), Ok(17)]);
     all.agree();
 }
-
-#[cfg_attr(feature = "full", test)]
-fn a_bank_with_older_rules_grows_after_its_upgrade() {
-    let mut all = Processes::builder().highest_level(0).start();
-    let said = grow(&all, 1100, 1);
-    assert!(said.contains("upgrade all of its servers first"), "{said}");
-    let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
-    let unknown = Error::Aborted { id: None, reason: Reason::UnknownAccount };
-    assert_eq!(bank.balance(AccountId(11)), Err(unknown));
-
-    // New rules need all servers, so the release may not be the cause while one is down.
-    all.kill(3);
-    let said = grow(&all, 1100, 1);
-    assert!(said.contains("S3 is down") && !said.contains("upgrade"), "{said}");
-
-    // The command waits for new rules if the last server is only starting.
-    for server in 1..=2 {
-        all.kill(server);
-    }
-    for server in 1..=2 {
-        all.launch(server);
-        all.listens(server);
-    }
-    let config = all.path.clone();
-    let growing =
-        std::thread::spawn(move || run(&["grow", "--config", &config, "--accounts", "1100"]).with_code(0));
-    all.launch(3);
-    all.listens(3);
-    growing.join().expect("the bank grows");
-    assert_eq!(bank.balance(AccountId(11)), Ok(0));
-}

@@ -145,7 +145,7 @@ fn nothing_that_arrives_stops_the_bank() {
     assert_eq!([1, 2, 3, 4].map(|a| stored[&a]), [98, 102, 98, 102]);
 }
 
-/// Releases 0.2.0 to 0.9.0 all send a hello of version 11. Only their capabilities differ.
+/// Rollout 0.2.0 to 0.9.0 all send a hello of version 11. Only their capabilities differ.
 #[test]
 fn openers_of_releases_before_0_9_0_are_refused_with_the_remedy() {
     let mut bank = Bank::start();

@@ -75,8 +75,8 @@ fn a_transfer_with_an_id_takes_effect_once_at_whatever_servers() {
 const PATIENT: &str =
     "[timeouts]\nelection_timeout_ms = 3000\nread_timeout_ms = 60000\nunreachable_timeout_ms = 60000";
 
-/// Opens as many sessions at once as a bank keeps at level 0. Returns how many it got, and how many
-/// requests were refused.
+/// Opens thousands of sessions at once. Returns how many it got, and how many requests were
+/// refused.
 fn open_sessions(guest: &mut Guest) -> (usize, usize) {
     const REQUESTS: usize = 3_072;
     for _ in 0..REQUESTS {
@@ -89,13 +89,11 @@ fn open_sessions(guest: &mut Guest) -> (usize, usize) {
     (opened, busy)
 }
 
-/// The leaders of all shards have to learn from each other that they may issue more sessions.
 #[cfg_attr(feature = "full", test)]
 fn thousands_of_clients_get_a_session_each() {
     let all = Processes::builder().clusters(3).settings(PATIENT).start();
     let mut guest = Guest::of(&all, 1);
-    eventually("room for more sessions", || (open_sessions(&mut guest).1 == 0).then_some(()));
-    assert_eq!(open_sessions(&mut guest).1, 0);
+    assert_eq!([(); 2].map(|()| open_sessions(&mut guest).1), [0, 0]);
     let session = guest.ask("SESSION");
     assert_eq!(guest.ask(&format!("TRANSFER 1 21 1 ID {session}:1")), "+OK");
     all.agree();
@@ -106,17 +104,18 @@ fn thousands_of_clients_get_a_session_each() {
 fn a_burst_of_sessions_locks_nobody_out() {
     let all = Processes::builder()
         .clusters(3)
-        .highest_level(0)
         .settings(PATIENT)
         .settings("session_idle_timeout_ms = 300000")
         .start();
     let mut greedy = Guest::of(&all, 1);
-    let (opened, busy) = open_sessions(&mut greedy);
-    assert!(opened >= 1_000, "{opened} sessions, and {busy} without");
-    // During a slow burst, the bank already frees the places of the first sessions.
-    assert!(busy >= 100 || open_sessions(&mut greedy).1 >= 100, "the bank is not full");
-    // Each server opens a session of its own for clients without one. The accounts differ, because
-    // a request through another server may still find the exclusive locks of the last one (T3).
+    let mut opened = 0;
+    eventually("a full bank", || {
+        let (more, busy) = open_sessions(&mut greedy);
+        opened += more;
+        (busy >= 100).then_some(())
+    });
+    assert!(opened >= 60_000, "{opened} sessions");
+    // Each server opens a session of its own for clients without one.
     for server in 1..=9 {
         let transfer = format!("TRANSFER {} {} 1", 1 + server, 21 + server);
         assert_eq!(Guest::of(&all, server).ask(&transfer), "+OK", "S{server}");

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::spawn;
 
-use shardpaxosbank::client::{Bank, Error};
-use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
+use shardpaxosbank::client::Bank;
+use shardpaxosbank::ledger::{Account, Limit, Request};
 
 use crate::support::processes::Processes;
 use crate::support::{LIMIT, Ran, eventually, put, run};
@@ -127,18 +127,4 @@ fn a_second_run_does_not_deny_what_the_first_one_has_booked() {
     import(&all, &all.path, &rows, &["--keep-going"]).with_code(1);
     let ran = import(&all, &all.path, &rows, &[]).with_code(1);
     assert!(ran.err.contains("this run has booked no later row, but an earlier run may have"), "{ran:?}");
-}
-
-#[test]
-fn old_rules_are_not_blamed_for_requests_that_were_never_tried() {
-    let all = Processes::builder().highest_level(5).start();
-    let bank = bank_with_accounts(&all);
-    let salary = Request::deposit("salary", &ann(), Amount(100));
-    bank.execute(salary.clone()).expect("these rules know deposits");
-    let too_new = Request::deposit("bonus", &ann(), Amount(1)).reference("november");
-    let results = bank.execute_in_order([too_new, salary]);
-    let [Err(Error::KeyRefused(first)), Err(Error::KeyRefused(second))] = &results[..] else {
-        panic!("{results:?}")
-    };
-    assert!(first.contains("older release") && second.contains("an earlier call may have"), "{results:?}");
 }

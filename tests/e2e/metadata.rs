@@ -1,22 +1,18 @@
 //! Metadata at every door, and after everything that copies or moves the books (L13, J12).
 
-use std::assert_matches;
 use std::fs;
 
 use serde_json::{Value, json};
-use shardpaxosbank::client::{Bank, Error};
-use shardpaxosbank::config::rules::HIGHEST_LEVEL;
+use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, AccountCursor, Amount, Entry, Limit, Metadata, Request, Selection};
 
 use crate::http::client::Http;
 use crate::import::{export, import_text, sorted_accounts};
 use crate::reading::{ask, assert_refused, stamps};
 use crate::recover::recover_from;
-use crate::stored::reach_level;
 use crate::support::local::Stops;
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, eventually, numbered, run};
-use crate::upgrade::upgrade;
 
 /// Texts that a spreadsheet, a terminal, a browser or a parser might interpret.
 const ODD: [&str; 8] =
@@ -322,33 +318,4 @@ fn a_recovery_gives_a_lost_side_its_metadata() {
     bank.execute(opening).expect("a retry");
     assert_eq!(bank.account(&payer).expect("it is open").metadata(), pair("tier", "gold"));
     run(&["audit", "--config", &config.0]).with_code(0);
-}
-
-#[test]
-fn metadata_is_refused_until_every_shard_has_its_level() {
-    let mut all = Processes::builder().clusters(2).servers(1).highest_level(8).start();
-    reach_level(&all, 8);
-    let [near, far] = [1, 2].map(|shard| name_in(&all, shard).parse::<Account>().expect("a name"));
-    for account in [&near, &far] {
-        connect(&all.path).execute(Request::open(account, Limit::NONE)).expect("it opens");
-    }
-    let payment = Request::transfer("pay", &near, &far, Amount(5)).metadata("invoice", "903");
-    let edit = Request::edit_metadata(&far).metadata("tier", "gold");
-
-    for server in [1, 2] {
-        let bank = connect(&all.path);
-        for request in [&payment, &edit] {
-            let refused = bank.execute(request.clone());
-            assert_matches!(refused, Err(Error::KeyRefused(_)), "L13: {refused:?}");
-        }
-        let said = ask(&mut Guest::of(&all, 1), &format!("TRANSFER {near} {far} 5 KEY pay META invoice 903"));
-        assert_refused(&said, "-ERR a cluster still follows the rules of an older release");
-        assert_eq!(bank.journal(Selection::ALL).map(|entries| entries.len()), Ok(2), "L13");
-        upgrade(&mut all, server);
-    }
-
-    reach_level(&all, HIGHEST_LEVEL);
-    let bank = connect(&all.path);
-    let stamp = bank.execute(payment).expect("the key is unused");
-    assert_eq!(bank.search(&pair("invoice", "903"), Selection::ALL).expect("entries")[0].stamp, stamp);
 }

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, Request, Selection, Stamp};
 
 use crate::support::local::Stops;
+use crate::support::old_bank::OldBank;
 use crate::support::ports::base_port;
 use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, Running, bank, eventually, run, temp};
@@ -113,8 +113,8 @@ fn outcome(all: &Processes, request: &str) -> String {
 
 /// Sends requests that only S4 and S5 see of D2, among them an exchange without a transfer between
 /// the shards. `far` has the key.
-fn lose_exchange(level: u32) -> (Processes, [String; 2], Vec<(String, String)>) {
-    let mut all = Processes::builder().clusters(2).highest_level(level).start();
+fn lose_exchange() -> (Processes, [String; 2], Vec<(String, String)>) {
+    let mut all = Processes::builder().clusters(2).start();
     let [near, far] = [1, 2].map(|shard| name_in(&all, shard));
     outcome(&all, &format!("OPEN {near}"));
     all.agree();
@@ -136,7 +136,7 @@ fn balances(all: &Processes, accounts: &[String; 2]) -> [String; 2] {
 
 #[test]
 fn a_transaction_comes_back_whole_and_all_requests_can_be_repeated() {
-    let (mut all, accounts, done) = lose_exchange(HIGHEST_LEVEL);
+    let (mut all, accounts, done) = lose_exchange();
     let (report, stops) = recover_from(&mut all, &["S1", "S2", "S3", "S6"]);
     assert!(report.contains(&format!("no reference: {} post ", done[2].0)), "{report}");
     let repeated: Vec<String> = done.iter().map(|(_, request)| outcome(&all, request)).collect();
@@ -150,10 +150,24 @@ fn a_transaction_comes_back_whole_and_all_requests_can_be_repeated() {
 
 #[cfg_attr(feature = "full", test)]
 fn a_transaction_of_older_rules_is_named_and_blocked_until_it_is_settled() {
-    let (mut all, accounts, done) = lose_exchange(5);
+    let mut all = Processes::builder().clusters(2).prepare();
+    let accounts = [1, 2].map(|shard| name_in(&all, shard));
+    let [near, far] = &accounts.each_ref().map(|name| name.parse::<Account>().expect("a name"));
+    let mut old = OldBank::new(&all);
+    old.execute(&Request::open(near, Limit::ZERO));
+    old.stop(&all, [6]);
+    old.execute(&Request::open(far, Limit::of(Amount(500))));
+    old.execute(&Request::transfer("card", far, near, Amount(7)));
+    let stamp = old.execute(&Request::withdraw("exchange", far, Amount(100)).and_transfer(
+        &far.world(),
+        near,
+        Amount(110),
+    ));
+    old.stop(&all, 1..=3);
+
     let (report, stops) = recover_from(&mut all, &["S1", "S2", "S3", "S6"]);
-    let (stamp, exchange) = &done[3];
-    let far = &accounts[1];
+    let exchange =
+        &format!("TRANSACT {far} KEY exchange TRANSFER {far} world/EUR 100 TRANSFER world/EUR {near} 110");
     assert!(report.contains(&format!("in part: {stamp} ")), "{report}");
     assert!(outcome(&all, exchange).starts_with("-IDREUSED"), "R4");
     let audit = || run(&["audit", "--config", &stops.0]);
@@ -168,7 +182,7 @@ fn a_transaction_of_older_rules_is_named_and_blocked_until_it_is_settled() {
 
 #[cfg_attr(feature = "full", test)]
 fn a_backup_stands_in_for_an_older_survivor_and_for_a_whole_cluster() {
-    let (mut all, accounts, _) = lose_exchange(HIGHEST_LEVEL);
+    let (mut all, accounts, _) = lose_exchange();
     let [near, far] = &accounts;
     outcome(&all, &format!("DEPOSIT {far} 1000 KEY only-in-the-backup"));
     outcome(&all, "TRANSFER 11 12 1 KEY numbered");
@@ -194,7 +208,7 @@ fn a_backup_stands_in_for_an_older_survivor_and_for_a_whole_cluster() {
 
 #[cfg_attr(feature = "full", test)]
 fn the_audit_fails_on_a_shard_from_the_past() {
-    let (mut all, ..) = lose_exchange(HIGHEST_LEVEL);
+    let (mut all, ..) = lose_exchange();
     for server in &mut all.running {
         *server = None;
     }

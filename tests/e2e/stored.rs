@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde::Deserialize;
-use shardpaxosbank::config::rules::HIGHEST_LEVEL;
+use shardpaxosbank::config::rules::{HIGHEST_LEVEL, SERVING_LEVEL};
 
 use crate::support::ports::free_ports;
 use crate::support::processes::{Guest, Processes, name_in};
@@ -17,8 +17,6 @@ use crate::support::{eventually, put, run};
 struct Sample {
     #[serde(skip)]
     place: PathBuf,
-    /// The highest level of its release.
-    level: u32,
     cluster_id: String,
     clusters: u16,
     #[serde(default)]
@@ -105,7 +103,7 @@ impl Sample {
     fn check(&self, all: &Processes) {
         let mut guest = Guest::of(all, 1);
         for Told { id, transfer, outcome } in &self.transactions {
-            // Releases up to 0.2.0 answered with a simple string.
+            // Rollout up to 0.2.0 answered with a simple string.
             assert_eq!(guest.ask(&format!("TXN {id}")), outcome.trim_start_matches('+'), "{id}");
             if let Some(transfer) = transfer {
                 let said = guest.ask(&format!("TRANSFER {transfer} ID {id}"));
@@ -198,10 +196,11 @@ fn directories_of_earlier_releases_open_and_reach_the_newest_level() {
         let parts = if sample.replies.is_empty() { 1 } else { 2 };
         assert_eq!(verified.out.matches("sound").count(), parts * all.running.len(), "{}", verified.out);
 
-        // Under the old rules, under the newest ones, and from a log that contains both. The larger
-        // banks of later releases take long to check, so `make test` starts them only once.
+        // Under the rules of the last release, the newest ones, and from a log that contains both.
+        // The larger banks of later releases take long to check, so `make test` starts them only
+        // once.
         let levels: &[u32] = match cfg!(feature = "full") || sample.replies.is_empty() {
-            true => &[sample.level, HIGHEST_LEVEL, HIGHEST_LEVEL],
+            true => &[SERVING_LEVEL, HIGHEST_LEVEL, HIGHEST_LEVEL],
             false => &[HIGHEST_LEVEL],
         };
         for &level in levels {
@@ -215,9 +214,7 @@ fn directories_of_earlier_releases_open_and_reach_the_newest_level() {
             reach_level(&all, level);
             sample.check(&all);
             sample.pay(&all);
-            if level == HIGHEST_LEVEL {
-                pay_by_name(&all);
-            }
+            pay_by_name(&all);
             sample.check(&all);
             sample.check_named_accounts(&all);
             for server in servers.clone() {

@@ -1,14 +1,17 @@
-//! A bank stays up while its servers are upgraded one after the other.
+//! A bank stays up while its level rises, and data of earlier releases is raised before it serves.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
-use shardpaxosbank::config::rules::HIGHEST_LEVEL;
+use shardpaxosbank::config::rules::{HIGHEST_LEVEL, SERVING_LEVEL};
 use shardpaxosbank::internal::sim::workload::SplitMix64;
+use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
+use shardpaxosbank::types::ShardId;
 
 use crate::stored::reach_level;
-use crate::support::processes::{Guest, Processes, name_in};
+use crate::support::old_bank::OldBank;
+use crate::support::processes::{Processes, name_in};
 use crate::support::{LIMIT, eventually};
 
 /// Transfers money at random until `over`. Returns by how much each account changed, according to
@@ -59,16 +62,20 @@ fn levels(all: &Processes, cluster: RangeInclusive<usize>) -> Vec<u32> {
     running.map(|server| eventually("a status", || all.status(server)).level).collect()
 }
 
-/// Replaces the executable of a server: stops it in good order, and starts the new one.
-pub(crate) fn upgrade(all: &mut Processes, server: usize) {
+/// Restarts a server so that it allows the level of this release.
+fn upgrade(all: &mut Processes, server: usize) {
     all.stop(server);
-    all.launch(server);
+    all.launch_with_level(server, HIGHEST_LEVEL);
     all.listens(server);
 }
 
 #[cfg_attr(feature = "full", test)]
 fn a_rolling_upgrade_loses_nothing_and_waits_for_every_server() {
-    let mut all = Processes::builder().clusters(2).highest_level(0).start();
+    let mut all = Processes::builder().clusters(2).start_with(|_, mut command| {
+        command.args(["--hold-level", &SERVING_LEVEL.to_string()]);
+        command
+    });
+    reach_level(&all, SERVING_LEVEL);
     let over = AtomicBool::new(false);
     let committed = AtomicU64::new(0);
     let config = all.path.clone();
@@ -86,18 +93,18 @@ fn a_rolling_upgrade_loses_nothing_and_waits_for_every_server() {
         goes_on();
         // The first cluster changes its rules after its last server, whatever the other one does.
         for server in 1..=3 {
-            assert_eq!(levels(&all, 1..=3), [0; 3], "S{server} is an old one");
+            assert_eq!(levels(&all, 1..=3), [SERVING_LEVEL; 3], "S{server} is an old one");
             upgrade(&mut all, server);
             goes_on();
         }
         eventually("new rules", || (levels(&all, 1..=3) == [HIGHEST_LEVEL; 3]).then_some(()));
         goes_on();
-        assert_eq!(levels(&all, 4..=6), [0; 3]);
+        assert_eq!(levels(&all, 4..=6), [SERVING_LEVEL; 3]);
 
         // A server that is away keeps its cluster at the old rules, which work as before.
         all.kill(6);
         goes_on();
-        all.launch_with_level(6, 0);
+        all.launch(6);
         all.listens(6);
         for server in [4, 5] {
             upgrade(&mut all, server);
@@ -105,8 +112,8 @@ fn a_rolling_upgrade_loses_nothing_and_waits_for_every_server() {
         }
         all.kill(6);
         goes_on();
-        assert_eq!(levels(&all, 4..=6), [0; 2]);
-        all.launch(6);
+        assert_eq!(levels(&all, 4..=6), [SERVING_LEVEL; 2]);
+        all.launch_with_level(6, HIGHEST_LEVEL);
         all.listens(6);
         eventually("new rules", || (levels(&all, 4..=6) == [HIGHEST_LEVEL; 3]).then_some(()));
         goes_on();
@@ -120,67 +127,63 @@ fn a_rolling_upgrade_loses_nothing_and_waits_for_every_server() {
         assert_eq!(bank.balance(AccountId(account)), Ok((100 + change) as u64), "account {account}");
     }
     all.agree();
-
-    // An earlier release does not know these rules, whether its log contains them or other servers
-    // send them.
-    let needed =
-        &*format!("this shard has rules of level {HIGHEST_LEVEL}, which this server does not support");
-    all.kill(2);
-    all.launch_with_level(2, 0);
-    let why = all.refusal(2).expect("it cannot apply its log");
-    assert!(why.contains(needed), "{why}");
-    std::fs::remove_dir_all(all.place(2)).expect("its directory");
-    all.launch_with_level(2, 0);
-    all.listens(2);
-    let ran = all.running[1].take().expect("it was launched").finish().with_code(1);
-    assert!(ran.err.contains(needed) && !ran.err.contains("disk failed"), "{}", ran.err);
 }
 
 #[test]
-fn named_accounts_wait_for_the_last_server_of_the_bank() {
-    // A request waits for the level as long as a read would.
-    let impatient = "[timeouts]\nread_timeout_ms = 500";
-    let mut all = Processes::builder().clusters(2).highest_level(4).settings(impatient).start();
-    reach_level(&all, 4);
-    let [near, far] = [1, 2].map(|shard| name_in(&all, shard));
-    // A slow machine may cause an error first, which a repetition under the same key overcomes.
-    let answers = |all: &Processes, request: &str, beginning: &str| {
-        let mut guest = Guest::of(all, 1);
-        eventually(request, || guest.ask(request).starts_with(beginning).then_some(()));
-    };
-    let refusal = "-ERR a cluster still follows the rules of an older release, which does not know this request; \
-        nothing was done, all of its servers must be up and run this release, and a held level needs `bank raise-level`";
-    answers(&all, &format!("OPEN {near}"), refusal);
-    answers(&all, "TRANSFER 1 11 1 KEY before", "+OK");
+fn a_log_of_a_later_release_is_refused_with_the_release_that_it_needs() {
+    let mut all = Processes::builder().servers(1).prepare();
+    let mut old = OldBank::new(&all);
+    old.set_level(ShardId(1), HIGHEST_LEVEL + 1);
+    old.stop(&all, [1]);
 
-    for server in 1..=5 {
-        upgrade(&mut all, server);
-    }
-    eventually("new rules", || (levels(&all, 1..=3) == [HIGHEST_LEVEL; 3]).then_some(()));
-    let mut guest = Guest::of(&all, 1);
-    let requests = [format!("BALANCE {far}"), format!("OPEN {near}")];
-    eventually("two refusals", || requests.iter().all(|r| guest.ask(r).starts_with(refusal)).then_some(()));
-    answers(&all, "TRANSFER 1 11 1 KEY between", "+OK");
-    assert_eq!(levels(&all, 4..=6), [4; 3]);
+    all.launch(1);
+    let why = all.refusal(1).expect("it cannot apply its log");
+    assert!(why.contains("which this server does not support") && why.contains("99.0.0"), "{why}");
+}
 
-    upgrade(&mut all, 6);
-    for request in [
-        format!("OPEN {near}"),
-        format!("OPEN {far}"),
-        format!("DEPOSIT {near} 50 KEY in"),
-        format!("TRANSFER {near} {far} 20 KEY across"),
-    ] {
-        answers(&all, &request, "1");
-    }
-    answers(&all, &format!("BALANCE {far}"), ":20");
-    answers(&all, "BALANCE 11", ":102");
+#[test]
+fn old_logs_are_raised_with_a_transaction_in_doubt_and_without_their_last_servers() {
+    let mut all = Processes::builder().clusters(2).prepare();
+    let [near, far] = &[1, 2].map(|shard| name_in(&all, shard).parse::<Account>().expect("a name"));
+    let mut old = OldBank::new(&all);
+    old.execute(&Request::open(near, Limit::NONE));
+    old.stop(&all, [3, 6]);
+    old.execute(&Request::open(far, Limit::ZERO));
+    let payment = Request::withdraw("k", near, Amount(1)).and_transfer(near, far, Amount(20));
+    let stamp = old.leave_in_doubt(&payment);
+    old.stop(&all, [1, 2, 4, 5]);
 
-    // The new gateway has never heard the level of D2.
-    for server in 4..=6 {
-        all.kill(server);
+    all.launch_all(&[1, 2, 4, 5]);
+    let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
+    bank.execute(Request::deposit("new", far, Amount(5)).metadata("invoice", "7")).expect("P8: it is raised");
+    assert_eq!(bank.execute(payment), Ok(stamp));
+    assert_eq!([near, far].map(|account| bank.account(account).expect("it is open").balance), [-21, 25]);
+    eventually("the raise", || (levels(&all, 1..=6) == [SERVING_LEVEL; 4]).then_some(()));
+
+    all.launch_all(&[3, 6]);
+    reach_level(&all, HIGHEST_LEVEL);
+    all.agree();
+}
+
+#[test]
+fn a_directory_that_is_held_below_the_serving_level_starts_only_with_a_higher_hold() {
+    let mut all = Processes::builder().servers(1).prepare();
+    OldBank::new(&all).stop(&all, [1]);
+    std::fs::write(all.place(1).join("hold-8"), "").expect("a file");
+    for flags in [&[][..], &["--hold-level", "7"]] {
+        let mut command = all.command(1, "--format");
+        command.args(flags);
+        all.launch_as(1, command);
+        let why = all.refusal(1).expect("P8: nothing is raised against a hold");
+        assert!(why.contains("`--hold-level 9` raises it that far"), "{why}");
     }
-    upgrade(&mut all, 1);
-    answers(&all, &format!("DEPOSIT {near} 5 KEY alone"), "1");
-    answers(&all, &format!("BALANCE {near}"), ":35");
-    answers(&all, &format!("BALANCE {far}"), "-NOQUORUM");
+
+    // A flag that a unit file has kept does no harm once the level is beyond it.
+    for level in [SERVING_LEVEL, 8] {
+        all.launch_with_level(1, level);
+        all.listens(1);
+        all.begins();
+        assert_eq!(levels(&all, 1..=1), [SERVING_LEVEL]);
+        all.stop(1);
+    }
 }

@@ -22,7 +22,6 @@ pub struct ProcessBuilder {
     settings: String,
     addresses: Option<Vec<String>>,
     config: Option<String>,
-    highest_level: Option<u32>,
 }
 
 impl Processes {
@@ -38,7 +37,6 @@ impl Processes {
             settings: String::new(),
             addresses: None,
             config: None,
-            highest_level: None,
         }
     }
 }
@@ -107,12 +105,6 @@ impl ProcessBuilder {
         ProcessBuilder { config: Some(text.into()), ..self }
     }
 
-    /// Starts servers that support no rules above this level, like those of an earlier release.
-    /// This does not apply to servers that the test launches itself.
-    pub fn highest_level(self, level: u32) -> ProcessBuilder {
-        ProcessBuilder { highest_level: Some(level), ..self }
-    }
-
     /// Returns the text of the configuration.
     pub fn text(&self) -> String {
         if let Some(text) = &self.config {
@@ -164,16 +156,11 @@ impl ProcessBuilder {
 
     /// Like [`Self::start`], but `wrap` gets the number and the command of each server.
     pub fn start_with(self, wrap: impl Fn(usize, Command) -> Command) -> Processes {
-        let highest_level = self.highest_level;
         let mut all = self.prepare();
 
         let servers = 1..=all.running.len();
         for server in servers.clone() {
-            let mut command = all.command(server, "--format");
-            if let Some(level) = highest_level {
-                command.args(["--highest-level", &level.to_string()]);
-            }
-            all.launch_as(server, wrap(server, command));
+            all.launch_as(server, wrap(server, all.command(server, "--format")));
         }
 
         for server in servers {
@@ -187,7 +174,7 @@ impl ProcessBuilder {
     /// server.
     pub fn init(self) -> Local {
         let has_own_config = self.config.is_some() || self.addresses.is_some() || !self.settings.is_empty();
-        let needs_other_flags = self.added_clusters > 0 || !self.allow_admin || self.highest_level.is_some();
+        let needs_other_flags = self.added_clusters > 0 || !self.allow_admin;
         assert!(!has_own_config && !needs_other_flags, "`bank init` takes only the size of a bank, and TLS");
 
         let mut flags = vec![format!("--clusters={}", self.clusters), format!("--servers={}", self.servers)];

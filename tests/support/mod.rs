@@ -6,6 +6,7 @@ pub mod builder;
 pub mod harm;
 pub mod load;
 pub mod local;
+pub mod old_bank;
 pub mod ports;
 pub mod processes;
 pub mod programs;

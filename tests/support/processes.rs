@@ -32,9 +32,10 @@ pub struct Processes {
 }
 
 impl Processes {
-    pub fn launch_with_level(&mut self, server: usize, highest_level: u32) {
+    /// Launches a server that holds the level at `level`, whatever it held before.
+    pub fn launch_with_level(&mut self, server: usize, level: u32) {
         let mut command = self.command(server, "--format");
-        command.args(["--highest-level", &highest_level.to_string()]);
+        command.args(["--hold-level", &level.to_string()]);
         self.launch_as(server, command);
     }
 

@@ -8,6 +8,7 @@ use super::{Bank, SlotEffects};
 use crate::bank::command::{
     self, Command, Fingerprint, GuardBlock, ReadTarget, SplitStep, StampRecord, TxnRange,
 };
+use crate::bank::levels::Feature;
 use crate::bank::named::{self, Ledger, LedgerLock, PreparedBlock, SplitStatus};
 use crate::bank::numbered::lock::NumberedLock;
 use crate::bank::numbered::plan::GeneralBlock;
@@ -16,7 +17,6 @@ use crate::bank::numbered::{NumberedAccounts, prefetch};
 use crate::bank::participant::session_table::ActiveSession;
 use crate::bank::participant::{self, Decision, LockRef, PlainLocks, Settle, TxnStatus, VoteNote, WrapsLock};
 use crate::base::config::Topology;
-use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ShardId, Transfer};
 
 /// The accounts of one shard.
@@ -300,9 +300,7 @@ impl Bank {
         let ShardAccounts { numbered, named } = &mut self.accounts;
         match *command {
             Command::Clock { now, forgotten } => return numbered.advance_clock(now, forgotten),
-            Command::Grow { total }
-                if rules.has(Feature::AppliesGrowth) && total <= Topology::MAX_ACCOUNTS =>
-            {
+            Command::Grow { total } if rules.has(Feature::Growth) && total <= Topology::MAX_ACCOUNTS => {
                 numbered.balances.grow(total, 0);
             }
             Command::Raise(time) if rules.has(Feature::NamedAccounts) => named.raise_time(time),

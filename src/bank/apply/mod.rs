@@ -23,12 +23,12 @@ mod tests;
 mod users;
 
 use crate::bank::command::{self, Command, GuardBlock, TxnRange};
+use crate::bank::levels::Feature;
 use crate::bank::numbered::prefetch::KeyHashes;
 use crate::bank::participant::session_table::ActiveSession;
 use crate::bank::participant::{BlockResult, Participant, TxnStatus};
 use crate::bank::tables::digest::{HISTORY_HASH, contribution};
 use crate::base::config::Topology;
-use crate::base::config::rules::Feature;
 use crate::base::hash::crc32c;
 use crate::base::types::{NodeId, Rejoined, Session, ShardId, Slot, Value};
 use crate::base::vec_map::VecMap;
@@ -48,8 +48,6 @@ pub(crate) use users::UserRecords;
 pub struct Bank {
     topology: Topology,
     shard: ShardId,
-    /// The highest level of rules that this server supports.
-    highest_level: u32,
     participant: Participant<Lock>,
     accounts: ShardAccounts,
     users: UserRecords,

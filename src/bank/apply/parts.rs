@@ -404,7 +404,6 @@ impl Bank {
         Bank {
             topology,
             shard,
-            highest_level: HIGHEST_LEVEL,
             participant: Participant::new(shard, topology.clusters),
             accounts: ShardAccounts::new(topology, shard),
             users: UserRecords::default(),

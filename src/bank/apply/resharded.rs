@@ -2,7 +2,6 @@
 
 use super::StoppedShards;
 use crate::bank::numbered::moving::move_accounts;
-use crate::base::config::rules::Feature;
 use crate::base::config::{Move, MoveError};
 use crate::base::types::Session;
 
@@ -11,9 +10,8 @@ impl StoppedShards<'_> {
     pub(super) fn reshard(&mut self, moves: &[Move]) -> Result<(), MoveError> {
         // B8: a lock refers to the old shards of its accounts.
         self.finish_in_doubt();
-        // Earlier releases refuse this level by name, and would take the table for damage. A
-        // `bank grow` that has reached only some shards is completed too.
-        self.align(Feature::MovedAccounts.level());
+        // A `bank grow` that has reached only some shards is completed too.
+        self.align();
         let map = self.banks[0].account_map().after(moves, self.banks[0].total_accounts())?;
         // B8: a retry would ask the new shards, which have no register for it.
         let sessions: Vec<Session> = self.banks.iter().flat_map(|bank| bank.sessions().known()).collect();

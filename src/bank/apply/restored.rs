@@ -26,7 +26,6 @@ use crate::bank::named::EventBuffer;
 use crate::bank::participant::Participant;
 use crate::bank::participant::sessions::first_number_of;
 use crate::bank::{ShardSessions, TxnStatus};
-use crate::base::config::rules::Feature;
 use crate::base::config::{Move, MoveError};
 use crate::base::types::{Session, ShardId, Slot, Value};
 use crate::ledger::Stamp;
@@ -79,6 +78,7 @@ pub(crate) fn begin_restored(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec
     let (events, ()) = begin(banks, seconds, Prolonging::IfEndingSoon, |shards| {
         shards.expect_lost_sides(false);
         shards.finish_in_doubt();
+        shards.align();
     })?;
     Ok(events)
 }
@@ -109,8 +109,9 @@ pub(crate) fn begin_resharded(
     Ok(Resharded { events, slots: slots? })
 }
 
-/// Like [`begin_restored`], for shards that may be inconsistent with each other. `repair` makes
-/// them consistent and finishes all transactions in doubt. Its result is returned with the events.
+/// Like [`begin_restored`], for shards that may be inconsistent with each other. `repair`
+/// [aligns](StoppedShards::align) them, makes them consistent, and finishes all transactions in
+/// doubt. Its result is returned with the events.
 ///
 /// # Errors
 ///
@@ -205,7 +206,7 @@ fn align_clusters(banks: &mut [Bank]) -> Result<(), NewBankError> {
 
 /// Gives all shards the same new time, and records in their journals that the shards of the copy
 /// were settled up to the time `settled`. A copy without any stamp needs this too, because its bank
-/// may have issued stamps later. Shards whose rules have no named accounts are skipped.
+/// may have issued stamps later.
 ///
 /// `outage_starts` has the time from which each shard may have lost requests.
 fn raise_times(
@@ -220,9 +221,6 @@ fn raise_times(
     // `seconds` is rounded down, so only the next second is certain to be later than the clock.
     let clock = seconds.saturating_add(1).saturating_mul(1_000_000_000).min(Stamp::MAX_WALL_NANOS);
     for ((bank, outage_start), events) in banks.iter_mut().zip(outage_starts).zip(events) {
-        if !bank.participant.rules.has(Feature::NamedAccounts) {
-            continue;
-        }
         let prolonged = prolongation(bank, *outage_start, clock, prolonging);
         let mut restore = EventBuffer::default();
         bank.accounts.named.begin_restored(clock.max(latest + 1), settled, prolonged, &mut restore);
@@ -239,7 +237,7 @@ fn prolongation(bank: &Bank, outage_start: u64, clock: u64, prolonging: Prolongi
         Prolonging::IfEndingSoon => first_deadline < clock + RESTART_NANOS,
         Prolonging::Always => true,
     };
-    if !is_due || !bank.participant.rules.has(Feature::ProlongedReservations) {
+    if !is_due {
         return None;
     }
 
@@ -315,7 +313,7 @@ mod tests {
         let mut again = copy.clone();
         begin_restored(&mut again, SECONDS).expect("numbers are left");
         for (bank, copied) in again.iter_mut().zip(&copy) {
-            assert_eq!((bank.total(), bank.applied()), (copied.total(), copied.applied()));
+            assert_eq!((bank.total(), bank.rules().can_serve()), (copied.total(), true));
             assert_eq!(prepare(bank, late, 1), TxnStatus::Expired, "{}", bank.shard);
             assert!(bank.sessions().is_expired(late));
             // The live session is known, with the record of its transactions.

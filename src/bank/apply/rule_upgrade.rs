@@ -4,6 +4,7 @@ use super::{Bank, SlotEffects};
 use crate::bank::TxnStatus;
 use crate::bank::apply::effects::NewerRules;
 use crate::base::config::Rules;
+use crate::base::config::rules::HIGHEST_LEVEL;
 
 impl Bank {
     /// The rules for the next slot.
@@ -11,21 +12,11 @@ impl Bank {
         self.participant.rules
     }
 
-    /// Checks that this server supports the rules of a state that it has loaded or received.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the rules need a later release.
-    pub(crate) fn check_rules(&self) -> Result<(), NewerRules> {
-        let level = self.participant.rules.level;
-        if level > self.highest_level { Err(NewerRules { level, release: None }) } else { Ok(()) }
-    }
-
     /// Changes the rules for all later blocks. A lower level is refused, because a leader of an
     /// earlier ballot may have proposed the block. A level that this server does not support sets
     /// [`SlotEffects::newer_rules`].
     pub(super) fn set_rules(&mut self, rules: Rules, release: &str, effects: &mut SlotEffects) -> TxnStatus {
-        if rules.level > self.highest_level {
+        if rules.level > HIGHEST_LEVEL {
             effects.newer_rules = Some(NewerRules { level: rules.level, release: Some(release.into()) });
             return TxnStatus::Invalid;
         }
@@ -43,7 +34,6 @@ mod fixtures {
     use super::*;
     use crate::bank::command;
     use crate::base::config::Locks;
-    use crate::base::config::rules::HIGHEST_LEVEL;
     use crate::base::types::{Slot, Value};
 
     impl Bank {
@@ -54,6 +44,12 @@ mod fixtures {
             command::put_more_sessions(&mut blocks);
             self.apply(Slot(1), &Value(blocks.into()), &mut SlotEffects::default());
             Bank { applied: Slot::ZERO, ..self }
+        }
+
+        /// Gives the bank a level, even one of a later release.
+        pub(crate) fn with_level(mut self, level: u32) -> Bank {
+            self.participant.rules.level = level;
+            self
         }
     }
 }

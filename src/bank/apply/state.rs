@@ -4,7 +4,6 @@ use super::Bank;
 use crate::bank::numbered::keys::NumberedKeys;
 use crate::bank::numbered::reservations::ReservationTable;
 use crate::bank::{AccountRef, LockTable, ShardSessions, UserRecords};
-use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{AccountMap, Limits, Topology};
 use crate::base::types::{AccountId, NodeId, Rejoined, ShardId, Slot};
 use crate::base::vec_map::VecMap;
@@ -21,12 +20,7 @@ impl Bank {
     pub fn with_limits(mut self, limits: &Limits) -> Bank {
         self.participant.sessions.set_limits(limits);
         self.participant.lock_bytes = limits.lock_bytes;
-        Bank { highest_level: limits.highest_level, ..self }
-    }
-
-    /// Makes the bank accept every level of this release, whatever its limits say.
-    pub(crate) fn with_all_rules(self) -> Bank {
-        Bank { highest_level: HIGHEST_LEVEL, ..self }
+        self
     }
 
     /// The last slot that was applied.

@@ -10,6 +10,7 @@ use crate::bank::command::{self, LedgerEntry, TxnRange};
 use crate::bank::named::{CopyFault, EventBuffer, JournalEvent, Ledger, LostSideError};
 use crate::bank::{BlockResult, Fingerprint, TxnLock, TxnStatus, VoteNote};
 use crate::base::config::Rules;
+use crate::base::config::rules::SERVING_LEVEL;
 use crate::base::types::records::Records;
 use crate::base::types::{AccountId, Session, ShardId, Slot, TxnId, Value};
 use crate::ledger::{Account, Stamp};
@@ -90,11 +91,12 @@ impl<'a> StoppedShards<'a> {
     }
 
     /// Gives every shard the highest rules and the highest number of accounts that any shard has,
-    /// and every change of the users that any shard has (U1). The rules get at least `level`.
-    pub(crate) fn align(&mut self, level: u32) {
+    /// and every change of the users that any shard has (U1). The rules get at least the level at
+    /// which a shard serves.
+    pub(crate) fn align(&mut self) {
         let rules =
             self.banks.iter().map(Bank::rules).max_by_key(|rules| rules.level).expect("a bank has a shard");
-        let rules = Rules { level: rules.level.max(level), ..rules };
+        let rules = Rules { level: rules.level.max(SERVING_LEVEL), ..rules };
         let accounts = self.banks.iter().map(Bank::total_accounts).max().unwrap_or_default();
         let mut users = Records::default();
         for bank in self.banks.iter() {

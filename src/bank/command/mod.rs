@@ -65,9 +65,10 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use smallvec::SmallVec;
 
+use crate::bank::levels::Feature;
 use crate::base::codec;
 use crate::base::config::limits::{SESSION_WINDOW, VALUE_BYTES};
-use crate::base::config::rules::{Feature, HIGHEST_LEVEL, Locks, Rules};
+use crate::base::config::rules::{HIGHEST_LEVEL, Locks, Rules};
 use crate::base::types::records::Records;
 use crate::base::types::{
     AccountId, Ballot, Incarnation, MAX_KEY_BYTES, NodeId, Rejoined, Session, ShardId, Transfer, TxnId, Value,
@@ -265,8 +266,8 @@ impl<'a> NumberedTransaction<'a> {
     }
 
     /// Returns the feature that a shard's rules need for this transaction.
-    pub(crate) fn feature(&self) -> Feature {
-        self.key.map_or(Feature::Transactions, |key| key.intent.feature(self.records.len()))
+    pub(in crate::bank) fn feature(&self) -> Feature {
+        self.key.map_or(Feature::Transactions, |key| Feature::of_intent(key.intent, self.records.len()))
     }
 
     /// The transfers that concern the shard. A void and a cancellation have none.

@@ -279,10 +279,6 @@ fn an_image_of_a_later_release_is_not_called_damaged() {
     let cut = SnapshotInfo { bytes: piece.len() as u64, ..image.info() };
     let needed = NewerRules { level: 99, release: None };
     assert_eq!(taken(cut, &[piece], topology(20)), Err(ImageError::NewerRules(needed)));
-
-    let old = Limits { highest_level: 0, ..Limits::default() };
-    let needed = NewerRules { level: 1, release: None };
-    assert_eq!(bank.with_limits(&old).check_rules(), Err(needed));
 }
 
 /// A bank whose keys are all in one bucket, and its reservations too.

@@ -16,7 +16,8 @@ use super::keys::{
 use super::look_ahead::{Place, ResolvedEntry};
 use super::request_keys::Claimant;
 use crate::bank::command::{EntryTransfer, KeyFinding, LedgerBlock, LedgerEntry};
-use crate::base::config::rules::{Feature, Rules};
+use crate::bank::levels::Feature;
+use crate::base::config::rules::Rules;
 use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
 
 /// The reason why the shard votes NO on a transaction, which then changes nothing.

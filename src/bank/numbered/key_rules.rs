@@ -11,11 +11,11 @@
 
 use super::NumberedAccounts;
 use crate::bank::command::{AttemptKey, Deadline, Intent, ShardTime, hash_contents};
+use crate::bank::levels::Feature;
 use crate::bank::numbered::keys::KeyEntry;
 use crate::bank::numbered::reservations::NumberedReservation;
 use crate::bank::numbered::transaction::check_form;
 use crate::bank::participant::{KeyAnswer, NoVote, TxnStatus};
-use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, Transfer};
 
 /// The contents of a key whose reservation was released.
@@ -145,7 +145,7 @@ impl AttemptContext<'_> {
             Some(known) if known.contents == RELEASED || self.is_cancelled() => KeyAnswer::Gone,
             Some(_) => KeyAnswer::Taken,
             // Another attempt may have used the reservation so long ago that the key is forgotten.
-            None if self.is_late() && Feature::AppliesGrowth.is_in(self.level) => KeyAnswer::Late,
+            None if self.is_late() && Feature::Growth.is_in(self.level) => KeyAnswer::Late,
             None => KeyAnswer::Gone,
         })
     }

@@ -19,8 +19,8 @@ pub mod reservations;
 pub(crate) mod transaction;
 pub(super) mod transfers;
 
+use crate::bank::levels::Feature;
 use crate::bank::participant::LocksOfKind;
-use crate::base::config::rules::Feature;
 use crate::base::config::{Rules, Topology};
 use crate::base::types::{AccountId, ShardId};
 use balances::NumberedBalances;

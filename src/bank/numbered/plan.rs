@@ -20,7 +20,7 @@ use crate::bank::numbered::transaction::check_form;
 use crate::bank::participant::session::Register;
 use crate::bank::participant::{Block, KeyAnswer, LockRef, LocksOfKind, NoVote, ParticipantVote, YesVote};
 
-use crate::base::config::rules::Feature;
+use crate::bank::levels::Feature;
 use crate::base::types::{AccountId, Reason, ShardId, Transfer, TxnId};
 
 /// The other participant of a block of plain cross-shard transfers.
@@ -151,10 +151,7 @@ impl Block for GeneralBlock<'_> {
 impl NumberedAccounts {
     /// Whether the shard's rules have the feature that `transaction` needs.
     pub(in crate::bank) fn supports(&self, transaction: &NumberedTransaction<'_>) -> bool {
-        self.rules.has(match transaction.feature() {
-            Feature::Transactions => Feature::AppliesTransactions,
-            later => later,
-        })
+        self.rules.has(transaction.feature())
     }
 
     /// Rebuilds the lock of a plain transfer from its record in an image. An image stores no legs,
@@ -315,7 +312,7 @@ impl NumberedAccounts {
     /// of the other one. Only that shard knows whether the account exists.
     #[cold]
     fn is_later_account_of(&self, account: AccountId, participants: [ShardId; 2]) -> bool {
-        if !self.rules.has(Feature::AppliesGrowth) {
+        if !self.rules.has(Feature::Growth) {
             return false;
         }
         let home = self.topology.placement().later_place(account);
@@ -331,11 +328,8 @@ impl NumberedAccounts {
     /// determine. Each shard checks the existence of its own accounts only.
     fn takes_part(&self, account: AccountId, includes: impl Fn(ShardId) -> bool) -> bool {
         let map = self.balances.map();
-        let home = if self.rules.has(Feature::AppliesGrowth) {
-            map.home_of(account)
-        } else {
-            map.first_home_of(account)
-        };
+        let home =
+            if self.rules.has(Feature::Growth) { map.home_of(account) } else { map.first_home_of(account) };
         home.is_some_and(|home| {
             includes(home) && (home != self.shard || self.balances.index(account).is_some())
         })

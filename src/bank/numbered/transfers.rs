@@ -15,11 +15,11 @@ use super::plan::Partner;
 use super::prefetch::TransfersAhead;
 use super::transaction::check_form;
 use crate::bank::command::{Fingerprint, TransferRecords, TxnRange};
+use crate::bank::levels::Feature;
 use crate::bank::participant::session::Register;
 use crate::bank::participant::{
     Block, Decision, LockRef, LocksOfKind, NoVote, ParticipantVote, Settle, VoteNote, YesVote,
 };
-use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId};
 
 /// A block of transfers between accounts of this shard.

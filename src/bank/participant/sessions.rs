@@ -38,11 +38,11 @@ use super::session::SessionState;
 use super::session_table::{ActiveSession, SessionTable, SessionTotals};
 use super::{Lock, LockTable};
 use crate::bank::command::{Fingerprint, SessionSpan};
+use crate::bank::levels::Feature;
 use crate::bank::participant::TxnStatus;
 use crate::bank::tables::ImpossibleState;
 use crate::base::config::Limits;
 use crate::base::config::limits::{MORE_SESSIONS, SESSION_UNIT_BYTES, SESSION_WINDOW, SESSIONS};
-use crate::base::config::rules::Feature;
 use crate::base::types::{Session, ShardId, TxnId};
 use crate::base::vec_map::VecMap;
 

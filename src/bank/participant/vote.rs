@@ -11,7 +11,7 @@ use super::session::Register;
 use super::session_table::ActiveSession;
 use super::{LockRef, Participant, SlotTally, TxnStatus, VoteNote};
 use crate::bank::command::{GuardBlock, TxnRange};
-use crate::base::config::rules::Feature;
+use crate::bank::levels::Feature;
 use crate::base::types::{Reason, ShardId};
 
 impl<L: Lock> Participant<L> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Keep;
-use super::rules::{HIGHEST_LEVEL, Locks};
+use super::rules::Locks;
 
 /// Size of the largest value of a slot. It holds 8,190 transfers of 24 bytes and their headers.
 pub const VALUE_BYTES: usize = 256 * 1024;
@@ -118,7 +118,7 @@ pub(crate) const UNWRITTEN_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The limits that a server runs with. Most of them only change how work is divided.
 ///
-/// A server takes `snapshot_bytes`, `keys`, `key_ms`, `highest_level` and `locks` from its
+/// A server takes `snapshot_bytes`, `keys`, `key_ms` and `locks` from its
 /// [`Settings`](super::Settings), `clock_offset` from its configuration, and those of its readers
 /// from its machine. It uses the defaults for the rest. The simulator also uses tiny limits, so
 /// that ordinary work reaches them.
@@ -175,10 +175,7 @@ pub struct Limits {
     pub key_ms: u64,
     /// See [`ATTEMPT_MS`].
     pub attempt_ms: u64,
-    /// The highest level of rules that this server supports.
-    pub highest_level: u32,
-    /// The kind of locks that a leader proposes, together with the highest level that all servers
-    /// of its cluster support. Level 0 has exclusive locks only.
+    /// The kind of locks that a leader proposes.
     pub locks: Locks,
     /// The most by which the wall clocks of two servers are assumed to differ (L12).
     pub clock_offset: Duration,
@@ -226,7 +223,6 @@ impl Default for Limits {
             keys: Keep::default().keys as usize,
             key_ms: Keep::default().key_ms(),
             attempt_ms: ATTEMPT_MS,
-            highest_level: HIGHEST_LEVEL,
             locks: Locks::default(),
             clock_offset: Duration::ZERO,
         }

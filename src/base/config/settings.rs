@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::rules::{HIGHEST_LEVEL, Locks};
+use super::rules::Locks;
 use super::{Timeouts, limits};
 
 /// How much a server keeps: of its log on disk, and of idempotency keys.
@@ -80,8 +80,6 @@ pub struct Settings {
     pub require_id: bool,
     /// Whether transactions in progress exclude others from their accounts.
     pub locks: Locks,
-    /// The highest level of rules that a server may use. Tests of upgrades lower it.
-    pub highest_level: u32,
     /// Whether each server's thread stays on one core, see [`cores`](crate::runner::cores).
     pub pinned: bool,
 }
@@ -94,7 +92,6 @@ impl Default for Settings {
             connections: limits::CONNECTIONS,
             require_id: false,
             locks: Locks::default(),
-            highest_level: HIGHEST_LEVEL,
             pinned: false,
         }
     }

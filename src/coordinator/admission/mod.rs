@@ -5,14 +5,12 @@
 //! 1. confirmation that its accounts exist (`numbered/account_discovery.rs`),
 //! 2. if its client chose the id, confirmation that the session exists (`sessions/clients.rs`),
 //! 3. participants that have a majority and disk space,
-//! 4. participants whose rules have a sufficient level (`level_gate.rs`),
-//! 5. if it has an idempotency key of a numbered account, the time of the key's shard
+//! 4. if it has an idempotency key of a numbered account, the time of the key's shard
 //!    (`numbered/keyed.rs`),
-//! 6. a sequence number in the coordinator's session (`sessions/own.rs`).
+//! 5. a sequence number in the coordinator's session (`sessions/own.rs`).
 //!
 //! A retried transaction waits for its backoff (`retry.rs`), and then begins at step 3.
 
 pub(crate) mod flow_control;
-pub(crate) mod level_gate;
 pub(crate) mod queue;
 pub(crate) mod readiness;

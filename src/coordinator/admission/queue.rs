@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use smallvec::SmallVec;
 
-use crate::base::config::{ClusterTimeouts, Timeouts};
+use crate::base::config::{BucketMap, ClusterTimeouts, Timeouts};
 use crate::base::hash::DenseMap;
 use crate::base::types::{AccountId, Incidental, Reason, Session, ShardId, Time, Transfer};
 use crate::base::vec_map::VecMap;
 use crate::calls::outcome::{Outcome, Unserved, WriteOutcome};
-use crate::coordinator::admission::level_gate;
 use crate::coordinator::admission::readiness::{LogReserve, TxnReadiness};
 use crate::coordinator::kinds::{AnyTxn, GroupContents};
 use crate::coordinator::links::ShardLinks;
@@ -18,7 +17,7 @@ use crate::coordinator::numbered::account_discovery::AccountCheck;
 use crate::coordinator::reads::ReadOp;
 use crate::coordinator::transaction::{Participants, Transaction};
 
-/// A validated operation on accounts: a transaction or a read.
+/// A validated operation on accounts: a transaction, or a read of a numbered account.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum ValidOp {
     Txn(AnyTxn),
@@ -33,7 +32,7 @@ impl ValidOp {
     pub(crate) fn shards(&self) -> &[ShardId] {
         match self {
             ValidOp::Txn(txn) => txn.participants(),
-            ValidOp::Read(read) => read.shards(),
+            ValidOp::Read(read) => std::slice::from_ref(&read.shard),
         }
     }
 
@@ -57,20 +56,14 @@ pub(crate) struct Unsent {
     pub tag: u64,
     pub work: ValidOp,
     pub since: Time,
-    /// The number of the next request at the time when the wait began. The answer to a probe with
-    /// this or a higher number reports a level that is current enough for this operation.
-    pub first_probe: u64,
     /// Set while it is not known whether one of the accounts exists.
     pub check: Option<AccountCheck>,
-    /// Whether the operation only waits for an earlier transaction in the queue, and so needs no
-    /// deadline of its own.
-    pub is_deferred: bool,
 }
 
 impl Unsent {
     /// Creates an operation that begins to wait at `now`.
-    pub(crate) fn new(now: Time, tag: u64, work: ValidOp, links: &ShardLinks) -> Unsent {
-        Unsent { tag, work, since: now, first_probe: links.next_request(), check: None, is_deferred: false }
+    pub(crate) fn new(now: Time, tag: u64, work: ValidOp) -> Unsent {
+        Unsent { tag, work, since: now, check: None }
     }
 
     /// The transaction, once its accounts are known to exist.
@@ -124,7 +117,7 @@ pub(crate) struct AdmissionQueue {
 impl AdmissionQueue {
     pub(crate) fn push(&mut self, unsent: Unsent) {
         match &unsent.work {
-            // A plain transfer needs neither a level nor a clock.
+            // A plain transfer needs no clock.
             ValidOp::Txn(txn) if unsent.check.is_none() && txn.as_plain().is_some() => {
                 self.batches.push(unsent.tag, txn.clone());
             }
@@ -205,10 +198,8 @@ impl AdmissionQueue {
 
     /// See [`Batches::reroute`]. Other transactions get their new routes when they are next
     /// checked.
-    pub(crate) fn reroute_batches(&mut self, now: Time, links: &ShardLinks) {
-        for (tag, txn) in self.batches.reroute(links) {
-            self.push(Unsent::new(now, tag, ValidOp::Txn(txn), links));
-        }
+    pub(crate) fn reroute_batches(&mut self, map: &BucketMap) {
+        self.batches.reroute(map);
     }
 
     /// See [`Batches::offer`].
@@ -235,27 +226,19 @@ impl AdmissionQueue {
         }
     }
 
-    /// The next time at which a waiting operation needs a turn: a backoff ends, a leader is probed
+    /// The next time at which a waiting operation needs a turn: a backoff ends, a leader is asked
     /// again, or a transaction times out.
     pub(crate) fn next_deadline(&self, links: &ShardLinks, timeouts: &ClusterTimeouts) -> Option<Time> {
         let due = |unsent: &Unsent| {
-            let next_request = match level_gate::links_below_level(unsent, links).next() {
-                Some(_) => level_gate::next_level_request(unsent, links),
-                None => unsent.txn_on_known_accounts()?.next_request_at(links),
-            }?;
+            let txn = unsent.txn_on_known_accounts()?;
+            let next_request = txn.next_request_at(links)?;
             // A transaction may outlast its timeout at a live shard. The next request ends the wait
             // for any other.
-            let is_live = |shard: &ShardId| links.are_reported_live(&[*shard]);
-            let txn = unsent.txn_on_known_accounts().filter(|txn| !txn.participants().iter().any(is_live));
-            let give_up = txn.map(|_| unsent.since + unsent.timeouts(timeouts).read());
-            Some(give_up.map_or(next_request, |give_up| next_request.min(give_up)))
+            let is_live = txn.participants().iter().any(|shard| links.are_reported_live(&[*shard]));
+            let give_up = unsent.since + unsent.timeouts(timeouts).read();
+            Some(if is_live { next_request } else { next_request.min(give_up) })
         };
-        self.queue
-            .iter()
-            .filter(|unsent| !unsent.is_deferred)
-            .filter_map(due)
-            .chain(self.next_backoff_end())
-            .min()
+        self.queue.iter().filter_map(due).chain(self.next_backoff_end()).min()
     }
 }
 
@@ -447,21 +430,15 @@ impl Batches {
         overdue
     }
 
-    /// Rebuilds the batches according to a newer bucket map (G6). Removes and returns the
-    /// transactions whose new participants are not known to support them.
-    pub(crate) fn reroute(&mut self, links: &ShardLinks) -> Vec<(u64, AnyTxn)> {
-        let mut unsupported = Vec::new();
+    /// Rebuilds the batches according to a newer bucket map (G6).
+    pub(crate) fn reroute(&mut self, map: &BucketMap) {
         self.bucket_order = Incidental::default();
         for (_, TaggedQueue { tags, items }) in std::mem::take(&mut self.others) {
             for (tag, mut txn) in tags.into_iter().zip(items) {
-                txn.reroute(links.map());
-                match level_gate::is_supported(&txn, links) {
-                    true => self.push(tag, txn),
-                    false => unsupported.push((tag, txn)),
-                }
+                txn.reroute(map);
+                self.push(tag, txn);
             }
         }
-        unsupported
     }
 
     /// The number of transactions in `others`.

@@ -1,29 +1,12 @@
 //! The interface through which admission checks whether a transaction is ready to get an id. Most
 //! transactions need nothing, and use the default methods.
 
-use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, ClusterTimeouts, Limits};
 use crate::base::types::{Reason, Time};
 use crate::calls::outcome::Outcome;
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::transaction::RetryReason;
-
-/// The features that an operation needs from the rules of its shards.
-#[derive(Clone, Copy)]
-pub(crate) struct Needs {
-    pub feature: Feature,
-    /// A feature of a higher level that the operation uses if the shards have it.
-    pub preferred: Option<Feature>,
-    /// Whether all other founding shards need `feature`, too, unless they cannot be reached.
-    pub is_everywhere: bool,
-}
-
-impl Needs {
-    pub(crate) fn only(feature: Feature) -> Needs {
-        Needs { feature, preferred: None, is_everywhere: false }
-    }
-}
 
 /// Whether a transaction may use the disk space that a full log reserves for urgent transactions,
 /// such as freezing an account.
@@ -39,12 +22,6 @@ pub(crate) enum LogReserve {
 
 /// A transaction on its way through admission and through its pipeline.
 pub(crate) trait TxnReadiness {
-    /// The features that the transaction needs, or `None` if every level supports it.
-    fn needs(&self) -> Option<Needs>;
-
-    /// The feature that a shard needs to report whether the transaction's idempotency key is used.
-    fn key_read_feature(&self) -> Feature;
-
     /// Called when the coordinator accepts the transaction from its client.
     fn accepted(&mut self, _links: &ShardLinks) {}
 
@@ -110,6 +87,4 @@ pub(crate) enum NotAdmitted {
     Answer(Outcome),
     /// The operation is a transaction that a shard cannot execute at present.
     Refused(Reason),
-    /// The operation has timed out while waiting for a shard to reach a higher level.
-    OlderRules,
 }

@@ -238,7 +238,6 @@ impl Driver {
         let link = &mut self.links[index];
         let shard = link.shard;
         link.servers.give_up();
-        link.level.mark_unreachable();
         out.events.push(CoordinatorEvent::NoQuorum { shard });
         for (id, kind) in link.tasks().clone() {
             if let TaskKind::Commit(request) = kind {

@@ -4,12 +4,11 @@
 use std::time::Duration;
 
 use crate::bank::BlockResult;
-use crate::base::config::rules::Feature;
+use crate::base::config::rules::SERVING_LEVEL;
 use crate::base::types::{NodeId, Time};
 use crate::coordinator::driver::{BUSY_BACKOFF, Clients, Driver, TaskEnd};
 use crate::coordinator::io::{CoordinatorEvent, LinkEvent, Output};
 use crate::coordinator::links::cuts;
-use crate::coordinator::links::level::ask_for_level;
 use crate::coordinator::links::link::{SentRequest, TaskId, TaskKind};
 use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::message::{ServerRefusal, ShardResponse};
@@ -63,9 +62,10 @@ impl Driver {
             return self.on_late(now, &late, response, clients, out);
         }
         match (response, sent) {
-            (ShardResponse::Leading { request, ballot, decided, level, cuts }, _) => {
+            // P8: only a leader of the last release answers at such a level.
+            (ShardResponse::Leading { level: ..SERVING_LEVEL, .. }, _) => {}
+            (ShardResponse::Leading { request, ballot, decided, cuts, .. }, _) => {
                 self.links.add_cuts(&cuts);
-                self.links[index].level.reported(request, level);
                 if self.links[index].servers.record_leader(request, from, ballot, decided) {
                     let shard = self.links[index].shard;
                     out.events.push(CoordinatorEvent::LeaderFound { shard, leader: from, ballot });
@@ -78,7 +78,7 @@ impl Driver {
             (ShardResponse::Refused { why, .. }, None) => {
                 let link = &mut self.links[index];
                 link.servers.probe_refused(now, from, &why);
-                // The refusal may answer a request for the shard's level or time.
+                // The refusal may answer a request for the shard's time.
                 link.clock.forget(|request, _| request == number);
                 let is_not_leading = matches!(why, ServerRefusal::NotLeader(_) | ServerRefusal::NoQuorum);
                 if is_not_leading && link.leader() == Some(from) {
@@ -258,8 +258,6 @@ impl Driver {
             TaskKind::Touch { .. } => !has_new_work,
             kind => matches!(kind, TaskKind::OpenFor { .. }),
         });
-        // The shard may have reached the level at which keys can be read.
-        ask_for_level(now, shard, Feature::KeyReads, &mut self.links, &self.timeouts, out);
         cuts::probe_full_shard(now, shard, &mut self.links, out);
         self.requeue(now, sent, Delivery::Refused, clients, out);
         for kind in refused {

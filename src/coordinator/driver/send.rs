@@ -16,7 +16,7 @@ use crate::coordinator::links::reads::{Quota, ShardRead};
 use crate::coordinator::message::ShardRequest;
 use crate::coordinator::payload::TxnGroup;
 use crate::coordinator::transaction::{BlockAddress, TxnBlock};
-use crate::two_phase::{Expiry, GroupId, Request};
+use crate::two_phase::{GroupId, Request};
 
 /// How long outcomes wait to be sent together with the next request to the same shard (T3).
 const OUTCOME_DELAY: Duration = Duration::from_millis(1);
@@ -181,14 +181,12 @@ impl Driver {
                 let is_held_back = deferred.contains(&id) || group.shut_gate() == Some(shard);
                 is_reachable && !is_held_back && !group.lacks_quorum(&self.links)
             }
-            // A session cannot expire while any shard is unreachable or does not accept it, and
-            // closing it would only fill the logs. The check ends once a shard has closed the
-            // session, because the coordinator does not search for the leader of a shard that has
-            // already answered.
+            // A session cannot expire while any shard is unreachable, and closing it would only
+            // fill the logs. The check ends once a shard has closed the session, because the
+            // coordinator does not search for the leader of a shard that has already answered.
             TaskKind::Commit(Request::Close(session)) => {
                 let expiry = &self.machine.expiries()[&session];
-                let is_ready = |shard| has_leader(&shard) && self.links.accepts(shard, session.shard());
-                expiry.has_clean_shard() || expiry.shards().all(is_ready)
+                expiry.has_clean_shard() || expiry.shards().all(|shard| has_leader(&shard))
             }
             _ => true,
         }
@@ -291,10 +289,9 @@ impl Driver {
                 let added = self.machine.expiries()[&session].shard_count - self.links.map().founders();
                 command::put_close(out, session, added);
             }
-            TaskKind::Commit(Request::Expire(session)) => match &self.machine.expiries()[&session] {
-                Expiry { expired_around: Some(span), .. } => command::put_expire_span(out, session, *span),
-                Expiry { live, .. } => command::put_expire(out, session, live),
-            },
+            TaskKind::Commit(Request::Expire(session)) => {
+                command::put_expire_span(out, session, self.machine.expiries()[&session].expired_around);
+            }
             TaskKind::Open => command::put_open(out),
             TaskKind::OpenFor { .. } => command::with_client_id::put_open(out),
             TaskKind::Touch { session } => command::put_touch(out, session),
@@ -305,12 +302,7 @@ impl Driver {
 
     /// An upper bound for the size of the blocks of a task.
     pub(in crate::coordinator) fn task_bytes(&self, kind: TaskKind) -> usize {
-        match kind {
-            TaskKind::Commit(Request::Expire(session)) => {
-                SMALL_BLOCK_BYTES + size_of_val(&self.machine.expiries()[&session].live[..])
-            }
-            kind => kind.group().map_or(SMALL_BLOCK_BYTES, |id| self.machine[id].block_bytes()),
-        }
+        kind.group().map_or(SMALL_BLOCK_BYTES, |id| self.machine[id].block_bytes())
     }
 
     fn put_prepare(&self, link: &ShardLink, group: &TxnGroup, out: &mut Vec<u8>) -> BlockCount {

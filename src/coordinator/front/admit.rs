@@ -4,8 +4,7 @@
 
 use crate::bank::client_id_window;
 use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
-use crate::calls::outcome::{Unserved, WriteOutcome};
-use crate::coordinator::admission::level_gate;
+use crate::calls::outcome::WriteOutcome;
 use crate::coordinator::admission::queue::{TxnBatch, Unsent, ValidOp, Wait};
 use crate::coordinator::admission::readiness::{LogReserve, NotAdmitted, TxnReadiness};
 use crate::coordinator::driver::Driver;
@@ -14,7 +13,6 @@ use crate::coordinator::io::Output;
 use crate::coordinator::numbered::account_discovery::AccountCheck;
 use crate::coordinator::order::DeferredOp;
 use crate::coordinator::payload::TxnGroup;
-use crate::coordinator::reads::{self, RefusalCause};
 use crate::coordinator::retry;
 use crate::coordinator::sessions::own::OwnSession;
 use crate::coordinator::transaction::Transaction;
@@ -31,7 +29,7 @@ impl Front {
     ) {
         match self.accounts.last_unknown(&driver.account_map, &work) {
             Some((account, shard)) => {
-                self.await_account(now, Unsent::new(now, tag, work, &driver.links), account, shard, driver)
+                self.await_account(now, Unsent::new(now, tag, work), account, shard, driver)
             }
             None => self.accept(now, tag, work, driver, out),
         }
@@ -60,8 +58,7 @@ impl Front {
         out: &mut Output,
     ) {
         if !check.is_answered() {
-            let Front { accounts, admission, reads, .. } = self;
-            return accounts.ask(unsent, check, admission, reads, &mut driver.links, out);
+            return check.ask(unsent, &mut self.admission, &mut driver.links);
         }
         // The operation may have another unknown account in another shard.
         let next = self.accounts.last_unknown(&driver.account_map, &unsent.work);
@@ -81,13 +78,10 @@ impl Front {
         out: &mut Output,
     ) {
         match &mut work {
-            ValidOp::Read(read) if read.needs().is_none() => {
-                return self.reads.begin(now, tag, read.clone(), &mut driver.links, out);
-            }
-            ValidOp::Read(read) => self.find_leaders(now, read.shards(), driver),
+            ValidOp::Read(read) => return self.reads.begin(now, tag, *read, &mut driver.links, out),
             ValidOp::Txn(txn) => {
                 if let Some(id) = txn.client_id() {
-                    let unsent = Unsent::new(now, tag, work, &driver.links);
+                    let unsent = Unsent::new(now, tag, work);
                     return self.accept_with_client_id(now, id, unsent, driver, out);
                 }
                 txn.accepted(&driver.links);
@@ -95,11 +89,10 @@ impl Front {
                 self.find_leaders(now, txn.participants(), driver);
             }
         }
-        let mut unsent = Unsent::new(now, tag, work, &driver.links);
+        let mut unsent = Unsent::new(now, tag, work);
         // Usually a transaction is ready at once. It may skip an empty queue, because it overtakes
         // nothing there.
-        let may_skip = unsent.work.txn().is_some() && !self.admission.has_queue();
-        if may_skip && self.check_ready(now, &mut unsent, driver, out).is_ok() {
+        if !self.admission.has_queue() && self.check_ready(now, &mut unsent, driver, out).is_ok() {
             return self.dispatch(now, unsent, driver, out);
         }
         self.admission.push(unsent);
@@ -146,56 +139,35 @@ impl Front {
         for shard in txn.participants().iter() {
             driver.links.search_unless_watched(now, *shard);
         }
-        match txn.client_id() {
-            // Every shard supports a single transfer, so it needs nothing else.
-            Some(id) if txn.needs().is_none() => {
-                let group = driver.begin(now, TxnGroup::with_client_id(tag, id, txn));
-                driver.give_up_if_blocked(now, group, self, out);
-            }
-            _ => self.admission.push(Unsent::new(now, tag, ValidOp::Txn(txn), &driver.links)),
-        }
+        let id = txn.client_id().expect("only such a transaction waits for its session");
+        let group = driver.begin(now, TxnGroup::with_client_id(tag, id, txn));
+        driver.give_up_if_blocked(now, group, self, out);
     }
 
     /// Advances every queued operation as far as it can go.
     pub(super) fn admit(&mut self, now: Time, driver: &mut Driver, out: &mut Output) {
         self.admission.end_backoffs(now);
-        while let Some((tag, txn)) = self.reads.pop_duplicate() {
-            self.accept(now, tag, ValidOp::Txn(txn), driver, out);
-        }
         if !self.admission.has_queue() {
             return;
         }
         let mut still_waiting = Vec::new();
-        // Set once a transaction waits only for a probe of the shards' level. Later transactions of
-        // named accounts must not overtake it.
-        let mut holds_later_txns = false;
         // An operation whose accounts turn out to exist is queued again, and continues in this
         // turn.
         while let Some(mut unsent) = self.admission.pop() {
-            unsent.is_deferred =
-                holds_later_txns && unsent.txn_on_known_accounts().is_some_and(|txn| txn.buckets().is_some());
             let result = match unsent.check {
                 Some(check) if check.is_answered() => {
                     check.ensure_fresh(now, &unsent, &driver.links, &driver.limits)
                 }
-                Some(check) => {
-                    self.accounts.await_shard(now, &unsent, check, &mut driver.links, &driver.timeouts, out)
-                }
-                None if unsent.is_deferred => Err(NotAdmitted::NotYet),
+                Some(check) => self.accounts.ensure_reachable(&unsent, check, &driver.links),
                 None => self.check_ready(now, &mut unsent, driver, out),
             };
             match result {
                 Ok(()) => self.dispatch(now, unsent, driver, out),
-                Err(NotAdmitted::NotYet) => {
-                    holds_later_txns |=
-                        level_gate::awaits_preferred_feature(now, &unsent, &driver.links, &driver.timeouts);
-                    still_waiting.push(unsent);
-                }
+                Err(NotAdmitted::NotYet) => still_waiting.push(unsent),
                 Err(NotAdmitted::Refused(why)) => match unsent.work {
                     ValidOp::Txn(txn) => self.refuse(now, unsent.tag, txn, why, &driver.links, out),
                     work => out.answer(unsent.tag, work.outcome_if_unsent(why)),
                 },
-                Err(NotAdmitted::OlderRules) => self.refuse_for_older_rules(now, unsent, driver, out),
                 Err(NotAdmitted::Answer(outcome)) => out.answer(unsent.tag, outcome),
             }
         }
@@ -213,48 +185,22 @@ impl Front {
         out: &mut Output,
     ) -> Result<(), NotAdmitted> {
         let needs_session = unsent.needs_session();
-        if let ValidOp::Txn(txn) = &mut unsent.work {
-            txn.reroute(driver.links.map());
-            let obstacle = driver.links.obstacle(now, txn.participants());
-            let obstacle = obstacle.filter(|why| {
-                *why != Reason::StorageFull
-                    || !(txn.claim_reserve() || txn.log_reserve() == LogReserve::Claimed)
-            });
-            let session_obstacle = self
-                .session
-                .obstacle(now, driver.timeouts.usual().read(), txn.participants(), &driver.links)
-                .filter(|_| needs_session);
-            if let Some(why) = obstacle.or(session_obstacle) {
-                return Err(NotAdmitted::Refused(why));
-            }
-        }
-        let awaited = level_gate::await_level(now, unsent, &mut driver.links, &driver.timeouts, out);
-        // The operations of a pipeline would otherwise wait for newer rules one after the other.
-        if let Err(NotAdmitted::NotYet) = awaited
-            && let Some(probe) = self.pipelines.0.first_probe_of_failed_wait(unsent.tag)
-            && level_gate::lacks_level_since(probe, unsent, &driver.links)
-        {
-            return Err(NotAdmitted::OlderRules);
-        }
-        awaited?;
         let ValidOp::Txn(txn) = &mut unsent.work else { return Ok(()) };
-        txn.await_ready(now, unsent.since, &mut driver.links, &driver.timeouts, &driver.limits, out)
-    }
+        txn.reroute(driver.links.map());
 
-    /// Refuses an operation that needs newer rules. If its idempotency key may have been used, the
-    /// key is read first (T8).
-    fn refuse_for_older_rules(&mut self, now: Time, unsent: Unsent, driver: &mut Driver, out: &mut Output) {
-        self.pipelines.0.note_failed_wait(unsent.tag);
-        match unsent.work {
-            ValidOp::Txn(txn)
-                if txn.needs().is_some_and(|needs| needs.is_everywhere)
-                    && reads::can_read_key(&txn, &driver.links) =>
-            {
-                self.reads.queue_key_check(now, unsent.tag, txn, RefusalCause::OlderRules)
-            }
-            ValidOp::Txn(_) => out.answer(unsent.tag, WriteOutcome::Unsupported),
-            ValidOp::Read(_) => out.answer(unsent.tag, Unserved::Unsupported),
+        let obstacle = driver.links.obstacle(now, txn.participants());
+        let obstacle = obstacle.filter(|why| {
+            *why != Reason::StorageFull || !(txn.claim_reserve() || txn.log_reserve() == LogReserve::Claimed)
+        });
+        let session_obstacle = self
+            .session
+            .obstacle(now, driver.timeouts.usual().read(), txn.participants(), &driver.links)
+            .filter(|_| needs_session);
+        if let Some(why) = obstacle.or(session_obstacle) {
+            return Err(NotAdmitted::Refused(why));
         }
+
+        txn.await_ready(now, unsent.since, &mut driver.links, &driver.timeouts, &driver.limits, out)
     }
 
     /// Starts the next step of an operation that is ready for it.
@@ -302,16 +248,13 @@ impl Front {
     /// Also opens or replaces the coordinator's session if the waiting transactions need that.
     pub(super) fn form_groups(&mut self, now: Time, driver: &mut Driver, out: &mut Output) {
         let Front { admission, session, .. } = self;
-        if admission.wants_session() {
-            session.probe_for_added_issuers(now, &mut driver.links, &driver.timeouts, out);
-        }
         let mut refused = Vec::new();
         let mut needs_founder = false;
         let form = |participants: &[ShardId], uses_reserve: bool, batch: &mut dyn TxnBatch| {
             let links = &driver.links;
             let obstacle =
                 links.obstacle(now, participants).filter(|why| !uses_reserve || *why != Reason::StorageFull);
-            let obstacle = obstacle.or(session.lacks_issuer(participants, links).then_some(Reason::NoQuorum));
+            let obstacle = obstacle.or(session.lacks_issuer(links).then_some(Reason::NoQuorum));
             if let Some(why) =
                 obstacle.or(session.obstacle(now, driver.timeouts.usual().read(), participants, links))
             {
@@ -354,7 +297,7 @@ impl Front {
             for i in 0..group.len() {
                 match group.payload.guards {
                     Some(_) => self.pipelines.0.put_off(&mut group, i),
-                    None => retry::retry_at_once(now, &mut group, i, &mut self.admission, &driver.links),
+                    None => retry::retry_at_once(now, &mut group, i, &mut self.admission),
                 }
             }
         }

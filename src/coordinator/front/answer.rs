@@ -16,7 +16,7 @@ use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::link::{ShardLink, TaskKind};
 use crate::coordinator::links::{ShardLinks, cuts};
 use crate::coordinator::payload::TxnGroup;
-use crate::coordinator::reads::{self, RefusalCause};
+use crate::coordinator::reads;
 use crate::coordinator::transaction::Transaction;
 use crate::two_phase::{Decision, GroupId};
 
@@ -87,7 +87,7 @@ impl Front {
             if is_urgent && group.payload.guards.is_some() {
                 // O2: a retry must not lose the guards.
                 self.pipelines.0.put_off(group, i);
-            } else if is_urgent || reads::can_read_key(&txn, links) {
+            } else if is_urgent || txn.identity().key_home().is_some() {
                 group.hand_over(i);
                 self.refuse(now, group.payload.tags[i], txn, Reason::StorageFull, links, out);
             }
@@ -122,8 +122,8 @@ impl Front {
         txn.reroute(links.map());
         match why {
             Reason::StorageFull if txn.claim_reserve() => self.admission.push_ready(tag, txn),
-            Reason::StorageFull if reads::can_read_key(&txn, links) => {
-                self.reads.queue_key_check(now, tag, txn, RefusalCause::StorageFull)
+            Reason::StorageFull if txn.identity().key_home().is_some() => {
+                self.reads.queue_key_check(now, tag, txn)
             }
             _ => out.answer_unsent(tag, txn.outcome_if_unsent(why), why),
         }

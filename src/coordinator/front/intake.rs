@@ -9,14 +9,12 @@ use crate::base::config::AccountMap;
 use crate::base::types::{AccountId, Reason, ShardId, Time, Transfer};
 use crate::calls::op::Op;
 use crate::calls::outcome::{Found, ReadOutcome, Unserved, WriteOutcome};
-use crate::coordinator::admission::level_gate;
 use crate::coordinator::admission::queue::ValidOp;
 use crate::coordinator::admission::readiness::TxnReadiness;
 use crate::coordinator::driver::Driver;
 use crate::coordinator::front::Front;
 use crate::coordinator::io::{Output, PipelineId};
 use crate::coordinator::kinds::AnyTxn;
-use crate::coordinator::links::link::ShardLink;
 use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::named::reads::NamedRead;
 use crate::coordinator::named::transaction::NamedTxn;
@@ -36,7 +34,7 @@ impl Front {
         driver: &mut Driver,
         out: &mut Output,
     ) {
-        let may_start = self.pipelines.0.push(pipeline, tag, &op, driver.links.next_request());
+        let may_start = self.pipelines.0.push(pipeline, tag, &op);
         let txn = match op {
             Op::Transfer(transfer) if may_start => {
                 return self.submit_transfer(now, tag, transfer, driver, out);
@@ -88,8 +86,7 @@ impl Front {
         }
     }
 
-    /// Like [`Front::submit_transfer`], for an [`Op::Ledger`]. The fast path applies if its
-    /// participants and all founding shards are known to support the request, and no earlier
+    /// Like [`Front::submit_transfer`], for an [`Op::Ledger`]. The fast path applies if no earlier
     /// operation waits for anything but a sequence number.
     pub(in crate::coordinator) fn submit_request(
         &mut self,
@@ -101,16 +98,7 @@ impl Front {
         out: &mut Output,
     ) {
         let txn = AnyTxn::Named(NamedTxn::new(driver.links.map(), request, user));
-        let needs = txn.needs();
-        let is_supported = |link: &ShardLink| {
-            needs.is_none_or(|needs| {
-                link.level.has(needs.feature) && needs.preferred.is_none_or(|later| link.level.has(later))
-            })
-        };
-        if self.admission.has_queue()
-            || !driver.links.founders().iter().all(is_supported)
-            || !level_gate::is_supported(&txn, &driver.links)
-        {
+        if self.admission.has_queue() {
             return self.accept(now, tag, ValidOp::Txn(txn), driver, out);
         }
         self.find_leaders(now, txn.participants(), driver);
@@ -140,11 +128,9 @@ impl Front {
         let map = &driver.account_map;
         let read = |account: AccountId, read_kind| {
             let shard = map.home_of(account).ok_or(Reason::UnknownAccount)?;
-            Ok(ValidOp::Read(ReadOp::Numbered { account, shard, read_kind }))
+            Ok(ValidOp::Read(ReadOp { account, shard, read_kind }))
         };
         let numbered = |txn| ValidOp::Txn(AnyTxn::Numbered(txn));
-        let named =
-            |read: NamedRead| Ok(ValidOp::Read(ReadOp::Named { shards: read.shards(&driver.links), read }));
         let is_transaction = op.is_transaction();
         let work = match op {
             Op::Transfer(transfer) => NumberedTxn::transfer(map, None, transfer).map(numbered),
@@ -152,8 +138,13 @@ impl Front {
             Op::Transaction { id, transfers } => NumberedTxn::transfers(map, id, transfers).map(numbered),
             Op::Keyed { owner, key, request } => NumberedTxn::keyed(map, owner, key, request).map(numbered),
             Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, driver, out),
-            Op::Account(account) | Op::NamedBalance(account) => named(NamedRead::Account(account, None)),
-            Op::Query(query) => named(NamedRead::Query(query)),
+            Op::Account(account) | Op::NamedBalance(account) => {
+                let read = NamedRead::Account(account, None);
+                return self.reads.begin_named(now, tag, read, &mut driver.links, out);
+            }
+            Op::Query(query) => {
+                return self.reads.begin_named(now, tag, NamedRead::Query(query), &mut driver.links, out);
+            }
             Op::Read(account, detail) => read(account, ReadKind::Balance(account, detail)),
             Op::History(account, count) => read(account, ReadKind::History(account, count)),
             Op::Open => return self.client_sessions.open(now, tag, &mut driver.links, out),

@@ -73,7 +73,7 @@ impl Front {
             // G6: a shard has split, so the unsent transactions need new routes.
             self.session.leave_at_cut(&mut driver.links);
             self.withdraw_unsent(now, driver);
-            self.admission.reroute_batches(now, &driver.links);
+            self.admission.reroute_batches(driver.links.map());
         }
         driver.check_links(now, self, out);
         self.reads.refuse_hopeless(now, &driver.timeouts, &mut driver.links, out);
@@ -102,7 +102,7 @@ impl Front {
             }
         }
         let context = SendContext { session: &mut self.session, accounts: &self.accounts, driver };
-        self.pipelines.0.send_ahead(now, context, out);
+        self.pipelines.0.send_ahead(now, context);
         self.pipelines.0.open_gates(&mut driver.machine, &mut driver.links);
     }
 

@@ -11,7 +11,6 @@ use crate::bank::{BlockResult, TxnStatus, VoteNote};
 use crate::base::config::Timeouts;
 use crate::base::types::{Incidental, NodeId, Session, ShardId, Time};
 use crate::coordinator::links::clock::ShardClock;
-use crate::coordinator::links::level::KnownLevel;
 use crate::coordinator::links::reads::{QueryBacklog, ReadKind, ShardRead};
 use crate::coordinator::links::servers::ShardServers;
 use crate::two_phase::{GroupId, Request};
@@ -134,7 +133,6 @@ fn only_status(result: &BlockResult) -> TxnStatus {
 pub(crate) struct ShardLink {
     pub shard: ShardId,
     pub servers: ShardServers,
-    pub level: KnownLevel,
     pub clock: ShardClock,
     /// The latest stamp that the shard has voted with, or that its next votes have to exceed, in
     /// nanoseconds (O3). Only pipelines read it.
@@ -144,7 +142,7 @@ pub(crate) struct ShardLink {
     /// Whether the shard is known to own buckets.
     pub is_owner: bool,
     /// Whether the shard is much slower than this coordinator (P6). Requests for other shards then
-    /// wait neither for its level nor for a session of it.
+    /// do not wait for a session of it.
     pub is_slow: bool,
     /// The earliest time at which the shard's leader may be probed for cuts again.
     pub(super) next_cut_probe: Time,
@@ -190,7 +188,6 @@ impl ShardLink {
         ShardLink {
             shard,
             servers: ShardServers::new(servers, now),
-            level: KnownLevel::default(),
             clock: ShardClock::default(),
             latest_stamp: Incidental(0),
             voted_stamp: Incidental(0),
@@ -508,7 +505,6 @@ impl ShardLink {
     /// Starts a search for the leader. `next_request` is the number of the next request.
     pub(crate) fn search(&mut self, now: Time, next_request: u64) {
         self.sent_marks.clear();
-        self.level.forget_pending_probe();
         self.servers.search(now, next_request);
     }
 

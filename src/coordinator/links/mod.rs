@@ -4,14 +4,12 @@
 
 pub(crate) mod clock;
 pub(crate) mod cuts;
-pub(crate) mod level;
 pub(crate) mod link;
 pub(crate) mod reads;
 pub(crate) mod servers;
 
 use std::ops::{Deref, DerefMut};
 
-use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Cut, Roster};
 use crate::base::types::{NodeId, Reason, Session, ShardId, Time};
 use crate::calls::ShardReach;
@@ -82,8 +80,7 @@ impl ShardLinks {
         self.roster.has_server(server)
     }
 
-    /// The links to the founding shards. Only these issue sessions to clients, and only these can
-    /// own buckets while they are below level 6.
+    /// The links to the founding shards. Only these issue sessions to clients.
     pub(super) fn founders(&self) -> &[ShardLink] {
         &self.all[..self.map.founders().into()]
     }
@@ -92,16 +89,11 @@ impl ShardLinks {
         shard.0 > self.map.founders()
     }
 
-    /// Whether `shard` is known to accept the sessions that `issuer` has issued (G11).
-    pub(super) fn accepts(&self, shard: ShardId, issuer: ShardId) -> bool {
-        !self.is_added(issuer) || self.all[shard.index()].level.has(Feature::AddedIssuers)
-    }
-
     /// Whether a coordinator may run transactions of `session` in `shard`. Founding shards never
     /// get sessions of an added shard, because clients look up the ids of numbered accounts only in
     /// the founding shards.
     pub(super) fn may_use(&self, shard: ShardId, session: Session) -> bool {
-        self.accepts(shard, session.shard()) && (self.is_added(shard) || !self.is_added(session.shard()))
+        self.is_added(shard) || !self.is_added(session.shard())
     }
 
     pub(super) fn into_lazy(self) -> ShardLinks {
@@ -130,9 +122,6 @@ impl ShardLinks {
         for shard in self.map.owners() {
             self.extend_to(shard, Time::default());
             let link = &mut self.all[shard.index()];
-            // G2: before a child's cut, all clusters record that it has joined, which they can do
-            // only at this level.
-            link.level.raise(Feature::Splits.level());
             if !std::mem::replace(&mut link.is_owner, true) && link.leader().is_none() {
                 // The cluster may have been stopped while it had no buckets, so the search for its
                 // leader starts over.
@@ -180,11 +169,6 @@ impl ShardLinks {
     /// The number of connections to servers that have been lost.
     pub(super) fn lost_connections(&self) -> u64 {
         self.all.iter().map(|link| link.lost_connections).sum()
-    }
-
-    /// The number that the next request will get.
-    pub(super) fn next_request(&self) -> u64 {
-        self.next_request
     }
 
     /// Allocates the number for a request.

@@ -117,7 +117,7 @@ impl AccountReads {
 }
 
 /// Returns the shard that owns an account, or all shards that own buckets for `world`.
-pub(crate) fn shards_of_account(account: &Account, map: &BucketMap) -> Participants {
+fn shards_of_account(account: &Account, map: &BucketMap) -> Participants {
     account.home_in(map).map_or_else(|| Participants::among(map.owners()), |home| Participants::of(&[home]))
 }
 

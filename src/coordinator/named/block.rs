@@ -1,7 +1,6 @@
 //! Encodes the transactions of a group on named accounts. They all share one block in the log.
 
 use crate::bank::{KeyAnswer, TxnStatus, VoteNote, command};
-use crate::base::config::rules::Feature;
 use crate::base::types::ShardId;
 use crate::calls::outcome::WriteOutcome;
 use crate::coordinator::links::ShardLinks;
@@ -13,15 +12,13 @@ use crate::coordinator::transaction::{
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NamedTxns {
     pub txns: Vec<NamedTxn>,
-    /// Whether every participant gets all transfers of each transaction (R2).
-    pub sends_all_transfers: bool,
     /// The range of buckets that is assumed for each participant (G6). Empty while no cut is known.
     range_codes: Vec<u16>,
 }
 
 impl NamedTxns {
     pub(crate) fn new(txns: Vec<NamedTxn>) -> NamedTxns {
-        NamedTxns { txns, sends_all_transfers: false, range_codes: Vec::new() }
+        NamedTxns { txns, range_codes: Vec::new() }
     }
 }
 
@@ -30,8 +27,6 @@ impl TxnBlock for NamedTxns {
     /// coordinator's map changes later. Otherwise a parent shard would leave an account to a child
     /// that is not a participant (G6).
     fn seal(&mut self, participants: &[ShardId], links: &ShardLinks) {
-        self.sends_all_transfers =
-            participants.iter().all(|shard| links[shard.index()].level.has(Feature::WholeEntries));
         let map = links.map();
         if !map.cuts().is_empty() {
             assert!(
@@ -43,12 +38,11 @@ impl TxnBlock for NamedTxns {
     }
 
     fn put(&self, address: &BlockAddress<'_>, out: &mut Vec<u8>) -> usize {
-        let BlockAddress { range, participants, link, account_map } = *address;
+        let BlockAddress { range, participants, link, .. } = *address;
         let start = out.len();
-        let only_for_shard = (participants.len() > 1 && !self.sends_all_transfers).then_some(link.shard);
         command::put_ledger(out, range, participants, |out| {
             for txn in &self.txns {
-                txn.put(account_map.ranges(), only_for_shard, out);
+                txn.put(out);
             }
         });
         if let Some((_, code)) =

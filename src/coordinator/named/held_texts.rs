@@ -10,16 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::config::BucketMap;
-use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
 use crate::base::vec_map::VecMap;
-use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
-use crate::coordinator::links::link::ShardLink;
 use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::message::{QueryRound, QueryRoundAnswer, ShardRequest};
 use crate::ledger::cost::QueryCost;
-use crate::ledger::{Account, Entry, EntryKind, Page, Query, Reading, Selection, Stamp, Subject, Unread};
+use crate::ledger::{Account, Entry, EntryKind, Page, Reading, Stamp, Subject, Unread};
 
 /// A page of a statement that waits for texts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -66,7 +63,6 @@ impl HeldTexts {
         page: Page,
         home: ShardId,
         links: &mut ShardLinks,
-        out: &mut Output,
     ) -> Option<Page> {
         let mut keys: VecMap<ShardId, Vec<_>> = VecMap::new();
         for post in page.entries.iter().filter(|entry| may_inherit(entry)) {
@@ -83,20 +79,8 @@ impl HeldTexts {
             if has_failed && link.leader().is_none() {
                 continue;
             }
-            if let Some(leader) = link.leader()
-                && !link.level.has(Feature::HeldTexts)
-            {
-                // The level may have risen since the leader reported it.
-                out.send.push((
-                    leader,
-                    ShardRequest::Probe { request: links.take_request_number(), campaign: false },
-                ));
-            } else if links.add_read(
-                now,
-                tag,
-                shard,
-                ReadKind::Books { cost: Some(QueryCost::Page), may_wait: false },
-            ) {
+            let read_kind = ReadKind::Books { cost: Some(QueryCost::Page), may_wait: false };
+            if links.add_read(now, tag, shard, read_kind) {
                 queried.insert(shard, keys);
             }
         }
@@ -107,17 +91,12 @@ impl HeldTexts {
         None
     }
 
-    pub(crate) fn request(&self, tag: u64, request: u64, link: &ShardLink) -> ShardRequest {
+    pub(crate) fn request(&self, tag: u64, request: u64, shard: ShardId) -> ShardRequest {
         let WaitingPage { map, keys, .. } = &self.by_tag[&tag];
-        let query = match link.level.has(Feature::HeldTexts) {
-            true => Subject::HeldTexts(keys[&link.shard].clone()).into(),
-            // An older release cannot decode the query for texts, so it gets a query with an empty
-            // answer.
-            false => Query::Stream { selection: Selection::ALL.count(0), wait_ms: 0 },
-        };
+        let query = Subject::HeldTexts(keys[&shard].clone()).into();
         // A `HOLD` precedes the vote on its `POST`, so the shard has nothing to wait for.
         let ask = QueryRound::Read { query: Arc::new(query), at: Some(Stamp::ZERO) };
-        ShardRequest::Books { request, ask, range_code: map.range_code(link.shard) }
+        ShardRequest::Books { request, ask, range_code: map.range_code(shard) }
     }
 
     /// Handles the answer of one shard, or the reason why there is none.
@@ -128,7 +107,6 @@ impl HeldTexts {
         shard: ShardId,
         answer: Result<QueryRoundAnswer, Unread>,
         links: &mut ShardLinks,
-        out: &mut Output,
     ) -> Option<Page> {
         let waiting = self.by_tag.get_mut(&tag)?;
         waiting.keys.remove(&shard);
@@ -149,6 +127,6 @@ impl HeldTexts {
         }
         let WaitingPage { page, home, map, .. } = self.by_tag.remove(&tag)?;
         // G7: some payers may have left the shard that was asked.
-        if map == *links.map() { Some(page) } else { self.begin(now, tag, page, home, links, out) }
+        if map == *links.map() { Some(page) } else { self.begin(now, tag, page, home, links) }
     }
 }

@@ -17,7 +17,6 @@ use std::sync::Arc;
 
 use crate::bank::command::hash_of_payment;
 use crate::base::config::BucketMap;
-use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::TaskKind;
@@ -63,16 +62,13 @@ impl PendingQuery {
             && !matches!(**query, Query::Stream { .. })
     }
 
-    /// Returns the round that reads the answer, with the checks that all `shards` support.
-    fn read_round(&self, at: Option<Stamp>, shards: &[ShardId], links: &ShardLinks) -> QueryRound {
-        let have = |feature| shards.iter().all(|shard| links[shard.index()].level.has(feature));
+    /// Returns the round that reads the answer, with the checks that its stamps need.
+    fn read_round(&self, at: Option<Stamp>) -> QueryRound {
         let query = self.query.clone();
         let needs_check = self.stamp_check == StampCheck::Due && query.named_stamp().is_some();
         match at {
-            _ if needs_check && have(Feature::StampChecks) => QueryRound::CheckedRead { query, at },
-            Some(at) if query.cursor().is_some() && have(Feature::ResumedStreams) => {
-                QueryRound::Resume { query, at }
-            }
+            _ if needs_check => QueryRound::CheckedRead { query, at },
+            Some(at) if query.cursor().is_some() => QueryRound::Resume { query, at },
             _ => QueryRound::Read { query, at },
         }
     }
@@ -130,7 +126,7 @@ impl Queries {
             && links[shards[0].index()]
                 .has_spare_room(ReadKind::Books { cost: Some(pending.query.cost()), may_wait: true })
         {
-            pending.round = pending.read_round(None, &shards, links);
+            pending.round = pending.read_round(None);
         } else if let Query::Stream { selection, wait_ms: wait_ms @ 1.. } = *pending.query {
             pending.round = QueryRound::Watch { from: selection.from, wait_ms };
         }
@@ -224,7 +220,7 @@ impl Queries {
                 self.begin_round(now, tag, PendingQuery { round, ..pending }, &shards, links)
             }
             QueryRound::Time(_) if pending.needs_one_round() => {
-                let round = pending.read_round(None, &pending.shards, links);
+                let round = pending.read_round(None);
                 let shards = pending.shards.clone();
                 self.begin_round(now, tag, PendingQuery { round, ..pending }, &shards, links)
             }
@@ -259,21 +255,16 @@ impl Queries {
         let is_reached = end.nanos() <= pending.time.max(pending.wall);
         if !is_reached && pending.query.at().is_some() {
             // The stamp may come from a shard whose clock is ahead.
-            let (known, silent): (Vec<ShardId>, _) = pending
-                .map
-                .owners()
-                .partition(|shard| links[shard.index()].level.has(Feature::NamedAccounts));
-            return match silent.first() {
-                _ if known.len() > pending.queried => self.begin_round(now, tag, pending, &known, links),
-                // This shard has not reported its level, so it has had no majority.
-                Some(shard) => Some(Err(Unread::NoMajority(*shard))),
-                None => Some(Err(Unread::Future)),
-            };
+            let owners = Vec::from_iter(pending.map.owners());
+            if owners.len() > pending.queried {
+                return self.begin_round(now, tag, pending, &owners, links);
+            }
+            return Some(Err(Unread::Future));
         }
         let at = if is_reached { end } else { Stamp::last_of(pending.time) };
         let mut shards = pending.shards.to_vec();
         shards.retain(|shard| !lists::skips(&pending.query, &pending.map, *shard));
-        pending.round = pending.read_round(Some(at), &shards, links);
+        pending.round = pending.read_round(Some(at));
         self.begin_round(now, tag, pending, &shards, links)
     }
 }
@@ -281,7 +272,7 @@ impl Queries {
 /// Returns the shards that get the first round of a query. If the bank has added clusters, a page
 /// of accounts goes to all owners of buckets, because any of them may have a child at which the
 /// list continues (G9).
-pub(crate) fn shards_of_query(query: &Query, links: &ShardLinks) -> Participants {
+fn shards_of_query(query: &Query, links: &ShardLinks) -> Participants {
     let map = links.map();
     let has_grown = links.len() > usize::from(map.founders());
     let skips_unlisted_shards = lists::is_of_holds(query) || query.at().is_some() && !has_grown;

@@ -3,22 +3,17 @@
 
 use std::sync::Arc;
 
-use super::accounts::{AccountReads, shards_of_account};
+use super::accounts::AccountReads;
 use super::held_texts::HeldTexts;
-use super::queries::{Queries, shards_of_query};
+use super::queries::Queries;
 use super::transaction::NamedTxn;
-use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time};
-use crate::calls::outcome::{Outcome, ReadOutcome, Unserved};
-use crate::coordinator::admission::readiness::Needs;
-use crate::coordinator::io::Output;
+use crate::calls::outcome::{Outcome, ReadOutcome};
 use crate::coordinator::links::ShardLinks;
-use crate::coordinator::links::link::ShardLink;
 use crate::coordinator::links::reads::{ReadKind, ShardRead};
 use crate::coordinator::message::{QueryRoundAnswer, ShardRequest, ShardResponse};
 use crate::coordinator::named::accounts::AccountChange;
 use crate::coordinator::reads::key_checks::KeyUse;
-use crate::coordinator::transaction::Participants;
 use crate::ledger::{Account, Entry, EntryKind, Kind, Query, Reading, Unread};
 
 /// A read that has not begun.
@@ -36,37 +31,6 @@ impl NamedRead {
         let request = txn.request.decode();
         let key = request.key.as_deref().unwrap_or_default().into();
         NamedRead::Query(Arc::new(Query::Lookup { account: request.account().clone(), key }))
-    }
-
-    /// The shards that have a part of the answer.
-    pub(crate) fn shards(&self, links: &ShardLinks) -> Participants {
-        match self {
-            NamedRead::Account(account, _) => shards_of_account(account, links.map()),
-            NamedRead::Query(query) => shards_of_query(query, links),
-        }
-    }
-
-    pub(crate) fn needs(&self) -> Needs {
-        match self {
-            NamedRead::Account(..) => {
-                Needs { feature: Feature::NamedAccounts, preferred: None, is_everywhere: true }
-            }
-            NamedRead::Query(query) => {
-                let preferred = query.named_stamp().map(|_| Feature::StampChecks);
-                let preferred = preferred.or(query.cursor().map(|_| Feature::ResumedStreams));
-                Needs { feature: query.feature(), preferred, is_everywhere: true }
-            }
-        }
-    }
-
-    /// The outcome of the read if `shard` has no majority.
-    pub(crate) fn without_majority(&self, shard: ShardId) -> Outcome {
-        match self {
-            NamedRead::Account(..) => Outcome::Unserved(Unserved::Refused(Reason::NoQuorum)),
-            NamedRead::Query(_) => {
-                Outcome::Read(ReadOutcome::Query(Box::new(Err(Unread::NoMajority(shard)))))
-            }
-        }
     }
 }
 
@@ -118,18 +82,18 @@ impl NamedReads {
         self.held_texts.awaits(tag)
     }
 
-    /// Builds the request for the read `tag` to the shard of `link`. `request` is its number.
+    /// Builds the request for the read `tag` to `shard`. `request` is its number.
     pub(crate) fn request(
         &self,
         tag: u64,
         read_kind: ReadKind,
         request: u64,
-        link: &ShardLink,
+        shard: ShardId,
     ) -> ShardRequest {
         match read_kind {
-            ReadKind::Account => self.accounts.request(tag, request, link.shard),
-            _ if self.held_texts.awaits(tag) => self.held_texts.request(tag, request, link),
-            _ => self.queries.request(tag, request, link.shard),
+            ReadKind::Account => self.accounts.request(tag, request, shard),
+            _ if self.held_texts.awaits(tag) => self.held_texts.request(tag, request, shard),
+            _ => self.queries.request(tag, request, shard),
         }
     }
 
@@ -140,7 +104,6 @@ impl NamedReads {
         read: ShardRead,
         response: Option<ShardResponse>,
         links: &mut ShardLinks,
-        out: &mut Output,
     ) -> Option<Outcome> {
         let ShardRead { shard, tag, read_kind } = read;
         let failure = match response {
@@ -148,7 +111,7 @@ impl NamedReads {
                 return self.accounts.on_answer(now, tag, info.map(|info| *info), links);
             }
             Some(ShardResponse::Books { told: answer, .. }) => {
-                return self.on_query(now, tag, shard, *answer, links, out);
+                return self.on_query(now, tag, shard, *answer, links);
             }
             // G7: the read starts over with the new map. It fails only at a child shard that does
             // not have its cut yet.
@@ -160,7 +123,7 @@ impl NamedReads {
         };
         match read_kind {
             ReadKind::Account => self.accounts.on_answer(now, tag, Err(Reason::NoQuorum), links),
-            _ => self.on_query(now, tag, shard, Err(failure), links, out),
+            _ => self.on_query(now, tag, shard, Err(failure), links),
         }
     }
 
@@ -171,13 +134,12 @@ impl NamedReads {
         shard: ShardId,
         answer: Result<QueryRoundAnswer, Unread>,
         links: &mut ShardLinks,
-        out: &mut Output,
     ) -> Option<Outcome> {
         let page = if self.held_texts.awaits(tag) {
-            self.held_texts.on_answer(now, tag, shard, answer, links, out)?
+            self.held_texts.on_answer(now, tag, shard, answer, links)?
         } else {
             match self.queries.on_answer(now, tag, answer, links)? {
-                Ok(Reading::Page(page)) => self.held_texts.begin(now, tag, page, shard, links, out)?,
+                Ok(Reading::Page(page)) => self.held_texts.begin(now, tag, page, shard, links)?,
                 result => return Some(Outcome::Read(ReadOutcome::Query(Box::new(result)))),
             }
         };

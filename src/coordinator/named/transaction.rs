@@ -4,13 +4,12 @@ use smallvec::SmallVec;
 use smol_str::SmolStr;
 
 use crate::bank::command::{self, EncodedRequest, LedgerEntry};
-use crate::base::config::rules::Feature;
-use crate::base::config::{BucketMap, Limits, Placement};
+use crate::base::config::{BucketMap, Limits};
 use crate::base::types::{ShardId, Time};
-use crate::coordinator::admission::readiness::{LogReserve, Needs, TxnReadiness};
+use crate::coordinator::admission::readiness::{LogReserve, TxnReadiness};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::transaction::{Participants, RetryIdentity, RetryReason, Transaction};
-use crate::ledger::{Kind, NamedTransfer, bucket_of, is_world};
+use crate::ledger::{Kind, bucket_of, is_world};
 
 /// A cross-shard transaction whose amounts add up to at least this value begins with a dry run
 /// (L7). Even a full lock table of smaller transactions claims less than half of the largest
@@ -35,20 +34,8 @@ pub(crate) struct NamedTxn {
     /// a request that freezes an account or changes its limit.
     log_reserve: LogReserve,
     pub needs_dry_run: bool,
-    /// Whether the transaction is encoded differently for shards with [`Feature::WholeEntries`].
-    prefers_newer_rules: bool,
-    /// The newest feature that the participants need.
-    feature: Feature,
-    /// Whether a read has shown that the idempotency key is used.
-    has_used_key: bool,
     /// The buckets of the participating accounts. Empty in a bank with one shard, which needs none.
     buckets: SmallVec<u16, 8>,
-}
-
-/// Returns the founding shards of the accounts of a transfer. `world` adds none, because it uses
-/// its part in the shard of the other account.
-fn homes<'a>(placement: &'a Placement, transfer: &'a NamedTransfer) -> impl Iterator<Item = ShardId> + 'a {
-    [&transfer.from, &transfer.to].into_iter().filter_map(|account| account.home(placement))
 }
 
 /// Returns the buckets of the accounts whose shards take part in a request. That of the owner comes
@@ -109,13 +96,10 @@ impl NamedTxn {
             _ => Some(map.home(|| buckets[0])),
         };
         let is_restriction = matches!(entry.kind, Kind::Freeze(_) | Kind::Limit(_));
-        let spans_shards = participants.len() > 1;
-        let needs_dry_run = spans_shards
+        let needs_dry_run = participants.len() > 1
             && entry.transfers().map(|one| u128::from(one.amount)).sum::<u128>() >= DRY_RUN_AMOUNT;
         NamedTxn {
             block_bytes: command::ledger_bytes(participants.len(), entry.bytes.len() + user.len()),
-            prefers_newer_rules: entry.has_labels() || needs_dry_run || spans_shards && entry.is_list(),
-            feature: entry.feature(),
             request,
             user,
             participants,
@@ -123,7 +107,6 @@ impl NamedTxn {
             known_cuts: map.cuts().len() as u16,
             log_reserve: if is_restriction { LogReserve::Allowed } else { LogReserve::Never },
             needs_dry_run,
-            has_used_key: false,
             buckets,
         }
     }
@@ -133,37 +116,13 @@ impl NamedTxn {
         usize::from(self.known_cuts) == map.cuts().len()
     }
 
-    /// Appends the transaction's entry to a block. With a `shard`, the entry has only that shard's
-    /// transfers, for a participant without [`Feature::WholeEntries`]. With `None`, it has all
-    /// transfers (R2). A bank with such a participant has never split, so the founding placement
-    /// applies.
-    pub(super) fn put(&self, placement: &Placement, shard: Option<ShardId>, out: &mut Vec<u8>) {
+    /// Appends the transaction's entry to a block. Every participant gets all transfers (R2).
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
         let start = out.len();
-        match shard {
-            Some(shard) if self.request.entry().is_list() => {
-                let is_own = |t: &NamedTransfer| homes(placement, t).any(|home| home == shard);
-                command::put_entry(out, &self.request.decode(), &self.user, is_own);
-            }
-            _ => command::put_with_user(out, self.request.bytes(), &self.user),
-        }
-        if self.needs_dry_run && shard.is_none() {
+        command::put_with_user(out, self.request.bytes(), &self.user);
+        if self.needs_dry_run {
             command::set_dry_run(&mut out[start..]);
         }
-    }
-
-    /// Records that the idempotency key is used, so the request is a duplicate and cannot take
-    /// effect. The reference and the metadata of a duplicate are ignored, so they are dropped, and
-    /// with them the need for newer rules.
-    pub(crate) fn note_used_key(&mut self) {
-        let mut request = self.request.decode().reference("");
-        // L13: an edit consists of its metadata, and a replayed post may pay under a used key.
-        if request.kind != Kind::Metadata && !request.is_replayed {
-            request.labels = request.labels.without_later_fields();
-        }
-
-        self.request = request.into();
-        self.feature = self.request.entry().feature();
-        self.has_used_key = true;
     }
 }
 
@@ -182,20 +141,6 @@ impl Transaction for NamedTxn {
 }
 
 impl TxnReadiness for NamedTxn {
-    /// Unless its key is known to be used, a request waits until all founding shards have the
-    /// feature, so that no account is refused merely because of the shard that its name maps to.
-    /// A request key is honoured wherever that is possible.
-    #[inline]
-    fn needs(&self) -> Option<Needs> {
-        let preferred = self.prefers_newer_rules.then_some(Feature::WholeEntries);
-        let is_everywhere = !self.has_used_key && self.feature != Feature::RequestKeys;
-        Some(Needs { feature: self.feature, preferred, is_everywhere })
-    }
-
-    fn key_read_feature(&self) -> Feature {
-        Feature::NamedAccounts
-    }
-
     /// Rebuilds the transaction, because its size and its need for a dry run depend on the
     /// participants.
     #[inline]

@@ -9,11 +9,10 @@
 //! account (T6). It may be stale, but accounts never disappear, so only a negative answer needs a
 //! linearizable read to confirm it (P5).
 
-use crate::base::config::{AccountMap, ClusterTimeouts, Limits};
+use crate::base::config::{AccountMap, Limits};
 use crate::base::types::{AccountId, Reason, ShardId, Time};
 use crate::base::vec_map::VecMap;
 use crate::calls::outcome::{Outcome, WriteOutcome};
-use crate::coordinator::admission::level_gate;
 use crate::coordinator::admission::queue::{AdmissionQueue, Unsent, ValidOp, Wait};
 use crate::coordinator::admission::readiness::NotAdmitted;
 use crate::coordinator::io::Output;
@@ -44,15 +43,19 @@ impl AccountCheck {
         let lost_connections =
             unsent.check.map_or(links.lost_connections(), |earlier| earlier.lost_connections);
         let check = Some(AccountCheck { account, shard, lost_connections, is_answered: false });
-        Unsent { first_probe: links.next_request(), check, ..unsent }
+        Unsent { check, ..unsent }
     }
 
     pub(crate) fn account(&self) -> AccountId {
         self.account
     }
 
-    pub(crate) fn shard(&self) -> &ShardId {
-        &self.shard
+    /// Asks whether the account exists. Operations on the same account share the first read.
+    pub(crate) fn ask(self, unsent: Unsent, admission: &mut AdmissionQueue, links: &mut ShardLinks) {
+        let tag = unsent.tag;
+        if admission.park(Wait::LocalRead(self.account), unsent) {
+            ask_existence(tag, self, true, links);
+        }
     }
 
     pub(crate) fn is_answered(&self) -> bool {
@@ -100,7 +103,7 @@ impl KnownAccounts {
         let unknown = |account| self.unknown(map, account);
         match work {
             ValidOp::Txn(txn) => txn.as_numbered()?.accounts().filter_map(unknown).max(),
-            ValidOp::Read(read) => unknown(read.numbered_account()?),
+            ValidOp::Read(read) => unknown(read.account),
         }
     }
 
@@ -134,39 +137,17 @@ impl KnownAccounts {
         }
     }
 
-    /// Returns `Ok` once the shard of `check` can be asked whether the account exists.
-    pub(crate) fn await_shard(
+    /// Ends an operation if the shard of `check` cannot be asked whether the account exists.
+    pub(crate) fn ensure_reachable(
         &self,
-        now: Time,
         unsent: &Unsent,
         check: AccountCheck,
-        links: &mut ShardLinks,
-        timeouts: &ClusterTimeouts,
-        out: &mut Output,
+        links: &ShardLinks,
     ) -> Result<(), NotAdmitted> {
         if links.lacks_quorum(check.shard) {
             return Err(NotAdmitted::Answer(self.outcome_if_unreachable(&unsent.work)));
         }
-        level_gate::await_level(now, unsent, links, timeouts, out)
-    }
-
-    /// Asks whether an account exists. Operations on the same account share the first read.
-    pub(crate) fn ask(
-        &mut self,
-        unsent: Unsent,
-        check: AccountCheck,
-        admission: &mut AdmissionQueue,
-        reads: &mut PendingReads,
-        links: &mut ShardLinks,
-        out: &mut Output,
-    ) {
-        let tag = unsent.tag;
-        if level_gate::links_below_level(&unsent, links).next().is_some() {
-            // A shard at this level cannot have added accounts.
-            self.conclude_check(unsent, check, Some(false), admission, reads, out);
-        } else if admission.park(Wait::LocalRead(check.account), unsent) {
-            ask_existence(tag, check, true, links);
-        }
+        Ok(())
     }
 
     /// Handles a shard's answer to whether an account exists. `exists` is `None` if the shard

@@ -2,7 +2,6 @@
 
 use crate::bank::KeyAnswer;
 use crate::bank::command::{self, Fingerprint, LOOKUP_ONLY};
-use crate::base::config::rules::Feature;
 use crate::base::types::Transfer;
 use crate::calls::outcome::WriteOutcome;
 use crate::coordinator::numbered::transaction::NumberedTxn;
@@ -17,14 +16,7 @@ pub(crate) struct PlainTransfers(pub Vec<Transfer>);
 
 impl TxnBlock for PlainTransfers {
     fn put(&self, address: &BlockAddress<'_>, out: &mut Vec<u8>) -> usize {
-        let BlockAddress { range, participants, link, .. } = *address;
-        match *participants {
-            _ if link.level.has(Feature::NarrowBlocks) => {
-                command::put_narrow(out, range, participants, &self.0)
-            }
-            [a, b] => command::put_prepare(out, range, [a, b], &self.0),
-            _ => command::put_transfers(out, range, &self.0),
-        }
+        command::put_narrow(out, address.range, address.participants, &self.0);
         1
     }
 

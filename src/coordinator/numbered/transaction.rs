@@ -2,11 +2,10 @@
 
 use crate::bank::command::{self, Fingerprint, TxnRange};
 use crate::bank::numbered::transaction::{self, validate};
-use crate::base::config::rules::Feature;
 use crate::base::config::{AccountMap, ClusterTimeouts, Limits};
 use crate::base::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer, Transfers, TxnId};
 use crate::calls::NumberedRequest;
-use crate::coordinator::admission::readiness::{Needs, NotAdmitted, TxnReadiness};
+use crate::coordinator::admission::readiness::{NotAdmitted, TxnReadiness};
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::message;
@@ -177,18 +176,6 @@ impl Transaction for NumberedTxn {
 }
 
 impl TxnReadiness for NumberedTxn {
-    fn needs(&self) -> Option<Needs> {
-        Some(Needs::only(match (&self.body, &self.client_identity) {
-            (body, ClientIdentity::Key(_)) => body.intent().feature(body.transfers().len()),
-            (NumberedRequest::Transfer(_), _) => return None,
-            _ => Feature::Transactions,
-        }))
-    }
-
-    fn key_read_feature(&self) -> Feature {
-        Feature::KeyReads
-    }
-
     fn accepted(&mut self, links: &ShardLinks) {
         if let Some((key, _)) = self.key_mut() {
             key.accepted(links);

@@ -10,7 +10,6 @@ use smallvec::SmallVec;
 
 use crate::bank::command::{Guard, GuardBlock, TxnRange};
 use crate::bank::{TxnStatus, VoteNote};
-use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::link::ShardLink;
@@ -125,7 +124,7 @@ impl Guards {
             range,
             needs_success: self.needs_success,
             needs_outcome: false,
-            accepts_aborted: link.level.has(Feature::LoggedReads),
+            accepts_aborted: true,
             not_before: link.latest_stamp(),
             guards: &guards,
         }

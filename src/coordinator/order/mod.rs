@@ -96,11 +96,10 @@ impl Pipelines {
     }
 
     /// Adds an operation. Returns `true` if it may start. Otherwise the caller must either pass it
-    /// to [`Pipelines::defer`] before it is sent, or answer it. `first_probe` is the number of the
-    /// coordinator's next request.
-    pub(super) fn push(&mut self, id: PipelineId, tag: u64, op: &Op, first_probe: u64) -> bool {
+    /// to [`Pipelines::defer`] before it is sent, or answer it.
+    pub(super) fn push(&mut self, id: PipelineId, tag: u64, op: &Op) -> bool {
         let pipeline = self.all.entry(id.number).or_insert_with(|| Box::new(Pipeline::new(id, self.salt)));
-        let position = pipeline.push(tag, op, first_probe);
+        let position = pipeline.push(tag, op);
         self.positions.insert(tag, position);
         pipeline[position.number].state == OpState::Started
     }
@@ -121,7 +120,7 @@ impl Pipelines {
     /// Reserves a position for an operation that the caller runs itself.
     pub(super) fn reserve(&mut self, id: PipelineId, op: &Op) -> PipelinePosition {
         self.reserved += 1;
-        self.all.entry(id.number).or_insert_with(|| Box::new(Pipeline::new(id, self.salt))).push(0, op, 0)
+        self.all.entry(id.number).or_insert_with(|| Box::new(Pipeline::new(id, self.salt))).push(0, op)
     }
 
     /// Ends a reserved operation.
@@ -170,19 +169,6 @@ impl Pipelines {
                 DeferredOp::Op(op) => out.answer(tag, op.failed(Unserved::Skipped)),
             }
         }
-    }
-
-    /// See [`Pipeline::note_failed_wait`].
-    pub(super) fn note_failed_wait(&mut self, tag: u64) {
-        if let Some(&position) = self.positions.get(&tag) {
-            pipeline_at(&mut self.all, position).note_failed_wait(position.number);
-        }
-    }
-
-    /// See [`Pipeline::first_probe_of_failed_wait`].
-    pub(super) fn first_probe_of_failed_wait(&self, tag: u64) -> Option<u64> {
-        let position = self.positions.get(&tag)?;
-        self.all[&position.pipeline].first_probe_of_failed_wait(position.number)
     }
 
     /// Records the ids of the pipelined transactions in the groups from `first` on.

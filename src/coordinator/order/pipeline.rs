@@ -67,9 +67,6 @@ pub(super) struct PipelineEntry {
     predecessors: Numbers,
     successors: Numbers,
     deferred: Option<DeferredOp>,
-    /// The number of the first request after the operation arrived. Probes from this number on are
-    /// recent enough for it.
-    first_probe: u64,
     is_guarded: bool,
 }
 
@@ -91,9 +88,6 @@ pub(super) struct Pipeline {
     is_stopped: bool,
     /// The number of the latest read that may be sent ahead, or 0.
     last_logged_read: u64,
-    /// The operations below this number were already in the pipeline when one of them timed out
-    /// waiting for newer rules.
-    failed_wait_end: u64,
 }
 
 impl Index<u64> for Pipeline {
@@ -117,7 +111,6 @@ impl Pipeline {
             budget: MAX_BUDGET,
             is_stopped: false,
             last_logged_read: 0,
-            failed_wait_end: 0,
         }
     }
 
@@ -131,20 +124,6 @@ impl Pipeline {
 
     pub(super) fn is_stopped(&self) -> bool {
         self.is_stopped
-    }
-
-    /// Records that the operation `number` has timed out waiting for newer rules. All operations
-    /// that are now in the pipeline are considered to have waited with it.
-    pub(super) fn note_failed_wait(&mut self, number: u64) {
-        if number >= self.failed_wait_end {
-            self.failed_wait_end = self.numbers().end;
-        }
-    }
-
-    /// Returns the `first_probe` of the operation `number` if a [failed
-    /// wait](Self::note_failed_wait) covers it.
-    pub(super) fn first_probe_of_failed_wait(&self, number: u64) -> Option<u64> {
-        (number < self.failed_wait_end).then(|| self[number].first_probe)
     }
 
     pub(super) fn waiting(&self) -> usize {
@@ -172,7 +151,7 @@ impl Pipeline {
             .filter(|state| *state != OpState::Ended)
     }
 
-    pub(super) fn push(&mut self, tag: u64, op: &Op, first_probe: u64) -> PipelinePosition {
+    pub(super) fn push(&mut self, tag: u64, op: &Op) -> PipelinePosition {
         let unfinished = self.numbers();
         let number = unfinished.end;
         let mut predecessors = match self.id.mode {
@@ -191,7 +170,6 @@ impl Pipeline {
             predecessors,
             successors: Numbers::new(),
             deferred: None,
-            first_probe,
             is_guarded: false,
         });
         PipelinePosition { pipeline: self.id.number, number }

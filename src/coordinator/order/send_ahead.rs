@@ -13,15 +13,12 @@ use crate::bank::BlockResult;
 use crate::bank::command::{self, GuardBlock};
 use crate::base::config::Limits;
 use crate::base::config::limits::VALUE_BYTES;
-use crate::base::config::rules::Feature;
 use crate::base::types::{Session, ShardId, Time};
 use crate::coordinator::Op;
-use crate::coordinator::admission::level_gate;
-use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
+use crate::coordinator::admission::readiness::TxnReadiness;
 use crate::coordinator::driver::Driver;
-use crate::coordinator::io::{Output, PipelineMode};
-use crate::coordinator::kinds::{AnyTxn, BlockKind, GroupContents};
-use crate::coordinator::links::level::ask_for_level;
+use crate::coordinator::io::PipelineMode;
+use crate::coordinator::kinds::{BlockKind, GroupContents};
 use crate::coordinator::numbered::account_discovery::KnownAccounts;
 use crate::coordinator::order::DeferredOp;
 use crate::coordinator::payload::TxnGroup;
@@ -82,12 +79,7 @@ struct Planner<'a> {
 
 impl Pipelines {
     /// Begins guarded groups for the transactions whose predecessors all have ids.
-    pub(in crate::coordinator) fn send_ahead(
-        &mut self,
-        now: Time,
-        context: SendContext<'_>,
-        out: &mut Output,
-    ) {
+    pub(in crate::coordinator) fn send_ahead(&mut self, now: Time, context: SendContext<'_>) {
         self.salt = (self.salt.rotate_left(32) ^ now.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         if self.agenda.candidates.is_empty() {
             return;
@@ -99,7 +91,7 @@ impl Pipelines {
             let is_local_only = self.are_locks_exclusive || pipeline.mode() == PipelineMode::LocalOverlap;
 
             pipeline.reroute(position.number, planner.context.driver.links.map());
-            if let Some(placement) = planner.place(now, pipeline, position, is_local_only, out) {
+            if let Some(placement) = planner.place(now, pipeline, position, is_local_only) {
                 planner.move_to_batch(now, pipeline, position, placement);
                 pipeline.wake_successors(position.number, &mut self.agenda);
             }
@@ -149,7 +141,6 @@ impl Planner<'_> {
         pipeline: &Pipeline,
         position: PipelinePosition,
         is_local_only: bool,
-        out: &mut Output,
     ) -> Option<Placement> {
         let op = pipeline.candidate(position.number)?;
         let (participants, kind, own_bytes) = self.describe(op)?;
@@ -162,11 +153,12 @@ impl Planner<'_> {
 
         let (first_batch, gate) =
             self.place_after(&participants, pipeline.awaited(position.number), is_local_only)?;
-        if !self.may_send_ahead(now, op, &participants, gate.is_some(), out) {
+        let Driver { links, limits, .. } = &*self.context.driver;
+        if matches!(op, DeferredOp::Txn(txn) if !txn.may_send_ahead(now, gate.is_some(), links, limits)) {
             return None;
         }
 
-        let unlocks = pipeline.has_logged_reads() && gate.is_some_and(|gate| self.has_logged_reads(gate));
+        let unlocks = pipeline.has_logged_reads() && gate.is_some();
         let bytes = if unlocks { guarded_bytes + command::transfers_bytes(1) } else { guarded_bytes };
         let shape = GroupShape {
             participants,
@@ -176,8 +168,7 @@ impl Planner<'_> {
             unlocks,
         };
 
-        let batch =
-            self.find_batch(first_batch, &shape, bytes).or_else(|| self.add_batch(now, shape, out))?;
+        let batch = self.find_batch(first_batch, &shape, bytes).or_else(|| self.add_batch(now, shape))?;
         Some(Placement { batch, bytes })
     }
 
@@ -207,34 +198,6 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether the rules for its kind of operation let `op` go ahead. A read needs a shard that can
-    /// log it. If its shard is not known to, this asks for the shard's level.
-    fn may_send_ahead(
-        &mut self,
-        now: Time,
-        op: &DeferredOp,
-        participants: &[ShardId],
-        has_gate: bool,
-        out: &mut Output,
-    ) -> bool {
-        match op {
-            DeferredOp::Txn(txn) => {
-                let Driver { links, limits, .. } = &*self.context.driver;
-                txn.may_send_ahead(now, has_gate, links, limits)
-            }
-            DeferredOp::Op(_) if self.has_logged_reads(participants[0]) => true,
-            DeferredOp::Op(_) => {
-                let Driver { links, timeouts, .. } = &mut *self.context.driver;
-                ask_for_level(now, participants[0], Feature::LoggedReads, links, timeouts, out);
-                false
-            }
-        }
-    }
-
-    fn has_logged_reads(&self, shard: ShardId) -> bool {
-        self.context.driver.links[shard.index()].level.has(Feature::LoggedReads)
-    }
-
     /// Returns the participants of an operation, its kind of block, and its size in that block.
     /// Returns `None` if it needs the checks of admission.
     fn describe(&self, op: &DeferredOp) -> Option<(Participants, BlockKind, usize)> {
@@ -247,7 +210,7 @@ impl Planner<'_> {
                 } else {
                     txn.block_bytes()
                 };
-                let is_ready = self.has_level_of(txn) && accounts.has_all(&driver.account_map, txn);
+                let is_ready = accounts.has_all(&driver.account_map, txn);
                 is_ready.then(|| (txn.participants().clone(), kind, bytes))
             }
             DeferredOp::Op(Op::Read(account, _)) if !accounts.has(&driver.account_map, *account) => None,
@@ -258,13 +221,6 @@ impl Planner<'_> {
                 Some((Participants::of(&[home]), BlockKind::Reads, bytes))
             }
         }
-    }
-
-    /// Whether the participants have the feature that `txn` needs. A feature that is not newer than
-    /// guards is assumed here, because `add_batch` checks for guards.
-    fn has_level_of(&self, txn: &AnyTxn) -> bool {
-        txn.needs().is_some_and(|Needs { feature, .. }| feature.is_in(Feature::Guards.level()))
-            || level_gate::is_supported(txn, &self.context.driver.links)
     }
 
     /// Returns the index of the first batch that an operation in the shards `own` may join, and its
@@ -320,20 +276,15 @@ impl Planner<'_> {
 
     /// Adds an empty batch and returns its index, if all of its participants are ready for guarded
     /// transactions.
-    fn add_batch(&mut self, now: Time, shape: GroupShape, out: &mut Output) -> Option<usize> {
+    fn add_batch(&mut self, now: Time, shape: GroupShape) -> Option<usize> {
         let SendContext { session, driver, .. } = &mut self.context;
         let shards = &shape.participants[..];
         let window = session.window_left(self.session, shards, driver);
-        let Driver { links, timeouts, .. } = driver;
-        for shard in shards {
-            ask_for_level(now, *shard, Feature::Guards, links, timeouts, out);
-        }
-        let is_ready = |shard: &ShardId| {
-            links[shard.index()].level.has(Feature::Guards) && links[shard.index()].leader().is_some()
-        };
+        let links = &driver.links;
+        let has_leader = |shard: &ShardId| links[shard.index()].leader().is_some();
 
         if shards.len() > MAX_PARTICIPANTS
-            || !shards.iter().all(is_ready)
+            || !shards.iter().all(has_leader)
             || !session.is_accepted(shards, links)
             || links.obstacle(now, shards).is_some()
             || window <= self.count

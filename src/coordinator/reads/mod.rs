@@ -10,11 +10,9 @@ pub(crate) mod waiters;
 use std::collections::BTreeMap;
 
 use crate::base::config::ClusterTimeouts;
-use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
 use crate::calls::outcome::{Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::coordinator::Detail;
-use crate::coordinator::admission::readiness::{Needs, TxnReadiness};
 use crate::coordinator::io::Output;
 use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::ShardLinks;
@@ -24,50 +22,19 @@ use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::named::accounts::AccountChange;
 use crate::coordinator::named::reads::{NamedRead, NamedReads, key_use};
 use crate::coordinator::payload::TxnGroup;
-use crate::coordinator::reads::key_checks::{KeyChecks, Refused};
+use crate::coordinator::reads::key_checks::KeyChecks;
 use crate::coordinator::reads::lookup::{LookupAnswer, Lookups};
-use crate::coordinator::transaction::{Participants, Transaction};
+use crate::coordinator::transaction::Transaction;
 use crate::ledger::Unread;
 
-pub(super) use key_checks::{KeyUse, RefusalCause};
+pub(super) use key_checks::KeyUse;
 
-/// A read that waits for admission.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum ReadOp {
-    Numbered { account: AccountId, shard: ShardId, read_kind: ReadKind },
-    Named { read: NamedRead, shards: Participants },
-}
-
-impl ReadOp {
-    pub(crate) fn shards(&self) -> &[ShardId] {
-        match self {
-            ReadOp::Numbered { shard, .. } => std::slice::from_ref(shard),
-            ReadOp::Named { shards, .. } => shards,
-        }
-    }
-
-    /// The features that the read needs, or `None` if every level supports it.
-    pub(crate) fn needs(&self) -> Option<Needs> {
-        match self {
-            ReadOp::Numbered { read_kind: ReadKind::History(..), .. } => {
-                Some(Needs::only(Feature::Statements))
-            }
-            ReadOp::Numbered { .. } => None,
-            ReadOp::Named { read, .. } => Some(read.needs()),
-        }
-    }
-
-    pub(crate) fn numbered_account(&self) -> Option<AccountId> {
-        if let ReadOp::Numbered { account, .. } = self { Some(*account) } else { None }
-    }
-
-    /// The outcome of the read if `shard` has no majority.
-    pub(crate) fn without_majority(&self, shard: ShardId) -> Outcome {
-        match self {
-            ReadOp::Numbered { .. } => Outcome::Unserved(Unserved::Refused(Reason::NoQuorum)),
-            ReadOp::Named { read, .. } => read.without_majority(shard),
-        }
-    }
+/// A read of a numbered account, which may have to wait until the account is known to exist.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct ReadOp {
+    pub account: AccountId,
+    pub shard: ShardId,
+    pub read_kind: ReadKind,
 }
 
 /// All reads in progress.
@@ -93,7 +60,7 @@ impl PendingReads {
         self.lookups.begin(now, tag, id, links, out);
     }
 
-    /// Begins a read that has passed admission.
+    /// Begins a read of a numbered account. Its task holds all of its state.
     pub(super) fn begin(
         &mut self,
         now: Time,
@@ -102,20 +69,20 @@ impl PendingReads {
         links: &mut ShardLinks,
         out: &mut Output,
     ) {
-        match read {
-            ReadOp::Numbered { shard, read_kind: history @ ReadKind::History(account, count), .. }
-                if !links[shard.index()].has_spare_room(history) =>
+        let read_kind = match read.read_kind {
+            ReadKind::History(account, count)
+                if !links[read.shard.index()].has_spare_room(read.read_kind) =>
             {
-                begin_numbered(now, tag, shard, ReadKind::Unlocked(account, count), links, out);
+                ReadKind::Unlocked(account, count)
             }
-            ReadOp::Numbered { shard, read_kind, .. } => {
-                begin_numbered(now, tag, shard, read_kind, links, out)
-            }
-            ReadOp::Named { read, .. } => self.begin_named(now, tag, read, links, out),
+            other => other,
+        };
+        if !links.add_read(now, tag, read.shard, read_kind) {
+            out.answer(tag, Unserved::Refused(Reason::NoQuorum));
         }
     }
 
-    fn begin_named(
+    pub(super) fn begin_named(
         &mut self,
         now: Time,
         tag: u64,
@@ -129,14 +96,8 @@ impl PendingReads {
     }
 
     /// Queues a refused transaction whose answer depends on whether its idempotency key is used.
-    pub(super) fn queue_key_check(&mut self, now: Time, tag: u64, txn: AnyTxn, obstacle: RefusalCause) {
-        self.key_checks.queue(now, tag, Refused { txn, obstacle });
-    }
-
-    /// Removes and returns a transaction that continues despite older rules, because its key is
-    /// used and it is therefore a duplicate.
-    pub(super) fn pop_duplicate(&mut self) -> Option<(u64, AnyTxn)> {
-        self.key_checks.pop_duplicate()
+    pub(super) fn queue_key_check(&mut self, now: Time, tag: u64, txn: AnyTxn) {
+        self.key_checks.queue(now, tag, txn);
     }
 
     /// Begins to read the keys of queued transactions, up to the limit of concurrent key reads.
@@ -147,8 +108,7 @@ impl PendingReads {
         timeouts: &ClusterTimeouts,
         out: &mut Output,
     ) {
-        while let Some((tag, refused, since)) = self.key_checks.pop_waiting() {
-            let txn = &refused.txn;
+        while let Some((tag, txn, since)) = self.key_checks.pop_waiting() {
             let home = match txn.identity().key_home() {
                 Some(home)
                     if now.since(since) < timeouts.of(home).read() || links.are_reported_live(&[home]) =>
@@ -161,7 +121,7 @@ impl PendingReads {
                 }
             };
             let lookup = txn.as_named().map(NamedRead::of_key);
-            self.key_checks.begin(tag, refused);
+            self.key_checks.begin(tag, txn);
             match lookup {
                 Some(read) => self.begin_named(now, tag, read, links, out),
                 None if links.add_read(now, tag, home, ReadKind::Key) => {}
@@ -218,7 +178,9 @@ impl PendingReads {
                 ShardRequest::Read { request, account, detail: Detail::Balance }
             }
             ReadKind::Key => self.key_checks.request(tag, request),
-            ReadKind::Account | ReadKind::Books { .. } => self.named.request(tag, read_kind, request, link),
+            ReadKind::Account | ReadKind::Books { .. } => {
+                self.named.request(tag, read_kind, request, link.shard)
+            }
             ReadKind::Status(id) => ShardRequest::Status { request, id },
         }
     }
@@ -269,7 +231,7 @@ impl PendingReads {
                 self.answer(tag, ReadOutcome::History(statement), out)
             }
             ShardResponse::Account { .. } | ShardResponse::Books { .. } | ShardResponse::Moved { .. } => {
-                if let Some(outcome) = self.named.on_response(now, read, Some(response), links, out) {
+                if let Some(outcome) = self.named.on_response(now, read, Some(response), links) {
                     self.answer(tag, outcome, out);
                 }
             }
@@ -344,7 +306,7 @@ impl PendingReads {
                 }
             }
             ReadKind::Account | ReadKind::Books { .. } => {
-                if let Some(outcome) = self.named.on_response(now, read, None, links, out) {
+                if let Some(outcome) = self.named.on_response(now, read, None, links) {
                     self.answer(tag, outcome, out);
                 }
             }
@@ -366,7 +328,7 @@ impl PendingReads {
     }
 
     /// Answers a read, with the time at which it was first sent. If the read checks a key, its
-    /// transaction is answered or continues instead.
+    /// transaction is answered instead.
     fn answer(&mut self, tag: u64, outcome: impl Into<Outcome>, out: &mut Output) {
         let outcome = outcome.into();
         match self.key_checks.txn(tag) {
@@ -384,23 +346,4 @@ impl PendingReads {
             out.answer_sent(tag, outcome, first_sent);
         }
     }
-}
-
-/// Begins a read of a numbered account. Its task holds all of its state.
-fn begin_numbered(
-    now: Time,
-    tag: u64,
-    shard: ShardId,
-    read_kind: ReadKind,
-    links: &mut ShardLinks,
-    out: &mut Output,
-) {
-    if !links.add_read(now, tag, shard, read_kind) {
-        out.answer(tag, Unserved::Refused(Reason::NoQuorum));
-    }
-}
-
-/// Whether the transaction has an idempotency key, and its shard supports reading it.
-pub(super) fn can_read_key(txn: &AnyTxn, links: &ShardLinks) -> bool {
-    txn.identity().key_home().is_some_and(|home| links[home.index()].level.has(txn.key_read_feature()))
 }

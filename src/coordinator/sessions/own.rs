@@ -3,19 +3,16 @@
 //! The coordinator opens the session through the log of a founding shard, or of an added shard if
 //! all founding shards are down or refuse (G11). It replaces the session when a shard has closed
 //! it, when an unfinished transaction keeps its window of sequence numbers from advancing, after a
-//! split, and when an added shard issued the session and a participant does not accept it.
+//! split, and when an added shard issued the session and a founding shard takes part.
 
 use std::time::Duration;
 
 use crate::bank::command::TxnRange;
-use crate::base::config::ClusterTimeouts;
-use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, Session, ShardId, Time, TxnId};
 use crate::calls::ShardReach;
 use crate::coordinator::driver::Driver;
 use crate::coordinator::io::{CoordinatorEvent, Output};
 use crate::coordinator::links::ShardLinks;
-use crate::coordinator::links::level::ask_for_level;
 use crate::coordinator::links::link::{ShardLink, TaskKind};
 
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -103,7 +100,7 @@ impl OwnSession {
     fn issuers<'a>(&self, links: &'a ShardLinks) -> impl Iterator<Item = &'a ShardLink> {
         links.iter().filter(move |link| {
             let is_of_use = self.current().is_none() || !links.is_added(link.shard);
-            self.is_needed() && self.asked.is_none() && is_of_use && can_issue_session(link, links)
+            self.is_needed() && self.asked.is_none() && is_of_use && can_issue_session(link)
         })
     }
 
@@ -152,53 +149,16 @@ impl OwnSession {
         self.current().is_none_or(|session| shards.iter().all(|shard| links.may_use(*shard, session)))
     }
 
-    /// Whether a transaction of `shards` cannot get a session, because no shard that could issue a
-    /// usable one has a majority.
-    pub(crate) fn lacks_issuer(&self, shards: &[ShardId], links: &ShardLinks) -> bool {
-        if !links.founders().iter().all(|link| links.lacks_quorum(link.shard)) {
-            return false;
-        }
-        // A leader reports the level of its shard when it is found.
-        let has_older_rules =
-            |link: &ShardLink| link.leader().is_some() && !link.level.has(Feature::AddedIssuers);
-        match self.current {
-            None if self.asked.is_none() => links
-                .iter()
-                .all(|link| !link.is_owner || links.lacks_quorum(link.shard) || has_older_rules(link)),
-            Some(session) if links.is_added(session.shard()) => {
-                shards.iter().any(|shard| has_older_rules(&links[shard.index()]))
-            }
-            _ => false,
-        }
+    /// Whether there is no session, and no shard that could issue one has a majority.
+    pub(crate) fn lacks_issuer(&self, links: &ShardLinks) -> bool {
+        self.current.is_none() && self.asked.is_none() && !links.iter().any(can_issue_session)
     }
 
-    /// Records whether a transaction waits because a participant does not accept the session of an
-    /// added shard.
+    /// Records whether a transaction waits because it cannot use the session of an added shard.
     pub(crate) fn set_needs_founder(&mut self, needs_founder: bool) {
         self.needs_founder = needs_founder;
         if !self.is_needed() {
             self.no_capacity_since = None;
-        }
-    }
-
-    /// Probes whether the shards accept the sessions of added shards, if the coordinator depends on
-    /// such a session or soon may. The shards may have been upgraded since they reported their
-    /// levels.
-    pub(crate) fn probe_for_added_issuers(
-        &self,
-        now: Time,
-        links: &mut ShardLinks,
-        timeouts: &ClusterTimeouts,
-        out: &mut Output,
-    ) {
-        let needs_added_issuer = || {
-            self.current().is_none_or(|session| links.is_added(session.shard()))
-                || links.founders().iter().all(|link| links.lacks_quorum(link.shard))
-        };
-        if !links.map().cuts().is_empty() && needs_added_issuer() {
-            for shard in links.shards() {
-                ask_for_level(now, shard, Feature::AddedIssuers, links, timeouts, out);
-            }
         }
     }
 
@@ -255,6 +215,6 @@ impl OwnSession {
 }
 
 /// Whether a shard is worth asking for a session.
-fn can_issue_session(link: &ShardLink, links: &ShardLinks) -> bool {
-    link.is_owner && link.servers.reach != ShardReach::NoQuorum && links.accepts(link.shard, link.shard)
+fn can_issue_session(link: &ShardLink) -> bool {
+    link.is_owner && link.servers.reach != ShardReach::NoQuorum
 }

@@ -1,19 +1,9 @@
 //! Accounts that may have been added after the coordinator began (B5).
 
 use super::*;
-use crate::base::config::rules::HIGHEST_LEVEL;
 
 /// The first added account, which belongs to S1.
 const NEW: AccountId = AccountId(5);
-
-/// All leaders report rules with which the bank may grow.
-fn client() -> World {
-    let mut world = World::client();
-    for link in world.coordinator.driver.links.iter_mut() {
-        link.level.reported(0, HIGHEST_LEVEL);
-    }
-    world
-}
 
 fn answer(out: &Output, is_local: bool, balance: Result<u64, Reason>) -> Input {
     let request = out.send.iter().find_map(|sent| match sent {
@@ -39,7 +29,7 @@ fn outcomes(out: &Output) -> Vec<(u64, Outcome)> {
 
 #[test]
 fn only_its_shard_tells_whether_an_account_exists() {
-    let mut world = client();
+    let mut world = World::client();
     let out = world.turn([submit(7, 3, 5)]);
     let out = deny(&mut world, &out);
     assert_eq!(
@@ -61,7 +51,7 @@ fn only_its_shard_tells_whether_an_account_exists() {
 /// permanently.
 #[test]
 fn a_transfer_with_a_client_id_is_refused_by_the_shards() {
-    let mut world = client();
+    let mut world = World::client();
     let op = Op::WithClientId { id: txn(1), transfer: Transfer { from: AccountId(3), to: NEW, amount: 1 } };
     let out = world.turn([Input::Submit { tag: 7, op }]);
     let out = deny(&mut world, &out);
@@ -86,7 +76,7 @@ fn many_questions_do_not_delay_the_answer_that_there_is_no_majority() {
 /// An operation that is invalid regardless of which accounts exist is refused without a server.
 #[test]
 fn impossible_operations_are_refused_at_once() {
-    let mut world = client();
+    let mut world = World::client();
     let transfer = |from, to, amount| Transfer { from: AccountId(from), to: AccountId(to), amount };
     for (transfer, reason) in [
         (transfer(5, 5, 1), Reason::SameAccount),
@@ -101,20 +91,6 @@ fn impossible_operations_are_refused_at_once() {
             "{transfer}"
         );
     }
-}
-
-/// The shard may have changed its rules since its leader last reported them.
-#[test]
-fn the_present_rules_of_the_shard_count() {
-    let mut world = World::client();
-    let out = world.turn([submit(7, 1, 5)]);
-    assert_eq!(
-        (outcomes(&out), &out.send[..]),
-        (vec![(7, Outcome::Write(WriteOutcome::Aborted(Reason::UnknownAccount)))], &[][..])
-    );
-    world.leading.clear();
-    let out = world.later(Duration::from_secs(1), [submit(8, 1, 5)]);
-    assert_eq!((outcomes(&out), &out.send[..]), (vec![], &[][..]), "nobody has told the level yet");
 }
 
 /// Without the shard of the account, a transfer is refused, unless others may have sent it.
@@ -132,7 +108,7 @@ fn without_an_answer_nothing_is_sent() {
             Outcome::Write(WriteOutcome::Aborted(Reason::UnknownAccount)),
         ),
     ] {
-        let mut world = client();
+        let mut world = World::client();
         if alone {
             world.coordinator = world.coordinator.with_fixed_accounts();
         }
@@ -149,7 +125,7 @@ fn without_an_answer_nothing_is_sent() {
 /// A balance may wait for seconds if a transaction in doubt has locked its account (T6).
 #[test]
 fn payments_to_a_new_account_share_one_read_that_waits_for_no_hold() {
-    let mut world = client();
+    let mut world = World::client();
     let out = world.turn((7..10).map(|tag| submit(tag, 3, 5)));
     assert_eq!(
         out.send

@@ -58,16 +58,16 @@ fn what_no_server_could_execute_is_answered_at_once() {
     let bad = Transfer { from: AccountId(1), to: AccountId(2), amount: 0 };
     let out = world.turn([
         ask(1, Op::Transfer(bad)),
-        ask(2, Op::Read(AccountId(5), Detail::Balance)),
+        ask(2, Op::Read(AccountId(0), Detail::Balance)),
         ask(3, Op::Confirm { anew: false }),
         ask(4, Op::AwaitIdle),
     ]);
-    // The second and the third operation ask servers first, but send nothing else.
+    // The third operation asks servers first, but sends nothing else.
     let [
         (1, a),
         (2, b),
-        (3, Outcome::Control(ControlOutcome::Confirmed(reaches))),
         (4, Outcome::Control(ControlOutcome::Idle)),
+        (3, Outcome::Control(ControlOutcome::Confirmed(reaches))),
     ] = &outcomes(&out)[..]
     else {
         panic!("{:?}", out.answers)
@@ -347,7 +347,7 @@ fn a_shard_that_contradicts_an_outcome_is_reported_and_confirms_nothing() {
 fn of_three() -> World {
     let topology = Topology { clusters: 1, servers_per_cluster: 3, ..TOPOLOGY };
     let coordinator = Coordinator::new(topology, topology.unmoved(), Timeouts::default(), START);
-    let mut world = World { coordinator, now: START, leading: vec![S1] };
+    let mut world = World { coordinator, now: START, leading: vec![S1], level: HIGHEST_LEVEL };
     world.turn([S1, S2, NodeId(3)].map(|server| LinkEvent::Connected(server).into()));
     world
 }
@@ -376,7 +376,13 @@ fn reads_follow_a_new_leader() {
         let decided = Slot(1);
         LinkEvent::Response {
             from: S2,
-            response: ShardResponse::Leading { request, ballot, decided, level: 0, cuts: Vec::new() },
+            response: ShardResponse::Leading {
+                request,
+                ballot,
+                decided,
+                level: HIGHEST_LEVEL,
+                cuts: Vec::new(),
+            },
         }
         .into()
     };
@@ -400,7 +406,7 @@ fn outcomes_follow_a_new_leader_ahead_of_other_requests() {
     let topology = Topology { servers_per_cluster: 3, ..TOPOLOGY };
     let s4 = NodeId(4);
     let coordinator = Coordinator::new(topology, topology.unmoved(), Timeouts::default(), START);
-    let mut world = World { coordinator, now: START, leading: vec![S1, s4] };
+    let mut world = World { coordinator, now: START, leading: vec![S1, s4], level: HIGHEST_LEVEL };
     world.turn([S1, S2, s4].map(|server| LinkEvent::Connected(server).into()));
     let out = world.turn([submit(1, 1, 3)]);
     let opened = BlockResult::Opened(Session::new(D1, 1));

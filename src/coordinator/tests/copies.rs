@@ -4,27 +4,13 @@
 use super::*;
 use crate::bank::SlotEffects;
 use crate::bank::command::Ttl;
-use crate::base::config::rules::HIGHEST_LEVEL;
-use crate::base::config::{Locks, Rules};
 use crate::calls::NumberedRequest;
 
 struct Banks([Bank; 2]);
 
 impl Banks {
-    fn new(level: u32) -> Banks {
-        let mut banks = Banks([1, 2].map(|shard| Bank::new(TOPOLOGY, ShardId(shard)).with_all_rules()));
-        if level > 0 {
-            banks.set_level(level);
-        }
-        banks
-    }
-
-    fn set_level(&mut self, level: u32) {
-        let mut bytes = Vec::new();
-        command::put_level(&mut bytes, Rules { level, locks: Locks::Shared }, "test");
-        for index in [0, 1] {
-            self.apply(index, &Value::from_slice(&bytes));
-        }
+    fn new() -> Banks {
+        Banks([1, 2].map(|shard| Bank::new(TOPOLOGY, ShardId(shard)).with_shipped_rules()))
     }
 
     fn grow(&mut self, total: u64) {
@@ -81,12 +67,8 @@ impl Banks {
     }
 }
 
-fn world(level: u32) -> World {
-    let mut world = World::new(Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
-    for link in world.coordinator.driver.links.iter_mut() {
-        link.level.reported(0, level);
-    }
-    world
+fn world() -> World {
+    World::new(Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START))
 }
 
 /// Submits a transfer with a key, and answers the request for the shard's time if there is one.
@@ -113,9 +95,9 @@ fn with_key(tag: u64, transfers: &[Transfer]) -> Input {
 
 /// Banks in which the first copy of an order has committed, through a gateway of its own.
 fn paid(order: &[Transfer]) -> Banks {
-    let mut banks = Banks::new(HIGHEST_LEVEL);
+    let mut banks = Banks::new();
     assert_eq!(
-        banks.run(&mut world(HIGHEST_LEVEL), vec![with_key(1, order)]),
+        banks.run(&mut world(), vec![with_key(1, order)]),
         [(1, Outcome::Write(WriteOutcome::Committed))]
     );
     banks
@@ -123,7 +105,7 @@ fn paid(order: &[Transfer]) -> Banks {
 
 /// Another gateway, which has been used and has an open session.
 fn gateway(banks: &mut Banks) -> World {
-    let mut world = world(HIGHEST_LEVEL);
+    let mut world = world();
     assert_eq!(banks.run(&mut world, vec![submit(2, 2, 1)]), [(2, Outcome::Write(WriteOutcome::Committed))]);
     world
 }
@@ -188,9 +170,6 @@ fn a_copy_does_not_hear_that_the_money_is_missing_which_it_moved() {
 #[test]
 fn a_question_about_the_time_finds_the_next_leader() {
     let mut world = World::client();
-    for link in world.coordinator.driver.links.iter_mut() {
-        link.level.reported(0, HIGHEST_LEVEL);
-    }
     world.leading.clear();
     let mut answers = Vec::new();
     for tag in 0..20 {
@@ -203,34 +182,14 @@ fn a_question_about_the_time_finds_the_next_leader() {
     assert_eq!((answers.len(), world.coordinator.driver.links[0].leader()), (20, None), "{answers:?}");
 }
 
-/// A transfer with a client-chosen id is refused while its shard has older rules. Then the bank
-/// grows, and another copy of the same request arrives.
-#[test]
-fn a_client_id_refused_under_old_rules_stays_refused() {
-    let mut banks = Banks::new(0);
-    let mut first = world(0);
-    let Some((1, Outcome::Control(ControlOutcome::Opened(session)))) =
-        banks.run(&mut first, vec![Input::Submit { tag: 1, op: Op::Open }]).pop()
-    else {
-        panic!("no session")
-    };
-    let op = Op::WithClientId { id: TxnId { session, seq: 1 }, transfer: transfer(1, 5, 1) };
-    let refused = |tag| vec![(tag, Outcome::Write(WriteOutcome::Aborted(Reason::UnknownAccount)))];
-    assert_eq!(banks.run(&mut first, vec![Input::Submit { tag: 2, op: op.clone() }]), refused(2));
-    banks.set_level(HIGHEST_LEVEL);
-    banks.grow(6);
-    let mut second = world(HIGHEST_LEVEL);
-    assert_eq!(banks.run(&mut second, vec![Input::Submit { tag: 3, op }]), refused(3));
-}
-
 /// A server is suspended while it asks whether the receiver exists. Meanwhile the client's second
 /// copy moves the money through another server, and its key is forgotten.
 #[test]
 fn a_key_is_protected_while_an_account_is_looked_for() {
-    let mut banks = Banks::new(HIGHEST_LEVEL);
+    let mut banks = Banks::new();
     banks.grow(6);
-    let mut first = world(HIGHEST_LEVEL);
-    let mut second = world(HIGHEST_LEVEL);
+    let mut first = world();
+    let mut second = world();
     // Its session is open.
     assert_eq!(banks.run(&mut first, vec![submit(1, 2, 1)]), [(1, Outcome::Write(WriteOutcome::Committed))]);
     let order = [transfer(3, 5, 4)];
@@ -259,11 +218,11 @@ fn a_key_is_protected_while_an_account_is_looked_for() {
 /// shard.
 #[test]
 fn each_shard_speaks_for_its_own_accounts() {
-    let mut banks = Banks::new(HIGHEST_LEVEL);
+    let mut banks = Banks::new();
     let mut bytes = Vec::new();
     command::put_grow(&mut bytes, 2048);
     banks.apply(1, &Value::from_slice(&bytes));
-    let mut world = world(HIGHEST_LEVEL);
+    let mut world = world();
     let ours = AccountId(5);
     let theirs = AccountId(5 + crate::base::config::Placement::BLOCK);
     let read = Input::Submit { tag: 1, op: Op::Read(theirs, Detail::Balance) };
@@ -286,8 +245,8 @@ fn each_shard_speaks_for_its_own_accounts() {
 /// A leader answers every request, but takes three seconds. It is slow, not gone.
 #[test]
 fn a_slow_leader_carries_out_transfers_with_keys() {
-    let mut banks = Banks::new(HIGHEST_LEVEL);
-    let mut world = world(HIGHEST_LEVEL);
+    let mut banks = Banks::new();
+    let mut world = world();
     let mut inputs = vec![with_key(1, &[transfer(1, 2, 4)])];
     let mut answers = Vec::new();
     let mut late = std::collections::VecDeque::new();
@@ -300,27 +259,4 @@ fn a_slow_leader_carries_out_transfers_with_keys() {
         }
     }
     assert_eq!(answers, [(1, Outcome::Write(WriteOutcome::Committed))]);
-}
-
-/// A server has just started, and the shard of the key elects a leader for some seconds. Its rules
-/// are not old, they are unknown.
-#[test]
-fn unknown_rules_are_not_old_ones() {
-    let order = [transfer(1, 2, 4)];
-    paid(&order);
-    let mut second =
-        World::new(Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
-    second.leading = vec![S2];
-    let mut inputs = vec![with_key(3, &order)];
-    let mut answers = Vec::new();
-    for _ in 0..80 {
-        let out = second.later(Duration::from_millis(100), std::mem::take(&mut inputs));
-        answers.extend(told(&out));
-        let why = ServerRefusal::NotLeader(None);
-        inputs.push(
-            LinkEvent::Response { from: S1, response: ShardResponse::Refused { request: u64::MAX, why } }
-                .into(),
-        );
-    }
-    assert_eq!(answers, [(3, Outcome::Write(WriteOutcome::Unknown))]);
 }

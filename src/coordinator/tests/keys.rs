@@ -5,21 +5,11 @@ use std::assert_matches;
 use super::*;
 use crate::bank::KeyAnswer;
 use crate::bank::command::{Deadline, Intent, Ttl};
-use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::calls::NumberedRequest;
 
 fn keyed(tag: u64) -> Input {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
     Input::Submit { tag, op: Op::keyed(b"order-1", NumberedRequest::Transfer(transfer)) }
-}
-
-/// The leaders report rules with keys, and S1 its time.
-fn client() -> World {
-    let mut world = World::client();
-    for link in world.coordinator.driver.links.iter_mut() {
-        link.level.reported(0, HIGHEST_LEVEL);
-    }
-    world
 }
 
 fn clock(out: &Output, now: u64, is_full: bool) -> Input {
@@ -58,7 +48,7 @@ fn answer_with(out: &Output, status: TxnStatus) -> Input {
 /// suspension.
 #[test]
 fn all_attempts_have_the_limit_of_the_first() {
-    let mut world = client();
+    let mut world = World::client();
     let limit = crate::base::config::limits::ATTEMPT_MS;
     let out = world.turn([keyed(7)]);
     let out = world.turn([clock(&out, 5_000, false)]);
@@ -102,7 +92,7 @@ fn outcomes(out: &Output) -> Vec<(u64, Outcome)> {
 
 #[test]
 fn transactions_of_one_group_have_their_own_verdicts() {
-    let mut world = client();
+    let mut world = World::client();
     let out = world.turn((1..=4).map(|tag| order(tag, 3)));
     let out = world.turn([clock(&out, 5_000, false)]);
     assert_eq!(world.coordinator.driver.machine.groups().len(), 1);
@@ -131,7 +121,7 @@ fn transactions_of_one_group_have_their_own_verdicts() {
 /// The first transaction has committed, and its register answers the duplicate (B3).
 #[test]
 fn a_group_that_is_turned_away_in_part_is_sent_again_as_it_was() {
-    let mut world = client();
+    let mut world = World::client();
     let out = world.turn([order(1, 2), order(2, 2)]);
     let first = world.turn([clock(&out, 5_000, false)]);
     assert_eq!(world.turn([answer_each(&first, S1, &[TxnStatus::Committed, TxnStatus::Busy])]).answers, []);
@@ -148,7 +138,7 @@ fn a_group_that_is_turned_away_in_part_is_sent_again_as_it_was() {
 /// A leader refuses a larger request however often it is sent.
 #[test]
 fn a_group_fits_into_one_frame() {
-    let mut world = client();
+    let mut world = World::client();
     let out = world.turn((0..3_000).map(|tag| order(tag, 2)));
     let out = world.turn([clock(&out, 5_000, false)]);
     let mut attempts = 0;
@@ -163,7 +153,7 @@ fn a_group_fits_into_one_frame() {
 /// Another coordinator may have executed the one with the key (T8).
 #[test]
 fn a_group_that_was_never_proposed_is_aborted_only_where_it_has_no_keys() {
-    let mut world = client();
+    let mut world = World::client();
     let transfers = [Transfer { from: AccountId(1), to: AccountId(3), amount: 1 }; 2][..].into();
     let out = world.turn([order(0, 2)]);
     world.turn([clock(&out, 5_000, false)]);
@@ -190,7 +180,7 @@ fn a_group_that_was_never_proposed_is_aborted_only_where_it_has_no_keys() {
 /// capacity to others.
 #[test]
 fn an_attempt_that_finds_no_room_is_repeated_until_the_shard_is_full() {
-    let mut world = client();
+    let mut world = World::client();
     let mut out = world.turn([keyed(7)]);
     for time in [5_000, 6_000] {
         out = world.turn([clock(&out, time, false)]);
@@ -209,7 +199,7 @@ fn an_attempt_that_finds_no_room_is_repeated_until_the_shard_is_full() {
 /// belongs to the other one, and S1 does not look at the key.
 #[test]
 fn a_reused_id_says_nothing_about_the_key() {
-    let mut world = client();
+    let mut world = World::client();
     let out = world.turn([keyed(7)]);
     let out = world.turn([clock(&out, 5_000, false)]);
     let out = world.turn([answer_with(&out, TxnStatus::Yes)]);
@@ -221,7 +211,7 @@ fn a_reused_id_says_nothing_about_the_key() {
 
 #[test]
 fn a_full_shard_takes_no_new_key() {
-    let mut world = client();
+    let mut world = World::client();
     let out = world.turn([keyed(7)]);
     let out = world.turn([clock(&out, 5_000, true)]);
     // The shard says whether it knows the key. This attempt cannot take it.
@@ -237,7 +227,7 @@ fn a_full_shard_takes_no_new_key() {
 /// deadline were based on that answer, the money would come back at once.
 #[test]
 fn the_time_of_a_reservation_begins_with_the_question() {
-    let mut world = client();
+    let mut world = World::client();
     let out = world.turn([hold(7, 60_000)]);
     let out = world.later(Duration::from_secs(100), [clock(&out, 5_000, false)]);
     assert_eq!(intent(&out), Some(Intent::Hold(Deadline(5_000 + 100_000 + 60_000))));
@@ -246,7 +236,7 @@ fn the_time_of_a_reservation_begins_with_the_question() {
 /// The earlier leader had measured 45 s that never reached the log.
 #[test]
 fn a_reservation_is_counted_from_the_time_of_the_present_leader() {
-    let mut world = client();
+    let mut world = World::client();
     let earlier = &mut world.coordinator.driver.links[0].clock;
     earlier.note_request(world.now, 0, Duration::ZERO);
     earlier.answered(0, NodeId(9), 50_000, false);
@@ -270,7 +260,7 @@ fn intent(out: &Output) -> Option<Intent<Deadline>> {
 /// does not.
 #[test]
 fn only_connections_that_end_may_mean_sleep() {
-    let mut world = client();
+    let mut world = World::client();
     let mut losses = |inputs: Vec<Input>| {
         world.turn(inputs);
         world.coordinator.driver.links[1].lost_connections
@@ -320,7 +310,7 @@ fn a_shard_gets_transactions_in_the_order_of_their_submission() {
         let transfer = Transfer { from: AccountId(3), to: AccountId(to), amount: 1 };
         Input::Submit { tag, op: Op::Transaction { id: None, transfers: [transfer; 2][..].into() } }
     };
-    let out = client().turn([together(1, 4), together(2, 1), together(3, 4)]);
+    let out = World::client().turn([together(1, 4), together(2, 1), together(3, 4)]);
     let (_, blocks) = frame(&out.send, S2);
     let are_local = command::blocks(&blocks.0).filter_map(|block| match block {
         Ok(Command::Transaction { transaction, .. }) => Some(transaction.is_local()),

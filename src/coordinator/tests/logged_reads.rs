@@ -4,8 +4,6 @@ use super::order::{named, pay, payout};
 use super::shards::{SHIPPED, Shards};
 use super::*;
 use crate::bank::named::JournalEvent;
-use crate::base::config::Rules;
-use crate::base::config::rules::LEVEL_OF_0_5;
 
 fn read(account: u64) -> Op {
     Op::Read(AccountId(account), Detail::Balance)
@@ -136,11 +134,8 @@ fn a_full_disk_and_an_unknown_account_get_the_answers_of_ordinary_reads() {
 }
 
 #[test]
-fn older_rules_and_short_sets_keep_reads_out_of_the_log() {
-    let older = Rules { level: LEVEL_OF_0_5, ..SHIPPED };
-    for (rules, mode) in [(older, PipelineMode::Overlapping), (SHIPPED, PipelineMode::LocalOverlap)] {
-        let mut shards = Shards::new(rules);
-        let outcomes = shards.run_as(mode, [pay(1, 2, 1), read(1), pay(1, 2, 10)]);
-        assert_eq!((balances(&outcomes), shards.rounds), (vec![999], 3));
-    }
+fn short_sets_keep_reads_out_of_the_log() {
+    let mut shards = Shards::new(SHIPPED);
+    let outcomes = shards.run_as(PipelineMode::LocalOverlap, [pay(1, 2, 1), read(1), pay(1, 2, 10)]);
+    assert_eq!((balances(&outcomes), shards.rounds), (vec![999], 3));
 }

@@ -11,7 +11,6 @@ mod keys;
 mod logged_reads;
 mod moved_reads;
 mod named;
-mod older_rules;
 mod order;
 mod queries;
 mod recovery;
@@ -29,6 +28,7 @@ use super::*;
 use crate::bank::command::{self, Command, TxnRange};
 use crate::bank::{Bank, BlockResult, TxnStatus};
 use crate::base::config::limits::RECOVERIES;
+use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{
     AccountId, Ballot, ClientId, NodeId, Reason, Session, ShardId, Slot, Time, Transfer, TxnId, Value,
@@ -93,6 +93,8 @@ struct World<C = Coordinator> {
     coordinator: C,
     now: Time,
     leading: Vec<NodeId>,
+    /// The level that the leaders report.
+    level: u32,
 }
 
 impl World {
@@ -116,7 +118,7 @@ impl World {
 
 impl<C: Tested> World<C> {
     fn new(coordinator: C) -> World<C> {
-        let mut world = World { coordinator, now: START, leading: vec![S1, S2] };
+        let mut world = World { coordinator, now: START, leading: vec![S1, S2], level: HIGHEST_LEVEL };
         world.turn([LinkEvent::Connected(S1).into(), LinkEvent::Connected(S2).into()]);
         world
     }
@@ -140,8 +142,13 @@ impl<C: Tested> World<C> {
                     ShardRequest::Probe { request, .. } if self.leading.contains(&to) => {
                         let ballot = Ballot::new(1, to);
                         let decided = Slot(1);
-                        let response =
-                            ShardResponse::Leading { request, ballot, decided, level: 0, cuts: Vec::new() };
+                        let response = ShardResponse::Leading {
+                            request,
+                            ballot,
+                            decided,
+                            level: self.level,
+                            cuts: Vec::new(),
+                        };
                         inputs.push(LinkEvent::Response { from: to, response }.into());
                     }
                     ShardRequest::Probe { .. } => {}

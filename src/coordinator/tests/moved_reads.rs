@@ -1,9 +1,8 @@
 //! Reads in a bank with an added shard (G7), with the answers of shards given by hand.
 
-use super::named::{client, execute, outcomes, stamped, vote};
+use super::named::{execute, outcomes, stamped, vote};
 use super::*;
 use crate::base::config::Cut;
-use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::coordinator::message::{QueryRound, QueryRoundAnswer};
 use crate::ledger::{self, Account, Direction, Query, Selection, Stamp, Unread, bucket_of};
 
@@ -20,9 +19,6 @@ fn moving_account() -> Account {
 fn with_added_shard() -> World {
     let coordinator = World::client().coordinator.with_roster(TOPOLOGY.roster().with_clusters(3), START);
     let mut world = World::new(coordinator);
-    for link in &mut world.coordinator.driver.links[..2] {
-        link.level.reported(0, LEVEL_OF_0_4);
-    }
     world.later(Timeouts::default().election() * 2, []);
     world
 }
@@ -76,10 +72,9 @@ fn an_idle_cluster_does_not_keep_a_cursor_from_being_checked() {
         }
         .into()
     }));
-    let checks = out
-        .send
-        .iter()
-        .filter(|(_, request)| matches!(request, ShardRequest::Books { ask: QueryRound::Resume { .. }, .. }));
+    let checks = out.send.iter().filter(|(_, request)| {
+        matches!(request, ShardRequest::Books { ask: QueryRound::CheckedRead { .. }, .. })
+    });
     assert!(checks.map(|(to, _)| *to).eq([S1, S2]), "J5: {out:?}");
 }
 
@@ -93,7 +88,7 @@ fn a_read_fails_if_the_child_is_down_or_missing_from_the_configuration() {
             Outcome::Read(ReadOutcome::Query(Box::new(Err(Unread::NoMajority(ShardId(3)))))),
         ),
     ] {
-        for mut world in [with_added_shard(), client()] {
+        for mut world in [with_added_shard(), World::client()] {
             let out = world.turn([Input::Submit { tag: 7, op: op.clone() }]);
             let mut answers = outcomes(&world.turn([moved(&out)]));
             answers.extend(outcomes(&world.later(Timeouts::default().election() * 2, [])));

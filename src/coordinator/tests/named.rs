@@ -2,20 +2,11 @@
 
 use super::*;
 use crate::bank::{KeyAnswer, VoteNote};
-use crate::base::config::rules::{LEVEL_OF_0_3, LEVEL_OF_0_4};
 use crate::ledger::{self, Account, AccountInfo, Amount, Cause, Decline, Direction, Stamp};
 
 pub(super) fn account_in(shard: u16) -> Account {
     let is_there = |account: &Account| account.home(&TOPOLOGY.placement()) == Some(ShardId(shard));
     (0..).map(|n| format!("{n}/EUR").parse().expect("a name")).find(is_there).expect("some name")
-}
-
-pub(super) fn client() -> World {
-    let mut world = World::client();
-    for link in world.coordinator.driver.links.iter_mut() {
-        link.level.reported(0, LEVEL_OF_0_3);
-    }
-    world
 }
 
 pub(super) fn execute(request: ledger::Request) -> Input {
@@ -53,7 +44,7 @@ fn stamps_for(sent: &[(NodeId, ShardRequest)], to: NodeId) -> Vec<Stamp> {
 #[test]
 fn the_stamp_is_the_highest_vote() {
     for (votes, highest) in [([5, 9], Stamp::new(9, ShardId(2))), ([9, 5], Stamp::new(9, ShardId(1)))] {
-        let mut world = client();
+        let mut world = World::client();
         let sent = world.turn([pay()]).send;
         let out =
             world.turn([S1, S2].map(|s| vote(&sent, s, stamped(TxnStatus::Yes, votes[s.index()], s.0))));
@@ -75,7 +66,7 @@ fn a_refusal_counts_only_if_the_shard_of_the_key_has_looked_at_it() {
         (one(TxnStatus::Contended), Outcome::Write(WriteOutcome::Declined(frozen))),
         (one(TxnStatus::Aborted(Reason::NoQuorum)), Outcome::Write(WriteOutcome::Unknown)),
     ] {
-        let mut world = client();
+        let mut world = World::client();
         let sent = world.turn([pay()]).send;
         let declined = noted_result(vec![(TxnStatus::Declined.code(), Some(VoteNote::from(frozen)))]);
         assert_eq!(outcomes(&world.turn([vote(&sent, S1, at_home), vote(&sent, S2, declined)])), [outcome]);
@@ -92,7 +83,7 @@ fn a_freeze_and_its_repetition_are_answered_when_the_account_is_settled() {
     for (status, (info, outcome)) in
         [TxnStatus::Keyed(KeyAnswer::Done), TxnStatus::Committed].into_iter().zip(answers)
     {
-        let mut world = client();
+        let mut world = World::client();
         let sent =
             world.turn([execute(ledger::Request::freeze(&account_in(1), Direction::Out).key("k"))]).send;
         let out = world.turn([vote(&sent, S1, stamped(status, 5, 1))]);
@@ -123,7 +114,7 @@ fn world_is_the_sum_of_its_parts() {
             Outcome::Unserved(Unserved::Refused(Reason::LockContention)),
         ),
     ] {
-        let mut world = client();
+        let mut world = World::client();
         let sent = world.turn([Input::Submit { tag: 7, op: Op::Account(account_in(1).world()) }]).send;
         let reads = sent.iter().filter(|(_, request)| matches!(request, ShardRequest::Account { .. }));
         let answers = reads.zip(parts).map(|((from, request), info)| {
@@ -137,41 +128,11 @@ fn world_is_the_sum_of_its_parts() {
     }
 }
 
-#[test]
-fn named_accounts_wait_for_the_level_of_every_shard_that_can_be_reached() {
-    let open = || execute(ledger::Request::open(&account_in(1), ledger::Limit::ZERO));
-    let mut world = World::client();
-    world.coordinator.driver.links[0].level.reported(0, LEVEL_OF_0_3);
-    assert_eq!(world.turn([open()]).send, []);
-    assert_eq!(
-        outcomes(&world.later(Timeouts::default().read(), [])),
-        [Outcome::Write(WriteOutcome::Unsupported)]
-    );
-    world.lose_s2();
-    assert_eq!(kinds(&world.turn([open()]).send, S1).last(), Some(&"ledger"));
-}
-
-/// The huge transfer waits for the level of S2. The replay would ask S1 for its level, but may not
-/// overtake it. A deadline for that question would make the coordinator spin.
-#[test]
-fn a_transaction_that_waits_behind_another_has_no_deadline() {
-    let mut world = client();
-    world.coordinator.driver.links[0].level.reported(0, LEVEL_OF_0_4);
-    world.leading.clear();
-    let huge = ledger::Request::transfer("k", &account_in(1), &account_in(2), Amount::MAX);
-    let deposit = ledger::Request::deposit("d", &account_in(1), Amount(1));
-    let replay = ledger::Request { is_replayed: true, ..deposit };
-
-    let out = world.turn([huge, replay].map(execute));
-    assert_eq!((outcomes(&out), out.send), (vec![], vec![]));
-    assert!(world.coordinator.next_deadline() > Some(world.now));
-}
-
 /// The answer to a fence has a stamp for each transaction. A response beyond the size of a frame
 /// would close the connection, again and again.
 #[test]
 fn the_answers_to_the_fences_of_one_request_fit_into_a_frame() {
-    let mut world = client();
+    let mut world = World::client();
     let count = 24_000;
     let request = std::sync::Arc::new(ledger::Request::open(&account_in(2), ledger::Limit::ZERO));
     let submit = |tag| Input::Submit { tag, op: Op::ledger(request.clone()) };
@@ -193,7 +154,7 @@ fn the_answers_to_the_fences_of_one_request_fit_into_a_frame() {
 
 #[test]
 fn numbered_accounts_ignore_the_notes_of_another_client_with_the_same_ids() {
-    let mut world = client();
+    let mut world = World::client();
     let sent = world.turn([submit(7, 1, 3)]).send;
     let declined =
         noted_result(vec![(TxnStatus::Declined.code(), Some(VoteNote::from(Decline::from(Cause::Frozen))))]);
@@ -204,10 +165,7 @@ fn numbered_accounts_ignore_the_notes_of_another_client_with_the_same_ids() {
 
 #[test]
 fn a_huge_transfer_gets_locks_only_after_a_dry_run() {
-    let mut world = client();
-    for link in world.coordinator.driver.links.iter_mut() {
-        link.level.reported(0, LEVEL_OF_0_4);
-    }
+    let mut world = World::client();
     let is_dry_run =
         |sent: &[(NodeId, ShardRequest)]| match command::blocks(&frame(sent, S2).1.0).flatten().last() {
             Some(Command::Ledger(block)) => block.entries().all(|entry| entry.is_dry_run()),

@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng};
 use super::shards::{SHIPPED, Shards};
 use super::*;
 use crate::bank::command::{Deadline, Intent, Ttl};
-use crate::base::config::rules::LEVEL_OF_0_3;
+use crate::base::config::rules::SERVING_LEVEL;
 use crate::base::config::{Locks, Rules};
 use crate::calls::NumberedRequest;
 use crate::ledger::{self, Account, Amount, Limit, Stamp};
@@ -59,7 +59,7 @@ fn random_pipelines_end_as_if_each_request_had_awaited_the_one_before() {
         let mut rng = SmallRng::seed_from_u64(seed);
         let ops: Vec<Op> = (0..60).map(|_| random_op(&mut rng)).collect();
         let rules = match seed % 6 {
-            0 => Rules { level: LEVEL_OF_0_3, ..SHIPPED },
+            0 => Rules { level: SERVING_LEVEL, ..SHIPPED },
             1 => Rules { locks: Locks::Exclusive, ..SHIPPED },
             _ => SHIPPED,
         };
@@ -172,67 +172,6 @@ fn an_overdue_transfer_never_starts() {
         "Q2"
     );
     assert_eq!(shards.answers[&overdue], Outcome::Write(WriteOutcome::Aborted(Reason::NoQuorum)));
-}
-
-#[test]
-fn a_pipeline_waits_only_once_for_newer_rules() {
-    let mut world = World::client();
-    let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
-    world.turn((1..=5).map(|tag| Input::Enqueue { pipeline, tag, op: payout(tag as u16) }));
-    world.later(Timeouts::default().heartbeat(), []);
-    // No shard reports its level after this one has arrived.
-    let late = Input::Enqueue { pipeline, tag: 6, op: payout(6) };
-    let leading = std::mem::take(&mut world.leading);
-    let answers = world.later(Timeouts::default().read(), [late]).answers;
-    assert_eq!(
-        answers.iter().filter(|answer| answer.outcome == Outcome::Write(WriteOutcome::Unsupported)).count(),
-        5
-    );
-    world.leading = leading;
-    assert_eq!(
-        named::outcomes(&world.later(Timeouts::default().heartbeat(), [])),
-        [Outcome::Write(WriteOutcome::Unsupported)]
-    );
-}
-
-#[test]
-fn a_shard_that_is_down_does_not_make_a_pipeline_unsupported() {
-    let mut world = World::client();
-    world.coordinator.driver.links[0].level.reported(0, LEVEL_OF_0_3);
-    world.lose_s2();
-    let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
-    let account = named::account_in(1);
-    let pay = |key| ledger::Request::transfer(key, &account, &account.world(), Amount(1));
-    let all = [pay("a").reference("needs newer rules"), pay("b")].map(Op::ledger);
-    world.turn((1..).zip(all).map(|(tag, op)| Input::Enqueue { pipeline, tag, op }));
-    world.later(Timeouts::default().heartbeat(), []);
-    let out = world.later(Timeouts::default().read(), []);
-    let out = older_rules::look_up(&mut world, &out, &[]);
-    assert_eq!(named::outcomes(&out), [Outcome::Write(WriteOutcome::Unsupported)]);
-    assert_eq!(kinds(&out.send, S1).last(), Some(&"ledger"));
-}
-
-/// The second shard may have been upgraded since it last reported its level.
-#[test]
-fn a_pipeline_of_numbered_accounts_needs_a_new_report_from_each_shard() {
-    let mut world = World::client();
-    let out = world.turn([Input::Claim(txn(1).session)]);
-    world.turn([named::vote(&out.send, S2, one(TxnStatus::Done))]);
-    let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
-    let list =
-        |id, a, b| Op::Transaction { id, transfers: [transfer(a, b, 1), transfer(b, a, 2)][..].into() };
-    let first_shard =
-        [list(None, 1, 2), Op::History(AccountId(1), 5), list(Some(txn(1)), 1, 2), list(None, 1, 3)];
-    let all = first_shard.into_iter().chain([list(None, 3, 4), list(None, 3, 4)]);
-    world.turn((1..).zip(all).map(|(tag, op)| Input::Enqueue { pipeline, tag, op }));
-    world.leading.retain(|server| *server != S2);
-    assert_eq!(world.later(Timeouts::default().heartbeat(), []).answers, []);
-    let out = world.later(Timeouts::default().read(), []);
-    let write = Outcome::Write(WriteOutcome::Unsupported);
-    assert_eq!(named::outcomes(&out), [write.clone(), Unserved::Unsupported.into(), write]);
-    world.leading.push(S2);
-    let out = world.later(Timeouts::default().heartbeat(), []);
-    assert_eq!(named::outcomes(&out), vec![Outcome::Write(WriteOutcome::Unsupported); 3]);
 }
 
 #[test]

@@ -3,9 +3,8 @@
 use std::assert_matches;
 use std::sync::Arc;
 
-use super::named::{account_in, client};
+use super::named::account_in;
 use super::*;
-use crate::base::config::rules::{LEVEL_OF_0_3, LEVEL_OF_0_4};
 use crate::coordinator::message::{QueryRound, QueryRoundAnswer};
 use crate::ledger::cost::QueryCost;
 use crate::ledger::labels::Annex;
@@ -64,18 +63,18 @@ fn result(out: &Output) -> Result<Reading, Unread> {
 
 #[test]
 fn all_shards_answer_for_the_highest_of_their_times() {
-    let mut world = client();
+    let mut world = World::client();
     let out = world.turn([balances(&[1, 2], None)]);
     assert_eq!(reads(&tell(&mut world, &out, [time(10), time(50)])), [(S1, 50), (S2, 50)]);
 }
 
 #[test]
 fn a_time_counts_as_past_once_a_clock_or_any_shard_has_reached_it() {
-    let mut world = client();
+    let mut world = World::client();
     let out = world.turn([balances(&[1], Some(30))]);
     assert_eq!(reads(&tell(&mut world, &out, [QueryRoundAnswer::Time { time: 10, wall: 30 }])), [(S1, 30)]);
     for other in [30, 29] {
-        let mut world = client();
+        let mut world = World::client();
         let out = world.turn([balances(&[1], Some(30))]);
         let out = tell(&mut world, &out, [time(10)]);
         let out = tell(&mut world, &out, [time(10), time(other)]);
@@ -88,7 +87,7 @@ fn a_time_counts_as_past_once_a_clock_or_any_shard_has_reached_it() {
 
 #[test]
 fn a_waiting_consumer_reads_as_soon_as_one_shard_has_moved() {
-    let mut world = client();
+    let mut world = World::client();
     let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 100 })]);
     assert!(asks(&out).all(|(.., ask)| matches!(ask, QueryRound::Watch { .. })));
     let out = tell(&mut world, &out, [time(5)]);
@@ -97,7 +96,7 @@ fn a_waiting_consumer_reads_as_soon_as_one_shard_has_moved() {
 
 #[test]
 fn the_stream_names_the_shard_without_a_majority() {
-    let mut world = client();
+    let mut world = World::client();
     world.lose_s2();
     let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 0 })]);
     assert_eq!(result(&out), Err(Unread::NoMajority(ShardId(2))));
@@ -120,7 +119,7 @@ fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut
     };
     let page =
         |entries, is_truncated| Reading::Page(Page { entries, settled: Stamp::last_of(9), is_truncated });
-    let mut world = client();
+    let mut world = World::client();
     let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 0 })]);
     let out = tell(&mut world, &out, [time(9), time(9)]);
     let parts = [
@@ -134,7 +133,6 @@ fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut
 #[test]
 fn no_time_is_called_future_while_a_shard_was_never_heard() {
     let mut world = World::client();
-    world.coordinator.driver.links[0].level.reported(0, LEVEL_OF_0_3);
     world.lose_s2();
     let out = world.turn([balances(&[1], Some(30))]);
     assert_eq!(result(&tell(&mut world, &out, [time(10)])), Err(Unread::NoMajority(ShardId(2))));
@@ -161,10 +159,7 @@ fn an_original_is_whole_only_if_its_parts_give_the_hash_of_its_request() {
         ))
     };
     for count in [1, 2] {
-        let mut world = client();
-        for link in world.coordinator.driver.links.iter_mut() {
-            link.level.reported(0, LEVEL_OF_0_4);
-        }
+        let mut world = World::client();
         let out = world.turn([ask(Subject::Original(stamp).into())]);
         let out = tell(&mut world, &out, [time(9), time(9)]);
         let joined = result(&tell(&mut world, &out, [part(1), part(count)]));
@@ -175,13 +170,13 @@ fn an_original_is_whole_only_if_its_parts_give_the_hash_of_its_request() {
 #[test]
 fn a_page_of_accounts_needs_only_its_shard_in_a_bank_without_added_clusters() {
     let first = ListCursor { shard: ShardId(2), position: 0 };
-    let out = client().turn([ask(Query::Accounts { first, at: Some(Stamp::last_of(5)) })]);
+    let out = World::client().turn([ask(Query::Accounts { first, at: Some(Stamp::last_of(5)) })]);
     assert_eq!(asks(&out).count(), 1);
 }
 
 #[test]
 fn sums_leave_places_for_a_statement() {
-    let mut world = client();
+    let mut world = World::client();
     // Returns the costs of the reads that reach S1. The shards answer only with their times.
     let mut send = |inputs: Vec<Input>| {
         let mut out = world.turn(inputs);
@@ -225,7 +220,7 @@ fn burst(world: &mut World) -> Vec<u64> {
 
 #[test]
 fn a_slow_query_is_repeated_under_its_own_number() {
-    let mut world = client();
+    let mut world = World::client();
     let sent = burst(&mut world);
     let out = world.later(Duration::from_secs(7), []);
     assert_eq!(asks(&out).map(|(_, request, _)| request).collect::<Vec<_>>(), sent, "Q10");
@@ -233,7 +228,7 @@ fn a_slow_query_is_repeated_under_its_own_number() {
 
 #[test]
 fn unsent_queries_end_when_nobody_awaits_them() {
-    let mut world = client();
+    let mut world = World::client();
     let sent = burst(&mut world);
     let out = world.turn([Input::GiveUp((100..120).collect())]);
     assert_eq!((sent.len(), out.answers.len()), (12, 8), "Q10");
@@ -241,7 +236,7 @@ fn unsent_queries_end_when_nobody_awaits_them() {
 
 #[test]
 fn a_slow_reader_gets_statements_refused_but_no_stream() {
-    let mut world = client();
+    let mut world = World::client();
     let sent = burst(&mut world);
     let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 0 })]);
     tell(&mut world, &out, [5; 2].map(time));
@@ -256,7 +251,7 @@ fn a_slow_reader_gets_statements_refused_but_no_stream() {
 
 #[test]
 fn the_lookup_of_a_capture_waits_for_no_statement() {
-    let mut world = client();
+    let mut world = World::client();
     burst(&mut world);
     let out = world.turn([ask(Query::Lookup { account: account_in(1), key: "card".into() })]);
     assert_matches!(asks(&out).next(), Some((S1, _, QueryRound::Read { .. })), "Q10: {out:?}");
@@ -266,9 +261,7 @@ fn the_lookup_of_a_capture_waits_for_no_statement() {
 fn a_query_for_one_shard_takes_one_round() {
     let holds = Subject::Holds { cursor: HoldCursor::of(&account_in(1)), count: 1 };
     for input in [balances(&[1], None), ask(holds.into())] {
-        let mut world = client();
-        world.coordinator.driver.links[0].level.reported(0, LEVEL_OF_0_4);
-        world.coordinator.driver.links[1].level.reported(0, LEVEL_OF_0_4);
+        let mut world = World::client();
         let out = world.turn([input]);
         assert!(asks(&out).map(|(_, _, ask)| matches!(ask, QueryRound::Read { at: None, .. })).eq([true]));
     }
@@ -292,7 +285,7 @@ fn widen(world: &mut World) {
 
 #[test]
 fn more_statements_share_a_round_after_short_answers() {
-    let mut world = client();
+    let mut world = World::client();
     widen(&mut world);
     let out = world.turn((100..120).map(statement));
     assert_eq!(asks(&out).filter(|(.., ask)| matches!(ask, QueryRound::Read { .. })).count(), 20);
@@ -300,7 +293,7 @@ fn more_statements_share_a_round_after_short_answers() {
 
 #[test]
 fn statements_that_wait_for_a_lock_leave_room_in_a_window_that_narrows() {
-    let mut world = client();
+    let mut world = World::client();
     widen(&mut world);
     let out = world.turn((100..125).map(statement));
     let long = Entry { memo: "m".repeat(100_000), ..Entry::new(Stamp::ZERO, EntryKind::Open) };

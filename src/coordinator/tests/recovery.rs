@@ -113,11 +113,13 @@ fn a_recovery_that_lacks_a_vote_and_cannot_ask_for_it_ends() {
     assert_eq!(world.coordinator.driver.machine.groups().len(), RECOVERIES);
 }
 
-/// The recoverer is dormant from the turn that answers its search for the leaders.
+/// The recoverer is dormant from the turn that ends its last recovery.
 #[test]
 fn a_leader_that_was_lost_during_a_rest_is_looked_for_anew() {
     let mut world = recoverer();
-    world.turn([RecoveryInput::AskLevels]);
+    let asked = world.turn([in_doubt(7, &[1, 2])]);
+    let out = world.turn([done(&asked.send, S2, vec![one(NO)])]);
+    finish(&mut world, &out, 7, false);
     world.turn([LinkEvent::Disconnected(S2).into()]);
     let out = world.later(Duration::from_secs(1), [in_doubt(1, &[1, 2])]);
     assert_eq!((out.events, out.connect), (vec![], vec![S2]), "T8: nobody has asked for S2 yet");

@@ -1,6 +1,7 @@
 //! The search for the leader of a shard, and the conditions under which a coordinator gives up.
 
 use super::*;
+use crate::base::config::rules::SERVING_LEVEL;
 use crate::coordinator::links::link::{SentRequest, ShardLink};
 
 /// A server whose port is closed refuses a connection at once. The next attempt has to wait
@@ -205,4 +206,17 @@ fn the_silence_of_servers_that_nobody_asked_means_nothing() {
     assert_eq!(out.answers.iter().map(|answer| answer.tag).collect::<Vec<_>>(), [1]);
     let out = world.turn([LinkEvent::Connected(S2).into()]);
     assert_eq!(kinds(&out.send, S2), ["outcome", "transfers"]);
+}
+
+/// A leader of the last release serves at any level, and would misread some of our requests.
+#[test]
+fn a_leader_below_the_serving_level_gets_no_request() {
+    let mut world = World::client();
+    world.level = SERVING_LEVEL - 1;
+    world.turn([LinkEvent::Disconnected(S1).into(), LinkEvent::Connected(S1).into()]);
+    let read = Input::Submit { tag: 2, op: Op::Read(AccountId(1), Detail::Balance) };
+    assert_eq!(world.turn([submit(1, 1, 2), read]).send, [], "P8");
+
+    world.level = SERVING_LEVEL;
+    assert_eq!(world.later(Timeouts::default().heartbeat() * 2, []).send.len(), 2);
 }

@@ -8,9 +8,10 @@ fn session(shard: u16, number: u64) -> Session {
     Session::new(ShardId(shard), number)
 }
 
-fn retire(number: u64, live: &[u64]) -> RecoveryInput {
-    let live = live.iter().map(|number| session(1, *number)).collect();
-    RecoveryInput::Expire(session(1, number), Expiry::new(2, None, live))
+const EXPIRED: SessionSpan = SessionSpan { first: 3, last: 9 };
+
+fn retire(number: u64) -> RecoveryInput {
+    RecoveryInput::Expire(session(1, number), Expiry::new(2, EXPIRED))
 }
 
 fn dropped(out: &Output) -> bool {
@@ -25,7 +26,7 @@ fn dropped(out: &Output) -> bool {
 #[test]
 fn a_session_expires_when_every_shard_has_closed_it_and_has_nothing_in_doubt() {
     let mut world = World::recoverer();
-    let out = world.turn([retire(7, &[2, 5])]);
+    let out = world.turn([retire(7)]);
     assert_eq!((kinds(&out.send, S1), kinds(&out.send, S2)), (vec!["close"], vec!["close"]));
     let next = world.turn([done(&out.send, S1, vec![one(TxnStatus::Done)])]);
     assert_eq!(next.send, [], "S2 has not answered");
@@ -36,32 +37,18 @@ fn a_session_expires_when_every_shard_has_closed_it_and_has_nothing_in_doubt() {
     })));
     assert!(dropped(&next) && next.send.is_empty(), "something is in doubt there");
 
-    let out = world.turn([retire(7, &[2, 5])]);
+    let out = world.turn([retire(7)]);
     assert_eq!(kinds(&out.send, S1), ["close"], "begun anew");
     let out = world.turn([S1, S2].map(|server| done(&out.send, server, vec![one(TxnStatus::Done)])));
     assert_eq!(out.send.len(), 1);
     let (_, blocks) = frame(&out.send, S2);
-    let Some(Ok(Command::Expire { live, .. })) = command::blocks(&blocks.0).next() else {
-        panic!("an expiry")
-    };
-    assert_eq!(live.iter().map(|n| n.get()).collect::<Vec<_>>(), [2, 5]);
+    let told = command::blocks(&blocks.0).next();
+    assert!(matches!(told, Some(Ok(Command::Expire { live: [], expired: Some(EXPIRED), .. }))));
     let out = world.turn([done(&out.send, S2, vec![one(TxnStatus::Done)])]);
     assert_eq!(kinds(&out.send, S1), ["expire"]);
     let out = world.turn([done(&out.send, S1, vec![one(TxnStatus::Done)])]);
     assert_eq!(out.events, [CoordinatorEvent::Commit(CommitEvent::Expired { session: session(1, 7) })]);
     assert_eq!(world.coordinator.driver.machine.expiries().len(), 0);
-}
-
-/// With thousands of sessions, a list of those that are alive would not fit into a slot.
-#[test]
-fn an_expiry_names_a_span_where_all_shards_know_spans() {
-    let mut world = World::recoverer();
-    let expired = Some(SessionSpan { first: 3, last: 9 });
-    let out = world.turn([RecoveryInput::Expire(session(1, 7), Expiry::new(2, expired, Vec::new()))]);
-    let out = world.turn([S1, S2].map(|server| done(&out.send, server, vec![one(TxnStatus::Done)])));
-    let (_, blocks) = frame(&out.send, S2);
-    let told = command::blocks(&blocks.0).next();
-    assert!(matches!(told, Some(Ok(Command::Expire { live: [], expired: span, .. })) if span == expired));
 }
 
 /// A shard without a majority cannot close a session. Without this, the logs of the other shards
@@ -70,14 +57,14 @@ fn an_expiry_names_a_span_where_all_shards_know_spans() {
 fn nothing_is_closed_while_a_shard_cannot_be_reached() {
     let mut world = World::recoverer();
     world.leading.retain(|server| *server != S2);
-    let out = world.turn([retire(7, &[])]);
+    let out = world.turn([retire(7)]);
     assert_eq!(out.send, []);
     let out = world.later(Timeouts::default().unreachable() * 7, []);
     assert!(dropped(&out) && out.send.is_empty());
     assert!(world.coordinator.driver.links.iter().all(|link| link.tasks().is_empty()));
     // A server that loses the leadership drops its attempt.
     world.leading.push(S2);
-    world.turn([retire(7, &[])]);
+    world.turn([retire(7)]);
     let out = world.turn([RecoveryInput::Abandon]);
     assert!(dropped(&out) && world.coordinator.driver.links.iter().all(|link| link.tasks().is_empty()));
 }
@@ -86,7 +73,7 @@ fn nothing_is_closed_while_a_shard_cannot_be_reached() {
 #[test]
 fn a_close_goes_on_without_the_leader_of_a_shard_that_has_answered() {
     let mut world = World::recoverer();
-    let sent = world.turn([retire(7, &[])]);
+    let sent = world.turn([retire(7)]);
     world.turn([done(&sent.send, S1, vec![one(TxnStatus::Done)])]);
 
     world.leading.retain(|server| *server != S1);

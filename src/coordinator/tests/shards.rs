@@ -8,7 +8,6 @@ use rand::rngs::SmallRng;
 
 use super::*;
 use crate::bank::{AccountRef, SlotEffects};
-use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Locks, Rules};
 
 pub(super) const SHIPPED: Rules = Rules { level: HIGHEST_LEVEL, locks: Locks::Shared };
@@ -69,7 +68,7 @@ impl Shards {
         command::check(&blocks).expect("valid blocks");
         let bank = &mut self.banks[server.index()];
         for block in command::blocks(&blocks).flatten() {
-            assert_eq!(block.missing_feature_at(bank.rules().level), None, "P4: {server}");
+            assert!(!block.needs_rules_above(bank.rules().level), "P4: {server}");
         }
         let mut effects = SlotEffects::default();
         bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);

@@ -5,7 +5,6 @@ use std::assert_matches;
 use super::answers::{answered, outcomes, refused};
 use super::named::{account_in, execute};
 use super::*;
-use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::ledger::{self, Direction};
 
 const FULL: Outcome = Outcome::Write(WriteOutcome::Aborted(Reason::StorageFull));
@@ -122,7 +121,6 @@ fn a_transfer_with_a_client_id_does_not_wait_for_space() {
 fn a_restriction_does_not_spin_while_full_shards_have_no_leader() {
     let mut world = World::new(Coordinator::new(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
     for link in world.coordinator.driver.links.iter_mut() {
-        link.level.reported(0, LEVEL_OF_0_4);
         link.full_until = START + Duration::from_millis(250);
     }
     world.turn([S1, S2].map(|server| LinkEvent::Disconnected(server).into()));
@@ -130,4 +128,18 @@ fn a_restriction_does_not_spin_while_full_shards_have_no_leader() {
     assert_eq!(outcomes(&out), []);
     assert!(world.coordinator.next_deadline() > Some(world.now));
     assert_eq!(kinds(&world.turn([LinkEvent::Connected(S1).into()]).send, S1), ["open"]);
+}
+
+/// The request may be the retry of a payment that has committed.
+#[test]
+fn a_key_that_cannot_be_read_leaves_the_outcome_unknown() {
+    let mut world = World::client();
+    let out = world.turn([execute(ledger::Request::deposit("k", &account_in(1), ledger::Amount(1)))]);
+    let out = world.turn([refused(&out.send, S1, ServerRefusal::StorageFull)]);
+    assert_matches!(out.send[..], [(S1, ShardRequest::Books { .. })], "T8: nobody has looked at the key");
+
+    world.leading.retain(|server| *server != S1);
+    world.turn([LinkEvent::Disconnected(S1).into()]);
+    let out = world.later(Timeouts::default().election() * 2, []);
+    assert_eq!(outcomes(&out), [(7, Outcome::Write(WriteOutcome::Unknown))]);
 }

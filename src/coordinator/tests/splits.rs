@@ -10,7 +10,6 @@ use super::shards::{SHIPPED, Shards};
 use super::*;
 use crate::bank::command::{Parent, SplitStep};
 use crate::bank::named::split_plan::{self, NextStep};
-use crate::base::config::rules::{LEVEL_OF_0_4, LEVEL_OF_0_5};
 use crate::base::config::{Placement, Rules};
 use crate::ledger::{self, Account, Amount, Limit, bucket_of};
 use crate::two_phase::{Expiry, InDoubtTxn};
@@ -175,7 +174,8 @@ impl Shards {
     fn retire(&mut self, session: Session) {
         self.wait(10);
         let clusters = self.banks[0].ledger().joined_clusters();
-        self.run_recoverer(RecoveryInput::Expire(session, Expiry::new(clusters, None, Vec::new())));
+        let expired = self.banks[session.shard().index()].sessions().expired_around(session);
+        self.run_recoverer(RecoveryInput::Expire(session, Expiry::new(clusters, expired)));
     }
 }
 
@@ -480,10 +480,6 @@ fn without_founder(rules: Rules) -> (Shards, [Account; 3]) {
 }
 
 impl Shards {
-    fn upgrade(&mut self, server: NodeId) {
-        self.apply(server, |blocks| command::put_level(blocks, SHIPPED, ""));
-    }
-
     fn resume(&mut self, server: NodeId) {
         self.silent = None;
         self.under_way.clear();
@@ -513,32 +509,6 @@ fn a_child_takes_writes_while_no_founder_has_a_majority() {
 }
 
 #[test]
-fn a_shard_with_older_rules_never_hears_of_the_session_of_a_child() {
-    let (mut shards, [x, y, z]) = without_founder(Rules { level: LEVEL_OF_0_4, ..SHIPPED });
-    assert!(!has_committed(&shards.run([pay("k", &y, &z, 10)])[0]));
-    assert!(!shards.knows_session_of(S2, ShardId(2)));
-    shards.upgrade(S2);
-    shards.wait(100);
-    // This attempt may still rely on the old report, but it asks for a new one.
-    shards.run([pay("k", &y, &z, 10)]);
-    assert_committed(&shards.run([pay("k", &y, &z, 10)]));
-    let session = shards.coordinator.session().expect("a session");
-    shards.resume(S1);
-    assert_eq!(
-        shards.run([Op::Read(AccountId(1), Detail::Balance)]),
-        [Outcome::Read(ReadOutcome::Balance(10))]
-    );
-    assert_committed(&shards.run([pay("one", &x.world(), &x, 1), pay("two", &y, &x, 10)]));
-    shards.retire(session);
-    assert!(!shards.knows_session_of(S1, ShardId(2)) && shards.knows_session_of(S2, ShardId(2)));
-    assert!(!shards.banks[0].sessions().is_expired(session));
-    shards.upgrade(S1);
-    shards.wait(100);
-    shards.retire(session);
-    assert!(!shards.knows_session_of(S2, ShardId(2)));
-}
-
-#[test]
 fn a_child_issues_no_session_before_its_cut() {
     let (mut shards, _) = bank(1);
     assert!(shards.apply(S2, command::put_open)[0].has(TxnStatus::Busy));
@@ -564,24 +534,6 @@ fn a_restored_bank_keeps_the_sessions_of_a_lost_child_apart() {
     let new = open_in_child(&mut restored);
     let founder = restored.banks[0].sessions();
     assert!(founder.is_expired(old) && !founder.is_expired(new), "G11: {old} {new}");
-}
-
-#[test]
-fn a_child_with_older_rules_gets_no_request_that_only_the_founders_support() {
-    for is_told_first in [true, false] {
-        let (mut shards, [x, y, _]) = bank_with(1, Rules { level: LEVEL_OF_0_5, ..SHIPPED });
-        shards.upgrade(S1);
-        let void = |account| Op::ledger(ledger::Request::void("none", account).request_key("own"));
-        assert_matches!(shards.run([void(&x)])[..], [Outcome::Write(WriteOutcome::Declined(_))]);
-        shards.cut_and_copy();
-        if is_told_first {
-            shards.tell_cut();
-            shards.round();
-        }
-        shards.step(Input::Submit { tag: 1000, op: void(&y) });
-        shards.tell_cut();
-        assert_eq!(shards.await_all(&[1000]), [Outcome::Write(WriteOutcome::Unsupported)], "{is_told_first}");
-    }
 }
 
 #[test]

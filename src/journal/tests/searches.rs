@@ -64,15 +64,6 @@ fn a_reference_finds_reservations_and_their_ends_also_through_a_new_index() {
 }
 
 #[test]
-fn level_5_takes_no_reference_and_passes_no_memo_on() {
-    let mut server = Server::new(2, Limits { highest_level: 5, ..limits() });
-    assert_matches!(server.send(&hold("new").reference("order")), ShardResponse::Refused { .. });
-    server.done(&hold("old").memo("card"));
-    let voided = server.done(&ledger::Request::void("old", &own(0)));
-    assert_eq!(server.entries(Subject::Entry(voided))[0].memo, "");
-}
-
-#[test]
 fn only_the_true_reversal_has_its_key_and_names_its_original() {
     let mut server = Server::new(2, limits());
     let [first, second, third] = ["1", "2", "3"].map(|key| server.done(&pay(key, &own(0), &own(1))));

@@ -16,7 +16,6 @@ impl<'a> Words<'a> {
             Verb::Xrange | Verb::Xrevrange => self.range()?,
             Verb::Balances => self.balances()?,
             Verb::Lookup => self.lookup()?,
-            // Shards below level 6 answer this form, too.
             Verb::Books if self.rest.is_empty() => Query::Books,
             _ => return self.search(),
         };

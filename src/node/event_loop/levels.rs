@@ -4,9 +4,11 @@
 //! leader of any release waits. The server still applies every level that its release knows.
 
 use crate::base::codec::{Capabilities, kind};
-use crate::base::config::rules::Feature;
+use crate::base::config::rules::{HIGHEST_LEVEL, SERVING_LEVEL};
+use crate::base::types::NodeId;
 use crate::node::event_loop::Node;
 use crate::node::event_loop::state::NodeState;
+use crate::terminal::print::layout::joined;
 use crate::transport::admin::command::AdminReport;
 use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::wal::SharedDisk;
@@ -14,8 +16,9 @@ use crate::wal::SharedDisk;
 impl<D: SharedDisk> Node<D> {
     /// Tells the core and the peers up to which level this server lets its cluster rise.
     pub(super) fn announce_level(&mut self, state: &mut NodeState<D>) {
-        let highest = state.shard.limits().highest_level;
-        let level = state.wal.held_level().map_or(highest, |held| held.min(highest));
+        // A server with a lower hold starts only if its shard has already risen beyond it.
+        let level =
+            state.wal.held_level().map_or(HIGHEST_LEVEL, |held| held.clamp(SERVING_LEVEL, HIGHEST_LEVEL));
         state.shard.allow_level(level);
         let capabilities = Capabilities::up_to_level(level);
         self.conns.capabilities = capabilities;
@@ -36,17 +39,40 @@ impl<D: SharedDisk> Node<D> {
     }
 }
 
-/// Returns a note if the server keeps its cluster below the level of its release.
+/// Returns a finding if a hold keeps the server's cluster below the level of its release.
 pub(super) fn finding<D: SharedDisk>(state: &NodeState<D>) -> Option<Finding> {
-    let level = state.wal.held_level()?.max(state.shard.bank().rules().level);
-    (level < state.shard.limits().highest_level).then(|| {
-        let missing = if Feature::RequestKeys.is_in(level) {
-            ", so requests with metadata are refused"
-        } else {
-            ", so the idempotency key of a capture or a refund cannot be looked up, cancelling it does not \
-             stop the payment, and requests with metadata are refused"
-        };
-        let text = format!("level {level} is held{missing}; `bank raise-level` makes the upgrade final");
-        Finding::new(FindingKind::LevelHeld, text)
-    })
+    describe(state.shard.bank().rules().level, state.wal.held_level(), &state.shard.level_blockers())
+}
+
+/// `blockers` are the peers that hold the cluster below the level at which it serves.
+fn describe(level: u32, held: Option<u32>, blockers: &[NodeId]) -> Option<Finding> {
+    if !blockers.is_empty() {
+        let text = format!(
+            "this release serves only from level {SERVING_LEVEL} on, and the cluster is held at level {level} by {}; \
+             restart each with this release and `--hold-level {SERVING_LEVEL}`",
+            joined(blockers)
+        );
+        return Some(Finding::new(FindingKind::LevelTooLow, text).unready());
+    }
+
+    let level = held?.max(level);
+    let text = format!("level {level} is held; `bank raise-level` makes the upgrade final");
+    (level < HIGHEST_LEVEL).then(|| Finding::new(FindingKind::LevelHeld, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::admin::findings::Severity;
+
+    #[test]
+    fn a_hold_is_a_fault_only_if_it_keeps_the_shard_from_serving() {
+        let blocked = describe(8, Some(9), &[NodeId(2), NodeId(3)]).expect("a finding");
+        assert_eq!((blocked.severity, blocked.is_unready), (Severity::Fault, true));
+        assert!(blocked.text.contains("held at level 8 by S2, S3"), "{}", blocked.text);
+
+        let severity = |level, held| describe(level, held, &[]).map(|finding| finding.severity);
+        assert_eq!([severity(9, Some(9)), severity(9, Some(7))], [Some(Severity::Note); 2]);
+        assert_eq!([severity(9, None), severity(HIGHEST_LEVEL, Some(9))], [None; 2]);
+    }
 }

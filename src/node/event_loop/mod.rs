@@ -68,7 +68,7 @@ use mio::{Events, Poll, Token, Waker};
 use parking_lot::Mutex;
 
 use crate::base::clock::{Clock, until, uptime};
-use crate::base::codec::{Capabilities, Hello, Mismatch, Opener, kind};
+use crate::base::codec::{Hello, Mismatch, Opener, kind};
 use crate::base::config::Settings;
 use crate::base::types::{ClientId, NodeId, Slot, Time};
 use crate::coordinator::LinkEvent;
@@ -357,7 +357,6 @@ impl<D: SharedDisk> Node<D> {
         let gateway_conns = conns.sibling(GATEWAY_FIRST_CONN)?;
         let probes = Probes::of(me, &conns.context, || conns.sibling(FIRST_PROBE))?;
         conns.limit_connections(settings.connections as usize);
-        conns.capabilities = Capabilities::up_to_level(settings.highest_level);
         let opener = Opener::Peer { server: me, incarnation, process: rand::random() };
         let users = UserKeeper::start(now, opener, shard, &mut conns);
         let gateway = Gateway::of_server(&conns.context, settings, gateway_waker, now);
@@ -794,9 +793,6 @@ impl<D: SharedDisk> Node<D> {
                 self.admission.handshake.record_message(from, now);
                 if let Some(decided) = message.as_paxos().and_then(Message::decided) {
                     self.publisher.record_decided(decided);
-                    if let Some(users) = &mut self.users {
-                        users.record_decided(decided);
-                    }
                 }
                 inputs.push(Input::Peer { from, message });
             }

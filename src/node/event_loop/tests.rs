@@ -91,7 +91,13 @@ impl CoordinatorLinks for IdleLeaders {
         let response = match request {
             ShardRequest::Probe { request, .. } => {
                 let ballot = Ballot::new(1, to);
-                ShardResponse::Leading { request, ballot, decided: Slot(1), level: 0, cuts: Vec::new() }
+                ShardResponse::Leading {
+                    request,
+                    ballot,
+                    decided: Slot(1),
+                    level: crate::base::config::rules::HIGHEST_LEVEL,
+                    cuts: Vec::new(),
+                }
             }
             ShardRequest::Submit { request, .. } if !self.has_opened => {
                 self.has_opened = true;

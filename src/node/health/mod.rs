@@ -15,7 +15,7 @@ pub(crate) mod text;
 use std::collections::BTreeSet;
 
 use crate::bank::named::SplitStatus;
-use crate::base::config::{Cut, Rules, Topology};
+use crate::base::config::{Cut, Topology};
 use crate::base::types::{NodeId, ShardId};
 use crate::base::vec_map::VecMap;
 use crate::node::health::leadership::{leader_among, leads};
@@ -203,14 +203,6 @@ impl ClusterHealth {
             return Some(format!("{name} has no leader{why}"));
         }
         (!all.is_empty()).then(|| format!("{name} works, but {}", all.join("; ")))
-    }
-
-    /// Names the features that a working cluster lacks until all of its servers have been up.
-    pub(crate) fn restriction(&self) -> Option<String> {
-        (self.works() && self.level == Rules::FIRST.level && !self.absent().is_empty()).then(|| {
-            let name = format!("C{}", self.shard.0);
-            format!("{name} has exclusive locks, no keys and no MULTI until all of its servers have been up")
-        })
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId};
 use crate::base::vec_map::VecMap;
 use crate::node::health::text::BankHealth;
@@ -67,12 +66,9 @@ pub(crate) fn counted(context: &Context) -> Context {
 /// an answer, the number in the configuration is used.
 fn with_accounts(context: &Context, status: Status) -> Status {
     let request = AdminCommand::Accounts { at_least: 0 };
-    let accounts = if Feature::Growth.is_in(status.level)
-        && let Ok(AdminReport::Accounts(accounts)) = connection::ask(context, status.server, &request)
-    {
-        accounts
-    } else {
-        context.topology.accounts
+    let accounts = match connection::ask(context, status.server, &request) {
+        Ok(AdminReport::Accounts(accounts)) => accounts,
+        _ => context.topology.accounts,
     };
     Status { accounts, ..status }
 }

@@ -64,7 +64,6 @@ impl BankHealth {
         if !disconnected.is_empty() {
             lines.push(reconnect(&disconnected));
         }
-        lines.extend(self.clusters.iter().filter_map(ClusterHealth::restriction));
         lines.extend(finding_lines(&self.clusters).into_iter().map(|(severity, line)| match severity {
             Severity::Fault => Tone::Bad.paint(line),
             Severity::Warning => Tone::Unsure.paint(line),
@@ -245,20 +244,6 @@ mod tests {
             "{}",
             verdict(&leaderless)
         );
-    }
-
-    #[test]
-    fn a_cluster_that_lacks_new_rules_because_of_a_server_says_so() {
-        let never_started = |status: &mut Status| {
-            status.level = 0;
-            status.uptime *= u32::from(status.server != NodeId(6));
-        };
-        let advice = "C2 has exclusive locks, no keys and no MULTI until all of its servers have been up";
-        assert_eq!(
-            verdict(&health(never_started, &[4, 5, 6])),
-            format!("C2 works, but S6 is down\n{advice}")
-        );
-        assert_eq!(verdict(&health(never_started, &[6])), "C2 works, but S6 is down");
     }
 
     #[test]

@@ -11,7 +11,6 @@ use super::cuts::Cuts;
 use super::memories::Memories;
 use super::report::{AuditDifference, Differences};
 use crate::bank::named::{Anchor, SplitStatus};
-use crate::base::config::rules::Feature;
 use crate::base::config::{Cut, Topology};
 use crate::base::types::{NodeId, ShardId};
 use crate::journal::cold::reported_error;
@@ -106,14 +105,14 @@ impl AuditSource {
         Ok(source)
     }
 
-    /// Queries a running server. A server below the level of named accounts has no journal.
+    /// Queries a running server.
     fn of_server(context: &Context, server: NodeId, status: &Status) -> io::Result<AuditSource> {
         let mut connection = AdminConnection::open(context, server, ANSWER_TIMEOUT)
             .map(ReadAhead::new)
             .map_err(io::Error::other)?;
         let mut request = AuditRequest::BeginWithVotes;
         let mut pages = Vec::new();
-        while Feature::NamedAccounts.is_in(status.level) && !matches!(pages.last(), Some(AuditAnswer::End)) {
+        while !matches!(pages.last(), Some(AuditAnswer::End)) {
             pages.push(ask(&mut connection, &[AdminCommand::Audit(request)])?);
             request = AuditRequest::Continue;
         }

@@ -113,7 +113,7 @@ impl Source<'_> {
         let is_idle = |session: &Session| map.buckets(session.shard()).is_empty();
         let ended = Vec::from_iter(banks.iter().flat_map(|bank| bank.sessions().known()).filter(is_idle));
         let mut shards = StoppedShards::new(&mut banks, &mut events);
-        shards.align(0);
+        shards.align();
         shards.finish_in_doubt();
         for session in ended {
             shards.expire(session);

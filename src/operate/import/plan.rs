@@ -101,8 +101,6 @@ pub(super) struct ImportPlan {
     pub other_keys: HashMap<usize, SmolStr>,
     /// The value of `--statement-of`.
     statement_of: Option<String>,
-    /// Whether the bank refuses fingerprints, so that no step has one.
-    is_unrecorded: bool,
     /// The encoded steps, each prefixed with its length.
     file: BufWriter<File>,
     encoded: Vec<u8>,
@@ -139,7 +137,6 @@ impl ImportPlan {
             rows: Vec::new(),
             other_keys: HashMap::new(),
             statement_of: None,
-            is_unrecorded: false,
             file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?),
             encoded: Vec::new(),
             written: 0,
@@ -199,10 +196,6 @@ impl ImportPlan {
             self.statement_of.clone_from(&layout.statement_of);
         }
         Ok(())
-    }
-
-    pub(super) fn drop_fingerprints(&mut self) {
-        self.is_unrecorded = true;
     }
 
     /// Marks the steps of `lines` as done, because the bank already has them.
@@ -316,9 +309,7 @@ impl StepReader<'_> {
                 *seconds = (left.as_secs() + 1).min(MAX_RESERVATION_SECONDS);
             }
             if self.plan.sends(step.line) {
-                if self.plan.is_unrecorded {
-                    step.request.labels.set_fingerprint(None);
-                } else if let Some(print) = self.fingerprint(&step) {
+                if let Some(print) = self.fingerprint(&step) {
                     step.request.labels.set_fingerprint(Some(print));
                 }
                 if let Some(key) = self.plan.other_keys.get(&step.line) {

@@ -182,7 +182,6 @@ fn find_obstacle(bank: &Bank, account: &Account) -> Result<Option<String>, Error
         Err(Error::Denied(_)) => {
             Ok(Some("this user lacks the right that `bank user add --treasury` gives".into()))
         }
-        Err(Error::KeyRefused(_)) => Ok(Some("not all of its servers have this release yet".into())),
         Err(error) => Err(error),
     }
 }

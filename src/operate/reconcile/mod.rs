@@ -20,7 +20,6 @@ use crate::bank::named::JournalEvent;
 use crate::bank::numbered::commit_list::WithFingerprint;
 use crate::bank::{self, Bank, NewBankError, StoppedShards, TxnStatus};
 use crate::base::config::Topology;
-use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ShardId, Value};
 use crate::ledger::{Account, Stamp};
 
@@ -136,12 +135,7 @@ impl Reconciliation {
             are_complete[shard.index()] = false;
         }
         let repair = |shards: &mut StoppedShards<'_>| -> Result<i128, Irreconcilable> {
-            let has_reservations = shards.banks().iter().any(|bank| bank.ledger().open_reservations() > 0);
-            shards.align(if has_reservations {
-                Feature::ProlongedReservations.level()
-            } else {
-                repairs.level()
-            });
+            shards.align();
             repairs.reopen_and_commit_locks(shards, &mut items);
             changes.end_locks(shards);
             items.extend(aborted_for_lost_votes(&are_complete, shards.banks()));
@@ -174,7 +168,7 @@ impl Reconciliation {
 
         let mut events = vec![Vec::new(); banks.len()];
         let mut shards = StoppedShards::new(&mut banks, &mut events);
-        shards.align(repairs.level());
+        shards.align();
         repairs.reopen_and_commit_locks(&mut shards, &mut items);
         shards.finish_in_doubt();
         repairs.add_lost_sides(&mut shards, &mut items)?;

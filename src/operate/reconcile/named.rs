@@ -13,7 +13,6 @@ use crate::bank::command::{self, LedgerEntry};
 use crate::bank::named::{JournalEvent, LostSideError};
 use crate::bank::{Bank, StoppedShards, TxnStatus};
 use crate::base::config::BucketMap;
-use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, TxnId, Value};
 use crate::base::vec_map::VecMap;
 use crate::ledger::{Account, Stamp, bucket_of, is_world};
@@ -195,14 +194,6 @@ pub(super) struct Repairs {
 impl Repairs {
     pub(super) fn lacking_shards(&self) -> impl Iterator<Item = ShardId> + '_ {
         self.unfinished.iter().flat_map(|txn| &txn.lacking).copied()
-    }
-
-    /// Returns the level that the shards need for the events that do not result from committing a
-    /// lock, or 0 if there are none.
-    pub(super) fn level(&self) -> u32 {
-        let adds_events =
-            self.unfinished.iter().any(|txn| !txn.lacking.is_empty() || txn.blocked_in.is_some());
-        if adds_events { Feature::Recoveries.level() } else { 0 }
     }
 
     /// Reopens the accounts that shards have lost and that the missing sides need. Then commits the

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use super::{POLL_INTERVAL, SplitArgs};
-use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId};
 use crate::node::health::{ClusterHealth, StatusByServer, list, poll, servers_are};
 use crate::operate::configuration::{advise_start, argument};
@@ -115,7 +114,7 @@ fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> 
             return Some(format!("{what}; a split needs a leader in every cluster, and all servers of the new one"));
         }
         // The child could not read the events of a parent at a higher level.
-        if shard == args.child && Feature::Splits.is_in(health.level) && statuses.iter().any(|other| other.level > health.level) {
+        if shard == args.child && statuses.iter().any(|other| other.level > health.level) {
             return Some(format!(
                 "{} follows older rules than other clusters; all of its servers must be up with this release first",
                 cluster(shard)
@@ -124,17 +123,10 @@ fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> 
         let holds_lower_level = |other: &Status| {
             other.level < health.level && other.findings.iter().any(|finding| finding.is(FindingKind::LevelHeld))
         };
-        if !health.has_joined && statuses.iter().any(holds_lower_level) {
-            return Some(format!(
+        (!health.has_joined && statuses.iter().any(holds_lower_level)).then(|| {
+            format!(
                 "{} follows newer rules than the level at which the bank is held, so the split would rule \
                  out a rollback to the earlier release; run `bank raise-level` first",
-                cluster(shard)
-            ));
-        }
-        (!Feature::Splits.is_in(health.level)).then(|| {
-            format!(
-                "{} still follows the rules of an older release, which has no splits; all of its servers must be up \
-                 with this release first",
                 cluster(shard)
             )
         })
@@ -183,7 +175,7 @@ pub(super) fn check_space(
 
 #[cfg(test)]
 mod tests {
-    use crate::base::config::rules::LEVEL_OF_0_4;
+    use crate::base::config::rules::{HIGHEST_LEVEL, SERVING_LEVEL};
     use std::path::Path;
 
     use super::*;
@@ -221,15 +213,15 @@ mod tests {
         let obstacle = |down: u16, level_of_c2| {
             let status = |server: u16| {
                 let role = if server % 3 == 1 { ServerRole::Leader } else { ServerRole::Follower };
-                let level = if (4..=6).contains(&server) { level_of_c2 } else { LEVEL_OF_0_4 };
+                let level = if (4..=6).contains(&server) { level_of_c2 } else { HIGHEST_LEVEL };
                 Status { role, level, led_until: READY_TIMEOUT, ..Status::new(NodeId(server)) }
             };
             let statuses: Vec<Status> = (1..=9).filter(|server| *server != down).map(status).collect();
             unready_cluster(&args, &context(), &statuses).unwrap_or_default()
         };
-        assert_eq!(obstacle(2, LEVEL_OF_0_4), "");
-        assert!(obstacle(4, LEVEL_OF_0_4).starts_with("C2 has no leader"));
-        assert!(obstacle(9, LEVEL_OF_0_4).starts_with("C3 works, but S9 is down"));
-        assert!(obstacle(2, LEVEL_OF_0_4 - 1).starts_with("C2 still follows the rules"));
+        assert_eq!(obstacle(2, HIGHEST_LEVEL), "");
+        assert!(obstacle(4, HIGHEST_LEVEL).starts_with("C2 has no leader"));
+        assert!(obstacle(9, HIGHEST_LEVEL).starts_with("C3 works, but S9 is down"));
+        assert_eq!(obstacle(2, SERVING_LEVEL), "", "only the child needs the newest rules");
     }
 }

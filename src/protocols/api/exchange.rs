@@ -75,7 +75,7 @@ pub(super) enum ExchangeState {
     AmbiguousKey(Box<AmbiguousPlans>),
     /// A key is being cancelled as written. This request then cancels its other form.
     CancellingLiteral(Arc<Request>),
-    /// A write is in progress whose `Idempotency-Key` older rules cannot store in this form.
+    /// A write with an `Idempotency-Key` is in progress, which may have an [older form](posting).
     Keyed(Arc<Request>),
     /// The shard answered this post, which is in an older form, with the stamp of an earlier one.
     /// The line of the earlier post is being read, to compare the hashes of their keys (A5).
@@ -91,8 +91,6 @@ pub(crate) struct Exchange {
     /// Whether an unknown account must be the one in the URL path, so that the response gets the
     /// status 404.
     account_is_in_path: bool,
-    /// Whether the write is in an older form because its shards have older rules.
-    has_older_rules: bool,
 }
 
 impl Exchange {
@@ -177,8 +175,7 @@ impl Exchange {
     /// the next step sends that.
     pub(crate) fn handle_failure(&mut self, failure: Failure) -> ExchangeStep {
         match (&self.state, &failure) {
-            (ExchangeState::Keyed(request), Failure::Unsupported | Failure::PostedWithoutKey(_)) => {
-                self.has_older_rules = failure == Failure::Unsupported;
+            (ExchangeState::Keyed(request), Failure::PostedWithoutKey(_)) => {
                 self.write(posting::older_form(request).into())
             }
             _ => ExchangeStep::Refuse(failure.into()),
@@ -323,7 +320,7 @@ impl Exchange {
                 let Some(first) = page.entries.first() else {
                     return Some(ExchangeStep::Refuse(posting::first_post_unreadable()));
                 };
-                let checked = posting::check_same_key(request, first, self.has_older_rules);
+                let checked = posting::check_same_key(request, first);
                 self.state = ExchangeState::Plain;
                 match checked {
                     Ok(()) => self.respond_with_stamp(first.stamp, true),

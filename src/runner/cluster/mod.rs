@@ -605,17 +605,18 @@ pub fn prepare<D: SharedDisk>(
             loss.hidden.max(loss.votes.keys().next_back().copied().unwrap_or_default()).max(loss.known)
         ),
     }
-    let Settings { timeouts, keep, locks, highest_level, .. } = settings;
+    let Settings { timeouts, keep, locks, .. } = settings;
     let snapshot_bytes = keep.snapshot_bytes();
     let keys = keep.keys as usize;
     let key_ms = keep.key_ms();
     let clock_offset = context.clock_offset;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let sized = Limits::for_machine(cores, crate::base::os::total_memory(), context.readers);
-    let limits = Limits { snapshot_bytes, keys, key_ms, highest_level, locks, clock_offset, ..sized };
+    let limits = Limits { snapshot_bytes, keys, key_ms, locks, clock_offset, ..sized };
     let journal_stored = journal::contiguous_end(wal.disk()).or_usage(server)?;
     let config = ServerConfig { server, topology: context.topology, timeouts, limits, journal_stored };
     let shard = drive::restore(config, clock.now(), rand::random(), &mut wal, recovered).or_usage(server)?;
+    wal.check_hold(shard.bank().rules()).or_usage(server)?;
     let retention = Retention { audit_bytes: keep.audit_bytes(), audit_age: keep.audit_age() };
     let wal = wal.with_retention(retention).or_usage(server)?;
     let LoopResources { poll, waker, listeners, control, status, admin, reach } = resources;

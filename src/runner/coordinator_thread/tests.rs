@@ -90,7 +90,13 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
                 let decided = Slot(1);
                 answer(
                     &mut stream,
-                    &ShardResponse::Leading { request, ballot, decided, level: 0, cuts: Vec::new() },
+                    &ShardResponse::Leading {
+                        request,
+                        ballot,
+                        decided,
+                        level: crate::base::config::rules::HIGHEST_LEVEL,
+                        cuts: Vec::new(),
+                    },
                 );
             }
             other => panic!("nobody asks for {other:?}"),

@@ -129,7 +129,6 @@ pub fn restore(
     let id = topology.roster().shard_of(me);
     let mut bank =
         load(topology, id, recovered.snapshot, |slot, n| wal.read_piece(slot, n))?.with_limits(&limits);
-    bank.check_rules().map_err(|newer_rules| StorageError::Unusable(newer_rules.to_string()))?;
     let mut replayed = ReplayedParts {
         snapshot_schedule: SnapshotSchedule::new(
             &limits,

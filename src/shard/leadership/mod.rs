@@ -34,7 +34,7 @@ use crate::shard::{Event, Output, Shard};
 #[derive(Clone, Copy)]
 pub(crate) struct LeaderStatus {
     pub leads: bool,
-    /// Whether the server leads, and the slots that its election found are decided.
+    /// Whether the server leads, and [is established](rule_upgrade::is_established).
     pub is_established: bool,
     /// Whether the server refuses requests and, if it leads, is transferring its leadership.
     pub is_stepping_down: bool,
@@ -65,6 +65,11 @@ impl Shard {
         self.rule_changes.reported(self.settings.me, level);
     }
 
+    /// The servers that keep this shard from serving, because they hold its level too low (P8).
+    pub(crate) fn level_blockers(&self) -> Vec<NodeId> {
+        if self.bank.rules().can_serve() { Vec::new() } else { self.rule_changes.blockers().collect() }
+    }
+
     /// Whether a requested transfer of leadership is in progress: it has neither led to a new
     /// leader nor timed out.
     pub(crate) fn is_handing_over(&self) -> bool {
@@ -86,8 +91,8 @@ impl Shard {
     }
 
     /// See [`LeaderStatus::is_established`].
-    pub(super) fn is_established_leader(&self) -> bool {
-        self.leading.is_some() && self.replica.phase1_decided()
+    pub(crate) fn is_established_leader(&self) -> bool {
+        self.leading.is_some() && rule_upgrade::is_established(&self.replica, &self.bank)
     }
 
     /// Whether a server that is shutting down may stop now: it follows another leader, is alone in
@@ -215,6 +220,7 @@ impl Shard {
             self.answer_waiting(now, &why, out);
         }
         self.slow_leader.reset(now, &self.settings.configured_timeouts);
+        self.rule_changes.on_leadership_change();
         self.readmissions = Readmissions::default();
         self.recovery_timers.clear();
         self.key_clock = KeyClock::default();

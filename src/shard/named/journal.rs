@@ -17,7 +17,6 @@ use smallvec::SmallVec;
 
 use crate::bank::named::{Anchor, EventBuffer, IndexRecord, JournalEvent, Ledger};
 use crate::bank::{Bank, command};
-use crate::base::config::rules::Feature;
 use crate::base::config::{INDEXING_TIME, Limits, Stagger, Timeouts};
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
@@ -44,7 +43,7 @@ const CONFIRMATION_BYTES: u64 = 512 * 1024;
 /// [`CONFIRMATION_BYTES`].
 pub(crate) fn needs_confirmation(start: Anchor, bank: &Bank, limits: &Limits) -> bool {
     let interval = limits.journal_file_bytes.min(CONFIRMATION_BYTES);
-    bank.events_end() / interval > start.position / interval && bank.rules().has(Feature::SteadyConfirmations)
+    bank.events_end() / interval > start.position / interval
 }
 
 /// Consecutive events of the journal. An empty chunk only marks the position at which the journal
@@ -371,8 +370,7 @@ impl JournalState {
         if bank.ledger().head().position == 0 || !self.is_complete(bank.ledger()) {
             None
         } else if lacks_cold_files {
-            (bank.rules().has(Feature::ColdFileReports))
-                .then_some(NamedMessage::Indexed { position: indexed, has_cold_files: false })
+            Some(NamedMessage::Indexed { position: indexed, has_cold_files: false })
         } else {
             (!is_uncompared).then_some(NamedMessage::Indexed { position: indexed, has_cold_files: true })
         }

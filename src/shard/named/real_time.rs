@@ -14,10 +14,10 @@
 use std::slice;
 
 use crate::bank::command::{self, Command, LedgerEntry};
-use crate::base::config::rules::Feature;
 use crate::base::types::{Slot, Time, Value};
 use crate::ledger::Account;
 use crate::shard::Shard;
+use crate::shard::leadership::rule_upgrade::is_established;
 use crate::shard::reads::{LeaderQuery, ReadView};
 
 /// The bytes of open slots that a read searches for its accounts, over all of these. Beyond that,
@@ -46,12 +46,11 @@ impl TimeNeeded {
     /// Moves on as far as the state allows. Returns the time to which the shard has to be raised.
     pub(crate) fn advance(&mut self, view: &ReadView<'_>) -> Option<u64> {
         // The slots that the election has found may give the shard its first accounts.
-        if *self == TimeNeeded::Any || !view.replica.phase1_decided() {
+        if *self == TimeNeeded::Any || !is_established(view.replica, view.bank) {
             return None;
         }
         let ledger = view.bank.ledger();
-        let has_accounts = view.bank.rules().has(Feature::NamedAccounts) && ledger.has_buckets();
-        if !has_accounts || !view.replica.may_have_unseen_votes() {
+        if !ledger.has_buckets() || !view.replica.may_have_unseen_votes() {
             *self = TimeNeeded::Any;
             return None;
         }

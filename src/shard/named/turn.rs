@@ -7,8 +7,7 @@ use super::journal::{ExcerptRequest, IndexReport, JournalProgress, JournalWork, 
 use super::short_holds;
 use crate::bank::command::{self, MAX_COPY_BYTES, SplitStep, ValueStats};
 use crate::bank::named::Anchor;
-use crate::bank::{Bank, BlockResult, SlotEffects};
-use crate::base::config::rules::Feature;
+use crate::bank::{BlockResult, SlotEffects};
 use crate::base::config::{Limits, Roster};
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
 use crate::coordinator::LinkEvent;
@@ -176,7 +175,7 @@ impl Shard {
     /// Sends this server's wall time and the progress of its index to the peers, if a report is
     /// due.
     fn report_to_peers(&mut self, now: Time, out: &mut Output) {
-        let Some(clock) = self.services.wall_clocks.take_report(now, &self.bank, &self.settings) else {
+        let Some(clock) = self.services.wall_clocks.take_report(now, &self.settings) else {
             return;
         };
         for report in [clock].into_iter().chain(self.services.journal.0.index_report(&self.bank)) {
@@ -222,12 +221,11 @@ impl Shard {
     }
 }
 
-/// Queues a step of a split, unless the rules lack splits, or the step counts a cluster that
-/// `roster` lacks. Operators resend the step until it has taken effect.
-pub(crate) fn propose_split(step: SplitStep, bank: &Bank, roster: Roster, queue: &mut ProposalQueue) {
+/// Queues a step of a split, unless it counts a cluster that `roster` lacks. Operators resend the
+/// step until it has taken effect.
+pub(crate) fn propose_split(step: SplitStep, roster: Roster, queue: &mut ProposalQueue) {
     let is_unknown = matches!(step, SplitStep::Count(clusters) if clusters > roster.clusters());
-    if bank.rules().has(Feature::Splits) && !is_unknown {
-        let step = if bank.rules().has(Feature::InheritedFloors) { step } else { step.without_floor() };
+    if !is_unknown {
         let mut bytes = Vec::new();
         command::put_split(&mut bytes, step);
         queue.push_upkeep(bytes);

@@ -25,7 +25,6 @@ use smallvec::SmallVec;
 
 use crate::bank::Bank;
 use crate::bank::command;
-use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Time};
 use crate::base::vec_map::VecMap;
 use crate::ledger::Stamp;
@@ -229,22 +228,14 @@ impl WallClocks {
     }
 
     /// Returns the time at which this server next sends its reading to its peers, if it sends any.
-    /// It does so only at a level with named accounts: servers of earlier releases would not
-    /// understand the message, and a shard at that level has no such servers.
-    pub(crate) fn next_report(&self, bank: &Bank, settings: &CoreSettings) -> Option<Time> {
-        let is_needed =
-            bank.rules().has(Feature::NamedAccounts) && settings.topology.roster().cluster_size() > 1;
+    pub(crate) fn next_report(&self, settings: &CoreSettings) -> Option<Time> {
+        let is_needed = settings.topology.roster().cluster_size() > 1;
         (is_needed && self.readings.contains_key(&settings.me)).then_some(self.report_due)
     }
 
     /// Returns the report of this server's clock for its peers, if one is due.
-    pub(crate) fn take_report(
-        &mut self,
-        now: Time,
-        bank: &Bank,
-        settings: &CoreSettings,
-    ) -> Option<NamedMessage> {
-        if self.next_report(bank, settings)? > now {
+    pub(crate) fn take_report(&mut self, now: Time, settings: &CoreSettings) -> Option<NamedMessage> {
+        if self.next_report(settings)? > now {
             return None;
         }
         self.report_due = now + settings.shared_timeouts.election;

@@ -2,7 +2,6 @@
 //! omits a cluster (G2).
 
 use crate::bank::{Bank, command};
-use crate::base::config::rules::Feature;
 use crate::shard::proposing::requests::ProposalQueue;
 
 /// The maximum number of accounts that one slot adds to the bank. Applying such a slot takes a few
@@ -13,7 +12,7 @@ const MAX_NEW_ACCOUNTS_PER_SLOT: u64 = 1 << 20;
 /// proposal is lost, because operators resend their request until the bank has grown.
 pub(crate) fn propose_growth(total: u64, bank: &Bank, queue: &mut ProposalQueue) {
     let current_total = bank.total_accounts();
-    if total > current_total && bank.rules().has(Feature::Growth) {
+    if total > current_total {
         let mut bytes = Vec::new();
         command::put_grow(&mut bytes, total.min(current_total + MAX_NEW_ACCOUNTS_PER_SLOT));
         queue.push_own(bytes);

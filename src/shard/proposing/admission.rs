@@ -8,7 +8,7 @@ use crate::bank::Bank;
 use crate::bank::command::{self, Command, NumberedTransaction, TransferRecords};
 use crate::bank::numbered::transaction::validate;
 use crate::base::config::limits::{RECORD_BYTES, VALUE_BYTES};
-use crate::base::config::rules::Feature;
+use crate::base::config::rules::SERVING_LEVEL;
 use crate::base::config::{AccountMap, Limits, Roster, Topology};
 use crate::base::types::{ShardId, Time, Value};
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
@@ -55,12 +55,14 @@ pub(crate) struct Admission<'a> {
     topology: &'a Topology,
     map: &'a AccountMap,
     roster: Roster,
-    /// The level of the rules that are in force.
+    /// The lowest level at which the blocks can be applied.
     level: u32,
 }
 
 impl<'a> Admission<'a> {
     pub(crate) fn new(settings: &'a CoreSettings, map: &'a AccountMap, level: u32) -> Admission<'a> {
+        // P8: no request is proposed before the shard serves.
+        let level = level.max(SERVING_LEVEL);
         Admission { shard: settings.shard, topology: &settings.topology, map, roster: settings.roster, level }
     }
 
@@ -74,13 +76,8 @@ impl<'a> Admission<'a> {
         if size.blocks == 0 {
             return malformed("no blocks");
         }
-        let issuers = if !Feature::AddedIssuers.is_in(self.level) {
-            self.topology.clusters
-        } else {
-            self.roster.clusters()
-        };
         for block in command::blocks(&blocks.0).flatten() {
-            if let Some(session) = block.session().filter(|s| s.shard().0 > issuers) {
+            if let Some(session) = block.session().filter(|s| s.shard().0 > self.roster.clusters()) {
                 return malformed(format!("session {session} belongs to no shard of this bank"));
             }
             let (records, is_prepare) = match block {
@@ -103,19 +100,16 @@ impl<'a> Admission<'a> {
                     continue;
                 }
                 _ if block.has_findings() => return malformed("only leaders search for keys"),
-                _ if let Some(what) = block.missing_feature_at(self.level) => {
-                    return malformed(format!("{} has rules without {what}", self.shard));
+                _ if block.needs_rules_above(self.level) => {
+                    return malformed(format!("{} has rules of level {}", self.shard, self.level));
                 }
                 // `apply` checks the shard of each named account.
                 _ if let Some(participants) = block.participants_of_entries() => {
-                    self.check_participants(Feature::NamedAccounts, participants)?;
+                    self.check_participants(participants)?;
                     continue;
                 }
                 _ if let Some(act) = leader_only_action(&block) => {
                     return malformed(format!("only leaders {act}"));
-                }
-                Command::Expire { expired: Some(_), .. } if !Feature::MoreSessions.is_in(self.level) => {
-                    return malformed(format!("{} has rules of level 0", self.shard));
                 }
                 _ => continue,
             };
@@ -127,10 +121,6 @@ impl<'a> Admission<'a> {
     /// Checks that this shard can accept `records`, as intra-shard transfers or, if `is_prepare`,
     /// as prepares.
     fn check_transfers(&self, records: TransferRecords<'_>, is_prepare: bool) -> Result<(), ServerRefusal> {
-        // A server of an older release could not decode this block.
-        if records.is_narrow() && !Feature::NarrowBlocks.is_in(self.level) {
-            return malformed(format!("{} has rules without narrow blocks", self.shard));
-        }
         let own = self.topology.placement().first_accounts(self.shard);
         let moved = self.map.moved();
         let has_moves = !moved.is_empty();
@@ -155,16 +145,8 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    /// Checks that this shard has the feature that a transaction needs, and is one of its
-    /// participants.
-    fn check_participants(
-        &self,
-        feature: Feature,
-        shards: impl Iterator<Item = ShardId>,
-    ) -> Result<(), ServerRefusal> {
-        if !feature.is_in(self.level) {
-            return malformed(format!("{} has rules of level {}", self.shard, self.level));
-        }
+    /// Checks that this shard is one of the participants of a transaction.
+    fn check_participants(&self, shards: impl Iterator<Item = ShardId>) -> Result<(), ServerRefusal> {
         let mut takes_part = false;
         let mut are_known = true;
         for shard in shards {
@@ -180,7 +162,7 @@ impl<'a> Admission<'a> {
     /// Checks that the transfers of one transaction belong to its participants, and that each has
     /// at least one account in this shard.
     fn check_transaction(&self, transaction: &NumberedTransaction<'_>) -> Result<(), ServerRefusal> {
-        self.check_participants(transaction.feature(), transaction.participants())?;
+        self.check_participants(transaction.participants())?;
         if transaction.key.is_some_and(|key| self.map.home_of(key.account) != Some(self.shard)) {
             return malformed(format!("a key of another shard came to {}", self.shard));
         }

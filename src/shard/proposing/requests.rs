@@ -24,6 +24,8 @@ pub(crate) enum ResponseTarget {
     Clock,
     /// The leader's upkeep of named accounts, which needs no response.
     Upkeep,
+    /// The leader's change of the rules, which needs no response.
+    Rules,
     /// No recipient: the leader itself made the request, or its client has disconnected.
     Nobody,
 }
@@ -76,6 +78,10 @@ impl QueuedRequest {
     /// and another leader may replace an undecided slot with the first use of one of these sessions
     /// (T7).
     fn is_ready(&self, bank: &Bank, replica: &Replica, wall_time: Option<u64>) -> bool {
+        // P8: another leader may replace an undecided raise, so nothing follows it into the log.
+        if !bank.rules().can_serve() {
+            return self.requester == ResponseTarget::Rules;
+        }
         // The slots that the election found may add keys, which are not counted until these slots
         // are applied.
         let is_uncounted = self.size.new_keys > 0 && !replica.phase1_decided();
@@ -179,16 +185,27 @@ impl ProposalQueue {
         self.queue.push_back(queued);
     }
 
-    /// Queues a block that the leader itself has created. Returns `false` if an identical block is
-    /// already waiting. That is common: leaders queue these blocks repeatedly until they take
-    /// effect, and all of them wait while a slot is open.
-    pub(crate) fn push_own(&mut self, block: Vec<u8>) -> bool {
+    /// Queues a block that the leader itself has created, unless an identical block is already
+    /// waiting. That is common: leaders queue these blocks repeatedly until they take effect, and
+    /// all of them wait while a slot is open.
+    pub(crate) fn push_own(&mut self, block: Vec<u8>) {
         let own = QueuedRequest::own(ResponseTarget::Nobody, block);
-        if self.blocks().any(|waiting| *waiting == own.blocks) {
-            return false;
+        if self.blocks().all(|waiting| *waiting != own.blocks) {
+            self.push(own);
         }
-        self.push(own);
-        true
+    }
+
+    /// Queues a change of the rules ahead of all requests, because they may be waiting for it.
+    pub(crate) fn push_rule_change(&mut self, blocks: Vec<u8>) {
+        self.bytes += blocks.len();
+        self.queue.push_front(QueuedRequest::own(ResponseTarget::Rules, blocks));
+    }
+
+    /// Whether a change of the rules is queued, or is in an open slot.
+    pub(crate) fn has_rule_change(&self) -> bool {
+        let proposed = self.batches.values().flat_map(|batch| &batch.requests).map(|one| one.requester);
+        let mut requesters = self.queue.iter().map(|queued| queued.requester).chain(proposed);
+        requesters.any(|requester| requester == ResponseTarget::Rules)
     }
 
     /// Queues a block of the leader's own upkeep, such as one that raises the shard's time or

@@ -1,7 +1,6 @@
 //! Stores changes of the bank's users in the log (U1).
 
 use crate::bank::{Bank, command};
-use crate::base::config::rules::Feature;
 use crate::base::types::records::Records;
 use crate::shard::proposing::requests::ProposalQueue;
 
@@ -9,7 +8,7 @@ use crate::shard::proposing::requests::ProposalQueue;
 /// proposal is lost, because drivers resend the input until the state has the records.
 pub(crate) fn propose_users(records: &Records, bank: &Bank, queue: &mut ProposalQueue) {
     let newer = records.newer_than(bank.users().records());
-    if bank.rules().has(Feature::StoredUsers) && !newer.is_empty() {
+    if !newer.is_empty() {
         let mut bytes = Vec::new();
         command::put_users(&mut bytes, &newer);
         queue.push_own(bytes);
@@ -19,20 +18,15 @@ pub(crate) fn propose_users(records: &Records, bank: &Bank, queue: &mut Proposal
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bank::SlotEffects;
-    use crate::base::config::rules::LEVEL_OF_0_3;
-    use crate::base::config::{Limits, Locks, Rules, Topology};
+    use crate::base::config::{Limits, Topology};
+    use crate::base::types::ShardId;
     use crate::base::types::records::tests::records;
-    use crate::base::types::{ShardId, Value};
     use crate::paxos::disk_space::record_bytes;
     use crate::shard::Input;
 
     #[test]
     fn space_is_secured_for_the_records_that_arrive() {
-        let mut bank = Bank::new(Topology::default(), ShardId(1));
-        let mut level = Vec::new();
-        command::put_level(&mut level, Rules { level: LEVEL_OF_0_3, locks: Locks::Shared }, "");
-        bank.apply(bank.applied().next(), &Value::from_slice(&level), &mut SlotEffects::default());
+        let bank = Bank::new(Topology::default(), ShardId(1)).with_shipped_rules();
         let records = records(&[("alice", 1, 9000), ("bob", 2, 0)]);
         let mut queue = ProposalQueue::default();
         propose_users(&records, &bank, &mut queue);

@@ -53,7 +53,7 @@ pub(crate) struct ReadAccounts {
 
 /// The facts about a leader that decide whether it may drain, and for how long.
 pub(crate) struct DrainConditions {
-    pub is_phase1_decided: bool,
+    pub is_established: bool,
     pub is_stepping_down: bool,
     /// The longest time for which a recent transaction was in doubt.
     pub longest_in_doubt: Duration,
@@ -236,7 +236,7 @@ impl Drain {
             // The next drain waits for the transactions whose votes are sent now.
             withheld.append(&mut self.withheld);
             self.has_started_over = false;
-            if self.backoff_until <= now && conditions.is_phase1_decided && !conditions.is_stepping_down {
+            if self.backoff_until <= now && conditions.is_established && !conditions.is_stepping_down {
                 self.begin(now, waiting, bank, conditions, out);
             }
         }

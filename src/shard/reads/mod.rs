@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 use crate::bank::command::{Command, ShardTime};
 use crate::bank::{Bank, SlotEffects, TxnStatus};
 use crate::base::config::AccountMap;
-use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ClientId, Reason, ShardId, Slot, Time, TxnId, Value};
 use crate::coordinator::Detail;
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
@@ -23,6 +22,7 @@ use crate::paxos::Replica;
 use crate::shard::io::CoreSettings;
 use crate::shard::jitter::Jitter;
 use crate::shard::leadership::direction::is_lock_stuck;
+use crate::shard::leadership::rule_upgrade::is_established;
 use crate::shard::named::books::{HistoryQuery, HistoryQueryStep, TimeRaises};
 use crate::shard::named::final_reads::{FinalRead, FinalReads};
 use crate::shard::named::journal::JournalState;
@@ -137,7 +137,7 @@ pub(super) struct ReadPass {
     may_drain: bool,
     confirmed_round: u64,
     applied: Slot,
-    is_phase1_decided: bool,
+    is_established: bool,
     /// Whether this server withholds its state, because other servers report different digests
     /// (P4).
     is_silent: bool,
@@ -152,7 +152,7 @@ impl ReadPass {
     /// its round will be confirmed.
     fn is_current_for(&self, read: &PendingLeaderQuery) -> bool {
         let Freshness { slot, time } = read.freshness;
-        self.is_phase1_decided && slot <= self.applied && time == TimeNeeded::Any
+        self.is_established && slot <= self.applied && time == TimeNeeded::Any
     }
 
     /// Whether `read` may be answered (P5).
@@ -384,7 +384,7 @@ impl WaitingReads {
             may_drain: self.drain.is_active() || !bank.locks().is_empty(),
             confirmed_round: replica.confirmed_round(),
             applied: bank.applied(),
-            is_phase1_decided: replica.phase1_decided(),
+            is_established: is_established(replica, bank),
             is_silent,
         })
     }
@@ -494,8 +494,6 @@ impl WaitingReads {
             LeaderQuery::Leading => {
                 let ballot = replica.promised();
                 let decided = replica.decided();
-                // Other servers may dispute this state (P4), but hiding the level would be worse: a
-                // coordinator would treat new accounts as unknown.
                 let level = bank.rules().level;
                 Some(ShardResponse::Leading {
                     request,
@@ -614,9 +612,7 @@ impl Shard {
             ShardRequest::Account { account, settled, range_code, .. } => {
                 LeaderQuery::Account { account, settled, range_code, progress: FinalRead::New }
             }
-            ShardRequest::Books { ask, .. }
-                if !self.bank.rules().has(Feature::NamedAccounts) || !ask.is_valid() =>
-            {
+            ShardRequest::Books { ask, .. } if !ask.is_valid() => {
                 return malformed(format!("{} accepts no such query about its journal", self.settings.shard));
             }
             ShardRequest::Books { ask, range_code, .. } => {

@@ -6,7 +6,6 @@ pub(crate) mod in_doubt;
 pub(crate) mod session_expiry;
 pub(crate) mod timers;
 
-use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Time};
 use crate::coordinator::{self, LinkEvent, RecoveryInput};
 use crate::shard::proposing::requests::ResponseTarget;
@@ -43,23 +42,14 @@ impl Shard {
     pub(super) fn expire_idle_sessions(&mut self, now: Time, out: &mut Output) {
         let session_idle = self.settings.shared_timeouts.session_idle;
         let due = self.session_expiry.poll(now, session_idle, &self.bank, &self.replica, &self.requests);
-        for (session, live) in due.retire {
-            // A span is used instead of a list of live sessions if the bank has added shards. A
-            // listed session may later expire without involving an added shard, which would then
-            // keep the session.
-            let uses_spans = self.bank.sessions().issues_more() || self.bank.added_clusters() > 0;
-            let expired = uses_spans.then(|| self.bank.sessions().expired_around(session));
-            let clusters = self.bank.joined_clusters();
-            self.recovery_step(
-                now,
-                RecoveryInput::Expire(session, Expiry::new(clusters, expired, live)),
-                out,
-            );
+        for session in due.retire {
+            let expiry =
+                Expiry::new(self.bank.joined_clusters(), self.bank.sessions().expired_around(session));
+            self.recovery_step(now, RecoveryInput::Expire(session, expiry), out);
         }
         // No other cluster knows these sessions, so the close is also valid for a cluster that is
         // about to join.
-        let listed = self.settings.roster.clusters() - self.settings.topology.clusters;
-        let added = if self.bank.rules().has(Feature::Splits) { listed } else { 0 };
+        let added = self.settings.roster.clusters() - self.settings.topology.clusters;
         for blocks in blocks_to_forget(&due.forget, added, self.settings.limits.batch_bytes) {
             // If the queue is full, the next check tries again.
             let _ = self.enqueue(now, ResponseTarget::Nobody, 0, blocks);

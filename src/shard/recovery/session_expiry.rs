@@ -83,9 +83,8 @@ pub(crate) struct SessionExpiry {
 pub(crate) struct Expiring {
     /// The sessions that no other shard knows.
     pub forget: Vec<Session>,
-    /// The sessions whose expiry needs the other shards. Each comes with the list of older sessions
-    /// that are still live, if the other shards need that list.
-    pub retire: Vec<(Session, Vec<Session>)>,
+    /// The sessions whose expiry needs the other shards.
+    pub retire: Vec<Session>,
 }
 
 /// Returns the part of the `capacity` for sessions that is reserved for coordinators: a sixteenth.
@@ -270,29 +269,8 @@ impl SessionExpiry {
         if self.leave_out_mentioned(&mentioned, &mut forget) {
             check.next = now;
         }
-        // An expiry without a span of expired sessions sends other shards a list of the older live
-        // sessions. Some of these may be about to be forgotten, and the other shards would remember
-        // them forever.
-        let lists_live_sessions = !bank.sessions().issues_more();
-        let mut retire = Vec::new();
-        if !lists_live_sessions || self.forgetting.is_empty() {
-            self.retire_idle(&mut check, bank);
-            retire = self
-                .retiring
-                .iter()
-                .take(MAX_RETIRED_PER_CHECK)
-                .map(|session| (*session, Vec::new()))
-                .collect();
-        }
-        if lists_live_sessions && !retire.is_empty() {
-            let issued: Vec<Session> = bank.sessions().issued().map(|(session, _)| session).collect();
-            for (session, live) in &mut retire {
-                live.extend(issued.iter().take_while(|older| *older < session));
-                for session in live.iter() {
-                    self.mark_shared(*session);
-                }
-            }
-        }
+        self.retire_idle(&mut check, bank);
+        let retire = self.retiring.iter().take(MAX_RETIRED_PER_CHECK).copied().collect();
         self.check_at = Some(if check.more {
             now + idle_timeout / BACKLOG_INTERVAL_DIVISOR
         } else {
@@ -380,13 +358,6 @@ impl SessionExpiry {
         }
     }
 
-    /// Records that other shards may know `session` from now on.
-    fn mark_shared(&mut self, session: Session) {
-        if self.unshared.remove(&session) {
-            self.queue.extend(self.used.get(&session).map(|used| (*used, session)));
-        }
-    }
-
     /// Removes the sessions that the log already mentions from `forget`, because they are being
     /// used or forgotten. Returns whether to check again soon.
     fn leave_out_mentioned(&mut self, mentioned: &BTreeSet<Session>, forget: &mut Vec<Session>) -> bool {
@@ -470,13 +441,13 @@ mod tests {
             let Expiring { forget, retire } =
                 idle.due(at(seconds), Some(IDLE_TIMEOUT), &bank, |_| panic!("others know all of these"));
             assert_eq!(forget, []);
-            retire.into_iter().map(|(session, live)| (session.number(), live.len())).collect::<Vec<_>>()
+            retire.into_iter().map(Session::number).collect::<Vec<_>>()
         };
-        assert_eq!(due(103), [], "none was idle for 75 s");
+        assert_eq!(due(103), [0; 0], "none was idle for 75 s");
         // The capacity for two sessions is reserved for coordinators, and that for two more should
         // be free.
-        assert_eq!(due(106), [(30, 29), (31, 30)]);
-        assert_eq!(due(107), [], "not yet");
+        assert_eq!(due(106), [30, 31]);
+        assert_eq!(due(107), [0; 0], "not yet");
         assert_eq!(
             due(640).len(),
             2,
@@ -495,23 +466,6 @@ mod tests {
         assert_eq!([check, check + 60, check + 3600].map(&mut has_slept), [false, false, true]);
         let nothing = idle.due(at(check + 3670), Some(IDLE_TIMEOUT), &bank, |_| BTreeSet::new());
         assert_eq!(nothing, Expiring::default());
-    }
-
-    /// The entry that forgets a session is still in the log when the machine wakes up. An expiry of
-    /// another session would tell the other shards of it.
-    #[test]
-    fn a_session_is_still_being_forgotten_after_a_suspension() {
-        let (mut idle, mut bank) = crowd(|number| 60 - number);
-        let mut open = Vec::new();
-        let mut effects = SlotEffects::default();
-        command::with_client_id::put_open(&mut open);
-        bank.apply(bank.applied().next(), &Value::from_slice(&open), &mut effects);
-        idle.used(at(60), Some(IDLE_TIMEOUT), &effects.used_sessions, true, &bank);
-        let due = idle.due(at(110), Some(IDLE_TIMEOUT), &bank, |_| BTreeSet::new());
-        assert_eq!(due.forget, effects.used_sessions[..]);
-
-        assert!(idle.reset_after_suspension(at(3600), Some(IDLE_TIMEOUT)));
-        assert_eq!(idle.due(at(3700), Some(IDLE_TIMEOUT), &bank, BTreeSet::clone), Expiring::default());
     }
 
     /// If many sessions are opened, some are always in their first use. The expiry of the others
@@ -534,45 +488,9 @@ mod tests {
         };
         let Expiring { forget, retire } = due(106, true);
         assert_eq!((forget.len(), retire.len()), (0, 2));
-        // Other shards must not find out about a session that is about to be forgotten.
-        assert_eq!(due(110, false), Expiring { forget: vec![fresh], retire: vec![] });
-        assert_eq!(due(120, true), Expiring::default());
-        let Expiring { forget, retire } = due(130, false);
-        assert_eq!((forget, retire.len()), (vec![fresh], 0), "there was no space for it in the log");
-    }
-
-    /// While a session is being forgotten, other expiries wait, even if enough capacity was free in
-    /// between.
-    #[test]
-    fn a_session_that_is_being_forgotten_delays_other_expiries() {
-        let (mut idle, mut bank) = crowd(|number| 60 - number);
-        let apply = |idle: &mut SessionExpiry, bank: &mut Bank, seconds, put: &dyn Fn(&mut Vec<u8>)| {
-            let mut blocks = Vec::new();
-            let mut effects = SlotEffects::default();
-            put(&mut blocks);
-            bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
-            idle.used(at(seconds), Some(IDLE_TIMEOUT), &effects.used_sessions, true, bank);
-        };
-        apply(&mut idle, &mut bank, 60, &command::with_client_id::put_open);
-        let fresh = Session::new(ShardId(1), 32);
-        let due = |idle: &mut SessionExpiry, bank: &Bank, seconds, in_the_log: bool| {
-            let mentioned =
-                |unshared: &BTreeSet<Session>| unshared.iter().copied().filter(|_| in_the_log).collect();
-            idle.due(at(seconds), Some(IDLE_TIMEOUT), bank, mentioned)
-        };
-        assert_eq!(due(&mut idle, &bank, 110, false), Expiring { forget: vec![fresh], retire: vec![] });
-        for session in (1..=3).map(|number| Session::new(ShardId(1), number)) {
-            apply(&mut idle, &mut bank, 110, &|blocks| {
-                command::put_close(blocks, session, 0);
-                command::put_expire(blocks, session, &[]);
-            });
-        }
-        assert_eq!(due(&mut idle, &bank, 120, true), Expiring::default(), "nobody needs a place");
-        for _ in 0..3 {
-            apply(&mut idle, &mut bank, 120, &command::put_open);
-        }
-        assert_eq!(due(&mut idle, &bank, 200, true), Expiring::default());
-        assert_eq!(due(&mut idle, &bank, 210, false).forget, [fresh]);
+        assert_eq!(due(110, false).forget, [fresh]);
+        assert_eq!(due(120, true).forget, []);
+        assert_eq!(due(130, false).forget, [fresh], "there was no space for it in the log");
     }
 
     /// A session that remembers many transactions takes several units of capacity, and its expiry
@@ -608,7 +526,7 @@ mod tests {
         let retired = |idle: &mut SessionExpiry, bank: &Bank, seconds| {
             let Expiring { retire, .. } =
                 idle.due(at(seconds), Some(IDLE_TIMEOUT), bank, |_| BTreeSet::new());
-            retire.into_iter().map(|(session, _)| session.number()).collect::<Vec<_>>()
+            retire.into_iter().map(Session::number).collect::<Vec<_>>()
         };
         // Eight units of capacity should be free, and four are.
         assert_eq!(retired(&mut idle, &bank, 80), [1, 11]);
@@ -641,7 +559,6 @@ mod tests {
         assert_eq!(due(80), Expiring::default(), "nobody needs a place");
         let Expiring { forget, retire } = due(700);
         assert_eq!((forget.len(), retire.len()), (MAX_FORGOTTEN_PER_CHECK, MAX_RETIRED_PER_CHECK));
-        assert!(retire.iter().all(|(_, live)| live.is_empty()), "a span tells of them");
         assert_eq!(idle.check_at, Some(at(700) + IDLE_TIMEOUT / BACKLOG_INTERVAL_DIVISOR));
     }
 

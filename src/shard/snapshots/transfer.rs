@@ -241,12 +241,7 @@ impl SnapshotTransfer {
             replica.restart_campaign_timeout(now);
         }
         let Some(Receiving { incoming, .. }) = self.receiving.take() else { return };
-        let received = incoming.finish().and_then(|bank| {
-            let bank = bank.with_limits(&settings.limits);
-            bank.check_rules()?;
-            Ok(bank)
-        });
-        match received {
+        match incoming.finish().map(|bank| bank.with_limits(&settings.limits)) {
             Ok(bank) => {
                 out.snapshot = Some((bank.image(settings.limits.piece_bytes), true));
                 self.installing = Some(bank);

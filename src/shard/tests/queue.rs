@@ -18,11 +18,6 @@ fn transfers(request: u64, count: u32) -> Input {
 #[test]
 fn blocks_of_the_leader_wait_only_once() {
     let (mut shard, mut now) = leader_at_level_0();
-    let level = Limits::default().highest_level;
-    turn(&mut shard, now, transfers(1, 1));
-    for server in [S2, NodeId(3)] {
-        turn(&mut shard, now, Input::Supports { server, level });
-    }
     let ballot = Ballot::new(1, S1);
     let decided = Slot::ZERO;
     for _ in 0..20 {
@@ -33,7 +28,7 @@ fn blocks_of_the_leader_wait_only_once() {
         turn(&mut shard, now, Input::Peer { from: NodeId(3), message: Message::Learner(learner).into() });
     }
     assert!(shard.replica().is_leader() && shard.bank().applied() == Slot::ZERO);
-    assert_eq!(shard.queue().0, 2);
+    assert_eq!((shard.queue().0, shard.replica().entry(Slot(2))), (1, None));
 }
 
 /// P7: the leader's own block waits until the open slot is decided, which needs a majority.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::bank::{NewerRules, SlotEffects};
-use crate::base::config::rules::HIGHEST_LEVEL;
+use crate::base::config::rules::{HIGHEST_LEVEL, SERVING_LEVEL};
 use crate::base::config::{Locks, Rules};
 use crate::base::types::Origin;
 use crate::shard::drive::{self, ServerConfig};
@@ -10,87 +10,117 @@ use crate::wal::{DirectoryIdentity, ExpectedIdentity, MemDisk, Wal};
 
 const SHARED: Rules = Rules { level: HIGHEST_LEVEL, locks: Locks::Shared };
 
-#[test]
-fn a_leader_proposes_rules_once_every_server_supports_them() {
-    let (mut shard, now) = leader_at_level_0();
-    let mut proposes = |server, level| {
-        let out = turn(&mut shard, now, Input::Supports { server: NodeId(server), level });
-        out.events.iter().any(|event| matches!(event, Event::RulesProposed(_)))
-    };
-    assert!(!proposes(2, HIGHEST_LEVEL), "S3 is silent");
-    assert!(!proposes(3, 0), "S3 is an old one");
-    assert!(!proposes(3, 3), "no release ends at this level");
-    assert!(proposes(3, HIGHEST_LEVEL), "S3 was upgraded");
-    assert!(!proposes(3, HIGHEST_LEVEL), "the proposal is under way");
+fn proposed_level(out: &Output) -> Option<u32> {
+    out.events.iter().find_map(|e| if let Event::RulesProposed(rules) = e { Some(rules.level) } else { None })
 }
 
-/// The leader runs a later release than the one that formatted the bank.
+fn encoded(put: impl FnOnce(&mut Vec<u8>)) -> Value {
+    let mut bytes = Vec::new();
+    put(&mut bytes);
+    Value(bytes.into())
+}
+
+fn transfer(seq: u64) -> Value {
+    let range = TxnRange { session: Session::new(ShardId(2), 1), first: seq, count: 1 };
+    let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
+    encoded(|out| command::put_transfers(out, range, &[transfer]))
+}
+
+/// Returns a leader at level 0 whose election has found a transfer in slot 1.
+fn leader_with_old_tail() -> (Shard, Time) {
+    elected(Bank::new(THREES, ShardId(1)), vec![(Ballot::ZERO, transfer(1))])
+}
+
 #[test]
-fn a_silent_server_is_assumed_to_support_the_founding_level() {
-    let later = HIGHEST_LEVEL + 1;
-    let proposal = |founding, reports: &[u32]| {
-        let (shard, now) = leader_at_level_0();
-        let limits = Limits { highest_level: later, ..Limits::default() };
-        let mut shard = shard.with_limits(limits).with_founding_level(founding);
-        let report = |(server, level): (u16, &u32)| Input::Supports { server: NodeId(server), level: *level };
-        let out = turn_of_many(&mut shard, now, (2..).zip(reports).map(report).collect());
-        out.events
-            .iter()
-            .find_map(|e| if let Event::RulesProposed(rules) = e { Some(rules.level) } else { None })
+fn a_leader_proposes_the_highest_level_once_every_server_allows_it() {
+    let (mut shard, now) = leader_at_level_0();
+    decide(&mut shard, now, 1);
+    assert_eq!(shard.bank().rules().level, SERVING_LEVEL);
+
+    let mut proposal = |server, level| {
+        proposed_level(&turn(&mut shard, now, Input::Supports { server: NodeId(server), level }))
     };
-    assert_eq!(proposal(0, &[later]), None, "nothing is known about S3");
-    assert_eq!(proposal(HIGHEST_LEVEL, &[later]), Some(HIGHEST_LEVEL), "the upgrade waits for S3");
-    assert_eq!(proposal(HIGHEST_LEVEL, &[later, later]), Some(later));
-    assert_eq!(proposal(HIGHEST_LEVEL, &[0]), None, "S2 runs an older release after all");
-    assert_eq!(proposal(later + 1, &[]), Some(later), "the leader proposes only what it knows");
+    assert_eq!(proposal(2, HIGHEST_LEVEL), None, "S3 is silent");
+    assert_eq!(proposal(3, SERVING_LEVEL), None, "S3 runs the last release");
+    assert_eq!(proposal(3, HIGHEST_LEVEL), Some(HIGHEST_LEVEL), "S3 was upgraded");
+    assert_eq!(proposal(3, HIGHEST_LEVEL), None, "the proposal is under way");
+}
+
+#[test]
+fn a_silent_server_is_assumed_to_allow_the_serving_level_or_the_founding_level() {
+    let proposal = |founding, reports: &[u32]| {
+        let (shard, now) = leader_with_old_tail();
+        let mut shard = shard.with_founding_level(founding);
+        let report = |(server, level): (u16, &u32)| Input::Supports { server: NodeId(server), level: *level };
+        turn_of_many(&mut shard, now, (2..).zip(reports).map(report).collect());
+        proposed_level(&decide(&mut shard, now, 1))
+    };
+    assert_eq!(proposal(0, &[HIGHEST_LEVEL]), Some(SERVING_LEVEL), "the upgrade waits for S3");
+    assert_eq!(proposal(0, &[HIGHEST_LEVEL, HIGHEST_LEVEL]), Some(HIGHEST_LEVEL));
+    assert_eq!(proposal(HIGHEST_LEVEL, &[]), Some(HIGHEST_LEVEL));
+    assert_eq!(proposal(HIGHEST_LEVEL, &[SERVING_LEVEL]), Some(SERVING_LEVEL), "S2 holds the level");
+    assert_eq!(
+        proposal(HIGHEST_LEVEL + 1, &[]),
+        Some(HIGHEST_LEVEL),
+        "the leader proposes only what it knows"
+    );
+}
+
+#[test]
+fn a_leader_of_an_old_log_serves_nobody_until_the_raise_is_applied() {
+    let (mut shard, now) = leader_with_old_tail();
+    let requests = [
+        ShardRequest::Submit { request: 1, blocks: transfer(2) },
+        ShardRequest::Probe { request: 2, campaign: false },
+    ];
+    let inputs = requests.map(|request| Input::Request { client: ClientId(1), request });
+    turn_of_many(&mut shard, now, inputs.into());
+    assert_eq!(shard.replica().entry(Slot(2)), None, "P8: the old tail comes first");
+
+    let mut replies = decide(&mut shard, now, 1).replies;
+    replies.extend(confirm(&mut shard, now, 100, 1).replies);
+    assert_eq!((replies, shard.replica().entry(Slot(3))), (vec![], None), "P8: slot 2 has the raise");
+
+    let replies = decide(&mut shard, now, 2).replies;
+    assert!(matches!(replies[..], [(_, ShardResponse::Leading { level: SERVING_LEVEL, .. })]), "{replies:?}");
+    decide(&mut shard, now, 3);
+    assert_eq!(shard.bank().balance(AccountId(1)), Some(8));
+    assert_eq!(shard.bank().sessions().capacity(), limits::MORE_SESSIONS);
+}
+
+#[test]
+fn nothing_is_raised_while_a_peer_of_the_last_release_holds_an_old_level() {
+    let (mut shard, now) = leader_with_old_tail();
+    turn(&mut shard, now, Input::Supports { server: S2, level: SERVING_LEVEL - 1 });
+    assert_eq!(proposed_level(&decide(&mut shard, now, 1)), None, "P8");
+    assert_eq!(shard.level_blockers(), [S2]);
+
+    let out = turn(&mut shard, now, Input::Supports { server: S2, level: SERVING_LEVEL });
+    assert_eq!((proposed_level(&out), shard.level_blockers()), (Some(SERVING_LEVEL), vec![]));
 }
 
 #[test]
 fn a_snapshot_under_newer_rules_stops_the_server() {
     let (shard, now) = alone();
     let mut ahead = Bank::new(shard.settings.topology, ShardId(1));
-    let mut bytes = Vec::new();
-    command::put_level(&mut bytes, SHARED, "0.2.0");
-    ahead.apply(Slot(1), &Value(bytes.into()), &mut SlotEffects::default());
-    for highest_level in [0, HIGHEST_LEVEL] {
+    let raise = encoded(|out| command::put_level(out, Rules { level: HIGHEST_LEVEL, ..Rules::FIRST }, ""));
+    ahead.apply(Slot(1), &raise, &mut SlotEffects::default());
+
+    for level in [HIGHEST_LEVEL, HIGHEST_LEVEL + 1] {
         let replica =
             Replica::new(S1, vec![S1, S2], shard.settings.timeouts, now, 1, DurableState::default());
         let bank = Bank::new(shard.settings.topology, ShardId(1));
-        let lagging = Shard::new(S1, shard.settings.topology, shard.settings.timeouts, now, replica, bank);
-        let mut lagging = lagging.with_limits(Limits { highest_level, ..Limits::default() });
-        let mut image = ahead.image(limits::PIECE_BYTES);
+        let mut lagging =
+            Shard::new(S1, shard.settings.topology, shard.settings.timeouts, now, replica, bank);
+        let mut image = ahead.clone().with_level(level).image(limits::PIECE_BYTES);
         let mut out = Output::default();
         lagging.step(now, from_s2(Message::Snapshot(image.info())), &mut out);
         let piece = Message::Piece { slot: Slot(1), n: 0, bytes: Value(image.next_piece().into()) };
         lagging.step(now, from_s2(piece), &mut out);
-        let needed = (highest_level == 0).then_some(NewerRules { level: HIGHEST_LEVEL, release: None });
+
+        let needed = (level > HIGHEST_LEVEL).then_some(NewerRules { level, release: None });
         assert_eq!((out.snapshot.is_none(), out.newer_rules), (needed.is_some(), needed));
     }
-}
-
-/// A shard of level 0 remembers 1024 sessions of each other shard, and knows no spans.
-#[test]
-fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
-    let (mut shard, start) = alone();
-    turn(&mut shard, start, Input::Timer { random: 1 });
-    assert_eq!((shard.bank().rules(), shard.bank().sessions().issues_more()), (SHARED, false));
-    let mut now = start;
-    for level in [0, HIGHEST_LEVEL] {
-        now = now + shard.settings.timeouts.unreachable() * 8;
-        let out = turn(&mut shard, now, Input::Timer { random: 1 });
-        assert_eq!(out.connect, [S2], "the leader of the other shard");
-        turn(&mut shard, now, Input::Remote(LinkEvent::Connected(S2)));
-        // The recoverer numbers its requests, and a leader may answer any of them.
-        let ballot = Ballot::new(1, S2);
-        let decided = Slot(1);
-        for request in 1..20 {
-            let response = ShardResponse::Leading { request, ballot, decided, level, cuts: Vec::new() };
-            turn(&mut shard, now, Input::Remote(LinkEvent::Response { from: S2, response }));
-        }
-        turn(&mut shard, now, Input::Remote(LinkEvent::Disconnected(S2)));
-        assert_eq!(shard.bank().sessions().issues_more(), level > 0);
-    }
-    assert_eq!(shard.bank().sessions().capacity(), limits::MORE_SESSIONS);
 }
 
 /// S3 was started with an older release, and has stopped because of the rules.

@@ -3,8 +3,6 @@
 
 use super::*;
 use crate::bank::{BlockResult, TxnStatus};
-use crate::base::config::rules::LEVEL_OF_0_4;
-use crate::base::config::{Locks, Rules};
 
 fn request(number: u64, put: impl FnOnce(&mut Vec<u8>)) -> Input {
     let mut blocks = Vec::new();
@@ -47,6 +45,7 @@ fn pass(shard: &mut Shard, start: Time, end: Time) {
 #[test]
 fn a_burst_of_sessions_leaves_room_for_coordinators_and_soon_for_others() {
     let (mut shard, start) = alone();
+    shard.bank = shard.bank.with_limits(&Limits { more_sessions: limits::SESSIONS, ..Limits::default() });
     let mut out = Output::default();
     for number in 0..limits::SESSIONS as u64 {
         shard.step(start, request(number, command::with_client_id::put_open), &mut out);
@@ -176,21 +175,4 @@ fn an_unused_session_is_forgotten_after_a_cluster_joins() {
     decide(&mut shard, now, 3);
     assert_eq!(shard.bank().ledger().added_clusters(), 1);
     assert!(shard.bank().sessions().is_expired(sessions[0]));
-}
-
-#[test]
-fn a_child_gets_no_list_of_live_sessions() {
-    let mut slots = [Vec::new(), Vec::new(), Vec::new()];
-    command::put_level(&mut slots[0], Rules { level: LEVEL_OF_0_4, locks: Locks::Shared }, "");
-    command::put_split(&mut slots[1], command::SplitStep::Count(3));
-    command::put_open(&mut slots[2]);
-    let votes = slots.map(|blocks| (Ballot::ZERO, Value(blocks.into()))).to_vec();
-    let (shard, start) = elected(Bank::new(THREES, ShardId(1)), votes);
-    let mut shard = shard.with_roster(THREES.roster().with_clusters(3), start);
-    decide(&mut shard, start, 3);
-    assert!(!shard.bank().sessions().issues_more());
-    for n in 1..=10 {
-        shard.expire_idle_sessions(start + idle_timeout_divided_by(8) * n, &mut Output::default());
-    }
-    assert!(format!("{:?}", shard.recoverer).contains("expired_around: Some"));
 }

@@ -1,10 +1,9 @@
 //! Tests the wall time in a leader's slots (L4), and answers that wait for a final account (L6,
 //! L11).
 
-use std::assert_matches;
-
 use super::*;
 use crate::bank::{KeyAnswer, TxnStatus};
+use crate::base::config::rules::SERVING_LEVEL;
 use crate::coordinator::message::QueryRound;
 use crate::ledger::{self, Account, Amount, Limit, Query, Stamp, Unread};
 use crate::paxos::message::Prepare;
@@ -97,18 +96,6 @@ fn a_request_waits_for_recent_readings_of_a_majority() {
     decide(&mut shard, now, 1);
     assert_eq!(shard.bank().ledger().time(), TODAY);
     assert_eq!(shard.clock_difference(now), Duration::from_nanos(YEAR + SECOND / 5));
-}
-
-#[test]
-fn servers_of_older_releases_hear_of_no_clock() {
-    for ((mut shard, now), reports) in [(leader_at_level_0(), 0), (leader_of_three(), 2)] {
-        let mut out = Output::default();
-        shard.step_all(now, vec![clock(S1, TODAY), Input::TurnEnd], &mut out);
-        assert_eq!(
-            out.peers.iter().filter(|(_, sent)| *sent == NamedMessage::WallTime(TODAY).into()).count(),
-            reports
-        );
-    }
 }
 
 #[test]
@@ -225,18 +212,20 @@ fn a_candidate_hears_of_the_clocks_at_once() {
 }
 
 #[test]
-fn a_leader_proposes_no_block_that_its_level_lacks() {
-    let (mut shard, now) = leader_at_level_0();
-    let outcome = submit(2, |out| command::put_stamped_outcome(out, one(2), &[None]));
-    let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
-    let narrow = submit(4, |out| command::put_narrow(out, one(4), &BOTH[..1], &[transfer]));
-    for input in [open(), outcome, narrow, submit(3, command::put_wall_time)] {
+fn a_leader_at_a_held_level_refuses_a_field_that_it_does_not_know() {
+    let bank = Bank::new(THREES, ShardId(1)).with_shipped_rules().with_level(SERVING_LEVEL);
+    let (mut shard, now) = elected(bank, Vec::new());
+    let mut known = Vec::new();
+    let request = crate::ledger::Request::open(&"a/EUR".parse().expect("a name"), crate::ledger::Limit::ZERO);
+    command::put_entry(&mut known, &request.metadata("a", "b"), "", |_| true);
+    let unknown = command::LedgerEntry::decode(&known).expect("an entry").with_section(b"\x7f\x01b");
+
+    for (entry, is_refused) in [(known, false), (unknown, true)] {
+        let input = submit(2, |out| command::put_ledger(out, one(2), &BOTH[..1], |out| out.extend(&entry)));
         let replies = turn(&mut shard, now, input).replies;
-        assert_matches!(
-            replies[..],
-            [(_, ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. })],
-            "{replies:?}"
-        );
+        let refusal =
+            matches!(replies[..], [(_, ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. })]);
+        assert_eq!(refusal, is_refused, "L13: {replies:?}");
     }
 }
 

@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 
 use super::predictor::Predictor;
-use crate::base::config::rules::Feature;
 use crate::base::vec_map::VecMap;
 use crate::coordinator::{Op, Outcome, PipelineMode, ReadOutcome, WriteOutcome};
 use crate::ledger::Account;
@@ -32,12 +31,10 @@ impl World {
         for event in self.checker.events.iter().filter(|event| !event.is_expiry) {
             events.entry(&event.request.memo).or_default().push(event);
         }
-        // Below level 6, a coordinator cannot raise the time of a shard.
-        let has_guards = Feature::Guards.is_in(self.options.releases.founding_level());
         let mut compared = 0;
         let mut balances = ModelBalances::new();
         for ((_, number), pipeline) in &pipelines {
-            check_order(pipeline, &events, has_guards);
+            check_order(pipeline, &events);
             if pipeline[0].pipeline.is_some_and(|id| id.mode == PipelineMode::UntilRefused) {
                 check_stop(pipeline, &events);
             }
@@ -70,9 +67,9 @@ pub(super) fn definite(submission: &SubmittedOp) -> Option<&Outcome> {
 }
 
 /// Checks that on each account, no transaction gets its YES before an earlier transaction of the
-/// pipeline whose outcome was never unknown (O1). With `has_guards`, the later transaction must
+/// pipeline whose outcome was never unknown (O1). The later transaction must
 /// also get the higher stamp (O3).
-fn check_order(pipeline: &[&SubmittedOp], events: &EventsByMemo<'_>, has_guards: bool) {
+fn check_order(pipeline: &[&SubmittedOp], events: &EventsByMemo<'_>) {
     let mut last: VecMap<&Account, &AppliedEvent> = VecMap::new();
     for submission in pipeline {
         for event in events_of(submission, events) {
@@ -85,7 +82,7 @@ fn check_order(pipeline: &[&SubmittedOp], events: &EventsByMemo<'_>, has_guards:
                         earlier.request
                     );
                     assert!(
-                        earlier.stamp < event.stamp || !has_guards,
+                        earlier.stamp < event.stamp,
                         "O3: {request} has a lower stamp than {}",
                         earlier.request
                     );

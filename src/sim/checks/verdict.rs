@@ -50,9 +50,9 @@ fn operation(client: u32, submitted: &SubmittedOp, reservations: &ReservationAcc
     let reply = match submitted.outcomes.last() {
         Some(Outcome::Write(WriteOutcome::Committed)) => Some(Reply::Committed),
         Some(outcome) if let Some(reason) = outcome.reason() => Some(aborted(reason)),
-        Some(Outcome::Write(
-            WriteOutcome::Unsupported | WriteOutcome::KeysFull | WriteOutcome::NotReserved,
-        )) => Some(Reply::Aborted(Reason::NoQuorum)),
+        Some(Outcome::Write(WriteOutcome::KeysFull | WriteOutcome::NotReserved)) => {
+            Some(Reply::Aborted(Reason::NoQuorum))
+        }
         Some(Outcome::Read(ReadOutcome::Balance(balance) | ReadOutcome::FullBalance { balance, .. })) => {
             Some(Reply::Balance(*balance))
         }
@@ -125,7 +125,6 @@ fn named_write(submitted: &SubmittedOp) -> Option<Write> {
         Some(Outcome::Write(WriteOutcome::Repeated(stamp))) => Some(ledger::WriteReply::Stamped(*stamp)),
         Some(Outcome::Write(WriteOutcome::Declined(decline))) => Some(ledger::WriteReply::Declined(*decline)),
         Some(Outcome::Write(WriteOutcome::Aborted(_))) => Some(ledger::WriteReply::Aborted),
-        Some(Outcome::Write(WriteOutcome::Unsupported)) => Some(ledger::WriteReply::Unsupported),
         Some(Outcome::Write(WriteOutcome::Skipped | WriteOutcome::TimeInDoubt)) => {
             Some(ledger::WriteReply::Unsent)
         }

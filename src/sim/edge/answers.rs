@@ -2,7 +2,7 @@
 
 use super::steps::CustomerStep;
 use crate::base::types::Reason;
-use crate::calls::failure::{Code, Failure};
+use crate::calls::failure::Code;
 use crate::coordinator::{Outcome, WriteOutcome};
 use crate::ledger::{Account, Cause, Decline, Mention, Request, Stamp};
 
@@ -61,7 +61,6 @@ impl CustomerAnswer {
             }
 
             // A shard that has just been created may not have the newest rules yet.
-            (_, Code::Err, _) if message == Failure::Unsupported.to_string() => CustomerAnswer::NOT_DONE,
             (CustomerStep::Write(_), Code::AboveHold, _) => CustomerAnswer::ABOVE_HOLD,
             (CustomerStep::Write(_), Code::IdReused, _) => {
                 CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Declined(Cause::KeyReused.into())))

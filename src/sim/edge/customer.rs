@@ -5,7 +5,6 @@
 //! It follows the manual's rules for every kind of write: after an unknown outcome it retries under
 //! the same key or cancels that key, and it may cancel the key of a refused request.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -18,7 +17,6 @@ use super::resp::RespPipeline;
 use super::steps::{CustomerStep, ReadStep, StepGenerator, cancellation};
 use super::wires::Wires;
 use super::{GatewayClient, http};
-use crate::base::config::rules::Feature;
 use crate::base::types::Time;
 use crate::base::vec_map::VecMap;
 use crate::client::Bank;
@@ -117,8 +115,6 @@ pub(super) struct Customer {
     follow_ups: Vec<CustomerStep>,
     burst: Option<Burst>,
     history: Vec<Answered>,
-    /// The memos of the HTTP writes that were sent before every shard had request keys.
-    early_writes: BTreeSet<SmolStr>,
 }
 
 impl Customer {
@@ -142,7 +138,6 @@ impl Customer {
             follow_ups: Vec::new(),
             burst: None,
             history: Vec::new(),
-            early_writes: BTreeSet::new(),
         }
     }
 
@@ -166,12 +161,7 @@ impl Customer {
             if let CustomerStep::Write(request) = step {
                 *submissions += 1;
                 request.memo = submissions.to_string().into();
-                metadata::add(request, *submissions, world.checker.lowest_level());
-                if self.protocol == CustomerProtocol::Http
-                    && !Feature::RequestKeys.is_in(world.checker.lowest_level())
-                {
-                    self.early_writes.insert(request.memo.clone());
-                }
+                metadata::add(request, *submissions);
                 match (self.protocol, request.kind) {
                     (CustomerProtocol::Resp, Kind::Open(_)) => request.labels.set_request_key(""),
                     // A5: the gateway adds this hash.
@@ -265,21 +255,6 @@ impl Customer {
         self.follow_ups.extend(next.map(CustomerStep::Write));
     }
 
-    /// Removes the request key from each early write that has taken effect without it. A gateway
-    /// drops the key if a new shard stays at its first level for a whole read timeout (A5).
-    fn forget_dropped_keys(&mut self, world: &World) {
-        for answered in &mut self.history {
-            if let CustomerStep::Write(request) = &mut answered.step
-                && self.early_writes.contains(&request.memo)
-                && let Some(event) =
-                    world.checker.events.iter().find(|event| event.request.memo == request.memo)
-                && event.request.labels.request_key().is_empty()
-            {
-                request.labels.set_request_key("");
-            }
-        }
-    }
-
     /// Rewrites two kinds of answers that are correct, although they differ from the answer that a
     /// shard would give at the request's position in the sequence.
     fn normalize_answers(&mut self, effects: &StampsByMemo) {
@@ -338,7 +313,6 @@ impl Customer {
         let pipeline = is_pipelined.then_some(PipelineId { number: 0, mode: PipelineMode::Overlapping });
         let effects: StampsByMemo =
             world.checker.events.iter().map(|event| (event.request.memo.clone(), event.stamp)).collect();
-        self.forget_dropped_keys(world);
         self.normalize_answers(&effects);
         let mut predictor = Predictor::default();
         for account in &self.generator.numbered {

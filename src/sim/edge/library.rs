@@ -4,7 +4,6 @@
 use super::answers::CustomerAnswer;
 use super::steps::{CustomerStep, ReadStep};
 use crate::base::types::Reason;
-use crate::calls::failure::Failure;
 use crate::client::{Bank, Error, Executed};
 use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
 use crate::ledger::{AccountCursor, Cause, Filter, HoldCursor, Kind, Metadata, Request, Selection};
@@ -113,7 +112,6 @@ fn of_error(error: Error) -> CustomerAnswer {
 fn of_read_error(error: Error) -> CustomerAnswer {
     match error {
         Error::Unavailable { .. } => CustomerAnswer::NOT_DONE,
-        Error::Refused(why) if why == Failure::Unsupported.to_string() => CustomerAnswer::NOT_DONE,
         Error::Unread(why) if why.is_temporary() => CustomerAnswer::NOT_DONE,
         _ => panic!("J4: a valid read was told {error}"),
     }

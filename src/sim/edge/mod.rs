@@ -34,7 +34,7 @@ use crate::sim::faults::wall_clocks::WallFaults;
 use crate::sim::plan::{Plan, Swarm};
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
-use crate::sim::world::releases::Releases;
+use crate::sim::world::rollout::Rollout;
 use crate::sim::world::trace::TraceSink;
 use customer::{Customer, MAX_CUSTOMERS, NUMBERED_ACCOUNTS};
 use gateways::Gateways;
@@ -92,7 +92,8 @@ fn draw_plan(rng: &mut SplitMix64, is_wanted: impl Fn(&Plan) -> bool) -> Plan {
         scenario: 0,
         ..plan.swarm
     };
-    plan.options.releases = Releases::default().with_witnesses();
+    plan.options.rollout = Rollout::default().with_witnesses();
+    plan.options.has_old_logs = false;
     plan.options.topology.accounts = MAX_CUSTOMERS * NUMBERED_ACCOUNTS;
     plan.later.clear();
     // The model knows of no limit for keys and sessions, and predicts no expiry.

@@ -3,7 +3,6 @@
 //!
 //! A crash before that would lose decided slots for good, so this is the last phase of a run.
 
-use crate::base::config::rules::LEVEL_OF_0_5;
 use crate::base::types::{NodeId, Slot, Time};
 use crate::sim::chaos::Simulation;
 use crate::sim::checks::bounds;
@@ -16,10 +15,9 @@ use crate::wal::{Disk, ExpectedIdentity, Wal};
 const STEP_US: u64 = 100_000;
 
 impl SimServer {
-    /// Whether the server runs this release, and can get a snapshot confirmed.
+    /// Whether the server can get a snapshot confirmed.
     fn can_replace_files(&self) -> bool {
         self.is_up()
-            && self.highest_level > LEVEL_OF_0_5
             && !self.was_damaged
             && !self.misreading.is_present()
             && self.running.as_ref().is_some_and(|running| {

@@ -54,8 +54,7 @@ impl Simulation {
         self.spread_hearsay();
     }
 
-    /// Sometimes restarts a server whose release is outdated. Otherwise, few upgrades would finish
-    /// early enough for the run to use named accounts.
+    /// Sometimes restarts a server whose hold on the level has ended.
     fn upgrade(&mut self) {
         if self.plan.swarm.ledger == 0 || !self.chance(100) {
             return;
@@ -64,7 +63,7 @@ impl Simulation {
         let now = self.world.now;
         let server = &self.world.servers[&id];
         if server.running.is_some()
-            && server.highest_level < self.world.options.releases.highest_level(id, now)
+            && server.allowed_level < self.world.options.rollout.allowed_level(id, now)
         {
             self.world.crash(id);
             self.bring_back(id);

@@ -62,12 +62,8 @@ impl World {
         }
     }
 
-    /// Tells the servers of a random cluster to grow the bank to `total` numbered accounts. Like an
-    /// operator, it waits until all shards follow rules that allow this.
+    /// Tells the servers of a random cluster to grow the bank to `total` numbered accounts.
     pub(crate) fn grow(&mut self, total: u64) {
-        if !self.checker.allows_growth() {
-            return;
-        }
         let clusters = u64::from(self.options.roster().clusters());
         let shard = ShardId(1 + self.rng.below(clusters) as u16);
         self.note(|| format!("{shard} is to have its share of {total} accounts"));
@@ -215,10 +211,11 @@ impl World {
         let Options { topology, timeouts, limits, retention, .. } = self.options;
         let now = self.now;
         let random = self.rng.next_u64();
-        let limits = self.options.releases.limits(id, now, limits);
-        let timeouts = self.options.releases.timeouts(Some(id), now, timeouts);
+        let limits = self.options.rollout.limits(id, limits);
+        let allowed_level = self.options.rollout.allowed_level(id, now);
+        let timeouts = self.options.rollout.timeouts(Some(id), now, timeouts);
         let roster = self.options.roster();
-        let is_witness = self.options.releases.is_witness(id, now);
+        let is_witness = self.options.rollout.has_witnesses();
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         assert!(server.running.is_none(), "{id} is already running");
         let local = server.clock.local(now);
@@ -247,6 +244,7 @@ impl World {
             let mut shard =
                 drive::restore(config, local, random, &mut log, recovered)?.with_roster(roster, local);
             misled = log.misreads();
+            shard.allow_level(allowed_level);
             if is_witness {
                 shard = drive::make_witness(shard, random, &wal, WITNESS_REACH);
             }
@@ -258,7 +256,7 @@ impl World {
         match (started, server.disk_fault) {
             (Ok(_), Some(DiskFault::Wiped)) => panic!("W3: {id} starts from a wiped disk"),
             (Ok(running), _) => {
-                server.highest_level = limits.highest_level;
+                server.allowed_level = allowed_level;
                 self.started(id, running, StartReport { damaged, reported_damage, misled });
                 true
             }
@@ -283,16 +281,16 @@ impl World {
         }
     }
 
-    /// Exchanges the highest supported level of rules between a server that has started and its
+    /// Exchanges the highest allowed level of rules between a server that has started and its
     /// running peers.
     fn exchange_levels(&mut self, id: NodeId) {
         let topology = self.options.topology;
-        let own = self.servers[&id].highest_level;
+        let own = self.servers[&id].allowed_level;
         for peer in topology.roster().peers_of(id) {
             // The first servers start before the others exist.
             let running = self.servers.get_mut(&peer).filter(|server| server.running.is_some());
             if let Some(server) = running {
-                let level = server.highest_level;
+                let level = server.allowed_level;
                 server.inbox.push(Input::Supports { server: id, level: own });
                 self.server(id).inbox.push(Input::Supports { server: peer, level });
                 self.wake(Endpoint::Server(peer), self.now);
@@ -303,7 +301,7 @@ impl World {
     /// Sends the timeouts of all running servers to each of them, in a run in which timeouts may
     /// differ.
     fn exchange_timeouts(&mut self) {
-        if self.options.releases.new_timeouts().is_none() {
+        if self.options.rollout.new_timeouts().is_none() {
             return;
         }
         let of = |(id, server): (&NodeId, &SimServer)| {

@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use crate::base::config::Roster;
-use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId, Time};
 use crate::shard::{Input, NamedMessage, PeerMessage};
 use crate::sim::chaos::Simulation;
@@ -72,12 +71,8 @@ impl World {
         }
     }
 
-    /// Returns the reading of the wall clock as an input for a server's turn, unless the server's
-    /// release has no named accounts.
+    /// Returns the reading of the wall clock as an input for a server's turn.
     pub(crate) fn read_wall_clock(&mut self, id: NodeId) -> Option<Input> {
-        if !Feature::NamedAccounts.is_in(self.servers[&id].highest_level) {
-            return None;
-        }
         let wall = self.wall_time(id)?;
         self.checker.wall_clock_shows(id, self.now, wall);
         let server = &self.servers[&id];

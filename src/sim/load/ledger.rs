@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use crate::base::config::rules::Feature;
 use crate::coordinator::Op;
 use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Request, State};
 use crate::sim::chaos::Simulation;
@@ -65,9 +64,7 @@ impl Simulation {
                 Some(request) => return self.submit_request(client, request),
                 None => return,
             },
-            50..52 | 96.. if Feature::Metadata.is_in(self.world.checker.lowest_level()) => {
-                metadata::edit(&account, self.ledger.submissions).key(&self.new_key())
-            }
+            50..52 | 96.. => metadata::edit(&account, self.ledger.submissions).key(&self.new_key()),
             42..52 => self.draw_account_change(&account),
             52..60 => match self.end_reservation() {
                 Some(request) => request,
@@ -87,15 +84,14 @@ impl Simulation {
     }
 
     /// Mostly gives a request that can have a request key one: a new key, or the one that it has
-    /// already (L10). Rules without searches refuse it only after a wait, so they get few.
+    /// already (L10).
     fn add_request_key(&mut self, request: Request) -> Request {
         let turn = self.ledger.submissions;
-        let is_prompt = Feature::Searches.is_in(self.world.checker.lowest_level());
         let takes_one = request.kind.refers_to_key()
             || matches!(request.kind, Kind::Open(_))
             || request.labels.reverses().is_some();
         match &request.key {
-            _ if !takes_one || turn.is_multiple_of(4) || !is_prompt && turn % 16 != 1 => request,
+            _ if !takes_one || turn.is_multiple_of(4) => request,
             Some(key) if turn.is_multiple_of(5) && request.kind.refers_to_key() => {
                 request.clone().request_key(key)
             }
@@ -104,12 +100,10 @@ impl Simulation {
     }
 
     fn submit_request(&mut self, client: u32, mut request: Request) {
-        // Older rules refuse a reference, after a wait that would leave little time for other work.
-        let interval = if Feature::Searches.is_in(self.world.checker.lowest_level()) { 3 } else { 61 };
-        if (self.ledger.submissions + 1).is_multiple_of(interval) {
+        if (self.ledger.submissions + 1).is_multiple_of(3) {
             request = request.reference(self.ledger.reference());
         }
-        metadata::add(&mut request, self.ledger.submissions, self.world.checker.lowest_level());
+        metadata::add(&mut request, self.ledger.submissions);
         if self.is_replay_due(&request) {
             request = request.replayed();
         }
@@ -127,15 +121,14 @@ impl Simulation {
                 && (&other.account, &other.key) == (&request.account, &request.key)
         };
         let checker = &self.world.checker;
-        Feature::Replays.is_in(checker.lowest_level())
-            && match request.kind {
-                Kind::Transfer | Kind::Hold { .. } => self.ledger.submissions.is_multiple_of(13),
-                Kind::Post => {
-                    self.ledger.submissions.is_multiple_of(2)
-                        && checker.events.iter().any(|event| is_its_hold(&event.request))
-                }
-                _ => false,
+        match request.kind {
+            Kind::Transfer | Kind::Hold { .. } => self.ledger.submissions.is_multiple_of(13),
+            Kind::Post => {
+                self.ledger.submissions.is_multiple_of(2)
+                    && checker.events.iter().any(|event| is_its_hold(&event.request))
             }
+            _ => false,
+        }
     }
 
     /// Returns the operation that submits `request`, with the next submission's number as its memo.
@@ -237,9 +230,6 @@ impl Simulation {
 
     /// Draws the reversal of one of the latest payments that have taken effect.
     fn reversal(&mut self) -> Option<Request> {
-        if !Feature::Labels.is_in(self.world.checker.lowest_level()) {
-            return None;
-        }
         let back = self.below(RECENT) as usize;
         let payments = self.world.checker.events.iter().rev().filter(|event| event.request.kind.pays());
         // Skip the accounts of pipelines, whose balances the model predicts.

@@ -1,7 +1,6 @@
 //! The metadata of the simulator's requests and searches. It follows from the number of the
 //! submission, and has so few names and values that searches find something.
 
-use crate::base::config::rules::Feature;
 use crate::ledger::{Account, Kind, Metadata, Request};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -14,16 +13,10 @@ pub(crate) fn pairs(number: u64) -> Metadata {
     if (number / 6).is_multiple_of(2) { first } else { pair(first, number / 12) }
 }
 
-/// Gives some requests metadata, so a retry often differs from its original. `level` is the lowest
-/// of any shard. Older rules refuse metadata, so they get little of it.
-pub(crate) fn add(request: &mut Request, submission: u64, level: u32) {
-    let interval = match level {
-        _ if Feature::Metadata.is_in(level) => 2,
-        _ if Feature::Searches.is_in(level) => 23,
-        _ => return,
-    };
-    if request.kind != Kind::Metadata && submission.is_multiple_of(interval) {
-        request.labels.set_metadata(&pairs(submission / interval));
+/// Gives some requests metadata, so a retry often differs from its original.
+pub(crate) fn add(request: &mut Request, submission: u64) {
+    if request.kind != Kind::Metadata && submission.is_multiple_of(2) {
+        request.labels.set_metadata(&pairs(submission / 2));
     }
 }
 

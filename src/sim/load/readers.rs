@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Reason, ShardId};
-use crate::coordinator::{Op, Outcome, ReadOutcome, Unserved, WriteOutcome};
+use crate::coordinator::{Op, Outcome, ReadOutcome, WriteOutcome};
 use crate::ledger::AccountCursor;
 use crate::ledger::{
     Account, Filter, ListCursor, Query, Reading, Request, Selection, Stamp, Subject, Unread,
@@ -58,7 +57,6 @@ impl World {
         let answer = match outcome {
             Outcome::Read(ReadOutcome::Query(answer)) if matches!(**answer, Ok(Reading::List(_))) => return,
             Outcome::Read(ReadOutcome::Query(answer)) => answer.as_ref(),
-            Outcome::Unserved(Unserved::Unsupported) => return,
             other => panic!("J4: {other:?} is no answer to {query:?}"),
         };
         if let Ok(reading) = answer {
@@ -124,15 +122,14 @@ impl World {
 impl Simulation {
     /// Submits a query of a random kind, about `account` if the query needs one.
     pub(crate) fn submit_random_query(&mut self, client: u32, account: Account) {
-        let has_metadata = Feature::Metadata.is_in(self.world.checker.lowest_level());
         let query = match self.below(20) {
-            4 if has_metadata => {
+            4 => {
                 let reference =
                     if self.world.rng.one_in(4) { self.ledger.reference().into() } else { String::new() };
                 let pairs = metadata::pairs(self.below(72));
                 Subject::Entries { reference, pairs, selection: self.any_selection() }.into()
             }
-            5 | 14 if has_metadata => {
+            5 | 14 => {
                 let mut cursor =
                     AccountCursor { pairs: metadata::pairs(self.below(72)), ..AccountCursor::default() };
                 cursor.filter.at = self.perhaps_stamp();
@@ -252,7 +249,7 @@ impl Simulation {
             self.world.check_seals(*id);
         }
         // A shard whose cluster has a server of an old release accepts no queries.
-        if complete.len() == roster.shards().count() && self.world.checker.has_named_accounts_everywhere() {
+        if complete.len() == roster.shards().count() {
             self.read_everything();
         }
     }

@@ -6,7 +6,6 @@
 use crate::bank::command::SplitStep;
 use crate::bank::named::SplitStatus;
 use crate::bank::named::split_plan::{self, NextStep};
-use crate::base::config::rules::{Feature, LEVEL_OF_0_4, LEVEL_OF_0_5};
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::{NodeId, Reason, ShardId, Time};
 use crate::base::vec_map::VecMap;
@@ -77,17 +76,13 @@ impl Plan {
         // Only witnesses compare digests when they start. A server needs that comparison to
         // continue a journal that was confirmed between two regular comparisons, as happens at a
         // cut.
-        self.options.releases = self.options.releases.clone().with_witnesses();
+        self.options.rollout = self.options.rollout.clone().with_witnesses();
         self.holders = self.holders.max(roster.clusters().into());
         self.wall_faults = WallFaults::draw(rng, roster);
         // A split needs each cluster to be available at some time, so faults are repaired more
         // often.
         if !rng.one_in(4) {
             self.swarm.mend = self.swarm.mend.max(50);
-        }
-        if !rng.one_in(4) {
-            let level = if self.options.seed.is_multiple_of(2) { LEVEL_OF_0_4 } else { LEVEL_OF_0_5 };
-            self.options.releases = self.options.releases.clone().with_old_level(level);
         }
     }
 
@@ -121,11 +116,8 @@ impl World {
 }
 
 impl Simulation {
-    /// Returns the next split, unless some shard has rules without splits.
+    /// Returns the next split, if one is left.
     fn pending_split(&self) -> Option<PlannedSplit> {
-        if !Feature::Splits.is_in(self.world.checker.lowest_level()) {
-            return None;
-        }
         self.plan.splits.get(self.operator.finished).copied()
     }
 
@@ -263,20 +255,19 @@ impl Simulation {
         for server in &founders {
             self.world.network.cut(Endpoint::Client(client), Endpoint::Server(*server));
         }
-        let was_upgraded = Feature::AddedIssuers.is_in(self.world.checker.lowest_level());
-        let is_written = self.open_account_in(client, &map, child, was_upgraded);
+        let is_written = self.open_account_in(client, &map, child);
         self.world.coverage.see_if(is_written, Seen::WrittenWithoutFounders);
         for server in &founders {
             self.world.network.uncut(Endpoint::Client(client), Endpoint::Server(*server));
         }
         self.await_calm_network();
         self.submit_and_wait(client, Op::Confirm { anew: true });
-        self.open_account_in(client, &map, ShardId(1), true);
+        self.open_account_in(client, &map, ShardId(1));
     }
 
-    /// Opens a new account in `shard`, and returns whether that has succeeded. If `is_expected`,
-    /// panics unless a fault or a limit of the run has prevented it.
-    fn open_account_in(&mut self, client: u32, map: &BucketMap, shard: ShardId, is_expected: bool) -> bool {
+    /// Opens a new account in `shard`, and returns whether that has succeeded. Panics
+    /// unless a fault or a limit of the run has prevented it.
+    fn open_account_in(&mut self, client: u32, map: &BucketMap, shard: ShardId) -> bool {
         let mut names = (0..).map(|n| format!("late{n}/EUR").parse::<Account>().expect("a valid name"));
         let account = names.find(|name| name.home_in(map) == Some(shard)).expect("the shard has buckets");
         let crashes = self.world.coverage.count(Seen::Crashed);
@@ -294,10 +285,7 @@ impl Simulation {
             || !self.world.has_every_part(shard);
         let has_succeeded =
             matches!(outcome, Some(Outcome::Write(WriteOutcome::Stamped(_) | WriteOutcome::Repeated(_))));
-        assert!(
-            has_succeeded || is_excused || !is_expected,
-            "G11: {shard} is healthy, and a write gets {outcome:?}"
-        );
+        assert!(has_succeeded || is_excused, "G11: {shard} is healthy, and a write gets {outcome:?}");
         has_succeeded
     }
 

@@ -134,7 +134,6 @@ impl SubmittedOp {
                 o,
                 Outcome::Write(
                     WriteOutcome::Aborted(_)
-                        | WriteOutcome::Unsupported
                         | WriteOutcome::KeysFull
                         | WriteOutcome::TimeInDoubt
                         | WriteOutcome::NotReserved
@@ -168,7 +167,7 @@ impl World {
         let id = self.next_client;
         self.next_client += 1;
         let Options { topology, timeouts, limits, odd_clocks, .. } = self.options;
-        let timeouts = self.options.releases.timeouts(None, self.now, timeouts);
+        let timeouts = self.options.rollout.timeouts(None, self.now, timeouts);
         let shown = if odd_clocks { self.rng.below(1 << 40) } else { 0 };
         let clock = SimClock::new(Time(shown));
         let client = SimClient {
@@ -519,9 +518,6 @@ impl World {
             }
             (Op::Ledger { .. }, Outcome::Write(WriteOutcome::TimeInDoubt)) => {
                 self.coverage.see(Seen::HoldTooShort)
-            }
-            (Op::Ledger { .. }, Outcome::Write(WriteOutcome::Unsupported)) => {
-                self.coverage.see(Seen::LedgerUnsupported)
             }
             (Op::Query(query), outcome) => self.check_reading(query, &outcome),
             (Op::Account(account), Outcome::Read(ReadOutcome::Account(_))) => {

@@ -9,9 +9,10 @@ pub(crate) mod connections;
 pub(crate) mod disk;
 pub(crate) mod journal;
 pub(crate) mod network;
+pub(crate) mod old_logs;
 pub(crate) mod outbox;
 pub(crate) mod read_meter;
-pub mod releases;
+pub mod rollout;
 pub(crate) mod schedule;
 pub(crate) mod server;
 pub(crate) mod situations;
@@ -37,7 +38,8 @@ use crate::sim::world::clients::{SimClient, SubmittedOp};
 use crate::sim::world::clock::SimClock;
 use crate::sim::world::connections::Connections;
 use crate::sim::world::network::{Endpoint, Packet, SimNetwork, Weather};
-use crate::sim::world::releases::Releases;
+use crate::sim::world::old_logs::OldLogs;
+use crate::sim::world::rollout::Rollout;
 use crate::sim::world::schedule::{Schedule, WorldEvent};
 use crate::sim::world::server::{RunningServer, SimServer};
 use crate::sim::world::trace::{TraceHash, TraceSink, keep_recent};
@@ -72,7 +74,12 @@ pub struct Options {
     /// The servers that formatted their own disks when they first started. One command formatted
     /// all other disks together (W3).
     pub provisional: BTreeSet<NodeId>,
-    pub releases: Releases,
+    /// Whether the founding clusters start from the logs of an older release. None of their disks
+    /// may be provisional.
+    pub has_old_logs: bool,
+    /// Whether these logs have filled the disks, so that only their reserve is left.
+    pub has_full_logs: bool,
+    pub rollout: Rollout,
     pub trace: TraceSink,
 }
 
@@ -166,6 +173,7 @@ impl World {
             next_tag: 1,
             recorder: None,
         };
+        let old_logs = OldLogs::draw(&mut world);
         for id in roster.servers() {
             let shown = if odd_clocks { world.rng.below(1 << 40) } else { 0 };
             let server = SimServer::new(id, SimClock::new(Time(shown)));
@@ -173,9 +181,12 @@ impl World {
             let is_provisional = world.options.provisional.contains(&id);
             let origin = if is_provisional { Origin::Provisional } else { Origin::Founder };
             let identity = DirectoryIdentity { cluster_id: 1, topology, server: id, incarnation, origin };
-            Wal::format(server.disk.clone(), identity, segment_bytes)
-                .and_then(|wal| wal.record_founding_level(world.options.releases.founding_level()))
+            let mut wal = Wal::format(server.disk.clone(), identity, segment_bytes)
                 .expect("W3: a new disk takes a log");
+            if !old_logs.write(id, &mut wal, &server.disk) {
+                wal.record_founding_level(world.options.rollout.founding_level()).expect("a sound disk");
+            }
+            drop(wal);
             world.servers.insert(id, server);
             if is_provisional && world.is_founded(roster.shard_of(id)) {
                 // The bank expects the disk that it was created with, which was lost before its
@@ -183,7 +194,7 @@ impl World {
                 world.insert_disk(id, Origin::Provisional);
             }
             // A founding entry needs every server, so a late server would only delay it.
-            if !world.options.releases.starts_late(id) || !world.options.provisional.is_empty() {
+            if !world.options.rollout.starts_late(id) || !world.options.provisional.is_empty() {
                 world.start(id);
             }
         }
@@ -317,9 +328,6 @@ impl World {
                 self.send(self.now, to, from, Packet::Reset(*id));
             }
             return;
-        }
-        if let Endpoint::Server(id) = to {
-            self.check_understood(id, &packet);
         }
         match (packet, to, from) {
             (Packet::Peer(message), Endpoint::Server(id), Endpoint::Server(from)) => {
@@ -476,7 +484,7 @@ impl World {
         // Without a leader, it is unknown which votes exist and which accounts they will lock.
         let roster = self.options.roster();
         let led =
-            |server: &SimServer| server.running_if_up().is_some_and(|r| r.shard.replica().phase1_decided());
+            |server: &SimServer| server.running_if_up().is_some_and(|r| r.shard.is_established_leader());
         for shard in roster.shards() {
             if !roster.servers_of(shard).any(|id| led(&self.servers[&id])) {
                 return Some(format!("{shard} has no leader"));

@@ -145,9 +145,8 @@ pub struct SimServer {
     pub rejoining: bool,
     /// The log was damaged, and the server may not know all its votes yet (W2).
     pub is_repairing: bool,
-    /// The highest level of rules that the server's release and configuration allow, or 0 until its
-    /// first start.
-    pub highest_level: u32,
+    /// The highest level of rules that the server allows, or 0 until its first start.
+    pub allowed_level: u32,
     /// The number of times that the disk was replaced by a new one or by an old image.
     pub disk_replacements: u64,
     /// The disk that was removed, although it was not lost.

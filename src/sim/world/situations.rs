@@ -195,11 +195,7 @@ impl World {
                     all.remove(&id);
                 }
             }
-            shard::Event::RulesProposed(rules) => {
-                let mut peers = self.options.roster().peers_of(id);
-                let is_early = peers.any(|peer| self.servers[&peer].highest_level < rules.level);
-                self.coverage.see_if(is_early, Seen::RulesDespiteAbsentServer);
-            }
+            shard::Event::RulesProposed(rules) => self.check_proposed_level(id, rules.level),
             shard::Event::Journal(notice) => self.see_notice(id, notice),
             shard::Event::ReadWaits { .. } => self.coverage.see(Seen::ReadWaited),
             shard::Event::Draining { .. } => self.coverage.see(Seen::Draining),
@@ -220,6 +216,33 @@ impl World {
             shard::Event::DigestConfirmed { .. } => self.coverage.see(Seen::DigestConfirmed),
             shard::Event::DigestsDiffer { .. } => self.coverage.see(Seen::DigestsDiffer),
             _ => {}
+        }
+    }
+
+    /// Checks that `leader` raises no level against a hold (P4).
+    fn check_proposed_level(&mut self, leader: NodeId, level: u32) {
+        let Some(running) = &self.servers[&leader].running else { return };
+        let before = running.shard.bank().rules();
+        let is_old = self.options.has_old_logs && !before.can_serve();
+        self.coverage.see_if(is_old && !running.shard.bank().locks().is_empty(), Seen::RaisedInDoubt);
+        self.coverage.see_if(is_old && !running.shard.replica().has_space(), Seen::RaisedOnFullDisk);
+
+        for server in self.options.roster().cluster_of(leader) {
+            let allowed = match self.servers[&server].allowed_level {
+                0 => {
+                    self.coverage.see(if is_old {
+                        Seen::RaisedWithoutServer
+                    } else {
+                        Seen::RulesDespiteAbsentServer
+                    });
+                    self.options.rollout.founding_level()
+                }
+                reported => reported,
+            };
+            assert!(
+                level <= allowed.max(before.level),
+                "P4: {leader} proposes level {level}, and {server} holds {allowed}"
+            );
         }
     }
 }

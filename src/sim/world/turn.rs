@@ -5,7 +5,6 @@ use std::io;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use crate::base::config::rules::LEVEL_OF_0_5;
 use crate::base::types::{NodeId, Origin, Slot, Time, Value};
 use crate::coordinator::LinkEvent;
 use crate::coordinator::message::{ServerRefusal, ShardResponse};
@@ -213,12 +212,12 @@ impl World {
         Ok(())
     }
 
-    /// Does a step of the census, which earlier releases lack. It reads the same headers every
-    /// second, so they are cached and take no time.
+    /// Does a step of the census. It reads the same headers every second, so they are cached and
+    /// take no time.
     fn check_files(&mut self, id: NodeId, local: Time) -> io::Result<()> {
         let server = self.server(id);
         let meter = &server.disk.meter;
-        let Some(running) = server.running.as_mut().filter(|_| server.highest_level > LEVEL_OF_0_5) else {
+        let Some(running) = server.running.as_mut() else {
             return Ok(());
         };
         let loss = meter.exempt(|| {

@@ -103,6 +103,9 @@ named_enum! {
         Rejoining => "rejoining",
         /// A connected server has another `max_clock_offset_ms` than this one (L12).
         OffsetsDiffer => "offsets-differ",
+        /// A peer of the last release holds the cluster below the level at which this one serves
+        /// (P8).
+        LevelTooLow => "level-too-low",
     }
 }
 

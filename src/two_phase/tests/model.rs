@@ -246,8 +246,10 @@ impl State {
                 self.machines[usize::from(home.0)].recover(txn, usize::MAX);
             }
             Disturbance::Expire => {
-                self.machines[1]
-                    .expire(txn(1).session, Expiry::new(self.shards.len() as u16, None, Vec::new()));
+                let session = txn(1).session;
+                let span =
+                    crate::bank::command::SessionSpan { first: session.number(), last: session.number() };
+                self.machines[1].expire(session, Expiry::new(self.shards.len() as u16, span));
             }
         }
         for sender in 0..self.machines.len() {

@@ -14,7 +14,7 @@ use shardpaxosbank::internal::wal::MemDisk;
 use shardpaxosbank::types::{AccountId, NodeId, ShardId, Slot, Time};
 
 /// Starts a world with these servers, one of which opened its accounts with one unit more. The
-/// first two slots change the rules.
+/// first slot changes the rules.
 fn world(up: &[NodeId], wrong: NodeId) -> World {
     let now = Time(1_000_000);
     let mut servers = BTreeMap::new();
@@ -36,7 +36,7 @@ fn world(up: &[NodeId], wrong: NodeId) -> World {
 #[test]
 fn one_that_differs_from_two_stops_and_the_two_go_on() {
     let mut world = world(&[S1, S2, S3], S3);
-    for slot in 3..=10 {
+    for slot in 2..=10 {
         assert_matches!(world.open()[..], [ShardResponse::Done { .. }], "slot {slot}");
         assert_eq!(world.stopped.contains_key(&S3), slot >= 4, "after slot {slot}");
     }
@@ -55,7 +55,7 @@ fn one_that_differs_from_two_stops_and_the_two_go_on() {
 #[test]
 fn two_that_differ_and_hear_no_third_tell_clients_nothing_more_and_stop() {
     let mut world = world(&[S1, S2], S2);
-    for slot in 3..=4 {
+    for slot in 2..=4 {
         assert_matches!(world.open()[..], [ShardResponse::Done { .. }], "slot {slot}");
     }
     let busy = |replies: &[ShardResponse]| {

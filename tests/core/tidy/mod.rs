@@ -6,6 +6,7 @@
 mod configuration;
 mod files;
 mod interop;
+mod levels;
 mod manual;
 mod releases;
 mod seam;

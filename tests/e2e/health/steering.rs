@@ -1,12 +1,9 @@
 //! Leaders that move, and upgrades that an operator holds.
 
-use shardpaxosbank::config::rules::HIGHEST_LEVEL;
+use shardpaxosbank::config::rules::{HIGHEST_LEVEL, SERVING_LEVEL};
 
 use super::journal::SERVERS;
 use super::*;
-
-/// The level of release 0.5.0.
-const OLD_LEVEL: u32 = 7;
 
 impl Watched {
     /// A slow machine may cause elections at any time, so this repeats the command.
@@ -99,29 +96,32 @@ fn later(recording: Recording) -> Recording {
 #[cfg_attr(feature = "full", test)]
 fn a_held_level_survives_restarts_until_one_command_raises_it() {
     const UNFINISHED: &str = r#"alertname="BankUpgradeUnfinished""#;
-    let old = OLD_LEVEL.to_string();
+    let old = SERVING_LEVEL.to_string();
     let mut bank = Watched::new(1, "");
     for server in SERVERS {
-        bank.all.launch_with_level(server, OLD_LEVEL);
+        bank.all.launch_with_level(server, SERVING_LEVEL);
     }
-    eventually("the old level", || (bank.levels() == [Some(OLD_LEVEL); 3]).then_some(()));
-    bank.relaunch(1, &[]);
+    eventually("the old level", || (bank.levels() == [Some(SERVING_LEVEL); 3]).then_some(()));
+
+    // A server that is down holds the level back, although no operator wants that.
+    let newest = HIGHEST_LEVEL.to_string();
+    bank.all.kill(3);
+    for server in [1, 2] {
+        bank.relaunch(server, &["--hold-level", &newest]);
+    }
     later(Recording::of(&bank)).fires("BankUpgradeUnfinished", "");
 
     // One server that holds the level is enough, whether it leads or not.
     bank.relaunch(2, &["--hold-level", &old]);
     bank.relaunch(2, &[]);
-    bank.relaunch(3, &[]);
+    bank.all.launch_with_level(3, HIGHEST_LEVEL);
+    bank.all.listens(3);
     for leader in SERVERS {
         bank.move_leader(leader);
         bank.answers(leader, "TRANSFER 1 2 1", "+OK");
     }
-    bank.status_says(
-        0,
-        &format!("Note at S2: level {old} is held, so the idempotency key of a capture or a refund"),
-    );
+    bank.status_says(0, &format!("Note at S2: level {old} is held; `bank raise-level`"));
     later(Recording::of(&bank)).spares(UNFINISHED);
-    bank.relaunch(3, &["--highest-level", &old]);
     bank.is_well();
 
     let config = bank.all.path.clone();
@@ -130,7 +130,7 @@ fn a_held_level_survives_restarts_until_one_command_raises_it() {
     bank.all.launch_all(&[3]);
     bank.is_well();
     assert!(run(&["raise-level", &config]).with_code(2).err.contains("--yes"));
-    assert_eq!(bank.levels(), [Some(OLD_LEVEL); 3]);
+    assert_eq!(bank.levels(), [Some(SERVING_LEVEL); 3]);
     run(&["raise-level", &config, "--yes"]).with_code(0);
     assert_eq!(bank.levels(), [Some(HIGHEST_LEVEL); 3]);
     later(Recording::of(&bank)).spares(UNFINISHED);

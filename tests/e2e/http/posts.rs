@@ -3,11 +3,10 @@
 use std::thread;
 
 use serde_json::json;
-use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 
 use super::client::{Http, encode};
-use super::{funded, hold, payment};
-use crate::support::processes::{Guest, Processes, name_in};
+use super::{funded, hold};
+use crate::support::processes::Guest;
 use crate::support::{eventually, run};
 
 #[test]
@@ -101,34 +100,6 @@ fn a_hold_shows_its_state_and_a_capture_says_why_it_fails() {
     assert!(guest.ask("POST 1 2 5 HOLD h KEY own").starts_with("-ERR only named accounts"));
 }
 
-/// A gateway of this release serves posts as release 0.5.0 did, and knows their keys after the
-/// upgrade.
-#[cfg_attr(feature = "full", test)]
-fn a_post_from_before_level_8_keeps_its_key() {
-    let mut all = Processes::builder().highest_level(7).start();
-    let mut http = Http::to(&all.config, 1);
-    let name = name_in(&all, 1);
-    http.keyed("new", &format!("PUT /accounts/{name}")).stamp();
-    http.keyed("in", &payment("world/EUR", &name, 9)).stamp();
-    http.keyed("card", &hold(&name, "world/EUR", 9)).stamp();
-    let refusal = Guest::of(&all, 1).ask(&format!("VOID {name} HOLD card KEY own"));
-    assert!(refusal.starts_with("-ERR a cluster still follows"), "{refusal}");
-    let post = format!("POST /accounts/{name}/holds/card/post");
-    let paid = http.keyed("one", &post).stamp();
-    for level in [7, HIGHEST_LEVEL] {
-        for server in (1..=3).filter(|_| level == HIGHEST_LEVEL) {
-            all.stop(server);
-            all.launch(server);
-        }
-        eventually("the level", || (all.status(all.leader(1..=3))?.level == level).then_some(()));
-        let mut http = Http::to(&all.config, 1);
-        assert_eq!(http.keyed("one", &post).stamp(), paid, "A5");
-        // The shard knows nothing of that key, but must not deny the payment afterwards.
-        http.ask(&format!("POST /accounts/{name}/keys/one/cancel")).stamp();
-        http.keyed("two", &post).assert_refused(409, "IDREUSED");
-    }
-}
-
 #[test]
 fn a_refused_post_does_not_claim_its_hold() {
     let (_all, mut http, [a, _]) = funded();
@@ -160,17 +131,4 @@ fn of_racing_posts_exactly_one_succeeds() {
         assert_eq!(statuses, [200, 409, 409], "L10");
     }
     assert_eq!(http.get(&format!("/accounts/{b}"))["balance"], "100");
-}
-
-#[cfg_attr(feature = "full", test)]
-fn a_post_with_a_key_works_below_level_6() {
-    let all = Processes::builder().highest_level(5).start();
-    let mut http = Http::to(&all.config, 1);
-    let name = name_in(&all, 1);
-    http.ask(&format!("PUT /accounts/{name}")).stamp();
-    http.keyed("in", &payment("world/EUR", &name, 9).replace(r#""order""#, "null")).stamp();
-    http.keyed("card", &hold(&name, "world/EUR", 9)).stamp();
-    let post = format!("POST /accounts/{name}/holds/card/post");
-    let paid = http.keyed("one", &post).stamp();
-    assert_eq!(http.keyed("two", &post).stamp(), paid);
 }

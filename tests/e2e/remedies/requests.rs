@@ -221,10 +221,10 @@ fn a_capture_above_its_hold_is_lowered_or_replaced() {
     }
 }
 
-/// At level 7, the bank does not record the key of a capture, so cancelling that key stops nothing.
+/// A capture may lack a key of its own, and then no cancellation stops it.
 #[test]
-fn a_refused_capture_without_a_recorded_key_is_replaced_after_a_void() {
-    let all = Processes::builder().clusters(3).servers(1).patient().highest_level(7).start();
+fn a_refused_capture_is_replaced_after_a_void() {
+    let all = Processes::builder().clusters(3).servers(1).patient().start();
     for steps in 0..=2 {
         let [ann, shop] = ["ann", "shop"].map(|name| format!("{name}{steps}/EUR"));
         let named = |request: &str| request.replace("ann", &ann).replace("shop", &shop);

@@ -2,14 +2,14 @@
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use shardpaxosbank::client::Bank;
+use shardpaxosbank::ledger::{Entry, Limit, Request, Selection};
 
 use super::imports::{PLAIN, correct, import_statement};
 use super::{balance, paste};
 use crate::import::{export, import_text};
-use crate::stored::reach_level;
 use crate::support::processes::{Guest, Processes};
-use crate::support::{Running, bank, eventually, put, run};
-use crate::upgrade::upgrade;
+use crate::support::{LIMIT, Running, bank, eventually, put, run};
 
 const SALES: &str =
     "Date,Description,Amount,Fee\n2026-11-02,Sale 1,40.25,1.00\n2026-11-05,Sale 2,60.50,2.00\n";
@@ -329,14 +329,27 @@ fn a_copy_of_the_bank_knows_the_rows_of_the_original() {
     }
 }
 
+/// Returns the request that has caused an entry of an imported statement.
+fn without_fingerprint(entry: &Entry) -> Request {
+    let [first, others @ ..] = &entry.transfers[..] else {
+        return Request::open(entry.account.as_ref().expect("an account"), Limit::NONE);
+    };
+    let mut request = Request::transfer(&entry.key, &first.from, &first.to, first.amount).memo(&entry.memo);
+    for other in others {
+        request = request.and_transfer(&other.from, &other.to, other.amount);
+    }
+    request.date(entry.date.expect("a date"))
+}
+
 #[test]
 fn rows_without_a_record_are_guessed_at_and_never_reversed() {
-    let mut all = Processes::builder().servers(1).highest_level(8).patient().start();
-    reach_level(&all, 8);
-    import_statement(&all, SALES, "shop/EUR", PLAIN).with_code(0);
-    import_text(&all, SALES, &["--undo"]).with_code(2);
-    upgrade(&mut all, 1);
-    reach_level(&all, 9);
+    // Release 0.8.0 sent the same requests without their fingerprints.
+    let [scratch, all] = [(); 2].map(|()| Processes::builder().servers(1).patient().start());
+    import_statement(&scratch, SALES, "shop/EUR", PLAIN).with_code(0);
+    let connect = |all: &Processes| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
+    for entry in connect(&scratch).journal(Selection::ALL).expect("the journal") {
+        connect(&all).execute(without_fingerprint(&entry)).expect("it takes effect");
+    }
 
     let other = PLAIN.replace("world", "bank");
     let refusal = import_statement(&all, SALES, "shop/EUR", &other).with_code(2);

@@ -208,27 +208,6 @@ fn a_revoked_certificate_ends_and_its_user_stays() {
 }
 
 #[test]
-fn under_older_rules_users_come_from_files() {
-    let mut all = Machines::new(3);
-    for server in 1..=3 {
-        let mut command = all.0.command(server, "--format");
-        command.env("BANK_CERTIFICATES", all.file(&format!("host-{server}"), ""));
-        command.args(["--highest-level", "4"]);
-        all.0.launch_as(server, command);
-    }
-    for server in 1..=3 {
-        all.0.listens(server);
-    }
-    let said = command(&all.0, "user remove shop").with_code(0).out;
-    assert!(said.contains("The servers read their users from files"), "{said}");
-    all.copy("users.toml", "host-1");
-    // Payments in this loop would empty the account.
-    let read = || all.connect(1, "kept").ask("BALANCE 1\n").remove(0);
-    eventually("S1 reads its file", || read().contains("who is no user").then_some(()));
-    assert_eq!(all.pay(2, "kept"), "+OK");
-}
-
-#[test]
 fn a_change_that_would_reach_no_server_is_refused() {
     let all = Machines::new(1);
     let users = || fs::read(all.file("laptop", "users.toml")).expect("a file");

@@ -1,9 +1,9 @@
 //! The fast path for blocks of unused sequence numbers gives the same results as the general path.
 
 use super::*;
+use crate::bank::levels::Feature;
 use crate::bank::participant::SlotTally;
 use crate::base::config::Rules;
-use crate::base::config::rules::LEVEL_OF_0_3;
 
 /// Applies transfers or prepares from sequence number 3 on. Returns all their observable effects.
 fn outcome_of(
@@ -35,7 +35,7 @@ proptest! {
         let (transfers, shards): (Vec<_>, _) = (rows.into_iter().map(transfer).collect(), &BOTH[..=is_across.into()]);
         let [(mut fast, session), (mut slow, _)] = [(); 2].map(|()| Log::new());
         for log in [&mut fast, &mut slow] {
-            log.put(|out| command::put_level(out, Rules { level: LEVEL_OF_0_3, locks: Locks::Shared }, ""));
+            log.put(|out| command::put_level(out, Rules { level: Feature::NamedAccounts.level(), locks: Locks::Shared }, ""));
         }
         // A register with a later sequence number disables the fast path.
         slow.fence(session, 200);

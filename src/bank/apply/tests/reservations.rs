@@ -119,7 +119,7 @@ fn late_requests_learn_nothing() {
     };
     // Servers with older rules decide as they always did.
     assert_eq!(newer(&mut bank, 2), [GONE; 2]);
-    assert_eq!(newer(&mut bank, Feature::AppliesGrowth.level()), [TxnStatus::Keyed(KeyAnswer::Late); 2]);
+    assert_eq!(newer(&mut bank, Feature::Growth.level()), [TxnStatus::Keyed(KeyAnswer::Late); 2]);
 }
 
 #[test]

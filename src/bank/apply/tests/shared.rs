@@ -1,6 +1,7 @@
 //! Shared locks: transactions in progress on one account do not exclude each other.
 
 use super::*;
+use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Locks, Rules};
 
 const SHARED: Rules = Rules { level: 1, locks: Locks::Shared };
@@ -105,10 +106,11 @@ fn locks_outlive_a_change_of_the_rules() {
 fn the_level_never_sinks_and_unknown_rules_stop_the_server() {
     let (mut log, _) = shared();
     let mut old = log.bank.clone();
-    log.bank.highest_level = 99;
+    let newest = Rules { level: HIGHEST_LEVEL, locks: Locks::Shared };
+    assert_eq!(change_rules(&mut log, newest), TxnStatus::Done);
+    assert_eq!((change_rules(&mut log, SHARED), log.bank.rules()), (TxnStatus::Invalid, newest));
+
     let later = Rules { level: 99, locks: Locks::Shared };
-    assert_eq!(change_rules(&mut log, later), TxnStatus::Done);
-    assert_eq!((change_rules(&mut log, SHARED), log.bank.rules()), (TxnStatus::Invalid, later));
     let mut bytes = Vec::new();
     let mut effects = SlotEffects::default();
     command::put_level(&mut bytes, later, "9.0.0");

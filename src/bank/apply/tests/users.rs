@@ -44,6 +44,6 @@ fn a_recovery_gives_every_shard_the_changes_of_all() {
         bank.users.merge(&records(&[(key, 2, 0)]));
         bank
     });
-    begin_recovered(&mut banks, 1, |shards| shards.align(0)).expect("numbers for sessions");
+    begin_recovered(&mut banks, 1, |shards| shards.align()).expect("numbers for sessions");
     assert!(banks.iter().all(|bank| **bank.users().records() == records(&[("a", 2, 0), ("b", 2, 0)])));
 }

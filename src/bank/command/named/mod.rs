@@ -1,5 +1,6 @@
 //! The blocks of named accounts.
 
 pub(crate) mod block;
+mod levels;
 mod properties;
 pub(crate) mod split;

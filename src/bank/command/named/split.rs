@@ -33,13 +33,6 @@ pub enum SplitStep {
     FollowRestored { parent: Parent, floor: u64 },
 }
 
-impl SplitStep {
-    /// Returns the nearest step that the rules below level 8 have.
-    pub(crate) fn without_floor(self) -> SplitStep {
-        if let SplitStep::FollowRestored { parent, .. } = self { SplitStep::Follow(parent) } else { self }
-    }
-}
-
 impl fmt::Display for SplitStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,8 +1,8 @@
 //! The metadata of accounts and of entries (L13).
 
 use super::*;
+use crate::bank::levels::Feature;
 use crate::bank::named::pair_hash;
-use crate::base::config::rules::LEVEL_OF_0_6;
 use crate::base::types::Reason;
 use crate::ledger::Metadata;
 
@@ -120,7 +120,9 @@ fn a_frozen_account_takes_an_edit_and_a_closed_one_keeps_its_metadata() {
 #[test]
 fn a_shard_refuses_a_tag_that_its_level_does_not_know() {
     let mut d1 = TestShard { bank: Bank::new(TOPOLOGY, D1), ..TestShard::after(&[]) };
-    d1.apply(|out| command::put_level(out, Rules { level: LEVEL_OF_0_6, locks: Locks::Shared }, ""));
+    d1.apply(|out| {
+        command::put_level(out, Rules { level: Feature::Metadata.level() - 1, locks: Locks::Shared }, "")
+    });
     d1.done("OPEN a/EUR REF known");
 
     for line in ["OPEN b/EUR", "DEPOSIT a/EUR 5 KEY in", "TRANSFER a/EUR C/EUR 1 KEY out", "METADATA a/EUR"] {

@@ -11,8 +11,9 @@ mod split;
 mod stamps;
 
 use crate::bank::command::{self, TxnRange};
+use crate::bank::levels::Feature;
 use crate::bank::{Bank, BlockResult, IncomingImage, KeyAnswer, SlotEffects, TxnStatus, VoteNote};
-use crate::base::config::rules::{HIGHEST_LEVEL, LEVEL_OF_0_3};
+use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Limits, Locks, Rules, Topology};
 use crate::base::types::{Session, ShardId, Value};
 use crate::ledger::grammar::{self, Command};
@@ -255,7 +256,9 @@ fn an_event_has_the_request_and_the_balances() {
 #[test]
 fn rules_below_the_level_execute_nothing() {
     let mut d1 = TestShard { bank: Bank::new(TOPOLOGY, D1), ..TestShard::after(&[]) };
-    d1.apply(|out| command::put_level(out, Rules { level: LEVEL_OF_0_3 - 1, locks: Locks::Shared }, ""));
+    d1.apply(|out| {
+        command::put_level(out, Rules { level: Feature::NamedAccounts.level() - 1, locks: Locks::Shared }, "")
+    });
     assert_eq!(d1.send("OPEN a/EUR"), Other(TxnStatus::Invalid));
     assert!(d1.apply(command::put_wall_time).has(TxnStatus::Invalid));
 }

@@ -4,8 +4,8 @@ use std::assert_matches;
 
 use super::*;
 use crate::bank::command::KeyFinding;
+use crate::bank::levels::Feature;
 use crate::bank::named::JournalEvent;
-use crate::base::config::rules::Feature;
 use crate::operate::reconcile::{Reconciled, Reconciliation, RecoveryItem, Survivor};
 
 const OPEN: [&str; 2] = ["OPEN a/E LIMIT 9", "OPEN b/E"];

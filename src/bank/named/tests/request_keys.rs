@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::bank::command::{KeyFinding, LedgerEntry};
+use crate::bank::levels::Feature;
 use crate::bank::named::JournalEvent;
-use crate::base::config::rules::LEVEL_OF_0_5;
 use crate::ledger::Decline;
 
 const HELD: [&str; 4] = [
@@ -92,7 +92,9 @@ fn a_key_cannot_be_cancelled_while_any_of_its_payments_is_in_doubt() {
 #[test]
 fn the_rules_of_release_0_5_keep_their_refusal_and_copy_no_request_key() {
     let mut old = TestShard { bank: Bank::new(TOPOLOGY, D1), ..TestShard::after(&[]) };
-    old.apply(|out| command::put_level(out, Rules { level: LEVEL_OF_0_5, locks: Locks::Shared }, ""));
+    old.apply(|out| {
+        command::put_level(out, Rules { level: Feature::RequestKeys.level() - 1, locks: Locks::Shared }, "")
+    });
     for line in HELD {
         old.done(line);
     }
@@ -102,6 +104,6 @@ fn the_rules_of_release_0_5_keep_their_refusal_and_copy_no_request_key() {
     let before = d1.journal.len() as u64;
     d1.done("VOID a/EUR HOLD h KEY k");
     let mut copy = super::super::Ledger::new(TOPOLOGY.placement(), D1);
-    assert_eq!(copy.replay(&d1.journal, LEVEL_OF_0_5, &mut Default::default()), Ok(()));
+    assert_eq!(copy.replay(&d1.journal, Feature::RequestKeys.level() - 1, &mut Default::default()), Ok(()));
     assert_eq!(copy.head.position, before, "P4");
 }

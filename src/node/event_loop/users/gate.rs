@@ -10,8 +10,7 @@ use crate::base::types::{ShardId, Time};
 /// The time for which the server waits for further leaders after the first one. A cluster that is
 /// down must not keep the others from serving.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
-/// The time for which the requests of users wait for the first leader before they are refused. A
-/// server that started under older rules serves them instead.
+/// The time for which the requests of users wait for the first leader before they are refused.
 const DEFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The treatment that the requests of users currently get.
@@ -26,33 +25,19 @@ pub(super) struct Gate {
     started: Time,
     /// The shards from whose leaders the server has not received the users yet.
     awaited: BTreeSet<ShardId>,
-    /// When [`LEADER_WAIT`] began: at the first leader's users, or when the server caught up with a
-    /// cluster whose rules do not store users.
+    /// When [`LEADER_WAIT`] began, which is at the first leader's users.
     leader_wait_start: Option<Time>,
-    /// Whether the server started with a state whose rules do not store users. Its file then
-    /// applies, unless its cluster turns out to have adopted newer rules.
-    had_older_rules: bool,
 }
 
 impl Gate {
-    pub(super) fn new(now: Time, awaited: BTreeSet<ShardId>, had_older_rules: bool) -> Gate {
-        Gate { started: now, awaited, leader_wait_start: None, had_older_rules }
+    pub(super) fn new(now: Time, awaited: BTreeSet<ShardId>) -> Gate {
+        Gate { started: now, awaited, leader_wait_start: None }
     }
 
     /// Records that the server has all user records that the leader of `shard` has.
     pub(super) fn record_leader(&mut self, now: Time, shard: ShardId) {
         if self.awaited.remove(&shard) {
             self.leader_wait_start.get_or_insert(now);
-        }
-    }
-
-    /// Records that the server has caught up with its cluster, whose rules do not store users. A
-    /// new bank is about to adopt newer rules, so a server with a new disk still waits for
-    /// [`LEADER_WAIT`].
-    pub(super) fn caught_up_with_older_rules(&mut self, now: Time) {
-        self.leader_wait_start.get_or_insert(now);
-        if self.had_older_rules {
-            self.awaited.clear();
         }
     }
 
@@ -63,7 +48,6 @@ impl Gate {
             }
             Some(_) => UserAdmission::Deferred,
             None if now.since(self.started) < DEFER_TIMEOUT => UserAdmission::Deferred,
-            None if self.had_older_rules => UserAdmission::Served,
             None => UserAdmission::Refused,
         }
     }
@@ -77,13 +61,13 @@ mod tests {
         Time(seconds * 1_000_000)
     }
 
-    fn gate(had_older_rules: bool) -> Gate {
-        Gate::new(at(0), [ShardId(1), ShardId(2)].into(), had_older_rules)
+    fn gate() -> Gate {
+        Gate::new(at(0), [ShardId(1), ShardId(2)].into())
     }
 
     #[test]
     fn users_need_one_leader_and_wait_briefly_for_the_others() {
-        let mut gate = gate(false);
+        let mut gate = gate();
         assert_eq!(
             [4, 5, 900].map(|now| gate.admission(at(now))),
             [UserAdmission::Deferred, UserAdmission::Refused, UserAdmission::Refused]
@@ -99,25 +83,8 @@ mod tests {
     }
 
     #[test]
-    fn under_older_rules_the_file_is_enough() {
-        let mut upgraded = gate(true);
-        let mut empty = gate(false);
-        assert_eq!(
-            [4, 5].map(|now| upgraded.admission(at(now))),
-            [UserAdmission::Deferred, UserAdmission::Served]
-        );
-        upgraded.caught_up_with_older_rules(at(1));
-        empty.caught_up_with_older_rules(at(1));
-        assert_eq!(upgraded.admission(at(1)), UserAdmission::Served);
-        assert_eq!(
-            [1, 3].map(|now| empty.admission(at(now))),
-            [UserAdmission::Deferred, UserAdmission::Served]
-        );
-    }
-
-    #[test]
     fn the_leader_of_a_cluster_that_does_not_count_lets_no_user_in() {
-        let mut gate = gate(false);
+        let mut gate = gate();
         gate.record_leader(at(1), ShardId(3));
         assert_eq!(gate.admission(at(900)), UserAdmission::Refused, "U2");
     }

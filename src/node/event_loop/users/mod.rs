@@ -16,9 +16,8 @@ use std::time::Duration;
 use crate::bank::UserRecords;
 use crate::base::codec::{Opener, kind};
 use crate::base::config::limits::WITNESS_REACH;
-use crate::base::config::rules::Feature;
 use crate::base::types::records::Records;
-use crate::base::types::{NodeId, ShardId, Slot, Time};
+use crate::base::types::{NodeId, ShardId, Time};
 use crate::base::vec_map::VecMap;
 use crate::net::refusals;
 use crate::net::security::Security;
@@ -69,8 +68,6 @@ pub(super) struct UserKeeper {
     /// `None` once users are served.
     gate: Option<Gate>,
     deferred_commands: VecMap<usize, AdminCommand>,
-    /// The highest slot that a leader has reported as decided.
-    leader_decided: Slot,
     /// The neighbours that are due a note, each with whether the note includes the records.
     due_notes: VecMap<NodeId, bool>,
     /// The digest that was last announced to all neighbours, and whether this server led at that
@@ -82,12 +79,8 @@ pub(super) struct UserKeeper {
 }
 
 impl UserKeeper {
-    /// Creates the keeper. Returns `None` in a bank without security, and for a server that
-    /// supports only older rules.
+    /// Creates the keeper. Returns `None` in a bank without security.
     pub(super) fn start(now: Time, as_peer: Opener, shard: &Shard, conns: &mut Conns) -> Option<UserKeeper> {
-        if !Feature::StoredUsers.is_in(conns.capabilities.highest_level) {
-            return None;
-        }
         let security = conns.context.security()?.clone();
         let me = shard.id();
         let roster = conns.context.roster();
@@ -102,11 +95,10 @@ impl UserKeeper {
         // never have received the bank's users.
         let shards = neighbours.iter().chain([&me]).map(|server| roster.shard_of(*server));
         let awaited = shards.filter(|shard| shard.0 <= counted).collect();
-        let had_older_rules = shard.bank().applied() > Slot::ZERO && !stores_users(shard);
         let mut keeper = UserKeeper {
             me,
             as_peer,
-            gate: security.is_required().then(|| Gate::new(now, awaited, had_older_rules)),
+            gate: security.is_required().then(|| Gate::new(now, awaited)),
             deferred_commands: VecMap::new(),
             security,
             neighbours,
@@ -116,7 +108,6 @@ impl UserKeeper {
             merged_state: 0,
             compared: None,
             file_finding: None,
-            leader_decided: Slot::ZERO,
             due_notes: VecMap::new(),
             announced: (0, false),
             tick_at: now,
@@ -130,12 +121,8 @@ impl UserKeeper {
 
     /// Returns the time at which [`UserKeeper::tick`] has work to do even if no event arrives.
     pub(super) fn next_deadline(&self, shard: &Shard) -> Option<Time> {
-        let is_unstored = leads(shard) && !self.is_stored(shard);
+        let is_unstored = shard.leads_up_to_date() && !self.is_stored(shard);
         (self.gate.is_some() || !self.due_notes.is_empty() || is_unstored).then_some(self.tick_at)
-    }
-
-    pub(super) fn record_decided(&mut self, decided: Slot) {
-        self.leader_decided = self.leader_decided.max(decided);
     }
 
     /// Returns the reason why no user is served, if the wait for a leader has timed out.
@@ -185,7 +172,7 @@ impl UserKeeper {
         self.merge_file(conns);
         self.update_gate(now, shard, conns);
         self.send_notes(now, shard, conns);
-        let proposes = self.propose_at <= now && leads(shard) && !self.is_stored(shard);
+        let proposes = self.propose_at <= now && shard.leads_up_to_date() && !self.is_stored(shard);
         if !proposes {
             return None;
         }
@@ -267,14 +254,8 @@ impl UserKeeper {
 
     fn update_gate(&mut self, now: Time, shard: &Shard, conns: &mut Conns) {
         let Some(gate) = &mut self.gate else { return };
-        let has_caught_up = (Slot(1)..=shard.bank().applied()).contains(&self.leader_decided);
-        if leads(shard) {
+        if shard.leads_up_to_date() {
             gate.record_leader(now, shard.shard());
-        } else if !stores_users(shard)
-            && shard.bank().ledger().has_buckets()
-            && (has_caught_up || shard.leads_up_to_date())
-        {
-            gate.caught_up_with_older_rules(now);
         }
         let admission = gate.admission(now);
         conns.pause_users(admission == UserAdmission::Deferred);
@@ -288,12 +269,10 @@ impl UserKeeper {
 
     fn send_notes(&mut self, now: Time, shard: &Shard, conns: &mut Conns) {
         let digest = self.known.digest();
-        let leads = leads(shard);
+        let leads = shard.leads_up_to_date();
         let asks = self.gate.is_some();
         let has_changed = std::mem::replace(&mut self.announced, (digest, leads)) != (digest, leads);
-        // Under older rules a server sends notes only in reply, because its neighbours may run
-        // release 0.2.0.
-        if stores_users(shard) && (has_changed || self.announce_at <= now) {
+        if has_changed || self.announce_at <= now {
             self.announce_at = now + if asks { RETRY_INTERVAL } else { COMPARE_INTERVAL };
             for server in &self.neighbours {
                 self.due_notes.entry(*server).or_default();
@@ -358,7 +337,7 @@ impl UserKeeper {
         if self.gate.is_some() {
             return refuse(self.me, self.refusal_message);
         }
-        if !self.security.is_required() || !stores_users(shard) {
+        if !self.security.is_required() {
             return UsersAnswer::OnlyFile;
         }
         // Check the login again, because it may be older than the last change of the users.
@@ -390,16 +369,6 @@ impl UserKeeper {
             }
         }
     }
-}
-
-/// Whether the shard applies rules under which it stores users.
-fn stores_users(shard: &Shard) -> bool {
-    shard.bank().rules().has(Feature::StoredUsers)
-}
-
-/// Whether this server leads a shard that stores users, and has applied all of their records.
-fn leads(shard: &Shard) -> bool {
-    stores_users(shard) && shard.leads_up_to_date()
 }
 
 /// Returns a finding if the file differs from the users that the bank enforces.

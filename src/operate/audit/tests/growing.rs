@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use crate::bank::command::{self, Parent, SplitStep, TxnRange};
 use crate::bank::{Bank, BlockResult, SlotEffects, TxnStatus, VoteNote};
-use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{BucketMap, Locks, Placement, Rules, Topology};
 use crate::base::types::{Session, ShardId, Value};
 use crate::ledger::{Account, Amount, Limit, Request, Stamp, bucket_of};
@@ -80,7 +79,11 @@ impl Growing {
         for shard in bank.banks.len() as u16 + 1..=4 {
             bank.banks.push(Bank::new(FOUNDED, ShardId(shard)));
             bank.apply(shard, |out| {
-                command::put_level(out, Rules { level: LEVEL_OF_0_4, locks: Locks::Shared }, "")
+                command::put_level(
+                    out,
+                    Rules { level: crate::base::config::rules::HIGHEST_LEVEL, locks: Locks::Shared },
+                    "",
+                )
             });
         }
         let BlockResult::Opened(session) = bank.apply(1, command::put_open) else { panic!("no session") };

@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 use smol_str::SmolStr;
 
 use super::rows::{Row, is_respelling};
-use super::{CHUNK, Fate, Record, describe, find, find_undone, is_unsupported, undo, unrecorded};
+use super::{CHUNK, Fate, Record, describe, find, find_undone, undo, unrecorded};
 use crate::client::{Bank, Error};
 use crate::ledger::reversal::original_hash;
 use crate::ledger::{Account, Cause, Entry, Request};
@@ -31,7 +31,6 @@ pub(in crate::operate::import) fn check(
     let mut found = Findings::new(args);
     match found.compare(bank, plan) {
         Ok(()) => {}
-        Err(Obstacle::Bank(error)) if is_unsupported(&error) => plan.drop_fingerprints(),
         // The keys of such a file keep it from paying twice, even while a shard is down.
         Err(Obstacle::Bank(error)) if matches!(error, Error::Denied(_)) || !args.layout.may_change_keys() => {
             args.note(&format!(

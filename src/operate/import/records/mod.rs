@@ -11,7 +11,6 @@ mod unrecorded;
 
 use std::collections::HashMap;
 
-use crate::calls::failure::Failure;
 use crate::client::{Bank, Error};
 use crate::ledger::fingerprint::{Fingerprint, RowHash};
 use crate::ledger::reversal::{self, is_reversal_key};
@@ -113,11 +112,6 @@ fn reversal_among<'a>(entries: &'a [Entry], original: &Entry) -> Option<&'a Entr
 
     let stem = reversal::key_stem(original)?;
     later.find(|entry| is_reversal_key(entry.key.as_bytes()) && entry.key.starts_with(&stem))
-}
-
-/// Whether the bank keeps no records, because of its level or the release of its gateway.
-fn is_unsupported(error: &Error) -> bool {
-    matches!(error, Error::Refused(why) if *why == Failure::Unsupported.to_string())
 }
 
 /// Describes the money that an entry has moved.

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
-use super::{CHUNK, Fate, Record, describe, find, is_unsupported, rows};
+use super::{CHUNK, Fate, Record, describe, find, rows};
 use crate::base::shell::shell_word;
 use crate::client::{Bank, Error};
 use crate::ledger::reversal::Reversal;
@@ -136,12 +136,7 @@ fn find_payments(bank: &Bank, source: &InputFile, args: &ImportArgs) -> Result<F
         let mut other_lines = Vec::new();
 
         for rows in rows::read(source, separator, &dates).map_err(CommandError::usage)?.chunks(CHUNK) {
-            let found = match find(bank, rows) {
-                Err(error) if is_unsupported(&error) => {
-                    return Err(CommandError::usage(format!("nothing can be undone, because {NO_RECORDS}")));
-                }
-                found => found.or_usage(UNREADABLE)?,
-            };
+            let found = find(bank, rows).or_usage(UNREADABLE)?;
 
             for (row, records) in rows.iter().zip(found) {
                 let mut selected =

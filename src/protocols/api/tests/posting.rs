@@ -28,10 +28,10 @@ fn without_key() -> Failure {
     Failure::PostedWithoutKey("a/EUR".parse().expect("a name"))
 }
 
-/// Returns the exchange of a post that was sent again after `failure`.
-fn resent(key: &str, failure: Failure) -> Exchange {
+/// Returns the exchange of a post that was sent again in its older form.
+fn resent(key: &str) -> Exchange {
     let (mut exchange, _) = post(key);
-    let step = exchange.handle_failure(failure);
+    let step = exchange.handle_failure(without_key());
     let is_older = |request: &Request| request.labels.request_key().is_empty();
     assert_matches!(&step, ExchangeStep::Write(request) if is_older(request));
     exchange
@@ -39,10 +39,10 @@ fn resent(key: &str, failure: Failure) -> Exchange {
 
 /// Returns the response to a post that its shard treats as a retry of the first one, once it is in
 /// its older form.
-fn second_post(first_key: &str, second_key: &str, failure: Failure) -> Vec<u8> {
+fn second_post(first_key: &str, second_key: &str) -> Vec<u8> {
     let mut line = Entry::new(stamp(), EntryKind::Post);
     line.annex.labels = post(first_key).1.labels.clone();
-    let mut exchange = resent(second_key, failure);
+    let mut exchange = resent(second_key);
     let ExchangeStep::ReadAsServer(mut read) = exchange.handle_stamp(stamp(), true) else {
         panic!("no read")
     };
@@ -62,31 +62,16 @@ fn a_retry_that_the_shard_has_decided_needs_no_read() {
 
 #[test]
 fn a_post_in_its_older_form_is_compared_with_the_first_one() {
-    for (first, second, with_older_rules, with_present_rules) in [
-        ("one", "one", "200", "200"),
-        ("one", "\"one\"", "200", "200"),
-        ("one", "two", "409", "409"),
-        ("", "two", "200", "409"),
-    ] {
-        let responses = [Failure::Unsupported, without_key()].map(|why| second_post(first, second, why));
-        let statuses = responses.each_ref().map(|response| status(response));
-        assert_eq!(statuses, [with_older_rules, with_present_rules], "A5: {first}, {second}");
+    for (first, second, expected) in
+        [("one", "one", "200"), ("one", "\"one\"", "200"), ("one", "two", "409"), ("", "two", "409")]
+    {
+        assert_eq!(status(&second_post(first, second)), expected, "A5: {first}, {second}");
     }
 }
 
 #[test]
 fn the_outcome_is_unknown_if_the_first_post_cannot_be_read() {
-    let mut exchange = resent("one", without_key());
+    let mut exchange = resent("one");
     assert_matches!(exchange.handle_stamp(stamp(), true), ExchangeStep::ReadAsServer(_));
     assert_eq!(status(&exchange.encode_refusal(Failure::ReadUnanswered.into())), "504", "A3");
-}
-
-#[test]
-fn the_oldest_rules_get_the_post_once_more_without_any_key() {
-    let mut exchange = resent("one", Failure::Unsupported);
-    let ExchangeStep::Write(request) = exchange.handle_failure(Failure::Unsupported) else {
-        panic!("no write")
-    };
-    assert_eq!(request, post("").1);
-    assert_matches!(exchange.handle_failure(Failure::Unsupported), ExchangeStep::Refuse(_));
 }

@@ -1,6 +1,5 @@
 //! Tracks which numbered accounts exist according to the decided logs (B5).
 
-use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, TxnId};
 use crate::sim::checks::checker::Checker;
 
@@ -24,10 +23,5 @@ impl Checker {
     /// Whether some shard has not yet decided to grow the bank far enough to include `account`.
     pub(crate) fn is_growth_pending(&self, account: AccountId) -> bool {
         self.logs.iter().any(|log| log.bank.total_accounts() < account.0)
-    }
-
-    /// Whether all shards follow rules that allow more accounts.
-    pub(crate) fn allows_growth(&self) -> bool {
-        self.logs.iter().all(|log| log.bank.rules().has(Feature::Growth))
     }
 }

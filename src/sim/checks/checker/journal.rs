@@ -6,7 +6,6 @@ use zerocopy::IntoBytes;
 use crate::bank::SlotEffects;
 use crate::bank::command::{self, Command, KeyFinding};
 use crate::bank::named::Anchor;
-use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Slot, Value};
 use crate::base::vec_map::VecMap;
 use crate::ledger::{Account, Query, Reading};
@@ -105,11 +104,6 @@ impl Checker {
             }
             _ => {}
         }
-    }
-
-    /// Whether all shards follow rules with named accounts.
-    pub(crate) fn has_named_accounts_everywhere(&self) -> bool {
-        self.logs.iter().all(|log| log.bank.rules().has(Feature::NamedAccounts))
     }
 
     /// The bytes of all events that a shard has decided.

@@ -12,6 +12,7 @@ mod keys;
 mod ledger;
 mod lookups;
 mod mentions;
+mod raise;
 mod reshard;
 mod splits;
 mod votes;
@@ -53,6 +54,8 @@ type TxnKey = (TxnId, Option<Fingerprint>);
 /// The log that all servers of a shard must have, and the state that follows from it.
 struct ExpectedShard {
     values: Vec<Value>,
+    /// The last slot that an older release has proposed.
+    last_old_slot: Slot,
     committed: Vec<Committed>,
     /// The digests after slots 0, 1, 2, …
     digests: Vec<u64>,
@@ -138,6 +141,7 @@ impl Checker {
             let opened = |a| (a, vec![(Slot::ZERO, topology.initial_balance)]);
             ExpectedShard {
                 values: Vec::new(),
+                last_old_slot: Slot::ZERO,
                 committed: Vec::new(),
                 digests: vec![bank.digest()],
                 bank,
@@ -199,11 +203,6 @@ impl Checker {
         txns.find(|txn| txn.committed.contains(&shard))
             .map(|txn| txn.participants.to_vec())
             .unwrap_or_default()
-    }
-
-    /// The lowest level (version of the rules) of all shards.
-    pub(crate) fn lowest_level(&self) -> u32 {
-        self.logs.iter().map(|log| log.bank.rules().level).min().unwrap_or_default()
     }
 
     /// The decided values of a shard, from slot 1 on.
@@ -340,6 +339,7 @@ impl Checker {
 
     /// Appends a newly decided value to the shard's log, applies it, and checks its effects.
     fn decide(&mut self, shard: ShardId, slot: Slot, value: &Value) {
+        self.check_raised(shard, slot, value);
         let mut effects = SlotEffects::default();
         let log = &mut self.logs[shard.index()];
         assert_eq!(log.values.len() as u64 + 1, slot.0, "P2: slots are decided in order");
@@ -539,7 +539,7 @@ impl Checker {
                 panic!("T2: K{client} was told that {fingerprint} committed, but it was never sent")
             }
             (Outcome::Write(WriteOutcome::Aborted(_)), Some(id)) => (false, *id),
-            (Outcome::Write(WriteOutcome::Aborted(_) | WriteOutcome::Unsupported), None) => {
+            (Outcome::Write(WriteOutcome::Aborted(_)), None) => {
                 self.never_sent.insert(client_transfer);
                 return;
             }
@@ -669,6 +669,7 @@ impl Checker {
         self.sent_votes.replied(server, client, response);
         let me = server.id();
         let Some(decided) = self.arrivals.remove(&(me, client, response.number())) else { return };
+        raise::check_served(server, response);
         if matches!(
             response,
             ShardResponse::Leading { .. }

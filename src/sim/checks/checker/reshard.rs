@@ -34,7 +34,7 @@ impl Checker {
             }
         }
         for (shard, value) in &resharded.slots {
-            self.decide(*shard, self.decided(*shard).next(), value);
+            self.inherit(*shard, value);
         }
         assert_eq!(self.unfinished_work(), None, "B8: accounts move before this is finished");
         let old = self.decided_banks();

@@ -12,7 +12,6 @@ mod splits;
 
 use crate::bank::numbered::commit_list::WithFingerprint;
 use crate::bank::{Bank, SlotEffects};
-use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId, Slot, Value};
 use crate::operate::reconcile::{
     Irreconcilable, Reconciled, Reconciliation, RecoveryItem, Survivor, extend_in_memory,
@@ -51,19 +50,14 @@ pub(crate) struct Disasters {
     rng: SplitMix64,
     /// For each sample and shard: the number of decided slots, and the log of one server.
     samples: Vec<Vec<(usize, SurvivingLog)>>,
-    /// The number of submissions of named accounts before all shards had level 6.
-    old_submissions: Option<u64>,
 }
 
 impl Disasters {
     pub(crate) fn new(seed: u64) -> Disasters {
-        Disasters { rng: SplitMix64::new(seed ^ 0xd15a), samples: Vec::new(), old_submissions: None }
+        Disasters { rng: SplitMix64::new(seed ^ 0xd15a), samples: Vec::new() }
     }
 
-    pub(crate) fn take_sample(&mut self, world: &World, submissions: u64) {
-        if Feature::Recoveries.is_in(world.checker.lowest_level()) {
-            self.old_submissions.get_or_insert(submissions);
-        }
+    pub(crate) fn take_sample(&mut self, world: &World) {
         if !self.rng.one_in(4) {
             return;
         }
@@ -95,7 +89,7 @@ impl Disasters {
                 }
             };
             let logs: Vec<SurvivingLog> = (0..self.samples[stop].len()).map(of_shard).collect();
-            check_recovery(world, &logs, self.old_submissions.unwrap_or(u64::MAX));
+            check_recovery(world, &logs);
         }
     }
 }
@@ -144,7 +138,7 @@ fn reconcile(
     reconciliation.finish(SECONDS, &[])
 }
 
-fn check_recovery(world: &mut World, logs: &[SurvivingLog], old_submissions: u64) {
+fn check_recovery(world: &mut World, logs: &[SurvivingLog]) {
     let by_shard = || (1..).map(ShardId).zip(logs);
     world.note(|| {
         let ends = by_shard()
@@ -166,7 +160,7 @@ fn check_recovery(world: &mut World, logs: &[SurvivingLog], old_submissions: u64
         Err(_) if is_overruled => {
             let decided: Vec<SurvivingLog> =
                 logs.iter().map(|log| SurvivingLog { votes: Vec::new(), ..*log }).collect();
-            return check_recovery(world, &decided, old_submissions);
+            return check_recovery(world, &decided);
         }
         Err(e) => panic!("R2: decided slots cannot be recovered: {e}"),
     };
@@ -186,5 +180,5 @@ fn check_recovery(world: &mut World, logs: &[SurvivingLog], old_submissions: u64
         assert!(end >= earliest_end, "R5: a reservation ends before its POST can be repeated");
     }
     splits::check(world, &shards, &recovered.banks);
-    named::check(world, &shards, recovered, old_submissions, is_overruled);
+    named::check(world, &shards, recovered, is_overruled);
 }

@@ -89,16 +89,9 @@ fn part(items: &[RecoveryItem], stamp: Stamp) -> Option<&Request> {
     })
 }
 
-/// Checks the named accounts of a recovered bank. Submissions up to number `old_submissions` may
-/// have met a shard below level 6. `is_overruled` says that the surviving logs contain votes for
-/// values that the real shards never decided.
-pub(super) fn check(
-    world: &World,
-    shards: &[ReplayedShard],
-    recovered: Reconciled,
-    old_submissions: u64,
-    is_overruled: bool,
-) {
+/// Checks the named accounts of a recovered bank. `is_overruled` says that the surviving logs
+/// contain votes for values that the real shards never decided.
+pub(super) fn check(world: &World, shards: &[ReplayedShard], recovered: Reconciled, is_overruled: bool) {
     let Reconciled { banks, events: added, items, .. } = recovered;
     let map = &super::splits::joined_map(world, shards);
     let events: Vec<Vec<JournalEvent<'_>>> = shards
@@ -113,12 +106,7 @@ pub(super) fn check(
         let is_copy = map.buckets_at(event.shard_time, shard).is_empty();
         let Some(entry) = event.entry.filter(|entry| entry.kind.pays() && !is_copy) else { continue };
         let memo = String::from_utf8_lossy(entry.memo);
-        let is_old = memo.parse::<u64>().is_ok_and(|number| number <= old_submissions);
-        assert!(
-            is_old || entry.has_all_transfers(),
-            "R2: at level 6, {shard} keeps only a part of {}",
-            event.stamp
-        );
+        assert!(entry.has_all_transfers(), "R2: {shard} keeps only a part of {}", event.stamp);
         let new = || {
             (world.request_with_memo(&memo).expect("L5: a client has asked for each transaction"), Vec::new())
         };

@@ -3,7 +3,6 @@
 //! it until the other shards have voted on its predecessors.
 
 use super::MAX_PIPELINES;
-use crate::base::config::rules::Feature;
 use crate::base::types::ShardId;
 use crate::coordinator::{PipelineId, PipelineMode};
 use crate::ledger::{Account, Amount, Limit, Request};
@@ -20,9 +19,7 @@ impl Simulation {
     /// furthest behind, sends a payment that the payer's shard refuses, and withdraws the money.
     /// The payee's shard answers late.
     pub(in crate::sim) fn pay_slow_payee(&mut self) {
-        let has_guards = Feature::Guards.is_in(self.world.checker.lowest_level());
-        let is_due = self.pipelines.is_on && self.plan.swarm.ledger > 0 && has_guards;
-        if !is_due {
+        if !self.pipelines.is_on || self.plan.swarm.ledger == 0 {
             return;
         }
         let Some(client) = self.world.clients.keys().next().copied() else { return };

@@ -95,15 +95,7 @@ impl AnswerChecker<'_> {
                 "T8",
                 "{request} was told {reply:?}, but has {stamp}"
             );
-            // L10: older rules refuse a request key under which nothing has happened.
-            let own_key = request.labels.request_key();
-            let is_key_refused = reply == WriteReply::Unsupported
-                && !own_key.is_empty()
-                && own_key != transaction.request.labels.request_key();
-            let is_retry = transaction.shares_key(request)
-                && transaction.answers(request)
-                && !is_overruled
-                && !is_key_refused;
+            let is_retry = transaction.shares_key(request) && transaction.answers(request) && !is_overruled;
             let is_denied = is_retry && self.known[stamp] <= invoked && reply != WriteReply::Unsent;
             ensure!(!is_denied, "L5", "{request} was told {reply:?}, although it repeats {stamp}");
         }

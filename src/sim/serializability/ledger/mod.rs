@@ -128,8 +128,6 @@ pub enum WriteReply {
     Declined(Decline),
     /// The request had no effect, for a reason that has nothing to do with its accounts.
     Aborted,
-    /// The request had no effect, because a shard follows older rules.
-    Unsupported,
     /// The request had no effect, and no shard need have checked its key: its pipeline skipped it,
     /// or a gateway could not carry it out.
     Unsent,

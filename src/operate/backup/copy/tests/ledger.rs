@@ -176,10 +176,10 @@ fn an_aborted_transaction_frees_its_key_but_not_the_stamps_of_its_votes() {
 #[test]
 fn a_restored_reservation_ends_by_the_wall_clock() {
     let mut logs = Logs::new();
-    logs.execute(1, &Request::hold("card", &account(1), &account(2), Amount(25), Duration::from_secs(100)));
+    logs.execute(1, &Request::hold("card", &account(1), &account(2), Amount(25), Duration::from_secs(9000)));
     logs.seq += 1;
     let mut banks = logs.vote(&[3]).restored();
-    for (seconds, reserved) in [(99, 25), (100, 0)] {
+    for (seconds, reserved) in [(8999, 25), (9000, 0)] {
         ask(&mut banks, &[1], &Request::open(&account(1), Limit::ZERO), BEGIN + seconds);
         assert_eq!(banks[0].ledger().account(&account(1)).map(|info| info.reserved), Some(reserved));
     }
