@@ -1,5 +1,4 @@
-//! *Searches*: the queries that find accounts, reservations and entries. They need level 6, and
-//! level 9 if they name metadata or imported rows.
+//! *Searches*: the queries that find accounts, reservations and entries.
 
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +66,7 @@ pub enum Subject {
     /// transfers, the answer is `Hidden` instead of a part of the entry (L8).
     Original(Stamp),
     /// The memos and references of the `HOLD`s under these keys, which their posts and voids
-    /// inherit. Only coordinators send this, from level 7 on.
+    /// inherit. Only coordinators send this.
     HeldTexts(Vec<(Account, String)>),
 }
 

@@ -9,7 +9,8 @@ use crate::shard::drive::{self, ServerConfig};
 use crate::shard::witness::Memory;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::wal::{
-    DirectoryIdentity, ExpectedIdentity, FileDisk, Overlay, StorageError, Wal, holds_log, read_identity,
+    DirectoryIdentity, ExpectedIdentity, FileDisk, Overlay, StorageError, Wal, holds_log, read_held_level,
+    read_identity,
 };
 
 /// Returns `dir` if it is a server's data directory, and otherwise the data directories in it,
@@ -31,6 +32,11 @@ pub(crate) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
         return Err(CommandError::usage(what).about(dir.display()));
     }
     Ok(dirs)
+}
+
+/// Returns the lowest level that any of `dirs` holds. The disk of a lost server may be unreadable.
+pub(crate) fn lowest_hold(dirs: &[PathBuf]) -> Option<u32> {
+    dirs.iter().filter_map(|dir| read_held_level(&FileDisk::open_read_only(dir)).ok()?).min()
 }
 
 /// Returns the state with which a server would start from `dir`. Nothing is written.

@@ -17,10 +17,23 @@ const PREFIX: &str = "hold-";
 /// The error of a directory whose hold keeps its shard from serving.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the data directory is held at level {0}, and this release serves only from level {SERVING_LEVEL} on, so nothing \
-     was raised; `--hold-level {SERVING_LEVEL}` raises it that far, after which no release before 0.9.0 can open it"
+    "the data directory is held at level {0}, and this release serves only from level {SERVING_LEVEL} on; with `bank up` \
+     or `bank node`, `--hold-level {SERVING_LEVEL}` raises it that far, after which no release before 0.9.0 can open it"
 )]
 pub(crate) struct HeldTooLow(u32);
+
+/// Checks that a shard with `rules` serves, or that its hold lets it rise until it does (P8).
+pub(crate) fn check_hold(held_level: Option<u32>, rules: Rules) -> Result<(), HeldTooLow> {
+    match held_level {
+        Some(held) if held < SERVING_LEVEL && !rules.can_serve() => Err(HeldTooLow(held)),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the held level of a directory, without opening its log.
+pub(crate) fn read_held_level(disk: &impl Disk) -> io::Result<Option<u32>> {
+    Ok(among(&disk.list()?))
+}
 
 pub(super) fn file_name(level: u32) -> String {
     format!("{PREFIX}{level}")
@@ -34,14 +47,6 @@ pub(super) fn among(names: &[String]) -> Option<u32> {
 impl<D: Disk> Wal<D> {
     pub(crate) fn held_level(&self) -> Option<u32> {
         self.held_level
-    }
-
-    /// Checks that a shard with `rules` serves, or may be raised until it does (P8).
-    pub(crate) fn check_hold(&self, rules: Rules) -> Result<(), HeldTooLow> {
-        match self.held_level {
-            Some(held) if held < SERVING_LEVEL && !rules.can_serve() => Err(HeldTooLow(held)),
-            _ => Ok(()),
-        }
     }
 
     /// Stores the held level durably, or removes it.

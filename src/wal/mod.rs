@@ -73,6 +73,7 @@ use format::{OLDEST_VERSION, VERSION};
 pub(crate) use disk::SharedDisk;
 pub use disk::{Disk, DiskFile, DiskSpace, FileDisk, RealFile};
 pub(crate) use frozen_disk::FrozenDisk;
+pub(crate) use held_level::{check_hold, read_held_level};
 pub(crate) use memdisk::MemFile;
 pub use memdisk::{Kept, MemDisk, Unsynced};
 pub(crate) use metadata_copies::SPARE;

@@ -1,6 +1,7 @@
 //! A bank stays up while its level rises, and data of earlier releases is raised before it serves.
 
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
@@ -9,6 +10,7 @@ use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
 use shardpaxosbank::types::ShardId;
 
+use crate::recover::recover_from;
 use crate::stored::reach_level;
 use crate::support::old_bank::OldBank;
 use crate::support::processes::{Processes, name_in};
@@ -186,4 +188,28 @@ fn a_directory_that_is_held_below_the_serving_level_starts_only_with_a_higher_ho
         assert_eq!(levels(&all, 1..=1), [SERVING_LEVEL]);
         all.stop(1);
     }
+}
+
+/// The other two servers would be a majority, and raise the cluster without the third.
+#[test]
+fn one_directory_with_a_low_hold_keeps_a_local_bank_from_starting() {
+    let bank = Processes::builder().init();
+    let data = Path::new(&bank.place);
+    std::fs::write(data.join("S3/hold-8"), "").expect("a file");
+
+    let refusal = bank.run("up", &[]).with_code(2).err;
+    assert!(refusal.contains("S3") && refusal.contains("`--hold-level 9` raises it that far"), "{refusal}");
+    assert!(!data.join("S1.log").exists(), "P8: no server has started");
+    bank.run("up", &["--hold-level", "9"]).with_code(0);
+}
+
+#[test]
+fn a_recovery_keeps_the_hold() {
+    let mut all = Processes::builder().clusters(2).servers(1).prepare();
+    OldBank::new(&all).stop(&all, [1, 2]);
+    std::fs::write(all.place(2).join("hold-9"), "").expect("a file");
+    drop(recover_from(&mut all, &["S1", "S2"]));
+
+    let again = all.dir.path().join("again");
+    assert_eq!(["S1", "S2"].map(|server| again.join(server).join("hold-9").exists()), [true; 2], "P8");
 }

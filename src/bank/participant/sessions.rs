@@ -10,9 +10,8 @@
 //!   expiry raises the floor. It also lists the older sessions that are still alive, so that these
 //!   become known first.
 //! * With rules of level 1, an expiry may add a *span* of numbers to those that have expired: the
-//!   session itself, and its neighbours up to the next ones that are alive. An issuer uses this
-//!   form once all shards have such rules. It may then have more sessions than a list in one slot
-//!   could hold.
+//!   session itself, and its neighbours up to the next ones that are alive. Every shard that serves
+//!   has such rules (P8), so an issuer may have more sessions than a list in one slot could hold.
 //!
 //! Spans depend on three conditions:
 //!

@@ -38,7 +38,7 @@ pub const SESSION_WINDOW: u64 = 1 << 16;
 /// Number of unexpired sessions that one shard has issued. Every shard knows each of them. Requests
 /// to open another one are answered *busy*.
 pub const SESSIONS: usize = 1024;
-/// Replaces [`SESSIONS`] once all shards are above level 0. Each session counts once, and once more
+/// Replaces [`SESSIONS`] once a shard has been raised. Each session counts once, and once more
 /// for each [`SESSION_UNIT_BYTES`] of state that it holds.
 pub const MORE_SESSIONS: usize = 65_536;
 /// Bytes of state, in the shard that issued a session, for which the session counts once more
@@ -142,7 +142,7 @@ pub struct Limits {
     pub session_window: u64,
     /// Unexpired sessions that one shard has issued.
     pub sessions: usize,
-    /// Replaces `sessions` once all shards are above level 0; see [`MORE_SESSIONS`].
+    /// Replaces `sessions` once a shard has been raised; see [`MORE_SESSIONS`].
     pub more_sessions: usize,
     /// Transactions in one block.
     pub group_max: usize,

@@ -75,10 +75,6 @@ impl Unsent {
     pub(crate) fn timeouts<'a>(&self, all: &'a ClusterTimeouts) -> &'a Timeouts {
         all.of_all(self.work.shards())
     }
-
-    pub(crate) fn needs_session(&self) -> bool {
-        self.txn_on_known_accounts().is_some_and(|txn| txn.client_id().is_none())
-    }
 }
 
 /// An event for which parked operations wait. They are not checked in the meantime. Backoffs sort
@@ -181,7 +177,7 @@ impl AdmissionQueue {
 
     /// Whether a transaction waits that needs the coordinator's own session.
     pub(crate) fn wants_session(&self) -> bool {
-        !self.batches.is_empty() || self.queue.iter().any(Unsent::needs_session)
+        !self.batches.is_empty() || self.queue.iter().any(|unsent| unsent.txn_on_known_accounts().is_some())
     }
 
     /// Adds a transaction that needs only a sequence number.

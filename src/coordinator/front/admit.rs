@@ -184,7 +184,6 @@ impl Front {
         driver: &mut Driver,
         out: &mut Output,
     ) -> Result<(), NotAdmitted> {
-        let needs_session = unsent.needs_session();
         let ValidOp::Txn(txn) = &mut unsent.work else { return Ok(()) };
         txn.reroute(driver.links.map());
 
@@ -192,10 +191,8 @@ impl Front {
         let obstacle = obstacle.filter(|why| {
             *why != Reason::StorageFull || !(txn.claim_reserve() || txn.log_reserve() == LogReserve::Claimed)
         });
-        let session_obstacle = self
-            .session
-            .obstacle(now, driver.timeouts.usual().read(), txn.participants(), &driver.links)
-            .filter(|_| needs_session);
+        let session_obstacle =
+            self.session.obstacle(now, driver.timeouts.usual().read(), txn.participants(), &driver.links);
         if let Some(why) = obstacle.or(session_obstacle) {
             return Err(NotAdmitted::Refused(why));
         }
@@ -208,15 +205,11 @@ impl Front {
         if let Some(check) = unsent.check {
             return self.check_account(now, unsent, check, driver, out);
         }
-        match unsent.work {
-            ValidOp::Read(read) => self.reads.begin(now, unsent.tag, read, &mut driver.links, out),
-            ValidOp::Txn(txn) => match txn.client_id() {
-                Some(id) => _ = driver.begin(now, TxnGroup::with_client_id(unsent.tag, id, txn)),
-                None if self.pipelines.0.is_arriving(unsent.tag) => {
-                    self.pipelines.0.defer(unsent.tag, DeferredOp::Txn(txn))
-                }
-                None => self.admission.push_ready(unsent.tag, txn),
-            },
+        let ValidOp::Txn(txn) = unsent.work else { unreachable!("a read waits only for its account") };
+        if self.pipelines.0.is_arriving(unsent.tag) {
+            self.pipelines.0.defer(unsent.tag, DeferredOp::Txn(txn));
+        } else {
+            self.admission.push_ready(unsent.tag, txn);
         }
     }
 

@@ -49,7 +49,7 @@ fn describe(level: u32, held: Option<u32>, blockers: &[NodeId]) -> Option<Findin
     if !blockers.is_empty() {
         let text = format!(
             "this release serves only from level {SERVING_LEVEL} on, and the cluster is held at level {level} by {}; \
-             restart each with this release and `--hold-level {SERVING_LEVEL}`",
+             stop all servers, and start them with this release and `--hold-level {SERVING_LEVEL}`",
             joined(blockers)
         );
         return Some(Finding::new(FindingKind::LevelTooLow, text).unready());

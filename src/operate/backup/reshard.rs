@@ -11,7 +11,7 @@ use crate::base::config::Move;
 use crate::base::os::dirs;
 use crate::client::config_file;
 use crate::operate::configuration;
-use crate::operate::data_dirs::servers;
+use crate::operate::data_dirs::{lowest_hold, servers};
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::print;
 
@@ -37,7 +37,16 @@ pub(crate) fn write_resharded(data: &Path, to: &Path, moves: &[Move]) -> Result<
     for warning in key_warnings(&banks, settings.key_limit()).lines() {
         print::note(warning);
     }
-    let new = NewBank { cluster_id: rand::random(), topology, settings, banks: &banks, journals, events };
+    let held_level = lowest_hold(&dirs);
+    let new = NewBank {
+        cluster_id: rand::random(),
+        topology,
+        settings,
+        banks: &banks,
+        journals,
+        events,
+        held_level,
+    };
     fill(to, |to| {
         new.settings.write_for_same_place(to, new.cluster_id, banks[0].account_map())?;
         new.write_directories(to)

@@ -129,7 +129,8 @@ fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, 
     let settings = OldSettings { certificates: certificates.clone(), ..settings };
     let moved = moves.map_or(String::new(), |file| describe_moves(&file.moves, &banks, settings.key_limit()));
     let instructions =
-        NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(to)?;
+        NewBank { cluster_id, topology, settings, banks: &banks, journals, events, held_level: None }
+            .write(to)?;
 
     let mut text = String::new();
     for ((shard, bank), (slot, before)) in with_shards(&banks).zip(copied) {
@@ -248,6 +249,8 @@ pub(crate) struct NewBank<'a> {
     pub journals: Vec<VerifiedJournal>,
     /// The events to append to each journal.
     pub events: Vec<Vec<u8>>,
+    /// The level at which the directories of the old bank were held. A backup has none.
+    pub held_level: Option<u32>,
 }
 
 impl NewBank<'_> {
@@ -272,7 +275,7 @@ impl NewBank<'_> {
 
     /// Writes the data directories of the servers that have a state, and reads them back.
     pub(super) fn write_directories(self, to: &Path) -> Result<(), CommandError> {
-        let NewBank { cluster_id, topology, banks, journals, events, .. } = self;
+        let NewBank { cluster_id, topology, banks, journals, events, held_level, .. } = self;
         let milestones = milestones(banks);
         for ((shard, bank), (journal, events)) in with_shards(banks).zip(journals.into_iter().zip(events)) {
             // G10: a child without its cut may have copied events that its parent has lost, so
@@ -289,7 +292,7 @@ impl NewBank<'_> {
                 let incarnation = known.map_or_else(rand::random, |known| known.incarnation.0);
                 let identity =
                     DirectoryIdentity { cluster_id, topology, server, incarnation, origin: Origin::Founder };
-                write_server(&server_dir(to, server), identity, bank, &memory)?;
+                write_server(&server_dir(to, server), identity, bank, &memory, held_level)?;
             }
             journal.write_to(&servers().map(|server| server_dir(to, server)).collect::<Vec<_>>(), &events)?;
             for server in servers() {
@@ -345,9 +348,14 @@ fn write_server(
     identity: DirectoryIdentity,
     bank: &Bank,
     memory: &Memory,
+    held_level: Option<u32>,
 ) -> Result<(), CommandError> {
     let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
-    let wal = Wal::format(disk, identity, limits::SEGMENT_BYTES).map_err(|e| error_in_directory(dir, e))?;
+    let mut wal =
+        Wal::format(disk, identity, limits::SEGMENT_BYTES).map_err(|e| error_in_directory(dir, e))?;
+    if held_level.is_some() {
+        wal.set_held_level(held_level).or_failure(dir.display())?;
+    }
     if !store_state(wal, bank.image(limits::PIECE_BYTES), memory).map_err(|e| error_in_directory(dir, e))? {
         return Err(error_in_directory(dir, "no space is left for the state; free some and begin again"));
     }

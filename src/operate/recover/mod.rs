@@ -27,7 +27,7 @@ use crate::operate::backup::journal::{Lost, VerifiedJournal};
 use crate::operate::backup::restore::{NewBank, describe_time, seconds_now};
 use crate::operate::backup::settings::OldSettings;
 use crate::operate::backup::{GivenBackup, assemble_journal, find_manifest, sources, target};
-use crate::operate::data_dirs::servers;
+use crate::operate::data_dirs::{lowest_hold, servers};
 use crate::operate::reconcile::{self, Reconciled, Reconciliation, RecoveryItem};
 use crate::shard::EventChunk;
 use crate::terminal::exit::{CommandError, Exit, deliver};
@@ -118,9 +118,9 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     let cluster_id = rand::random();
     let topology = identity.topology;
     let settings = OldSettings::read(&args.config)?;
-    print::remark(
-        NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(&args.to)?,
-    );
+    let held_level = lowest_hold(&dirs);
+    let new = NewBank { cluster_id, topology, settings, banks: &banks, journals, events, held_level };
+    print::remark(new.write(&args.to)?);
     Ok(Exit::Success)
 }
 

@@ -616,7 +616,7 @@ pub fn prepare<D: SharedDisk>(
     let journal_stored = journal::contiguous_end(wal.disk()).or_usage(server)?;
     let config = ServerConfig { server, topology: context.topology, timeouts, limits, journal_stored };
     let shard = drive::restore(config, clock.now(), rand::random(), &mut wal, recovered).or_usage(server)?;
-    wal.check_hold(shard.bank().rules()).or_usage(server)?;
+    crate::wal::check_hold(wal.held_level(), shard.bank().rules()).or_usage(server)?;
     let retention = Retention { audit_bytes: keep.audit_bytes(), audit_age: keep.audit_age() };
     let wal = wal.with_retention(retention).or_usage(server)?;
     let LoopResources { poll, waker, listeners, control, status, admin, reach } = resources;

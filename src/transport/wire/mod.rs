@@ -31,7 +31,7 @@
 //!    (u64) and nanoseconds (u32). A secured bank requires a certificate that names the sender.
 //! 2. After an empty testimony, the aborted and unknown transactions of `bank run` or the prompt.
 //!    They go to one server, at most ten times a second. A secured bank requires an operator.
-//! 3. After the byte 2, a `UsersNote`. From level 5, a secured server sends the digest of its users
+//! 3. After the byte 2, a `UsersNote`. A secured server sends the digest of its users
 //!    to its witnesses every second, and all records to one whose digest differs. The note needs
 //!    TLS, and a certificate that names the sender.
 //! 4. After the byte 3, the name of a server that has dialled a client address. The other end

@@ -47,6 +47,17 @@ fn the_same_set_crosses_fewer_shards_and_a_kept_bank_remembers_the_moves() {
 }
 
 #[test]
+fn a_reshard_keeps_the_hold_on_the_level() {
+    let dir = temp();
+    let kept = dir.path().display().to_string();
+    at_prompt(&["--data-dir", &kept], "balance 1\n");
+    put(&dir.path().join("S2"), "hold-9", "");
+
+    at_prompt(&["--data-dir", &kept], "next\nreshard --apply\n");
+    assert!(dir.path().join("old/bank-1").exists() && dir.path().join("S1/hold-9").exists(), "P8");
+}
+
+#[test]
 fn a_file_is_checked_against_the_moved_accounts_of_a_kept_bank() {
     let dir = temp();
     let kept = dir.path().join("bank").display().to_string();

@@ -1,4 +1,4 @@
-//! Guesses whether rows were booked without a record, by an older release or at a held level.
+//! Guesses whether rows were booked without a record, by the rules of 0.8.0 or earlier.
 //!
 //! The guess compares account, amount and date with the latest entries that have no fingerprint. It
 //! can be wrong either way, so it only stops an import, and offers nothing for reversal.
