@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::base::codec::VERSION;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::types::NodeId;
 use crate::base::vec_map::VecMap;
@@ -107,7 +106,7 @@ pub fn raise_level(path: &Path, is_confirmed: bool) -> Result<String, CommandErr
 /// Refuses a server of an earlier release. It would hold back its own cluster, while the others
 /// rise beyond return.
 fn check_release(status: &Status) -> Result<(), CommandError> {
-    if status.wire_version.is_some_and(|newest| newest < VERSION) {
+    if status.runs_the_last_release() {
         return Err(CommandError::failure(format!(
             "{} runs release {}, so nothing was changed; upgrade every server first",
             status.server,
@@ -148,7 +147,7 @@ fn poll_until(context: &Context, is_done: impl Fn(&Statuses) -> bool) -> Statuse
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::codec::OLDEST_VERSION;
+    use crate::base::codec::{OLDEST_VERSION, VERSION};
 
     #[test]
     fn no_level_is_raised_while_a_server_runs_any_earlier_release() {
@@ -156,7 +155,7 @@ mod tests {
             let mut status = Status::new(NodeId(6));
             status.wire_version = Some(version);
             assert_eq!(check_release(&status).is_ok(), version > OLDEST_VERSION, "{version}");
-            assert_eq!(status.release().starts_with("earlier"), version == OLDEST_VERSION, "{version}");
+            assert_eq!(status.release() == "0.9.0", version == OLDEST_VERSION, "{version}");
         }
     }
 }

@@ -145,7 +145,28 @@ fn nothing_that_arrives_stops_the_bank() {
     assert_eq!([1, 2, 3, 4].map(|a| stored[&a]), [98, 102, 98, 102]);
 }
 
-/// Rollout 0.2.0 to 0.9.0 all send a hello of version 11. Only their capabilities differ.
+/// That command asks for no confirmation at level 9, because it knows no higher one.
+#[test]
+fn the_raise_level_of_0_9_0_does_not_end_a_hold() {
+    let mut all = Processes::builder().servers(1).prepare();
+    all.launch_with_level(1, 9);
+    all.begins();
+    let bank = Bank { all, rng: SplitMix64::new(1) };
+
+    let is_held_after = |newest_version| {
+        let capabilities = Capabilities { newest_version, ..Capabilities::up_to_level(9) };
+        let frames = [
+            hello(&bank.hello(Opener::Admin)),
+            frame(kind::CAPABILITIES, &encoded(&capabilities)),
+            frame(kind::ADMIN, &encoded(&AdminCommand::ReleaseLevel)),
+        ];
+        assert_eq!(first_answer(bank.address(), &frames.concat()), kind::REPORT);
+        bank.all.place(1).join("hold-9").exists()
+    };
+    assert_eq!([19, 20].map(is_held_after), [true, false], "P8");
+}
+
+/// Releases 0.2.0 to 0.9.0 all send a hello of version 11. Only their capabilities differ.
 #[test]
 fn openers_of_releases_before_0_9_0_are_refused_with_the_remedy() {
     let mut bank = Bank::start();

@@ -103,7 +103,7 @@ impl Sample {
     fn check(&self, all: &Processes) {
         let mut guest = Guest::of(all, 1);
         for Told { id, transfer, outcome } in &self.transactions {
-            // Rollout up to 0.2.0 answered with a simple string.
+            // Releases up to 0.2.0 answered with a simple string.
             assert_eq!(guest.ask(&format!("TXN {id}")), outcome.trim_start_matches('+'), "{id}");
             if let Some(transfer) = transfer {
                 let said = guest.ask(&format!("TRANSFER {transfer} ID {id}"));

@@ -4,6 +4,7 @@
 mod cut_off;
 mod directions;
 mod launch;
+mod levels;
 mod processes;
 mod readiness;
 mod restart;

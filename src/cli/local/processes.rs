@@ -10,21 +10,19 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::RecvTimeoutError;
 
 use crate::base::config::Roster;
-use crate::base::config::rules::SERVING_LEVEL;
 use crate::base::os::{self, Process};
 use crate::base::types::{NodeId, ShardId};
 use crate::base::vec_map::VecMap;
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
-use crate::cli::local::{cut_off, directions};
+use crate::cli::local::{cut_off, directions, levels};
 use crate::client::config_file::{self, ClusterConfig};
 use crate::coordinator::{ControlOutcome, Op, Outcome, ShardReach};
 use crate::node::bank_dir::server_dir;
-use crate::operate::{configuration, data_dirs};
+use crate::operate::configuration;
 use crate::runner::coordinator_thread::{self, CoordinatorThread, CoordinatorUpdate};
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::print;
 use crate::terminal::print::layout::joined;
-use crate::wal;
 
 /// How long to wait until every cluster has a leader, or until all servers have stopped.
 /// A start with its election takes about 20 syncs, and each may take two seconds (P6).
@@ -174,7 +172,10 @@ pub fn up(path: &Path, data: Option<PathBuf>, hold_level: Option<u32>) -> Result
     let roster = config.context.roster();
     let already_running = running(&data, roster);
     for server in roster.servers().filter(|server| !already_running.contains_key(server)) {
-        check_hold(&server_dir(&data, server), hold_level).map_err(|e| e.about(server))?;
+        levels::check_hold(&server_dir(&data, server), hold_level).map_err(|e| e.about(server))?;
+    }
+    if !already_running.is_empty() {
+        levels::check_running(&config.context, path)?;
     }
 
     let mut all = Starting {
@@ -209,18 +210,6 @@ pub fn up(path: &Path, data: Option<PathBuf>, hold_level: Option<u32>) -> Result
     };
     let elapsed = begun.elapsed().as_secs_f64();
     Ok(format!("{run}, and every cluster has a leader, after {elapsed:.1} s{there}\n\n{directions}"))
-}
-
-/// Refuses a directory whose server would not start because of its hold. The other servers would
-/// raise the level without it (P8). A server reports any other fault itself.
-fn check_hold(dir: &Path, hold_level: Option<u32>) -> Result<(), CommandError> {
-    let held_level = hold_level.or_else(|| data_dirs::lowest_hold(&[dir.into()]));
-    if held_level.is_some_and(|level| level < SERVING_LEVEL)
-        && let Ok(shard) = data_dirs::read_shard(dir)
-    {
-        return wal::check_hold(held_level, shard.bank().rules()).map_err(CommandError::usage);
-    }
-    Ok(())
 }
 
 /// Waits until all started servers listen and all clusters with a majority have a leader, or for

@@ -17,10 +17,9 @@ use crossbeam::channel::Receiver;
 use crate::base::vec_map::VecMap;
 use crate::terminal::exit::{CommandError, Exit, ResultExt};
 
-use crate::base::config::Roster;
-use crate::base::config::rules::SERVING_LEVEL;
-use crate::base::types::{NodeId, ShardId, Slot};
+use crate::base::types::{NodeId, ShardId};
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
+use crate::cli::local::levels;
 use crate::cli::local::processes::{data_dir, pids, running};
 use crate::cli::local::readiness::{self, ServerReadiness};
 use crate::cli::node;
@@ -32,7 +31,6 @@ use crate::node::http::readyz::Cause;
 use crate::operate::configuration;
 use crate::terminal::print::layout::joined;
 use crate::terminal::{print, signals};
-use crate::transport::admin::status::Status;
 use crate::transport::connections::Context;
 use crate::wal::{ExpectedIdentity, FileDisk, expect_identity};
 
@@ -83,9 +81,8 @@ pub fn restart(
     let result =
         all.remaining.iter().try_for_each(|server| check_can_start(path, &config, &all.data, *server));
     let result = result.and_then(|()| configuration::check_clusters(&config.context, path));
-    let statuses = Vec::from_iter(poll::ask_all(&config.context).values().flatten().cloned());
     result
-        .and_then(|()| check_levels(&statuses, config.context.roster(), path))
+        .and_then(|()| levels::check_running(&config.context, path))
         .and_then(|()| all.run())
         .map_err(|e| CommandError::new(e.exit, format!("{e}\n{}", all.describe_progress())))?;
     let count = match all.done.len() {
@@ -131,25 +128,6 @@ fn check_can_start(
     }
     for address in [&endpoints.peer, &endpoints.client].into_iter().chain(&endpoints.admin) {
         is_free(address).or_usage(format_args!("{server} would be unable to listen on {address}"))?;
-    }
-    Ok(())
-}
-
-/// Refuses a bank that the last release serves below the level at which this one does. No restarted
-/// server would become ready (P8).
-fn check_levels(statuses: &[Status], roster: Roster, path: &Path) -> Result<(), CommandError> {
-    for shard in roster.shards() {
-        let members = statuses.iter().filter(|status| roster.shard_of(status.server) == shard);
-        let level = members.filter(|status| status.applied > Slot::ZERO).map(|status| status.level).max();
-        if let Some(level) = level.filter(|level| *level < SERVING_LEVEL) {
-            let bank = configuration::argument(path);
-            return Err(CommandError::failure(format!(
-                "C{} is at level {level}, and this release serves only from level {SERVING_LEVEL} on; first start all \
-                 servers with 0.9.0 and run its `bank raise-level`, or run `bank down {bank}` and then \
-                 `bank up {bank} --hold-level {SERVING_LEVEL}`",
-                shard.0
-            )));
-        }
     }
     Ok(())
 }
@@ -450,23 +428,5 @@ mod tests {
             .into_iter()
             .filter(|(seconds, reason)| last_notice.update(Duration::from_secs(*seconds), reason));
         assert_eq!(due.collect::<Vec<_>>(), [(3, "a"), (6, "b"), (40, "c"), (51, "d")]);
-    }
-
-    #[test]
-    fn a_cluster_below_the_serving_level_is_not_restarted_one_by_one() {
-        let check = |levels: [(u32, u64); 3]| {
-            let status = |(server, (level, slot))| Status {
-                level,
-                applied: Slot(slot),
-                ..Status::new(NodeId(server))
-            };
-            let statuses = Vec::from_iter((1..).zip(levels).map(status));
-            check_levels(&statuses, crate::base::config::Topology::default().roster(), Path::new("mybank"))
-                .map_err(|e| e.to_string())
-        };
-
-        let refusal = check([(8, 5); 3]).expect_err("P8");
-        assert!(refusal.contains("C1 is at level 8") && refusal.contains("--hold-level 9"), "{refusal}");
-        assert_eq!([check([(9, 6), (8, 5), (0, 0)]), check([(0, 0); 3])], [Ok(()), Ok(())]);
     }
 }

@@ -206,9 +206,14 @@ impl Status {
     pub(crate) fn release(&self) -> &'static str {
         match self.wire_version {
             None | Some(VERSION) => env!("CARGO_PKG_VERSION"),
-            Some(..VERSION) => concat!("earlier than ", env!("CARGO_PKG_VERSION")),
+            Some(..VERSION) => "0.9.0",
             Some(_) => concat!("later than ", env!("CARGO_PKG_VERSION")),
         }
+    }
+
+    /// Whether the server runs 0.9.0, the only earlier release that this one talks to.
+    pub(crate) fn runs_the_last_release(&self) -> bool {
+        self.wire_version.is_some_and(|newest| newest < VERSION)
     }
 
     /// The time since the moment up to which a followed backup is complete, by this machine's

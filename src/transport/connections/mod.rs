@@ -256,6 +256,11 @@ impl Conns {
         self.conns.get(&token).map_or_else(|| "somebody".into(), Conn::name)
     }
 
+    /// Whether the other end of a connection runs 0.9.0.
+    pub(crate) fn is_of_the_last_release(&self, token: usize) -> bool {
+        self.conns.get(&token).is_some_and(|conn| conn.version < VERSION)
+    }
+
     /// The host at the other end of a connection.
     pub(crate) fn host(&self, token: usize) -> Option<std::net::IpAddr> {
         Some(self.conns.get(&token)?.remote.ip())
