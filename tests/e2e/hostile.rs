@@ -150,7 +150,7 @@ fn nothing_that_arrives_stops_the_bank() {
 fn the_raise_level_of_0_9_0_does_not_end_a_hold() {
     let mut all = Processes::builder().servers(1).prepare();
     all.launch_with_level(1, 9);
-    all.begins();
+    all.listens(1);
     let bank = Bank { all, rng: SplitMix64::new(1) };
 
     let is_held_after = |newest_version| {

@@ -26,6 +26,8 @@ const MAX_TRANSFERS: u64 = 8;
 /// The log of one server.
 struct OldLog {
     ballot: Ballot,
+    /// Whether the server is in the majority that has elected the old leader.
+    has_elected: bool,
     votes: Vec<Value>,
     decided: Slot,
     /// The space that is left for the log, if its disk is full.
@@ -67,10 +69,16 @@ impl OldLogs {
 
     /// Writes the old log of `server` to its new directory. Returns whether it has one.
     pub(super) fn write(&self, server: NodeId, wal: &mut Wal<SimDisk>, disk: &SimDisk) -> bool {
-        let Some(OldLog { ballot, votes, decided, free_bytes }) = self.0.get(&server) else { return false };
+        let Some(OldLog { ballot, has_elected, votes, decided, free_bytes }) = self.0.get(&server) else {
+            return false;
+        };
         let bytes = votes.iter().map(record_bytes).sum();
         wal.reserve(bytes, true).expect("a sound disk");
 
+        // A vote includes the promise.
+        if *has_elected && votes.is_empty() {
+            wal.append(&Record::Promise(*ballot));
+        }
         for (slot, value) in (1..).map(Slot).zip(votes) {
             wal.append(&Record::Accept { slot, ballot: *ballot, value: value.clone() });
         }
@@ -171,7 +179,8 @@ impl OldBank<'_> {
             let votes = values[..voted as usize].to_vec();
             let reserve = self.world.options.limits.reserve_bytes;
             let free_bytes = self.world.options.has_full_logs.then_some(reserve);
-            logs.push((server, OldLog { ballot, votes, decided, free_bytes }));
+            let has_elected = index < roster.majority();
+            logs.push((server, OldLog { ballot, has_elected, votes, decided, free_bytes }));
         }
         logs
     }
