@@ -18,6 +18,7 @@ use shardpaxosbank::ledger::{
 use super::*;
 use crate::slow_disk::with_syncs_of;
 use crate::support::local::Stops;
+use crate::support::ports::base_port;
 use crate::support::signal;
 
 const WORKERS: u64 = 4;
@@ -258,7 +259,8 @@ fn a_followed_bank_comes_back_as_it_was_at_any_stamp() {
     let local = Processes::builder().clusters(3).servers(3).init();
     let old = &local.place;
     let copy = local.dir.path().join("copy");
-    run(&["add", old, "C4"]).with_code(0);
+    // The ports after those of the first nine servers may belong to another test.
+    run(&["add", old, "C4", "--base-port", &base_port(3).to_string()]).with_code(0);
     run(&["up", old]).with_code(0);
 
     let work = Work::default();
