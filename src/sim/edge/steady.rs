@@ -98,6 +98,9 @@ impl LoadedBank {
             run.submit_and_wait(client, Op::ledger(request));
         }
         let far_us = [70_000, 150_000, 200_000, 300_000][rng.below(4) as usize];
+        if has_regions {
+            run.world.connect_timeout_us += far_us;
+        }
         let mut bank = LoadedBank {
             run,
             gateways: Gateways::healthy(rng),

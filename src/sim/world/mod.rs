@@ -46,7 +46,8 @@ use crate::sim::world::trace::{TraceHash, TraceSink, keep_recent};
 use crate::trace::{Recorder, ServerTap};
 use crate::wal::{DirectoryIdentity, Retention, Wal};
 
-/// The time that a connection attempt waits for an answer.
+/// The usual time that a connection attempt waits for an answer. Real ones wait for seconds, but
+/// most faults of a run are shorter.
 const CONNECT_TIMEOUT_US: u64 = 300_000;
 
 /// The id of a connection that is gone; responses to it are dropped. Real connections are numbered
@@ -129,6 +130,8 @@ pub struct World {
     pub(crate) executed_reports: usize,
     /// The bytes that a coordinator can send to one server in a turn.
     pub(crate) buffer_bytes: usize,
+    /// The time that a connection attempt waits. It must exceed every lasting round trip.
+    pub(crate) connect_timeout_us: u64,
     /// Whether clients sometimes query a named account as soon as their payment is acknowledged.
     pub(crate) reads_back: bool,
     /// Whether the operations of every second client form a pipeline.
@@ -167,6 +170,7 @@ impl World {
             refuses_connections: false,
             executed_reports: 0,
             buffer_bytes: CLIENT_BUFFER_BYTES,
+            connect_timeout_us: CONNECT_TIMEOUT_US,
             reads_back: false,
             has_pipelines: false,
             next_client: 1,
@@ -409,7 +413,7 @@ impl World {
     pub(crate) fn connect(&mut self, owner: Endpoint, server: NodeId) {
         let Some(id) = self.connections.begin(owner, server) else { return };
         self.send(self.now, owner, Endpoint::Server(server), Packet::Open(id));
-        let at = Time(self.now.0 + CONNECT_TIMEOUT_US);
+        let at = Time(self.now.0 + self.connect_timeout_us);
         self.schedule(at, WorldEvent::ConnectTimeout { owner, server, connection: id });
     }
 

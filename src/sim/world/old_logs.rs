@@ -243,6 +243,20 @@ mod tests {
     }
 
     #[test]
+    fn a_majority_has_elected_the_old_leader_even_if_it_has_chosen_nothing() {
+        for seed in 0..32 {
+            let world = old_world(seed, false);
+            let has_promised = |server: &NodeId| {
+                let running = world.servers[server].running.as_ref().expect("it has started");
+                running.shard.replica().promised().leader().is_some()
+            };
+            for shard in TOPOLOGY.roster().shards() {
+                assert!(TOPOLOGY.roster().servers_of(shard).filter(has_promised).count() >= 2, "seed {seed}");
+            }
+        }
+    }
+
+    #[test]
     fn full_disks_take_the_raise_in_their_reserve() {
         for seed in 0..8 {
             let mut world = old_world(seed, true);
