@@ -98,10 +98,12 @@ impl OwnSession {
 
     /// The shards that are worth asking for a session now.
     fn issuers<'a>(&self, links: &'a ShardLinks) -> impl Iterator<Item = &'a ShardLink> {
-        links.iter().filter(move |link| {
-            let is_of_use = self.current().is_none() || !links.is_added(link.shard);
-            self.is_needed() && self.asked.is_none() && is_of_use && can_issue_session(link)
-        })
+        links.iter().filter(move |link| self.is_worth_asking(link, links))
+    }
+
+    fn is_worth_asking(&self, link: &ShardLink, links: &ShardLinks) -> bool {
+        let is_of_use = self.current().is_none() || !links.is_added(link.shard);
+        self.is_needed() && self.asked.is_none() && is_of_use && can_issue_session(link)
     }
 
     fn may_ask_from(&self, shard: ShardId) -> Time {
