@@ -108,7 +108,7 @@ impl OldBank {
                 origin: Origin::Founder,
             };
             std::fs::create_dir_all(all.place(number)).expect("a directory");
-            let disk = FileDisk::open(&all.place(number)).expect("a directory");
+            let disk = FileDisk::open(all.place(number)).expect("a directory");
             let mut wal = Wal::format(disk, identity, 1 << 20).expect("an empty directory");
 
             let leader = self.topology.roster().servers_of(shard).next().expect("a server");
