@@ -113,15 +113,15 @@ fn a_recovery_that_lacks_a_vote_and_cannot_ask_for_it_ends() {
     assert_eq!(world.coordinator.driver.machine.groups().len(), RECOVERIES);
 }
 
-/// The recoverer is dormant from the turn that ends its last recovery.
+/// A gateway's coordinator is dormant from the turn that answers its last waiter.
 #[test]
 fn a_leader_that_was_lost_during_a_rest_is_looked_for_anew() {
-    let mut world = recoverer();
-    let asked = world.turn([in_doubt(7, &[1, 2])]);
-    let out = world.turn([done(&asked.send, S2, vec![one(NO)])]);
-    finish(&mut world, &out, 7, false);
+    let mut world = World::new(Coordinator::hosted(TOPOLOGY, TOPOLOGY.unmoved(), Timeouts::default(), START));
+    world.turn([Input::Submit { tag: 1, op: Op::Confirm { anew: false } }]);
     world.turn([LinkEvent::Disconnected(S2).into()]);
-    let out = world.later(Duration::from_secs(1), [in_doubt(1, &[1, 2])]);
+
+    let read = Input::Submit { tag: 2, op: Op::Read(AccountId(3), Detail::Balance) };
+    let out = world.later(Duration::from_secs(1), [read]);
     assert_eq!((out.events, out.connect), (vec![], vec![S2]), "T8: nobody has asked for S2 yet");
     assert_eq!(receivers(&world.turn([LinkEvent::Connected(S2).into()])), [S2]);
 }
