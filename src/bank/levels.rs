@@ -1,6 +1,6 @@
-//! What each level of the rules has added. A shard serves only at the newest levels, but it replays
-//! every slot by the rules under which that slot was decided (P4). Nothing outside the bank knows
-//! the older levels.
+//! Lists the rules that each level has added. A shard serves only at the newest levels, but it
+//! replays every slot by the rules under which that slot was decided (P4). Nothing outside the bank
+//! knows the older levels.
 
 use crate::base::config::Rules;
 use crate::calls::intent::Intent;
