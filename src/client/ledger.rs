@@ -66,7 +66,7 @@ impl Bank {
     }
 
     /// Returns the balance, limit, state and metadata of a named account. The read is
-    /// linearizable, except for `world`, whose parts in the shards are read one by one.
+    /// linearizable. That of `world` needs all shards.
     ///
     /// # Errors
     ///

@@ -267,6 +267,7 @@ impl State {
 pub struct AccountInfo {
     /// The balance, including reserved money. Only that of `world` may exceed 64 bits.
     pub balance: i128,
+    /// The money that open reservations set aside. A read of `world` shows 0.
     pub reserved: i128,
     pub limit: Limit,
     pub state: State,

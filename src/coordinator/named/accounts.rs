@@ -1,4 +1,4 @@
-//! Reads of one named account. The balance of `world` is the sum of its parts in all shards.
+//! Reads of a named account that one shard owns, which is any but `world`.
 
 use std::collections::BTreeMap;
 
@@ -6,34 +6,19 @@ use crate::base::config::BucketMap;
 use crate::base::types::{Reason, ShardId, Time};
 use crate::calls::outcome::{Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::coordinator::links::ShardLinks;
-use crate::coordinator::links::link::TaskKind;
 use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::message::ShardRequest;
-use crate::coordinator::transaction::Participants;
 use crate::ledger::{Account, AccountInfo, Stamp, bucket_of};
 
-/// A read of a named account that some shards have not answered yet.
+/// A read of a named account that its shard has not answered yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct AccountRead {
     account: Account,
     /// Set if the read only delays the answer to a change of the account: the stamp of that change.
     /// The answer waits until the account is settled up to this change (L6).
     change: Option<AccountChange>,
-    /// The map by which the shards were chosen (G7).
+    /// The map by which the shard was chosen (G7).
     map: BucketMap,
-    /// The number of shards that have not answered.
-    missing: usize,
-    /// The sum of the parts of `world` so far.
-    world: AccountInfo,
-}
-
-impl AccountRead {
-    /// Cancels the read at all shards other than the one that has just answered.
-    fn cancel_others(&self, tag: u64, links: &mut ShardLinks) {
-        if self.missing > 1 {
-            links.cancel(|kind| kind == TaskKind::Read { tag, question: ReadKind::Account });
-        }
-    }
 }
 
 /// The reads in progress, by tag. `begin` and `on_answer` return the outcome if the read has ended.
@@ -42,7 +27,7 @@ pub(crate) struct AccountReads(BTreeMap<u64, AccountRead>);
 
 impl AccountReads {
     pub(crate) fn request(&self, tag: u64, request: u64, shard: ShardId) -> ShardRequest {
-        let AccountRead { account, change, map, .. } = &self.0[&tag];
+        let AccountRead { account, change, map } = &self.0[&tag];
         ShardRequest::Account {
             request,
             account: account.clone(),
@@ -63,18 +48,16 @@ impl AccountReads {
         if let Some(change) = change.filter(|change| is_settled_by_cut(&account, change.stamp, &map)) {
             return Some(change.answer.into());
         }
-        let shards = shards_of_account(&account, &map);
-        let read = AccountRead { account, change, map, missing: shards.len(), world: AccountInfo::world() };
-        self.0.insert(tag, read);
-        for shard in shards.iter() {
-            if !links.add_read(now, tag, *shard, ReadKind::Account) {
-                return self.on_answer(now, tag, Err(Reason::NoQuorum), links);
-            }
+
+        let home = account.home_in(&map).expect("L11: `world` is read by a query");
+        self.0.insert(tag, AccountRead { account, change, map });
+        if !links.add_read(now, tag, home, ReadKind::Account) {
+            return self.on_answer(now, tag, Err(Reason::NoQuorum), links);
         }
         None
     }
 
-    /// Handles the answer of one shard, or the reason why there is none.
+    /// Handles the answer of the shard, or the reason why there is none.
     pub(crate) fn on_answer(
         &mut self,
         now: Time,
@@ -82,43 +65,19 @@ impl AccountReads {
         answer: Result<AccountInfo, Reason>,
         links: &mut ShardLinks,
     ) -> Option<Outcome> {
-        let mut read = self.0.remove(&tag)?;
-        let outcome = match (answer, read.change) {
+        let read = self.0.remove(&tag)?;
+        match (answer, read.change) {
             // G7: the account may have left that shard.
             (Err(Reason::NoQuorum), _) if read.map != *links.map() => {
-                read.cancel_others(tag, links);
-                return self.begin(now, tag, read.account, read.change, links);
+                self.begin(now, tag, read.account, read.change, links)
             }
-            (Ok(_), Some(change)) => change.answer.into(),
+            (Ok(_), Some(change)) => Some(change.answer.into()),
             // The change has taken effect, so an abort would be a false answer.
-            (Err(_), Some(_)) => Outcome::Write(WriteOutcome::Unknown),
-            (Ok(info), None) if !read.account.is_world() => {
-                Outcome::Read(ReadOutcome::Account(Box::new(info)))
-            }
-            // A shard has no part of `world` before its first account of that currency.
-            (answer @ (Ok(_) | Err(Reason::UnknownAccount)), None) if read.account.is_world() => {
-                let part = answer.unwrap_or(AccountInfo::world());
-                read.world.balance += part.balance;
-                read.world.reserved += part.reserved;
-                read.missing -= 1;
-                if read.missing > 0 {
-                    self.0.insert(tag, read);
-                    return None;
-                }
-                return Some(Outcome::Read(ReadOutcome::Account(Box::new(read.world))));
-            }
-            (answer, None) => {
-                Outcome::Unserved(Unserved::Refused(answer.err().unwrap_or(Reason::UnknownAccount)))
-            }
-        };
-        read.cancel_others(tag, links);
-        Some(outcome)
+            (Err(_), Some(_)) => Some(Outcome::Write(WriteOutcome::Unknown)),
+            (Ok(info), None) => Some(Outcome::Read(ReadOutcome::Account(Box::new(info)))),
+            (Err(reason), None) => Some(Outcome::Unserved(Unserved::Refused(reason))),
+        }
     }
-}
-
-/// Returns the shard that owns an account, or all shards that own buckets for `world`.
-fn shards_of_account(account: &Account, map: &BucketMap) -> Participants {
-    account.home_in(map).map_or_else(|| Participants::among(map.owners()), |home| Participants::of(&[home]))
 }
 
 /// Whether the shard that made the change with the stamp `change` has split since. A shard splits

@@ -1,20 +1,24 @@
 //! Tracks the reads of named accounts that are in progress. Each step of [`NamedReads`] returns the
 //! outcome if the read has ended.
+//!
+//! Every shard has a part of `world`. The parts add up to a true balance only at one stamp, so a
+//! read of that account runs as a query for its balance (L11).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::accounts::AccountReads;
 use super::held_texts::HeldTexts;
-use super::queries::Queries;
+use super::queries::{Queries, QueryResult};
 use super::transaction::NamedTxn;
 use crate::base::types::{Reason, ShardId, Time};
-use crate::calls::outcome::{Outcome, ReadOutcome};
+use crate::calls::outcome::{Outcome, ReadOutcome, Unserved};
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::links::reads::{ReadKind, ShardRead};
 use crate::coordinator::message::{QueryRoundAnswer, ShardRequest, ShardResponse};
 use crate::coordinator::named::accounts::AccountChange;
 use crate::coordinator::reads::key_checks::KeyUse;
-use crate::ledger::{Account, Entry, EntryKind, Kind, Query, Reading, Unread};
+use crate::ledger::{Account, AccountInfo, Balances, Entry, EntryKind, Kind, Query, Reading, Unread};
 
 /// A read that has not begun.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -54,6 +58,8 @@ pub(crate) struct NamedReads {
     accounts: AccountReads,
     queries: Queries,
     held_texts: HeldTexts,
+    /// The tags of the queries that answer a read of `world`.
+    world_reads: BTreeSet<u64>,
 }
 
 impl NamedReads {
@@ -65,11 +71,16 @@ impl NamedReads {
         links: &mut ShardLinks,
     ) -> Option<Outcome> {
         match read {
+            NamedRead::Account(account, _) if account.is_world() => {
+                self.world_reads.insert(tag);
+                let query = Query::Balances { accounts: vec![account], at: None };
+                self.begin(now, tag, NamedRead::Query(Arc::new(query)), links)
+            }
             NamedRead::Account(account, settled) => self.accounts.begin(now, tag, account, settled, links),
-            NamedRead::Query(query) => self
-                .queries
-                .begin(now, tag, query, links)
-                .map(|result| Outcome::Read(ReadOutcome::Query(Box::new(result)))),
+            NamedRead::Query(query) => {
+                let result = self.queries.begin(now, tag, query, links)?;
+                Some(self.conclude(tag, result))
+            }
         }
     }
 
@@ -140,9 +151,30 @@ impl NamedReads {
         } else {
             match self.queries.on_answer(now, tag, answer, links)? {
                 Ok(Reading::Page(page)) => self.held_texts.begin(now, tag, page, shard, links)?,
-                result => return Some(Outcome::Read(ReadOutcome::Query(Box::new(result)))),
+                result => return Some(self.conclude(tag, result)),
             }
         };
-        Some(Outcome::Read(ReadOutcome::Query(Box::new(Ok(Reading::Page(page))))))
+        Some(self.conclude(tag, Ok(Reading::Page(page))))
+    }
+
+    /// Turns the result of a query into the outcome of the read that it has served.
+    fn conclude(&mut self, tag: u64, result: QueryResult) -> Outcome {
+        if self.world_reads.remove(&tag) {
+            outcome_of_world(result)
+        } else {
+            ReadOutcome::Query(Box::new(result)).into()
+        }
+    }
+}
+
+/// Returns the outcome of a read of `world`, in the forms that a read of any other account has.
+fn outcome_of_world(result: QueryResult) -> Outcome {
+    match result {
+        Ok(Reading::Balances(Balances { balances, .. })) if let [balance] = balances[..] => {
+            ReadOutcome::Account(Box::new(AccountInfo { balance, ..AccountInfo::world() })).into()
+        }
+        Err(Unread::NoMajority(_)) => Unserved::Refused(Reason::NoQuorum).into(),
+        Err(Unread::Unsettled(_)) => Unserved::Refused(Reason::LockContention).into(),
+        _ => Unserved::NoAnswer.into(),
     }
 }

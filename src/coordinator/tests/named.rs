@@ -100,34 +100,6 @@ fn a_freeze_and_its_repetition_are_answered_when_the_account_is_settled() {
     }
 }
 
-#[test]
-fn world_is_the_sum_of_its_parts() {
-    let part = |balance| Ok(Box::new(AccountInfo { balance, ..AccountInfo::world() }));
-    let sum = |balance| {
-        Outcome::Read(ReadOutcome::Account(Box::new(AccountInfo { balance, ..AccountInfo::world() })))
-    };
-    for (parts, outcome) in [
-        ([part(-5), part(2)], sum(-3)),
-        ([Err(Reason::UnknownAccount), part(2)], sum(2)),
-        (
-            [Err(Reason::LockContention), part(2)],
-            Outcome::Unserved(Unserved::Refused(Reason::LockContention)),
-        ),
-    ] {
-        let mut world = World::client();
-        let sent = world.turn([Input::Submit { tag: 7, op: Op::Account(account_in(1).world()) }]).send;
-        let reads = sent.iter().filter(|(_, request)| matches!(request, ShardRequest::Account { .. }));
-        let answers = reads.zip(parts).map(|((from, request), info)| {
-            LinkEvent::Response {
-                from: *from,
-                response: ShardResponse::Account { request: request.number(), info },
-            }
-            .into()
-        });
-        assert_eq!(outcomes(&world.turn(answers)), [outcome]);
-    }
-}
-
 /// The answer to a fence has a stamp for each transaction. A response beyond the size of a frame
 /// would close the connection, again and again.
 #[test]

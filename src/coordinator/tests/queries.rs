@@ -3,14 +3,14 @@
 use std::assert_matches;
 use std::sync::Arc;
 
-use super::named::account_in;
+use super::named::{account_in, outcomes};
 use super::*;
 use crate::coordinator::message::{QueryRound, QueryRoundAnswer};
 use crate::ledger::cost::QueryCost;
 use crate::ledger::labels::Annex;
 use crate::ledger::{
-    Amount, Entry, EntryKind, HoldCursor, ListCursor, NamedTransfer, Page, Query, Reading, Selection, Stamp,
-    Subject, Unread,
+    AccountInfo, Amount, Balances, Entry, EntryKind, HoldCursor, ListCursor, NamedTransfer, Page, Query,
+    Reading, Selection, Stamp, Subject, Unread,
 };
 
 fn ask(query: Query) -> Input {
@@ -45,6 +45,13 @@ pub(super) fn tell<const N: usize>(world: &mut World, out: &Output, told: [Query
     }))
 }
 
+/// Answers the first query round of a turn with a failure.
+fn refuse(world: &mut World, out: &Output, why: Unread) -> Output {
+    let (from, request, _) = asks(out).next().expect("a round");
+    let response = ShardResponse::Books { request, told: Box::new(Err(why)) };
+    world.turn([LinkEvent::Response { from, response }.into()])
+}
+
 /// The servers that a turn asks to read, each with the time.
 fn reads(out: &Output) -> Vec<(NodeId, u64)> {
     asks(out)
@@ -66,6 +73,45 @@ fn all_shards_answer_for_the_highest_of_their_times() {
     let mut world = World::client();
     let out = world.turn([balances(&[1, 2], None)]);
     assert_eq!(reads(&tell(&mut world, &out, [time(10), time(50)])), [(S1, 50), (S2, 50)]);
+}
+
+#[test]
+fn all_parts_of_world_are_read_at_one_stamp() {
+    let account = account_in(1).world();
+    let part = |balance| {
+        QueryRoundAnswer::Reading(Reading::Balances(Balances {
+            at: Stamp::last_of(50),
+            balances: vec![balance],
+        }))
+    };
+    for op in [Op::Account(account.clone()), Op::NamedBalance(account)] {
+        let mut world = World::client();
+        let out = world.turn([Input::Submit { tag: 7, op }]);
+        let out = tell(&mut world, &out, [time(10), time(50)]);
+        assert_eq!(reads(&out), [(S1, 50), (S2, 50)], "L11");
+
+        let out = tell(&mut world, &out, [part(-5), part(2)]);
+        let sum = AccountInfo { balance: -3, ..AccountInfo::world() };
+        assert_eq!(outcomes(&out), [ReadOutcome::Account(Box::new(sum)).into()]);
+    }
+}
+
+/// A program that has asked for an account cannot handle the failure of a query.
+#[test]
+fn a_read_of_world_fails_like_that_of_any_account() {
+    let read = || Input::Submit { tag: 7, op: Op::Account(account_in(1).world()) };
+    for (why, failure) in [
+        (Unread::Unsettled(ShardId(1)), Unserved::Refused(Reason::LockContention)),
+        (Unread::Busy(ShardId(1)), Unserved::NoAnswer),
+    ] {
+        let mut world = World::client();
+        let out = world.turn([read()]);
+        assert_eq!(outcomes(&refuse(&mut world, &out, why)), [failure.into()]);
+    }
+
+    let mut world = World::client();
+    world.lose_s2();
+    assert_eq!(outcomes(&world.turn([read()])), [Unserved::Refused(Reason::NoQuorum).into()]);
 }
 
 #[test]

@@ -100,10 +100,34 @@ fn statement(run: &mut Transcript) -> Option<&mut Page> {
     })
 }
 
+/// Makes a read of `world` last for the whole run, and show one shard's part at the end with the
+/// other parts at the beginning.
+fn read_world_at_two_times(run: &mut Transcript) -> Option<()> {
+    let read = run.reads.iter_mut().find(|read| read.account.is_world())?;
+    let mut changes: BTreeMap<Stamp, i128> = BTreeMap::new();
+    let mut parts: BTreeMap<ShardId, i128> = BTreeMap::new();
+    for event in &run.events {
+        let change = event.lines.get(&read.account).map_or(0, |(change, _)| *change);
+        *changes.entry(event.stamp).or_default() += change;
+        *parts.entry(event.shard).or_default() += change;
+    }
+
+    let mut balances = vec![0];
+    for change in changes.values() {
+        balances.push(balances[balances.len() - 1] + change);
+    }
+
+    let ReadAnswer::Account(info) = &mut read.info else { return None };
+    info.balance = parts.into_values().find(|part| !balances.contains(part))?;
+    read.invoked = 0;
+    read.answered = u64::MAX;
+    Some(())
+}
+
 /// Falsifies a run. Returns `None` if the run has nothing of the kind.
 type Falsification = fn(&mut Transcript) -> Option<()>;
 
-const FALSIFICATIONS: [(&str, Falsification); 15] = [
+const FALSIFICATIONS: [(&str, Falsification); 16] = [
     ("T2", |run| across(run).map(|at| drop(run.events.remove(at)))),
     ("L3", |run| across(run).map(|at| run.events[at].stamp = run.events[at].vote.stamp)),
     ("L3", |run| answer(run, WriteReply::Stamped(Stamp::ZERO))),
@@ -113,7 +137,6 @@ const FALSIFICATIONS: [(&str, Falsification); 15] = [
     ("L11", |run| {
         run.reads
             .iter_mut()
-            .filter(|read| !read.account.is_world())
             .find_map(|read| if let ReadAnswer::Account(info) = &mut read.info { Some(info) } else { None })
             .map(|info| info.reserved = -1)
     }),
@@ -125,6 +148,7 @@ const FALSIFICATIONS: [(&str, Falsification); 15] = [
         stale.answered = u64::MAX;
         Some(())
     }),
+    ("L11", read_world_at_two_times),
     ("H1", |run| {
         run.writes.iter_mut().find_map(|write| match &mut write.replied {
             Some((_, WriteReply::Declined(decline))) if decline.cause == Cause::Exists => {

@@ -1,12 +1,10 @@
 //! Compares the answers that clients received with the transactions that have taken effect.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::model::{ModelMetadata, is_retry_of};
-use super::states::States;
-use super::{
-    AnsweredRead, AppliedTransaction, Broken, ReadAnswer, Transactions, Transcript, Write, WriteReply,
-};
+use super::states::{States, whole};
+use super::{AnsweredRead, AppliedTransaction, Broken, Transactions, Transcript, Write, WriteReply};
 use crate::base::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Cause, Decline, Kind, NamedTransfer, Request, Stamp, State};
 
@@ -178,7 +176,7 @@ impl AnswerChecker<'_> {
 }
 
 /// Checks that a read shows the books at some stamp (L11), including every transaction that was
-/// `known` when the read began. Each shard's part of `world` may be read at a different time.
+/// `known` when the read began.
 pub(super) fn check_read(
     read: &AnsweredRead,
     map: &BucketMap,
@@ -186,25 +184,11 @@ pub(super) fn check_read(
     known: &BTreeMap<Stamp, u64>,
 ) -> Result<(), Broken> {
     let AnsweredRead { account, invoked, answered, info } = read;
-    let window = |part| books.window(part, |_, stamp| known[&stamp] <= *invoked, *answered);
-    if let Some(home) = account.home_in(map) {
-        let part = (home, account.clone());
-        let states = window(&part);
-        ensure!(
-            states.iter().any(|state| info.fits(state.as_ref())),
-            "L11",
-            "{account} was read as {info:?}, but the books had one of {states:?}"
-        );
-        return Ok(());
-    }
-    let mut sums = BTreeSet::from([(0, 0)]);
-    for part in books.parts_of(account) {
-        let states = window(part).into_iter().flatten();
-        let add =
-            |state: AccountInfo| sums.iter().map(move |sum| (sum.0 + state.balance, sum.1 + state.reserved));
-        sums = states.flat_map(add).collect();
-    }
-    let fits = matches!(info, ReadAnswer::Account(info) if sums.contains(&(info.balance, info.reserved)));
-    ensure!(fits, "T6", "{account} was read as {info:?}, but its parts added up to one of {sums:?}");
+    let states = books.window(&whole(account, map), |_, stamp| known[&stamp] <= *invoked, *answered);
+    ensure!(
+        states.iter().any(|state| info.fits(state.as_ref())),
+        "L11",
+        "{account} was read as {info:?}, but the books had one of {states:?}"
+    );
     Ok(())
 }

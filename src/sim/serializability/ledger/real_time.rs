@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::answers::check_read;
 use super::readings::Past;
-use super::states::States;
+use super::states::{States, whole};
 use super::{Broken, Transcript, WriteReply};
 use crate::ledger::Stamp;
 
@@ -49,8 +49,7 @@ fn times_of_passing(transcript: &Transcript, books: &States, past: &Past<'_>) ->
         }
     }
     for read in &transcript.reads {
-        let part = read.account.home_in(&transcript.map).map(|home| (home, read.account.clone()));
-        if let Some(stamp) = part.and_then(|part| books.first_fit(&part, &read.info)) {
+        if let Some(stamp) = books.first_fit(&whole(&read.account, &transcript.map), &read.info) {
             keep_first(&mut times, stamp, read.answered);
         }
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use super::model::{AccountChange, AccountChanges, ModelMetadata};
 use super::{AccountPart, AppliedEvent, Broken, ReadAnswer, Transactions, owner_at};
 use crate::base::config::BucketMap;
+use crate::base::types::ShardId;
 use crate::ledger::{Account, AccountInfo, Kind, Stamp};
 
 /// The state of an account after an event.
@@ -21,6 +22,12 @@ pub(super) struct States {
     /// The balance of `world` in each shard. In a split, the parent keeps its whole balance of
     /// `world` (G5).
     worlds: BTreeMap<AccountPart, i128>,
+}
+
+/// Returns the key under which [`States::by_stamp`] has an account. There, `world` is one account
+/// that belongs to no shard.
+pub(super) fn whole(account: &Account, map: &BucketMap) -> AccountPart {
+    (account.home_in(map).unwrap_or(ShardId(0)), account.clone())
 }
 
 /// Returns the state of an account before its first event. Only `world` exists then.
@@ -48,6 +55,15 @@ fn push_state(states: &mut Vec<StateAfter>, event: &AppliedEvent, change: &Accou
     states.push_mut(StateAfter { decided_at: event.decided_at, stamp: event.stamp, info }).info.balance
 }
 
+/// Adds a payment to the states of `world` as a whole. All parts that it changes make one state.
+fn push_world_state(states: &mut Vec<StateAfter>, event: &AppliedEvent, change: i128) {
+    let balance = states.last().map_or(0, |last| last.info.balance) + change;
+    let other_part = states.pop_if(|last| last.stamp == event.stamp);
+    let decided_at = other_part.map_or(event.decided_at, |part| part.decided_at.min(event.decided_at));
+    let info = AccountInfo { balance, ..AccountInfo::world() };
+    states.push(StateAfter { decided_at, stamp: event.stamp, info });
+}
+
 impl States {
     /// Adds up the changes that the model has made in the order of their stamps, as the books do.
     pub(super) fn by_stamp(
@@ -57,12 +73,14 @@ impl States {
     ) -> States {
         let mut parts: BTreeMap<AccountPart, Vec<StateAfter>> = BTreeMap::new();
         for (stamp, changes) in changes {
-            for (part, change) in changes {
-                push_state(
-                    parts.entry(part.clone()).or_default(),
-                    transactions[stamp].event(map, part.0),
-                    change,
-                );
+            for ((home, account), change) in changes {
+                let event = transactions[stamp].event(map, *home);
+                let states = parts.entry(whole(account, map)).or_default();
+                if !account.is_world() {
+                    push_state(states, event, change);
+                } else if event.request.kind.pays() {
+                    push_world_state(states, event, change.balance);
+                }
             }
         }
         States { parts, worlds: BTreeMap::new() }
@@ -139,13 +157,12 @@ impl States {
         before.into_iter().chain(reached.map(|after| Some(after.info.clone()))).collect()
     }
 
-    /// Returns the stamp after which an account first gives `answer`.
+    /// Returns the stamp after which an account first gives `answer`, unless it does so before its
+    /// first event.
     pub(super) fn first_fit(&self, part: &AccountPart, answer: &ReadAnswer) -> Option<Stamp> {
+        if answer.fits(at_first(&part.1).as_ref()) {
+            return None;
+        }
         self.parts.get(part)?.iter().find(|after| answer.fits(Some(&after.info))).map(|after| after.stamp)
-    }
-
-    /// The parts of `world` through which money has passed.
-    pub(super) fn parts_of<'a>(&'a self, world: &'a Account) -> impl Iterator<Item = &'a AccountPart> {
-        self.parts.keys().filter(move |(_, account)| account == world)
     }
 }
