@@ -2,19 +2,20 @@
 //! `HOLD`.
 //!
 //! Only the payer's shard has the `HOLD`, so the coordinator queries that shard once the statement
-//! is read. A statement does not fail because of another shard. If the payer's shard cannot answer,
-//! the texts are missing.
+//! is read. If that shard cannot answer, the statement fails. Its reader could not tell a missing
+//! text from one that the payment never had (J4).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::base::config::BucketMap;
 use crate::base::types::{ShardId, Time};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::links::ShardLinks;
+use crate::coordinator::links::link::TaskKind;
 use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::message::{QueryRound, QueryRoundAnswer, ShardRequest};
+use crate::coordinator::named::queries::QueryResult;
 use crate::ledger::cost::QueryCost;
 use crate::ledger::{Account, Entry, EntryKind, Page, Reading, Stamp, Subject, Unread};
 
@@ -29,16 +30,23 @@ struct WaitingPage {
     keys: VecMap<ShardId, Vec<(Account, String)>>,
 }
 
-/// For this long after a shard has failed to answer, statements skip it unless its leader is known.
-const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
-
-/// The pages that wait for texts. `begin` and `on_answer` return the page once it is as complete as
-/// it can be.
-#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct HeldTexts {
-    by_tag: BTreeMap<u64, WaitingPage>,
-    failed_at: VecMap<ShardId, Time>,
+impl WaitingPage {
+    /// Copies the texts of `holds` into the lines of their posts.
+    fn fill_in(&mut self, holds: &[Entry]) {
+        let holds: BTreeMap<_, _> =
+            holds.iter().map(|hold| ((hold.account.clone(), hold.key.clone()), hold)).collect();
+        for post in self.page.entries.iter_mut().filter(|entry| may_inherit(entry)) {
+            if let Some(hold) = holds.get(&(post.account.clone(), post.key.clone())) {
+                post.inherit(hold);
+            }
+        }
+    }
 }
+
+/// The pages that wait for texts, by tag. `begin` and `on_answer` return the result if the query
+/// has ended.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct HeldTexts(BTreeMap<u64, WaitingPage>);
 
 /// Whether `entry` is a line of a statement that may inherit a text. An entry that an import has
 /// replayed already has its texts.
@@ -51,7 +59,7 @@ fn may_inherit(entry: &Entry) -> bool {
 
 impl HeldTexts {
     pub(crate) fn awaits(&self, tag: u64) -> bool {
-        self.by_tag.contains_key(&tag)
+        self.0.contains_key(&tag)
     }
 
     /// Starts to fetch the inherited texts for `page`, which the shard `home` has returned. Returns
@@ -63,7 +71,7 @@ impl HeldTexts {
         page: Page,
         home: ShardId,
         links: &mut ShardLinks,
-    ) -> Option<Page> {
+    ) -> Option<QueryResult> {
         let mut keys: VecMap<ShardId, Vec<_>> = VecMap::new();
         for post in page.entries.iter().filter(|entry| may_inherit(entry)) {
             if let Some(payer) = &post.account
@@ -72,27 +80,23 @@ impl HeldTexts {
                 keys.entry(shard).or_default().push((payer.clone(), post.key.clone()));
             }
         }
-        let mut queried = VecMap::new();
-        for (shard, keys) in keys {
-            let link = &links[shard.index()];
-            let has_failed = self.failed_at.get(&shard).is_some_and(|at| now.since(*at) < FAILURE_BACKOFF);
-            if has_failed && link.leader().is_none() {
-                continue;
-            }
-            let read_kind = ReadKind::Books { cost: Some(QueryCost::Page), may_wait: false };
-            if links.add_read(now, tag, shard, read_kind) {
-                queried.insert(shard, keys);
+        if keys.is_empty() {
+            return Some(Ok(Reading::Page(page)));
+        }
+
+        let shards: Vec<ShardId> = keys.keys().copied().collect();
+        self.0.insert(tag, WaitingPage { page, home, map: links.map().clone(), keys });
+        let read_kind = ReadKind::Books { cost: Some(QueryCost::Page), may_wait: false };
+        for shard in shards {
+            if !links.add_read(now, tag, shard, read_kind) {
+                return self.on_answer(now, tag, shard, Err(Unread::NoMajority(shard)), links);
             }
         }
-        if queried.is_empty() {
-            return Some(page);
-        }
-        self.by_tag.insert(tag, WaitingPage { page, home, map: links.map().clone(), keys: queried });
         None
     }
 
     pub(crate) fn request(&self, tag: u64, request: u64, shard: ShardId) -> ShardRequest {
-        let WaitingPage { map, keys, .. } = &self.by_tag[&tag];
+        let WaitingPage { map, keys, .. } = &self.0[&tag];
         let query = Subject::HeldTexts(keys[&shard].clone()).into();
         // A `HOLD` precedes the vote on its `POST`, so the shard has nothing to wait for.
         let ask = QueryRound::Read { query: Arc::new(query), at: Some(Stamp::ZERO) };
@@ -107,26 +111,27 @@ impl HeldTexts {
         shard: ShardId,
         answer: Result<QueryRoundAnswer, Unread>,
         links: &mut ShardLinks,
-    ) -> Option<Page> {
-        let waiting = self.by_tag.get_mut(&tag)?;
+    ) -> Option<QueryResult> {
+        let mut waiting = self.0.remove(&tag)?;
         waiting.keys.remove(&shard);
-        if answer.is_err() {
-            self.failed_at.insert(shard, now);
+        if answer.is_err() && !waiting.keys.is_empty() {
+            links.cancel(|kind| matches!(kind, TaskKind::Read { tag: other, question: ReadKind::Books { .. } } if other == tag));
         }
-        if let Ok(QueryRoundAnswer::Reading(Reading::Page(holds))) = answer {
-            let holds: BTreeMap<_, _> =
-                holds.entries.iter().map(|hold| ((hold.account.clone(), hold.key.clone()), hold)).collect();
-            for post in waiting.page.entries.iter_mut().filter(|entry| may_inherit(entry)) {
-                if let Some(hold) = holds.get(&(post.account.clone(), post.key.clone())) {
-                    post.inherit(hold);
-                }
+
+        match answer {
+            Ok(QueryRoundAnswer::Reading(Reading::Page(holds))) => waiting.fill_in(&holds.entries),
+            // G7: some payers may have left the shard that was asked.
+            Err(_) if waiting.map != *links.map() => {
+                return self.begin(now, tag, waiting.page, waiting.home, links);
             }
+            Err(unread) => return Some(Err(unread)),
+            Ok(_) => return Some(Err(Unread::Incomplete(shard))),
         }
-        if !waiting.keys.is_empty() {
-            return None;
+
+        if waiting.keys.is_empty() {
+            return Some(Ok(Reading::Page(waiting.page)));
         }
-        let WaitingPage { page, home, map, .. } = self.by_tag.remove(&tag)?;
-        // G7: some payers may have left the shard that was asked.
-        if map == *links.map() { Some(page) } else { self.begin(now, tag, page, home, links) }
+        self.0.insert(tag, waiting);
+        None
     }
 }

@@ -146,15 +146,15 @@ impl NamedReads {
         answer: Result<QueryRoundAnswer, Unread>,
         links: &mut ShardLinks,
     ) -> Option<Outcome> {
-        let page = if self.held_texts.awaits(tag) {
+        let result = if self.held_texts.awaits(tag) {
             self.held_texts.on_answer(now, tag, shard, answer, links)?
         } else {
             match self.queries.on_answer(now, tag, answer, links)? {
                 Ok(Reading::Page(page)) => self.held_texts.begin(now, tag, page, shard, links)?,
-                result => return Some(self.conclude(tag, result)),
+                result => result,
             }
         };
-        Some(self.conclude(tag, Ok(Reading::Page(page))))
+        Some(self.conclude(tag, result))
     }
 
     /// Turns the result of a query into the outcome of the read that it has served.

@@ -290,7 +290,7 @@ impl PendingReads {
     }
 
     /// Handles a read one of whose shards has no majority. The read fails, unless a newer bucket
-    /// map lets it start over, or it is a statement that can do without that shard.
+    /// map lets it start over.
     pub(super) fn on_no_quorum(
         &mut self,
         now: Time,

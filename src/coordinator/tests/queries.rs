@@ -322,6 +322,45 @@ fn page_of(entries: Vec<Entry>) -> QueryRoundAnswer {
     QueryRoundAnswer::Reading(Reading::Page(Page { entries, settled: Stamp::ZERO, is_truncated: false }))
 }
 
+/// A payee's line for the capture of the reservation `card`, whose payer is in the second shard.
+fn capture() -> Entry {
+    let post = Entry::new(Stamp::new(5, ShardId(2)), EntryKind::Post);
+    Entry { account: Some(account_in(2)), key: "card".into(), change: Some(7), ..post }
+}
+
+#[test]
+fn a_statement_fails_unless_the_shard_of_a_payer_gives_its_texts() {
+    let mut world = World::client();
+    let ask_for_texts = |world: &mut World| {
+        let out = world.turn([statement(7)]);
+        tell(world, &out, [page_of(vec![capture()])])
+    };
+
+    let out = ask_for_texts(&mut world);
+    let out = refuse(&mut world, &out, Unread::Incomplete(ShardId(2)));
+    assert_eq!(result(&out), Err(Unread::Incomplete(ShardId(2))), "J4");
+
+    let out = ask_for_texts(&mut world);
+    let hold = Entry { kind: EntryKind::Hold, memo: "shoes".into(), ..capture() };
+    let out = tell(&mut world, &out, [page_of(vec![hold])]);
+    assert_matches!(result(&out), Ok(Reading::Page(page)) if page.entries[0].memo == "shoes");
+
+    world.lose_s2();
+    assert_eq!(result(&ask_for_texts(&mut world)), Err(Unread::NoMajority(ShardId(2))), "J4");
+}
+
+#[test]
+fn a_capture_with_both_texts_does_not_need_the_shard_of_its_payer() {
+    let mut line = Entry { memo: "shoes".into(), ..capture() };
+    line.annex.labels.set_reference("order-7");
+    let mut world = World::client();
+    world.lose_s2();
+
+    let out = world.turn([statement(7)]);
+    let out = tell(&mut world, &out, [page_of(vec![line.clone()])]);
+    assert_matches!(result(&out), Ok(Reading::Page(page)) if page.entries == [line.clone()]);
+}
+
 fn widen(world: &mut World) {
     for tag in 0..60 {
         let out = world.turn([statement(tag)]);

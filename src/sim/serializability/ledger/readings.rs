@@ -251,14 +251,16 @@ impl Past<'_> {
         select(lines.filter(has_key), selection, at).into_iter().map(line).collect()
     }
 
-    /// Returns the alternative form of a payee's line, in which the payer's shard has not passed on
-    /// the labels of the `HOLD`. Returns `None` unless payer and payee are in different shards.
+    /// Returns the alternative form of a payee's line for a replayed `POST`. An import brings all
+    /// texts along, so nobody fetches those of the `HOLD`, but the simulator also replays requests
+    /// without them. Returns `None` for other lines, and if payer and payee share a shard.
     fn without_held_texts(&self, query: &Query, line: &Entry) -> Option<Entry> {
         let Query::Statement { account, .. } = query else { return None };
         let request = self.transactions[&line.stamp].request;
         let mut line = line.clone();
         line.annex.labels = request.labels.clone();
-        (request.account.home_in(self.map) != account.home_in(self.map)).then_some(line)
+        let is_across = request.account.home_in(self.map) != account.home_in(self.map);
+        (request.is_replayed && is_across).then_some(line)
     }
 
     /// Returns the entry of a transaction, with all its transfers or with only those of the account
