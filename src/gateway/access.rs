@@ -3,6 +3,7 @@
 //! While a password is being checked, the later requests of its connection are not decoded (Q5).
 //! Libraries send them together with the login.
 
+use crate::base::config::Rules;
 use crate::base::types::Time;
 use crate::calls::failure::{Code, Failure};
 use crate::coordinator::Op;
@@ -69,7 +70,7 @@ impl Gateway {
     }
 
     /// Answers the logins whose password checks have finished, and resumes their connections.
-    pub(super) fn finish_logins(&mut self, now: Time, conns: &mut dyn Sockets) {
+    pub(super) fn finish_logins(&mut self, now: Time, conns: &mut dyn Sockets, rules: Rules) {
         for (token, verdict) in self.passwords.results() {
             let Some(client) = self.clients.get_mut(&token) else { continue };
             let Some(LoggingIn { number, user, hash, hello }) = client.logging_in.take() else { continue };
@@ -89,7 +90,7 @@ impl Gateway {
                 (Some(rights), hello) => {
                     client.password_login = Some(Login::User(user.as_str().into(), rights.clone().into()));
                     if client.http.is_some() {
-                        self.resume_http(now, RequestId { token, number });
+                        self.resume_http(now, RequestId { token, number }, rules);
                         continue;
                     }
                     let reply = hello.map_or(Reply::OK, |hello| client.answer_locally(token, hello));

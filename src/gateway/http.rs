@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use crate::base::config::Rules;
 use crate::base::types::Time;
 use crate::calls::ReadOutcome;
 use crate::calls::failure::{Code, Failure};
@@ -18,6 +19,7 @@ use crate::protocols::api::head::{Authorization, RequestHead};
 use crate::protocols::api::problem::Problem;
 use crate::protocols::api::{self, guards};
 use crate::protocols::resp::command::Credentials;
+use crate::shard::Shard;
 use crate::transport::connections::login::{Login, LoginError, Visitor};
 
 /// The maximum number of event streams. Further ones are refused before they begin; the limit never
@@ -90,6 +92,7 @@ impl Gateway {
         conns: &mut dyn Sockets,
         token: usize,
         request: api::HttpRequest,
+        shard: &Shard,
     ) {
         let Visitor { remote, login } = conns.visitor(token);
         let client = self.clients.entry(token).or_insert_with(|| {
@@ -113,7 +116,9 @@ impl Gateway {
             Ok((certified, message))
         });
         match admitted {
-            Ok((certified, message)) => self.authenticate(now, from, certified, message),
+            Ok((certified, message)) => {
+                self.authenticate(now, from, certified, message, shard.bank().rules())
+            }
             Err(problem) => {
                 refusals::CONNECTIONS
                     .log(format_args!("closing the connection with {}: {problem}", conns.name(token)));
@@ -128,7 +133,14 @@ impl Gateway {
 
     /// Runs a request as the user of its password, or else as `certified`, the user of the
     /// connection's certificate.
-    fn authenticate(&mut self, now: Time, from: RequestId, certified: Login, message: Box<HttpMessage>) {
+    fn authenticate(
+        &mut self,
+        now: Time,
+        from: RequestId,
+        certified: Login,
+        message: Box<HttpMessage>,
+        rules: Rules,
+    ) {
         let credentials = match message.head.authorization() {
             _ if self.security.is_none() => None,
             Authorization::Basic(credentials) => Some(credentials),
@@ -138,10 +150,10 @@ impl Gateway {
         let client = self.clients.entry(from.token).or_default();
         client.set_credentials(credentials);
         let Some(credentials) = credentials else {
-            return self.begin_exchange(now, from, certified, &message);
+            return self.begin_exchange(now, from, certified, &message, rules);
         };
         match client.current_login(self.security.as_deref(), Ok(Login::Missing)) {
-            Ok(login @ Login::User(..)) => self.begin_exchange(now, from, login, &message),
+            Ok(login @ Login::User(..)) => self.begin_exchange(now, from, login, &message, rules),
             // The password is new on this connection, or the user's record has changed.
             _ => {
                 let credentials = credentials.clone();
@@ -156,16 +168,23 @@ impl Gateway {
     }
 
     /// Resumes the waiting request after its password was found to be right.
-    pub(super) fn resume_http(&mut self, now: Time, from: RequestId) {
+    pub(super) fn resume_http(&mut self, now: Time, from: RequestId, rules: Rules) {
         let client = self.clients.entry(from.token).or_default();
         if let (Some(message), Some(login)) =
             (client.http_state().waiting.take(), client.password_login.clone())
         {
-            self.begin_exchange(now, from, login, &message);
+            self.begin_exchange(now, from, login, &message, rules);
         }
     }
 
-    fn begin_exchange(&mut self, now: Time, from: RequestId, login: Login, message: &HttpMessage) {
+    fn begin_exchange(
+        &mut self,
+        now: Time,
+        from: RequestId,
+        login: Login,
+        message: &HttpMessage,
+        rules: Rules,
+    ) {
         let client = self.clients.entry(from.token).or_default();
         client.login = login;
         if message.is_login {
@@ -173,7 +192,7 @@ impl Gateway {
             return self.respond(from, Vec::new());
         }
         let exchange = &mut client.http_state().exchange;
-        let step = exchange.begin(message);
+        let step = exchange.begin(message, rules);
 
         if exchange.is_for_events() && self.count_event_streams() > MAX_EVENT_STREAMS {
             self.served.refused += 1;

@@ -630,7 +630,7 @@ impl Gateway {
         self.timeouts_for_programs = shard.timeouts_for_programs(now);
         self.coordinator.set_timeouts(shard.cluster_timeouts());
         self.coordinator.add_cuts(shard.bank().ledger().map().cuts());
-        self.finish_logins(now, conns);
+        self.finish_logins(now, conns, shard.bank().rules());
         self.send_queries(now, conns);
 
         loop {

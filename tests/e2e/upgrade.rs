@@ -4,16 +4,18 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use serde_json::json;
 use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
 use shardpaxosbank::config::rules::{HIGHEST_LEVEL, SERVING_LEVEL};
 use shardpaxosbank::internal::sim::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
 use shardpaxosbank::types::ShardId;
 
+use crate::http::client::Http;
 use crate::recover::recover_from;
 use crate::stored::reach_level;
 use crate::support::old_bank::OldBank;
-use crate::support::processes::{Processes, name_in};
+use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, eventually};
 
 /// Transfers money at random until `over`. Returns by how much each account changed, according to
@@ -69,6 +71,40 @@ fn upgrade(all: &mut Processes, server: usize) {
     all.stop(server);
     all.launch_with_level(server, HIGHEST_LEVEL);
     all.listens(server);
+}
+
+/// Starts one server, which holds the level of the last release.
+fn held_server() -> Processes {
+    let all = Processes::builder().servers(1).start_with(|_, mut command| {
+        command.args(["--hold-level", &SERVING_LEVEL.to_string()]);
+        command
+    });
+    reach_level(&all, SERVING_LEVEL);
+    all
+}
+
+#[test]
+fn several_payers_need_an_account_once_the_level_is_raised() {
+    let mut all = held_server();
+    for name in ["a/EUR", "b/EUR"] {
+        Guest::of(&all, 1).stamp(&format!("OPEN {name} LIMIT 100"));
+    }
+    let from = |payer| json!({ "from": payer, "to": "world/EUR", "amount": 5 });
+    let request = |body| format!("POST /transactions {body}");
+    let first = json!({ "transfers": [from("a/EUR"), from("b/EUR")] });
+    let stamp = Http::to(&all.config, 1).keyed("k", &request(&first)).stamp();
+
+    upgrade(&mut all, 1);
+    reach_level(&all, HIGHEST_LEVEL);
+    let mut http = Http::to(&all.config, 1);
+    let reordered = json!({ "transfers": [from("b/EUR"), from("a/EUR")] });
+    http.keyed("k", &request(&reordered)).assert_refused(400, "ERR");
+    let batch = json!({ "requests": [{ "path": "/v1/transactions", "key": "k", "body": reordered }] });
+    assert_eq!(http.ask(&format!("POST /batch {batch}")).body["responses"][0]["status"], 400, "A6");
+
+    let retry = json!({ "account": "a/EUR", "transfers": first["transfers"] });
+    assert_eq!(http.keyed("k", &request(&retry)).stamp(), stamp);
+    assert_eq!(http.get("/accounts/world/EUR")["balance"], "10");
 }
 
 #[cfg_attr(feature = "full", test)]

@@ -16,6 +16,9 @@ pub const HIGHEST_LEVEL: u32 = 10;
 /// the lower ones, to replay old logs.
 pub const SERVING_LEVEL: u32 = 9;
 
+/// The level from which a key names one request, and that request has one outcome (L15, L16).
+pub(crate) const ONE_OUTCOME_LEVEL: u32 = 10;
+
 named_enum! {
     /// How a transaction in doubt affects other transactions on its account (T5).
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
@@ -57,6 +60,11 @@ impl Rules {
     #[inline]
     pub(crate) fn can_serve(self) -> bool {
         self.level >= SERVING_LEVEL
+    }
+
+    /// Whether a key names one request, and that request has one outcome.
+    pub(crate) fn has_one_outcome_per_key(self) -> bool {
+        self.level >= ONE_OUTCOME_LEVEL
     }
 
     /// Whether a transaction in doubt excludes all others from its accounts.

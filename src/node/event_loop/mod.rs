@@ -811,7 +811,9 @@ impl<D: SharedDisk> Node<D> {
             Received::Resp(request) => {
                 self.gateway.resp_request(now, &mut self.conns, token, request, &state.shard);
             }
-            Received::Http(request) => self.gateway.http_request(now, &mut self.conns, token, request),
+            Received::Http(request) => {
+                self.gateway.http_request(now, &mut self.conns, token, request, &state.shard);
+            }
             Received::Call(_) | Received::NamedCalls(_) if self.operator.is_disconnected => return,
             Received::Call(call) => self.gateway.call(now, &mut self.conns, token, call),
             Received::NamedCalls(calls) => self.gateway.call_named(now, &mut self.conns, token, calls),

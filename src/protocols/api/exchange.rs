@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use crate::base::config::Rules;
 use crate::base::types::text::json_line;
 use crate::calls::failure::{Code, Failure};
 use crate::ledger::read::Read;
@@ -100,8 +101,8 @@ impl Exchange {
 
     /// Routes and validates the request, and returns its first step. No later step can find the
     /// request malformed (A3).
-    pub(crate) fn begin(&mut self, message: &HttpMessage) -> ExchangeStep {
-        self.begin_planned(routes::plan(message))
+    pub(crate) fn begin(&mut self, message: &HttpMessage, rules: Rules) -> ExchangeStep {
+        self.begin_planned(routes::plan(message, rules))
     }
 
     fn begin_planned(&mut self, planned: Result<(&Route, RequestPlan), Problem>) -> ExchangeStep {

@@ -233,7 +233,7 @@ impl Host {
                 let Ok(Decoded::Complete(request)) = Decoder::default().decode(&mut &bytes[..]) else {
                     panic!("clients send whole requests")
                 };
-                self.gateway.http_request(now, wires, token, Ok(request));
+                self.gateway.http_request(now, wires, token, Ok(request), shard);
             }
             ToGateway::Calls(calls) => {
                 for call in calls {

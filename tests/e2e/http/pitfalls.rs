@@ -16,7 +16,7 @@ fn a_failure_has_its_status_and_moves_no_money() {
     let with_second = |from: &str, to: &str, amount: &str| {
         let transfers =
             json!([{ "from": a, "to": b, "amount": "5" }, { "from": from, "to": to, "amount": amount }]);
-        format!("POST /transactions {}", json!({ "transfers": transfers }))
+        format!("POST /transactions {}", json!({ "account": a, "transfers": transfers }))
     };
     for (key, request, status, code) in [
         ("k", with_second(&a, &b, "0.5"), 400, "ERR"),

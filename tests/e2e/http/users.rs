@@ -216,7 +216,9 @@ fn a_bound_user_reads_no_name_from_the_transfers_of_others() {
     }
     let transfer = |from: &str, to: &str| format!(r#"{{"from":"{from}/EUR","to":"{to}/EUR","amount":1}}"#);
     let [bought, delivered] = [transfer("buyer", "shop"), transfer("shop", "courier")];
-    let order = format!(r#"POST /transactions {{"transfers":[{bought},{delivered}],"ref":"order"}}"#);
+    let order = format!(
+        r#"POST /transactions {{"account":"buyer/EUR","transfers":[{bought},{delivered}],"ref":"order"}}"#
+    );
     let stamp = operator.keyed("order", &order).stamp();
     operator.keyed("tip", &payment("shop/EUR", "courier/EUR", 1)).stamp();
 

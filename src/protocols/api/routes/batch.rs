@@ -48,7 +48,8 @@ fn plan_item(
     }
 
     let fields = RequestFields::new(FieldSource::Body, body, &[route.names, COMMON_WRITE_FIELDS])?;
-    match handle(RouteInput { head: batch.head, idempotency_key, route, path, fields, key: String::new() })? {
+    let RouteInput { head, rules, .. } = *batch;
+    match handle(RouteInput { head, rules, idempotency_key, route, path, fields, key: String::new() })? {
         // Its write would follow a lookup, and so lose its place in the order.
         RequestPlan::AmbiguousKey { .. } => Err(Problem::malformed(
             "the key in the path has quotes or spaces around it; remove them, or send this request by itself",

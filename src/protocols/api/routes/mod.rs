@@ -7,6 +7,7 @@ mod writes;
 use std::sync::Arc;
 
 pub(crate) use self::batch::MAX_REQUESTS;
+use crate::base::config::Rules;
 use crate::ledger::grammar::word::show;
 use crate::ledger::read::Read;
 use crate::ledger::{Account, Invalid, Query, Request, Stamp};
@@ -150,9 +151,11 @@ impl Route {
 }
 
 /// Finds the route of a message, and validates the message as far as that is possible without the
-/// state of the bank. Logins and permissions are not checked here.
+/// state of the bank. Logins and permissions are not checked here. `rules` are those of the
+/// server's own shard.
 pub(super) fn plan(
     HttpMessage { head, body, .. }: &HttpMessage,
+    rules: Rules,
 ) -> Result<(&'static Route, RequestPlan), Problem> {
     let (path, query) = split_target(&head.target);
     let route = find_route(&head.method, path, &head.target)?;
@@ -172,7 +175,8 @@ pub(super) fn plan(
     };
 
     let idempotency_key = head.idempotency_key.as_deref();
-    Ok((route, handle(RouteInput { head, idempotency_key, route, path, fields, key: String::new() })?))
+    let input = RouteInput { head, rules, idempotency_key, route, path, fields, key: String::new() };
+    Ok((route, handle(input)?))
 }
 
 /// Returns the path after the prefix, and the query string.
@@ -218,6 +222,7 @@ fn find_route(method: &str, path: &str, target: &str) -> Result<&'static Route, 
 /// The input of a route's handler.
 struct RouteInput<'a> {
     head: &'a RequestHead,
+    rules: Rules,
     /// The header of that name, or the `key` of a request in a batch.
     idempotency_key: Option<&'a str>,
     route: &'a Route,

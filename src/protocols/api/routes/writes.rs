@@ -22,7 +22,22 @@ pub(super) fn transact(input: &RouteInput<'_>) -> Planned {
     let first = transfers
         .first()
         .ok_or_else(|| fields.invalid("transfers", "it is missing or empty; list at least one"))?;
-    let account = fields.get("account")?.unwrap_or_else(|| first.owner().clone());
+
+    // A6: another order of the transfers would give the key another owner.
+    let rival = transfers.iter().map(NamedTransfer::owner).find(|owner| *owner != first.owner());
+    let account = match (fields.get("account")?, rival) {
+        (Some(account), _) => account,
+        (None, Some(rival)) if input.rules.has_one_outcome_per_key() => {
+            let why = format!(
+                "it is missing, and the key could belong to {} or to {rival}; name the account that owns the \
+                 key, and the same one in every retry",
+                first.owner()
+            );
+            return Err(fields.invalid("account", why));
+        }
+        (None, _) => first.owner().clone(),
+    };
+
     let is_forced = fields.flag("force")?;
     write(input, Request { transfers, is_forced, ..Request::new(Kind::Transfer, &account) })
 }

@@ -74,7 +74,7 @@ proptest! {
         let whole = decode_all(&bytes, usize::MAX);
         prop_assert_eq!(&decode_all(&bytes, piece), &whole);
         for message in whole.0 {
-            Exchange::new(&message).begin(&message);
+            Exchange::new(&message).begin(&message, super::RULES);
         }
     }
 }

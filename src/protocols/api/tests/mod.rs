@@ -7,10 +7,12 @@ mod posting;
 mod remedies;
 mod routes;
 
+use crate::base::config::rules::{HIGHEST_LEVEL, Rules};
 use crate::protocols::api::decoder::{Decoded, Decoder, HttpMessage};
 use crate::protocols::api::exchange::{Exchange, ExchangeStep};
 
 const WRITE: &str = "Content-Type: application/json\r\nIdempotency-Key: k\r\n";
+const RULES: Rules = Rules { level: HIGHEST_LEVEL, ..Rules::FIRST };
 const STAMP: &str = "1798236286123-145600000002";
 
 fn decoded(text: &str) -> HttpMessage {
@@ -29,7 +31,7 @@ fn begin(request: &str, headers: &str) -> (Exchange, ExchangeStep) {
         "{method} /v1{path} HTTP/1.1\r\nHost: h\r\n{headers}Content-Length: {length}\r\n\r\n{body}"
     ));
     let mut exchange = Exchange::new(&message);
-    let step = exchange.begin(&message);
+    let step = exchange.begin(&message, RULES);
     (exchange, step)
 }
 

@@ -20,6 +20,36 @@ fn assert_means(request: &str, headers: &str, words: &str) {
 }
 
 #[test]
+fn a_transaction_needs_an_account_if_its_order_would_choose_the_owner() {
+    for (pairs, needs_account) in [
+        ([("a/EUR", "c/EUR"), ("b/EUR", "c/EUR")], true),
+        ([("a/EUR", "c/EUR"), ("a/USD", "c/USD")], true),
+        ([("world/EUR", "a/EUR"), ("world/EUR", "b/EUR")], true),
+        ([("a/EUR", "b/EUR"), ("world/EUR", "b/EUR")], true),
+        ([("a/EUR", "b/EUR"), ("a/EUR", "world/EUR")], false),
+        ([("world/EUR", "a/EUR"), ("a/EUR", "b/EUR")], false),
+    ] {
+        let transfers =
+            pairs.map(|(from, to)| format!(r#"{{"from":"{from}","to":"{to}","amount":1}}"#)).join(",");
+        let request =
+            |account| format!(r#"POST /transactions {{"account":{account},"transfers":[{transfers}]}}"#);
+        let words = pairs.map(|(from, to)| format!("TRANSFER {from} {to} 1")).join(" ");
+        let words = format!("TRANSACT a/EUR KEY k {words}");
+
+        assert_means(&request(r#""a/EUR""#), WRITE, &words);
+        if needs_account {
+            let said = refusal(&request("null"), WRITE);
+            assert!(
+                said.starts_with("400 ERR field account: it is missing") && said.contains("a/EUR"),
+                "A6: {said}"
+            );
+        } else {
+            assert_means(&request("null"), WRITE, &words);
+        }
+    }
+}
+
+#[test]
 fn a_request_means_the_same_as_in_resp() {
     for (request, words) in [
         (r#"POST /accounts/a/EUR/limit {"limit":7}"#, "LIMIT a/EUR 7 KEY k"),
