@@ -138,7 +138,8 @@ impl Drop for Ends<'_> {
 
 fn start(topology: Topology) -> ThreadFleet {
     let data = DataDir::temporary().expect("a temporary directory");
-    ThreadFleet::start(topology, Settings::default(), data).expect("the servers start")
+    let settings = Settings { require_id: Some(false), ..Settings::default() };
+    ThreadFleet::start(topology, settings, data).expect("the servers start")
 }
 
 /// The status of a cluster's leader.

@@ -78,8 +78,7 @@ struct LimitsTable {
 struct ClientsTable {
     /// Whether Redis clients must give each transfer of numbered accounts an id or an idempotency
     /// key. It does not affect HTTP clients.
-    #[serde(default)]
-    require_id: bool,
+    require_id: Option<bool>,
     #[serde(default)]
     host_names: Vec<String>,
     #[serde(default)]
@@ -398,7 +397,7 @@ mod tests {
         assert_eq!(config.settings, Settings::default());
         assert!(!config.allow_admin);
         let strict = GOOD.replacen("[servers]", "[clients]\nrequire_id = true\n[servers]", 1);
-        assert!(parse(&strict).expect("a sound file").settings.require_id);
+        assert_eq!(parse(&strict).expect("a sound file").settings.require_id, Some(true));
         let textbook = format!("locks = \"Exclusive\"\n{GOOD}");
         assert_eq!(parse(&textbook).expect("a sound file").settings.locks, Locks::Exclusive);
     }

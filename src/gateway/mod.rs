@@ -400,7 +400,7 @@ impl Gateway {
                 self.submit(now, from, Op::ledger(request), ReplyShape::Single).map(Err)
             }
             (MultiStep::Single, Ok(command)) => self.execute(now, from, command, shard),
-            (MultiStep::Transaction { id: None, key: None, .. }, _) if self.settings.require_id => {
+            (MultiStep::Transaction { id: None, key: None, .. }, _) if self.requires_id(shard) => {
                 Some(Err(own_failures::id_required()))
             }
             (MultiStep::Transaction { id, key, transfers }, _) => {
@@ -414,6 +414,12 @@ impl Gateway {
         }
     }
 
+    /// Whether a transfer of numbered accounts needs an idempotency key or an id (B4). A held level
+    /// leaves older programs time to add them.
+    fn requires_id(&self, shard: &Shard) -> bool {
+        self.settings.require_id.unwrap_or_else(|| shard.bank().rules().has_one_outcome_per_key())
+    }
+
     /// Executes a single command. Returns the reply, or `None` if the reply comes later.
     fn execute(
         &mut self,
@@ -423,7 +429,7 @@ impl Gateway {
         shard: &Shard,
     ) -> Option<Result<Reply, Failure>> {
         match command {
-            Command::Numbered(Numbered::Transfer { id: None, key: None, .. }) if self.settings.require_id => {
+            Command::Numbered(Numbered::Transfer { id: None, key: None, .. }) if self.requires_id(shard) => {
                 Some(Err(own_failures::id_required()))
             }
             Command::Numbered(Numbered::History { account, count }) => {

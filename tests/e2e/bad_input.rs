@@ -278,7 +278,7 @@ fn a_bad_configuration_names_file_and_line() {
         ("127.0.0.1:22", "nowhere", &["c.toml", "S2"]),
         ("S3 = ", "S7 = ", &["c.toml", "S7"]),
         ("00010203", "0001020", &["c.toml", "cluster_id"]),
-        ("[servers]", "[servers", &["c.toml:7"]),
+        ("[servers]", "[servers", &["c.toml:8"]),
     ] {
         assert!(good.contains(from), "{from} in\n{good}");
         let config = put(dir.path(), "c.toml", &good.replacen(from, to, 1));

@@ -117,8 +117,8 @@ fn interop_processes_count_each_transaction_once_and_show_an_outage() {
     {
         assert_eq!(guest.ask(request), "+OK", "{request}");
     }
-    assert!(guest.ask("TRANSFER 5 1005 99").starts_with("-INSUFFICIENT"));
-    assert!(guest.ask("TRANSFER 5 5 1").starts_with("-INVALID"));
+    assert!(guest.ask("TRANSFER 5 1005 99 KEY too-much").starts_with("-INSUFFICIENT"));
+    assert!(guest.ask("TRANSFER 5 5 1 KEY to-itself").starts_with("-INVALID"));
     assert!(guest.ask("BALANCE 9999").starts_with("-UNKNOWNACCOUNT"), "a read is no transaction");
 
     let library = Bank::connect(&path).expect("a bank");
@@ -280,7 +280,7 @@ fn interop_people_see_the_bank_and_find_accounts_and_transactions() {
     let mut guest = Guest::at(&endpoints.client.to_string());
     let id = format!("{}:1", guest.ask("SESSION"));
     assert_eq!(guest.ask(&format!("TRANSFER 7 8 3 ID {id}")), "+OK");
-    assert!(guest.ask("TRANSFER 7 8 3000").starts_with("-INSUFFICIENT"));
+    assert!(guest.ask("TRANSFER 7 8 3000 KEY too-much").starts_with("-INSUFFICIENT"));
 
     let admin = endpoints.admin.as_ref().expect("pages");
     let mut browser = Browser::open(&format!("http://{admin}/"));

@@ -94,7 +94,7 @@ fn an_initialized_bank_has_all_features_with_a_majority() {
             eventually(request, || (guest.ask(request) == "+OK").then_some(()));
         }
     }
-    let queued = ["MULTI", "TRANSFER 1 11 1", "TRANSFER 12 2 1"].map(|request| guest.ask(request));
+    let queued = ["MULTI", "TRANSFER 1 11 1 KEY both", "TRANSFER 12 2 1"].map(|request| guest.ask(request));
     assert_eq!(queued, ["+OK", "+QUEUED", "+QUEUED"]);
     assert_eq!([guest.ask("EXEC"), guest.line(), guest.line()], ["*2", "+OK", "+OK"]);
     assert_eq!([guest.ask("BALANCE 1"), guest.ask("BALANCE 11")], [":87", ":113"]);

@@ -121,7 +121,7 @@ fn a_bank_of_processes_shows_its_state_and_metrics() {
     // The metrics of a server also cover the requests of its clients.
     let mut stream = TcpStream::connect(("127.0.0.1", bank.base_port + 101)).expect("a server");
     stream.set_read_timeout(Some(LIMIT)).expect("a socket");
-    stream.write_all(b"TRANSFER 5 6 1\r\nBALANCE 7\r\n").expect("room");
+    stream.write_all(b"TRANSFER 5 6 1 KEY k\r\nBALANCE 7\r\n").expect("room");
     let mut said = [0; 10];
     stream.read_exact(&mut said).expect("two replies");
     assert_eq!(said, *b"+OK\r\n:10\r\n");

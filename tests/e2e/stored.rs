@@ -74,7 +74,8 @@ impl Sample {
         let Sample { cluster_id, clusters, servers, accounts, balance, .. } = self;
         let mut text = format!(
             "cluster_id = \"{cluster_id}\"\nclusters = {clusters}\nservers_per_cluster = {servers}\n\
-             accounts = {accounts}\ninitial_balance = {balance}\nallow_admin = true\n[servers]\n"
+             accounts = {accounts}\ninitial_balance = {balance}\nallow_admin = true\n\
+             [clients]\nrequire_id = false\n[servers]\n"
         );
         let ports = free_ports(usize::from((clusters + self.added_clusters) * servers));
         for (port, server) in ports.iter().zip(1..) {

@@ -13,6 +13,7 @@ use shardpaxosbank::types::ShardId;
 
 use crate::http::client::Http;
 use crate::recover::recover_from;
+use crate::resp::talk;
 use crate::stored::reach_level;
 use crate::support::old_bank::OldBank;
 use crate::support::processes::{Guest, Processes, name_in};
@@ -73,9 +74,11 @@ fn upgrade(all: &mut Processes, server: usize) {
     all.listens(server);
 }
 
-/// Starts one server, which holds the level of the last release.
-fn held_server() -> Processes {
-    let all = Processes::builder().servers(1).start_with(|_, mut command| {
+/// Starts one server, which holds the level of the last release. `clients` are the lines of that
+/// table in its configuration.
+fn held_server(clients: &str) -> Processes {
+    let builder = Processes::builder().servers(1).settings(&format!("[clients]\n{clients}"));
+    let all = builder.start_with(|_, mut command| {
         command.args(["--hold-level", &SERVING_LEVEL.to_string()]);
         command
     });
@@ -84,8 +87,31 @@ fn held_server() -> Processes {
 }
 
 #[test]
+fn transfers_need_keys_once_the_level_is_raised_unless_the_file_says_otherwise() {
+    let are_keys_required = |all: &Processes| {
+        all.begins();
+        let replies = talk(&all.client_address(1), b"TRANSFER 1 2 1\r\nMULTI\r\nTRANSFER 3 4 1\r\nEXEC\r\n");
+        if replies == "+OK\r\n+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n" {
+            return false;
+        }
+        assert_eq!(replies.matches("-IDREQUIRED ").count(), 2, "{replies}");
+        true
+    };
+
+    for (clients, expected) in
+        [("", [false, true]), ("require_id = true", [true, true]), ("require_id = false", [false, false])]
+    {
+        let mut all = held_server(clients);
+        let while_held = are_keys_required(&all);
+        upgrade(&mut all, 1);
+        reach_level(&all, HIGHEST_LEVEL);
+        assert_eq!([while_held, are_keys_required(&all)], expected, "B4: {clients}");
+    }
+}
+
+#[test]
 fn several_payers_need_an_account_once_the_level_is_raised() {
-    let mut all = held_server();
+    let mut all = held_server("");
     for name in ["a/EUR", "b/EUR"] {
         Guest::of(&all, 1).stamp(&format!("OPEN {name} LIMIT 100"));
     }

@@ -76,6 +76,7 @@ impl ProcessBuilder {
     }
 
     /// Adds lines to the configuration. Keys outside of a table must come before the first table.
+    /// Transfers need no keys, unless the lines have the table `[clients]`.
     pub fn settings(self, lines: &str) -> ProcessBuilder {
         ProcessBuilder { settings: format!("{}{lines}\n", self.settings), ..self }
     }
@@ -115,10 +116,12 @@ impl ProcessBuilder {
         let accounts = self.accounts.unwrap_or(10 * u64::from(*clusters));
         let balance = self.balance.unwrap_or(100);
         let tls = self.tls.map_or(String::new(), |mode| format!("tls = \"{mode}\"\n"));
+        // Transfers without keys have a path of their own, and keep the tests short.
+        let clients = if settings.contains("[clients]") { "" } else { "clients.require_id = false\n" };
         let mut text = format!(
             "cluster_id = \"000102030405060708090a0b0c0d0e0f\"\nclusters = {clusters}\n\
              servers_per_cluster = {servers}\naccounts = {accounts}\ninitial_balance = {balance}\n\
-             allow_admin = {allow_admin}\n{tls}{settings}[servers]\n"
+             allow_admin = {allow_admin}\n{tls}{clients}{settings}[servers]\n"
         );
 
         let count = usize::from((clusters + self.added_clusters) * servers);

@@ -76,8 +76,9 @@ pub struct Settings {
     /// Maximum number of connections of clients and operators at one server, 16 to 1,000,000.
     pub connections: u32,
     /// Whether Redis clients must give each `TRANSFER` between numbered accounts, and each `MULTI`
-    /// of them, an id or a key, so that it takes effect once however often it is sent.
-    pub require_id: bool,
+    /// of them, an id or a key, so that it takes effect once however often it is sent. `None`
+    /// means yes, unless the server's shard is still below level 10.
+    pub require_id: Option<bool>,
     /// Whether transactions in progress exclude others from their accounts.
     pub locks: Locks,
     /// Whether each server's thread stays on one core, see [`cores`](crate::runner::cores).
@@ -90,7 +91,7 @@ impl Default for Settings {
             timeouts: Timeouts::default(),
             keep: Keep::default(),
             connections: limits::CONNECTIONS,
-            require_id: false,
+            require_id: None,
             locks: Locks::default(),
             pinned: false,
         }
