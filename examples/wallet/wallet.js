@@ -49,10 +49,10 @@ for (const name of accounts) {
   console.log("open", await bank.execute(openAccount("open", name, { limit: name.startsWith("fx/") ? "none" : 0n })));
 }
 
-// The provider delivers its webhook twice. The money has arrived, so a refusal must not cancel the key.
+// The provider delivers its webhook twice.
 for (let delivery = 0; delivery < 2; delivery++) {
   const topUp = deposit("event-1001", "alice/EUR", 10000n, { memo: "top-up" });
-  console.log("deposit", await bank.execute(topUp, { keepKey: true }));
+  console.log("deposit", await bank.execute(topUp));
 }
 
 if (await payByCard()) {

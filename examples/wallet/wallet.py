@@ -52,11 +52,9 @@ def main() -> None:
     for name in accounts:
         print("open", bank.execute(open_account("open", name, limit="none" if name.startswith("fx/") else 0)))
 
-    # The provider delivers its webhook twice. The money has arrived, so a refusal must not cancel the key.
+    # The provider delivers its webhook twice.
     for _ in range(2):
-        print(
-            "deposit", bank.execute(deposit("event-1001", "alice/EUR", 10000, memo="top-up"), keep_key=True)
-        )
+        print("deposit", bank.execute(deposit("event-1001", "alice/EUR", 10000, memo="top-up")))
 
     if pay_by_card():
         refund = [Transfer("shop/EUR", "alice/EUR", 1000), Transfer("fees/EUR", "shop/EUR", 20)]

@@ -3,9 +3,17 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import type { OutcomeUnknown, Refused } from "./errors.js";
-import { known, plainCopy } from "./options.js";
+import {
+  type BankOptions,
+  type CallOptions,
+  type FollowOptions,
+  type ListOptions,
+  type WriteOptions,
+  known,
+} from "./options.js";
 import * as paths from "./paths.js";
-import * as reads from "./reads.js";
+import { Read, follow, list } from "./reads.js";
+import * as records from "./records.js";
 import type {
   Account,
   Balances,
@@ -13,37 +21,37 @@ import type {
   Entry,
   Hold,
   ListedAccount,
+  Listing,
   Metadata,
+  Receipt,
   Restored,
   Stamp,
   Sums,
 } from "./records.js";
-import { parse, parseAccount, parseEntry } from "./records.js";
 import * as rules from "./rules.js";
-import { type BankOptions, type Query, Servers } from "./servers.js";
+import { Servers } from "./servers.js";
 import type { Write } from "./writes.js";
 
 type Order = "asc" | "desc";
-type WriteOptions = { keepKey?: boolean };
+type PastOptions = CallOptions & { at?: string };
 
-/** The options of a list, which also takes the number of items that one request fetches. */
-type Paged<Options> = Partial<Options & { pageSize: number }>;
-
-function pairs(metadata: Metadata = {}): Query {
-  const entries = Object.entries(plainCopy(metadata) as Metadata);
-  return Object.fromEntries(entries.map(([name, value]) => [`metadata[${name}]`, value]));
-}
+const PAGING = ["cursor", "pageSize"];
 
 /** A client of the servers at `urls`. */
 export class Bank {
   readonly #servers: Servers;
 
   constructor(urls: string | readonly string[], options: BankOptions = {}) {
-    this.#servers = new Servers(urls, known(options, "timeout", "user", "password", "ca", "cert", "key"));
+    this.#servers = new Servers(
+      urls,
+      known(options, "timeout", "connections", "user", "password", "ca", "cert", "key"),
+    );
   }
 
+  /** Ends all calls. */
   close(): Promise<void> {
-    return this.#servers.close();
+    this.#servers.close();
+    return Promise.resolve();
   }
 
   /** Closes a bank that was declared with `await using`. */
@@ -51,99 +59,105 @@ export class Bank {
     return this.close();
   }
 
-  /**
-   * Sends a write until it has a result, and returns its stamp.
-   *
-   * Before it throws `Refused`, it cancels the key, which makes the refusal final. `keepKey` leaves the key usable
-   * instead. At the deadline, it throws `OutcomeUnknown`.
-   */
+  /** Sends a write until it has a result, and returns its stamp. It throws `Refused` or `OutcomeUnknown` otherwise. */
   async execute(write: Write, options: WriteOptions = {}): Promise<Stamp> {
-    return rules.execute(this.#servers, write, known(options, "keepKey").keepKey ?? false);
+    return (await this.submit(write, options)).stamp;
   }
 
   /** Like `execute` for many writes, in batches and in order. It returns errors instead of throwing. */
   async executeAll(writes: Iterable<Write>, options: WriteOptions = {}): Promise<(Stamp | Refused | OutcomeUnknown)[]> {
-    return rules.executeAll(this.#servers, [...writes], known(options, "keepKey").keepKey ?? false);
+    return (await this.submitAll(writes, options)).map((result) => (result instanceof Error ? result : result.stamp));
+  }
+
+  /** Like `execute`, but also tells whether the stamp is a replay. */
+  async submit(write: Write, options: WriteOptions = {}): Promise<Receipt> {
+    return rules.submit(this.#servers, write, known(options, "keepKey", "timeout", "signal"));
+  }
+
+  async submitAll(
+    writes: Iterable<Write>,
+    options: WriteOptions = {},
+  ): Promise<(Receipt | Refused | OutcomeUnknown)[]> {
+    return rules.submitAll(this.#servers, writes, known(options, "keepKey", "timeout", "signal"));
   }
 
   /** Returns null once the write can never take effect, or its stamp if it has done so after all. */
-  giveUp(write: Write): Promise<Stamp | null> {
-    return rules.giveUp(this.#servers, write);
+  async giveUp(write: Write, options: CallOptions = {}): Promise<Stamp | null> {
+    return rules.giveUp(this.#servers, write, known(options, "timeout", "signal"));
   }
 
-  async account(account: string): Promise<Account> {
-    return parseAccount<Account>(await reads.get(this.#servers, paths.ofAccount(account)));
+  async account(account: string, options: CallOptions = {}): Promise<Account> {
+    return new Read(paths.ofAccount(account), records.parseAccount, options).run(this.#servers);
   }
 
-  async hold(account: string, key: string): Promise<Hold> {
-    return parseEntry<Hold>(await reads.get(this.#servers, paths.ofHold(account, key)));
+  async hold(account: string, key: string, options: CallOptions = {}): Promise<Hold> {
+    return new Read(paths.ofHold(account, key), records.parseHold, options).run(this.#servers);
   }
 
-  entry(stamp: Stamp): Promise<Entry> {
-    return reads.entry(this.#servers, stamp);
+  async entry(stamp: Stamp, options: CallOptions = {}): Promise<Entry> {
+    return new Read(paths.ofEntry(stamp), records.parseEntry, options).run(this.#servers);
   }
 
   /** Returns the entries under a key. */
-  lookup(account: string, key: string): Promise<Entry[]> {
-    return reads.lookup(this.#servers, account, key);
+  async lookup(account: string, key: string, options: CallOptions = {}): Promise<Entry[]> {
+    return (await new Read(paths.ofKey(account, key), records.parseEntries, options).run(this.#servers)).items;
   }
 
-  async balances(accounts: readonly string[], options: { at?: string } = {}): Promise<Balances> {
-    return parse(await reads.get(this.#servers, "/v1/balances", { account: accounts, ...known(options, "at") }));
+  async balances(accounts: readonly string[], options: PastOptions = {}): Promise<Balances> {
+    const names = [accounts].flat().map((name): [string, string] => ["account", name]);
+    return new Read("/v1/balances", records.parseBalances, options, ["at"], names).run(this.#servers);
   }
 
-  async books(options: { currency?: string; at?: string } = {}): Promise<Books> {
-    return parse(await reads.get(this.#servers, "/v1/books", known(options, "currency", "at")));
+  async books(options: PastOptions & { currency?: string } = {}): Promise<Books> {
+    return new Read("/v1/books", records.parseBooks, options, ["currency", "at"]).run(this.#servers);
   }
 
-  async sum(prefix: string, options: { at?: string } = {}): Promise<Sums> {
-    return parse(await reads.get(this.#servers, "/v1/sum", { prefix, ...known(options, "at") }));
+  async sum(prefix: string, options: PastOptions = {}): Promise<Sums> {
+    return new Read("/v1/sum", records.parseSums, options, ["at"], [["prefix", prefix]]).run(this.#servers);
   }
 
   /** Returns the OpenAPI document. */
-  description(): Promise<Record<string, unknown>> {
-    return reads.get(this.#servers, "/v1/openapi.json");
+  async description(options: CallOptions = {}): Promise<Record<string, unknown>> {
+    return new Read("/v1/openapi.json", records.parseDescription, options).run(this.#servers);
   }
 
   statement(
     account: string,
-    options: Paged<{ since: string; until: string; order: Order }> = {},
-  ): AsyncGenerator<Entry> {
-    const { since, until, order, pageSize } = known(options, "since", "until", "order", "pageSize");
-    return this.#entries(`${paths.ofAccount(account)}/statement`, { from: since, to: until, order, limit: pageSize });
+    options: ListOptions & { since?: string; until?: string; order?: Order } = {},
+  ): Listing<Entry> {
+    return this.#entries(`${paths.ofAccount(account)}/statement`, options, "since", "until", "order");
   }
 
-  journal(options: Paged<{ after: string; until: string; order: Order }> = {}): AsyncGenerator<Entry> {
-    const { after, until, order, pageSize } = known(options, "after", "until", "order", "pageSize");
-    return this.#entries("/v1/journal", { after, to: until, order, limit: pageSize });
+  /** `wait` is the number of seconds to wait while there is no entry. */
+  journal(
+    options: ListOptions & { after?: string | null; until?: string; order?: Order; wait?: number } = {},
+  ): Listing<Entry> {
+    return this.#entries("/v1/journal", options, "after", "until", "order", "wait");
   }
 
   /** Lists the entries with a reference, with some metadata, or with both. */
-  find(options: Paged<{ ref: string; metadata: Metadata; since: string }>): AsyncGenerator<Entry> {
-    const { ref, metadata, since, pageSize } = known(options, "ref", "metadata", "since", "pageSize");
-    return this.#entries("/v1/transactions", { ref, from: since, limit: pageSize, ...pairs(metadata) });
+  find(options: ListOptions & { ref?: string; metadata?: Metadata; since?: string }): Listing<Entry> {
+    return this.#entries("/v1/transactions", options, "ref", "metadata", "since");
   }
 
   /** Lists the open holds. */
-  holds(options: Paged<{ account: string }> = {}): AsyncGenerator<Entry> {
-    const { account, pageSize } = known(options, "account", "pageSize");
-    return this.#entries("/v1/holds", { account, limit: pageSize });
+  holds(options: ListOptions & { account?: string } = {}): Listing<Entry> {
+    return this.#entries("/v1/holds", options, "account");
   }
 
   accounts(
-    options: Paged<{ prefix: string; currency: string; metadata: Metadata; at: string }> = {},
-  ): AsyncGenerator<ListedAccount> {
-    const { metadata, pageSize, ...filters } = known(options, "prefix", "currency", "metadata", "at", "pageSize");
-    const query = { ...filters, limit: pageSize, ...pairs(metadata) };
-    return reads.list(this.#servers, "/v1/accounts", query, parseAccount<ListedAccount>);
+    options: ListOptions & { prefix?: string; currency?: string; metadata?: Metadata; at?: string } = {},
+  ): Listing<ListedAccount> {
+    const names = ["prefix", "currency", "metadata", "at", ...PAGING];
+    return list(this.#servers, new Read("/v1/accounts", records.parseAccounts, options, names));
   }
 
-  /** Yields each entry after a stamp once, and then waits for new ones. */
-  follow(options: { after?: string } = {}): AsyncGenerator<Entry | Restored> {
-    return reads.follow(this.#servers, known(options, "after").after ?? "0");
+  /** Yields each entry after a stamp once, and then waits for new ones until the client is closed. */
+  follow(options: FollowOptions = {}): AsyncGenerator<Entry | Restored> {
+    return follow(this.#servers, { ...known(options, "after", "pageSize", "timeout", "signal") });
   }
 
-  #entries(path: string, query: Query): AsyncGenerator<Entry> {
-    return reads.list(this.#servers, path, query, parseEntry<Entry>);
+  #entries(path: string, options: ListOptions, ...names: string[]): Listing<Entry> {
+    return list(this.#servers, new Read(path, records.parseEntries, options, [...names, ...PAGING]));
   }
 }

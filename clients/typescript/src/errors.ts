@@ -9,33 +9,33 @@ export class BankError extends Error {
   /** The bank's error code, or undefined if no server has answered. */
   readonly code: Code | undefined;
 
-  constructor(detail: string, code?: Code) {
-    super(detail);
+  constructor(detail: string, code?: Code, options?: ErrorOptions) {
+    super(detail, options);
     this.name = new.target.name;
     this.code = code;
   }
 }
 
-/** The write has no result by its deadline. Execute it again with the same key, or give it up. */
+/** The write may have taken effect, or may do so later. Execute it again, or give it up. */
 export class OutcomeUnknown extends BankError {
   override readonly name = "OutcomeUnknown";
 }
 
-/** The read has no answer by its deadline. */
+/** The read has no answer by its deadline, was aborted, or its client is closed. */
 export class Unavailable extends BankError {
   override readonly name = "Unavailable";
 }
 
 /** The bank has refused a request. Each code has a subclass. */
 export class Refused extends BankError {
-  /**
-   * Whether the write will never take effect. Otherwise an earlier attempt still may, so do not report the
-   * payment as failed.
-   */
+  /** Whether the write will never take effect. Otherwise its key is still unused, and another attempt can pay. */
   final = false;
   /** The account whose state or key has caused the refusal. */
   account: string | undefined;
   keyOwner: string | undefined;
+  /** After `IdReused`, the note that differs from the original request's, and the original's stamp. */
+  field: string | undefined;
+  stamp: string | undefined;
 
   static get byCode(): Readonly<Record<string, typeof Refused>> {
     return BY_CODE;
@@ -105,15 +105,23 @@ const BY_CODE = {
 
 /** The body of an error response. */
 export interface Problem {
+  status: number;
   code: Code;
   detail: string;
+  outcome: "not-done" | "unknown";
+  final?: boolean;
   account?: string;
   key_owner?: string;
+  field?: string;
+  stamp?: string;
 }
 
 export function refusalOf(problem: Problem): Refused {
   const refusal = new (Refused.byCode[problem.code] ?? Refused)(problem.detail, problem.code);
+  refusal.final = problem.final === true;
   refusal.account = problem.account;
   refusal.keyOwner = problem.key_owner;
+  refusal.field = problem.field;
+  refusal.stamp = problem.stamp;
   return refusal;
 }

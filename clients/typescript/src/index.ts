@@ -36,6 +36,9 @@ export type {
   Hold,
   Limit,
   ListedAccount,
+  Listing,
+  Page,
+  Receipt,
   Restored,
   Stamp,
   Sums,
@@ -44,7 +47,7 @@ export type {
   Metadata,
   MetadataChanges,
 } from "./records.js";
-export type { BankOptions } from "./servers.js";
+export type { BankOptions, CallOptions } from "./options.js";
 export {
   cancelKey,
   closeAccount,

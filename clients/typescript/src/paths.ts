@@ -1,24 +1,25 @@
 // Turns names and keys into parts of a URL, and refuses those that would change on the way.
 
+import { plain } from "./options.js";
+
 const MAX_KEY_BYTES = 128;
 
 export function checkedKey(key: string): string {
   if (typeof key !== "string") throw new TypeError(`a key is a text, not ${String(key)}`);
-  const bytes = new TextEncoder().encode(key).length;
+  const bytes = Buffer.byteLength(key);
   if (bytes === 0 || bytes > MAX_KEY_BYTES) {
     throw new RangeError(`a key has 1 to ${MAX_KEY_BYTES} bytes, unlike '${key}'; hash a longer one`);
   }
   if (/^[ \t\n\f\r"]|[ \t\n\f\r]$|^\.\.?$/.test(key)) {
     throw new RangeError(`HTTP would change the key '${key}'; remove the spaces, quotes or dots around it`);
   }
-  // This throws for half of a character.
-  encodeURIComponent(key);
-  return key;
+  return plain(key);
 }
 
 function segment(text: string): string {
+  if (typeof text !== "string") throw new TypeError(`a key or a stamp is a text, not ${String(text)}`);
   if (["", ".", ".."].includes(text)) throw new RangeError(`a URL cannot name '${text}'`);
-  return encodeURIComponent(text);
+  return encodeURIComponent(plain(text));
 }
 
 export const currencyOf = (account: string) => account.slice(account.lastIndexOf("/") + 1);

@@ -7,6 +7,24 @@ export type Metadata = Record<string, string>;
 /** In an edit, null stands for a name that is removed. */
 export type MetadataChanges = Record<string, string | null>;
 
+export interface Receipt {
+  stamp: Stamp;
+  /** Whether an earlier attempt has taken effect. That may be one of the same call, whose reply was lost. */
+  replayed: boolean;
+}
+
+export interface Page<T> {
+  items: T[];
+  /** The cursor of the next page, or null after the last one. */
+  next: string | null;
+}
+
+/** An iterator that fetches its pages as you go. */
+export interface Listing<T> extends AsyncGenerator<T> {
+  /** Fetches only the page at `cursor`, or the first one. */
+  page(): Promise<Page<T>>;
+}
+
 export interface Transfer<Amount = bigint> {
   sender: string;
   receiver: string;
@@ -64,6 +82,8 @@ export interface Entry {
   limit?: Limit;
   state?: string;
   backup?: Stamp;
+  /** The code of the final refusal that this cancellation records. */
+  refused?: string;
   change?: bigint;
   balance?: bigint;
 }
@@ -105,40 +125,88 @@ export interface Sums {
 
 export type Json = Record<string, unknown>;
 
-const MONEY = ["balance", "reserved", "available", "change", "issued", "held"];
+// The functions below turn JSON into records. They throw if it is not the bank's.
 
-/** Builds a record from its JSON. */
-export function parse<T>(json: Json): T {
-  const camelCase = (name: string) => name.replace(/_(.)/g, (_, letter: string) => letter.toUpperCase());
-  const fields = Object.entries(json).map(([name, value]) => [camelCase(name), convert(name, value)]);
-  return Object.fromEntries(fields) as T;
+function text(value: unknown): string {
+  if (typeof value !== "string") throw new TypeError("no text");
+  return value;
 }
 
-export const parseAccount = <T extends ListedAccount>(json: Json) => parse<T>({ metadata: {}, ...json });
+const amount = (value: unknown) => BigInt(text(value));
 
-export const parseEntry = <T extends Entry = Entry>(json: Json) => parse<T>({ transfers: [], metadata: {}, ...json });
+const limit = (value: unknown): Limit => (value === "none" ? value : amount(value));
 
-function convert(name: string, value: unknown): unknown {
-  if (MONEY.includes(name) || (name === "limit" && value !== "none")) return BigInt(value as string);
-  switch (name) {
-    case "transfers":
-      return (value as Record<"from" | "to" | "amount", string>[]).map(({ from, to, amount }) => ({
-        sender: from,
-        receiver: to,
-        amount: BigInt(amount),
-      }));
-    case "balances":
-    case "sums":
-      return mapValues(value, (amount) => BigInt(amount as string));
-    case "currencies":
-      return mapValues(value, (totals) => parse(totals as Json));
-    case "end":
-      return parseEntry(value as Json);
-    default:
-      return value;
-  }
-}
-
-function mapValues(object: unknown, change: (value: unknown) => unknown): Json {
+function mapValues<T>(object: unknown, change: (value: unknown) => T): Record<string, T> {
   return Object.fromEntries(Object.entries(object as Json).map(([name, value]) => [name, change(value)]));
 }
+
+function rename(json: Json, from: string, to: string): void {
+  if (json[from] === undefined) return;
+  json[to] = json[from];
+  delete json[from];
+}
+
+export function parseStamp(json: Json): Stamp {
+  if (!/^[0-9]+-1[0-9]{11}$/.test(text(json.stamp))) throw new TypeError("no stamp");
+  return json.stamp as Stamp;
+}
+
+function parseListedAccount(json: Json): ListedAccount {
+  const fields = { account: text(json.account), balance: amount(json.balance), limit: limit(json.limit) };
+  return { metadata: {}, ...json, ...fields, state: text(json.state) as ListedAccount["state"] };
+}
+
+export function parseAccount(json: Json): Account {
+  const amounts = { reserved: amount(json.reserved), available: amount(json.available) };
+  return { ...parseListedAccount(json), ...amounts, opened: text(json.opened) };
+}
+
+const parseTransfer = (json: Json) => ({ sender: json.from, receiver: json.to, amount: amount(json.amount) });
+
+export function parseEntry(json: Json): Entry {
+  parseStamp(json);
+  text(json.time);
+  text(json.type);
+
+  json.transfers = (json.transfers as Json[] | undefined)?.map(parseTransfer) ?? [];
+  json.metadata ??= {};
+  if (json.limit !== undefined) json.limit = limit(json.limit);
+  if (json.change !== undefined) json.change = amount(json.change);
+  if (json.balance !== undefined) json.balance = amount(json.balance);
+  rename(json, "request_key", "requestKey");
+  rename(json, "reversed_by", "reversedBy");
+  return json as unknown as Entry;
+}
+
+export function parseHold(json: Json): Hold {
+  text(json.state);
+  if (json.end !== undefined) json.end = parseEntry(json.end as Json);
+  return parseEntry(json) as Hold;
+}
+
+const moment = (json: Json) => ({ stamp: parseStamp(json), time: text(json.time) });
+
+export const parseBalances = (json: Json): Balances => ({
+  ...moment(json),
+  balances: mapValues(json.balances, amount),
+});
+
+export const parseSums = (json: Json): Sums => ({ ...moment(json), sums: mapValues(json.sums, amount) });
+
+export function parseBooks(json: Json): Books {
+  const totals = (one: unknown) => ({ issued: amount((one as Json).issued), held: amount((one as Json).held) });
+  return { ...moment(json), currencies: mapValues(json.currencies, totals) };
+}
+
+export function parseDescription(json: Json): Json {
+  if ((json.info as Json).title !== "ShardPaxosBank") throw new TypeError("another API");
+  return json;
+}
+
+function parsePage<T>(json: Json, parseItem: (json: Json) => T): Page<T> {
+  return { items: (json.data as Json[]).map(parseItem), next: json.next === null ? null : text(json.next) };
+}
+
+export const parseEntries = (json: Json) => parsePage(json, parseEntry);
+
+export const parseAccounts = (json: Json) => parsePage(json, parseListedAccount);

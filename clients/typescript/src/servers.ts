@@ -1,167 +1,181 @@
-// Sends one request until some server answers it.
+// The servers of a bank, and the connections to them.
 
 import { readFileSync } from "node:fs";
-import { setTimeout as sleep } from "node:timers/promises";
+import http from "node:http";
+import https from "node:https";
+import { createSecureContext } from "node:tls";
+import { urlToHttpOptions } from "node:url";
 
-import { Agent, fetch } from "undici";
+import { BankError } from "./errors.js";
+import { type BankOptions, checkedSeconds } from "./options.js";
+import { Turns, now } from "./waiting.js";
 
-import { type BankError, type Code, type Problem, type Refused, TEMPORARY_CODES, refusalOf } from "./errors.js";
-import type { Json } from "./records.js";
-
-/** The seconds for the first attempt. Each one that runs out doubles them, in case the bank is just slow. */
-const FIRST_PATIENCE = 3;
-/** A server answers every request within 30 seconds. */
-const MAX_PATIENCE = 35;
 /** The seconds for which a server is avoided after it has failed. */
 const PENALTY = 10;
-const FIRST_PAUSE = 0.02;
-const MAX_PAUSE = 1;
+/** The bank's replies are far smaller. */
+const MAX_REPLY_BYTES = 64 * 1024 * 1024;
 
-export interface BankOptions {
-  /** The seconds after which a call gives up. The default is 60. */
-  timeout?: number;
-  user?: string;
-  password?: string;
-  /** The file with the certificate of the bank's authority. */
-  ca?: string;
-  /** The file with a user's certificate. */
-  cert?: string;
-  /** The file with the private key of that certificate. */
+export interface Message {
+  method: string;
+  target: string;
   key?: string;
+  body?: string;
 }
 
-export type Query = Record<string, string | number | readonly string[] | undefined>;
-
-export interface Request {
-  path: string;
-  method?: string;
-  query?: Query;
-  key?: string;
-  body?: unknown;
-  /** The seconds for which the server may wait before it answers. */
-  wait?: number;
+export interface Reply {
+  status: number;
+  isReplay: boolean;
+  body: string;
 }
 
-const now = () => performance.now() / 1000;
-
-/** Whether a response settles nothing. A proxy's own error page never does. */
-export function needsRetry(status: number, body: unknown): boolean {
-  if (typeof body !== "object" || body === null) return true;
-  const { code } = body as Partial<Problem>;
-  const isTemporary = code === undefined || TEMPORARY_CODES.some((temporary) => temporary === code);
-  return status >= 300 && (status >= 500 || status === 408 || isTemporary);
+/** One request on its way. It ends with a whole reply, or with the reason why there is none. */
+export interface Exchange {
+  /** Whether there has been a connection, on which the server may have got the request. */
+  isSent: boolean;
+  end?: Reply | Error;
+  onEnd?: () => void;
+  /** Closes the connection, even if it has just returned to its pool. */
+  abandon(): void;
 }
 
-/** The deadline of one call, and the pauses between its attempts. */
-export class Retries {
-  readonly deadline: number;
-  patience = FIRST_PATIENCE;
-  #pause = FIRST_PAUSE;
-  readonly #error: typeof BankError;
+export class Server {
+  readonly url: string;
+  avoidedUntil = 0;
+  readonly #agent: http.Agent;
+  readonly #isSecure: boolean;
+  readonly #place: Pick<http.RequestOptions, "hostname" | "port">;
+  readonly #prefix: string;
+  readonly #headers: string[];
 
-  constructor(timeout: number, error: typeof BankError) {
-    this.deadline = now() + timeout;
-    this.#error = error;
-  }
-
-  /** Waits for the next attempt, or ends the call if its time is up. */
-  async after(cause: string, code?: Code): Promise<void> {
-    const pause = (this.#pause * (1 + Math.random())) / 2;
-    if (now() + pause >= this.deadline) throw new this.#error(`the bank has given no result in time: ${cause}`, code);
-    this.#pause = Math.min(2 * this.#pause, MAX_PAUSE);
-    await sleep(1000 * pause);
-  }
-}
-
-/** The servers of a bank. They take turns, except those that have failed recently. */
-export class Servers {
-  readonly timeout: number;
-  readonly #urls: string[];
-  readonly #avoidedUntil = new Map<string, number>();
-  readonly #agent: Agent;
-  readonly #headers: Record<string, string> = { "Content-Type": "application/json" };
-  #turn: number;
-
-  constructor(urls: string | readonly string[], options: BankOptions) {
-    this.#urls = [urls].flat().map((url) => url.replace(/\/+$/, ""));
-    const isRight = (url: string) => /^https?:\/\/(?!.*\/v1$)/.test(url) && !new URL(url).username;
-    if (this.#urls.length === 0 || !this.#urls.every(isRight)) {
+  constructor(url: string, options: BankOptions, maxFreeSockets: number) {
+    const parts = /^https?:\/\/(?!.*\/v1$)/.test(url) ? URL.parse(url) : null;
+    if (!parts || parts.username) {
       throw new RangeError("name each server like http://127.0.0.1:7101, and give a login as options");
     }
 
-    this.timeout = options.timeout ?? 60;
-    this.#turn = Math.floor(Math.random() * this.#urls.length);
-    const [ca, cert, key] = [options.ca, options.cert, options.key].map((file) => file && readFileSync(file));
-    this.#agent = new Agent({ connect: { ca, cert, key } });
+    this.url = url;
+    const { hostname, port } = urlToHttpOptions(parts);
+    this.#place = { hostname, port };
+    this.#prefix = parts.pathname.replace(/\/$/, "");
+    this.#isSecure = parts.protocol === "https:";
+    const pooling = { keepAlive: true, maxFreeSockets };
+    this.#agent = this.#isSecure ? new https.Agent({ ...pooling, ...tls(options) }) : new http.Agent(pooling);
+
+    this.#headers = ["Host", parts.host];
     if (options.password !== undefined) {
       const login = Buffer.from(`${options.user ?? ""}:${options.password}`);
-      this.#headers.Authorization = `Basic ${login.toString("base64")}`;
+      this.#headers.push("Authorization", `Basic ${login.toString("base64")}`);
     }
   }
 
-  close(): Promise<void> {
-    return this.#agent.close();
+  avoid(): void {
+    this.avoidedUntil = now() + PENALTY;
   }
 
-  /** Repeats a request until a server returns its body or refuses it. */
-  async send(request: Request, retries: Retries): Promise<Json | Refused> {
-    const target = request.path + queryText(request.query ?? {});
-    const headers = { ...this.#headers };
-    if (request.key !== undefined) headers["Idempotency-Key"] = asciiJson(request.key);
-    const init = { method: request.method, headers, body: JSON.stringify(request.body), dispatcher: this.#agent };
+  close(): void {
+    this.#agent.destroy();
+  }
 
-    for (;;) {
-      const url = this.#choose();
-      const seconds = Math.min(retries.patience + (request.wait ?? 0), retries.deadline - now());
-      const signal = AbortSignal.timeout(Math.ceil(1000 * Math.max(FIRST_PAUSE, seconds)));
-
-      let cause: string;
-      let code: Code | undefined;
-      try {
-        const response = await fetch(url + target, { ...init, signal, redirect: "manual" });
-        const body = decoded(await response.text());
-        if (!needsRetry(response.status, body)) {
-          this.#avoidedUntil.delete(url);
-          return response.ok ? (body as Json) : refusalOf(body as Problem);
-        }
-        const problem = body as Partial<Problem> | undefined;
-        cause = problem?.detail ?? `status ${response.status}`;
-        code = problem?.code;
-      } catch (error) {
-        cause = String(error instanceof Error && error.cause instanceof Error ? error.cause : error);
-      }
-
-      this.#avoidedUntil.set(url, now() + PENALTY);
-      if (signal.aborted) retries.patience = Math.min(2 * retries.patience, MAX_PATIENCE);
-      await retries.after(`${url}: ${cause}`, code);
+  send({ method, target, key, body }: Message): Exchange {
+    const headers = [...this.#headers];
+    if (key !== undefined) headers.push("Idempotency-Key", asciiJson(key));
+    if (body !== undefined) {
+      headers.push("Content-Type", "application/json", "Content-Length", String(Buffer.byteLength(body)));
     }
-  }
 
-  #choose(): string {
-    const healthy = this.#urls.filter((url) => (this.#avoidedUntil.get(url) ?? 0) <= now());
-    const urls = healthy.length > 0 ? healthy : this.#urls;
-    return urls[this.#turn++ % urls.length] as string;
+    const { hostname, port } = this.#place;
+    const options = { hostname, port, method, path: this.#prefix + target, headers, agent: this.#agent };
+    const request = (this.#isSecure ? https : http).request(options);
+    const abandon = () => {
+      request.destroy();
+      request.socket?.destroy();
+    };
+    const exchange: Exchange = { isSent: request.reusedSocket, abandon };
+    const finish = (end: Reply | Error) => {
+      exchange.end ??= end;
+      exchange.onEnd?.();
+    };
+
+    if (!exchange.isSent) {
+      request.on("socket", (socket) => {
+        socket.once(this.#isSecure ? "secureConnect" : "connect", () => (exchange.isSent = true));
+      });
+    }
+    request.on("error", finish);
+    request.on("response", (response) => collect(response, finish));
+    request.end(body);
+    return exchange;
   }
 }
 
-function queryText(query: Query): string {
-  const parameters = new URLSearchParams();
-  for (const [name, values] of Object.entries(query)) {
-    for (const value of [values ?? []].flat()) parameters.append(name, String(value));
+function collect(response: http.IncomingMessage, finish: (end: Reply | Error) => void): void {
+  const parts: Buffer[] = [];
+  let size = 0;
+  response.on("data", (part: Buffer) => {
+    parts.push(part);
+    size += part.length;
+    if (size > MAX_REPLY_BYTES) response.destroy(new Error("the reply is too large"));
+  });
+  response.on("error", finish);
+  response.on("end", () => {
+    const isReplay = response.headers["idempotent-replayed"] === "true";
+    finish({ status: response.statusCode ?? 0, isReplay, body: Buffer.concat(parts).toString() });
+  });
+}
+
+/** They take turns, except those that have failed recently. */
+export class Servers {
+  readonly timeout: number;
+  readonly turns: Turns;
+  /** Reads that wait for new entries have their own turns, so that they delay no payment. */
+  readonly longTurns: Turns;
+  readonly #closing = new AbortController();
+  readonly closed: AbortSignal = this.#closing.signal;
+  readonly #all: Server[];
+  #next: number;
+
+  constructor(urls: string | readonly string[], options: BankOptions) {
+    const all = [urls].flat().map((url) => url.replace(/\/+$/, ""));
+    if (all.length === 0) throw new RangeError("name at least one server, like http://127.0.0.1:7101");
+    const { timeout = 60, connections = 64 } = options;
+    if (!Number.isInteger(connections) || connections < 1) {
+      throw new RangeError(`a bank needs at least one connection, not ${connections}`);
+    }
+
+    this.timeout = checkedSeconds(timeout);
+    this.turns = new Turns(connections);
+    this.longTurns = new Turns(connections);
+    this.#all = all.map((url) => new Server(url, options, Math.ceil(connections / all.length)));
+    this.#next = Math.floor(Math.random() * all.length);
   }
-  return parameters.size > 0 ? `?${parameters.toString()}` : "";
+
+  close(): void {
+    this.#closing.abort();
+    for (const server of this.#all) server.close();
+  }
+
+  choose(preferred: Server | undefined): Server {
+    const time = now();
+    if (preferred && preferred.avoidedUntil <= time) return preferred;
+    const healthy = this.#all.filter((server) => server.avoidedUntil <= time);
+    const servers = healthy.length > 0 ? healthy : this.#all;
+    return servers[this.#next++ % servers.length] as Server;
+  }
+}
+
+function tls(options: BankOptions): https.AgentOptions {
+  try {
+    const [ca, cert, key] = [options.ca, options.cert, options.key].map((file) => file && readFileSync(file));
+    return { secureContext: createSecureContext({ ca, cert, key }) };
+  } catch (cause) {
+    throw new BankError(`the files in the options ca, cert and key are unusable: ${String(cause)}`, undefined, {
+      cause,
+    });
+  }
 }
 
 /** As a JSON string, a key keeps every character in a header. */
 function asciiJson(text: string): string {
   const escape = (unit: string) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
   return JSON.stringify(text).replace(/[^ -~]/g, escape);
-}
-
-function decoded(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }

@@ -2,7 +2,7 @@
 //
 // The key always comes first. Derive it from something that you have stored, and give each write its own.
 
-import { plainCopy } from "./options.js";
+import { plain } from "./options.js";
 import * as paths from "./paths.js";
 import type { Json, Metadata, MetadataChanges, Stamp, Transfer } from "./records.js";
 
@@ -24,7 +24,8 @@ export interface Write {
   readonly method: "POST" | "PUT";
   readonly path: string;
   readonly key?: string;
-  readonly body: Json;
+  /** The JSON of the request. */
+  readonly body: string;
   /** The account on which the key is cancelled. An opening and a cancellation cannot be cancelled. */
   readonly owner?: string;
   /** The payment that a reversal undoes, whose first receiver owns the key. */
@@ -34,7 +35,7 @@ export interface Write {
 }
 
 function write(path: string, key: string, owner: string | undefined, body: object): Write {
-  return { method: "POST", path, key: paths.checkedKey(key), owner, body: plainCopy(body) as Json };
+  return { method: "POST", path, key: paths.checkedKey(key), owner, body: JSON.stringify(plain(body)) };
 }
 
 function amountText(amount: Amount): string {
@@ -52,7 +53,7 @@ function transferJson({ sender, receiver, amount }: Transfer<Amount>): Json {
 
 const world = (account: string) => `world/${paths.currencyOf(account)}`;
 
-export const ownerOf = (sender: string, receiver: string) => (sender === world(sender) ? receiver : sender);
+export const ownerOf = (sender: string, receiver: string) => (/^world\/[^/]*$/.test(sender) ? receiver : sender);
 
 export function openAccount(key: string, account: string, notes: Notes & { limit?: Amount | "none" } = {}): Write {
   const body = { ...notes, limit: limitText(notes.limit ?? 0) };
@@ -83,6 +84,10 @@ export function editMetadata(
   changes: MetadataChanges,
   notes: Omit<Notes, "metadata"> = {},
 ): Write {
+  // JSON would leave the name out, and so keep its old value.
+  if (Object.values(changes).some((value) => value === undefined)) {
+    throw new TypeError("a change is undefined; give it a text, or null to remove the name");
+  }
   return write(`${paths.ofAccount(account)}/metadata`, key, account, { ...notes, metadata: changes });
 }
 
@@ -122,6 +127,8 @@ function endHold(key: string, holdKey: string, owner: string, how: string, body:
   return { ...write(`${paths.ofHold(owner, holdKey)}/${how}`, key, owner, body), holdKey };
 }
 
+type CaptureNotes = PaymentNotes & { transfers?: Transfer<Amount>[] };
+
 /** Captures `amount` of a hold, and releases the rest. Further `transfers` happen together with it. */
 export function postHold(
   key: string,
@@ -129,11 +136,31 @@ export function postHold(
   sender: string,
   receiver: string,
   amount: Amount,
-  notes: PaymentNotes & { transfers?: Transfer<Amount>[] } = {},
+  notes?: CaptureNotes,
+): Write;
+/** Captures `amount` of a hold that `account` owns, or all of it. The server looks the hold up first. */
+export function postHold(
+  key: string,
+  holdKey: string,
+  account: string,
+  notes?: CaptureNotes & { amount?: Amount },
+): Write;
+export function postHold(
+  key: string,
+  holdKey: string,
+  sender: string,
+  ...rest: [string, Amount, CaptureNotes?] | [(CaptureNotes & { amount?: Amount })?]
 ): Write {
-  const transfers = notes.transfers?.map(transferJson);
-  const body = { ...notes, ...transferJson({ sender, receiver, amount }), transfers };
-  return endHold(key, holdKey, ownerOf(sender, receiver), "post", body);
+  const capture = (owner: string, notes: CaptureNotes, fields: Json) =>
+    endHold(key, holdKey, owner, "post", { ...notes, ...fields, transfers: notes.transfers?.map(transferJson) });
+
+  if (typeof rest[0] === "string" || rest.length > 1) {
+    const [receiver, amount, notes = {}] = rest as [string, Amount, CaptureNotes?];
+    return capture(ownerOf(sender, receiver), notes, transferJson({ sender, receiver, amount }));
+  }
+  // An amount that is undefined by mistake must not capture everything.
+  const notes = rest[0] ?? {};
+  return capture(sender, notes, "amount" in notes ? { amount: amountText(notes.amount as Amount) } : {});
 }
 
 export function voidHold(key: string, holdKey: string, account: string, notes: Notes = {}): Write {
@@ -146,6 +173,6 @@ export function reverse(key: string, stamp: Stamp, notes: PaymentNotes = {}): Wr
 }
 
 /** Blocks a key on one account. `giveUp` does that for a write, and finds the account itself. */
-export function cancelKey(key: string, account: string): Write {
-  return { method: "POST", path: `${paths.ofKey(account, paths.checkedKey(key))}/cancel`, body: {} };
+export function cancelKey(key: string, account: string, notes: Notes = {}): Write {
+  return { ...write(`${paths.ofKey(account, key)}/cancel`, key, undefined, notes), key: undefined };
 }

@@ -1,6 +1,6 @@
 //! HTTP proxies, one in front of each server, that drop, delay and repeat requests and replies.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde_json::Value;
 use shardpaxosbank::internal::sim::workload::SplitMix64;
 
 use crate::http::client::operation;
@@ -24,7 +25,15 @@ pub enum Fault {
     DropReply,
     /// The bank gets the request, and the client gets the proxy's own error.
     ErrorPage,
-    Delay,
+    /// The proxy answers with this status and body, and the bank gets nothing.
+    Answer(u16, &'static str),
+    /// The request and the reply each take this long.
+    Delay(Duration),
+    /// A reply begins, and grows for ever.
+    Trickle,
+    ReplyTwice,
+    /// The reply comes in chunks, after an interim one.
+    Chunks,
     /// The request is kept, and its connection breaks.
     Keep,
     /// The request is kept, and its connection stays silent.
@@ -32,8 +41,6 @@ pub enum Fault {
     /// The bank gets the request twice, and a third copy is kept.
     Repeat,
 }
-
-type Hook = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 pub struct Plan {
@@ -43,13 +50,27 @@ pub struct Plan {
     pub chance: Option<SplitMix64>,
     /// The proxy and the text of each request so far.
     pub requests: Vec<(usize, String)>,
+    /// The largest number of connections that were open at once.
+    pub most_connections: usize,
+    connections: usize,
     kept: Vec<Vec<u8>>,
 }
 
 impl Plan {
+    /// Forgets the largest number of connections, and returns the present one.
+    pub fn restart_count(&mut self) -> usize {
+        self.most_connections = self.connections;
+        self.connections
+    }
+
+    fn count_connection(&mut self) {
+        self.connections += 1;
+        self.most_connections = self.most_connections.max(self.connections);
+    }
+
     fn next_fault(&mut self) -> Fault {
         use Fault::{Delay, DropReply, DropRequest, ErrorPage, Keep, Repeat};
-        let random = [DropRequest, DropReply, ErrorPage, Delay, Keep, Repeat];
+        let random = [DropRequest, DropReply, ErrorPage, Delay(DELAY), Keep, Repeat];
         let draw = || random.get(self.chance.as_mut()?.below(16) as usize).copied();
         self.faults.pop_front().or_else(draw).unwrap_or(Fault::None)
     }
@@ -59,8 +80,6 @@ impl Plan {
 pub struct Proxies {
     pub urls: Vec<String>,
     pub plan: Arc<Mutex<Plan>>,
-    /// Runs once, and ends before any further cancellation is passed on.
-    pub before_cancel: Arc<Mutex<Option<Hook>>>,
     servers: Vec<String>,
 }
 
@@ -81,11 +100,22 @@ fn read_message(stream: &mut impl BufRead) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn forward(server: &str, request: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server)?;
+fn connect(server: &str) -> io::Result<BufReader<TcpStream>> {
+    let stream = TcpStream::connect(server)?;
     stream.set_read_timeout(Some(LIMIT))?;
-    stream.write_all(request)?;
-    read_message(&mut BufReader::new(stream))
+    Ok(BufReader::new(stream))
+}
+
+fn exchange(server: &mut BufReader<TcpStream>, request: &[u8]) -> io::Result<Vec<u8>> {
+    server.get_mut().write_all(request)?;
+    read_message(server)
+}
+
+fn in_chunks(reply: &[u8]) -> Vec<u8> {
+    let (head, body) = str::from_utf8(reply).expect("text").split_once("\r\n\r\n").expect("a head");
+    let head = head.replace(&format!("Content-Length: {}", body.len()), "transfer-encoding: chunked");
+    let chunks = String::from_iter(body.chars().map(|char| format!("{:x}\r\n{char}\r\n", char.len_utf8())));
+    format!("HTTP/1.1 100 Continue\r\n\r\n{head}\r\n\r\n{chunks}0\r\n\r\n").into()
 }
 
 impl Proxies {
@@ -93,19 +123,18 @@ impl Proxies {
         let listeners =
             Vec::from_iter(servers.iter().map(|_| TcpListener::bind("127.0.0.1:0").expect("a port")));
         let url = |listener: &TcpListener| format!("http://{}", listener.local_addr().expect("a socket"));
-        let proxies = Proxies {
-            urls: listeners.iter().map(url).collect(),
-            plan: Arc::default(),
-            before_cancel: Arc::default(),
-            servers,
-        };
+        let proxies = Proxies { urls: listeners.iter().map(url).collect(), plan: Arc::default(), servers };
 
         for (index, listener) in listeners.into_iter().enumerate() {
             let proxies = proxies.clone();
             thread::spawn(move || {
                 for client in listener.incoming().flatten() {
                     let proxies = proxies.clone();
-                    thread::spawn(move || proxies.serve(index, client));
+                    thread::spawn(move || {
+                        proxies.plan.lock().count_connection();
+                        _ = proxies.serve(index, client);
+                        proxies.plan.lock().connections -= 1;
+                    });
                 }
             });
         }
@@ -115,35 +144,47 @@ impl Proxies {
     fn serve(&self, index: usize, client: TcpStream) -> io::Result<()> {
         let server = &self.servers[index];
         let mut client = BufReader::new(client);
+        // A connection for each request would use up the ports.
+        let mut upstream = None;
+        let mut forward = |request: &[u8]| match &mut upstream {
+            Some(stream) => exchange(stream, request),
+            None => exchange(upstream.insert(connect(server)?), request),
+        };
+
         loop {
             let request = read_message(&mut client)?;
-            let text = String::from_utf8_lossy(&request).into_owned();
-
             let mut plan = self.plan.lock();
-            let is_cancel = text.contains("/cancel");
             let fault = plan.next_fault();
             if matches!(fault, Fault::Keep | Fault::Hang | Fault::Repeat) {
                 plan.kept.push(request.clone());
             }
-            plan.requests.push((index, text));
+            plan.requests.push((index, String::from_utf8_lossy(&request).into_owned()));
             drop(plan);
-            if is_cancel {
-                let mut waiting = self.before_cancel.lock();
-                if let Some(hook) = waiting.take() {
-                    hook();
-                }
-            }
 
             let reply = match fault {
                 Fault::DropRequest | Fault::Keep => return Ok(()),
                 Fault::Hang => return client.read(&mut [0]).map(drop),
-                Fault::DropReply => return forward(server, &request).map(drop),
-                Fault::ErrorPage => forward(server, &request).map(|_| ERROR_PAGE.to_vec())?,
-                Fault::Repeat => forward(server, &request).and_then(|_| forward(server, &request))?,
-                Fault::None => forward(server, &request)?,
-                Fault::Delay => {
-                    thread::sleep(DELAY);
-                    forward(server, &request).inspect(|_| thread::sleep(DELAY))?
+                Fault::DropReply => return forward(&request).map(drop),
+                Fault::ErrorPage => forward(&request).map(|_| ERROR_PAGE.to_vec())?,
+                Fault::Answer(status, body) => {
+                    let media_type = if status < 400 { "json" } else { "problem+json" };
+                    let head = format!("HTTP/1.1 {status} Hm\r\nContent-Type: application/{media_type}");
+                    format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into()
+                }
+                Fault::Repeat => forward(&request).and_then(|_| forward(&request))?,
+                Fault::ReplyTwice => forward(&request)?.repeat(2),
+                Fault::Chunks => in_chunks(&forward(&request)?),
+                Fault::None => forward(&request)?,
+                Fault::Delay(delay) => {
+                    thread::sleep(delay);
+                    forward(&request).inspect(|_| thread::sleep(delay))?
+                }
+                Fault::Trickle => {
+                    client.get_mut().write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 1000000\r\n\r\n")?;
+                    loop {
+                        client.get_mut().write_all(b" ")?;
+                        thread::sleep(DELAY);
+                    }
                 }
             };
             client.get_mut().write_all(&reply)?;
@@ -154,16 +195,26 @@ impl Proxies {
     pub fn deliver_kept(&self) {
         let kept = std::mem::take(&mut self.plan.lock().kept);
         for request in kept.iter().filter(|request| !request.starts_with(b"GET")) {
-            forward(&self.servers[0], request).expect("the server runs");
+            let reply = connect(&self.servers[0]).and_then(|mut server| exchange(&mut server, request));
+            reply.expect("the server runs");
         }
     }
 
-    /// The ids of the operations that have been requested.
-    pub fn operations(&self) -> BTreeSet<&'static str> {
-        let id = |(_, text): &(usize, String)| {
+    /// The operations that have been requested, each with the names of its parameters and fields.
+    pub fn operations(&self) -> BTreeMap<&'static str, BTreeSet<String>> {
+        let mut operations = BTreeMap::<_, BTreeSet<String>>::new();
+        for (_, text) in &self.plan.lock().requests {
             let line = text.split(" HTTP/").next().expect("a line").replacen("/v1", "", 1);
-            operation(&line)["operationId"].as_str().expect("an id")
-        };
-        self.plan.lock().requests.iter().map(id).collect()
+            let names =
+                operations.entry(operation(&line)["operationId"].as_str().expect("an id")).or_default();
+
+            let parameters = line.split(['?', '&']).skip(1);
+            names.extend(parameters.filter_map(|pair| pair.split(['=', '%']).next()).map(String::from));
+            let (_, body) = text.split_once("\r\n\r\n").expect("a head");
+            if let Ok(Value::Object(fields)) = serde_json::from_str(body) {
+                names.extend(fields.keys().cloned());
+            }
+        }
+        operations
     }
 }

@@ -6,43 +6,59 @@ use serde_json::{Value, json};
 use shardpaxosbank::internal::sim::workload::SplitMix64;
 
 use super::proxy::Fault;
-use super::{Scene, write, write_with};
+use super::{Scene, certificates, programs, secured, write, write_with};
 use crate::export::restore;
 use crate::http::client::DESCRIPTION;
-use crate::support::processes::Guest;
 use crate::support::run;
 
 type Scenario = fn(&mut Scene);
 
-pub(super) const ALL: [(&str, Scenario); 11] = [
+pub(super) const ALL: &[(&str, Scenario)] = &[
     ("every route and every code", every_route_and_code),
+    ("every parameter and cursor", every_parameter),
     ("wrong arguments send nothing", wrong_arguments),
+    ("a filter without a value sends nothing", programs::empty_filters),
+    ("balances takes the longest names", programs::long_names),
     ("lost requests and replies", lost_requests_and_replies),
+    ("a foreign reply is a lost attempt", programs::foreign_replies),
+    ("a stray reply answers no other request", programs::stray_reply),
     ("a server that hangs is left", hanging_server),
+    ("the stream leaves a hung server soon", programs::hung_stream),
+    ("a deadline bounds a trickling call", programs::deadlines),
+    ("close ends every call", programs::close),
+    ("cancelled calls leave a working client", programs::cancellation),
+    ("a signal handler raises or closes", programs::signals),
+    ("forked children get their own replies", programs::forks),
+    ("one client serves several event loops", programs::event_loops),
+    ("ten thousand concurrent payments", programs::concurrent_payments),
+    ("attempts, retries and replays are reported", programs::events_and_replays),
     ("a refusal is final, or says that it is not", refusals),
-    ("a late attempt overtakes the cancellation", late_attempt),
+    ("a refusal after a lost attempt is final, or no result", refusal_after_lost_attempt),
+    ("the last release keeps a key without being asked", keep_key_at_last_release),
     ("an unknown payment is given up", giving_up),
-    ("a shared key pays nothing when it is given up", shared_key),
+    ("a used key pays nothing when it is given up", used_key),
+    ("a refund that is seen in part is not given up", partly_visible_refund),
     ("batches keep their order", batches),
+    ("a batch waits for a slow shard, but not for a hung server", programs::slow_shard),
     ("random faults while leaders are killed", chaos),
     ("the stream reports a restore", restored_stream),
 ];
 
-fn refused(error: &str, is_final: bool) -> Value {
+pub(super) fn refused(error: &str, is_final: bool) -> Value {
     json!({ "error": error, "code": error.to_uppercase(), "final": is_final })
 }
 
-fn each(list: &Value, field: &str) -> Vec<Value> {
+pub(super) fn each(list: &Value, field: &str) -> Vec<Value> {
     list.as_array().unwrap_or_else(|| panic!("{list}")).iter().map(|item| item[field].clone()).collect()
 }
 
-fn pay(key: &str, from: &str, to: &str, amount: u64) -> Value {
+pub(super) fn pay(key: &str, from: &str, to: &str, amount: u64) -> Value {
     write("transfer", json!([key, from, to, amount]))
 }
 
 impl Scene {
     /// Opens the accounts of a payer with `money` and of a shop.
-    fn payer_and_shop(&mut self, currency: &str, money: u64) -> [String; 2] {
+    pub(super) fn payer_and_shop(&mut self, currency: &str, money: u64) -> [String; 2] {
         let names = ["ann", "shop"].map(|name| format!("{name}/{currency}"));
         for name in &names {
             self.bank.done(&write("open_account", json!(["open", name])));
@@ -51,13 +67,32 @@ impl Scene {
         names
     }
 
-    fn plan(&self, faults: &[Fault]) {
+    pub(super) fn plan(&self, faults: &[Fault]) {
         self.proxies.plan.lock().faults = faults.iter().copied().collect();
     }
 
-    fn requests(&self) -> usize {
+    pub(super) fn requests(&self) -> usize {
         self.proxies.plan.lock().requests.len()
     }
+}
+
+/// The operations of the API, each with the names of its parameters and fields.
+fn described_operations() -> BTreeMap<&'static str, BTreeSet<String>> {
+    fn resolved(value: &'static Value) -> &'static Value {
+        value["$ref"].as_str().and_then(|link| DESCRIPTION.pointer(&link[1..])).unwrap_or(value)
+    }
+
+    let mut operations = BTreeMap::new();
+    let routes = DESCRIPTION["paths"].as_object().into_iter().flatten();
+    for (_, operation) in routes.flat_map(|(_, methods)| methods.as_object().into_iter().flatten()) {
+        let Some(id) = operation["operationId"].as_str() else { continue };
+        let parameters = operation["parameters"].as_array().into_iter().flatten().map(resolved);
+        let query = parameters.filter(|one| one["in"] == "query").filter_map(|one| one["name"].as_str());
+        let body = resolved(&resolved(&operation["requestBody"])["content"]["application/json"]["schema"]);
+        let fields = body["properties"].as_object().into_iter().flatten().map(|(name, _)| name.as_str());
+        operations.insert(id, query.chain(fields).map(String::from).collect());
+    }
+    operations
 }
 
 fn every_route_and_code(scene: &mut Scene) {
@@ -150,17 +185,85 @@ fn every_route_and_code(scene: &mut Scene) {
     );
     assert_eq!(bank.call("account", json!(["nobody/EUR"])), refused("UnknownAccount", false));
 
-    let routes = DESCRIPTION["paths"].as_object().into_iter().flatten();
-    let operations = routes.flat_map(|(_, methods)| methods.as_object().into_iter().flatten());
-    let described =
-        BTreeSet::from_iter(operations.filter_map(|(_, operation)| operation["operationId"].as_str()));
-    assert_eq!(scene.proxies.operations(), described, "a route is missing");
+    let described = BTreeSet::from_iter(described_operations().into_keys());
+    assert_eq!(BTreeSet::from_iter(scene.proxies.operations().into_keys()), described, "a route is missing");
     let used = BTreeSet::from_iter(scene.proxies.plan.lock().requests.iter().map(|(proxy, _)| *proxy));
     assert_eq!(used.len(), 6, "the load is spread");
 
     let sorted = |codes: &Value| serde_json::from_value::<BTreeSet<String>>(codes.clone()).expect("codes");
     let codes = &DESCRIPTION["components"]["schemas"]["Problem"]["properties"]["code"]["enum"];
     assert_eq!(sorted(&scene.connect(json!({}))), sorted(codes), "a code is missing");
+}
+
+fn every_parameter(scene: &mut Scene) {
+    let [ann, shop] = scene.payer_and_shop("ALL", 100);
+    let bank = &mut scene.bank;
+    let mut done = |name: &str, arguments: Value, mut named: Value| {
+        for (note, value) in [("memo", "m"), ("ref", "all"), ("date", "2026-11-30")] {
+            named[note] = value.into();
+        }
+        if name != "edit_metadata" {
+            named["metadata"] = json!({ "all": "yes" });
+        }
+        let write = write_with(name, arguments, named);
+        let stamp = bank.call_with("execute", json!([write]), json!({ "keep_key": true, "timeout": 120 }));
+        assert!(stamp.is_string(), "{write}: {stamp}");
+        stamp
+    };
+    let first = done("open_account", json!(["open", "new/ALL"]), json!({ "limit": 1 }));
+    let paid = done("transfer", json!(["pay", ann, shop, 1]), json!({ "force": true }));
+    done("reverse", json!(["refund", paid]), json!({ "force": true }));
+    for key in ["named", "part", "whole", "void", "open 1", "open 2"] {
+        done("hold", json!([key, ann, shop, 10]), json!({ "ttl": 600 }));
+    }
+    let fee = json!({ "force": true, "transfers": [{ "sender": shop, "receiver": ann, "amount": 1 }] });
+    done("post_hold", json!(["post 1", "named", ann, shop, 2]), fee);
+    done("post_hold", json!(["post 2", "part", ann]), json!({ "amount": 3 }));
+    done("post_hold", json!(["post 3", "whole", ann]), json!({}));
+    done("void_hold", json!(["release", "void", ann]), json!({}));
+    done("cancel_key", json!(["never", ann]), json!({}));
+    done("set_limit", json!(["limit", "new/ALL", 2]), json!({}));
+    done("edit_metadata", json!(["edit", ann, { "all": "yes" }]), json!({}));
+    done("freeze", json!(["freeze", "new/ALL"]), json!({ "direction": "out" }));
+    done("unfreeze", json!(["unfreeze", "new/ALL"]), json!({}));
+    let last = done("close_account", json!(["close", "new/ALL"]), json!({}));
+
+    assert_eq!(bank.balance(&shop), "14n");
+    assert_eq!(bank.call_with("sum", json!(["shop"]), json!({ "at": paid }))["sums"]["ALL"], "1n");
+    let books = bank.call_with("books", json!([]), json!({ "at": paid, "currency": "ALL" }));
+    assert_eq!(books["currencies"]["ALL"]["held"], "100n");
+    assert_eq!(bank.call_with("balances", json!([[shop]]), json!({ "at": paid }))["balances"][&shop], "1n");
+
+    // A first page and the list from its cursor make up the whole list.
+    let pairs = json!({ "all": "yes" });
+    for (call, mut named) in [
+        (json!(["statement", ann]), json!({ "since": first, "until": last, "order": "desc" })),
+        (json!(["journal"]), json!({ "after": first, "until": last, "order": "asc", "wait": 1 })),
+        (json!(["find"]), json!({ "ref": "all", "metadata": pairs, "since": paid })),
+        (json!(["holds"]), json!({ "account": ann })),
+        (json!(["accounts"]), json!({ "prefix": "", "currency": "ALL", "metadata": pairs, "at": last })),
+    ] {
+        let (name, arguments) =
+            (call[0].as_str().expect("a name"), json!(call.as_array().expect("a list")[1..]));
+        let whole = bank.call_with(name, arguments.clone(), named.clone());
+        named["page_size"] = 1.into();
+        named["cursor"] = Value::Null;
+        let page = bank.call_with("page", call.clone(), named.clone());
+        named["cursor"] = page["next"].clone();
+        let rest = bank.call_with(name, arguments, named);
+
+        let parts =
+            [&page["items"], &rest].map(|part| part.as_array().unwrap_or_else(|| panic!("{part}")).clone());
+        assert!(!parts[1].is_empty(), "{name}");
+        assert_eq!(json!(parts.concat()), whole, "{name}");
+    }
+
+    bank.call("execute_all", json!([[write("cancel_key", json!(["never", ann]))]]));
+    let mut sent = scene.proxies.operations();
+    for (operation, names) in described_operations() {
+        let sent = sent.remove(operation).unwrap_or_default();
+        assert!(sent.is_superset(&names), "{operation} lacks {:?}", Vec::from_iter(names.difference(&sent)));
+    }
 }
 
 fn wrong_arguments(scene: &mut Scene) {
@@ -218,49 +321,75 @@ fn refusals(scene: &mut Scene) {
     assert_eq!(scene.bank.execute(&order), refused("Insufficient", true));
     let kept = scene.bank.call_with("execute", json!([later]), json!({ "keep_key": true }));
     assert_eq!(kept, refused("Insufficient", false));
+    assert!(!scene.proxies.plan.lock().requests.iter().any(|(_, text)| text.contains("FINAL/keys/")));
+    let recorded = &scene.bank.call("lookup", json!([ann, "order"]))[0];
+    assert_eq!([&recorded["type"], &recorded["refused"]], ["cancel", "INSUFFICIENT"]);
 
     scene.bank.done(&write("deposit", json!(["bonus", ann, 100])));
     scene.proxies.deliver_kept();
-    assert_eq!(scene.bank.execute(&order), refused("Cancelled", true));
+    assert_eq!(scene.bank.execute(&order), refused("Insufficient", true));
+    assert_eq!(scene.bank.call("give_up", json!([order])), Value::Null);
     let paid = scene.bank.done(&later);
     assert_eq!(scene.bank.execute(&pay("later", &ann, &shop, 11)), refused("IdReused", true));
-    // No key can be cancelled on an account that somebody may still open.
-    assert_eq!(scene.bank.execute(&pay("k", "nobody/FINAL", &shop, 1)), refused("UnknownAccount", false));
+    assert_eq!(scene.bank.execute(&pay("k", "nobody/FINAL", &shop, 1)), refused("UnknownAccount", true));
+
+    let rent =
+        |memo: &str| write_with("transfer", json!(["rent", ann, "world/FINAL", 1]), json!({ "memo": memo }));
+    let november = scene.bank.done(&rent("November"));
+    let december = scene.bank.execute(&rent("December"));
+    assert_eq!(
+        [&december["code"], &december["field"], &december["stamp"]],
+        [&json!("IDREUSED"), &json!("memo"), &november]
+    );
 
     // The shop owns the key of a refund.
     scene.bank.done(&write("withdraw", json!(["payout", shop, 10])));
     scene.plan(&[Fault::Keep]);
-    assert_eq!(scene.bank.execute(&write("reverse", json!(["refund", paid]))), refused("Insufficient", true));
+    let refund = write("reverse", json!(["refund", paid]));
+    assert_eq!(scene.bank.execute(&refund), refused("Insufficient", true));
     scene.bank.done(&write("deposit", json!(["float", shop, 50])));
     scene.proxies.deliver_kept();
+    assert_eq!(scene.bank.call("give_up", json!([refund])), Value::Null);
     assert_eq!(scene.bank.balance(&shop), "50n");
 }
 
-fn late_attempt(scene: &mut Scene) {
-    let [ann, shop] = scene.payer_and_shop("LATE", 100);
-    scene.bank.done(&write_with("hold", json!(["card", ann, shop, 20]), json!({ "ttl": 600 })));
-    let capture = write("post_hold", json!(["capture", "card", ann, shop, 20]));
+fn refusal_after_lost_attempt(scene: &mut Scene) {
+    const BUSY: &str = r#"{"status": 503, "code": "BUSY", "detail": "busy", "outcome": "not-done"}"#;
+    const UNKNOWN: &str = r#"{"responses": [{"status": 504, "body":
+        {"status": 504, "code": "UNKNOWN", "detail": "no majority", "outcome": "unknown"}}]}"#;
+    let early = write("deposit", json!(["webhook", "ann/LATE", 7]));
 
-    for (write, is_batched) in
-        [(pay("one", &ann, &shop, 1), false), (pay("two", &ann, &shop, 2), true), (capture, false)]
-    {
-        let mut guest = Guest::of(&scene.all, 1);
-        guest.stamp(&format!("FREEZE {shop}"));
-        let proxies = scene.proxies.clone();
-        let unfreeze = format!("UNFREEZE {shop}");
-        *scene.proxies.before_cancel.lock() = Some(Box::new(move || {
-            guest.stamp(&unfreeze);
-            proxies.deliver_kept();
-        }));
-
-        scene.plan(&[Fault::Keep]);
-        let result = match is_batched {
-            true => scene.bank.call("execute_all", json!([[write]]))[0].take(),
-            false => scene.bank.execute(&write),
-        };
-        assert_eq!(result, scene.bank.done(&write));
+    // After an attempt that has surely done nothing, the refusal is the whole truth.
+    for (fault, error) in [(Fault::Answer(503, BUSY), "UnknownAccount"), (Fault::Keep, "OutcomeUnknown")] {
+        scene.plan(&[fault, Fault::None, fault]);
+        assert_eq!(scene.bank.execute(&early)["error"], error);
+        assert_eq!(scene.bank.call("execute_all", json!([[early]]))[0]["error"], error);
     }
-    assert_eq!(scene.bank.balance(&shop), "23n");
+    scene.plan(&[Fault::Answer(200, UNKNOWN)]);
+    assert_eq!(scene.bank.call("execute_all", json!([[early]]))[0]["error"], "OutcomeUnknown");
+
+    scene.bank.done(&write("open_account", json!(["open", "ann/LATE"])));
+    scene.proxies.deliver_kept();
+    assert_eq!(scene.bank.balance("ann/LATE"), "7n");
+}
+
+fn keep_key_at_last_release(scene: &mut Scene) {
+    const OLD: &str =
+        r#"{"status": 400, "code": "ERR", "detail": "field keep_key: it is unknown", "outcome": "not-done"}"#;
+    let [ann, shop] = scene.payer_and_shop("OLD", 100);
+    let in_batch = format!(r#"{{"responses": [{{"status": 400, "body": {OLD}}}]}}"#).leak();
+
+    for (name, argument, fault) in [
+        ("execute", pay("one", &ann, &shop, 1), Fault::Answer(400, OLD)),
+        ("execute_all", json!([pay("two", &ann, &shop, 2)]), Fault::Answer(200, in_batch)),
+    ] {
+        let before = scene.requests();
+        scene.plan(&[fault]);
+        scene.bank.call_with(name, json!([argument]), json!({ "keep_key": true }));
+        let plan = scene.proxies.plan.lock();
+        assert_eq!([0, 1].map(|n| plan.requests[before + n].1.contains("keep_key")), [true, false]);
+    }
+    assert_eq!(scene.bank.balance(&shop), "3n");
 }
 
 fn giving_up(scene: &mut Scene) {
@@ -289,7 +418,7 @@ fn giving_up(scene: &mut Scene) {
     assert_eq!(scene.bank.balance(&shop), "2n");
 }
 
-fn shared_key(scene: &mut Scene) {
+fn used_key(scene: &mut Scene) {
     let [ann, shop] = scene.payer_and_shop("SHARED", 100);
     let capture = |key: &str, hold: &str| write("post_hold", json!([key, hold, ann, shop, 20]));
     let refund = |stamp: &Value| write("reverse", json!(["refund", stamp]));
@@ -306,10 +435,40 @@ fn shared_key(scene: &mut Scene) {
         refund(&paid[1]),
         pay("capture", &ann, &shop, 5),
         pay("open", &ann, &shop, 5),
+        pay("one", &ann, &shop, 5),
+        write("post_hold", json!(["capture", "card", ann, shop, 19])),
     ] {
-        assert_eq!(scene.bank.call("give_up", json!([write])), refused("IdReused", false), "{write}");
+        assert_eq!(scene.bank.call("give_up", json!([write]))["error"], "IdReused", "{write}");
     }
     assert_eq!(scene.bank.balance(&shop), "21n");
+}
+
+fn partly_visible_refund(scene: &mut Scene) {
+    let mut all = secured();
+    run(&["user", "add", "clerk", "--config", &all.path, "--role", "transfer", "--names", "fees/EUR"])
+        .with_code(0);
+    all.launch_all(&[1]);
+    let log_in = |scene: &mut Scene, user: &str| {
+        let [ca, cert, key] = certificates(&all, user);
+        let url = format!("https://{}", all.client_address(1));
+        scene.bank.call_with("connect", json!([url]), json!({ "ca": ca, "cert": cert, "key": key }));
+    };
+
+    log_in(scene, "operator");
+    let [ann, shop] = scene.payer_and_shop("EUR", 100);
+    scene.bank.done(&write("open_account", json!(["open", "fees/EUR"])));
+    let transfers =
+        [shop.as_str(), "fees/EUR"].map(|to| json!({ "sender": ann, "receiver": to, "amount": 5 }));
+    let paid = scene.bank.done(&write("transact", json!(["order", ann, transfers])));
+    let refund = write("reverse", json!(["refund", paid]));
+
+    // The shop owns the key, but the first transfer that the clerk sees goes to another account.
+    log_in(scene, "clerk");
+    assert_eq!(each(&scene.bank.call("entry", json!([paid]))["transfers"], "receiver"), ["fees/EUR"]);
+    assert_eq!(scene.bank.call("give_up", json!([refund])), refused("NoPerm", false));
+
+    log_in(scene, "operator");
+    scene.bank.done(&refund);
 }
 
 fn batches(scene: &mut Scene) {
@@ -360,7 +519,7 @@ fn chaos(scene: &mut Scene) {
             Vec::from_iter(payments.iter().map(|(key, from, to, amount)| pay(key, from, to, *amount)));
 
         // The leader dies when the library's second request has reached a proxy.
-        let Scene { all, proxies, bank } = scene;
+        let Scene { all, proxies, bank, .. } = scene;
         let goal = proxies.plan.lock().requests.len() + 2;
         let results = std::thread::scope(|scope| {
             scope.spawn(|| {

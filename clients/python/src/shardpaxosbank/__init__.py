@@ -1,7 +1,7 @@
 """A client of ShardPaxosBank that retries safely. See docs/guides/libraries.md."""
 
-from .asynchronous import AsyncBank
-from .blocking import Bank
+from .asynchronous import AsyncBank, AsyncListing
+from .blocking import Bank, Listing
 from .errors import (
     TEMPORARY_CODES,
     AboveHold,
@@ -36,6 +36,8 @@ from .records import (
     Hold,
     Limit,
     ListedAccount,
+    Page,
+    Receipt,
     Restored,
     Stamp,
     Sums,
@@ -67,6 +69,7 @@ __all__ = [
     "AboveHold",
     "Account",
     "AsyncBank",
+    "AsyncListing",
     "Balances",
     "Bank",
     "BankError",
@@ -84,6 +87,7 @@ __all__ = [
     "Invalid",
     "Limit",
     "ListedAccount",
+    "Listing",
     "Malformed",
     "NoAuth",
     "NoEntry",
@@ -93,6 +97,8 @@ __all__ = [
     "Notes",
     "OutcomeUnknown",
     "Overflow",
+    "Page",
+    "Receipt",
     "Refused",
     "Restored",
     "Stamp",

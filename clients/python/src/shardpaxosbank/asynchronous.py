@@ -1,30 +1,70 @@
-"""The client for asyncio. It only does the I/O that the flows ask for."""
+"""The client for asyncio."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Mapping
+import os
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
+from contextlib import suppress
 from typing import Any, Self, TypeVar, Unpack
 
-import httpx
-
 from . import reads, rules
+from .connections import Pool
 from .errors import OutcomeUnknown, Refused
-from .reads import Listing, Order
-from .records import Account, Balances, Books, Entry, Hold, ListedAccount, Restored, Stamp, Sums
-from .servers import Attempt, BankOptions, Flow, Pause, Servers, client_arguments, decoded
+from .records import (
+    Account,
+    Balances,
+    Books,
+    Entry,
+    Hold,
+    ListedAccount,
+    Page,
+    Receipt,
+    Restored,
+    Stamp,
+    Sums,
+)
+from .servers import BankOptions, Servers
+from .transports import TransportPool
 from .writes import Write
 
 T = TypeVar("T")
 
 
+class AsyncListing(AsyncIterator[T]):
+    """Like `Listing`, for asyncio."""
+
+    def __init__(self, servers: Servers, pool: Callable[[], Pool], read: reads.Read[Page[T]]) -> None:
+        self._servers = servers
+        self._pool = pool
+        self._pager = reads.Pager(read)
+
+    async def __anext__(self) -> T:
+        while not self._pager.items:
+            if not await self._pager.advance(self._servers, self._pool()):
+                raise StopAsyncIteration
+        return self._pager.items.popleft()
+
+    async def page(self) -> Page[T]:
+        return await self._pager.first_page(self._servers, self._pool())
+
+
 class AsyncBank:
-    """Like `Bank`, for asyncio. A write whose task is cancelled has an unknown outcome."""
+    """Like `Bank`, for any number of event loops. A write whose task is cancelled has an unknown outcome."""
 
     def __init__(self, urls: str | Iterable[str], **options: Unpack[BankOptions]) -> None:
-        self._servers = Servers(urls, options.get("timeout", 60))
-        self._http = httpx.AsyncClient(**client_arguments(options))
+        self._servers = Servers(urls, options)
+        self._is_closed = False
+        self._pools: dict[tuple[int, asyncio.AbstractEventLoop], Pool] = {}
 
     async def close(self) -> None:
-        await self._http.aclose()
+        self._is_closed = True
+        for (process, loop), pool in self._pools.copy().items():
+            # A loop that has ended refuses this.
+            with suppress(RuntimeError):
+                if process == os.getpid():
+                    loop.call_soon_threadsafe(pool.close)
+        self._pool()
+        # The loop closes the sockets in its next turn.
+        await asyncio.sleep(0)
 
     async def __aenter__(self) -> Self:
         return self
@@ -32,118 +72,85 @@ class AsyncBank:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    async def execute(self, write: Write, *, keep_key: bool = False) -> Stamp:
-        return await self._run(rules.execute(self._servers, write, keep_key))
+    async def execute(self, write: Write, *, keep_key: bool = False, timeout: float | None = None) -> Stamp:
+        return (await self.submit(write, keep_key=keep_key, timeout=timeout)).stamp
 
     async def execute_all(
-        self, writes: Iterable[Write], *, keep_key: bool = False
+        self, writes: Iterable[Write], *, keep_key: bool = False, timeout: float | None = None
     ) -> list[Stamp | Refused | OutcomeUnknown]:
-        return await self._run(rules.execute_all(self._servers, list(writes), keep_key))
+        return rules.stamps_of(await self.submit_all(writes, keep_key=keep_key, timeout=timeout))
 
-    async def give_up(self, write: Write) -> Stamp | None:
-        return await self._run(rules.give_up(self._servers, write))
+    async def submit(self, write: Write, *, keep_key: bool = False, timeout: float | None = None) -> Receipt:
+        return await rules.submit(self._servers, self._pool(), write, keep_key, timeout)
 
-    async def account(self, account: str) -> Account:
-        return await self._run(reads.account(self._servers, account))
+    async def submit_all(
+        self, writes: Iterable[Write], *, keep_key: bool = False, timeout: float | None = None
+    ) -> list[Receipt | Refused | OutcomeUnknown]:
+        return await rules.submit_all(self._servers, self._pool(), writes, keep_key, timeout)
 
-    async def hold(self, account: str, key: str) -> Hold:
-        return await self._run(reads.hold(self._servers, account, key))
+    async def give_up(self, write: Write, *, timeout: float | None = None) -> Stamp | None:
+        return await rules.give_up(self._servers, self._pool(), write, timeout)
 
-    async def entry(self, stamp: Stamp) -> Entry:
-        return await self._run(reads.entry(self._servers, stamp))
+    async def account(self, account: str, **options: Unpack[reads.ReadOptions]) -> Account:
+        return await self._read(reads.account(account, options))
 
-    async def lookup(self, account: str, key: str) -> list[Entry]:
-        return await self._run(reads.lookup(self._servers, account, key))
+    async def hold(self, account: str, key: str, **options: Unpack[reads.ReadOptions]) -> Hold:
+        return await self._read(reads.hold(account, key, options))
 
-    async def balances(self, accounts: Iterable[str], *, at: str | None = None) -> Balances:
-        return await self._run(reads.balances(self._servers, accounts, at))
+    async def entry(self, stamp: Stamp, **options: Unpack[reads.ReadOptions]) -> Entry:
+        return await self._read(reads.entry(stamp, options))
 
-    async def books(self, *, currency: str | None = None, at: str | None = None) -> Books:
-        return await self._run(reads.books(self._servers, currency, at))
+    async def lookup(self, account: str, key: str, **options: Unpack[reads.ReadOptions]) -> list[Entry]:
+        return await self._read(reads.lookup(account, key, options))
 
-    async def sum(self, prefix: str, *, at: str | None = None) -> Sums:
-        return await self._run(reads.total(self._servers, prefix, at))
+    async def balances(self, accounts: Iterable[str], **options: Unpack[reads.PastOptions]) -> Balances:
+        return await self._read(reads.balances(accounts, options))
 
-    async def description(self) -> dict[str, Any]:
-        return await self._run(reads.description(self._servers))
+    async def books(self, **options: Unpack[reads.BooksOptions]) -> Books:
+        return await self._read(reads.books(options))
 
-    def statement(
-        self,
-        account: str,
-        *,
-        since: str | None = None,
-        until: str | None = None,
-        order: Order = "asc",
-        page_size: int | None = None,
-    ) -> AsyncIterator[Entry]:
-        return self._iterate(reads.statement(self._servers, account, since, until, order, page_size))
+    async def sum(self, prefix: str, **options: Unpack[reads.PastOptions]) -> Sums:
+        return await self._read(reads.total(prefix, options))
 
-    def journal(
-        self,
-        *,
-        after: str | None = None,
-        until: str | None = None,
-        order: Order = "asc",
-        page_size: int | None = None,
-    ) -> AsyncIterator[Entry]:
-        return self._iterate(reads.journal(self._servers, after, until, order, page_size))
+    async def description(self, **options: Unpack[reads.ReadOptions]) -> dict[str, Any]:
+        return await self._read(reads.description(options))
 
-    def find(
-        self,
-        *,
-        ref: str | None = None,
-        metadata: Mapping[str, str] | None = None,
-        since: str | None = None,
-        page_size: int | None = None,
-    ) -> AsyncIterator[Entry]:
-        return self._iterate(reads.find(self._servers, ref, metadata, since, page_size))
+    def statement(self, account: str, **options: Unpack[reads.StatementOptions]) -> AsyncListing[Entry]:
+        return AsyncListing(self._servers, self._pool, reads.statement(account, options))
 
-    def holds(self, *, account: str | None = None, page_size: int | None = None) -> AsyncIterator[Entry]:
-        return self._iterate(reads.holds(self._servers, account, page_size))
+    def journal(self, **options: Unpack[reads.JournalOptions]) -> AsyncListing[Entry]:
+        return AsyncListing(self._servers, self._pool, reads.journal(options))
 
-    def accounts(
-        self,
-        *,
-        prefix: str | None = None,
-        currency: str | None = None,
-        metadata: Mapping[str, str] | None = None,
-        at: str | None = None,
-        page_size: int | None = None,
-    ) -> AsyncIterator[ListedAccount]:
-        return self._iterate(reads.accounts(self._servers, prefix, currency, metadata, at, page_size))
+    def find(self, **options: Unpack[reads.FindOptions]) -> AsyncListing[Entry]:
+        return AsyncListing(self._servers, self._pool, reads.find(options))
 
-    def follow(self, *, after: str = "0") -> AsyncIterator[Entry | Restored]:
-        return self._iterate(reads.follow(self._servers, after))
+    def holds(self, **options: Unpack[reads.HoldsOptions]) -> AsyncListing[Entry]:
+        return AsyncListing(self._servers, self._pool, reads.holds(options))
 
-    async def _perform(self, step: Attempt | Pause) -> tuple[int, Any] | str | None:
-        if isinstance(step, Pause):
-            await asyncio.sleep(step.seconds)
-            return None
-        try:
-            response = await self._http.request(**step.arguments, timeout=step.seconds)
-        except httpx.RequestError as error:
-            return str(error) or type(error).__name__
-        return decoded(response.status_code, response.content)
+    def accounts(self, **options: Unpack[reads.AccountsOptions]) -> AsyncListing[ListedAccount]:
+        return AsyncListing(self._servers, self._pool, reads.accounts(options))
 
-    async def _run(self, flow: Flow[T]) -> T:
-        result = None
-        while True:
-            try:
-                step = flow.send(result)
-            except StopIteration as end:
-                value: T = end.value
-                return value
-            result = await self._perform(step)
+    def follow(self, **options: Unpack[reads.FollowOptions]) -> AsyncGenerator[Entry | Restored, None]:
+        return self._follow(reads.Follower(options))
 
-    async def _iterate(self, listing: Listing[T]) -> AsyncIterator[T]:
-        result = None
-        while True:
-            try:
-                step = listing.send(result)
-            except StopIteration:
-                return
-            if isinstance(step, Attempt | Pause):
-                result = await self._perform(step)
-            else:
-                result = None
-                yield step
+    async def _follow(self, follower: reads.Follower) -> AsyncGenerator[Entry | Restored, None]:
+        while not self._is_closed:
+            for item in await follower.next_items(self._servers, self._pool()):
+                if self._is_closed:
+                    return
+                yield item
+
+    async def _read(self, read: reads.Read[T]) -> T:
+        return await read.run(self._servers, self._pool())
+
+    def _pool(self) -> Pool:
+        # A connection belongs to one loop, and a forked child must not use those of its parent.
+        place = (os.getpid(), asyncio.get_running_loop())
+        if not (pool := self._pools.get(place)):
+            for process, loop in list(self._pools):
+                if loop.is_closed():
+                    self._pools.pop((process, loop), None)
+            pool = self._pools[place] = TransportPool(self._servers.connections, self._servers.max_idle)
+        if self._is_closed:
+            pool.close()
+        return pool

@@ -1,30 +1,72 @@
-"""The blocking client. It only does the I/O that the flows ask for."""
+"""The blocking client."""
 
-import time
-from collections.abc import Iterable, Iterator, Mapping
+import os
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from typing import Any, Self, TypeVar, Unpack
 
-import httpx
-
 from . import reads, rules
+from .connections import Pool
 from .errors import OutcomeUnknown, Refused
-from .reads import Listing, Order
-from .records import Account, Balances, Books, Entry, Hold, ListedAccount, Restored, Stamp, Sums
-from .servers import Attempt, BankOptions, Flow, Pause, Servers, client_arguments, decoded
+from .records import (
+    Account,
+    Balances,
+    Books,
+    Entry,
+    Hold,
+    ListedAccount,
+    Page,
+    Receipt,
+    Restored,
+    Stamp,
+    Sums,
+)
+from .servers import BankOptions, Servers
+from .sockets import SocketPool
 from .writes import Write
 
 T = TypeVar("T")
 
 
+def _run(coroutine: Coroutine[Any, Any, T]) -> T:
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        value: T = end.value
+        return value
+    raise AssertionError("a blocking pool suspends no coroutine")
+
+
+class Listing(Iterator[T]):
+    """An iterator that fetches its pages as you go."""
+
+    def __init__(self, servers: Servers, pool: Callable[[], Pool], read: reads.Read[Page[T]]) -> None:
+        self._servers = servers
+        self._pool = pool
+        self._pager = reads.Pager(read)
+
+    def __next__(self) -> T:
+        while not self._pager.items:
+            if not _run(self._pager.advance(self._servers, self._pool())):
+                raise StopIteration
+        return self._pager.items.popleft()
+
+    def page(self) -> Page[T]:
+        """Fetches only the page at `cursor`, or the first one."""
+        return _run(self._pager.first_page(self._servers, self._pool()))
+
+
 class Bank:
-    """A client of the servers at `urls`. Threads can share it."""
+    """A client of the servers at `urls`. Threads can share it, and forked processes can inherit it."""
 
     def __init__(self, urls: str | Iterable[str], **options: Unpack[BankOptions]) -> None:
-        self._servers = Servers(urls, options.get("timeout", 60))
-        self._http = httpx.Client(**client_arguments(options))
+        self._servers = Servers(urls, options)
+        self._is_closed = False
+        self._pools: dict[int, Pool] = {}
 
     def close(self) -> None:
-        self._http.close()
+        """Ends all calls. Any thread or signal handler can do that."""
+        self._is_closed = True
+        self._pool()
 
     def __enter__(self) -> Self:
         return self
@@ -32,130 +74,98 @@ class Bank:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def execute(self, write: Write, *, keep_key: bool = False) -> Stamp:
+    def execute(self, write: Write, *, keep_key: bool = False, timeout: float | None = None) -> Stamp:
         """Sends a write until it has a result, and returns its stamp.
 
-        Before it raises `Refused`, it cancels the key, which makes the refusal final. `keep_key` leaves
-        the key usable instead. At the deadline, it raises `OutcomeUnknown`.
+        It raises `Refused` or `OutcomeUnknown` otherwise. With `keep_key`, a refusal leaves the key unused.
         """
-        return self._run(rules.execute(self._servers, write, keep_key))
+        return self.submit(write, keep_key=keep_key, timeout=timeout).stamp
 
     def execute_all(
-        self, writes: Iterable[Write], *, keep_key: bool = False
+        self, writes: Iterable[Write], *, keep_key: bool = False, timeout: float | None = None
     ) -> list[Stamp | Refused | OutcomeUnknown]:
         """Like `execute` for many writes, in batches and in order. It returns errors instead of raising."""
-        return self._run(rules.execute_all(self._servers, list(writes), keep_key))
+        return rules.stamps_of(self.submit_all(writes, keep_key=keep_key, timeout=timeout))
 
-    def give_up(self, write: Write) -> Stamp | None:
+    def submit(self, write: Write, *, keep_key: bool = False, timeout: float | None = None) -> Receipt:
+        """Like `execute`, but also tells whether the stamp is a replay."""
+        return _run(rules.submit(self._servers, self._pool(), write, keep_key, timeout))
+
+    def submit_all(
+        self, writes: Iterable[Write], *, keep_key: bool = False, timeout: float | None = None
+    ) -> list[Receipt | Refused | OutcomeUnknown]:
+        return _run(rules.submit_all(self._servers, self._pool(), writes, keep_key, timeout))
+
+    def give_up(self, write: Write, *, timeout: float | None = None) -> Stamp | None:
         """Returns None once the write can never take effect, or its stamp if it has done so after all."""
-        return self._run(rules.give_up(self._servers, write))
+        return _run(rules.give_up(self._servers, self._pool(), write, timeout))
 
-    def account(self, account: str) -> Account:
-        return self._run(reads.account(self._servers, account))
+    def account(self, account: str, **options: Unpack[reads.ReadOptions]) -> Account:
+        return self._read(reads.account(account, options))
 
-    def hold(self, account: str, key: str) -> Hold:
-        return self._run(reads.hold(self._servers, account, key))
+    def hold(self, account: str, key: str, **options: Unpack[reads.ReadOptions]) -> Hold:
+        return self._read(reads.hold(account, key, options))
 
-    def entry(self, stamp: Stamp) -> Entry:
-        return self._run(reads.entry(self._servers, stamp))
+    def entry(self, stamp: Stamp, **options: Unpack[reads.ReadOptions]) -> Entry:
+        return self._read(reads.entry(stamp, options))
 
-    def lookup(self, account: str, key: str) -> list[Entry]:
+    def lookup(self, account: str, key: str, **options: Unpack[reads.ReadOptions]) -> list[Entry]:
         """Returns the entries under a key."""
-        return self._run(reads.lookup(self._servers, account, key))
+        return self._read(reads.lookup(account, key, options))
 
-    def balances(self, accounts: Iterable[str], *, at: str | None = None) -> Balances:
-        return self._run(reads.balances(self._servers, accounts, at))
+    def balances(self, accounts: Iterable[str], **options: Unpack[reads.PastOptions]) -> Balances:
+        return self._read(reads.balances(accounts, options))
 
-    def books(self, *, currency: str | None = None, at: str | None = None) -> Books:
-        return self._run(reads.books(self._servers, currency, at))
+    def books(self, **options: Unpack[reads.BooksOptions]) -> Books:
+        return self._read(reads.books(options))
 
-    def sum(self, prefix: str, *, at: str | None = None) -> Sums:
-        return self._run(reads.total(self._servers, prefix, at))
+    def sum(self, prefix: str, **options: Unpack[reads.PastOptions]) -> Sums:
+        return self._read(reads.total(prefix, options))
 
-    def description(self) -> dict[str, Any]:
+    def description(self, **options: Unpack[reads.ReadOptions]) -> dict[str, Any]:
         """Returns the OpenAPI document."""
-        return self._run(reads.description(self._servers))
+        return self._read(reads.description(options))
 
-    def statement(
-        self,
-        account: str,
-        *,
-        since: str | None = None,
-        until: str | None = None,
-        order: Order = "asc",
-        page_size: int | None = None,
-    ) -> Iterator[Entry]:
-        return self._iterate(reads.statement(self._servers, account, since, until, order, page_size))
+    def statement(self, account: str, **options: Unpack[reads.StatementOptions]) -> Listing[Entry]:
+        return Listing(self._servers, self._pool, reads.statement(account, options))
 
-    def journal(
-        self,
-        *,
-        after: str | None = None,
-        until: str | None = None,
-        order: Order = "asc",
-        page_size: int | None = None,
-    ) -> Iterator[Entry]:
-        return self._iterate(reads.journal(self._servers, after, until, order, page_size))
+    def journal(self, **options: Unpack[reads.JournalOptions]) -> Listing[Entry]:
+        return Listing(self._servers, self._pool, reads.journal(options))
 
-    def find(
-        self,
-        *,
-        ref: str | None = None,
-        metadata: Mapping[str, str] | None = None,
-        since: str | None = None,
-        page_size: int | None = None,
-    ) -> Iterator[Entry]:
+    def find(self, **options: Unpack[reads.FindOptions]) -> Listing[Entry]:
         """Lists the entries with a reference, with some metadata, or with both."""
-        return self._iterate(reads.find(self._servers, ref, metadata, since, page_size))
+        return Listing(self._servers, self._pool, reads.find(options))
 
-    def holds(self, *, account: str | None = None, page_size: int | None = None) -> Iterator[Entry]:
+    def holds(self, **options: Unpack[reads.HoldsOptions]) -> Listing[Entry]:
         """Lists the open holds."""
-        return self._iterate(reads.holds(self._servers, account, page_size))
+        return Listing(self._servers, self._pool, reads.holds(options))
 
-    def accounts(
-        self,
-        *,
-        prefix: str | None = None,
-        currency: str | None = None,
-        metadata: Mapping[str, str] | None = None,
-        at: str | None = None,
-        page_size: int | None = None,
-    ) -> Iterator[ListedAccount]:
-        return self._iterate(reads.accounts(self._servers, prefix, currency, metadata, at, page_size))
+    def accounts(self, **options: Unpack[reads.AccountsOptions]) -> Listing[ListedAccount]:
+        return Listing(self._servers, self._pool, reads.accounts(options))
 
-    def follow(self, *, after: str = "0") -> Iterator[Entry | Restored]:
-        """Yields each entry after a stamp once, and then waits for new ones."""
-        return self._iterate(reads.follow(self._servers, after))
+    def follow(self, **options: Unpack[reads.FollowOptions]) -> Generator[Entry | Restored, None, None]:
+        """Yields each entry after a stamp once, and then waits for new ones until the client is closed."""
+        return self._follow(reads.Follower(options))
 
-    def _perform(self, step: Attempt | Pause) -> tuple[int, Any] | str | None:
-        if isinstance(step, Pause):
-            time.sleep(step.seconds)
-            return None
-        try:
-            response = self._http.request(**step.arguments, timeout=step.seconds)
-        except httpx.RequestError as error:
-            return str(error) or type(error).__name__
-        return decoded(response.status_code, response.content)
+    def _follow(self, follower: reads.Follower) -> Generator[Entry | Restored, None, None]:
+        while not self._is_closed:
+            for item in _run(follower.next_items(self._servers, self._pool())):
+                if self._is_closed:
+                    return
+                yield item
 
-    def _run(self, flow: Flow[T]) -> T:
-        result = None
-        while True:
-            try:
-                step = flow.send(result)
-            except StopIteration as end:
-                value: T = end.value
-                return value
-            result = self._perform(step)
+    def _read(self, read: reads.Read[T]) -> T:
+        return _run(read.run(self._servers, self._pool()))
 
-    def _iterate(self, listing: Listing[T]) -> Iterator[T]:
-        result = None
-        while True:
-            try:
-                step = listing.send(result)
-            except StopIteration:
-                return
-            if isinstance(step, Attempt | Pause):
-                result = self._perform(step)
-            else:
-                result = None
-                yield step
+    def _pool(self) -> Pool:
+        # On its parent's connections, a child would read the replies to other processes.
+        process = os.getpid()
+        if not (pool := self._pools.get(process)):
+            fresh = SocketPool(self._servers.connections, self._servers.max_idle)
+            pool = self._pools.setdefault(process, fresh)
+            for other in list(self._pools):
+                if other != process and (inherited := self._pools.pop(other, None)):
+                    inherited.close()
+        if self._is_closed:
+            pool.close()
+        return pool

@@ -15,18 +15,18 @@ class BankError(Exception):
 
 
 class OutcomeUnknown(BankError):
-    """The write has no result by its deadline. Execute it again with the same key, or give it up."""
+    """The write may have taken effect, or may do so later. Execute it again, or give it up."""
 
 
 class Unavailable(BankError):
-    """The read has no answer by its deadline."""
+    """The read has no answer by its deadline, or the client is closed."""
 
 
 class Refused(BankError):
     """The bank has refused a request. Each code has a subclass.
 
-    If `final` is true, the write will never take effect. Otherwise an earlier attempt still may, so do
-    not report the payment as failed.
+    If `final` is true, the write will never take effect. Otherwise its key is still unused, and another
+    attempt under it can pay.
     """
 
     by_code: ClassVar[dict[str, type["Refused"]]] = {}
@@ -35,6 +35,9 @@ class Refused(BankError):
     # The account whose state or key has caused the refusal.
     account: str | None = None
     key_owner: str | None = None
+    # After `IdReused`, the note that differs from the original request's, and the original's stamp.
+    field: str | None = None
+    stamp: str | None = None
 
     def __init_subclass__(cls, code: str | None = None) -> None:
         if code:
@@ -46,8 +49,11 @@ class Refused(BankError):
 
 def refusal_of(problem: dict[str, Any]) -> Refused:
     refusal = Refused.by_code.get(problem["code"], Refused)(problem["detail"], problem["code"])
+    refusal.final = problem.get("final") is True
     refusal.account = problem.get("account")
     refusal.key_owner = problem.get("key_owner")
+    refusal.field = problem.get("field")
+    refusal.stamp = problem.get("stamp")
     return refusal
 
 

@@ -1,12 +1,29 @@
 """What the bank answers. Amounts are whole minor units, and times are texts in RFC 3339."""
 
-from dataclasses import dataclass, field, fields
-from typing import Any, Literal, NamedTuple, TypeVar
+import re
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any, Generic, Literal, NamedTuple, TypeVar
 
 # The time and the id of a transaction. Stamps sort as text.
 Stamp = str
 Limit = int | Literal["none"]
 State = Literal["open", "frozen-in", "frozen-out", "frozen", "closed"]
+
+T = TypeVar("T")
+
+
+class Receipt(NamedTuple):
+    stamp: Stamp
+    # Whether an earlier attempt has taken effect. That may be one of the same call, whose reply was lost.
+    replayed: bool
+
+
+@dataclass(frozen=True)
+class Page(Generic[T]):
+    items: list[T]
+    # The cursor of the next page, or None after the last one.
+    next: str | None
 
 
 class Transfer(NamedTuple):
@@ -58,6 +75,8 @@ class Entry:
     limit: Limit | None = None
     state: str | None = None
     backup: Stamp | None = None
+    # The code of the final refusal that this cancellation records.
+    refused: str | None = None
     change: int | None = None
     balance: int | None = None
 
@@ -105,27 +124,102 @@ class Sums:
     sums: dict[str, int]
 
 
-Record = TypeVar("Record", Account, ListedAccount, Entry, Hold, Balances, Totals, Books, Sums)
+# The functions below turn JSON into records. They raise one of these errors if it is not the bank's.
+FOREIGN = (AttributeError, LookupError, RecursionError, TypeError, ValueError)
+
+_is_stamp = re.compile("[0-9]+-1[0-9]{11}").fullmatch
 
 
-def parse(kind: type[Record], json: dict[str, Any]) -> Record:
-    """Builds a record from its JSON, without the fields that a later release has added."""
-    names = (one.name for one in fields(kind))
-    return kind(**{name: _convert(name, json[name]) for name in names if name in json})
+def parse_stamp(json: Any) -> Stamp:
+    stamp: Stamp = json["stamp"]
+    if not _is_stamp(stamp):
+        raise ValueError("no stamp")
+    return stamp
 
 
-def _convert(name: str, value: Any) -> Any:
-    match name:
-        case "balance" | "reserved" | "available" | "change" | "issued" | "held":
-            return int(value)
-        case "limit" if value != "none":
-            return int(value)
-        case "transfers":
-            return [Transfer(one["from"], one["to"], int(one["amount"])) for one in value]
-        case "balances" | "sums":
-            return {owner: int(amount) for owner, amount in value.items()}
-        case "currencies":
-            return {currency: parse(Totals, totals) for currency, totals in value.items()}
-        case "end":
-            return parse(Entry, value)
-    return value
+def _limit(text: str) -> Limit:
+    return "none" if text == "none" else int(text)
+
+
+def _listed_fields(json: Any) -> dict[str, Any]:
+    return {
+        "account": json["account"],
+        "balance": int(json["balance"]),
+        "limit": _limit(json["limit"]),
+        "state": json["state"],
+        "metadata": json.get("metadata", {}),
+    }
+
+
+def parse_listed_account(json: Any) -> ListedAccount:
+    return ListedAccount(**_listed_fields(json))
+
+
+def parse_account(json: Any) -> Account:
+    reserved, available = int(json["reserved"]), int(json["available"])
+    return Account(**_listed_fields(json), reserved=reserved, available=available, opened=json["opened"])
+
+
+AnyEntry = TypeVar("AnyEntry", bound=Entry)
+
+
+def _entry(kind: type[AnyEntry], json: Any) -> AnyEntry:
+    if not (_is_stamp(json["stamp"]) and json["time"] and json["type"]):
+        raise ValueError("no entry")
+
+    transfers = []
+    for one in json.get("transfers", ()):
+        transfers.append(tuple.__new__(Transfer, (one["from"], one["to"], int(one["amount"]))))
+    json["transfers"] = transfers
+    json.setdefault("metadata", {})
+    if "limit" in json:
+        json["limit"] = _limit(json["limit"])
+    if "change" in json:
+        json["change"] = int(json["change"])
+    if "balance" in json:
+        json["balance"] = int(json["balance"])
+
+    # The constructor would cost several times as much as all the rest. Absent fields are the class's.
+    entry = object.__new__(kind)
+    object.__setattr__(entry, "__dict__", json)
+    return entry
+
+
+def parse_entry(json: Any) -> Entry:
+    return _entry(Entry, json)
+
+
+def parse_hold(json: Any) -> Hold:
+    if json["state"] != "open" and "end" in json:
+        json["end"] = parse_entry(json["end"])
+    return _entry(Hold, json)
+
+
+def _amounts(json: Any) -> dict[str, int]:
+    return {name: int(amount) for name, amount in json.items()}
+
+
+def parse_balances(json: Any) -> Balances:
+    return Balances(parse_stamp(json), json["time"], _amounts(json["balances"]))
+
+
+def parse_sums(json: Any) -> Sums:
+    return Sums(parse_stamp(json), json["time"], _amounts(json["sums"]))
+
+
+def parse_books(json: Any) -> Books:
+    currencies = json["currencies"].items()
+    totals = {currency: Totals(int(one["issued"]), int(one["held"])) for currency, one in currencies}
+    return Books(parse_stamp(json), json["time"], totals)
+
+
+def parse_description(json: Any) -> dict[str, Any]:
+    if json["info"]["title"] != "ShardPaxosBank":
+        raise ValueError("another API")
+    return dict(json)
+
+
+def parse_page(parse_item: Callable[[Any], T], json: Any) -> Page[T]:
+    if not (isinstance(json["data"], list) and isinstance(json["next"], str | None)):
+        raise TypeError("no page")
+    return Page(list(map(parse_item, json["data"])), json["next"])

@@ -1,151 +1,80 @@
-"""The rules for writes, as flows.
+"""The rules for writes. The bank decides whether a refusal is final, and these report what it says."""
 
-A refusal says nothing about other attempts under the same key. One of them may be waiting in a stalled
-server or in a proxy, or come from an earlier run of the program. The library cannot see all of these, so
-it cancels the key after every refusal, unless the refusal itself rules them out.
-"""
-
-import json
-from collections.abc import Iterator
-from typing import Any, TypeVar
+from collections.abc import Iterable, Iterator
+from functools import partial
+from json.encoder import encode_basestring as _quoted
+from typing import Any
 
 from . import reads
-from .errors import (
-    Cancelled,
-    Exists,
-    IdRequired,
-    IdReused,
-    Invalid,
-    Malformed,
-    NoAuth,
-    NoPerm,
-    OutcomeUnknown,
-    Refused,
-    Unavailable,
-    WrongPass,
-    refusal_of,
-)
-from .records import Entry, Stamp
-from .servers import Flow, Request, Retries, Servers, needs_retry
+from .calls import Call, Problem, Request, is_temporary, parse_problem
+from .connections import Pool
+from .errors import Cancelled, IdReused, Malformed, OutcomeUnknown, Refused, refusal_of
+from .records import Entry, Receipt, Stamp, parse_stamp
+from .servers import Servers
 from .writes import Write, cancel_key, owner_of
 
 MAX_BATCH_WRITES = 1000
-# A batch of this size has fewer JSON values than a server accepts.
-MAX_BATCH_BYTES = 500_000
+# Bodies of this size have fewer JSON values than a server accepts in a batch. With their paths and keys,
+# they also stay within its 1.5 MiB.
+MAX_BATCH_BYTES = 400_000
 
-T = TypeVar("T")
-Answer = Stamp | Refused
-Result = Answer | OutcomeUnknown
-
-
-def execute(servers: Servers, write: Write, keep_key: bool) -> Flow[Stamp]:
-    retries = Retries(servers.timeout, OutcomeUnknown)
-    answer = yield from _send(servers, write, retries)
-    if isinstance(answer, Refused) and (cancel := _cancellation_after(write, answer, keep_key)):
-        cancelled = yield from _send(servers, cancel, retries)
-        answer = yield from _settle(servers, write, answer, cancelled, retries)
-
-    if isinstance(answer, Refused):
-        raise answer
-    return answer
+Failed = Refused | OutcomeUnknown
 
 
-def give_up(servers: Servers, write: Write) -> Flow[Stamp | None]:
-    retries = Retries(servers.timeout, OutcomeUnknown)
+async def submit(
+    servers: Servers, pool: Pool, write: Write, keep_key: bool, timeout: float | None
+) -> Receipt:
+    call = Call(servers, pool, OutcomeUnknown, timeout)
+    while True:
+        try:
+            return await call.send(_request(write, keep_key))
+        except Refused as refusal:
+            if not (keep_key and call.has_met_old_release and isinstance(refusal, Malformed)):
+                raise _reported(refusal, call.is_in_doubt) from None
+        # Release 0.9.0 does not know the field, and keeps every key.
+        keep_key = False
+
+
+def _reported(refusal: Refused, is_in_doubt: bool) -> Failed:
+    """A refusal that is not final says nothing about an earlier attempt that was lost."""
+    if refusal.final or not is_in_doubt:
+        return refusal
+    return OutcomeUnknown(
+        f"an attempt was lost and may take effect, although its retry got {refusal}", refusal.code
+    )
+
+
+async def give_up(servers: Servers, pool: Pool, write: Write, timeout: float | None) -> Stamp | None:
+    call = Call(servers, pool, OutcomeUnknown, timeout)
     owner = write.owner
     if write.reverses:
-        original = yield from _or_unknown(reads.entry(servers, write.reverses))
+        original = await call.send(reads.entry(write.reverses, {}).request())
         owner = next((owner_of(first.receiver, first.sender) for first in original.transfers), None)
     if owner is None or write.key is None:
         raise ValueError("this write cannot be cancelled; execute it again to learn its result")
 
-    cancelled = yield from _send(servers, cancel_key(write.key, owner), retries)
-    if not isinstance(cancelled, Refused):
-        return None
-
-    cancelled.key_owner = owner
-    answer = yield from _settle(servers, write, cancelled, cancelled, retries)
-    if not isinstance(answer, Refused):
-        return answer
-    if not answer.final:
-        raise answer
-    return None
-
-
-def execute_all(servers: Servers, writes: list[Write], keep_key: bool) -> Flow[list[Result]]:
-    results: list[Result] = []
-    for batch in _batches(writes):
-        # These writes must not overtake one whose outcome is unknown.
-        if unknown := next((one for one in results if isinstance(one, OutcomeUnknown)), None):
-            return results + [unknown] * (len(writes) - len(results))
-        results += yield from _execute_batch(servers, batch, keep_key)
-    return results
-
-
-def _execute_batch(servers: Servers, writes: list[Write], keep_key: bool) -> Flow[list[Result]]:
-    retries = Retries(servers.timeout, OutcomeUnknown)
-    results = yield from _send_batch(servers, writes, retries)
-
-    unsettled = []
-    for index, (write, result) in enumerate(zip(writes, results, strict=True)):
-        if isinstance(result, Refused) and (cancel := _cancellation_after(write, result, keep_key)):
-            unsettled.append((index, result, cancel))
-
-    answers = yield from _send_batch(servers, [cancel for _, _, cancel in unsettled], retries)
-    for (index, refusal, _), cancelled in zip(unsettled, answers, strict=True):
-        try:
-            if isinstance(cancelled, OutcomeUnknown):
-                raise cancelled
-            results[index] = yield from _settle(servers, writes[index], refusal, cancelled, retries)
-        except OutcomeUnknown as unknown:
-            results[index] = unknown
-    return results
-
-
-def _cancellation_after(write: Write, refusal: Refused, keep_key: bool) -> Write | None:
-    """Marks a refusal that is final by itself. Otherwise returns the write that would make it so, if any."""
-    # An edit is also invalid while its account has too much metadata.
-    is_hopeless = isinstance(refusal, Invalid) and not write.path.endswith("/metadata")
-    refusal.final = is_hopeless or isinstance(refusal, Cancelled | Exists | IdReused)
-
-    # These concern this attempt or this login, and the key is still needed once they are corrected.
-    is_mistake = isinstance(refusal, Malformed | IdRequired | NoAuth | NoPerm | WrongPass)
-    owner = refusal.key_owner or write.owner
-    if refusal.final or is_mistake or keep_key or write.method == "PUT" or not (owner and write.key):
-        return None
-
-    refusal.key_owner = owner
-    return cancel_key(write.key, owner)
-
-
-def _settle(
-    servers: Servers, write: Write, refusal: Refused, cancelled: Answer, retries: Retries
-) -> Flow[Answer]:
-    """Returns the result of a refused write, given the answer to the cancellation of its key."""
-    if not isinstance(cancelled, Refused):
-        # The bank's advice to retry under the same key no longer holds.
-        cause = refusal.args[0].partition("; nothing was done")[0]
-        refusal.args = (f"{cause}; the key is cancelled now, so another try needs a new one",)
-        refusal.final = True
-    if not (isinstance(cancelled, IdReused) and refusal.key_owner and write.key):
-        return refusal
-
-    # Something has taken effect under the key. A repetition tells whether that was this write.
     try:
-        entries = yield from _or_unknown(reads.lookup(servers, refusal.key_owner, write.key))
-    except Refused:
-        return refusal
-    if not any(_rules_out(entry, write) for entry in entries):
-        return refusal
+        await call.send(_request(cancel_key(write.key, owner)))
+        # A user who sees only a part of a payment may have taken another account for the owner.
+        if not write.reverses:
+            return None
+    except IdReused:
+        # Below level 10, some requests can share a key, and a repetition would then pay.
+        entries = await call.send(reads.lookup(owner, write.key, {}).request())
+        if not any(_rules_out(entry, write) for entry in entries):
+            raise
 
-    answer = yield from _send(servers, write, retries)
-    if isinstance(answer, Refused):
-        answer.final = isinstance(answer, IdReused)
-    return answer
+    # The write can no longer pay, so a repetition only tells what has become of it.
+    try:
+        return (await call.send(_request(write))).stamp
+    except Refused as refusal:
+        if isinstance(refusal, Cancelled) or (refusal.final and not isinstance(refusal, IdReused)):
+            return None
+        raise
 
 
 def _rules_out(entry: Entry, write: Write) -> bool:
-    """Whether `write` cannot take effect after `entry`. Some requests can share a key with it."""
+    """Whether `write` cannot take effect after `entry`."""
     if write.reverses:
         return entry.reverses == write.reverses
     if write.hold_key:
@@ -153,54 +82,106 @@ def _rules_out(entry: Entry, write: Write) -> bool:
     return entry.key == write.key
 
 
-def _or_unknown(read: Flow[T]) -> Flow[T]:
-    try:
-        return (yield from read)
-    except Unavailable as error:
-        raise OutcomeUnknown(str(error), error.code) from error
+async def submit_all(
+    servers: Servers, pool: Pool, writes: Iterable[Write], keep_key: bool, timeout: float | None
+) -> list[Receipt | Failed]:
+    """`timeout` bounds all batches together. Without it, each one has the client's."""
+    writes = list(writes)
+    deadline = Call(servers, pool, OutcomeUnknown, timeout).deadline
+    results: list[Receipt | Failed] = []
+    for batch in list(_batches(writes)):
+        call = Call(servers, pool, OutcomeUnknown, None)
+        if timeout is not None:
+            call.deadline = deadline
 
-
-def _send(servers: Servers, write: Write, retries: Retries) -> Flow[Answer]:
-    answer = yield from servers.send(
-        Request(write.path, write.method, key=write.key, body=write.body), retries
-    )
-    return answer if isinstance(answer, Refused) else Stamp(answer["stamp"])
-
-
-def _send_batch(servers: Servers, writes: list[Write], retries: Retries) -> Flow[list[Result]]:
-    """Repeats the unanswered writes in their order. A server skips those that would overtake them."""
-    results: dict[int, Result] = {}
-    while unanswered := [index for index in range(len(writes)) if index not in results]:
-        batch = {"requests": [_item(writes[index]) for index in unanswered]}
+        answers: dict[int, Receipt | Failed] = {}
         try:
-            answer = yield from servers.send(Request("/v1/batch", "POST", body=batch), retries)
-            if isinstance(answer, Refused):
-                results |= dict.fromkeys(unanswered, answer)
-                break
-
-            problems = []
-            for index, response in zip(unanswered, answer["responses"], strict=True):
-                status, body = response["status"], response["body"]
-                if needs_retry(status, body):
-                    problems.append(body)
-                else:
-                    results[index] = body["stamp"] if status < 300 else refusal_of(body)
-            if problems:
-                yield from retries.after(problems[0]["detail"], problems[0]["code"])
+            await _send_batch(call, batch, keep_key, answers)
         except OutcomeUnknown as unknown:
-            results = dict.fromkeys(unanswered, unknown) | results
-    return [results[index] for index in range(len(writes))]
+            # The later batches must not overtake a write that has no answer.
+            return results + [answers.get(index, unknown) for index in range(len(writes) - len(results))]
+        results += [answers[index] for index in range(len(batch))]
+    return results
 
 
-def _item(write: Write) -> dict[str, Any]:
-    return {"method": write.method, "path": write.path, "key": write.key, "body": write.body}
+def stamps_of(results: list[Receipt | Failed]) -> list[Stamp | Failed]:
+    return [result.stamp if isinstance(result, Receipt) else result for result in results]
 
 
-def _batches(writes: list[Write]) -> Iterator[list[Write]]:
+async def _send_batch(
+    call: Call, writes: list[Write], keep_key: bool, answers: dict[int, Receipt | Failed]
+) -> None:
+    """Repeats the unanswered writes in their order. A server skips those that would overtake them."""
+    in_doubt: set[int] = set()
+    while unanswered := [index for index in range(len(writes)) if index not in answers]:
+        body = b'{"requests":[%b]}' % b",".join([_item(writes[index], keep_key) for index in unanswered])
+        parse = partial(_parse_batch, len(unanswered))
+        request = Request("POST", "/v1/batch", parse, body=body, is_ordered=True)
+        try:
+            responses = await call.send(request)
+        except Refused as refusal:
+            answers |= {i: _reported(refusal, call.is_in_doubt or i in in_doubt) for i in unanswered}
+            return
+
+        # Release 0.9.0 does not know the field, and keeps every key.
+        if keep_key and all(map(_is_malformed_for_old_release, responses)):
+            keep_key = False
+            continue
+
+        temporary = None
+        for index, response in zip(unanswered, responses, strict=True):
+            if isinstance(response, Receipt):
+                answers[index] = response
+            elif not is_temporary(response):
+                answers[index] = _reported(refusal_of(response), call.is_in_doubt or index in in_doubt)
+            else:
+                temporary = temporary or response
+                if response["outcome"] == "unknown":
+                    in_doubt.add(index)
+        if temporary:
+            await call.pause(request, temporary["detail"], temporary["code"])
+
+
+def _is_malformed_for_old_release(response: Receipt | Problem) -> bool:
+    return isinstance(response, dict) and response["status"] == 400 and "final" not in response
+
+
+def _parse_batch(count: int, json: Any, _: bool) -> list[Receipt | Problem]:
+    if len(json["responses"]) != count:
+        raise ValueError("the answer to another batch")
+    return [
+        Receipt(parse_stamp(one["body"]), one.get("replayed") is True)
+        if one["status"] in (200, 201)
+        else parse_problem(one["status"], one["body"])
+        for one in json["responses"]
+    ]
+
+
+def _receipt(json: Any, is_replay: bool) -> Receipt:
+    return Receipt(parse_stamp(json), is_replay)
+
+
+def _body(write: Write, keep_key: bool) -> bytes:
+    if keep_key:
+        return b'{%b"keep_key":true}' % (write.members and write.members + b",")
+    return b"{%b}" % write.members
+
+
+def _request(write: Write, keep_key: bool = False) -> Request[Receipt]:
+    return Request(write.method, write.path, _receipt, write.key, _body(write, keep_key))
+
+
+def _item(write: Write, keep_key: bool) -> bytes:
+    key = f'"key":{_quoted(write.key)},' if write.key else ""
+    head = f'{{"method":"{write.method}","path":"{write.path}",{key}"body":'
+    return head.encode() + _body(write, keep_key) + b"}"
+
+
+def _batches(writes: Iterable[Write]) -> Iterator[list[Write]]:
     batch: list[Write] = []
     size = 0
     for write in writes:
-        length = len(json.dumps(_item(write)))
+        length = len(write.members) + len(write.path)
         if batch and (len(batch) == MAX_BATCH_WRITES or size + length > MAX_BATCH_BYTES):
             yield batch
             batch, size = [], 0
