@@ -13,7 +13,7 @@ import type { Server, Servers } from "./servers.js";
 const WAIT = 1;
 
 /** For these options, undefined is the default. As a filter, it would list what belongs to other customers. */
-const NO_FILTERS = ["cursor", "pageSize", "after"];
+const NO_FILTERS = ["cursor", "pageSize", "after", "order"];
 const HTTP_NAMES: Record<string, string> = { since: "from", until: "to", pageSize: "limit" };
 
 type Parameter = [name: string, value: unknown];

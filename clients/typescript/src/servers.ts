@@ -1,5 +1,6 @@
 // The servers of a bank, and the connections to them.
 
+import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
@@ -166,6 +167,8 @@ export class Servers {
 function tls(options: BankOptions): https.AgentOptions {
   try {
     const [ca, cert, key] = [options.ca, options.cert, options.key].map((file) => file && readFileSync(file));
+    // Node.js would take any other file for an empty list of authorities.
+    if (ca) new X509Certificate(ca);
     return { secureContext: createSecureContext({ ca, cert, key }) };
   } catch (cause) {
     throw new BankError(`the files in the options ca, cert and key are unusable: ${String(cause)}`, undefined, {

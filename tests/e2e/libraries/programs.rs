@@ -350,7 +350,7 @@ pub(super) fn events_and_replays(scene: &mut Scene) {
 }
 
 pub(super) fn slow_shard(scene: &mut Scene) {
-    let [near, far] = [0, 1].map(|shard| name_in(&scene.all, shard));
+    let [near, far] = [1, 2].map(|shard| name_in(&scene.all, shard));
     for account in [&near, &far] {
         scene.bank.done(&write("open_account", json!(["open", account])));
     }

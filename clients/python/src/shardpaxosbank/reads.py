@@ -73,7 +73,7 @@ class AccountsOptions(ListOptions, BooksOptions, total=False):
 
 
 # For these options, None is the default. As a filter, it would list what belongs to other customers.
-_NO_FILTERS = {"timeout", "cursor", "page_size", "after"}
+_NO_FILTERS = {"timeout", "cursor", "page_size", "after", "order"}
 _HTTP_NAMES = {"since": "from", "until": "to", "page_size": "limit"}
 
 
