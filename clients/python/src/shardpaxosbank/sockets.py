@@ -5,11 +5,11 @@ or raise an exception. So no thread here ever waits for a lock that another one 
 in single operations on lists, and each wait looks at it again after a short time.
 """
 
+import _thread
 import errno
 import os
 import socket
 import ssl
-import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
@@ -83,9 +83,10 @@ class SocketPool(Pool):
             except OSError as error:
                 answers.put(error)
 
-        # The resolver has no timeout, so it gets a thread, unless Python is exiting and refuses one.
+        # The resolver has no timeout, so it gets a thread, unless Python is exiting and refuses one. A
+        # signal handler could interrupt the start of a `threading.Thread` halfway.
         try:
-            threading.Thread(target=look_up, daemon=True).start()
+            _thread.start_new_thread(look_up, ())
         except RuntimeError:
             look_up()
 
