@@ -1,22 +1,52 @@
 """The I/O of the client for asyncio. Each event loop has a pool of its own."""
 
 import asyncio
+import math
 import time
+from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import suppress
-from typing import Any, TypeVar, cast
+from typing import TypeVar, cast
 
 from .connections import Address, Broken, Connection, Pool, Reply
 
+# The least seconds between two searches for waits whose time is up.
+TIMER_STEP = 0.02
+
 T = TypeVar("T")
+
+
+class _Turns:
+    """Each future in the line gets True with its turn, unless its wait has ended before."""
+
+    def __init__(self, limit: int) -> None:
+        self._free = limit
+        self._line: deque[asyncio.Future[bool]] = deque()
+
+    def ask(self, turn: asyncio.Future[bool]) -> None:
+        if self._free:
+            self._free -= 1
+            turn.set_result(True)
+        else:
+            self._line.append(turn)
+
+    def release(self) -> None:
+        while self._line:
+            if not (turn := self._line.popleft()).done():
+                turn.set_result(True)
+                return
+        self._free += 1
 
 
 class TransportPool(Pool):
     def __init__(self, limit: int, max_idle: int) -> None:
         super().__init__(max_idle)
         self.loop = asyncio.get_running_loop()
-        self._turns = (asyncio.Semaphore(limit), asyncio.Semaphore(limit))
-        self._waits: set[asyncio.Future[Any]] = set()
+        self._turns = (_Turns(limit), _Turns(limit))
+        # All waits share one timer, which costs far less than one for each.
+        self._waits: dict[asyncio.Future[bool], float] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_at = math.inf
 
         # `asyncio.run` ends all generators that have begun. That is the only notice that a loop gives.
         self._until_loop_ends = self._close_idle_at_end()
@@ -32,37 +62,50 @@ class TransportPool(Pool):
 
     def close(self) -> None:
         super().close()
-        # Attempts that wait for a turn get it as those before them end.
         for wait in self._waits:
             _wake(wait)
 
-    async def wait(self, woken: asyncio.Future[None], until: float) -> None:
+    async def wait(self, woken: asyncio.Future[bool], until: float) -> None:
         """Waits until somebody completes the future, the time is up, or the pool is closed."""
         if self.is_closed:
-            return
-        timer = self.loop.call_later(until - time.monotonic(), _wake, woken)
-        self._waits.add(woken)
+            _wake(woken)
+        if until < self._timer_at:
+            self._set_timer(until)
+        self._waits[woken] = until
         try:
             await woken
         finally:
-            self._waits.remove(woken)
-            timer.cancel()
+            del self._waits[woken]
+
+    def _set_timer(self, until: float) -> None:
+        if self._timer:
+            self._timer.cancel()
+        self._timer_at = until
+        self._timer = self.loop.call_later(until - time.monotonic(), self._end_late_waits)
+
+    def _end_late_waits(self) -> None:
+        now = time.monotonic()
+        self._timer_at = earliest = math.inf
+        for woken, until in self._waits.items():
+            if until <= now:
+                _wake(woken)
+            else:
+                earliest = min(earliest, until)
+        if earliest < math.inf:
+            self._set_timer(max(earliest, now + TIMER_STEP))
 
     async def in_turn(self, is_long: bool, until: float, attempt: Callable[[], Awaitable[T]]) -> T | None:
         turns = self._turns[is_long]
-        if turns.locked():
-            try:
-                async with asyncio.timeout(until - time.monotonic()):
-                    await turns.acquire()
-            except TimeoutError:
-                return None
-        else:
-            await turns.acquire()
-
+        turn = self.loop.create_future()
+        turns.ask(turn)
         try:
-            return None if self.is_closed else await attempt()
+            if not turn.done():
+                await self.wait(turn, until)
+            return await attempt() if turn.result() and not self.is_closed else None
         finally:
-            turns.release()
+            # A task can be cancelled just after it has got its turn.
+            if not turn.cancel() and not turn.cancelled() and turn.result():
+                turns.release()
 
     async def connect(self, address: Address, until: float) -> Connection | None:
         connection = _Transport(self)
@@ -90,7 +133,7 @@ class _Transport(Connection, asyncio.Protocol):
         self._pool = pool
         self._transport: asyncio.Transport | None = None
         self._reply: Reply | None = None
-        self._woken: asyncio.Future[None] | None = None
+        self._woken: asyncio.Future[bool] | None = None
         self._failure: Broken | None = None
 
     async def open(self, address: Address) -> Broken | None:
@@ -158,6 +201,6 @@ class _Transport(Connection, asyncio.Protocol):
         _wake(self._woken)
 
 
-def _wake(future: asyncio.Future[None] | None) -> None:
+def _wake(future: asyncio.Future[bool] | None) -> None:
     if future and not future.done():
-        future.set_result(None)
+        future.set_result(False)
