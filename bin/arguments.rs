@@ -92,14 +92,15 @@ fn names_bank(words: &[OsString]) -> bool {
     })
 }
 
-/// Turns `key rent` into `--key rent`, but leaves `--key key` alone.
+/// Turns `key rent keepkey` into `--key rent --keepkey`, but leaves `--key key` alone.
 fn add_dashes(request: &mut [OsString]) {
     let mut expects_value = false;
     for word in request {
         let lower = word.to_string_lossy().to_ascii_lowercase();
         let name = lower.trim_prefix("--");
+        let is_switch = !expects_value && name == "keepkey";
         expects_value = !expects_value && KEYWORDS.contains(&name);
-        if expects_value {
+        if expects_value || is_switch {
             *word = format!("--{name}").into();
         }
     }

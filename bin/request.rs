@@ -14,6 +14,8 @@ use shardpaxosbank::internal::cli::request::summary;
 const KEY_HELP: &str = "A text of your own, such as the number of an order. Under the same key money moves at most once, \
     however often this is repeated: within 24 hours for numbered accounts, and at any time for named ones";
 
+const KEEP_HELP: &str = "Leave the key unused if the request is refused, so that it can be sent again";
+
 const EXIT_CODES: &str =
     "Exit code 0: committed; 1: aborted, with the reason; 3: unknown, it may or may not take effect";
 
@@ -31,6 +33,8 @@ pub enum Request {
         id: Option<TxnId>,
         #[arg(long, help = KEY_HELP, conflicts_with = "id", value_parser = key)]
         key: Option<KeyText>,
+        #[arg(long, help = KEEP_HELP, requires = "key")]
+        keepkey: bool,
     },
     /// Make several transfers together or not at all. The exit codes are those of `transfer`.
     Transaction {
@@ -42,6 +46,8 @@ pub enum Request {
         id: Option<TxnId>,
         #[arg(long, help = KEY_HELP, conflicts_with = "id", value_parser = key)]
         key: Option<KeyText>,
+        #[arg(long, help = KEEP_HELP, requires = "key")]
+        keepkey: bool,
     },
     #[command(about = summary("hold"))]
     Hold {
@@ -51,6 +57,8 @@ pub enum Request {
         amount: i64,
         #[arg(long, help = KEY_HELP, value_parser = key)]
         key: KeyText,
+        #[arg(long, help = KEEP_HELP, requires = "key")]
+        keepkey: bool,
         #[arg(help = format!("Seconds until the money comes back, from 1 to {MAX_RESERVATION_SECONDS}"))]
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..=MAX_RESERVATION_SECONDS))]
         ttl: u64,
@@ -65,6 +73,8 @@ pub enum Request {
         /// accounts take, this is the request's own key.
         #[arg(long, value_parser = key)]
         key: KeyText,
+        #[arg(long, help = KEEP_HELP, requires = "key")]
+        keepkey: bool,
     },
     #[command(about = summary("void"))]
     Void {
@@ -73,6 +83,8 @@ pub enum Request {
         /// accounts take, this is the request's own key.
         #[arg(long, value_parser = key)]
         key: KeyText,
+        #[arg(long, help = KEEP_HELP, requires = "key")]
+        keepkey: bool,
     },
     #[command(about = summary("history"))]
     History {
@@ -120,21 +132,25 @@ fn transaction(text: &str) -> Result<TxnId, BadValue> {
 impl Request {
     pub fn into_request(self) -> ClientRequest {
         let transfer = |from, to, amount| Transfer { from: AccountId(from), to: AccountId(to), amount };
+        let keeping = |op: Op, keeps_key| if keeps_key { op.keeping_key() } else { op };
         ClientRequest::Op(match self {
-            Request::Transfer { from, to, amount, id, key } => {
-                Numbered::Transfer { transfer: transfer(from, to, amount), id, key }.into()
+            Request::Transfer { from, to, amount, id, key, keepkey } => {
+                keeping(Numbered::Transfer { transfer: transfer(from, to, amount), id, key }.into(), keepkey)
             }
-            Request::Transaction { transfers, key: Some(key), .. } => {
-                Op::Keyed { owner: None, key, request: NumberedRequest::pay(transfers.into()) }
+            Request::Transaction { transfers, key: Some(key), keepkey, .. } => {
+                keeping(Op::keyed(&key, NumberedRequest::pay(transfers.into())), keepkey)
             }
             Request::Transaction { transfers, id, .. } => Op::Transaction { id, transfers: transfers.into() },
-            Request::Hold { from, to, amount, key, ttl } => {
-                Numbered::Hold { transfer: transfer(from, to, amount), key, seconds: ttl }.into()
+            Request::Hold { from, to, amount, key, keepkey, ttl } => keeping(
+                Numbered::Hold { transfer: transfer(from, to, amount), key, seconds: ttl }.into(),
+                keepkey,
+            ),
+            Request::Post { from, to, amount, key, keepkey } => {
+                keeping(Numbered::Post { transfer: transfer(from, to, amount), key }.into(), keepkey)
             }
-            Request::Post { from, to, amount, key } => {
-                Numbered::Post { transfer: transfer(from, to, amount), key }.into()
+            Request::Void { from, key, keepkey } => {
+                keeping(Numbered::Void { account: AccountId(from), key }.into(), keepkey)
             }
-            Request::Void { from, key } => Numbered::Void { account: AccountId(from), key }.into(),
             Request::History { account, count } => {
                 Numbered::History { account: AccountId(account), count }.into()
             }

@@ -52,20 +52,20 @@ fn run(bank: &Bank) -> Result<(), Error> {
     if pay_by_card(bank, &alice, &shop, &fees)? {
         // `transact` names the account of the key, so the order of the transfers cannot change it.
         let refund = Request::transact("refund-17", &shop, []).and_transfer(&shop, &alice, Amount(1000));
-        report("refund", pay(bank, "refund-17", &refund.and_transfer(&fees, &shop, Amount(20)))?);
-        report("payout", pay(bank, "payout-1", &Request::withdraw("payout-1", &shop, Amount(2450)))?);
-        // Like a deposit, a chargeback has already happened elsewhere, so it is never cancelled.
-        let chargeback = Request::transfer("dispute-17", &shop, &alice, Amount(2500)).force();
+        report("refund", pay(bank, &refund.and_transfer(&fees, &shop, Amount(20)))?);
+        report("payout", pay(bank, &Request::withdraw("payout-1", &shop, Amount(2450)))?);
+        // Like a deposit, a chargeback has already happened elsewhere, so it keeps its key.
+        let chargeback = Request::transfer("dispute-17", &shop, &alice, Amount(2500)).force().keep_key();
         println!("chargeback {}", send(bank, &chargeback)?);
     }
 
     let sell = Request::transact("quote-5", &alice, []).and_transfer(&alice, &fx, Amount(5000));
-    report("exchange", pay(bank, "quote-5", &sell.and_transfer(&fx_usd, &alice_usd, Amount(5400)))?);
+    report("exchange", pay(bank, &sell.and_transfer(&fx_usd, &alice_usd, Amount(5400)))?);
 
     let overdraft = Request::limit(&alice, Limit::of(Amount(20000))).key("credit-1");
     println!("overdraft {}", send(bank, &overdraft)?);
     for order in ["order-18", "order-19"] {
-        report(order, pay(bank, order, &Request::transfer(order, &alice, &shop, Amount(15000)))?);
+        report(order, pay(bank, &Request::transfer(order, &alice, &shop, Amount(15000)))?);
     }
 
     for account in [&alice, &alice_usd, &shop, &fees, &fx, &fx_usd, &alice.world()] {
@@ -76,15 +76,15 @@ fn run(bank: &Bank) -> Result<(), Error> {
 
 /// Reserves money and captures the final price. Returns whether the shop was paid.
 fn pay_by_card(bank: &Bank, customer: &Account, shop: &Account, fees: &Account) -> Result<bool, Error> {
-    let held = pay(bank, "order-17", &Request::hold("order-17", customer, shop, Amount(4000), WEEK))?;
+    let held = pay(bank, &Request::hold("order-17", customer, shop, Amount(4000), WEEK))?;
     report("authorize", held);
     if held.is_none() {
         return Ok(false);
     }
 
-    // The capture needs its own key. The hold's key is used, so it can no longer be cancelled.
+    // The capture needs a key of its own, which a refusal can use up.
     let post = Request::post("order-17", customer, shop, Amount(3500)).request_key("capture-17");
-    let captured = pay(bank, "capture-17", &post.and_transfer(shop, fees, Amount(70)))?;
+    let captured = pay(bank, &post.and_transfer(shop, fees, Amount(70)))?;
     if captured.is_none() {
         send(bank, &Request::void("order-17", customer).request_key("release-17"))?;
     }
@@ -113,19 +113,16 @@ fn send(bank: &Bank, request: &Request) -> Result<Stamp, Error> {
 }
 
 /// Returns the stamp of a payment, or `None` if it will never take effect.
-/// `key` is the payment's own key, which no other request may use.
-fn pay(bank: &Bank, key: &str, payment: &Request) -> Result<Option<Stamp>, Error> {
-    use Cause::{Cancelled, Closed, Frozen, Insufficient, KeyReused, NotReserved};
+fn pay(bank: &Bank, payment: &Request) -> Result<Option<Stamp>, Error> {
+    use Cause::{Cancelled, Closed, Frozen, Insufficient, NotReserved};
 
     match send(bank, payment) {
         // `Insufficient` also covers a capture above its hold.
-        Err(Error::Declined { cause: Insufficient | Frozen | Closed | Cancelled | NotReserved, .. }) => {}
-        other => return other.map(Some),
-    }
-    // An earlier attempt whose reply got lost may still be on its way. `cancel` rules it out.
-    match send(bank, &Request::cancel(key, payment.account())) {
-        // That attempt has taken effect, and a repetition gets its stamp.
-        Err(Error::Declined { cause: KeyReused, .. }) => send(bank, payment).map(Some),
-        other => other.map(|_| None),
+        Err(Error::Declined {
+            cause: Insufficient | Frozen | Closed | Cancelled | NotReserved,
+            is_final: true,
+            ..
+        }) => Ok(None),
+        other => other.map(Some),
     }
 }

@@ -41,26 +41,14 @@ def send(*request: str | int) -> Any:
         time.sleep(0.1)
 
 
-def pay(owner: str, key: str, *request: str | int) -> str | None:
-    """Sends a request under a key of the account `owner`. No other request may use that key.
-
-    Returns its stamp, or None if it will never take effect.
-    """
-    payment = (*request, "KEY", key)
+def pay(key: str, *request: str | int) -> str | None:
+    """Sends a payment under its key. Returns its stamp, or None if it will never take effect."""
     try:
-        return str(send(*payment))
+        return str(send(*request, "KEY", key))
     except redis.ResponseError as error:
         if first_word(error) not in DECLINED:
             raise
-    # An earlier attempt whose reply got lost may still be on its way. CANCEL rules it out.
-    try:
-        send("CANCEL", owner, "KEY", key)
-    except redis.ResponseError as error:
-        if first_word(error) != "IDREUSED":
-            raise
-        # That attempt has taken effect, and a repetition gets its stamp.
-        return str(send(*payment))
-    return None
+        return None
 
 
 def report(step: str, stamp: str | None) -> None:
@@ -69,15 +57,15 @@ def report(step: str, stamp: str | None) -> None:
 
 def pay_by_card() -> bool:
     """Reserves money and captures the final price. Returns whether the shop was paid."""
-    held = pay("alice/EUR", "order-17", "HOLD", "alice/EUR", "shop/EUR", 4000, "TTL", WEEK)
+    held = pay("order-17", "HOLD", "alice/EUR", "shop/EUR", 4000, "TTL", WEEK)
     report("authorize", held)
     if not held:
         return False
 
-    # The capture needs its own key. The hold's key is used, so it can no longer be cancelled.
+    # The capture needs a key of its own, which a refusal can use up.
     post = ("POST", "alice/EUR", "shop/EUR", 3500)
     fee = ("TRANSFER", "shop/EUR", "fees/EUR", 70)
-    captured = pay("alice/EUR", "capture-17", "TRANSACT", "alice/EUR", "HOLD", "order-17", *post, *fee)
+    captured = pay("capture-17", "TRANSACT", "alice/EUR", "HOLD", "order-17", *post, *fee)
     if not captured:
         send("VOID", "alice/EUR", "HOLD", "order-17", "KEY", "release-17")
     report("capture", captured)
@@ -97,18 +85,19 @@ def main() -> None:
     if pay_by_card():
         refund = ("TRANSFER", "shop/EUR", "alice/EUR", 1000)
         fee_back = ("TRANSFER", "fees/EUR", "shop/EUR", 20)
-        report("refund", pay("shop/EUR", "refund-17", "TRANSACT", "shop/EUR", *refund, *fee_back))
-        report("payout", pay("shop/EUR", "payout-1", "WITHDRAW", "shop/EUR", 2450))
-        # Like a deposit, a chargeback has already happened elsewhere, so it is never cancelled.
-        print("chargeback", send("TRANSFER", "shop/EUR", "alice/EUR", 2500, "KEY", "dispute-17", "FORCE"))
+        report("refund", pay("refund-17", "TRANSACT", "shop/EUR", *refund, *fee_back))
+        report("payout", pay("payout-1", "WITHDRAW", "shop/EUR", 2450))
+        # Like a deposit, a chargeback has already happened elsewhere, so it keeps its key.
+        chargeback = ("TRANSFER", "shop/EUR", "alice/EUR", 2500, "FORCE")
+        print("chargeback", send(*chargeback, "KEY", "dispute-17", "KEEPKEY"))
 
     sell = ("TRANSFER", "alice/EUR", "fx/EUR", 5000)
     buy = ("TRANSFER", "fx/USD", "alice/USD", 5400)
-    report("exchange", pay("alice/EUR", "quote-5", "TRANSACT", "alice/EUR", *sell, *buy))
+    report("exchange", pay("quote-5", "TRANSACT", "alice/EUR", *sell, *buy))
 
     print("overdraft", send("LIMIT", "alice/EUR", 20000, "KEY", "credit-1"))
     for order in ["order-18", "order-19"]:
-        report(order, pay("alice/EUR", order, "TRANSFER", "alice/EUR", "shop/EUR", 15000))
+        report(order, pay(order, "TRANSFER", "alice/EUR", "shop/EUR", 15000))
 
     for account in [*accounts, "world/EUR"]:
         print(account, send("BALANCE", account))

@@ -3,6 +3,7 @@
 //! knows the older levels.
 
 use crate::base::config::Rules;
+use crate::base::config::rules::ONE_OUTCOME_LEVEL;
 use crate::calls::intent::Intent;
 
 /// A rule that a shard has from a certain level on. Code tests for a feature, and only
@@ -50,6 +51,9 @@ pub(super) enum Feature {
     /// An entry can have a section of tagged fields, and transactions and accounts can have
     /// metadata (L13).
     Metadata,
+    /// A key names one request, which has one outcome: final refusals, and exclusive keys whose
+    /// retries must not change a field (L15, L16).
+    OneOutcome,
 }
 
 impl Feature {
@@ -67,6 +71,7 @@ impl Feature {
             AddedIssuers | Replays | ProlongedReservations => 7,
             RequestKeys | AboveHold | LoggedReads => 8,
             Metadata => 9,
+            OneOutcome => ONE_OUTCOME_LEVEL,
         }
     }
 

@@ -31,8 +31,8 @@ use crate::ledger::fingerprint::{Fingerprint, RowHash};
 use crate::ledger::reversal::{is_reversal_key, original_hash_in};
 use crate::ledger::section::{Section, Tag};
 use crate::ledger::{
-    Account, Amount, Date, Direction, Entry, EntryKind, Kind, Labels, Limit, Link, NamedTransfer, Pairs,
-    Request, Stamp, is_world,
+    Account, Amount, Cause, Date, Decline, Direction, Entry, EntryKind, Handling, Kind, Labels, Limit, Link,
+    NamedTransfer, Pairs, Refusal, Request, Stamp, is_world,
 };
 
 /// The fixed-size beginning of an entry. The `*_bytes` fields are the lengths of the texts.
@@ -54,6 +54,8 @@ const IS_FORCED: u8 = 0x10;
 const HAS_EXTRAS: u8 = 0x20;
 const IS_LIST: u8 = 0x40;
 const IS_DRY_RUN: u8 = 0x80;
+/// The meaning of the same bit on the way from a client to the coordinator, which replaces it.
+const KEEPS_KEY: u8 = IS_DRY_RUN;
 const FLAGS: u8 = IS_FORCED | HAS_EXTRAS | IS_LIST | IS_DRY_RUN;
 
 /// The fields that are usually 0, and are then left out.
@@ -310,6 +312,26 @@ impl<'a> LedgerEntry<'a> {
         print.map(|print| print.row).into_iter().chain(undone)
     }
 
+    /// For a cancellation: the refusal that it records (L15).
+    #[inline]
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        if self.has_section() { Refusal::decode(self.section().get(Tag::Refusal)) } else { None }
+    }
+
+    /// Returns the record of refusing this request with `decline`.
+    pub(crate) fn refusal_for(&self, decline: Decline) -> Refusal {
+        // A post that names no accounts gets them from its reservation, which may be made later.
+        let is_unreserved = decline.cause == Cause::NotReserved
+            || self.kind == Kind::Post && decline == Cause::UnknownAccount.into();
+        let contents = if is_unreserved { hash_request(self.kind, false, &[]) } else { self.request_hash() };
+        Refusal::new(decline, sha256::truncate(sha256::of(&[&contents.to_le_bytes(), self.key])))
+    }
+
+    /// Whether this is the request that has got `refusal`.
+    pub(crate) fn has_got(&self, refusal: Refusal) -> bool {
+        self.refusal_for(refusal.decline()) == refusal
+    }
+
     /// For an edit in the journal: the metadata that its account had before.
     pub(crate) fn earlier_metadata(&self) -> Pairs<'a> {
         Pairs(self.section().get(Tag::EarlierMetadata))
@@ -384,6 +406,11 @@ impl<'a> LedgerEntry<'a> {
     #[inline]
     pub(crate) fn is_dry_run(&self) -> bool {
         self.bytes[offset_of!(EntryHeader, code)] & IS_DRY_RUN != 0
+    }
+
+    /// For the entry of a client: see [`Request::keep_key`].
+    pub(crate) fn keeps_key(&self) -> bool {
+        self.bytes[offset_of!(EntryHeader, code)] & KEEPS_KEY != 0
     }
 
     /// Whether the request is exempt from limits and freezes.
@@ -474,6 +501,9 @@ impl<'a> LedgerEntry<'a> {
             Some(Tag::Fingerprint) => {
                 matches!(self.kind, Kind::Transfer | Kind::Cancel) && Fingerprint::decode(bytes).is_some()
             }
+            Some(Tag::Refusal) => {
+                self.kind == Kind::Cancel && !self.is_forced && Refusal::decode(bytes).is_some()
+            }
             Some(Tag::Reference | Tag::Link | Tag::RequestKey | Tag::EarlierMetadata) | None => false,
         };
 
@@ -513,7 +543,6 @@ impl<'a> LedgerEntry<'a> {
             + transfer.from.len()
             + transfer.to.len();
         let is_checked = self.bytes.len() == shortest
-            && !self.is_dry_run()
             && (!self.is_forced || self.kind.pays())
             && !is_reversal_key(self.key)
             && self.is_valid();
@@ -555,6 +584,7 @@ impl<'a> LedgerEntry<'a> {
             is_forced: self.is_forced,
             is_replayed: self.is_replayed,
             labels: self.labels()?,
+            handling: Handling { keeps_key: self.keeps_key(), ..Handling::default() },
         })
     }
 }
@@ -661,9 +691,9 @@ impl<'a> EntryTransfer<'a> {
     }
 }
 
-/// Hashes everything in which a retry must agree with the first request. The memo, the date, the
-/// labels, the TTL and the replay flag are left out, because refusing a retry would advise the
-/// client to use a new key (L5, L9). `transfers` are encoded without their indices.
+/// Hashes everything that a retry must repeat. It may leave out the memo, the date and the labels,
+/// which are therefore compared separately, like the TTL (L16). The replay flag does not count
+/// (L9). `transfers` are encoded without their indices.
 fn hash_request(kind: Kind, is_forced: bool, transfers: &[u8]) -> u128 {
     sha256::truncate(sha256::of(&[&hashed_head(kind, is_forced), transfers]))
 }
@@ -694,9 +724,11 @@ pub(crate) fn hash_of_payment(entry: &Entry) -> u128 {
     hash_list(kind, entry.is_forced, transfers)
 }
 
-/// Marks the encoded entry at the start of `entry` as a [dry run](LedgerEntry::is_dry_run).
-pub(crate) fn set_dry_run(entry: &mut [u8]) {
-    entry[offset_of!(EntryHeader, code)] |= IS_DRY_RUN;
+/// Sets whether the encoded entry at the start of `entry` is a [dry run](LedgerEntry::is_dry_run).
+#[inline]
+pub(crate) fn set_dry_run(entry: &mut [u8], is_dry_run: bool) {
+    let code = &mut entry[offset_of!(EntryHeader, code)];
+    *code = *code & !KEEPS_KEY | flag_if(is_dry_run, IS_DRY_RUN);
 }
 
 /// Returns an upper bound for the size in bytes of a request's entry.
@@ -746,8 +778,10 @@ pub fn put_entry(
         argument: U64::new(argument),
     };
     let has_extras = extras != Extras::new_zeroed();
-    let flags =
-        flag_if(request.is_forced, IS_FORCED) | flag_if(has_extras, HAS_EXTRAS) | flag_if(is_list, IS_LIST);
+    let flags = flag_if(request.is_forced, IS_FORCED)
+        | flag_if(has_extras, HAS_EXTRAS)
+        | flag_if(is_list, IS_LIST)
+        | flag_if(request.handling.keeps_key, KEEPS_KEY);
     let head = EntryHeader {
         bytes: U32::ZERO,
         code: kind | flags,

@@ -9,47 +9,10 @@
 
 use std::fmt::Display;
 
-use crate::base::types::{Reason, TxnId, named_enum};
-use crate::ledger::Kind;
+use crate::base::types::{Reason, TxnId};
+pub(crate) use crate::ledger::code::Code;
 use crate::ledger::reversal::Irreversible;
-use crate::ledger::{Account, Cause, Invalid, Unread};
-
-named_enum! {
-    /// An error code: the first word of a RESP error reply, and the field `code` of an HTTP error
-    /// response. `UNKNOWN` means that the outcome of a write is unknown.
-    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-    pub enum Code {
-        Err => "ERR",
-        AboveHold => "ABOVEHOLD",
-        Busy => "BUSY",
-        Cancelled => "CANCELLED",
-        Closed => "CLOSED",
-        Copied => "COPIED",
-        ExecAbort => "EXECABORT",
-        Exists => "EXISTS",
-        Expired => "EXPIRED",
-        Frozen => "FROZEN",
-        IdRequired => "IDREQUIRED",
-        IdReused => "IDREUSED",
-        Insufficient => "INSUFFICIENT",
-        Invalid => "INVALID",
-        Locked => "LOCKED",
-        NoAuth => "NOAUTH",
-        NoEntry => "NOENTRY",
-        NoHold => "NOHOLD",
-        NoPerm => "NOPERM",
-        NoProto => "NOPROTO",
-        NoQuorum => "NOQUORUM",
-        NotEmpty => "NOTEMPTY",
-        Overflow => "OVERFLOW",
-        SessionFull => "SESSIONFULL",
-        StorageFull => "STORAGEFULL",
-        Unavailable => "UNAVAILABLE",
-        Unknown => "UNKNOWN",
-        UnknownAccount => "UNKNOWNACCOUNT",
-        WrongPass => "WRONGPASS",
-    }
-}
+use crate::ledger::{Account, Cause, Difference, Invalid, Kind, Unread};
 
 /// The reason why a request did not succeed, or is not known to have succeeded. `remedy.rs` has
 /// its message.
@@ -63,6 +26,11 @@ pub enum Failure {
         account: Account,
         request: DeclinedRequest,
     },
+    /// The inner refusal has used up the key, so every attempt gets it (L15).
+    Final(Box<Failure>),
+    /// The key belongs to a request with other optional fields (L16). The account is its owner,
+    /// unless that is numbered.
+    Differs(Difference, Option<Account>),
     /// The entry was already reversed, by a request that differs from this one in `FORCE` or in its
     /// request key. The account is the owner of the reversal's key.
     ReversalDiffers(Account),
@@ -172,8 +140,10 @@ impl Failure {
     pub fn code(&self) -> Code {
         match self {
             Failure::Aborted(reason) => Code::from(*reason),
+            Failure::Final(refusal) => refusal.code(),
             Failure::Declined { cause, .. } => Code::from(*cause),
             Failure::ReversalDiffers(_)
+            | Failure::Differs(..)
             | Failure::KeyConflict(..)
             | Failure::PostedWithoutKey(_)
             | Failure::CancelTooLate
@@ -204,9 +174,17 @@ impl Failure {
         !matches!(self, Failure::SessionForgotten | Failure::LookupUnanswered) && self.code() != Code::Unknown
     }
 
+    /// Whether no attempt of this request has taken effect or ever will, because its key is used
+    /// up.
+    pub fn is_final(&self) -> bool {
+        matches!(self, Failure::Final(_)) || matches!(self.code(), Code::IdReused | Code::Cancelled)
+    }
+
     /// The named account whose state or key has caused the refusal.
     pub(crate) fn account(&self) -> Option<&Account> {
         match self {
+            Failure::Final(refusal) => refusal.account(),
+            Failure::Differs(_, owner) => owner.as_ref(),
             Failure::Declined { account, .. }
             | Failure::ReversalDiffers(account)
             | Failure::KeyConflict(_, account)
@@ -219,6 +197,8 @@ impl Failure {
     /// The account on which the key of a refused request is cancelled and looked up.
     pub(crate) fn key_owner(&self) -> Option<&Account> {
         match self {
+            Failure::Final(refusal) => refusal.key_owner(),
+            Failure::Differs(_, owner) => owner.as_ref(),
             Failure::Declined {
                 request:
                     DeclinedRequest::Reversal { key_owner, .. }
@@ -246,8 +226,10 @@ impl Failure {
     pub(crate) fn refusal_name(&self) -> Option<&'static str> {
         Some(match self {
             Failure::Aborted(reason) => reason.name(),
+            Failure::Final(refusal) => refusal.refusal_name()?,
             Failure::Declined { cause, .. } => cause.name(),
             Failure::ReversalDiffers(_)
+            | Failure::Differs(..)
             | Failure::KeyConflict(..)
             | Failure::PostedWithoutKey(_)
             | Failure::CancelTooLate
@@ -275,24 +257,6 @@ impl From<Reason> for Code {
             Reason::InsufficientBalance => Code::Insufficient,
             Reason::IdReused => Code::IdReused,
             Reason::NoSession => Code::Busy,
-        }
-    }
-}
-
-impl From<Cause> for Code {
-    fn from(cause: Cause) -> Code {
-        match cause {
-            Cause::Cancelled => Code::Cancelled,
-            Cause::KeyReused => Code::IdReused,
-            Cause::NotReserved => Code::NoHold,
-            Cause::UnknownAccount => Code::UnknownAccount,
-            Cause::Exists => Code::Exists,
-            Cause::Closed => Code::Closed,
-            Cause::Frozen => Code::Frozen,
-            Cause::NotEmpty => Code::NotEmpty,
-            Cause::Insufficient => Code::Insufficient,
-            Cause::Overflow => Code::Overflow,
-            Cause::MetadataFull => Code::Invalid,
         }
     }
 }

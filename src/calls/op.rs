@@ -43,6 +43,8 @@ pub enum Op {
         owner: Option<AccountId>,
         key: KeyText,
         request: NumberedRequest,
+        /// Whether a refusal leaves the key unused (L15).
+        keeps_key: bool,
     },
     /// Lists the latest transfers of a numbered account, up to the given count.
     History(AccountId, u32),
@@ -110,7 +112,15 @@ impl Op {
 
     /// The operation for a request of numbered accounts, whose key belongs to its default owner.
     pub fn keyed(key: &[u8], request: NumberedRequest) -> Op {
-        Op::Keyed { owner: None, key: key.into(), request }
+        Op::Keyed { owner: None, key: key.into(), request, keeps_key: false }
+    }
+
+    /// Lets a refusal leave the key unused, if the operation has one of a numbered account.
+    pub fn keeping_key(mut self) -> Op {
+        if let Op::Keyed { keeps_key, .. } = &mut self {
+            *keeps_key = true;
+        }
+        self
     }
 
     /// Returns the intent of an operation that has a key of a numbered account.
@@ -189,7 +199,7 @@ impl Op {
 impl From<Numbered> for Op {
     #[inline]
     fn from(request: Numbered) -> Op {
-        let keyed = |key, request| Op::Keyed { owner: None, key, request };
+        let keyed = |key, request| Op::Keyed { owner: None, key, request, keeps_key: false };
         match request {
             Numbered::Transfer { transfer, key: Some(key), .. } => {
                 keyed(key, NumberedRequest::Transfer(transfer))
@@ -201,6 +211,7 @@ impl From<Numbered> for Op {
             }
             Numbered::Post { transfer, key } => keyed(key, NumberedRequest::Post([transfer].into())),
             Numbered::Void { account, key } => keyed(key, NumberedRequest::Void(account)),
+            Numbered::KeepingKey(request) => Op::from(*request).keeping_key(),
             Numbered::FullBalance(account) => Op::Read(account, Detail::WithReserved),
             Numbered::Balance { account, .. } => Op::Read(account, Detail::Balance),
             Numbered::History { account, count } => Op::History(account, count),
@@ -222,7 +233,8 @@ impl From<grammar::Command> for Op {
             grammar::Command::Balance(account) => Op::NamedBalance(account),
             grammar::Command::Account(account) => Op::Account(account),
             grammar::Command::Read(read) => Op::Query(Arc::new(read.query().clone())),
-            grammar::Command::Transact { account, key, transfers, posts } => Op::Keyed {
+            grammar::Command::Transact { account, key, transfers, posts, keeps_key } => Op::Keyed {
+                keeps_key,
                 owner: Some(account),
                 key,
                 request: if posts {
@@ -232,7 +244,7 @@ impl From<grammar::Command> for Op {
                 },
             },
             grammar::Command::Cancel { account, key } => {
-                Op::Keyed { owner: None, key, request: NumberedRequest::Cancel(account) }
+                Op::Keyed { owner: None, key, request: NumberedRequest::Cancel(account), keeps_key: false }
             }
         }
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::types::{Ballot, NodeId, Reason, Session, Slot};
 use crate::calls::statement::Statement;
 
-use crate::ledger::{AccountInfo, Decline, Reading, Stamp, Unread};
+use crate::ledger::{AccountInfo, Cause, Decline, Difference, Field, Mention, Reading, Stamp, Unread};
 
 /// The result of an operation. A transaction always gets `Write`, and no other operation does.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -36,6 +36,11 @@ pub enum WriteOutcome {
     /// A transaction of named accounts did nothing, because of the state of an account or of its
     /// key.
     Declined(Decline),
+    /// Like `Declined` or `Aborted`, and no other attempt has taken effect or ever will, because
+    /// the key is used up (L15). A numbered account is never mentioned.
+    Refused(Decline),
+    /// A request with this key has taken effect, but with other optional fields (L16).
+    Differs(Difference),
     /// Nothing is reserved under the key: it was never reserved, has been released, or the
     /// reservation has expired. A request that needs no reservation gets this outcome if its key
     /// was cancelled.
@@ -140,7 +145,51 @@ impl Outcome {
     }
 }
 
+/// The causes for which a request of numbered accounts is finally refused (L15). Keys store these
+/// numbers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum NumberedCause {
+    NotReserved = 1,
+    UnknownAccount = 2,
+    Insufficient = 3,
+}
+
+impl NumberedCause {
+    pub(crate) const ALL: [NumberedCause; 3] =
+        [NumberedCause::NotReserved, NumberedCause::UnknownAccount, NumberedCause::Insufficient];
+
+    pub(crate) fn refusal(self) -> WriteOutcome {
+        WriteOutcome::Refused(Decline::from(match self {
+            NumberedCause::NotReserved => Cause::NotReserved,
+            NumberedCause::UnknownAccount => Cause::UnknownAccount,
+            NumberedCause::Insufficient => Cause::Insufficient,
+        }))
+    }
+}
+
 impl WriteOutcome {
+    /// The final refusal of a post or a void that finds no reservation.
+    pub(crate) const NO_RESERVATION: WriteOutcome =
+        WriteOutcome::Refused(Decline { cause: Cause::NotReserved, mention: Mention::OWNER });
+    /// A numbered account has the same reservation with another TTL.
+    pub(crate) const OTHER_TTL: WriteOutcome =
+        WriteOutcome::Differs(Difference { field: Field::Ttl, original: Stamp::ZERO });
+
+    /// Returns what the outcome says about this attempt alone. `is_named` is the kind of account.
+    pub fn of_attempt(self, is_named: bool) -> WriteOutcome {
+        match self {
+            WriteOutcome::Refused(decline) if is_named => WriteOutcome::Declined(decline),
+            WriteOutcome::Refused(Decline { cause, .. }) => match cause {
+                Cause::UnknownAccount => WriteOutcome::Aborted(Reason::UnknownAccount),
+                Cause::Insufficient => WriteOutcome::Aborted(Reason::InsufficientBalance),
+                _ => WriteOutcome::NotReserved,
+            },
+            WriteOutcome::Differs(_) if is_named => WriteOutcome::Declined(Cause::KeyReused.into()),
+            WriteOutcome::Differs(_) => WriteOutcome::Aborted(Reason::IdReused),
+            other => other,
+        }
+    }
+
     /// The stamp with which this request, or an earlier one with its key, has taken effect.
     #[inline]
     pub fn stamp(self) -> Option<Stamp> {

@@ -1,15 +1,15 @@
 //! The messages of [failures](Failure): the cause, and a remedy in the words of the client's
 //! interface.
 //!
-//! A definite failure ends only one attempt. An earlier attempt under the same key may have paid,
-//! or may still be on its way. A remedy therefore never sends money under another key, unless the
-//! first one is cancelled.
+//! A failure that is not final ends only one attempt. An earlier attempt under the same key may
+//! have paid, or may still be on its way. Its remedy therefore never sends money under another key,
+//! unless the first one is cancelled.
 
 use std::fmt::{self, Display};
 
 use crate::base::types::Reason;
 use crate::calls::failure::{Advice, DeclinedRequest, Failure};
-use crate::ledger::{Account, Cause, Kind, Unread, Vocabulary};
+use crate::ledger::{Account, Cause, Difference, Field, Kind, Unread, Vocabulary};
 
 impl Failure {
     pub(crate) fn message(&self, words: &Vocabulary) -> String {
@@ -17,9 +17,19 @@ impl Failure {
         match self {
             Failure::Aborted(reason) => abort_message(*reason, words),
             Failure::Declined { cause, account, request } => decline_message(*cause, account, request, words),
+            Failure::Final(refusal) => final_message(refusal, words),
+            Failure::Differs(Difference { field, .. }, None) => format!(
+                "this key belongs to a request with another {field}, which has taken effect; nothing was done: a \
+                 retry must not change it, and a new request needs a new {key}"
+            ),
+            Failure::Differs(Difference { field, original }, Some(owner)) => format!(
+                "{owner} has the same request with another {field}, which took effect at {original}; nothing was \
+                 done: a retry must not change that field; a new payment needs a new {key}{}",
+                if *field == Field::Metadata { ", and only an edit changes the metadata of an account" } else { "" }
+            ),
             Failure::ReversalDiffers(owner) => format!(
-                "this entry is reversed already; nothing was done: to retry that reversal, send the same \
-                 {key} and {force} as before; the keys of its reversals belong to {owner}"
+                "this entry is reversed already, or another request has this {key}; nothing was done: to retry that \
+                 reversal, send the same {key} and {force} as before; the keys of its reversals belong to {owner}"
             ),
             Failure::KeyConflict(Kind::Cancel, account) => format!(
                 "{account} has a request that took effect with this key, so the cancellation came too late; nothing \
@@ -27,12 +37,12 @@ impl Failure {
                  ends it"
             ),
             Failure::KeyConflict(Kind::Void, account) => format!(
-                "{account} has posted this reservation already, or this key belongs to no reservation; nothing was \
+                "{account} has posted this reservation already, or this key belongs to another request; nothing was \
                  done: {lookup} shows what was paid"
             ),
             Failure::KeyConflict(_, account) => format!(
                 "{account} has posted this reservation already with another request, or this post does not match \
-                 what its key has reserved; nothing was done: {lookup} with the reservation's key shows what was \
+                 what its key has reserved, or another request has used its {key}; nothing was done: {lookup} with the reservation's key shows what was \
                  reserved and paid; while a reservation is open, {void} ends it"
             ),
             Failure::AboveHold => format!(
@@ -115,6 +125,18 @@ impl Advice {
             Advice::CheckBalances => "look at the balances before you send it again".into(),
         }
     }
+}
+
+fn final_message(refusal: &Failure, words: &Vocabulary) -> String {
+    let cause = match refusal {
+        _ if refusal.is_final() => return refusal.message(words),
+        Failure::Declined { cause, account, .. } => return cause.explain_final(account, words),
+        Failure::Aborted(Reason::InsufficientBalance) => {
+            "the sender has less than the amount; nothing was done".into()
+        }
+        _ => refusal.message(words),
+    };
+    format!("{cause}; {}", words.final_advice())
 }
 
 fn abort_message(reason: Reason, words: &Vocabulary) -> String {

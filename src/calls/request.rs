@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use super::entry::{LedgerEntry, entry_bytes, put_entry};
 use crate::base::config::BucketMap;
 use crate::base::types::{ShardId, Value};
-use crate::ledger::{Account, Mention, Request, bucket_of};
+use crate::ledger::{Account, Handling, Mention, Request, bucket_of};
 
 /// Consecutive requests share an allocation of up to this size. One request that waits for long
 /// keeps all of it in memory.
@@ -26,11 +26,29 @@ pub struct EncodedRequest {
 }
 
 /// The location of an entry in its pack, and the facts that are needed too often to decode it.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct EntrySummary {
     offset: u16,
     pays: bool,
+    /// These two are not encoded, so only the process that has built the request knows them.
+    inherits_reference: bool,
+    lacks_hold: bool,
     text_bytes: u32,
+}
+
+impl EntrySummary {
+    #[inline]
+    fn of(request: &Request) -> EntrySummary {
+        let Handling { inherits_reference, lacks_hold, .. } = request.handling;
+        let text_bytes = request.names_bytes() + request.labels.later_fields().0.len();
+        EntrySummary {
+            pays: request.kind().pays(),
+            inherits_reference,
+            lacks_hold,
+            text_bytes: text_bytes as u32,
+            offset: 0,
+        }
+    }
 }
 
 impl EncodedRequest {
@@ -38,9 +56,7 @@ impl EncodedRequest {
     pub fn new(request: &Request) -> EncodedRequest {
         let mut bytes = Vec::with_capacity(entry_bytes(request, ""));
         put_entry(&mut bytes, request, "", |_| true);
-        let summary =
-            EntrySummary { offset: 0, pays: request.kind().pays(), text_bytes: text_bytes(request) as u32 };
-        EncodedRequest { pack: Value(bytes.into()), summary }
+        EncodedRequest { pack: Value(bytes.into()), summary: EntrySummary::of(request) }
     }
 
     #[inline]
@@ -74,17 +90,23 @@ impl EncodedRequest {
         self.summary.pays
     }
 
+    /// See [`Handling::inherits_reference`].
+    pub(crate) fn inherits_reference(&self) -> bool {
+        self.summary.inherits_reference
+    }
+
+    /// See [`Handling::lacks_hold`].
+    #[inline]
+    pub(crate) fn lacks_hold(&self) -> bool {
+        self.summary.lacks_hold
+    }
+
     /// The size of the parts that can make a request large: the names in its transfers, and its
     /// section.
     #[inline]
     pub(crate) fn text_bytes(&self) -> usize {
         self.summary.text_bytes as usize
     }
-}
-
-#[inline]
-fn text_bytes(request: &Request) -> usize {
-    request.names_bytes() + request.labels.later_fields().0.len()
 }
 
 impl From<Request> for EncodedRequest {
@@ -126,7 +148,7 @@ impl RequestPacker {
     /// Adds a request that has passed [`Request::check`].
     #[inline]
     pub(crate) fn push(&mut self, request: &Request) {
-        self.begin_entry(entry_bytes(request, ""), request.kind().pays(), text_bytes(request));
+        self.begin_entry(entry_bytes(request, ""), EntrySummary::of(request));
         put_entry(&mut self.pack, request, "", |_| true);
     }
 
@@ -138,8 +160,9 @@ impl RequestPacker {
     #[inline]
     pub(crate) fn push_untrusted(&mut self, entry: &LedgerEntry<'_>) -> Option<bool> {
         if let Some(transfer) = entry.checked_single_transfer() {
-            let text_bytes = transfer.from.len() + transfer.to.len() + entry.section().0.len();
-            self.begin_entry(entry.bytes.len(), entry.kind.pays(), text_bytes);
+            let text_bytes = (transfer.from.len() + transfer.to.len() + entry.section().0.len()) as u32;
+            let summary = EntrySummary { pays: entry.kind.pays(), text_bytes, ..EntrySummary::default() };
+            self.begin_entry(entry.bytes.len(), summary);
             self.pack.extend_from_slice(entry.bytes);
             return Some(true);
         }
@@ -152,16 +175,12 @@ impl RequestPacker {
     }
 
     #[inline]
-    fn begin_entry(&mut self, max_bytes: usize, pays: bool, text_bytes: usize) {
+    fn begin_entry(&mut self, max_bytes: usize, summary: EntrySummary) {
         if self.pack.len() + max_bytes > PACK_BYTES {
             self.end_pack();
         }
         self.pack.reserve(max_bytes);
-        self.summaries.push(EntrySummary {
-            offset: self.pack.len() as u16,
-            pays,
-            text_bytes: text_bytes as u32,
-        });
+        self.summaries.push(EntrySummary { offset: self.pack.len() as u16, ..summary });
     }
 
     fn end_pack(&mut self) {

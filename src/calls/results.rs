@@ -12,7 +12,7 @@ use crate::calls::{
     client_id_window,
 };
 use crate::ledger::follow_up::FollowUp;
-use crate::ledger::{Cause, Decline, Kind, Mention, Reading, Request, Stamp};
+use crate::ledger::{Cause, Decline, Difference, Field, Kind, Mention, Reading, Request, Stamp};
 
 /// The result of a write that has taken effect, in this attempt or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +52,10 @@ pub(crate) fn of_write(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> 
         WriteOutcome::Committed => Ok(WriteResult::Committed),
         WriteOutcome::Stamped(stamp) => Ok(WriteResult::Stamped { stamp, is_replay: false }),
         WriteOutcome::Repeated(stamp) => Ok(WriteResult::Stamped { stamp, is_replay: true }),
+        // The reference is the last field that is compared, and this client has given none.
+        WriteOutcome::Differs(Difference { field: Field::Reference, original }) if matches!(op, Op::Ledger { request, .. } if request.inherits_reference()) => {
+            Ok(WriteResult::Stamped { stamp: original, is_replay: true })
+        }
         outcome => Err(refusal(op, outcome).unwrap_or(Failure::Unknown {
             advice: advice(op),
             obstacle,
@@ -64,6 +68,13 @@ pub(crate) fn of_write(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> 
 /// unknown.
 fn refusal(op: &Op, outcome: WriteOutcome) -> Option<Failure> {
     Some(match outcome {
+        WriteOutcome::Refused(_) => {
+            Failure::Final(refusal(op, outcome.of_attempt(matches!(op, Op::Ledger { .. })))?.into())
+        }
+        WriteOutcome::Differs(difference) if let Op::Ledger { request, .. } = op => {
+            Failure::Differs(difference, Some(request.account_at(Mention::OWNER)))
+        }
+        WriteOutcome::Differs(difference) => Failure::Differs(difference, None),
         WriteOutcome::Declined(Decline::ABOVE_HOLD) => Failure::AboveHold,
         WriteOutcome::Declined(decline) if let Op::Ledger { request, .. } = op => {
             let account = request.account_at(decline.mention);
@@ -167,9 +178,7 @@ pub(crate) fn next_write(follow_up: &FollowUp, reading: &Reading) -> Result<Requ
     match follow_up {
         FollowUp::Reversal(reversal) => Ok(reversal.request(reading)?),
         FollowUp::Post(posting) => {
-            let request = posting
-                .request(reading)
-                .ok_or_else(|| Failure::declined(Cause::NotReserved, posting.request.account().clone()))?;
+            let request = posting.request(reading);
             request.check()?;
             Ok(request)
         }

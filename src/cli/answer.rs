@@ -80,6 +80,9 @@ fn error(op: &Op, failure: Failure) -> CommandError {
         }
         Failure::Denied(why) => CommandError::failure(format!("not allowed: {why}")),
         Failure::NotReserved | Failure::SessionClosed | Failure::SessionFull { .. } => aborted(failure),
+        Failure::Final(ref refusal) if **refusal == Failure::NotReserved => aborted(failure),
+        // The caller adds the details, and then the advice.
+        Failure::Final(ref refusal) if let Failure::Aborted(reason) = **refusal => aborted(reason),
         Failure::KeysFull | Failure::TimeInDoubt | Failure::Unsupported => {
             CommandError::failure(format!("error: {failure}"))
         }

@@ -16,6 +16,7 @@ use crate::client::config_file::ClusterConfig;
 use crate::client::relay::{Relay, RelayReply, shuffled_servers};
 use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::coordinator::{Detail, Op};
+use crate::ledger::Vocabulary;
 use crate::node::health::poll::is_down;
 use crate::operate::configuration::{self, advise_start};
 use crate::terminal::exit::{CommandError, Exit, ResultExt, deliver};
@@ -99,6 +100,10 @@ fn ask<T>(
         }
         (Err(failure), _) if failure.suggests_unreachable_shard() && is_down(&config.context) => {
             Some(advise_start(&config.context, path))
+        }
+        (Err(Failure::Final(refusal)), _) if matches!(**refusal, Failure::Aborted(_)) => {
+            let advice = Vocabulary::COMMANDS.final_advice();
+            Some(explain(config, op, refusal).map_or(advice.clone(), |cause| format!("{cause}\n{advice}")))
         }
         (Err(failure), _) => explain(config, op, failure),
         (Ok(_), _) => None,

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::base::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
 use crate::calls::Op;
 use crate::calls::failure::Failure;
-use crate::ledger::{Account, Cause, Invalid, Mention, Unread, Vocabulary};
+use crate::ledger::{Account, Cause, Difference, Invalid, Mention, Unread, Vocabulary};
 
 /// The reason why a call failed, or why its outcome is unknown. [`Error::is_definite`] says whether
 /// the call has certainly changed nothing.
@@ -14,11 +14,15 @@ use crate::ledger::{Account, Cause, Invalid, Mention, Unread, Vocabulary};
 pub enum Error {
     /// The call changed nothing. If `id` is set, the transfer will never take effect under this id,
     /// and a retry gets the same answer. `id` is `None` for reads, for requests with an idempotency
-    /// key and for requests of named accounts. A retry of those may succeed. A post of more than a
-    /// numbered account has reserved gets [`Reason::InvalidAmount`], and its reservation stays
-    /// open.
-    #[error("{}aborted: {reason}", .id.map_or(String::new(), |id| format!("{id} ")))]
-    Aborted { id: Option<TxnId>, reason: Reason },
+    /// key and for requests of named accounts. A retry of those may succeed, unless the refusal
+    /// [is final](Error::is_final). A post of more than a numbered account has reserved gets
+    /// [`Reason::InvalidAmount`], and its reservation stays open.
+    #[error(
+        "{}aborted: {reason}{}",
+        .id.map_or(String::new(), |id| format!("{id} ")),
+        if *.is_final && *.reason != Reason::IdReused { format!("; {}", Vocabulary::COMMANDS.final_advice()) } else { String::new() }
+    )]
+    Aborted { id: Option<TxnId>, reason: Reason, is_final: bool },
     /// The transfer may or may not take effect; its outcome was still unknown at the timeout. Look
     /// the id up, or retry the transfer under the same id. Under another id, the money could move
     /// twice. If a server rejected this client during the call, `refusal` has the reason.
@@ -75,8 +79,16 @@ pub enum Error {
     /// The state of a named account, or of one of its keys, prevents the request. This call did
     /// nothing. A post of more than is reserved gets [`Cause::Insufficient`], and its reservation
     /// stays open.
-    #[error("{}", .cause.explain(.account, &Vocabulary::COMMANDS))]
-    Declined { cause: Cause, account: Account },
+    #[error(fmt = write_declined)]
+    Declined {
+        cause: Cause,
+        account: Account,
+        /// See [`Error::is_final`].
+        is_final: bool,
+        /// Set with [`Cause::KeyReused`] if only an optional field keeps the request from being a
+        /// retry.
+        difference: Option<Difference>,
+    },
     /// A read of the history of named accounts failed.
     #[error(transparent)]
     Unread(Unread),
@@ -110,27 +122,33 @@ impl Error {
     /// Converts the final failure of `op` into an error.
     pub(super) fn of(op: &Op, failure: Failure) -> Error {
         let id = op.id();
+        let is_final = id.is_none() && failure.is_final();
+        let declined = |cause, account| Error::Declined { cause, account, is_final, difference: None };
+        let failure = if let Failure::Final(refusal) = failure { *refusal } else { failure };
         match (failure, id) {
+            (Failure::Differs(difference, Some(account)), _) => {
+                Error::Declined { cause: Cause::KeyReused, account, is_final, difference: Some(difference) }
+            }
             (Failure::Aborted(reason), _) if op.is_transaction() || reason == Reason::UnknownAccount => {
-                Error::Aborted { id, reason }
+                Error::Aborted { id, reason, is_final }
             }
             (Failure::Aborted(reason), _) => Error::Unavailable { reason: Some(reason) },
-            (Failure::CancelTooLate | Failure::KeyMismatch, _) => {
-                Error::Aborted { id, reason: Reason::IdReused }
+            (Failure::CancelTooLate | Failure::KeyMismatch | Failure::Differs(..), _) => {
+                Error::Aborted { id, reason: Reason::IdReused, is_final }
             }
-            (Failure::Declined { cause, account, .. }, _) => Error::Declined { cause, account },
+            (Failure::Declined { cause, account, .. }, _) => declined(cause, account),
             (
                 Failure::ReversalDiffers(account)
                 | Failure::KeyConflict(_, account)
                 | Failure::PostedWithoutKey(account),
                 _,
-            ) => Error::Declined { cause: Cause::KeyReused, account },
+            ) => declined(Cause::KeyReused, account),
             (Failure::AboveHold, _) if let Op::Ledger { request, .. } = op => {
-                Error::Declined { cause: Cause::Insufficient, account: request.account_at(Mention::OWNER) }
+                declined(Cause::Insufficient, request.account_at(Mention::OWNER))
             }
-            (Failure::AboveHold, _) => Error::Aborted { id, reason: Reason::InvalidAmount },
+            (Failure::AboveHold, _) => Error::Aborted { id, reason: Reason::InvalidAmount, is_final },
             (Failure::QueryRefused(Unread::UnknownAccount(account)), _) => {
-                Error::Declined { cause: Cause::UnknownAccount, account }
+                declined(Cause::UnknownAccount, account)
             }
             (Failure::QueryRefused(why), _) => Error::Unread(why),
             (Failure::Cancelled, _) => Error::Cancelled,
@@ -162,14 +180,25 @@ impl Error {
         }
     }
 
+    /// Whether the idempotency key is used up, so that no call with this request has taken effect
+    /// or ever will. A new try then needs a new key.
+    ///
+    /// A refusal is final unless the request [keeps its key](crate::ledger::Request::keep_key) or
+    /// has none of its own. Otherwise an earlier call may still take effect, until its key is
+    /// cancelled. [`Error::NotReserved`] does not tell.
+    pub fn is_final(&self) -> bool {
+        matches!(
+            self,
+            Error::Aborted { is_final: true, .. } | Error::Declined { is_final: true, .. } | Error::Cancelled
+        )
+    }
+
     /// Whether it is certain that this call changed nothing and never will.
     ///
     /// With an id, the program may then send the transfer again under another id. After
     /// [`Bank::repeat`](super::Bank::repeat), the result also covers earlier attempts under the id.
     ///
-    /// With an idempotency key, it says nothing about an earlier call that crashed or returned
-    /// [`Error::UnknownKey`], which may still take effect. **Cancel the key before you report a
-    /// failure or pay under another key.**
+    /// With an idempotency key, only [`Error::is_final`] also covers earlier calls.
     ///
     /// The result is also false if this call did nothing, but could not find out whether an earlier
     /// call has used the id or key.
@@ -198,6 +227,20 @@ fn unknown_outcome_error(op: &Op, obstacle: Option<Reason>, detail: Option<Strin
 /// `None`.
 fn in_brackets(cause: &Option<String>) -> String {
     cause.as_ref().map_or(String::new(), |cause| format!(" ({cause})"))
+}
+
+fn write_declined(
+    cause: &Cause,
+    account: &Account,
+    is_final: &bool,
+    difference: &Option<Difference>,
+    f: &mut fmt::Formatter<'_>,
+) -> fmt::Result {
+    match difference {
+        Some(difference) => write!(f, "{}", Failure::Differs(*difference, Some(account.clone()))),
+        None if *is_final => f.write_str(&cause.explain_final(account, &Vocabulary::COMMANDS)),
+        None => f.write_str(&cause.explain(account, &Vocabulary::COMMANDS)),
+    }
 }
 
 fn write_expired(id: &TxnId, ruled_out: &bool, f: &mut fmt::Formatter<'_>) -> fmt::Result {

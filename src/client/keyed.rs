@@ -34,12 +34,12 @@ impl Bank {
     ///
     /// # Errors
     ///
-    /// [`Error::Aborted`] without an id if this call did nothing. Another call with the same key
-    /// may still succeed. A call that did not return, or returned [`Error::UnknownKey`], may take
-    /// effect up to ten minutes after a server has read it. A suspended server reads it only when
-    /// it resumes, so retry such a call with the same key. The reason is
-    /// [`Reason::IdReused`](crate::base::types::Reason) if the key was used for different
-    /// transfers.
+    /// [`Error::Aborted`] without an id if this call did nothing. Unless that
+    /// [is final](Error::is_final), another call with the same key may still succeed. A call that
+    /// did not return, or returned [`Error::UnknownKey`], may take effect up to ten minutes after a
+    /// server has read it. A suspended server reads it only when it resumes, so retry such a call
+    /// with the same key. The reason is [`Reason::IdReused`](crate::base::types::Reason) if the key
+    /// was used for different transfers.
     ///
     /// [`Error::UnknownKey`] if the outcome was still unknown at the timeout, or stayed unknown for
     /// as long as the bank remembers a key; [`Error::Cancelled`]; [`Error::Denied`];
@@ -142,7 +142,7 @@ impl Bank {
         let last_attempt = self.wall_time() + self.shared.key_lifetime.min(self.timeout + MAX_CLOCK_JUMP);
         let expiry = Expiry { deadline: self.deadline(), last_attempt: Some(last_attempt) };
         let interpret = |op: &Op, outcome, obstacle| results::of_write(op, &outcome, obstacle).map(drop);
-        let op = Op::Keyed { owner, key: key.into(), request };
+        let op = Op::Keyed { owner, key: key.into(), request, keeps_key: false };
         self.call(&[&op], expiry, interpret).remove(0)
     }
 }

@@ -23,9 +23,8 @@ impl Bank {
     ///
     /// [`Error::Invalid`] if the request is invalid, [`Error::Declined`] if the state of an account
     /// or of the key prevents it, and [`Error::Aborted`] if transactions in doubt prevent it. In
-    /// these cases this call has done nothing. An earlier call that did not return, or returned
-    /// [`Error::UnknownKey`], may take effect at any later time, unless [`Request::cancel`] cancels
-    /// its key.
+    /// these cases this call has done nothing. [`Error::is_final`] says whether that also holds for
+    /// every earlier call with the request.
     ///
     /// [`Error::UnknownKey`] if the outcome was still unknown at the timeout; [`Error::Denied`];
     /// [`Error::KeyRefused`] if a cluster follows older rules, or its clocks are too far apart for

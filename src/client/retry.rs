@@ -141,6 +141,7 @@ impl AttemptHistory {
 /// `op`.
 fn is_permanent(op: &Op, failure: &Failure) -> bool {
     match failure {
+        Failure::Final(_) | Failure::Differs(..) => true,
         // The bank stores the outcome under the id, and a used key stays used.
         Failure::Aborted(reason) => op.id().is_some() || *reason == Reason::IdReused,
         Failure::SessionFull { .. } | Failure::SessionClosed | Failure::SessionForgotten => true,

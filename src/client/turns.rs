@@ -1,8 +1,8 @@
 //! Finds the requests of an ordered call that were overtaken by later requests (O5). Here, a
 //! request's *turn* is its place in the order of the call, and not an iteration of an event loop.
 //!
-//! A refusal leaves no trace in the bank. If the answer that reports it is lost, a retry could
-//! succeed with money that only a later request of the call has brought in.
+//! If a request's answer is lost before the bank has recorded its refusal, a retry could succeed
+//! with money that only a later request of the call has brought in.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ pub(super) enum RequestEffect {
     At(Stamp),
     /// The request has not taken effect so far.
     Absent,
-    /// The request has no idempotency key, or the lookup of its key failed.
+    /// The request has no idempotency key, or the lookup of its key failed. Or the key records a
+    /// refusal, so that a retry is harmless and brings the answer (L15).
     Unknown,
 }
 
@@ -68,6 +69,11 @@ impl Bank {
                 effects.push(RequestEffect::Unknown);
                 continue;
             };
+            if entries.iter().any(|entry| entry.refused().is_some()) {
+                effects.push(RequestEffect::Unknown);
+                continue;
+            }
+
             let is_own = |entry: &&Entry| {
                 entry.kind.name() == request.kind().name() && request.key.as_deref() == Some(&entry.key)
             };

@@ -15,6 +15,7 @@ use crate::coordinator::named::block::NamedTxns;
 use crate::coordinator::named::transaction::NamedTxn;
 use crate::coordinator::numbered::blocks::{NumberedTxns, PlainTransfers};
 use crate::coordinator::numbered::transaction::NumberedTxn;
+use crate::coordinator::refusals::{RefusalStage, Sequel};
 use crate::coordinator::transaction::{
     AbortCause, BlockAddress, Participants, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
 };
@@ -113,6 +114,10 @@ impl TxnReadiness for AnyTxn {
     #[inline]
     fn next_request_at(&self, links: &ShardLinks) -> Option<Time> {
         any_txn!(self, kind => kind.next_request_at(links))
+    }
+
+    fn enter(&mut self, stage: RefusalStage, outcome: WriteOutcome, map: &BucketMap) {
+        any_txn!(self, kind => kind.enter(stage, outcome, map))
     }
 
     #[inline]
@@ -275,6 +280,34 @@ impl GroupContents {
             GroupContents::Named(block) => AnyTxn::Named(block.txns[i].clone()),
             GroupContents::Reads(_) => unreachable!("O6: a logged read returns only to its pipeline"),
         }
+    }
+
+    /// Returns the step that follows the `outcome` of transaction `i` (L15).
+    #[inline]
+    pub(crate) fn sequel(&self, i: usize, outcome: WriteOutcome) -> Sequel {
+        match self {
+            GroupContents::Named(block) => block.txns[i].sequel(outcome),
+            GroupContents::Numbered(block) => block.0[i].sequel(outcome),
+            GroupContents::Plain(_) | GroupContents::Reads(_) => Sequel::Answer(outcome),
+        }
+    }
+
+    /// Whether the votes on transaction `i` are those on the client's request, and not on the
+    /// record of its refusal.
+    #[inline]
+    pub(crate) fn is_attempt(&self, i: usize) -> bool {
+        match self {
+            GroupContents::Named(block) => block.txns[i].stage() == RefusalStage::Attempt,
+            GroupContents::Numbered(block) => {
+                block.0[i].key().is_none_or(|key| key.stage == RefusalStage::Attempt)
+            }
+            GroupContents::Plain(_) | GroupContents::Reads(_) => true,
+        }
+    }
+
+    /// Whether transaction `i` is refused in any case, unless its key answers it.
+    pub(crate) fn has_foregone_decline(&self, i: usize) -> bool {
+        matches!(self, GroupContents::Named(block) if block.txns[i].foregone_decline().is_some())
     }
 
     /// The logged reads of the group, which has none if it has transactions.

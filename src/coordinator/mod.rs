@@ -18,6 +18,7 @@
 //! | `admission` | keeps operations until their shards are ready for them |
 //! | `sessions` | provides the ids of transactions |
 //! | `retry` | gives another attempt to a transaction that met locks |
+//! | `refusals` | records a refusal under its key before the client hears it |
 //! | `reads` | runs the operations that change nothing |
 //!
 //! They access a transaction through the traits in `transaction.rs`. The folders `numbered` and
@@ -40,6 +41,7 @@ mod order;
 mod payload;
 mod reads;
 mod recoverer;
+mod refusals;
 mod retry;
 pub(crate) mod sessions;
 #[cfg(test)]
@@ -92,6 +94,13 @@ impl Coordinator {
     /// an unknown account even if the account's shard has no majority.
     pub(crate) fn with_fixed_accounts(self) -> Coordinator {
         Coordinator { front: self.front.with_fixed_accounts(), ..self }
+    }
+
+    /// Lets refusals use up their keys (L15), and lets the reservations of numbered accounts state
+    /// their TTL (L16). Set files and the prompt do without both.
+    pub fn with_final_refusals(mut self) -> Coordinator {
+        self.front.has_final_refusals = true;
+        self
     }
 
     /// Declares that the servers are threads of this process. A lost connection is then no sign

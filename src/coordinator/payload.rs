@@ -191,6 +191,7 @@ impl TxnGroup {
             AbortCause::Declined => WriteOutcome::Aborted(Reason::NoQuorum),
             AbortCause::Keyed(KeyAnswer::Gone) => WriteOutcome::NotReserved,
             AbortCause::Keyed(KeyAnswer::Taken) => WriteOutcome::Aborted(Reason::IdReused),
+            AbortCause::Keyed(KeyAnswer::OtherTtl) => WriteOutcome::OTHER_TTL,
             AbortCause::Keyed(KeyAnswer::Pending | KeyAnswer::Late) => WriteOutcome::Unknown,
             // The account has moved to another shard, and the retries have timed out (G6).
             AbortCause::Keyed(KeyAnswer::Moved) => contents.identity(i).outcome_if_unsent(Reason::NoQuorum),
@@ -224,7 +225,7 @@ impl TxnGroup {
         if reasons().any(|reason| reason == Reason::IdReused) {
             return AbortCause::Reason(Reason::IdReused);
         }
-        if votes.iter().any(|vote| vote == TxnStatus::Declined) {
+        if votes.iter().any(|vote| vote == TxnStatus::Declined) || self.is_foregone(i) {
             return AbortCause::Declined;
         }
         AbortCause::Reason(match reasons().min() {
@@ -235,6 +236,15 @@ impl TxnGroup {
             // Only another coordinator has seen the NO.
             None => Reason::NoQuorum,
         })
+    }
+
+    /// Whether transaction `i` was sent only to check its key, and has met nothing but locks.
+    fn is_foregone(&self, i: usize) -> bool {
+        let is_checked =
+            |vote| matches!(vote, TxnStatus::Contended | TxnStatus::Aborted(Reason::LockContention));
+        self.payload.contents.has_foregone_decline(i)
+            && self.all_voted()
+            && self.votes_on(i).iter().all(is_checked)
     }
 
     fn reason_to_give_up(&self) -> Reason {
@@ -271,6 +281,8 @@ impl TxnGroup {
         let has_no_other_cause = |vote| {
             matches!(vote, TxnStatus::Contended | TxnStatus::Closed | TxnStatus::Yes | TxnStatus::Committed)
         };
-        votes.iter().any(|vote| vote == TxnStatus::Contended) && votes.iter().all(has_no_other_cause)
+        votes.iter().any(|vote| vote == TxnStatus::Contended)
+            && votes.iter().all(has_no_other_cause)
+            && !self.is_foregone(i)
     }
 }

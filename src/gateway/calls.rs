@@ -163,9 +163,23 @@ impl Gateway {
         if let Ok(login) = conns.login(token) {
             login.redact(&mut outcome);
         }
+        if let Outcome::Write(outcome) = &mut outcome {
+            *outcome = for_program(conns, token, op, *outcome);
+        }
         let obstacle = self.obstacle(now, op, &outcome);
         let result = CallResult::done(outcome, obstacle);
         conns.answer_call(token, CallAnswer { call: CallId::Op(tag), result });
+    }
+}
+
+/// Returns `outcome` in a form that the program on connection `token` can decode.
+#[inline]
+pub(super) fn for_program(conns: &dyn Sockets, token: usize, op: &Op, outcome: WriteOutcome) -> WriteOutcome {
+    match outcome {
+        WriteOutcome::Refused(_) | WriteOutcome::Differs(_) if conns.is_of_the_last_release(token) => {
+            outcome.of_attempt(matches!(op, Op::Ledger { .. }))
+        }
+        _ => outcome,
     }
 }
 
@@ -183,7 +197,7 @@ fn shorten_wait(op: &mut Op) {
 fn is_well_formed(op: &Op) -> bool {
     match op {
         Op::Transaction { transfers, .. } => (1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()),
-        Op::Keyed { owner, key, request } => {
+        Op::Keyed { owner, key, request, .. } => {
             (1..=MAX_KEY_BYTES).contains(&key.len()) && is_well_formed_request(*owner, request)
         }
         // The decoder has checked the request.
@@ -233,7 +247,12 @@ mod tests {
             keyed(129, pay(1)),
             keyed(1, pay(0)),
             keyed(1, pay(1001)),
-            Op::Keyed { owner: Some(AccountId(1)), key: b"k"[..].into(), request: void.clone() },
+            Op::Keyed {
+                owner: Some(AccountId(1)),
+                key: b"k"[..].into(),
+                request: void.clone(),
+                keeps_key: false,
+            },
             keyed(0, void),
             keyed(1, NumberedRequest::Post(transfers(2).into())),
             keyed(1, hold(0)),

@@ -17,6 +17,7 @@ use crate::base::types::Time;
 use crate::coordinator::{Op, Outcome, ReadOutcome};
 use crate::gateway::reads::QueuedRead;
 use crate::gateway::{Gateway, OutcomeRecipient, ReplyShape, RequestId, has_room_for_names};
+use crate::ledger::follow_up::FollowUp;
 use crate::ledger::{Page, Query};
 
 /// Only this many of a connection's oldest reads may start early.
@@ -149,7 +150,12 @@ impl Gateway {
 
         let may_store = client.reads.early_bytes + bytes <= MAX_STORED_BYTES;
         let Some(job) = client.reads.find(from.number) else { return };
-        if job.read.follow_up().is_some() {
+        if let Some(FollowUp::Post(posting)) = job.read.follow_up()
+            && let Outcome::Read(ReadOutcome::Query(result)) = &outcome
+            && (**result).as_ref().is_ok_and(|lines| posting.is_key_unused(lines))
+        {
+            // An earlier request may make the reservation, so the read is repeated in its turn.
+        } else if job.read.follow_up().is_some() {
             // The read's turn reports a failure, if that recurs.
             let _ = self.follow_up(now, from, op, outcome);
         } else if may_store {

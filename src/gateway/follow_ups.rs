@@ -20,6 +20,8 @@ use crate::coordinator::{Op, Outcome};
 use crate::gateway::client::ClientState;
 use crate::gateway::early_reads::EarlyQuery;
 use crate::gateway::{Gateway, OutcomeRecipient, ReplyShape, RequestId, batches, has_room_for_names};
+use crate::ledger::follow_up::FollowUp;
+use crate::ledger::{Reading, Unread};
 use crate::net::refusals;
 use crate::transport::connections::login::LoginError;
 
@@ -78,7 +80,15 @@ impl Gateway {
         }
 
         job.login.redact(&mut outcome);
-        let reading = results::of_read(query, outcome).and_then(ReadOutcome::into_reading)?;
+        let reading = match results::of_read(query, outcome).and_then(ReadOutcome::into_reading) {
+            // L15: the shard refuses this post itself, so that its key is used up.
+            Err(Failure::QueryRefused(Unread::UnknownAccount(_)))
+                if matches!(follow_up, FollowUp::Post(_)) =>
+            {
+                Reading::Hidden
+            }
+            reading => reading?,
+        };
         let request = Arc::new(results::next_write(follow_up, &reading)?);
         if let Some(http) = &mut client.http {
             http.exchange_of(from.number).record_follow_up(&request);
@@ -201,9 +211,7 @@ mod tests {
     use crate::ledger::labels::Annex;
     use crate::ledger::read::Read;
     use crate::ledger::reversal::Reversal;
-    use crate::ledger::{
-        Account, Amount, Entry, EntryKind, NamedTransfer, Page, Reading, Request, Stamp, Subject,
-    };
+    use crate::ledger::{Account, Amount, Entry, EntryKind, NamedTransfer, Page, Request, Stamp, Subject};
     use crate::protocols::api::exchange::{BatchSteps, Exchange, ExchangeStep};
     use crate::transport::connections::login::Login;
 

@@ -233,7 +233,7 @@ impl Gateway {
             sequences: Sequences::default(),
             stamps: StampBatch::default(),
             progress: GatewayProgress::default(),
-            coordinator,
+            coordinator: coordinator.with_final_refusals(),
             settings,
             clients: DenseMap::default(),
             pending: Tagged::new(),
@@ -406,7 +406,12 @@ impl Gateway {
             (MultiStep::Transaction { id, key, transfers }, _) => {
                 let transfers = transfers.into();
                 let op = match key {
-                    Some(key) => Op::Keyed { owner: None, key, request: NumberedRequest::pay(transfers) },
+                    Some(key) => Op::Keyed {
+                        owner: None,
+                        key,
+                        request: NumberedRequest::pay(transfers),
+                        keeps_key: false,
+                    },
                     None => Op::Transaction { id, transfers },
                 };
                 self.submit(now, from, op, ReplyShape::Array).map(Err)

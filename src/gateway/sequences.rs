@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use crate::base::types::Time;
 use crate::coordinator::{Op, Outcome, PipelineId, PipelineMode, WriteOutcome};
+use crate::gateway::calls::for_program;
 use crate::gateway::{Gateway, OutcomeRecipient, Sockets};
 use crate::net::call::{CallAnswer, CallId, CallResult, named};
 
@@ -85,7 +86,7 @@ impl Gateway {
     ) {
         let Some(sequence) = self.sequences.in_progress.get_mut(&pipeline.number) else { return };
         self.programs.record_end(sequence.token, op);
-        sequence.outcomes[index as usize] = outcome.of_write();
+        sequence.outcomes[index as usize] = for_program(conns, sequence.token, op, outcome.of_write());
         sequence.missing -= 1;
         if sequence.missing == 0
             && let Some(Sequence { token, tag, outcomes, .. }) =

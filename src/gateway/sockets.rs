@@ -20,6 +20,9 @@ pub(crate) trait Sockets {
     /// Returns the identity that the other end has proved with its certificate.
     fn login(&mut self, token: usize) -> Result<Login, LoginError>;
 
+    /// Whether the other end runs the last release, which lacks the newest answers.
+    fn is_of_the_last_release(&self, token: usize) -> bool;
+
     /// Returns the address and the login of the other end.
     fn visitor(&mut self, token: usize) -> Visitor;
 
@@ -72,6 +75,10 @@ impl Sockets for Conns {
 
     fn login(&mut self, token: usize) -> Result<Login, LoginError> {
         Conns::login(self, token).cloned()
+    }
+
+    fn is_of_the_last_release(&self, token: usize) -> bool {
+        Conns::is_of_the_last_release(self, token)
     }
 
     fn visitor(&mut self, token: usize) -> Visitor {

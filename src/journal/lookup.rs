@@ -3,82 +3,127 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
+use super::order::{OrderedReader, TimeMark};
+use super::recent_index::RecentIndex;
 use super::run::{FilterProbe, PageCache};
 use super::view::{EventSource, JournalView, ReadFailure};
 use crate::bank::command::{KeyFinding, LedgerEntry};
-use crate::bank::named::{IndexRecord, JournalEvent, Topic, index_hash, usage_index_hash};
+use crate::bank::named::{IndexRecord, JournalEvent, Original, Topic, index_hash, usage_of_index_hash};
+use crate::base::config::Rules;
+use crate::shard::EventChunk;
 use crate::wal::Disk;
 
 /// An encoded [`LedgerEntry`]. Each attempt of a request has the same bytes.
 pub(super) type EncodedEntry = Arc<[u8]>;
 
+/// The inputs of a lookup that depend on the state of the shard.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct LookupTerms {
+    pub rules: Rules,
+    /// The request with whose fields those of the entry are to be compared, if the state remembers
+    /// it (L16). The index finds an older one.
+    pub original: Option<Original>,
+}
+
 /// An entry whose keys the reader is to look up, with the view in which it does so.
-pub(super) type KeyLookup<F> = (EncodedEntry, Arc<JournalView<F>>);
+pub(super) struct KeyLookup<F> {
+    pub entry: EncodedEntry,
+    pub terms: LookupTerms,
+    pub view: Arc<JournalView<F>>,
+    /// The events that may not be in the files yet, and the position at which they end.
+    pub tail: Arc<[EventChunk]>,
+    pub head: u64,
+}
 
 /// The result of a lookup in an index that covered the journal up to the position `indexed`.
 #[derive(Clone, Copy)]
 pub(super) struct LookupResult {
     pub finding: KeyFinding,
     pub indexed: u64,
+    pub terms: LookupTerms,
 }
 
 /// The hashes that are searched for one request.
 pub(super) struct Probes {
     key: FilterProbe,
-    /// For a `CANCEL`: the usage of the requests that have its key as their request key (L10).
+    /// The usage of the requests that have this request's key as their request key (L10).
     usage: Option<FilterProbe>,
-    request_key: Option<FilterProbe>,
+    /// The request key, and its usage.
+    request_key: [Option<FilterProbe>; 2],
 }
 
 impl Probes {
-    pub(super) fn of(entry: &LedgerEntry<'_>, key: FilterProbe) -> Probes {
-        let usage = || FilterProbe::new(usage_index_hash(entry.account, entry.key));
-        let request_key = || FilterProbe::new(index_hash(entry.account, entry.request_key));
+    #[inline]
+    pub(super) fn of(entry: &LedgerEntry<'_>, key: FilterProbe, rules: Rules) -> Probes {
+        let usage = |key: FilterProbe| FilterProbe::new(usage_of_index_hash(key.hash));
+        let request_key = (!entry.request_key.is_empty())
+            .then(|| FilterProbe::new(index_hash(entry.account, entry.request_key)));
         Probes {
             key,
-            usage: entry.cancels_key().then(usage),
-            request_key: (!entry.request_key.is_empty()).then(request_key),
+            usage: entry.needs_unused_key(rules).then(|| usage(key)),
+            request_key: [request_key, request_key.filter(|_| rules.has_one_outcome_per_key()).map(usage)],
         }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &FilterProbe> {
-        [&self.key].into_iter().chain(&self.usage).chain(&self.request_key)
+        [&self.key].into_iter().chain(&self.usage).chain(self.request_key.iter().flatten())
     }
 }
 
-/// Returns the finding that an event gives for a request, or `None` if it is irrelevant.
-type Judge = fn(&LedgerEntry<'_>, &JournalEvent<'_>) -> Option<KeyFinding>;
-
-/// Returns the earlier uses of the keys of `entry` that the index of `view` covers.
+/// Returns the earlier uses of the lookup's keys that the index of its view covers, and the result
+/// of comparing its fields with those of its original.
 pub(super) fn look_up<D: Disk>(
     disk: &D,
-    view: &JournalView<D::File>,
-    entry: &[u8],
+    lookup: &KeyLookup<D::File>,
+    recent: &Mutex<RecentIndex>,
 ) -> Result<KeyFinding, ReadFailure> {
-    let request = &LedgerEntry::decode(entry).expect("J3: the leader has checked the entry");
-    let probes = Probes::of(request, FilterProbe::new(index_hash(request.account, request.key)));
-    let source = &mut EventSource::new(disk, view, &[]);
-    let mut first = find(view, source, request, &probes.key, KeyFinding::of)?;
+    let KeyLookup { view, terms: LookupTerms { rules, original }, .. } = lookup;
+    let request = &LedgerEntry::decode(&lookup.entry).expect("J3: the leader has checked the entry");
+    let probes = Probes::of(request, FilterProbe::new(index_hash(request.account, request.key)), *rules);
+    let mut source = EventSource::new(disk, view, &lookup.tail);
+
+    let compares = request.needs_comparison(*rules) && original.is_none();
+    let mut first = find(view, &mut source, &probes.key, |event| {
+        let finding = KeyFinding::of(request, event)?;
+        Some(if compares { finding.compared(request, event) } else { finding })
+    })?;
     if first.is_none()
         && let Some(usage) = &probes.usage
     {
-        first = find(view, source, request, usage, KeyFinding::of_usage)?;
+        first = find(view, &mut source, usage, |event| KeyFinding::of_usage(request, event))?;
     }
-    let own = match &probes.request_key {
-        Some(probe) => find(view, source, request, probe, KeyFinding::of_request_key)?,
-        None => None,
-    };
-    Ok(own.into_iter().fold(first.unwrap_or_else(KeyFinding::nothing), KeyFinding::join))
+
+    let mut finding = first.unwrap_or_else(KeyFinding::nothing);
+    for probe in probes.request_key.iter().flatten() {
+        if let Some(own) = find(view, &mut source, probe, |event| KeyFinding::of_request_key(request, event))?
+        {
+            finding = finding.join(own, *rules);
+            break;
+        }
+    }
+
+    match *original {
+        None => Ok(finding),
+        Some(Original::At(position)) => Ok(finding.compared(request, &source.event(position)?)),
+        Some(Original::Opening(stamp)) => {
+            let mut recent = recent.lock();
+            recent.cover(view.progress.indexed, lookup.head, &mut source)?;
+            let mut journal = OrderedReader::new(source, view, &recent, lookup.head, TimeMark::default());
+            let compared = journal.inspect(stamp, |event| Some(Some(finding.compared(request, event))))?;
+            Ok(compared.unwrap_or_else(KeyFinding::uncertain))
+        }
+    }
 }
 
 /// Examines the events with the hash of `key`, latest first. An event matches only if it has the
-/// key itself, not just its hash.
+/// key itself, not just its hash. `judge` returns `None` for an event that is irrelevant.
 fn find<D: Disk>(
     view: &JournalView<D::File>,
     source: &mut EventSource<'_, D>,
-    request: &LedgerEntry<'_>,
     key: &FilterProbe,
-    judge: Judge,
+    judge: impl Fn(&JournalEvent<'_>) -> Option<KeyFinding>,
 ) -> Result<Option<KeyFinding>, ReadFailure> {
     let topic = Topic::Key(key.hash);
     let mut cache = PageCache::default();
@@ -89,7 +134,7 @@ fn find<D: Disk>(
             .below
             .and_then(|last| last.position_under(topic))
         {
-            if let Some(finding) = judge(request, &source.event(position)?) {
+            if let Some(finding) = judge(&source.event(position)?) {
                 return Ok(Some(finding));
             }
             end = position;

@@ -379,7 +379,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
 
     /// Returns the result of `look` for the event of the request with `stamp`, or the default if
     /// there is no such event. `look` returns `None` if the event is malformed.
-    fn inspect<T: Default>(
+    pub(super) fn inspect<T: Default>(
         &mut self,
         stamp: Stamp,
         look: impl Fn(&JournalEvent<'_>) -> Option<T>,

@@ -290,11 +290,11 @@ impl<D: Disk + Clone> JournalReader<D> {
                 break;
             }
             self.lookups.extend(self.inbox.lookups.try_iter());
-            let Some((entry, view)) = self.lookups.pop() else { break };
-            let found = lookup::look_up(&self.disk, &view, &entry);
+            let Some(lookup) = self.lookups.pop() else { break };
+            let found = lookup::look_up(&self.disk, &lookup, &self.recent);
             if let Err(failure) = &found
                 && let Some(cold) = &self.forwarder
-                && cold.forward_lookup(&self.disk, &view, *failure, &entry)
+                && cold.forward_lookup(&self.disk, *failure, &lookup)
             {
                 continue;
             }
@@ -302,8 +302,8 @@ impl<D: Disk + Clone> JournalReader<D> {
                 let _ = self.jobs.send(KeeperJob::Check(failure));
                 KeyFinding::uncertain()
             });
-            let result = LookupResult { finding, indexed: view.progress.indexed };
-            let _ = self.updates.send(JournalOutput::Lookup(entry, result));
+            let result = LookupResult { finding, indexed: lookup.view.progress.indexed, terms: lookup.terms };
+            let _ = self.updates.send(JournalOutput::Lookup(lookup.entry, result));
             has_answered = true;
         }
         if has_answered {
@@ -618,6 +618,7 @@ fn look_up<D: Disk>(
     let name = account.as_bytes();
     let key = key.as_bytes();
     let mut stamps = BTreeSet::new();
+    let mut entries = Vec::new();
     for hash in [index_hash(name, key), usage_index_hash(name, key)] {
         let enough = stamps.len() + MAX_SHARING_REQUESTS;
         let mut end = journal.head;
@@ -629,12 +630,15 @@ fn look_up<D: Disk>(
                 entry.account == name && [entry.key, entry.request_key].contains(&key)
             };
             if event.entry.is_some_and(has_key) && event.stamp <= at {
-                stamps.insert(event.stamp);
+                // L15: a refusal from before the account was opened is not in its statement.
+                match event.lines().next() {
+                    Some(_) => _ = stamps.insert(event.stamp),
+                    None => entries.push(event.to_entry(None).ok_or(ReadFailure::Event(position))?),
+                }
             }
             end = position;
         }
     }
-    let mut entries = Vec::new();
     for stamp in stamps {
         let only = Selection::ALL.from(stamp).to(stamp);
         entries.extend(journal.page(EventFilter::Account(account_position, name), only, at)?.entries);

@@ -1,26 +1,27 @@
 //! A leader's search of the index for the idempotency keys of the requests that it is about to
-//! propose (J3). It reads no file (Q6).
+//! propose (J3), and for the originals of their retries (L16). It reads no file (Q6).
 //!
 //! The Bloom filters in memory exclude nearly every new key. The reader [looks up](super::lookup)
 //! the others. All later requests wait behind a search, so it waits only while the reader is as
 //! fast as with cached files. A key that is still unknown then is *uncertain*, and its result is
 //! ready when the coordinator retries the request.
 
+use std::cell::OnceCell;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam::channel::Sender;
 
-use super::lookup::{EncodedEntry, KeyLookup, LookupResult, Probes};
+use super::lookup::{EncodedEntry, KeyLookup, LookupResult, LookupTerms, Probes};
 use super::run::FilterProbe;
 use super::view::JournalView;
 use crate::bank::command::{self, Command, KeyFinding, LedgerEntry};
-use crate::bank::named::index_hashes;
+use crate::bank::named::{index_hashes, usage_of_index_hash};
 use crate::base::config::{Buckets, Placement};
 use crate::base::types::{Time, Value};
-use crate::ledger::bucket_of;
-use crate::shard::{KeySearch, Shard};
+use crate::ledger::{Kind, bucket_of};
+use crate::shard::{EventChunk, KeySearch, SearchedState, Shard};
 use crate::wal::DiskFile;
 
 /// The number of keys that are prefetched together, so that their cache misses overlap.
@@ -31,6 +32,26 @@ const WAIT: Duration = Duration::from_millis(20);
 const WAIT_PER_LOOKUP: Duration = Duration::from_micros(100);
 /// The most bytes of entries that wait for the reader, and of those whose results are kept.
 const MAX_BYTES: usize = 8 * 1024 * 1024;
+
+/// The inputs that the searches of one turn share.
+struct SearchContext<'a, F> {
+    view: &'a Arc<JournalView<F>>,
+    state: SearchedState<'a>,
+    /// The buckets whose keys are searched, unless all are.
+    buckets: Option<Buckets>,
+    /// The unwritten events, once a lookup has needed them.
+    tail: OnceCell<Arc<[EventChunk]>>,
+}
+
+impl<'a, F> SearchContext<'a, F> {
+    fn new(view: &'a Arc<JournalView<F>>, state: SearchedState<'a>) -> SearchContext<'a, F> {
+        // G1: a child shard without buckets searches all keys, because it may get its buckets
+        // between the search and the slot.
+        let buckets = Some(state.bank.ledger().map().buckets(state.shard))
+            .filter(|own| (1..Placement::BUCKETS).contains(&own.len()));
+        SearchContext { view, state, buckets, tail: OnceCell::new() }
+    }
+}
 
 /// The event loop's record of the lookups that the reader is doing, or has done.
 pub(super) struct KeySearcher<F> {
@@ -76,15 +97,13 @@ impl<F: DiskFile> KeySearcher<F> {
 
     /// Begins or continues the searches of all waiting requests.
     pub(super) fn search(&mut self, now: Time, view: &Arc<JournalView<F>>, shard: &mut Shard) {
-        // G1: a child shard without buckets searches all keys, because it may get its buckets
-        // between the search and the slot.
-        let buckets = Some(shard.bank().ledger().map().buckets(shard.shard()))
-            .filter(|own| (1..Placement::BUCKETS).contains(&own.len()));
-        for (blocks, search) in shard.key_searches() {
+        let (searches, state) = shard.key_searches();
+        let mut context = None;
+        for (blocks, search) in searches {
             if search.indexed_to.is_none() {
                 search.indexed_to = Some(view.progress.indexed);
                 search.began = (now, self.finished);
-                self.probe(view, buckets, blocks, search);
+                self.probe(context.get_or_insert_with(|| SearchContext::new(view, state)), blocks, search);
             } else {
                 self.collect(now, search);
             }
@@ -92,13 +111,9 @@ impl<F: DiskFile> KeySearcher<F> {
     }
 
     /// Tests the keys in `blocks` against the filters, and requests the lookups that they need.
-    fn probe(
-        &mut self,
-        view: &Arc<JournalView<F>>,
-        buckets: Option<Buckets>,
-        blocks: &Value,
-        search: &mut KeySearch,
-    ) {
+    fn probe(&mut self, context: &SearchContext<'_, F>, blocks: &Value, search: &mut KeySearch) {
+        let SearchContext { view, state, buckets, .. } = *context;
+        let rules = state.bank.rules();
         let ledger = |block| if let Ok(Command::Ledger(block)) = block { Some(block) } else { None };
         let mut entries = command::blocks(&blocks.0)
             .filter_map(ledger)
@@ -118,13 +133,18 @@ impl<F: DiskFile> KeySearcher<F> {
                 }
             });
             for ((number, entry), key) in batch.iter().zip(&keys) {
-                let is_plain = entry.request_key.is_empty() && !entry.cancels_key();
-                if is_plain && !view.may_have(key, 0) {
+                let original = if entry.needs_comparison(rules) {
+                    state.bank.ledger().recent_original(entry)
+                } else {
+                    None
+                };
+                let is_plain = original.is_none() && entry.request_key.is_empty();
+                if is_plain && !view.may_have_either(key, &FilterProbe::new(usage_of_index_hash(key.hash))) {
                     continue;
                 }
-                let probes = Probes::of(entry, *key);
-                if probes.all().any(|probe| view.may_have(probe, 0)) {
-                    self.look_up(view, *number, entry, &probes, search);
+                let probes = Probes::of(entry, *key, rules);
+                if original.is_some() || probes.all().any(|probe| view.may_have(probe, 0)) {
+                    self.look_up(context, *number, entry, LookupTerms { rules, original }, &probes, search);
                 }
             }
             if batch.len() < BATCH {
@@ -136,15 +156,18 @@ impl<F: DiskFile> KeySearcher<F> {
     /// Adds the finding for entry `number` to `search`, or lets it wait for the reader.
     fn look_up(
         &mut self,
-        view: &Arc<JournalView<F>>,
+        context: &SearchContext<'_, F>,
         number: usize,
         entry: &LedgerEntry<'_>,
+        terms: LookupTerms,
         probes: &Probes,
         search: &mut KeySearch,
     ) {
+        let view = context.view;
         // J3: an earlier result still holds if no event that was indexed since may have the keys.
         let holds = |result: &LookupResult| {
             result.finding != KeyFinding::uncertain()
+                && result.terms == terms
                 && probes.all().all(|probe| !view.may_have(probe, result.indexed))
         };
         match self.lookups.get(entry.bytes) {
@@ -157,8 +180,12 @@ impl<F: DiskFile> KeySearcher<F> {
                 self.unanswered_bytes += entry.len();
                 self.lookups.insert(entry.clone(), None);
                 search.awaited.push((number, entry.clone()));
+
+                let tail =
+                    context.tail.get_or_init(|| context.state.unwritten_events().cloned().collect()).clone();
+                let head = context.state.bank.ledger().head().position;
                 // This fails only if the reader has panicked. The key then stays uncertain.
-                let _ = self.reader.send((entry, view.clone()));
+                let _ = self.reader.send(KeyLookup { entry, terms, view: view.clone(), tail, head });
             }
         }
     }
@@ -187,6 +214,6 @@ impl<F: DiskFile> KeySearcher<F> {
 /// Whether this shard has to search the key of `entry`. Only the shard of the account that owns a
 /// key remembers it (L5), but without `buckets` every key is searched.
 fn must_search(entry: &LedgerEntry<'_>, buckets: Option<Buckets>) -> bool {
-    !(entry.key.is_empty() && entry.request_key.is_empty())
+    (!(entry.key.is_empty() && entry.request_key.is_empty()) || matches!(entry.kind, Kind::Open(_)))
         && buckets.is_none_or(|own| own.contains(bucket_of(entry.account)))
 }

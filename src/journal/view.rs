@@ -53,6 +53,12 @@ impl<F> JournalView<F> {
 }
 
 impl<F: DiskFile> JournalView<F> {
+    /// Whether an indexed event may have one of two keys, which usually share their cache lines.
+    #[inline]
+    pub(super) fn may_have_either(&self, one: &FilterProbe, other: &FilterProbe) -> bool {
+        self.runs.iter().any(|run| run.may_have(one) | run.may_have(other))
+    }
+
     /// Whether an indexed event at or after the position `start` may have `key`.
     #[inline]
     pub(super) fn may_have(&self, key: &FilterProbe, start: u64) -> bool {

@@ -38,6 +38,10 @@ named_enum! {
 }
 
 impl Cause {
+    pub(crate) fn from_code(code: u8) -> Option<Cause> {
+        Cause::ALL.into_iter().find(|cause| *cause as u8 == code)
+    }
+
     /// Says what is wrong with the account, and what to do.
     pub(crate) fn explain(self, account: &Account, words: &Vocabulary) -> String {
         self.explain_with(account, &self.remedy(None, words))
@@ -48,10 +52,21 @@ impl Cause {
         format!("{account} {}; nothing was done: {remedy}", self.fault())
     }
 
+    /// Like [`Cause::explain`], for a refusal that is final (L15).
+    pub(crate) fn explain_final(self, account: &Account, words: &Vocabulary) -> String {
+        let remedy = match self {
+            Cause::Cancelled | Cause::KeyReused => return self.explain(account, words),
+            Cause::Closed | Cause::Frozen | Cause::Insufficient | Cause::Overflow => self.cure(words),
+            _ => self.remedy(None, words),
+        };
+        let separator = if remedy.is_empty() { "" } else { "; " };
+        self.explain_with(account, &format!("{remedy}{separator}{}", words.final_advice()))
+    }
+
     fn fault(self) -> &'static str {
         match self {
             Cause::Cancelled => "has cancelled this key",
-            Cause::KeyReused => "has another request that took effect under this key, or on this reservation",
+            Cause::KeyReused => "has another request under this key, or on this reservation",
             Cause::NotReserved => "has no reservation under this key",
             Cause::UnknownAccount => "was never opened",
             Cause::Exists => "was opened with another limit",
@@ -64,6 +79,8 @@ impl Cause {
         }
     }
 
+    /// The remedy of a refusal that is not final.
+    ///
     /// An earlier attempt may still arrive, so no remedy pays under another key before the first
     /// one is cancelled. A cancellation on any account but the `key_owner` would stop nothing.
     /// Without a `key_owner`, the remedy has to be safe for every kind of request.
@@ -109,15 +126,21 @@ impl Cause {
 
     /// Says how the same request can succeed, as the start of a remedy. It is empty if the cause is
     /// permanent.
-    pub(crate) fn retry_advice(self, Vocabulary { key, open, limit, unfreeze, .. }: &Vocabulary) -> String {
-        let cure = match self {
+    pub(crate) fn retry_advice(self, words: &Vocabulary) -> String {
+        match self.cure(words) {
+            cure if cure.is_empty() => cure,
+            cure => format!("{cure}; then retry with the same {}; ", words.key),
+        }
+    }
+
+    fn cure(self, Vocabulary { open, limit, unfreeze, .. }: &Vocabulary) -> String {
+        match self {
             Cause::Frozen => format!("{unfreeze} lifts that"),
             Cause::Insufficient => format!("fund it, or allow an overdraft with {limit}"),
             Cause::Overflow => "move money out of it".into(),
             Cause::UnknownAccount => format!("open it with {open}"),
-            _ => return String::new(),
-        };
-        format!("{cure}; then retry with the same {key}; ")
+            _ => String::new(),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::base::types::named_enum;
+use crate::ledger::code::Code;
 use crate::ledger::labels::Annex;
 use crate::ledger::{Account, Date, Limit, Metadata, NamedTransfer, Request, Stamp, State};
 
@@ -146,6 +147,12 @@ impl Entry {
         self.annex.labels.reverses()
     }
 
+    /// For a cancellation that records a final refusal: the code of that refusal, such as
+    /// `INSUFFICIENT`.
+    pub fn refused(&self) -> Option<&'static str> {
+        self.annex.labels.refusal().map(|refusal| Code::from(refusal.decline()).name())
+    }
+
     /// The names and texts of the fields that are not empty, as `XRANGE` and `STATEMENT` list them
     /// after the stamp. The transfers and the metadata are JSON, and `until` is a time in RFC
     /// 3339.
@@ -164,6 +171,7 @@ impl Entry {
             ("account", self.account.as_ref().map_or("", Account::as_str).into()),
             ("key", self.key.as_str().into()),
             ("request_key", self.request_key().into()),
+            ("refused", self.refused().unwrap_or_default().into()),
             ("transfers", (!self.transfers.is_empty()).then(transfers).unwrap_or_default().into()),
             ("memo", self.memo.as_str().into()),
             ("ref", self.reference().into()),

@@ -3,7 +3,7 @@
 //! Each reads an entry that never changes, so every retry produces the same request (L5).
 
 use crate::ledger::reversal::Reversal;
-use crate::ledger::{Amount, EntryKind, NamedTransfer, Reading, Request};
+use crate::ledger::{Amount, EntryKind, NamedTransfer, Page, Reading, Request};
 
 /// The write that follows a [`Read`](super::read::Read).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -23,17 +23,35 @@ pub(crate) struct Posting {
 }
 
 impl Posting {
-    /// Completes the request from `lines`, the statement lines under its key. Returns `None` if
-    /// they contain no `HOLD`, nor a `POST` whose `HOLD` a recovery has lost (R2). The shard
-    /// decides whether the money is still reserved.
-    pub(crate) fn request(&self, lines: &Reading) -> Option<Request> {
+    /// Completes the request from `lines`, the statement lines under its key. The shard decides
+    /// whether the money is still reserved.
+    ///
+    /// If the lines contain no `HOLD`, nor a `POST` whose `HOLD` a recovery has lost (R2), the
+    /// request keeps its placeholder. It then moves no money, but its refusal must be recorded
+    /// (L15).
+    pub(crate) fn request(&self, lines: &Reading) -> Request {
+        let mut request = self.request.clone();
+        match self.held_transfer(lines) {
+            Some(NamedTransfer { from, to, amount }) => {
+                request.transfers[0] = NamedTransfer::new(from, to, self.amount.unwrap_or(*amount));
+            }
+            None => request.handling.lacks_hold = self.is_key_unused(lines),
+        }
+        request
+    }
+
+    /// Whether `lines` leave it possible that the reservation is made later.
+    pub(crate) fn is_key_unused(&self, lines: &Reading) -> bool {
+        let has_key =
+            |page: &Page| page.entries.iter().any(|line| self.request.key.as_deref() == Some(&line.key));
+        !matches!(lines, Reading::Page(page) if has_key(page))
+    }
+
+    fn held_transfer<'a>(&self, lines: &'a Reading) -> Option<&'a NamedTransfer> {
         let Reading::Page(page) = lines else { return None };
         let key = self.request.key.as_deref()?;
         let line_of = |kind| page.entries.iter().find(|line| line.kind == kind && line.key == key);
-        let held = line_of(EntryKind::Hold).or(line_of(EntryKind::Post))?.transfers.first()?;
-        let mut request = self.request.clone();
-        request.transfers[0] = NamedTransfer::new(&held.from, &held.to, self.amount.unwrap_or(held.amount));
-        Some(request)
+        line_of(EntryKind::Hold).or(line_of(EntryKind::Post))?.transfers.first()
     }
 }
 
@@ -50,7 +68,8 @@ mod tests {
             let transfers = vec![NamedTransfer::new(&a, &b, Amount(7))];
             let line = Entry { key: key.into(), transfers, ..Entry::new(Stamp::ZERO, EntryKind::Post) };
             let page = Page { entries: vec![line], settled: Stamp::ZERO, is_truncated: false };
-            assert_eq!(posting.request(&Reading::Page(page)), expected);
+            let request = posting.request(&Reading::Page(page));
+            assert_eq!((!request.handling.lacks_hold).then_some(request), expected);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The *labels* of a transaction or an account: its optional fields, as one [`Section`]. A
-//! transaction may have a reference, a request key (L10), metadata, a [`Fingerprint`], and either
-//! the stamp of the entry that it reverses or its [`PostKey`]. An account may have metadata.
+//! transaction may have a reference, a request key (L10), metadata, a [`Fingerprint`], a
+//! [`Refusal`], and either the stamp of the entry that it reverses or its [`PostKey`]. An account
+//! may have metadata.
 
 use std::fmt;
 
@@ -10,7 +11,7 @@ use zerocopy::IntoBytes;
 use crate::base::types::{ShardId, Value};
 use crate::ledger::fingerprint::Fingerprint;
 use crate::ledger::section::{Section, Tag, field_bytes, put_field};
-use crate::ledger::{Direction, Metadata, Pairs, PostKey, Stamp};
+use crate::ledger::{Direction, Metadata, Pairs, PostKey, Refusal, Stamp};
 
 /// A well-formed section. Most transactions have an empty one, which takes no allocation.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
@@ -145,6 +146,14 @@ impl Labels {
         self.set(Tag::Fingerprint, print.as_ref().map_or(&[], IntoBytes::as_bytes));
     }
 
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        Refusal::decode(self.section().get(Tag::Refusal))
+    }
+
+    pub(crate) fn set_refusal(&mut self, refusal: Refusal) {
+        self.set(Tag::Refusal, &refusal.to_bits().to_le_bytes());
+    }
+
     /// The metadata as a JSON object on one line, unless there is none.
     pub(crate) fn metadata_text(&self) -> Option<String> {
         (!self.metadata().is_empty()).then(|| Metadata::from(self.metadata()).to_string())
@@ -201,6 +210,7 @@ impl fmt::Debug for Labels {
                 Some(Tag::Link) => map.entry(&Tag::Link, &self.link()),
                 Some(tag @ Tag::Metadata) => map.entry(&tag, &Metadata::from(Pairs(bytes))),
                 Some(Tag::Fingerprint) => map.entry(&Tag::Fingerprint, &self.fingerprint()),
+                Some(Tag::Refusal) => map.entry(&Tag::Refusal, &self.refusal().map(Refusal::decline)),
                 Some(tag) => map.entry(&tag, &String::from_utf8_lossy(bytes)),
                 None => map.entry(&number, &bytes),
             };

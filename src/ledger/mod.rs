@@ -23,9 +23,11 @@
 
 mod account;
 mod amount;
+pub(crate) mod code;
 pub(crate) mod cost;
 mod cursor;
 mod decline;
+mod difference;
 mod entry;
 pub(crate) mod fingerprint;
 pub(crate) mod follow_up;
@@ -38,6 +40,7 @@ mod moment;
 mod post_key;
 mod query;
 pub(crate) mod read;
+mod refusal;
 mod request;
 pub(crate) mod reversal;
 mod scope;
@@ -53,6 +56,7 @@ pub use amount::{Amount, Limit};
 pub use cursor::Bookmark;
 pub use cursor::{AccountCursor, HoldCursor};
 pub use decline::{Cause, Decline, Mention};
+pub use difference::{Difference, Field};
 pub use entry::{Entry, EntryKind};
 pub use invalid::Invalid;
 pub(crate) use labels::{Annex, Labels, Link};
@@ -63,6 +67,8 @@ pub(crate) use post_key::PostKey;
 pub use query::{Balances, Books, ListedAccount, Selection, Totals, Unread};
 #[doc(hidden)]
 pub use query::{ListCursor, Page, Query, Reading};
+pub(crate) use refusal::Refusal;
+pub(crate) use request::Handling;
 pub use request::{Kind, NamedTransfer, Request};
 #[doc(hidden)]
 pub use scope::Scope;

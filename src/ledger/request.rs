@@ -1,5 +1,6 @@
 //! A transaction of named accounts, as a client asks for it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -123,12 +124,26 @@ impl Kind {
     }
 }
 
+/// The properties of a request that no log stores, because they change only how it is answered.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Handling {
+    /// See [`Request::keep_key`].
+    pub keeps_key: bool,
+    /// The request is a reversal whose client gave no reference, so it has that of the original.
+    pub inherits_reference: bool,
+    /// The request is a post whose reservation had not been made yet, so its first transfer is only
+    /// a placeholder.
+    pub lacks_hold: bool,
+}
+
 /// One transaction of named accounts.
 ///
 /// Every request that moves or reserves money has an idempotency *key* of 1 to 128 bytes, such as
 /// the number of an order. The key belongs to the request's [account](Request::account), which for
 /// a single transfer is the sender, or the receiver if the sender is `world`. The key is remembered
-/// forever. A retry under the same key changes nothing, and gets the stamp of the original.
+/// forever. It names one request, and that request has one outcome: a retry changes nothing, and
+/// gets the original's stamp or its refusal. A retry may leave out the memo, the reference, the
+/// date and the metadata, but must not change them.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[must_use = "a request does nothing until a bank executes it"]
 pub struct Request {
@@ -143,6 +158,7 @@ pub struct Request {
     /// See [`Request::replayed`].
     pub(crate) is_replayed: bool,
     pub(crate) labels: Labels,
+    pub(crate) handling: Handling,
 }
 
 impl Request {
@@ -165,6 +181,7 @@ impl Request {
             is_forced: false,
             is_replayed: false,
             labels: Labels::default(),
+            handling: Handling::default(),
         }
     }
 
@@ -182,10 +199,11 @@ impl Request {
             is_forced: false,
             is_replayed: false,
             labels: Labels::default(),
+            handling: Handling::default(),
         }
     }
 
-    /// Opens an account. Opening it again with the same limit is a retry, and changes nothing.
+    /// Opens an account. Opening it again in the same way is a retry, unless it is closed by then.
     pub fn open(account: &Account, limit: Limit) -> Request {
         Request::new(Kind::Open(limit), account)
     }
@@ -305,22 +323,22 @@ impl Request {
         Some(self.labels.request_key()).filter(|key| !key.is_empty()).or(self.key.as_deref())
     }
 
-    /// Sets a text that is recorded with the transaction. A retry may have a different memo.
+    /// Sets a text that is recorded with the transaction.
     pub fn memo(self, memo: &str) -> Request {
         Request { memo: memo.into(), ..self }
     }
 
     /// Sets a text by which [`Bank::find`](crate::client::Bank::find) finds the transaction, such
-    /// as the number of an order. It need not be unique, and a retry may have a different one.
+    /// as the number of an order. It need not be unique.
     pub fn reference(mut self, reference: &str) -> Request {
         self.labels.set_reference(reference);
+        self.handling.inherits_reference = false;
         self
     }
 
     /// Adds a pair to the [metadata](Metadata), by which
     /// [`Bank::search`](crate::client::Bank::search) finds the entry. An opening and an
-    /// [edit](Request::edit_metadata) also give the pair to their account. Except for an edit, a
-    /// retry may have different metadata, which is ignored.
+    /// [edit](Request::edit_metadata) also give the pair to their account.
     pub fn metadata(self, name: &str, value: &str) -> Request {
         self.change_metadata(name, Some(value))
     }
@@ -335,7 +353,7 @@ impl Request {
         self
     }
 
-    /// Sets the value date. A retry may have a different one.
+    /// Sets the value date.
     pub fn date(self, date: Date) -> Request {
         Request { date: Some(date), ..self }
     }
@@ -343,6 +361,41 @@ impl Request {
     /// Makes the transfers ignore limits and freezes, as a chargeback must.
     pub fn force(self) -> Request {
         Request { is_forced: true, ..self }
+    }
+
+    /// Lets a refusal leave the key unused, so that the request can be sent again once the cause is
+    /// removed. Deposits, openings and cancellations always keep their key.
+    ///
+    /// Such a refusal is not final: an earlier attempt may still take effect, until the key is
+    /// [cancelled](Request::cancel).
+    pub fn keep_key(mut self) -> Request {
+        self.handling.keeps_key = true;
+        self
+    }
+
+    /// Returns the key that a refusal of this request uses up (L15).
+    pub(crate) fn key_to_refuse(&self) -> Option<&str> {
+        if self.handling.keeps_key || matches!(self.kind, Kind::Open(_) | Kind::Cancel) || self.is_deposit() {
+            return None;
+        }
+
+        // The first key of a reversal belongs to every refund of its payment.
+        self.own_key()
+            .filter(|key| self.key.as_deref() != Some(key) || !reversal::is_reversal_key(key.as_bytes()))
+    }
+
+    /// Whether money comes from `world`, and no other account pays more than it gets.
+    fn is_deposit(&self) -> bool {
+        if !self.transfers.iter().any(|transfer| transfer.from.is_world()) {
+            return false;
+        }
+
+        let mut changes: BTreeMap<&Account, i128> = BTreeMap::new();
+        for NamedTransfer { from, to, amount } in &self.transfers {
+            *changes.entry(from).or_default() -= i128::from(amount.0);
+            *changes.entry(to).or_default() += i128::from(amount.0);
+        }
+        changes.iter().all(|(account, change)| account.is_world() || *change >= 0)
     }
 
     /// Marks the request as one that has already taken effect in another bank (L9). It then ignores
@@ -442,6 +495,10 @@ impl Request {
 
         if self.labels.fingerprint().is_some() && !matches!(self.kind, Kind::Transfer | Kind::Cancel) {
             return Err(Invalid::Syntax("only a transfer or a cancellation has a fingerprint".into()));
+        }
+
+        if self.labels.refusal().is_some() && (self.kind != Kind::Cancel || self.is_forced) {
+            return Err(Invalid::Syntax("only a cancellation records a refusal".into()));
         }
 
         let metadata = self.labels.metadata();

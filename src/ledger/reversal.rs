@@ -11,7 +11,8 @@ use smol_str::SmolStr;
 
 use crate::base::hash::sha256;
 use crate::ledger::{
-    Account, Date, Entry, EntryKind, Kind, Labels, Link, Metadata, NamedTransfer, Reading, Request, Stamp,
+    Account, Date, Entry, EntryKind, Handling, Kind, Labels, Link, Metadata, NamedTransfer, Reading, Request,
+    Stamp,
 };
 
 /// The prefix of a reversal's key. The form of these keys must never change: banks store them, and
@@ -46,6 +47,7 @@ pub(crate) struct Reversal {
     /// The key that the client has chosen, if any (L10).
     pub request_key: Option<SmolStr>,
     pub metadata: Metadata,
+    pub keeps_key: bool,
 }
 
 /// The reason why an entry cannot be reversed.
@@ -77,6 +79,7 @@ impl Reversal {
             reference: SmolStr::default(),
             request_key: None,
             metadata: Metadata::default(),
+            keeps_key: false,
         }
     }
 
@@ -100,7 +103,19 @@ impl Reversal {
         labels.set_metadata(&self.metadata);
         // L14: an import must see that the payment of its row has gone back.
         labels.set_fingerprint(entry.annex.labels.fingerprint().map(|print| print.for_reversal(false)));
-        Ok(Request { memo: self.memo.clone(), date: self.date, is_forced: self.is_forced, labels, ..request })
+        let handling = Handling {
+            keeps_key: self.keeps_key,
+            inherits_reference: self.reference.is_empty() && !reference.is_empty(),
+            ..Handling::default()
+        };
+        Ok(Request {
+            memo: self.memo.clone(),
+            date: self.date,
+            is_forced: self.is_forced,
+            labels,
+            handling,
+            ..request
+        })
     }
 }
 

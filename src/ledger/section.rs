@@ -21,6 +21,7 @@ pub(crate) enum Tag {
     /// The metadata that an account had before an edit. Its shard adds this field to the event.
     EarlierMetadata = 5,
     Fingerprint = 6,
+    Refusal = 7,
 }
 
 impl Tag {
@@ -28,8 +29,15 @@ impl Tag {
     /// them, which every level shares.
     pub(crate) const LAST_WITH_OWN_FORM: Tag = Tag::RequestKey;
 
-    const ALL: [Tag; 6] =
-        [Tag::Reference, Tag::Link, Tag::RequestKey, Tag::Metadata, Tag::EarlierMetadata, Tag::Fingerprint];
+    const ALL: [Tag; 7] = [
+        Tag::Reference,
+        Tag::Link,
+        Tag::RequestKey,
+        Tag::Metadata,
+        Tag::EarlierMetadata,
+        Tag::Fingerprint,
+        Tag::Refusal,
+    ];
 
     pub(crate) fn of(number: u8) -> Option<Tag> {
         Tag::ALL.into_iter().find(|tag| *tag as u8 == number)

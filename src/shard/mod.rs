@@ -72,6 +72,7 @@ use named::NamedServices;
 
 pub(crate) use crate::shard::history::commit_list::{CommitBatch, CommitList};
 pub(crate) use crate::shard::named::books::JournalReadTask;
+pub(crate) use crate::shard::named::journal::SearchedState;
 pub use crate::shard::named::journal::{EventChunk, JournalProgress, Notice};
 pub(crate) use crate::shard::named::journal::{ExcerptRequest, JournalTail};
 pub use crate::shard::numbered::growth::UnlistedCluster;
@@ -245,8 +246,12 @@ impl Shard {
 
     /// Returns, in order, the waiting requests whose idempotency keys have yet to be looked up in
     /// the journal's index (J3).
-    pub(crate) fn key_searches(&mut self) -> impl Iterator<Item = (&Value, &mut KeySearch)> {
-        self.requests.key_searches()
+    pub(crate) fn key_searches(
+        &mut self,
+    ) -> (impl Iterator<Item = (&Value, &mut KeySearch)>, SearchedState<'_>) {
+        let state =
+            SearchedState { shard: self.settings.shard, bank: &self.bank, journal: &self.services.journal.0 };
+        (self.requests.key_searches(), state)
     }
 
     pub(crate) fn witness_mut(&mut self) -> Option<&mut Witness> {

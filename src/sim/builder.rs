@@ -39,6 +39,7 @@ impl MemoryBuilder {
             provisional: BTreeSet::new(),
             has_old_logs: false,
             has_full_logs: false,
+            has_final_refusals: false,
             rollout: Rollout::default(),
             trace: TraceSink::Off,
         };

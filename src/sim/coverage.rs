@@ -226,6 +226,10 @@ situations! {
     DeclinedInsufficient "a request was declined because of its account's limit (L1)",
     DeclinedOverflow "a request was declined because a balance would not fit into 64 bits (L1)",
     DeclinedMetadataFull "an edit was declined because its account would have too much metadata (L13)",
+    FinallyRefused "a request of named accounts was finally refused (L15)",
+    RefusedWithoutAccount "a refusal was recorded for an account that nobody had opened (L15)",
+    NumberedFinallyRefused "a request of numbered accounts was finally refused (L15)",
+    FieldDiffered "a request was no retry, because a field other than its memo differed (L16)",
     // Journals and their indexes.
     JournalTorn "a power failure lost or tore unsynced events (J2)",
     KeeperFailed "a failed write or sync of a journal or an index stopped a server",

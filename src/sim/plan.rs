@@ -207,6 +207,7 @@ impl Plan {
         plan.swarm.hearsay = if rng.one_in(6) { 1 + rng.below(40) } else { 0 };
         if plan.swarm.ledger > 0 {
             plan.choose_clock_offset(rng);
+            plan.options.has_final_refusals = !rng.one_in(3);
         }
         plan
     }
@@ -312,6 +313,7 @@ impl Plan {
             provisional: BTreeSet::new(),
             has_old_logs: false,
             has_full_logs: false,
+            has_final_refusals: false,
             rollout: Rollout::default(),
             trace: TraceSink::Off,
         };

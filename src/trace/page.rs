@@ -252,7 +252,7 @@ fn answer(status: TxnStatus) -> String {
         TxnStatus::Aborted(reason) => format!("no {}", reason.name()),
         TxnStatus::Contended => "no lock-contention".into(),
         TxnStatus::Keyed(KeyAnswer::Done) => "no done-before".into(),
-        TxnStatus::Keyed(KeyAnswer::Taken) => "no id-reused".into(),
+        TxnStatus::Keyed(KeyAnswer::Taken | KeyAnswer::OtherTtl) => "no id-reused".into(),
         TxnStatus::Keyed(KeyAnswer::Pending) => "no in-doubt".into(),
         TxnStatus::Keyed(KeyAnswer::Gone) => "no not-reserved".into(),
         TxnStatus::Keyed(KeyAnswer::Moved) => "no moved".into(),

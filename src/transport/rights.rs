@@ -322,8 +322,18 @@ mod tests {
             Op::Transfer(transfer),
             Op::WithClientId { id, transfer },
             Op::Transaction { id: None, transfers: [transfer].into() },
-            Op::Keyed { owner: None, key: key(), request: NumberedRequest::Post([transfer].into()) },
-            Op::Keyed { owner: Some(account), key: key(), request: NumberedRequest::Transfer(transfer) },
+            Op::Keyed {
+                owner: None,
+                key: key(),
+                request: NumberedRequest::Post([transfer].into()),
+                keeps_key: false,
+            },
+            Op::Keyed {
+                owner: Some(account),
+                key: key(),
+                request: NumberedRequest::Transfer(transfer),
+                keeps_key: false,
+            },
         ] {
             assert_eq!(check(&treasurer(None, Some("*")), &op), Err(MissingRight::Numbered), "{op:?}");
             assert_eq!(check(&user(Some("5"), Some("a/EUR")), &op), Ok(()), "{op:?}");

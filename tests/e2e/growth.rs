@@ -45,7 +45,7 @@ fn new_accounts_work_for_everybody_and_stay() {
     // This program connects before the bank grows.
     let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let session = bank.session().expect("a session");
-    let unknown = Error::Aborted { id: None, reason: Reason::UnknownAccount };
+    let unknown = Error::Aborted { id: None, reason: Reason::UnknownAccount, is_final: false };
     assert_eq!(bank.balance(FIRST[1]), Err(unknown.clone()));
     assert!(session.transfer(AccountId(1), FIRST[0], 5).is_err_and(|e| e.is_definite()));
 

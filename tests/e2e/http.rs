@@ -62,19 +62,23 @@ fn every_write_happens_once_and_every_read_shows_it() {
         assert_eq!(first.body, second.body);
         first.stamp()
     };
-    twice("-", r#"PUT /accounts/fees%2Fcaf%C3%A9/EUR {"limit":"none","memo":"m","date":"2026-11-30"}"#, 201);
+    twice(
+        "opening",
+        r#"PUT /accounts/fees%2Fcaf%C3%A9/EUR {"limit":"none","memo":"m","date":"2026-11-30"}"#,
+        201,
+    );
     let paid = twice("pay", &payment(&a, &b, 30), 201);
-    let reversal = twice("-", &format!(r#"POST /transactions/{paid}/reverse {{"force":true}}"#), 201);
+    let reversal = twice("refund", &format!(r#"POST /transactions/{paid}/reverse {{"force":true}}"#), 201);
     for key in ["whole", "part", "void", "open"] {
         twice(key, &hold(&a, &b, 10), 201);
     }
-    twice("-", &format!("POST /accounts/{a}/holds/whole/post"), 200);
+    twice("capture", &format!("POST /accounts/{a}/holds/whole/post"), 200);
     let with_fee =
         json!({ "amount": "7", "transfers": [{ "from": b, "to": "fees/café/EUR", "amount": "1" }] });
-    twice("-", &format!("POST /accounts/{a}/holds/part/post {with_fee}"), 200);
-    twice("-", &format!("POST /accounts/{a}/holds/void/void"), 200);
-    twice("-", &format!("POST /accounts/{a}/keys/never/cancel"), 200);
-    twice("-", "PUT /accounts/old/USD", 201);
+    twice("parcel", &format!("POST /accounts/{a}/holds/part/post {with_fee}"), 200);
+    twice("release", &format!("POST /accounts/{a}/holds/void/void"), 200);
+    twice("cancel", &format!("POST /accounts/{a}/keys/never/cancel"), 200);
+    twice("old", "PUT /accounts/old/USD", 201);
     for change in [r#"limit {"limit":5}"#, "freeze", "unfreeze", "close"] {
         twice(change, &format!("POST /accounts/old/USD/{change}"), 200);
     }

@@ -89,8 +89,11 @@ fn missing_accounts_refused_rows_and_reused_keys_are_named() {
     assert_eq!(sorted_accounts(&all), ["ann/E,-1,1,open", "ben/E,6,0,open", "cy/E,4,0,open"]);
 
     let june = "key,from,to,amount,date,memo\n4,ben/E,cy/E,4,,\n1,world/E,ann/E,9,2019-06-01,June\n";
-    let ran = import_text(&all, june, &[]).with_code(0);
-    let warning = "file: line 3: ann/E already has the key \"1\" with another date (2019-05-01, here 2019-06-01) and memo";
+    let ran = import_text(&all, june, &[]).with_code(1);
+    assert!(ran.err.contains("line 3: ann/E has this row under its key with another date"), "{ran:?}");
+    let ran = import_text(&all, &june.replace("2019-06-01,June", ","), &[]).with_code(0);
+    let warning =
+        "file: line 3: ann/E already has the key \"1\" with another date (2019-05-01, here none) and memo";
     assert!(ran.out.contains("0 new, 2 already there") && ran.err.contains(warning), "{ran:?}");
 
     let keys = |flags| {
@@ -158,9 +161,8 @@ fn a_journal_moves_to_a_bank_of_another_shape_however_often_it_is_imported() {
     let second = Processes::builder().start();
     let [source, target] =
         [&first, &second].map(|all| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT));
-    let accounts =
-        ["ann/E", "ben/E", "cy/E", "nobody/E"].map(|name| name.parse::<Account>().expect("a name"));
-    let [ann, ben, cy, nobody] = &accounts;
+    let accounts = ["ann/E", "ben/E", "cy/E"].map(|name| name.parse::<Account>().expect("a name"));
+    let [ann, ben, cy] = &accounts;
     let execute = |requests: Vec<Request>| {
         source.execute_in_order(requests).into_iter().collect::<Result<Vec<_>, _>>().expect("all take effect")
     };
@@ -191,7 +193,7 @@ fn a_journal_moves_to_a_bank_of_another_shape_however_often_it_is_imported() {
         Request::withdraw("chargeback", ann, Amount(99)).force(),
         Request::hold("voided", ben, ann, Amount(3), hour),
         Request::void("voided", ben),
-        Request::hold("open", ben, nobody, Amount(4), hour),
+        Request::hold("open", ben, cy, Amount(4), hour),
         Request::close(cy),
         Request::cancel("never", cy),
     ]);

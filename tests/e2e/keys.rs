@@ -315,24 +315,23 @@ fn an_attempt_that_wakes_after_the_cancellation_does_nothing() {
 }
 
 #[test]
-fn one_text_serves_a_hold_and_its_capture_a_payment_and_its_refund_and_several_captures() {
+fn one_text_serves_a_hold_and_its_capture_but_no_other_pair_of_requests() {
     let mut doors = Doors::start();
     let Stage { payer, shop, .. } = doors.stage();
     let mut guest = Guest::of(&doors.all, GATEWAY);
     let paid = guest.stamp(&format!("DEPOSIT {payer} 9 KEY same"));
-    let stamps = [
-        paid,
-        guest.stamp(&format!("REVERSE {paid} KEY same")),
-        guest.stamp(&format!("POST {payer} {shop} 1 HOLD card KEY same")),
-    ];
+    for other in [format!("REVERSE {paid} KEY same"), format!("POST {payer} {shop} 1 HOLD card KEY same")] {
+        assert!(guest.ask(&other).starts_with("-IDREUSED"), "L16: {other}");
+    }
+    let refund = guest.stamp(&format!("REVERSE {paid} KEY refund"));
     guest.stamp(&format!("HOLD {payer} {shop} 3 KEY next TTL 900"));
     let post = format!("TRANSACT {payer} HOLD next KEY next POST {payer} {shop} 2 TRANSFER {payer} {shop} 1");
     assert_eq!(guest.stamp(&post), guest.stamp(&post));
     let lines = doors.bank.lookup_key(&payer, "same").expect("an account");
-    assert_eq!(lines.iter().map(|line| line.stamp).collect::<Vec<_>>(), stamps);
-    assert_eq!(doors.bank.account(&shop).expect("an account").balance, 7 + 1 + 3);
+    assert_eq!(lines.iter().map(|line| line.stamp).collect::<Vec<_>>(), [paid]);
+    assert_eq!(doors.bank.account(&shop).expect("an account").balance, 7 + 3);
     assert!(guest.ask(&format!("REVERSE {paid} KEY another")).starts_with("-IDREUSED"));
-    assert_eq!(guest.stamp(&format!("REVERSE {paid}")), stamps[1]);
+    assert_eq!(guest.stamp(&format!("REVERSE {paid}")), refund);
 }
 
 #[test]
@@ -411,13 +410,20 @@ fn an_optional_key_may_be_long() {
 fn a_refusal_says_what_has_happened_to_the_key() {
     let mut doors = Doors::start();
     let Stage { payer, shop, .. } = doors.stage();
-    let post =
-        |amount| doors.bank.execute(Request::post("card", &payer, &shop, Amount(amount)).request_key(KEY));
-    assert_eq!(post(41), Err(Error::Declined { cause: Cause::Insufficient, account: payer.clone() }));
-    post(40).expect("the reservation is still open");
+    let post = |amount, key| {
+        doors.bank.execute(Request::post("card", &payer, &shop, Amount(amount)).request_key(key))
+    };
+    let above = Error::Declined {
+        cause: Cause::Insufficient,
+        account: payer.clone(),
+        is_final: true,
+        difference: None,
+    };
+    assert_eq!(post(41, "above"), Err(above));
+    post(40, KEY).expect("the reservation is still open");
     for (request, cause) in [
         (format!("POST {payer} {shop} 40 HOLD card KEY fresh"), "has posted this reservation already"),
-        (format!("VOID {payer} HOLD card KEY fresh"), "has posted this reservation already"),
+        (format!("VOID {payer} HOLD card KEY release"), "has posted this reservation already"),
         (format!("CANCEL {payer} KEY {KEY}"), "the cancellation came too late"),
         (format!("TRANSFER {payer} {shop} 8 KEY order"), "may have made this payment already"),
     ] {

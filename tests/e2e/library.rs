@@ -53,7 +53,7 @@ fn several_transfers_take_effect_together() {
     assert_eq!(balances(&bank)[0], 13);
     // The id stands for the whole list.
     let other = bank.repeat_transaction(paid.id, &payroll[1..]).expect_err("another list");
-    assert_eq!(other, Error::Aborted { id: Some(paid.id), reason: Reason::IdReused });
+    assert_eq!(other, Error::Aborted { id: Some(paid.id), reason: Reason::IdReused, is_final: false });
     let refused = session.transaction(&payroll).expect_err("there are 13 units left");
     assert_matches!(refused, Error::Aborted { reason: Reason::InsufficientBalance, .. }, "{refused}");
     assert_eq!(balances(&bank), [vec![13], vec![103; 29]].concat());
@@ -80,10 +80,10 @@ fn keys_need_no_session() {
     }
     assert_eq!(bank.transact("order-4711", &payment), Ok(()));
     assert_eq!([1, 2, 11, 21].map(|account| balances(&bank)[account - 1]), [93, 93, 107, 107]);
-    let refused = |reason| Err(Error::Aborted { id: None, reason });
+    let refused = |reason| Err(Error::Aborted { id: None, reason, is_final: true });
     assert_eq!(bank.transact("order-4711", &payment[..1]), refused(Reason::IdReused));
-    // A refusal does not use up the key.
-    assert_eq!(bank.transact("order-4712", &[transfer(1, 2, 94)]), refused(Reason::InsufficientBalance));
+    assert_eq!(bank.transact("too-much", &[transfer(1, 2, 94)]), refused(Reason::InsufficientBalance));
+    assert_eq!(bank.transact("too-much", &[transfer(1, 2, 93)]), refused(Reason::IdReused));
     assert_eq!(bank.transact("order-4712", &[transfer(1, 2, 93)]), Ok(()));
     assert_eq!(bank.transact("", &payment), Err(Error::KeyLength { bytes: 0 }));
     assert_eq!(bank.transact("a", &[]), Err(Error::TransactionSize { transfers: 0 }));
@@ -116,7 +116,7 @@ fn money_can_be_reserved_first() {
     assert_eq!(bank.hold("table-4", dinner, minute), Ok(()));
     let money = bank.full_balance(AccountId(1)).expect("a balance");
     assert_eq!((money.balance, money.reserved), (40, 60));
-    let refused = Err(Error::Aborted { id: None, reason: Reason::InsufficientBalance });
+    let refused = Err(Error::Aborted { id: None, reason: Reason::InsufficientBalance, is_final: true });
     assert_eq!(bank.transact("order-1", &[transfer(1, 2, 41)]), refused);
     assert_eq!(bank.post("table-4", transfer(1, 11, 55)), Ok(()));
     assert_eq!((balances(&bank)[0], balances(&bank)[10]), (45, 155));
@@ -168,12 +168,12 @@ fn transfers_within_and_across_shards() {
         );
     }
     let nobody = bank.balance(AccountId(31)).expect_err("no such account");
-    assert_eq!(nobody, Error::Aborted { id: None, reason: Reason::UnknownAccount });
+    assert_eq!(nobody, Error::Aborted { id: None, reason: Reason::UnknownAccount, is_final: false });
 
     // An id belongs to one transfer for ever.
     assert_eq!(bank.repeat(second.id, transfer(1, 21, 7)), Ok(second));
     let other = bank.repeat(second.id, transfer(1, 21, 8));
-    assert_eq!(other, Err(Error::Aborted { id: Some(second.id), reason: Reason::IdReused }));
+    assert_eq!(other, Err(Error::Aborted { id: Some(second.id), reason: Reason::IdReused, is_final: false }));
     let none = TxnId { seq: 4097, ..second.id };
     assert_eq!(bank.repeat(none, transfer(1, 21, 7)), Err(Error::NoSuchId { id: none }));
     assert_eq!(balances(&bank).iter().sum::<u64>(), 3_000);
@@ -225,7 +225,7 @@ fn a_batch_ends_as_if_one_came_after_the_other() {
     for ((id, order), outcome) in orders.iter().zip(&outcomes) {
         match outcome {
             Ok(receipt) => assert!(receipt.id == *id && order.amount == 1),
-            Err(Error::Aborted { id: Some(said), reason }) => {
+            Err(Error::Aborted { id: Some(said), reason, .. }) => {
                 let why = if order.amount < 1 { Reason::InvalidAmount } else { Reason::InsufficientBalance };
                 assert_eq!((said, *reason), (id, why));
             }
@@ -472,7 +472,7 @@ fn independent_requests_have_results_of_their_own() {
     let paid =
         bank.execute_all(customers.iter().map(|from| Request::transfer("fee", from, &shop, Amount(100))));
     for (result, account) in paid.iter().zip(&customers).take(100) {
-        assert_eq!(*result, Err(Error::Declined { cause: Cause::Insufficient, account: account.clone() }));
+        assert_eq!(*result, Err(declined(Cause::Insufficient, account, true)));
     }
     let done = opened.iter().chain(&deposited[1..]).chain(&paid[100..]);
     let stamps: BTreeSet<Stamp> = done.map(|result| result.clone().expect("a stamp")).collect();
@@ -482,6 +482,10 @@ fn independent_requests_have_results_of_their_own() {
     assert_eq!((info.balance, Ok(info.opened)), (20_000, opened[300].clone()));
     assert_eq!(bank.account(&shop.world()).expect("it always exists").balance, -299 * 300 / 2);
     assert_eq!(bank.execute_all([]), []);
+}
+
+fn declined(cause: Cause, account: &Account, is_final: bool) -> Error {
+    Error::Declined { cause, account: account.clone(), is_final, difference: None }
 }
 
 #[test]
@@ -506,18 +510,17 @@ fn a_refusal_names_its_cause_and_the_account() {
         (pay("cancelled"), Cause::Cancelled, &alice),
         (pay("used"), Cause::KeyReused, &alice),
         (Request::void("new", &alice), Cause::NotReserved, &alice),
-        (pay("new").and_transfer(&shop, &nobody, Amount(1)), Cause::UnknownAccount, &nobody),
+        (pay("nobody").and_transfer(&shop, &nobody, Amount(1)), Cause::UnknownAccount, &nobody),
         (Request::open(&shop, Limit::NONE), Cause::Exists, &shop),
-        (pay("new").and_transfer(&shop, &closed, Amount(1)), Cause::Closed, &closed),
-        (pay("new").and_transfer(&shop, &frozen, Amount(1)), Cause::Frozen, &frozen),
+        (pay("closed").and_transfer(&shop, &closed, Amount(1)), Cause::Closed, &closed),
+        (pay("frozen").and_transfer(&shop, &frozen, Amount(1)), Cause::Frozen, &frozen),
         (Request::close(&alice), Cause::NotEmpty, &alice),
-        (pay("new").and_transfer(&shop, &alice, Amount(2)), Cause::Insufficient, &shop),
-        (pay("new").and_transfer(&shop, &full, Amount(1)), Cause::Overflow, &full),
+        (pay("alice").and_transfer(&shop, &alice, Amount(2)), Cause::Insufficient, &shop),
+        (pay("full").and_transfer(&shop, &full, Amount(1)), Cause::Overflow, &full),
     ] {
-        assert_eq!(bank.execute(request), Err(Error::Declined { cause, account: account.clone() }));
+        assert_eq!(bank.execute(request), Err(declined(cause, account, cause != Cause::Exists)));
     }
-    let unknown = Error::Declined { cause: Cause::UnknownAccount, account: nobody.clone() };
-    assert_eq!(bank.account(&nobody), Err(unknown));
+    assert_eq!(bank.account(&nobody), Err(declined(Cause::UnknownAccount, &nobody, false)));
     let too_many = Request::transact("new", &alice, vec![NamedTransfer::new(&alice, &shop, Amount(1)); 1001]);
     assert_eq!(bank.execute(too_many), Err(Invalid::TransactionSize { transfers: 1001 }.into()));
     let info = bank.account(&alice).expect("an account");
@@ -528,7 +531,7 @@ fn a_refusal_names_its_cause_and_the_account() {
 fn a_numbered_account_owns_the_key_of_a_transaction_or_rules_it_out() {
     let all = Processes::builder().clusters(3).servers(1).patient().start();
     let bank = connect(&all);
-    let reused = Err(Error::Aborted { id: None, reason: Reason::IdReused });
+    let reused = Err(Error::Aborted { id: None, reason: Reason::IdReused, is_final: true });
     let refund = [transfer(11, 21, 30), transfer(1, 11, 2)];
     let capture = [transfer(2, 12, 8), transfer(12, 22, 1)];
     bank.hold("order", transfer(2, 12, 10), LIMIT * 10).expect("a reservation");

@@ -226,8 +226,9 @@ fn an_import_says_which_metadata_it_does_not_store() {
     assert!(unread.contains("add --column metadata=metadata"), "{unread}");
 
     let flags = ["--accounts", "--column", "metadata=Metadata"];
-    let unapplied = import_text(&all, &file(&["old", "new"]), &flags).with_code(0).err;
-    assert!(unapplied.contains("not applied to the 1 account that"), "{unapplied}");
+    let flags = [&flags[..], &["--keep-going"]].concat();
+    let unapplied = import_text(&all, &file(&["old", "new"]), &flags).with_code(1).err;
+    assert!(unapplied.contains("line 2: old/EUR was opened with another metadata field"), "{unapplied}");
     assert_eq!(sorted_accounts(&all), [r#"new/EUR,0,0,open,"{""tier"":""gold""}""#, "old/EUR,0,0,open"]);
 }
 

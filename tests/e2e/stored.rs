@@ -123,7 +123,11 @@ impl Sample {
             guest.send(request);
         }
         for (request, expected) in &self.replies {
-            assert_eq!(whole_reply(&mut guest), *expected, "{request}");
+            // L16: a closed account refuses its opening.
+            let has_risen =
+                || (1..=all.running.len()).all(|server| all.status(server).is_some_and(|it| it.level > 9));
+            let expected = if request == "OPEN closed/USD" && has_risen() { "-CLOSED" } else { expected };
+            assert_eq!(whole_reply(&mut guest), expected, "{request}");
         }
 
         for (request, status) in &self.http_statuses {

@@ -282,6 +282,7 @@ fn errors_and_help_say_what_really_works() {
     let all = Processes::builder().start();
     let mut guest = Guest::of(&all, 1);
     guest.stamp("OPEN a/EUR LIMIT 9");
+    guest.stamp("OPEN b/EUR");
     guest.stamp("HOLD a/EUR b/EUR 5 KEY card TTL 9000");
     for request in ["CANCEL a/EUR", "POST a/EUR c/EUR 5", "WITHDRAW a/EUR 5"] {
         assert!(

@@ -7,7 +7,6 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
-use std::time::Duration;
 
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
@@ -157,7 +156,7 @@ fn partial_refunds_cannot_exceed_their_order() {
     let all = Processes::builder().clusters(3).servers(1).start();
     let mut guest = Guest::of(&all, 1);
     let stamps = send_lines(&story_in("GBP"), &mut guest);
-    let [.., paid, first_refund, _cancelled, second_refund] = stamps[..] else { panic!("{stamps:?}") };
+    let [.., paid, first_refund, second_refund] = stamps[..] else { panic!("{stamps:?}") };
     let mut reverse = |stamp| guest.ask(&format!("REVERSE {stamp}"));
     for refund in [second_refund, first_refund] {
         assert!(reverse(paid).starts_with("-INSUFFICIENT order:21/REFUND"));
@@ -169,9 +168,7 @@ fn partial_refunds_cannot_exceed_their_order() {
 
 /// The page does the work, and every program finds it done.
 fn the_programs_repeat_the_page(setting: &Setting) {
-    let mut typed = type_lines(&story_in("EUR"), |line| setting.redis_cli(line));
-    // The programs do not print the stamp of `CANCEL`.
-    typed.pop();
+    let typed = type_lines(&story_in("EUR"), |line| setting.redis_cli(line));
     for program in PROGRAMS {
         let said = setting.run(program);
         let mut stamps: Vec<Stamp> = said.split_whitespace().filter_map(|word| word.parse().ok()).collect();
@@ -227,17 +224,18 @@ fn freeze_the_fees(guest: &mut Guest) {
 }
 
 /// Makes the capture fail with `NOHOLD`. The program's `HOLD` counts as a retry of this one.
-fn let_the_hold_expire(guest: &mut Guest) {
+fn end_the_hold(guest: &mut Guest) {
     guest.stamp("OPEN alice/EUR");
-    guest.stamp("DEPOSIT alice/EUR 10000 KEY event-1001");
-    guest.stamp("HOLD alice/EUR shop/EUR 4000 KEY order-17 TTL 1");
-    thread::sleep(Duration::from_millis(1100));
+    guest.stamp("OPEN shop/EUR");
+    guest.stamp("DEPOSIT alice/EUR 10000 KEY event-1001 MEMO top-up");
+    guest.stamp("HOLD alice/EUR shop/EUR 4000 KEY order-17 TTL 604800");
+    guest.stamp("VOID alice/EUR KEY order-17");
 }
 
-/// The program cancels the capture, releases the hold, and refunds nothing. Its verdict stays true
+/// The program gives the capture up, releases the hold, and refunds nothing. Its verdict stays true
 /// after the cause of the refusal is gone.
 fn gives_up_a_refused_capture(program: Program) {
-    for obstruct in [freeze_the_fees, let_the_hold_expire] {
+    for (obstruct, code) in [(freeze_the_fees as fn(&mut Guest), "-FROZEN "), (end_the_hold, "-NOHOLD ")] {
         let setting = Setting::open();
         let mut guest = Guest::of(&setting.all, 1);
         obstruct(&mut guest);
@@ -249,7 +247,7 @@ fn gives_up_a_refused_capture(program: Program) {
 
         guest.stamp("UNFREEZE fees/EUR KEY review-done");
         let late = guest.ask(CAPTURE);
-        assert!(late.starts_with("-CANCELLED "), "{program:?}: {late}");
+        assert!(late.starts_with(code), "{program:?}: {late}");
         assert_eq!(setting.run(program), said, "{program:?}");
     }
 }
@@ -315,46 +313,21 @@ fn interop_the_redis_program_repeats_requests_whose_replies_get_lost() {
     assert_eq!(setting.run(Program::Rust), said, "{program:?}");
 }
 
-/// An earlier attempt at the last payment takes effect between the refusal and the `CANCEL`.
+/// An earlier attempt at the last payment arrives just after the refusal, when it would be covered.
 #[cfg_attr(feature = "full", test)]
-fn interop_the_redis_program_notices_a_payment_that_overtakes_its_cancel() {
+fn interop_the_redis_program_is_right_to_report_a_refusal_at_once() {
     let program = Program::Redis;
     let mut setting = Setting::open();
     let bank = connect(&setting.all);
     let [alice, shop] = ["alice/EUR", "shop/EUR"].map(|name| name.parse::<Account>().expect("a name"));
-    let late = Request::transfer("order-19", &alice, &shop, Amount(15000));
-    let own_bank = bank.clone();
-    let own_late = late.clone();
     let meddle = move |line: String| {
         if line.starts_with("-INSUFFICIENT ") {
-            own_bank.execute(Request::limit(&alice, Limit::NONE)).expect("a higher limit");
-            own_bank.execute(own_late.clone()).expect("it is covered now");
+            bank.execute(Request::limit(&alice, Limit::NONE)).expect("a higher limit");
+            bank.execute(Request::transfer("order-19", &alice, &shop, Amount(15000))).expect_err("L15");
         }
         Some(line)
     };
     setting.address = proxy(setting.address, meddle);
     let said = setting.run(program);
-    let stamp = bank.execute(late).expect("a repetition");
-    assert!(said.contains(&format!("order-19 {stamp}\nalice/EUR -25000\n")), "{program:?}: {said}");
-}
-
-/// An earlier attempt at the capture takes effect between the refusal and the `CANCEL`.
-#[cfg_attr(feature = "full", test)]
-fn interop_the_redis_program_notices_a_capture_that_overtakes_its_cancel() {
-    let program = Program::Redis;
-    let mut setting = Setting::open();
-    let mut guest = Guest::of(&setting.all, 1);
-    freeze_the_fees(&mut guest);
-    let meddle = move |line: String| {
-        if line.starts_with("-FROZEN ") {
-            guest.stamp("UNFREEZE fees/EUR KEY review-done");
-            guest.stamp(CAPTURE);
-        }
-        Some(line)
-    };
-    setting.address = proxy(setting.address, meddle);
-    let said = setting.run(program);
-    let stamp = Guest::of(&setting.all, 1).stamp(CAPTURE);
-    assert!(said.contains(&format!("\ncapture {stamp}\n")), "{program:?}: {said}");
-    assert!(said.ends_with(BALANCES), "{program:?}: {said}");
+    assert!(said.ends_with(&format!("order-19 declined\n{BALANCES}")), "{program:?}: {said}");
 }

@@ -134,7 +134,12 @@ pub fn put_transaction(
     let key_record = key.map(|key| KeyRecord {
         account: U64::new(key.account.0),
         until: U64::new(key.until),
-        contents: U128::new(filler.map_or(key.contents, |filler| hash_contents(&filler))),
+        contents: U128::new(match filler {
+            Some(filler) if super::NumberedRefusal::in_contents(key.contents).is_none() => {
+                hash_contents(&filler)
+            }
+            _ => key.contents,
+        }),
         intent: key.intent.encode().map(U64::new),
     });
     let text = key.map_or(&[][..], |key| key.text);

@@ -54,6 +54,7 @@ mod decode;
 mod encode;
 pub(crate) mod fingerprint;
 mod guards;
+mod key_contents;
 pub(crate) mod named;
 mod reads;
 mod records;
@@ -93,6 +94,7 @@ pub use fingerprint::Fingerprint;
 pub(crate) use fingerprint::hash_contents;
 pub(crate) use guards::require_outcomes;
 pub use guards::{Guard, GuardBlock};
+pub(crate) use key_contents::{NumberedRefusal, contents_with_ttl};
 use named::block::take_wall_time;
 pub use named::block::{KeyFinding, put_forget, put_raise, put_stamped_outcome, put_wall_time};
 pub(crate) use reads::put_reads;
@@ -227,7 +229,9 @@ pub struct AttemptKey<'a> {
     /// The account to which the key belongs.
     pub account: AccountId,
     pub text: &'a [u8],
-    /// The hash of all transfers of the transaction, including those of other shards.
+    /// The hash of all transfers of the transaction, including those of other shards. A reservation
+    /// may [state its TTL](contents_with_ttl) here, and a cancellation may have a
+    /// [refusal](NumberedRefusal) instead.
     pub contents: u128,
     /// The time limit of the attempt. From then on, the shard votes NO.
     pub until: ShardTime,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::plan::{LedgerPlan, PlanRefusal};
+use super::retries::answer_retry;
 use super::{EventBuffer, Ledger, PreparedBlock, ResolvedEntry, StoredLock};
 use crate::bank::command::{LedgerBlock, LedgerEntry, TxnRange, put_stamped_outcome};
 use crate::bank::participant::session::Register;
@@ -14,7 +15,7 @@ use crate::bank::participant::{
 };
 use crate::base::config::rules::Rules;
 use crate::base::types::{Reason, ShardId};
-use crate::ledger::{Cause, Decline, Mention, Stamp};
+use crate::ledger::{Cause, Decline, Difference, Field, Mention, Stamp};
 
 /// A block of transactions of named accounts, together with the ledger that it is applied to.
 pub(in crate::bank) struct EntryBlock<'a, I> {
@@ -102,20 +103,16 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
             return Err(Reason::InvalidAmount.into());
         }
         self.ledger.end_if_overdue(block.wall, resolved, self.events);
-        match self.ledger.plan(block, entry, resolved, &block.findings[index], self.rules, &mut self.plan) {
+        let finding = &block.findings[index];
+        match self.ledger.plan(block, entry, resolved, finding, self.rules, &mut self.plan) {
             Ok(_) if entry.is_dry_run() => {
                 Err(no_with_note(Register::No(Reason::LockContention), VoteNote::NO_OBJECTION))
             }
             Ok(()) => Ok(()),
-            Err(PlanRefusal::Duplicate(stamp)) => {
-                Err(no_with_note(Register::Keyed(KeyAnswer::Done), stamp.into()))
+            Err(PlanRefusal::Duplicate(original)) => {
+                Err(answer_retry(entry, original, finding, self.rules).into_vote())
             }
-            Err(PlanRefusal::Pending) => Err(KeyAnswer::Pending.into()),
-            Err(PlanRefusal::Contended) => Err(Reason::LockContention.into()),
-            Err(PlanRefusal::Declined(decline)) => Err(NoVote {
-                abort_reason: reason_of(decline.cause),
-                ..no_with_note(Register::Declined, decline.into())
-            }),
+            Err(refusal) => Err(refusal.into_vote()),
         }
     }
 
@@ -169,6 +166,22 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
         lock.is_some_and(|lock| {
             lock.record.lock(lock.index).entry() == self.batch[index % Ledger::LOOK_AHEAD]
         })
+    }
+}
+
+impl PlanRefusal {
+    fn into_vote(self) -> NoVote {
+        match self {
+            PlanRefusal::Duplicate(stamp) => no_with_note(Register::Keyed(KeyAnswer::Done), stamp.into()),
+            PlanRefusal::Pending => KeyAnswer::Pending.into(),
+            PlanRefusal::Contended => Reason::LockContention.into(),
+            PlanRefusal::Declined(decline) => NoVote {
+                abort_reason: reason_of(decline.cause),
+                ..no_with_note(Register::Declined, decline.into())
+            },
+            PlanRefusal::Refused(decline) => no_with_note(Register::Declined, VoteNote::refused(decline)),
+            PlanRefusal::Differs(difference) => no_with_note(Register::Declined, difference.into()),
+        }
     }
 }
 
@@ -237,9 +250,37 @@ impl VoteNote {
 
     /// Returns the refusal that this note records, if this release knows its cause.
     pub fn decline(self) -> Option<Decline> {
-        let VoteNote::Cause { code, detail } = self else { return None };
-        let cause = Cause::ALL.into_iter().find(|cause| *cause as u8 == code)?;
-        Some(Decline { cause, mention: Mention(detail) })
+        let VoteNote::Cause { code, detail, .. } = self else { return None };
+        Some(Decline { cause: Cause::from_code(code)?, mention: Mention(detail) })
+    }
+
+    fn refused(Decline { cause, mention }: Decline) -> VoteNote {
+        VoteNote::Cause { code: cause as u8, detail: mention.0, word: IS_FINAL }
+    }
+
+    /// Returns the refusal, if the key records it as final (L15).
+    pub(crate) fn final_decline(self) -> Option<Decline> {
+        self.decline().filter(|_| matches!(self, VoteNote::Cause { word: IS_FINAL, .. }))
+    }
+
+    /// Returns the field in which the request differs from its original (L16).
+    pub(crate) fn difference(self) -> Option<Difference> {
+        let VoteNote::Cause { detail, word: nanos, .. } = self else { return None };
+        let field = Field::from_code((detail >> FIELD_SHIFT) as u8)?;
+        Some(Difference { field, original: Stamp::new(nanos, ShardId(detail & !(u16::MAX << FIELD_SHIFT))) })
+    }
+}
+
+/// The `word` of a note whose refusal is final.
+const IS_FINAL: u64 = 1;
+/// The `detail` of a difference has the original's shard below this bit, and the field from it on.
+/// That is beyond every mention, so a coordinator of the last release blames the key's owner.
+const FIELD_SHIFT: u32 = 12;
+
+impl From<Difference> for VoteNote {
+    fn from(Difference { field, original }: Difference) -> VoteNote {
+        let detail = (field as u16) << FIELD_SHIFT | original.shard().0;
+        VoteNote::Cause { code: Cause::KeyReused as u8, detail, word: original.nanos() }
     }
 }
 
@@ -252,6 +293,6 @@ impl From<Stamp> for VoteNote {
 
 impl From<Decline> for VoteNote {
     fn from(Decline { cause, mention }: Decline) -> VoteNote {
-        VoteNote::Cause { code: cause as u8, detail: mention.0 }
+        VoteNote::Cause { code: cause as u8, detail: mention.0, word: 0 }
     }
 }

@@ -12,11 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use super::JournalEvent;
 use super::request_keys::Claimant;
+use super::retries::differing_field;
 use crate::bank::command::{EntryTransfer, KeyFinding, LedgerEntry};
+use crate::bank::levels::Feature;
 use crate::bank::tables::digest::{NAMED_KEY, contribution, fold, halves};
+use crate::base::config::Rules;
 use crate::base::hash::sha256;
 use crate::base::types::ShardId;
-use crate::ledger::{Kind, Stamp};
+use crate::ledger::{Decline, Field, Kind, Refusal, Stamp};
 
 /// Returns the input of a key's hash. The separator is unambiguous, because no account name
 /// contains a zero byte.
@@ -65,8 +68,8 @@ pub(crate) fn index_hashes<'a>(
 /// that account is in this shard.
 ///
 /// The key implies its owner, so a single transfer inside the shard fits into the number without
-/// hashing. Other requests need their hash. These include a reservation, whose receiver may be
-/// opened later.
+/// hashing. Other requests need their hash. These include a reservation, whose receiver could be
+/// opened later below level 10.
 pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>) -> u128 {
     contents_from(entry, entry.transfers().next().as_ref(), other, None)
 }
@@ -82,6 +85,11 @@ pub(super) fn contents_from(
 ) -> u128 {
     if entry.blocks_key() {
         return 0;
+    }
+    if entry.kind == Kind::Cancel
+        && let Some(refusal) = entry.refusal()
+    {
+        return refusal.to_bits();
     }
     let is_single_transfer = entry.kind == Kind::Transfer && !entry.is_list();
     let other = if is_single_transfer { other } else { None };
@@ -117,16 +125,24 @@ pub(super) enum KeyPurpose {
     Cancelled,
     /// Any other use, such as a payment, or a recovery that blocks the key (R4).
     Other,
+    /// A request was finally refused. The contents are its [`Refusal`].
+    Refused,
 }
 
 impl KeyPurpose {
-    const ALL: [KeyPurpose; 4] =
-        [KeyPurpose::Reserved, KeyPurpose::Released, KeyPurpose::Cancelled, KeyPurpose::Other];
+    const ALL: [KeyPurpose; 5] = [
+        KeyPurpose::Reserved,
+        KeyPurpose::Released,
+        KeyPurpose::Cancelled,
+        KeyPurpose::Other,
+        KeyPurpose::Refused,
+    ];
 
     pub(super) fn of(entry: &LedgerEntry<'_>) -> KeyPurpose {
         match entry.kind {
             Kind::Hold { .. } => KeyPurpose::Reserved,
             Kind::Void => KeyPurpose::Released,
+            Kind::Cancel if entry.refusal().is_some() => KeyPurpose::Refused,
             Kind::Cancel if !entry.blocks_key() => KeyPurpose::Cancelled,
             _ => KeyPurpose::Other,
         }
@@ -141,6 +157,8 @@ pub(super) struct EarlierUse {
     pub is_same: bool,
     pub claimant: Claimant,
     pub stamp: Stamp,
+    /// The refusal that the key records, if it is that of the current request.
+    pub refusal: Option<Decline>,
 }
 
 impl KeyFinding {
@@ -153,6 +171,60 @@ impl KeyFinding {
     const IS_END: u8 = 0x20;
     const IS_UNCERTAIN: u8 = 0x40;
     const IS_REQUEST_KEY_CANCELLED: u8 = 0x80;
+    /// The request is the retry of one that was finally refused. The time of the stamp then holds
+    /// the decline.
+    const REFUSED_AGAIN: u8 = 6;
+
+    /// The bits of the stamp's shard that hold its number. The others are these flags.
+    const SHARD: u16 = 0x07ff;
+    /// Another request has used the request key.
+    const IS_REQUEST_KEY_TAKEN: u16 = 0x0800;
+    /// The leader has compared the fields with the original's. The one that differs, if any, is in
+    /// the bits from [`KeyFinding::FIELD_SHIFT`] on.
+    const IS_COMPARED: u16 = 0x1000;
+    const FIELD_SHIFT: u32 = 13;
+
+    fn flags(&self) -> u16 {
+        if self.is_uncertain() { 0 } else { self.stamp.get().shard().0 & !KeyFinding::SHARD }
+    }
+
+    fn with_flags(self, flags: u16) -> KeyFinding {
+        let stamp = self.stamp.get();
+        KeyFinding { stamp: Stamp::new(stamp.nanos(), ShardId(stamp.shard().0 | flags)).into(), ..self }
+    }
+
+    fn refused_again(refusal: Refusal) -> KeyFinding {
+        let decline = Stamp::new(refusal.decline().to_bits().into(), ShardId(0));
+        KeyFinding { code: KeyFinding::REFUSED_AGAIN, stamp: decline.into() }
+    }
+
+    /// The final refusal of the request, if the leader has found one.
+    #[inline]
+    pub(super) fn refusal(&self) -> Option<Decline> {
+        let is_refused = self.code & KeyFinding::PURPOSE == KeyFinding::REFUSED_AGAIN;
+        is_refused.then(|| Decline::from_bits(self.stamp.get().nanos() as u32)).flatten()
+    }
+
+    /// Adds the result of comparing the fields of `request` with those of `original`, the event of
+    /// the request that it seems to retry (L16).
+    pub(crate) fn compared(self, request: &LedgerEntry<'_>, original: &JournalEvent<'_>) -> KeyFinding {
+        let is_end =
+            original.details.is_expiry || original.entry.is_some_and(|used| ends_reservation(used.kind));
+        if ends_reservation(request.kind) && !is_end {
+            return self;
+        }
+
+        let field = differing_field(request, original).map_or(0, |field| field as u16);
+        self.with_flags(KeyFinding::IS_COMPARED | field << KeyFinding::FIELD_SHIFT)
+    }
+
+    pub(super) fn is_compared(&self) -> bool {
+        self.flags() & KeyFinding::IS_COMPARED != 0
+    }
+
+    pub(super) fn differing_field(&self) -> Option<Field> {
+        Field::from_code((self.flags() >> KeyFinding::FIELD_SHIFT) as u8)
+    }
 
     /// Returns the finding of a search that has found nothing relevant.
     pub(crate) fn nothing() -> KeyFinding {
@@ -178,6 +250,9 @@ impl KeyFinding {
             let code = KeyPurpose::Other as u8 | (u8::from(request.blocks_key()) * KeyFinding::IS_SAME);
             return Some(KeyFinding { code, stamp: event.stamp.into() });
         }
+        if let Some(refusal) = used.refusal().filter(|refusal| request.has_got(*refusal)) {
+            return Some(KeyFinding::refused_again(refusal));
+        }
         if event.details.is_stand_in && !ends_reservation(request.kind) {
             let is_same = matches!(request.kind, Kind::Hold { .. });
             let code = KeyPurpose::Reserved as u8 | (u8::from(is_same) * KeyFinding::IS_SAME);
@@ -196,24 +271,42 @@ impl KeyFinding {
         (!is_end || ends_reservation(request.kind)).then(|| KeyFinding { code, stamp: event.stamp.into() })
     }
 
-    /// Like [`KeyFinding::of`], for a `CANCEL` and an event that may have its key as a request key.
-    pub(crate) fn of_usage(cancel: &LedgerEntry<'_>, event: &JournalEvent<'_>) -> Option<KeyFinding> {
-        event.entry.filter(|used| (used.account, used.request_key) == (cancel.account, cancel.key))?;
+    /// Like [`KeyFinding::of`], for an event that may have the key of `request` as its request key.
+    pub(crate) fn of_usage(request: &LedgerEntry<'_>, event: &JournalEvent<'_>) -> Option<KeyFinding> {
+        event.entry.filter(|used| (used.account, used.request_key) == (request.account, request.key))?;
         Some(KeyFinding { code: KeyPurpose::Other as u8, stamp: event.stamp.into() })
     }
 
-    /// Like [`KeyFinding::of`], for the request key of `request`. The result has to be
-    /// [joined](KeyFinding::join) with the finding for the first key.
+    /// Like [`KeyFinding::of`], for an event that may have the request key of `request` as either
+    /// of its keys. The result has to be [joined](KeyFinding::join) with the finding for the first
+    /// key.
     pub(crate) fn of_request_key(request: &LedgerEntry<'_>, event: &JournalEvent<'_>) -> Option<KeyFinding> {
-        let used =
-            event.entry.filter(|used| (used.account, used.key) == (request.account, request.request_key))?;
-        let code = u8::from(used.cancels_key()) * KeyFinding::IS_REQUEST_KEY_CANCELLED;
-        Some(KeyFinding { code, ..KeyFinding::nothing() })
+        let used = event.entry.filter(|used| used.account == request.account)?;
+        let taken = KeyFinding::nothing().with_flags(KeyFinding::IS_REQUEST_KEY_TAKEN);
+        if used.key != request.request_key {
+            return (used.request_key == request.request_key).then_some(taken);
+        }
+        Some(match used.refusal() {
+            Some(refusal) if request.has_got(refusal) => KeyFinding::refused_again(refusal),
+            None if used.cancels_key() => {
+                KeyFinding { code: KeyFinding::IS_REQUEST_KEY_CANCELLED, ..KeyFinding::nothing() }
+            }
+            _ => taken,
+        })
     }
 
-    /// Adds the finding for the request key to this one, which is for the first key.
-    pub(crate) fn join(self, of_request_key: KeyFinding) -> KeyFinding {
-        KeyFinding { code: self.code | of_request_key.code, ..self }
+    /// Adds the finding for the request key to this one, which is for the first key. Servers of the
+    /// last release would misread the flags, so only the `rules` that need them get them.
+    pub(crate) fn join(self, of_request_key: KeyFinding, rules: Rules) -> KeyFinding {
+        if of_request_key.refusal().is_some() {
+            return of_request_key;
+        }
+        let flags = if rules.has(Feature::OneOutcome) { of_request_key.flags() } else { 0 };
+        KeyFinding { code: self.code | of_request_key.code, ..self }.with_flags(flags)
+    }
+
+    pub(super) fn has_taken_request_key(&self) -> bool {
+        self.flags() & KeyFinding::IS_REQUEST_KEY_TAKEN != 0
     }
 
     pub(super) fn has_cancelled_request_key(&self) -> bool {
@@ -230,13 +323,16 @@ impl KeyFinding {
         if self.code & KeyFinding::PURPOSE == 0 {
             return (None, None);
         }
+        let refusal = self.refusal();
         let purpose =
             KeyPurpose::ALL.into_iter().find(|purpose| *purpose as u8 == self.code & KeyFinding::PURPOSE);
+        let purpose = refusal.map_or(purpose, |_| Some(KeyPurpose::Refused));
         let is_same = self.code & KeyFinding::IS_SAME != 0;
         let stamp = self.stamp.get();
+        let stamp = Stamp::new(stamp.nanos(), ShardId(stamp.shard().0 & KeyFinding::SHARD));
         let claimant =
             if self.code & KeyFinding::LACKS_CLAIMANT == 0 { Claimant::Same } else { Claimant::Missing };
-        let found = purpose.map(|purpose| EarlierUse { purpose, is_same, claimant, stamp });
+        let found = purpose.map(|purpose| EarlierUse { purpose, is_same, claimant, stamp, refusal });
         match self.code & KeyFinding::IS_END {
             0 => (found, None),
             _ => (found.map(|end| EarlierUse { purpose: KeyPurpose::Reserved, ..end }), found),
@@ -283,12 +379,28 @@ impl KeyUseRecord {
         self.contents == contents
     }
 
-    /// Compares this use with a request that has the given `kind` and `contents`.
-    pub(super) fn earlier(&self, kind: Kind, contents: u128, claimant: Claimant) -> EarlierUse {
-        let stamp = Stamp::new(self.nanos, self.shard);
-        let is_same =
-            self.contents == contents || self.contents == LOST_HOLD && matches!(kind, Kind::Hold { .. });
-        EarlierUse { purpose: self.purpose, is_same: is_same && claimant != Claimant::Other, claimant, stamp }
+    /// The refusal that this use records, if it is that of `request`.
+    pub(super) fn refusal_of(&self, request: &LedgerEntry<'_>) -> Option<Decline> {
+        let refusal = (self.purpose == KeyPurpose::Refused).then(|| Refusal::from_bits(self.contents))??;
+        request.has_got(refusal).then(|| refusal.decline())
+    }
+
+    /// Compares this use with `request`, which has the given `contents`.
+    pub(super) fn earlier(
+        &self,
+        request: &LedgerEntry<'_>,
+        contents: u128,
+        claimant: Claimant,
+    ) -> EarlierUse {
+        let is_same = self.contents == contents
+            || self.contents == LOST_HOLD && matches!(request.kind, Kind::Hold { .. });
+        EarlierUse {
+            purpose: self.purpose,
+            is_same: is_same && claimant != Claimant::Other,
+            claimant,
+            stamp: Stamp::new(self.nanos, self.shard),
+            refusal: self.refusal_of(request),
+        }
     }
 
     #[inline]

@@ -4,6 +4,7 @@
 use smallvec::SmallVec;
 
 use super::keys::hash_keys;
+use super::request_keys::usage_hash;
 use super::{Ledger, PreparedBlock};
 use crate::bank::command::{EntryTransfer, LedgerBlock, LedgerEntry};
 use crate::base::hash::seeded_hash;
@@ -100,6 +101,7 @@ impl Ledger {
         hash_keys(owned.iter().map(|n| &entries[*n]), |n, key| {
             resolved[owned[n]].key = Some(key);
             self.keys.prefetch(key);
+            self.keys.prefetch(usage_hash(key));
             self.claims.keys.prefetch(key);
         });
         if !block.is_local() {

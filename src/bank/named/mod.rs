@@ -15,7 +15,7 @@
 //!    becomes an event of the journal (`events.rs`).
 //!
 //! This module upholds these safety rules: **L1** limits, **L2** conserved currencies, **L3**
-//! stamps, **L5** keys, and the part of **L6** that concerns one shard.
+//! stamps, **L5**, **L15** and **L16** keys, and the part of **L6** that concerns one shard.
 //!
 //! Money enters and leaves the bank through the account `world` of each currency. `world` has a
 //! part in each shard that has an account of that currency. The part is an account like the others,
@@ -41,6 +41,7 @@ mod recent_keys;
 mod replay;
 mod request_keys;
 mod reservations;
+mod retries;
 mod split;
 pub mod split_plan;
 #[cfg(test)]
@@ -65,9 +66,10 @@ pub(super) use plan::NamedLeg;
 pub(super) use prepared::StoredLock;
 pub use prepared::{LedgerLock, PreparedBlock};
 pub use replay::CopyFault;
-pub(crate) use request_keys::usage_index_hash;
+pub(crate) use request_keys::{usage_index_hash, usage_of_index_hash};
 pub(super) use reservations::NamedReservation;
 pub(crate) use reservations::OpenHolds;
+pub(crate) use retries::Original;
 pub(super) use split::SplitState;
 pub use split::{CopyStatus, SplitStatus};
 

@@ -14,11 +14,13 @@ use super::keys::{
     EarlierUse, KeyPurpose, LOST_HOLD, contents_from, ends_reservation, hash_key, reservation_end_hash,
 };
 use super::look_ahead::{Place, ResolvedEntry};
-use super::request_keys::Claimant;
+use super::request_keys::{Claimant, RequestKeyState};
 use crate::bank::command::{EntryTransfer, KeyFinding, LedgerBlock, LedgerEntry};
 use crate::bank::levels::Feature;
 use crate::base::config::rules::Rules;
-use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
+use crate::ledger::{
+    Cause, Decline, Difference, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world,
+};
 
 /// The reason why the shard votes NO on a transaction, which then changes nothing.
 pub(crate) enum PlanRefusal {
@@ -30,6 +32,10 @@ pub(crate) enum PlanRefusal {
     /// The locks of transactions in doubt prevent it.
     Contended,
     Declined(Decline),
+    /// The request is the retry of one that was finally refused (L15).
+    Refused(Decline),
+    /// The request would be a retry, but has other fields (L16).
+    Differs(Difference),
 }
 
 impl<T: Into<Decline>> From<T> for PlanRefusal {
@@ -131,7 +137,13 @@ impl Ledger {
             legs.extend(planning.check_opening(limit)?);
             return Ok(());
         }
-        let owner = planning.owner_position()?;
+        let owner = match planning.owner_position() {
+            Ok(owner) => owner,
+            Err(unknown) => {
+                *key = Some(planning.check_key_of_unknown_account(unknown)?);
+                return Ok(());
+            }
+        };
         *key = if entry.key.is_empty() { None } else { owner.map(|owner| planning.key(owner)) };
         let mut spent = None;
         if let Some(key) = key {
@@ -206,7 +218,11 @@ impl Planning<'_> {
     /// opened it again.
     fn check_opening(&self, limit: Limit) -> Result<Option<NamedLeg>, PlanRefusal> {
         let accounts = &self.ledger.accounts;
+        let is_strict = self.rules.has(Feature::OneOutcome) && !self.entry.is_replayed;
         match self.owner_position() {
+            Ok(Some(position)) if is_strict && accounts.get(position).state == State::Closed => {
+                Err(Cause::Closed.into())
+            }
             Ok(Some(position)) if accounts.get(position).opening.is_retried_by(limit) => {
                 Err(PlanRefusal::Duplicate(self.ledger.info(position).opened))
             }
@@ -226,21 +242,73 @@ impl Planning<'_> {
         self.block.searched >= self.ledger.forgotten && !self.finding.is_uncertain()
     }
 
-    /// Checks that the request key is not cancelled, unless the payment is done already. An older
-    /// gateway may have made it under this very key, and dropped the key (A5).
+    /// Checks that the request may use its request key (L10, L15, L16).
     #[cold]
     fn check_request_key(&self) -> Result<(), PlanRefusal> {
-        let Planning { ledger, entry, finding, .. } = self;
-        let is_paid = |owner: u32| {
-            matches!(
+        let Planning { ledger, entry, finding, rules, .. } = self;
+        // A capture may use the key of its own reservation, and a copy the keys that were shared.
+        let may_share =
+            !rules.has(Feature::OneOutcome) || entry.is_replayed || entry.request_key == entry.key;
+        match ledger.request_key_state(entry, finding, self.is_certain()) {
+            RequestKeyState::Refused(decline) => Err(PlanRefusal::Refused(decline)),
+            RequestKeyState::Unused => Ok(()),
+            RequestKeyState::Taken | RequestKeyState::InDoubt if may_share || self.is_done() => Ok(()),
+            // An older gateway may have made the payment under this very key, and dropped it (A5).
+            _ if entry.kind.pays() && self.is_done() => Ok(()),
+            RequestKeyState::Cancelled => Err(Cause::Cancelled.into()),
+            RequestKeyState::Taken if self.awaits_first_key() => Err(PlanRefusal::Pending),
+            // A dry run may be a post whose gateway has found no reservation. Its coordinator has
+            // to learn whether there is one by now.
+            RequestKeyState::Taken if entry.is_dry_run() && self.lacks_reservation() => Ok(()),
+            RequestKeyState::Taken => Err(Cause::KeyReused.into()),
+            RequestKeyState::InDoubt | RequestKeyState::Uncertain => Err(PlanRefusal::Pending),
+        }
+    }
+
+    /// Whether the first key shows that the request has nothing left to do.
+    fn is_done(&self) -> bool {
+        let Some(owner) = self.ledger.accounts.find(self.entry.account) else { return false };
+        matches!(self.entry.kind, Kind::Open(_))
+            || matches!(
                 self.check_key(self.key(owner)),
                 Err(PlanRefusal::Duplicate(_) | PlanRefusal::Declined(Decline::POSTED_WITHOUT_KEY))
             )
+    }
+
+    fn lacks_reservation(&self) -> bool {
+        let is_missing = |owner| {
+            matches!(
+                self.check_key(self.key(owner)),
+                Err(PlanRefusal::Declined(Decline { cause: Cause::NotReserved, .. }))
+            )
         };
-        if entry.kind.pays() && ledger.accounts.find(entry.account).is_some_and(is_paid) {
-            return Ok(());
+        self.ledger.accounts.find(self.entry.account).is_none_or(is_missing)
+    }
+
+    /// Whether the first key cannot show yet whether the request is a retry.
+    fn awaits_first_key(&self) -> bool {
+        let owner = self.ledger.accounts.find(self.entry.account);
+        owner.is_some_and(|owner| matches!(self.check_key(self.key(owner)), Err(PlanRefusal::Pending)))
+    }
+
+    /// Checks a request whose owner is `unknown`. Only the record of a refusal may use the key of
+    /// such an account, and that record outlasts its opening (L15).
+    #[cold]
+    fn check_key_of_unknown_account(&self, unknown: Decline) -> Result<OwnKey, PlanRefusal> {
+        let Planning { ledger, entry, rules, .. } = self;
+        if !rules.has(Feature::OneOutcome) || entry.key.is_empty() || !ledger.owns(entry.account) {
+            return Err(unknown.into());
         }
-        ledger.check_uncancelled(entry, finding, self.is_certain())
+
+        // Only a lock and a reservation use the position of the owner.
+        let key = self.key(u32::MAX);
+        match self.check_key(key) {
+            Ok(_) if entry.refusal().is_some() => Ok(key),
+            Ok(_) | Err(PlanRefusal::Declined(Decline { cause: Cause::NotReserved, .. })) => {
+                Err(unknown.into())
+            }
+            Err(refusal) => Err(refusal),
+        }
     }
 
     /// Checks that the request may use its key (L5).
@@ -259,6 +327,9 @@ impl Planning<'_> {
         let (first, end) = finding.uses();
         let ends_reservation = ends_reservation(entry.kind);
         let Some(first) = self.earlier_use(own, key, first)? else {
+            if entry.needs_unused_key(self.rules) {
+                ledger.check_unused(key)?;
+            }
             // An open reservation proves that the key is used, so the finding is wrong. A second
             // reservation would replace the first.
             if matches!(entry.kind, Kind::Hold { .. }) && ledger.reservations.get(key).is_some() {
@@ -322,7 +393,7 @@ impl Planning<'_> {
         let Planning { ledger, entry, .. } = self;
         match ledger.keys.get(hash) {
             Some(recent) => {
-                Ok(Some(recent.earlier(entry.kind, own.contents, ledger.recent_claimant(entry, own.hash))))
+                Ok(Some(recent.earlier(entry, own.contents, ledger.recent_claimant(entry, own.hash))))
             }
             None if self.is_certain() => Ok(found),
             None => Err(PlanRefusal::Pending),
@@ -332,6 +403,9 @@ impl Planning<'_> {
     /// Returns the response to a request whose key has been used before.
     fn answer_for_used_key(&self, earlier: EarlierUse) -> PlanRefusal {
         match (earlier.purpose, self.entry.kind) {
+            _ if let Some(decline) = earlier.refusal => PlanRefusal::Refused(decline),
+            (KeyPurpose::Refused, Kind::Cancel) => PlanRefusal::Duplicate(earlier.stamp),
+            (KeyPurpose::Refused, Kind::Post | Kind::Void) => Cause::NotReserved.into(),
             (KeyPurpose::Released, Kind::Void) => PlanRefusal::Duplicate(earlier.stamp),
             (KeyPurpose::Released, _) => Cause::NotReserved.into(),
             (_, Kind::Post) if earlier.is_same && earlier.claimant == Claimant::Missing => {
@@ -426,7 +500,7 @@ impl Planning<'_> {
     }
 
     /// Checks a `HOLD`, and returns the row position of the account that pays. A reservation is
-    /// checked like a debit, and its receiver is not checked.
+    /// checked like a debit. The coordinator checks its receiver (L17).
     fn check_hold(&self) -> Result<u32, PlanRefusal> {
         let transfer = self.resolved.first.expect("P4: the leader has checked the entry");
         let debit = self.leg(&transfer, Direction::Out)?.ok_or(Cause::UnknownAccount)?;

@@ -4,8 +4,8 @@
 //!
 //! The first key makes sure that the request takes effect once. The request key adds two records:
 //!
-//! * Its *usage* says that some request has taken effect under it, so that it cannot be cancelled.
-//!   That does not reserve the key, so several requests may have one request key.
+//! * Its *usage* says that some request has taken effect under it, so that it cannot be cancelled,
+//!   and no other request can use it (L16). Below level 10, several requests could share it.
 //! * For a payment, the *claimant* says under which request key the first key was used, so that a
 //!   second payment does not pass for a retry.
 
@@ -13,7 +13,9 @@ use super::Ledger;
 use super::keys::{KeyPurpose, KeyUseRecord, ends_reservation, hash_key, reservation_end_hash, short_hash};
 use super::plan::PlanRefusal;
 use crate::bank::command::{KeyFinding, LedgerEntry};
-use crate::ledger::{Cause, Kind, Stamp};
+use crate::bank::levels::Feature;
+use crate::base::config::Rules;
+use crate::ledger::{Cause, Decline, Kind, Stamp};
 
 /// Returns the hash of the usage of the key with the hash `key`. It differs in the half that the
 /// journal's index uses, so a search for a key never has to pass its usages.
@@ -24,6 +26,12 @@ pub(super) fn usage_hash(key: u128) -> u128 {
 /// Returns the hash under which the journal's index lists the events with this request key.
 pub(crate) fn usage_index_hash(account: &[u8], request_key: &[u8]) -> u64 {
     short_hash(usage_hash(hash_key(account, request_key)))
+}
+
+/// Like [`usage_index_hash`], from the [`index_hash`](super::index_hash) of the same key.
+#[inline]
+pub(crate) fn usage_of_index_hash(hash: u64) -> u64 {
+    short_hash(usage_hash(u128::from(hash) << u64::BITS))
 }
 
 /// Returns the hash of the claimant of a payment whose first key has the hash `key`.
@@ -53,7 +61,29 @@ impl Claimant {
     }
 }
 
+/// The earlier uses of a request key, as either key of another request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum RequestKeyState {
+    Unused,
+    Cancelled,
+    /// This very request was finally refused (L15).
+    Refused(Decline),
+    Taken,
+    /// A transaction in doubt has the key.
+    InDoubt,
+    /// The leader's search may have missed a use (J3).
+    Uncertain,
+}
+
 impl LedgerEntry<'_> {
+    /// Whether no other request may have had this request's key as its request key (L16). The end
+    /// of a reservation takes no new key, and a copy must accept the keys that its original shared.
+    #[inline]
+    pub(crate) fn needs_unused_key(&self, rules: Rules) -> bool {
+        self.cancels_key()
+            || rules.has(Feature::OneOutcome) && !self.is_replayed && !ends_reservation(self.kind)
+    }
+
     /// Whether the request asks to cancel its key, and is not a recovery's block.
     pub(crate) fn cancels_key(&self) -> bool {
         self.kind == Kind::Cancel && !self.blocks_key()
@@ -65,24 +95,34 @@ impl LedgerEntry<'_> {
 }
 
 impl Ledger {
-    /// Checks that the request key of `entry`, whose owner is in this shard, is not cancelled.
-    /// `is_certain` says whether `finding` covers all uses that the state has forgotten.
-    pub(super) fn check_uncancelled(
+    /// Returns the state of the request key of `entry`, whose owner is in this shard. `is_certain`
+    /// says whether `finding` covers all uses that the state has forgotten.
+    pub(super) fn request_key_state(
         &self,
         entry: &LedgerEntry<'_>,
         finding: &KeyFinding,
         is_certain: bool,
-    ) -> Result<(), PlanRefusal> {
-        let is_cancelled = match entry.request_key_hash().and_then(|key| self.keys.get(key)) {
-            Some(recent) => recent.is_cancellation(),
-            None if is_certain => finding.has_cancelled_request_key(),
-            None => return Err(PlanRefusal::Pending),
-        };
-        if is_cancelled { Err(Cause::Cancelled.into()) } else { Ok(()) }
+    ) -> RequestKeyState {
+        let key = hash_key(entry.account, entry.request_key);
+        match self.keys.get(key) {
+            Some(recent) if recent.is_cancellation() => RequestKeyState::Cancelled,
+            Some(recent) => recent.refusal_of(entry).map_or(RequestKeyState::Taken, RequestKeyState::Refused),
+            None if !is_certain => RequestKeyState::Uncertain,
+            None if finding.has_cancelled_request_key() => RequestKeyState::Cancelled,
+            None if let Some(decline) = finding.refusal() => RequestKeyState::Refused(decline),
+            None if finding.has_taken_request_key() || self.keys.get(usage_hash(key)).is_some() => {
+                RequestKeyState::Taken
+            }
+            None if self.claims.keys.contains(&key) || self.claims.request_keys.contains_key(&key) => {
+                RequestKeyState::InDoubt
+            }
+            None => RequestKeyState::Unused,
+        }
     }
 
-    /// Checks that no recent request has, or may yet have, taken effect under the key that a
-    /// `CANCEL` names. An older one is in the leader's finding.
+    /// Checks that no recent request has, or may yet have, taken effect with `key` as its request
+    /// key. An older one is in the leader's finding.
+    #[inline]
     pub(super) fn check_unused(&self, key: u128) -> Result<(), PlanRefusal> {
         if self.keys.get(usage_hash(key)).is_some() {
             Err(Cause::KeyReused.into())

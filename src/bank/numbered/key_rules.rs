@@ -10,13 +10,14 @@
 //! ordinary entry is stored, so that a late duplicate of any request finds it.
 
 use super::NumberedAccounts;
-use crate::bank::command::{AttemptKey, Deadline, Intent, ShardTime, hash_contents};
+use crate::bank::command::{AttemptKey, Deadline, Intent, NumberedRefusal, ShardTime, hash_contents};
 use crate::bank::levels::Feature;
 use crate::bank::numbered::keys::KeyEntry;
 use crate::bank::numbered::reservations::NumberedReservation;
 use crate::bank::numbered::transaction::check_form;
 use crate::bank::participant::{KeyAnswer, NoVote, TxnStatus};
 use crate::base::types::{Reason, Transfer};
+use crate::calls::outcome::NumberedCause;
 
 /// The contents of a key whose reservation was released.
 const RELEASED: u128 = 0;
@@ -26,27 +27,34 @@ const CANCELLED: u128 = 1;
 /// tick at once if more are overdue.
 const MAX_ENDED: usize = 4096;
 
+/// Returns the hash under which the contents of the reservation under `key` are remembered, which
+/// state its TTL (L16).
+fn ttl_key(key: u128) -> u128 {
+    key ^ 1
+}
+
 /// The effect of a transaction on its key.
 #[derive(Clone, Copy)]
 pub(in crate::bank) enum KeyChange {
     /// Takes the key, and stores this in-doubt entry.
     Pay(KeyEntry),
-    Reserve(NumberedReservation),
+    /// Makes the reservation. The last field has its contents if they state its TTL.
+    Reserve(NumberedReservation, Option<u128>),
     /// Spends the reservation on the given transfer. The last field is the hash of all transfers if
     /// the transaction has further ones, in this or other shards.
     Post(NumberedReservation, Transfer, Option<u128>),
     Void(NumberedReservation),
-    Cancel(u128),
+    /// Stores this entry, which has a cancellation or a refusal.
+    Cancel(KeyEntry),
 }
 
 impl KeyChange {
     pub(crate) fn key(self) -> u128 {
         match self {
-            KeyChange::Pay(entry) => entry.key,
-            KeyChange::Reserve(reservation)
+            KeyChange::Pay(entry) | KeyChange::Cancel(entry) => entry.key,
+            KeyChange::Reserve(reservation, _)
             | KeyChange::Post(reservation, ..)
             | KeyChange::Void(reservation) => reservation.key,
-            KeyChange::Cancel(key) => key,
         }
     }
 }
@@ -57,6 +65,8 @@ pub(in crate::bank) struct AttemptContext<'a> {
     key: u128,
     entry: Option<KeyEntry>,
     reservation: Option<NumberedReservation>,
+    /// For a `HOLD` under the key of an open reservation: the contents that state the TTL of that.
+    held_contents: Option<u128>,
     now: ShardTime,
     level: u32,
 }
@@ -75,13 +85,41 @@ impl AttemptContext<'_> {
         if is_in_doubt && Feature::DecidedKeys.is_in(self.level) { Err(KeyAnswer::Pending) } else { Ok(()) }
     }
 
+    /// The refusal that a cancellation records (L15).
+    pub(crate) fn refusal(&self) -> Option<NumberedRefusal> {
+        let may_record = self.intent() == Intent::Cancel && Feature::OneOutcome.is_in(self.level);
+        NumberedRefusal::in_contents(self.keyed.contents).filter(|_| may_record)
+    }
+
+    fn earlier_refusal(&self) -> Option<NumberedRefusal> {
+        self.entry.and_then(|known| NumberedRefusal::in_contents(known.contents))
+    }
+
+    /// Repeats the final refusal that the key records for this request, if any (L15).
+    pub(crate) fn check_unrefused(&self) -> Result<(), Reason> {
+        let is_own = |earlier: &NumberedRefusal| *earlier == NumberedRefusal::new(earlier.cause, &self.keyed);
+        match self.earlier_refusal().filter(is_own).map(|earlier| earlier.cause) {
+            Some(NumberedCause::Insufficient) => Err(Reason::InsufficientBalance),
+            Some(NumberedCause::UnknownAccount) => Err(Reason::UnknownAccount),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the contents of a `HOLD` of `transfer`, if they state its TTL.
+    pub(crate) fn contents_with_ttl(&self, transfer: Transfer) -> Option<u128> {
+        let contents = self.keyed.contents;
+        (Feature::OneOutcome.is_in(self.level) && contents != hash_contents(&[transfer])).then_some(contents)
+    }
+
     /// Checks that the key is unused, and returns the entry with which the attempt takes it.
     pub(crate) fn check_unused(&self) -> Result<KeyEntry, KeyAnswer> {
         if self.reservation.is_some() {
             return Err(KeyAnswer::Taken);
         }
-        let contents = if self.intent() == Intent::Cancel { CANCELLED } else { self.keyed.contents };
+        let cancels = self.intent() == Intent::Cancel && self.refusal().is_none();
+        let contents = if cancels { CANCELLED } else { self.keyed.contents };
         match self.entry {
+            Some(_) if cancels && self.earlier_refusal().is_some() => Err(KeyAnswer::Done),
             Some(known) if known.contents != contents && self.is_cancelled() => Err(KeyAnswer::Gone),
             Some(known) if known.contents != contents => Err(KeyAnswer::Taken),
             Some(known) if known.is_done => Err(KeyAnswer::Done),
@@ -99,7 +137,11 @@ impl AttemptContext<'_> {
         until: ShardTime,
     ) -> Result<NumberedReservation, KeyAnswer> {
         if let Some(known) = self.reservation {
-            return Err(if known.transfer == transfer { KeyAnswer::Done } else { KeyAnswer::Taken });
+            return Err(match self.held_contents.zip(self.contents_with_ttl(transfer)) {
+                _ if known.transfer != transfer => KeyAnswer::Taken,
+                Some((held, own)) if held != own => KeyAnswer::OtherTtl,
+                _ => KeyAnswer::Done,
+            });
         }
         match self.check_unused() {
             // A key that has been spent cannot make a reservation, not even of the same amount.
@@ -143,6 +185,7 @@ impl AttemptContext<'_> {
             Some(known) if !known.is_done => KeyAnswer::Pending,
             Some(known) if known.contents == contents => KeyAnswer::Done,
             Some(known) if known.contents == RELEASED || self.is_cancelled() => KeyAnswer::Gone,
+            Some(_) if self.earlier_refusal().is_some() => KeyAnswer::Gone,
             Some(_) => KeyAnswer::Taken,
             // Another attempt may have used the reservation so long ago that the key is forgotten.
             None if self.is_late() && Feature::Growth.is_in(self.level) => KeyAnswer::Late,
@@ -174,21 +217,35 @@ impl NumberedAccounts {
     pub(in crate::bank) fn attempt<'a>(&self, keyed: AttemptKey<'a>, key: u128) -> AttemptContext<'a> {
         let entry = self.keys.get(key).copied();
         let reservation = self.reservations.get(key).copied();
-        AttemptContext { keyed, key, entry, reservation, now: self.keys.clock().now, level: self.rules.level }
+        let is_held = reservation.is_some() && matches!(keyed.intent, Intent::Hold(_));
+        let held_contents = is_held.then(|| self.keys.get(ttl_key(key))).flatten().map(|held| held.contents);
+        AttemptContext {
+            keyed,
+            key,
+            entry,
+            reservation,
+            held_contents,
+            now: self.keys.clock().now,
+            level: self.rules.level,
+        }
     }
 
     /// Applies the change of a key permanently, which may make or end a reservation. Only a `VOID`
     /// changes a balance here.
     pub(in crate::bank) fn commit_key(&mut self, change: KeyChange) {
         match change {
-            KeyChange::Pay(entry) => self.finish_key(entry.key, entry.contents),
-            KeyChange::Reserve(reservation) => self.reservations.insert(reservation),
+            KeyChange::Pay(entry) | KeyChange::Cancel(entry) => self.finish_key(entry.key, entry.contents),
+            KeyChange::Reserve(reservation, contents) => {
+                self.reservations.insert(reservation);
+                if let Some(contents) = contents {
+                    self.finish_key(ttl_key(reservation.key), contents);
+                }
+            }
             KeyChange::Post(reservation, transfer, contents) => {
-                self.reservations.remove(reservation.key);
+                self.remove_reservation(reservation.key);
                 self.finish_key(reservation.key, contents.unwrap_or_else(|| hash_contents(&[transfer])));
             }
             KeyChange::Void(reservation) => self.release(reservation.key),
-            KeyChange::Cancel(key) => self.finish_key(key, CANCELLED),
         }
     }
 
@@ -206,7 +263,7 @@ impl NumberedAccounts {
                     self.keys.table.insert(KeyEntry { key, contents, is_done: false, since });
                 }
             }
-            KeyChange::Reserve(_) | KeyChange::Void(_) | KeyChange::Cancel(_) => {
+            KeyChange::Reserve(..) | KeyChange::Void(_) | KeyChange::Cancel(_) => {
                 unreachable!("these concern one shard only")
             }
         }
@@ -239,10 +296,18 @@ impl NumberedAccounts {
         self.keys.table.insert(KeyEntry { key, contents, is_done: true, since: self.keys.clock().now });
     }
 
+    /// Removes the reservation under `key`, and the record of its TTL.
+    fn remove_reservation(&mut self, key: u128) -> Option<NumberedReservation> {
+        if self.keys.table.get(ttl_key(key)).is_some() {
+            self.keys.table.remove(ttl_key(key));
+        }
+        self.reservations.remove(key)
+    }
+
     /// Ends a reservation, and returns its money to the payer's available balance.
     fn release(&mut self, key: u128) {
         let NumberedReservation { transfer, .. } =
-            self.reservations.remove(key).expect("B2: reserved money leaves once");
+            self.remove_reservation(key).expect("B2: reserved money leaves once");
         let index = self.balances.index(transfer.from).expect("T5: a reservation is of this shard");
         self.balances.change(index, transfer.amount);
         self.finish_key(key, RELEASED);

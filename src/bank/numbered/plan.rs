@@ -47,7 +47,7 @@ pub(in crate::bank) struct GeneralBlock<'a> {
 /// Whether a transaction with this change of its key pays a receiver. Only such transactions appear
 /// in the history of commits.
 fn pays(change: &Option<KeyChange>) -> bool {
-    !matches!(change, Some(KeyChange::Reserve(_) | KeyChange::Void(_) | KeyChange::Cancel(_)))
+    !matches!(change, Some(KeyChange::Reserve(..) | KeyChange::Void(_) | KeyChange::Cancel(_)))
 }
 
 fn is_post(change: &Option<KeyChange>) -> bool {
@@ -199,6 +199,7 @@ impl NumberedAccounts {
             return Ok(None);
         };
         attempt.check_decided()?;
+        attempt.check_unrefused()?;
         let first = || transaction.transfers().next().expect("a hold or a post has a transfer");
         let change = match attempt.intent() {
             Intent::Pay => {
@@ -211,7 +212,7 @@ impl NumberedAccounts {
                 let reservation = attempt.check_hold(transfer, until)?;
                 check_form(&transfer)?;
                 legs.push(self.leg(transfer.from, -transfer.amount).ok_or(Reason::UnknownAccount)?);
-                KeyChange::Reserve(reservation)
+                KeyChange::Reserve(reservation, attempt.contents_with_ttl(transfer))
             }
             Intent::Post => {
                 let transfer = first();
@@ -224,8 +225,11 @@ impl NumberedAccounts {
             Intent::Void => KeyChange::Void(attempt.check_void()?),
             Intent::Cancel => {
                 let entry = attempt.check_unused()?;
-                self.balances.index(transaction.first_account()).ok_or(Reason::UnknownAccount)?;
-                KeyChange::Cancel(entry.key)
+                // L15: a refusal outlasts the adding of its account.
+                if attempt.refusal().is_none() {
+                    self.balances.index(transaction.first_account()).ok_or(Reason::UnknownAccount)?;
+                }
+                KeyChange::Cancel(entry)
             }
         };
         Ok(Some(change))

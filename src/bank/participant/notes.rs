@@ -27,7 +27,7 @@ pub enum VoteNote {
     /// of the transaction. A retry under an idempotency key has the timestamp of the first request.
     Time { nanos: u64, shard: ShardId },
     /// The cause of a refusal. Its code is neither 0 nor [`BALANCE_CODE`].
-    Cause { code: u8, detail: u16 },
+    Cause { code: u8, detail: u16, word: u64 },
     /// The result of a logged read (O6).
     Balance(i64),
 }
@@ -41,7 +41,7 @@ impl From<VoteNote> for NoteFields {
     fn from(note: VoteNote) -> NoteFields {
         match note {
             VoteNote::Time { nanos, shard } => (nanos, shard.0, 0),
-            VoteNote::Cause { code, detail } => (0, detail, code),
+            VoteNote::Cause { code, detail, word } => (word, detail, code),
             VoteNote::Balance(balance) => (balance.cast_unsigned(), 0, BALANCE_CODE),
         }
     }
@@ -52,7 +52,7 @@ impl From<NoteFields> for VoteNote {
         match code {
             0 => VoteNote::Time { nanos, shard: ShardId(number) },
             BALANCE_CODE => VoteNote::Balance(nanos.cast_signed()),
-            _ => VoteNote::Cause { code, detail: number },
+            _ => VoteNote::Cause { code, detail: number, word: nanos },
         }
     }
 }
@@ -305,7 +305,7 @@ mod tests {
                 let mut ranges = Vec::new();
                 for seq in first..first + count {
                     let note = match slope {
-                        3 => VoteNote::Cause { code: 1, detail: seq as u16 / 3 },
+                        3 => VoteNote::Cause { code: 1, detail: seq as u16 / 3, word: 0 },
                         _ => VoteNote::Time { nanos: count + slope * seq, shard: ShardId(1) },
                     };
                     NoteRange::extend(&mut ranges, seq, note);

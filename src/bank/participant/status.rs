@@ -272,6 +272,9 @@ pub enum KeyAnswer {
     /// The sender has assumed the wrong buckets for this shard, or the shard is about to split. Any
     /// participant may respond with this, without having looked at the key (G3, G6).
     Moved = 0x55,
+    /// The reservation under the key of a numbered account was made with another TTL (L16). Only an
+    /// attempt that states its TTL gets this response.
+    OtherTtl = 0x56,
 }
 
 impl KeyAnswer {
@@ -283,6 +286,7 @@ impl KeyAnswer {
             KeyAnswer::Late,
             KeyAnswer::Gone,
             KeyAnswer::Moved,
+            KeyAnswer::OtherTtl,
         ]
         .into_iter()
         .find(|answer| *answer as u8 == code)

@@ -3,9 +3,10 @@
 
 use crate::base::config::{BucketMap, ClusterTimeouts, Limits};
 use crate::base::types::{Reason, Time};
-use crate::calls::outcome::Outcome;
+use crate::calls::outcome::{Outcome, WriteOutcome};
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
+use crate::coordinator::refusals::RefusalStage;
 use crate::coordinator::transaction::RetryReason;
 
 /// Whether a transaction may use the disk space that a full log reserves for urgent transactions,
@@ -46,6 +47,9 @@ pub(crate) trait TxnReadiness {
     fn next_request_at(&self, _links: &ShardLinks) -> Option<Time> {
         None
     }
+
+    /// Turns the transaction into the one that is sent in the `stage` after `outcome` (L15).
+    fn enter(&mut self, stage: RefusalStage, outcome: WriteOutcome, map: &BucketMap);
 
     /// Called when an attempt was refused and a retry follows.
     fn retried(&mut self, reason: Option<RetryReason>);

@@ -64,7 +64,8 @@ impl Driver {
         match (response, sent) {
             // P8: only a leader of the last release answers at such a level.
             (ShardResponse::Leading { level: ..SERVING_LEVEL, .. }, _) => {}
-            (ShardResponse::Leading { request, ballot, decided, cuts, .. }, _) => {
+            (ShardResponse::Leading { request, ballot, decided, level, cuts }, _) => {
+                self.links[index].level.record(request, level);
                 self.links.add_cuts(&cuts);
                 if self.links[index].servers.record_leader(request, from, ballot, decided) {
                     let shard = self.links[index].shard;

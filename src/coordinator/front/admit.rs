@@ -197,7 +197,8 @@ impl Front {
             return Err(NotAdmitted::Refused(why));
         }
 
-        txn.await_ready(now, unsent.since, &mut driver.links, &driver.timeouts, &driver.limits, out)
+        txn.await_ready(now, unsent.since, &mut driver.links, &driver.timeouts, &driver.limits, out)?;
+        self.reads.check_receiver(now, unsent.since, txn, &driver.links)
     }
 
     /// Starts the next step of an operation that is ready for it.

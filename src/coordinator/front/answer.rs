@@ -3,11 +3,14 @@
 //! puts out the refusal itself. All answers then leave through [`Front::answered`].
 //!
 //! An abort is definite. A client gets it only if no attempt can take effect, and *unknown*
-//! otherwise. A second answer follows if the fences show the outcome (T8).
+//! otherwise. A second answer follows if the fences show the outcome (T8). A refusal may have to be
+//! [recorded](crate::coordinator::refusals) first.
 
 use std::collections::BTreeSet;
 
 use crate::base::types::{Reason, Time};
+use crate::calls::outcome::WriteOutcome;
+use crate::coordinator::admission::queue::{Unsent, ValidOp};
 use crate::coordinator::admission::readiness::{LogReserve, TxnReadiness};
 use crate::coordinator::driver::Driver;
 use crate::coordinator::front::Front;
@@ -17,6 +20,7 @@ use crate::coordinator::links::link::{ShardLink, TaskKind};
 use crate::coordinator::links::{ShardLinks, cuts};
 use crate::coordinator::payload::TxnGroup;
 use crate::coordinator::reads;
+use crate::coordinator::refusals::{RefusalStage, Sequel};
 use crate::coordinator::transaction::Transaction;
 use crate::two_phase::{Decision, GroupId};
 
@@ -46,10 +50,19 @@ impl Front {
         for (i, decision) in decisions.iter().enumerate() {
             let outcome = group.outcome(i, *decision);
             latest = latest.max(outcome.stamp().map(|stamp| stamp.nanos()));
-            if !self.reads.delay_answer(now, group, i, outcome, &mut driver.links, out) {
-                group.answer(i, outcome, out);
+            match group.payload.contents.sequel(i, outcome) {
+                Sequel::Send(stage) if self.has_final_refusals => {
+                    self.send_again(now, group, i, stage, outcome, &driver.links)
+                }
+                Sequel::Send(_) => group.answer(i, outcome, out),
+                Sequel::Answer(outcome) => {
+                    if !self.reads.delay_answer(now, group, i, outcome, &mut driver.links, out) {
+                        group.answer(i, outcome, out);
+                    }
+                }
             }
         }
+        self.reads.receivers.note_openings(group, decisions);
         if group.participants.len() > 1 {
             // O3: later votes have to exceed every stamp that a client has seen, and a participant
             // may not know it yet.
@@ -59,6 +72,26 @@ impl Front {
         }
         if !all_commit && group.all_voted() {
             self.check_session(group, decisions, out);
+        }
+    }
+
+    /// Takes transaction `i` out of its group, and sends it in its next `stage` (L15). A client
+    /// that has heard *unknown* gets no further answer, because it has to retry anyway.
+    fn send_again(
+        &mut self,
+        now: Time,
+        group: &mut TxnGroup,
+        i: usize,
+        stage: RefusalStage,
+        outcome: WriteOutcome,
+        links: &ShardLinks,
+    ) {
+        let is_awaited = group.is_unanswered(i);
+        group.hand_over(i);
+        if is_awaited {
+            let mut txn = group.txn(i);
+            txn.enter(stage, outcome, links.map());
+            self.admission.push(Unsent::new(now, group.payload.tags[i], ValidOp::Txn(txn)));
         }
     }
 

@@ -18,6 +18,7 @@ use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::named::reads::NamedRead;
 use crate::coordinator::named::transaction::NamedTxn;
+use crate::coordinator::numbered::keyed::KeyUsage;
 use crate::coordinator::numbered::transaction::NumberedTxn;
 use crate::coordinator::order::DeferredOp;
 use crate::coordinator::reads::ReadOp;
@@ -54,7 +55,9 @@ impl Front {
                 NumberedTxn::transfers(&driver.account_map, None, transfers).map(AnyTxn::Numbered)
             }
             Op::Ledger { request, user } => {
-                Ok(AnyTxn::Named(NamedTxn::new(driver.links.map(), request, user)))
+                let txn = NamedTxn::new(driver.links.map(), request, user);
+                self.reads.receivers.read_ahead(now, &txn, &driver.links);
+                Ok(AnyTxn::Named(txn))
             }
             op => return self.pipelines.0.defer(tag, DeferredOp::Op(op)),
         };
@@ -97,8 +100,10 @@ impl Front {
         driver: &mut Driver,
         out: &mut Output,
     ) {
-        let txn = AnyTxn::Named(NamedTxn::new(driver.links.map(), request, user));
-        if self.admission.has_queue() {
+        let txn = NamedTxn::new(driver.links.map(), request, user);
+        let needs_admission = txn.needs_admission();
+        let txn = AnyTxn::Named(txn);
+        if needs_admission || self.admission.has_queue() {
             return self.accept(now, tag, ValidOp::Txn(txn), driver, out);
         }
         self.find_leaders(now, txn.participants(), driver);
@@ -136,7 +141,14 @@ impl Front {
             Op::Transfer(transfer) => NumberedTxn::transfer(map, None, transfer).map(numbered),
             Op::WithClientId { id, transfer } => NumberedTxn::transfer(map, Some(id), transfer).map(numbered),
             Op::Transaction { id, transfers } => NumberedTxn::transfers(map, id, transfers).map(numbered),
-            Op::Keyed { owner, key, request } => NumberedTxn::keyed(map, owner, key, request).map(numbered),
+            Op::Keyed { owner, key, request, keeps_key } => {
+                let use_of_key = match (self.has_final_refusals, keeps_key) {
+                    (false, _) => KeyUsage::Plain,
+                    (true, true) => KeyUsage::Kept,
+                    (true, false) => KeyUsage::UsedUp,
+                };
+                NumberedTxn::keyed(map, owner, key, request, use_of_key).map(numbered)
+            }
             Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, driver, out),
             Op::Account(account) | Op::NamedBalance(account) => {
                 let read = NamedRead::Account(account, None);

@@ -41,6 +41,7 @@ pub(super) struct Front {
     retrier: Retrier,
     reads: PendingReads,
     waiters: Waiters,
+    pub has_final_refusals: bool,
 }
 
 impl Front {
@@ -94,14 +95,16 @@ impl Front {
             self.admit(now, driver, out);
             self.form_groups(now, driver, out);
             self.reads.begin_key_checks(now, &mut driver.links, &driver.timeouts, out);
+            let has_read_ended = self.reads.begin_receiver_reads(now, &mut driver.links, out);
             self.pipelines.0.note_groups(&mut driver.machine, first_new);
             self.pipelines.0.answered(&out.answers[seen..]);
             seen = out.answers.len();
-            if !self.pipelines.0.has_unblocked() {
+            if !self.pipelines.0.has_unblocked() && !has_read_ended {
                 break;
             }
         }
-        let context = SendContext { session: &mut self.session, accounts: &self.accounts, driver };
+        let context =
+            SendContext { session: &mut self.session, accounts: &self.accounts, reads: &self.reads, driver };
         self.pipelines.0.send_ahead(now, context);
         self.pipelines.0.open_gates(&mut driver.machine, &mut driver.links);
     }

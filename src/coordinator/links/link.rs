@@ -11,6 +11,7 @@ use crate::bank::{BlockResult, TxnStatus, VoteNote};
 use crate::base::config::Timeouts;
 use crate::base::types::{Incidental, NodeId, Session, ShardId, Time};
 use crate::coordinator::links::clock::ShardClock;
+use crate::coordinator::links::level::KnownLevel;
 use crate::coordinator::links::reads::{QueryBacklog, ReadKind, ShardRead};
 use crate::coordinator::links::servers::ShardServers;
 use crate::two_phase::{GroupId, Request};
@@ -146,6 +147,7 @@ pub(crate) struct ShardLink {
     pub is_slow: bool,
     /// The earliest time at which the shard's leader may be probed for cuts again.
     pub(super) next_cut_probe: Time,
+    pub level: KnownLevel,
     /// The number of connections to servers of this shard that have been lost.
     pub lost_connections: u64,
     /// Whether the servers are threads of this process. They sleep whenever the coordinator does,
@@ -194,6 +196,7 @@ impl ShardLink {
             is_owner: true,
             is_slow: false,
             next_cut_probe: Time::default(),
+            level: KnownLevel::default(),
             lost_connections: 0,
             is_in_process: false,
             tasks: BTreeMap::new(),

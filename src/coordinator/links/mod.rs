@@ -4,6 +4,7 @@
 
 pub(crate) mod clock;
 pub(crate) mod cuts;
+mod level;
 pub(crate) mod link;
 pub(crate) mod reads;
 pub(crate) mod servers;

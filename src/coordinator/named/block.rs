@@ -8,6 +8,7 @@ use crate::coordinator::named::transaction::NamedTxn;
 use crate::coordinator::transaction::{
     AbortCause, BlockAddress, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
 };
+use crate::ledger::Cause;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NamedTxns {
@@ -71,23 +72,35 @@ impl TxnBlock for NamedTxns {
         note.and_then(VoteNote::stamp).map_or(WriteOutcome::Unknown, WriteOutcome::Stamped)
     }
 
-    /// Returns the cause for which a shard has declined the transaction. Of several causes, the
-    /// lowest is reported.
-    fn refusal(&self, _: usize, cause: AbortCause, votes: Votes<'_>) -> Option<WriteOutcome> {
+    /// Returns the cause for which a shard has declined the transaction. The state of its key
+    /// counts first. Of several other causes, the lowest is reported.
+    fn refusal(&self, i: usize, cause: AbortCause, votes: Votes<'_>) -> Option<WriteOutcome> {
         if cause == AbortCause::Keyed(KeyAnswer::Late) {
             return Some(WriteOutcome::TimeInDoubt);
         }
         if cause != AbortCause::Declined {
             return None;
         }
-        let causes = votes.notes(|vote| vote == TxnStatus::Declined).filter_map(VoteNote::decline);
-        causes.min().map(WriteOutcome::Declined)
+
+        let notes = || votes.notes(|vote| vote == TxnStatus::Declined);
+        let of_key = |note: VoteNote| {
+            note.difference().map(WriteOutcome::Differs).or(note.final_decline().map(WriteOutcome::Refused))
+        };
+        if let Some(outcome) = notes().find_map(of_key) {
+            return Some(outcome);
+        }
+
+        let lowest = notes().filter_map(VoteNote::decline).min();
+        let foregone =
+            self.txns[i].foregone_decline().filter(|_| lowest != Some(Cause::UnknownAccount.into()));
+        lowest.into_iter().chain(foregone).min().map(WriteOutcome::Declined)
     }
 
     /// If all shards consent to a dry run, the transaction is submitted again to take effect (L7).
     fn retry(&self, i: usize, votes: Votes<'_>) -> Option<RetryReason> {
         let txn = &self.txns[i];
         let consents = || votes.notes(|_| true).filter(|note| *note == VoteNote::NO_OBJECTION).count();
-        (txn.needs_dry_run && consents() == txn.participants().len()).then_some(RetryReason::DryRunPassed)
+        (txn.needs_dry_run && txn.foregone_decline().is_none() && consents() == txn.participants().len())
+            .then_some(RetryReason::DryRunPassed)
     }
 }

@@ -11,6 +11,7 @@ mod held_texts;
 mod lists;
 mod queries;
 pub(crate) mod reads;
+pub(crate) mod receivers;
 pub(crate) mod transaction;
 
 pub(crate) use transaction::spans_shards;

@@ -4,12 +4,15 @@ use smallvec::SmallVec;
 use smol_str::SmolStr;
 
 use crate::bank::command::{self, EncodedRequest, LedgerEntry};
-use crate::base::config::{BucketMap, Limits};
+use crate::base::config::{BucketMap, ClusterTimeouts, Limits};
 use crate::base::types::{ShardId, Time};
-use crate::coordinator::admission::readiness::{LogReserve, TxnReadiness};
+use crate::calls::outcome::WriteOutcome;
+use crate::coordinator::admission::readiness::{LogReserve, NotAdmitted, TxnReadiness};
+use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
+use crate::coordinator::refusals::{RefusalStage, Sequel};
 use crate::coordinator::transaction::{Participants, RetryIdentity, RetryReason, Transaction};
-use crate::ledger::{Kind, bucket_of, is_world};
+use crate::ledger::{Cause, Decline, Kind, Mention, Refusal, Request, bucket_of, is_world};
 
 /// A cross-shard transaction whose amounts add up to at least this value begins with a dry run
 /// (L7). Even a full lock table of smaller transactions claims less than half of the largest
@@ -19,7 +22,10 @@ const DRY_RUN_AMOUNT: u128 = 1 << 43;
 /// A valid request of named accounts, and the user who made it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NamedTxn {
+    /// The entry to send. While a refusal is recorded, that is its cancellation.
     pub request: EncodedRequest,
+    /// The client's request, while `request` is that cancellation.
+    refused: Option<Box<EncodedRequest>>,
     user: SmolStr,
     participants: Participants,
     /// The shard that stores the request's idempotency key, if it has a key.
@@ -34,6 +40,12 @@ pub(crate) struct NamedTxn {
     /// a request that freezes an account or changes its limit.
     log_reserve: LogReserve,
     pub needs_dry_run: bool,
+    stage: RefusalStage,
+    /// The refusal that is certain unless the key answers the request: its reservation or its
+    /// receiver does not exist. The request is then sent only as a dry run.
+    foregone_decline: Option<Decline>,
+    /// Whether the transaction depends on the level of its shard, which admission finds out.
+    needs_level: bool,
     /// The buckets of the participating accounts. Empty in a bank with one shard, which needs none.
     buckets: SmallVec<u16, 8>,
 }
@@ -98,8 +110,14 @@ impl NamedTxn {
         let is_restriction = matches!(entry.kind, Kind::Freeze(_) | Kind::Limit(_));
         let needs_dry_run = participants.len() > 1
             && entry.transfers().map(|one| u128::from(one.amount)).sum::<u128>() >= DRY_RUN_AMOUNT;
+        let needs_level = matches!(entry.kind, Kind::Hold { .. }) && !entry.is_replayed
+            || entry.kind == Kind::Cancel && entry.refusal().is_some();
         NamedTxn {
             block_bytes: command::ledger_bytes(participants.len(), entry.bytes.len() + user.len()),
+            stage: RefusalStage::Attempt,
+            foregone_decline: request.lacks_hold().then(|| Cause::NotReserved.into()),
+            needs_level,
+            refused: None,
             request,
             user,
             participants,
@@ -120,9 +138,97 @@ impl NamedTxn {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         let start = out.len();
         command::put_with_user(out, self.request.bytes(), &self.user);
-        if self.needs_dry_run {
-            command::set_dry_run(&mut out[start..]);
+        command::set_dry_run(&mut out[start..], self.needs_dry_run || self.foregone_decline.is_some());
+    }
+
+    /// Whether the transaction has to pass the checks of admission.
+    #[inline]
+    pub(crate) fn needs_admission(&self) -> bool {
+        self.needs_level
+    }
+
+    pub(crate) fn stage(&self) -> RefusalStage {
+        self.stage
+    }
+
+    pub(crate) fn foregone_decline(&self) -> Option<Decline> {
+        self.foregone_decline
+    }
+
+    /// The receiver of a reservation, if it has yet to be checked (L17).
+    #[inline]
+    pub(super) fn unchecked_receiver(&self) -> Option<&[u8]> {
+        if !self.needs_level || self.foregone_decline.is_some() {
+            return None;
         }
+        let entry = self.request.entry();
+        let receiver = entry.transfers().next()?.to;
+        (!entry.is_owner(receiver) && !is_world(receiver)).then_some(receiver)
+    }
+
+    pub(super) fn note_unknown_receiver(&mut self) {
+        self.foregone_decline = Some(Decline { cause: Cause::UnknownAccount, mention: Mention::receiver(0) });
+    }
+
+    /// Returns the step that follows the `outcome` of an attempt (L15).
+    #[inline]
+    pub(crate) fn sequel(&self, outcome: WriteOutcome) -> Sequel {
+        match (self.stage, outcome) {
+            (RefusalStage::Attempt, WriteOutcome::Stamped(_)) => Sequel::Answer(outcome),
+            (RefusalStage::Recording, _) => {
+                self.stage.sequel(outcome, self.recorded().map(WriteOutcome::Refused))
+            }
+            (_, WriteOutcome::Declined(decline)) => self.sequel_of_decline(decline),
+            _ => Sequel::Answer(outcome),
+        }
+    }
+
+    #[cold]
+    fn sequel_of_decline(&self, decline: Decline) -> Sequel {
+        let entry = self.request.entry();
+        let has_own_key = !entry.request_key.is_empty() && entry.request_key != entry.key;
+        match (self.stage, decline.cause) {
+            // The reservation was made after the gateway's read, so only a retry can post it.
+            (_, Cause::KeyReused) if self.request.lacks_hold() => Sequel::Answer(WriteOutcome::Unknown),
+            // A dry run reports a missing reservation before a used key, which the record has
+            // found.
+            (RefusalStage::Repetition, Cause::NotReserved) if has_own_key => {
+                Sequel::Answer(WriteOutcome::Declined(Cause::KeyReused.into()))
+            }
+            (stage, _) => {
+                let refusal = self.is_recorded(decline).then_some(WriteOutcome::Refused(decline));
+                stage.sequel(WriteOutcome::Declined(decline), refusal)
+            }
+        }
+    }
+
+    /// The decline that is being recorded, if any.
+    fn recorded(&self) -> Option<Decline> {
+        self.refused.as_ref().and(self.request.entry().refusal()).map(Refusal::decline)
+    }
+
+    /// Whether `decline` is to use up a key of the request.
+    fn is_recorded(&self, decline: Decline) -> bool {
+        let request = self.request.decode();
+        let Some(key) = request.key_to_refuse() else { return false };
+        match decline.cause {
+            Cause::Cancelled => false,
+            // A5: the gateway may yet recognise this post as a retry.
+            Cause::KeyReused if decline == Decline::POSTED_WITHOUT_KEY => false,
+            _ if request.key.as_deref() != Some(key) => true,
+            Cause::KeyReused => false,
+            // A post that has got as far as its accounts shares the key with its reservation.
+            _ => request.kind != Kind::Post || decline.mention == Mention::OWNER,
+        }
+    }
+
+    /// Returns the cancellation that records `decline` under the key of the request.
+    fn record_of(&self, decline: Decline) -> EncodedRequest {
+        let request = self.request.decode();
+        let mut record =
+            Request::cancel(request.key_to_refuse().expect("L15: it has a key"), &request.account);
+        record.labels.set_refusal(self.request.entry().refusal_for(decline));
+        record.into()
     }
 }
 
@@ -148,9 +254,49 @@ impl TxnReadiness for NamedTxn {
         if !self.is_routed_by(map) {
             *self = NamedTxn {
                 log_reserve: self.log_reserve,
+                stage: self.stage,
+                foregone_decline: self.foregone_decline,
+                refused: self.refused.take(),
                 ..NamedTxn::new(map, self.request.clone(), self.user.clone())
             };
         }
+    }
+
+    /// A shard below level 10 records no refusal, so the client hears it as it is.
+    fn await_ready(
+        &mut self,
+        now: Time,
+        since: Time,
+        links: &mut ShardLinks,
+        timeouts: &ClusterTimeouts,
+        _: &Limits,
+        out: &mut Output,
+    ) -> Result<(), NotAdmitted> {
+        if !self.needs_level || links.await_level(now, since, self.participants[0], timeouts, out)? {
+            return Ok(());
+        }
+        match self.recorded() {
+            Some(decline) => Err(NotAdmitted::Answer(WriteOutcome::Declined(decline).into())),
+            _ if self.request.entry().kind == Kind::Cancel => {
+                Err(NotAdmitted::Answer(WriteOutcome::Unsupported.into()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn next_request_at(&self, links: &ShardLinks) -> Option<Time> {
+        links.next_level_probe(self.participants[0]).filter(|_| self.needs_level)
+    }
+
+    fn enter(&mut self, stage: RefusalStage, outcome: WriteOutcome, map: &BucketMap) {
+        let (request, refused) = match (self.refused.take(), outcome) {
+            (Some(refused), _) => (*refused, None),
+            (None, WriteOutcome::Declined(decline)) => {
+                (self.record_of(decline), Some(self.request.clone().into()))
+            }
+            (None, _) => unreachable!("L15: only a decline is recorded"),
+        };
+        *self = NamedTxn { stage, refused, ..NamedTxn::new(map, request, self.user.clone()) };
     }
 
     fn retried(&mut self, reason: Option<RetryReason>) {
@@ -173,7 +319,9 @@ impl TxnReadiness for NamedTxn {
         is_allowed
     }
 
-    fn may_send_ahead(&self, _: Time, _: bool, _: &ShardLinks, _: &Limits) -> bool {
-        !self.needs_dry_run
+    fn may_send_ahead(&self, _: Time, _: bool, links: &ShardLinks, _: &Limits) -> bool {
+        let lacks_level = || self.needs_level && !links[self.participants[0].index()].level.has_one_outcome();
+        let is_record = || self.request.entry().kind == Kind::Cancel;
+        !self.needs_dry_run && self.foregone_decline.is_none() && !(lacks_level() && is_record())
     }
 }

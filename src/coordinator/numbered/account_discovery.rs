@@ -22,6 +22,7 @@ use crate::coordinator::links::clock::ClockAges;
 use crate::coordinator::links::link::TaskKind;
 use crate::coordinator::links::reads::ReadKind;
 use crate::coordinator::reads::PendingReads;
+use crate::coordinator::refusals::Sequel;
 use crate::coordinator::transaction::Transaction;
 
 /// The check whether one account of an operation exists.
@@ -176,7 +177,7 @@ impl KnownAccounts {
     /// Continues or ends an operation after the final answer about its account.
     fn conclude_check(
         &mut self,
-        unsent: Unsent,
+        mut unsent: Unsent,
         check: AccountCheck,
         exists: Option<bool>,
         admission: &mut AdmissionQueue,
@@ -191,6 +192,14 @@ impl KnownAccounts {
             // T8: the account may exist by the time that another copy arrives. The shards therefore
             // decide, and remember that they refused this id.
             Some(false) if unsent.work.txn().is_some_and(|txn| txn.client_id().is_some()) => {}
+            // L15: a refusal under a key is recorded first.
+            Some(false)
+                if let ValidOp::Txn(AnyTxn::Numbered(txn)) = &mut unsent.work
+                    && let Sequel::Send(stage) =
+                        txn.sequel(WriteOutcome::Aborted(Reason::UnknownAccount)) =>
+            {
+                txn.set_stage(stage, WriteOutcome::Aborted(Reason::UnknownAccount))
+            }
             Some(false) => return out.answer(tag, unsent.work.refusal(Reason::UnknownAccount)),
             None => return out.answer(tag, self.outcome_if_unreachable(&unsent.work)),
         }

@@ -16,12 +16,15 @@
 
 use std::time::Duration;
 
-use crate::bank::command::{AttemptKey, Deadline, Intent, LOOKUP_ONLY, ShardTime, hash_contents};
+use crate::bank::command::{
+    AttemptKey, Deadline, Intent, LOOKUP_ONLY, NumberedRefusal, ShardTime, contents_with_ttl, hash_contents,
+};
 use crate::bank::numbered::keys::hash_key;
 use crate::calls::NumberedRequest;
 
 use crate::base::config::{AccountMap, ClusterTimeouts, Limits};
 use crate::base::types::{AccountId, KeyText, ShardId, Time};
+use crate::calls::outcome::NumberedCause;
 use crate::calls::outcome::{Outcome, WriteOutcome};
 use crate::coordinator::admission::readiness::NotAdmitted;
 use crate::coordinator::io::Output;
@@ -30,7 +33,8 @@ use crate::coordinator::links::clock::{ClockAges, KnownClock};
 use crate::coordinator::links::link::ShardLink;
 use crate::coordinator::message::ShardRequest;
 use crate::coordinator::numbered::transaction::NumberedTxn;
-use crate::coordinator::transaction::Transaction;
+use crate::coordinator::refusals::RefusalStage;
+use crate::coordinator::transaction::{Participants, Transaction};
 
 /// The parts of a request that depend on the time of its key's shard. All attempts have the same
 /// time limit. The deadline of a reservation changes only while the request waits in a pipeline.
@@ -41,11 +45,22 @@ struct AttemptTerms {
     intent: Intent<Deadline>,
 }
 
+/// The effect of a refusal on the key (L15).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum KeyUsage {
+    /// The refusal is only reported, and a reservation does not state its TTL.
+    Plain,
+    /// The key is looked up, because it may record the refusal already.
+    Kept,
+    UsedUp,
+}
+
 /// An idempotency key, and the state of the attempts with it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct IdempotencyKey {
     account: AccountId,
-    home: ShardId,
+    /// The shard that stores the key, as the only participant of a transaction.
+    home: Participants,
     text: KeyText,
     /// A hash of the transfers for which the key is used.
     contents: u128,
@@ -59,6 +74,10 @@ pub(crate) struct IdempotencyKey {
     /// Whether the request is a reservation that has waited in a pipeline since it got its
     /// deadline.
     has_stale_deadline: bool,
+    pub usage: KeyUsage,
+    pub stage: RefusalStage,
+    /// The cause that is being recorded, if any.
+    pub recorded: Option<NumberedCause>,
 }
 
 impl IdempotencyKey {
@@ -69,10 +88,16 @@ impl IdempotencyKey {
         owner: Option<AccountId>,
         text: KeyText,
         request: &NumberedRequest,
+        usage: KeyUsage,
     ) -> IdempotencyKey {
         let account = owner.unwrap_or_else(|| request.default_owner());
-        let contents = hash_contents(request.transfers());
-        let home = map.home_of(account).expect("the request is valid");
+        let contents = match (request, hash_contents(request.transfers())) {
+            (NumberedRequest::Hold { ttl, .. }, hash) if usage != KeyUsage::Plain => {
+                contents_with_ttl(hash, *ttl)
+            }
+            (_, hash) => hash,
+        };
+        let home = Participants::of(&[map.home_of(account).expect("the request is valid")]);
         IdempotencyKey {
             account,
             home,
@@ -82,12 +107,19 @@ impl IdempotencyKey {
             lost_connections: 0,
             was_late: false,
             has_stale_deadline: false,
+            usage,
+            stage: RefusalStage::Attempt,
+            recorded: None,
         }
     }
 
     /// The shard that stores the key.
     pub(crate) fn home(&self) -> ShardId {
-        self.home
+        self.home[0]
+    }
+
+    pub(crate) fn alone(&self) -> &Participants {
+        &self.home
     }
 
     pub(crate) fn hashed(&self) -> u128 {
@@ -97,13 +129,21 @@ impl IdempotencyKey {
     /// Returns the key in the form in which it is sent to its shard.
     pub(crate) fn encoded(&self) -> AttemptKey<'_> {
         let AttemptTerms { until, intent } = self.terms.expect("B3: no attempt leaves without its limit");
-        AttemptKey { account: self.account, text: &self.text, contents: self.contents, until, intent }
+        let attempt =
+            AttemptKey { account: self.account, text: &self.text, contents: self.contents, until, intent };
+        let Some(cause) = self.recorded else { return attempt };
+        AttemptKey {
+            contents: NumberedRefusal::new(cause, &attempt).contents(),
+            until: if self.usage == KeyUsage::Kept { LOOKUP_ONLY } else { until },
+            intent: Intent::Cancel,
+            ..attempt
+        }
     }
 
     /// Records that the coordinator has accepted the request. From now on, a lost connection to the
     /// key's shard may mean that this machine was suspended.
     pub(crate) fn accepted(&mut self, links: &[ShardLink]) {
-        self.lost_connections = links[self.home.index()].lost_connections;
+        self.lost_connections = links[self.home().index()].lost_connections;
     }
 
     /// Records that an attempt was refused, and that a retry follows.
@@ -206,9 +246,9 @@ pub(crate) fn await_clock(
 ) -> Result<(), NotAdmitted> {
     let patience = timeouts.of_all(txn.participants()).read();
     let Some((key, body)) = txn.key_mut().filter(|(key, _)| key.needs_clock()) else { return Ok(()) };
-    let timeouts = timeouts.of(key.home);
+    let timeouts = timeouts.of(key.home());
     let ages = ClockAges::new(limits);
-    let home = key.home.index();
+    let home = key.home().index();
     let link = &mut links[home];
     let age = link.clock.known().map_or(Duration::MAX, |clock| now.since(clock.at));
     // A virtual machine does not notice that it was suspended, but it loses its connections.
@@ -256,6 +296,6 @@ pub(crate) fn await_clock(
 
 /// Returns the time of the next request for the time of the key's shard, if one is needed.
 pub(crate) fn next_clock_request(key: &IdempotencyKey, links: &ShardLinks) -> Option<Time> {
-    let link = &links[key.home.index()];
+    let link = &links[key.home().index()];
     (link.leader().is_some() && key.needs_clock()).then(|| link.clock.next_request_at())
 }

@@ -2,14 +2,16 @@
 
 use crate::bank::command::{self, Fingerprint, TxnRange};
 use crate::bank::numbered::transaction::{self, validate};
-use crate::base::config::{AccountMap, ClusterTimeouts, Limits};
+use crate::base::config::{AccountMap, BucketMap, ClusterTimeouts, Limits};
 use crate::base::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer, Transfers, TxnId};
-use crate::calls::NumberedRequest;
+use crate::calls::outcome::NumberedCause;
+use crate::calls::{Intent, NumberedRequest, WriteOutcome};
 use crate::coordinator::admission::readiness::{NotAdmitted, TxnReadiness};
 use crate::coordinator::io::Output;
 use crate::coordinator::links::ShardLinks;
 use crate::coordinator::message;
-use crate::coordinator::numbered::keyed::{self, IdempotencyKey};
+use crate::coordinator::numbered::keyed::{self, IdempotencyKey, KeyUsage};
+use crate::coordinator::refusals::{RefusalStage, Sequel};
 use crate::coordinator::transaction::{Participants, RetryIdentity, RetryReason, Transaction};
 
 /// Checks a request without looking at any state, and returns the shards that take part.
@@ -94,9 +96,10 @@ impl NumberedTxn {
         owner: Option<AccountId>,
         key: KeyText,
         body: NumberedRequest,
+        usage: KeyUsage,
     ) -> Result<NumberedTxn, Reason> {
         let participants = route(map, &body)?;
-        let key = IdempotencyKey::new(map, owner, key, &body);
+        let key = IdempotencyKey::new(map, owner, key, &body, usage);
         Ok(NumberedTxn { body, client_identity: ClientIdentity::Key(Box::new(key)), participants })
     }
 
@@ -135,9 +138,51 @@ impl NumberedTxn {
         }
     }
 
+    /// Returns the step that follows the `outcome` of an attempt (L15).
+    pub(crate) fn sequel(&self, outcome: WriteOutcome) -> Sequel {
+        let Some(key) = self.key().filter(|key| key.usage != KeyUsage::Plain) else {
+            return Sequel::Answer(outcome);
+        };
+        let refusal = key.recorded.or(self.final_cause(outcome)).map(NumberedCause::refusal);
+        match (key.usage, outcome, refusal) {
+            // The lookup has found the key unused.
+            (KeyUsage::Kept, WriteOutcome::KeysFull, Some(refusal)) => {
+                Sequel::Answer(refusal.of_attempt(false))
+            }
+            _ => key.stage.sequel(outcome, refusal),
+        }
+    }
+
+    /// Returns the cause of `outcome`, if it is a refusal that uses up the key.
+    fn final_cause(&self, outcome: WriteOutcome) -> Option<NumberedCause> {
+        match (outcome, self.body.intent()) {
+            (_, Intent::Cancel) => None,
+            (WriteOutcome::Aborted(Reason::InsufficientBalance), Intent::Pay | Intent::Hold(_)) => {
+                Some(NumberedCause::Insufficient)
+            }
+            (WriteOutcome::Aborted(Reason::UnknownAccount), _) => Some(NumberedCause::UnknownAccount),
+            (WriteOutcome::NotReserved, Intent::Post | Intent::Void) => Some(NumberedCause::NotReserved),
+            _ => None,
+        }
+    }
+
+    /// Enters the `stage` that follows `outcome`.
+    pub(crate) fn set_stage(&mut self, stage: RefusalStage, outcome: WriteOutcome) {
+        let cause = self.final_cause(outcome).filter(|_| stage == RefusalStage::Recording);
+        if let Some((key, _)) = self.key_mut() {
+            key.stage = stage;
+            key.recorded = cause;
+        }
+    }
+
+    /// The shard of the key, if the transaction is sent only there, to record its refusal.
+    fn recording_shard(&self) -> Option<&Participants> {
+        self.key().filter(|key| key.recorded.is_some()).map(IdempotencyKey::alone)
+    }
+
     /// Appends the block that asks a participant to execute the transaction, or to vote on it.
     pub(super) fn put(&self, map: &AccountMap, id: TxnId, shard: ShardId, out: &mut Vec<u8>) {
-        let shards = &self.participants[..];
+        let shards = &self.participants()[..];
         let fingerprint = self.fingerprint();
         let key = self.key().filter(|key| key.home() == shard).map(IdempotencyKey::encoded);
         match (&self.body, fingerprint, shards) {
@@ -159,7 +204,7 @@ impl NumberedTxn {
 
 impl Transaction for NumberedTxn {
     fn participants(&self) -> &Participants {
-        &self.participants
+        self.recording_shard().unwrap_or(&self.participants)
     }
 
     fn identity(&self) -> RetryIdentity {
@@ -191,11 +236,23 @@ impl TxnReadiness for NumberedTxn {
         limits: &Limits,
         out: &mut Output,
     ) -> Result<(), NotAdmitted> {
+        // A shard below level 10 records no refusal, so the client hears it as it is.
+        if let Some(key) = self.key()
+            && let Some(cause) = key.recorded
+            && !links.await_level(now, since, key.home(), timeouts, out)?
+        {
+            return Err(NotAdmitted::Answer(cause.refusal().of_attempt(false).into()));
+        }
         keyed::await_clock(now, self, since, links, timeouts, limits, out)
     }
 
     fn next_request_at(&self, links: &ShardLinks) -> Option<Time> {
-        keyed::next_clock_request(self.key()?, links)
+        let probe = self.recording_shard().and_then(|alone| links.next_level_probe(alone[0]));
+        probe.or_else(|| keyed::next_clock_request(self.key()?, links))
+    }
+
+    fn enter(&mut self, stage: RefusalStage, outcome: WriteOutcome, _: &BucketMap) {
+        self.set_stage(stage, outcome);
     }
 
     fn retried(&mut self, reason: Option<RetryReason>) {

@@ -178,8 +178,10 @@ impl Pipelines {
         }
         for id in first..machine.next_id() {
             let Some(group) = machine.get_mut(id).filter(|group| !group.has_client_id()) else { continue };
-            for (seq, tag) in group.range.seqs().zip(&group.payload.tags) {
-                let Some(position) = self.positions.get(tag) else { continue };
+            for (i, (seq, tag)) in group.range.seqs().zip(&group.payload.tags).enumerate() {
+                // O4: a guard would take the record of a refusal for a success.
+                let is_attempt = |_: &_| group.payload.contents.is_attempt(i);
+                let Some(position) = self.positions.get(tag).filter(is_attempt) else { continue };
                 group.payload.is_ordered = true;
                 let pipeline = pipeline_at(&mut self.all, *position);
                 pipeline.set_id(position.number, id, seq);

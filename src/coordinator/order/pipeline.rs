@@ -301,7 +301,12 @@ impl Pipeline {
         match (self.id.mode, outcome) {
             (PipelineMode::Overlapping | PipelineMode::LocalOverlap, _) => {}
             (_, Outcome::Write(WriteOutcome::Stamped(_) | WriteOutcome::Repeated(_))) => {}
-            (PipelineMode::UntilUnknown, Outcome::Write(WriteOutcome::Declined(_))) => {}
+            (
+                PipelineMode::UntilUnknown,
+                Outcome::Write(
+                    WriteOutcome::Declined(_) | WriteOutcome::Refused(_) | WriteOutcome::Differs(_),
+                ),
+            ) => {}
             _ if self.is_stopped => {}
             _ => self.stop(agenda),
         }

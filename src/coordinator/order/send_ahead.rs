@@ -22,6 +22,7 @@ use crate::coordinator::kinds::{BlockKind, GroupContents};
 use crate::coordinator::numbered::account_discovery::KnownAccounts;
 use crate::coordinator::order::DeferredOp;
 use crate::coordinator::payload::TxnGroup;
+use crate::coordinator::reads::PendingReads;
 use crate::coordinator::sessions::own::OwnSession;
 use crate::coordinator::transaction::{Participants, Transaction};
 
@@ -34,6 +35,7 @@ const SEARCHED_BATCHES: usize = 64;
 pub(in crate::coordinator) struct SendContext<'a> {
     pub session: &'a mut OwnSession,
     pub accounts: &'a KnownAccounts,
+    pub reads: &'a PendingReads,
     pub driver: &'a mut Driver,
 }
 
@@ -201,7 +203,7 @@ impl Planner<'_> {
     /// Returns the participants of an operation, its kind of block, and its size in that block.
     /// Returns `None` if it needs the checks of admission.
     fn describe(&self, op: &DeferredOp) -> Option<(Participants, BlockKind, usize)> {
-        let SendContext { accounts, driver, .. } = &self.context;
+        let SendContext { accounts, reads, driver, .. } = &self.context;
         match op {
             DeferredOp::Txn(txn) => {
                 let kind = txn.block_kind();
@@ -210,7 +212,8 @@ impl Planner<'_> {
                 } else {
                     txn.block_bytes()
                 };
-                let is_ready = accounts.has_all(&driver.account_map, txn);
+                let is_ready =
+                    accounts.has_all(&driver.account_map, txn) && reads.knows_receiver(txn, &driver.links);
                 is_ready.then(|| (txn.participants().clone(), kind, bytes))
             }
             DeferredOp::Op(Op::Read(account, _)) if !accounts.has(&driver.account_map, *account) => None,

@@ -13,6 +13,7 @@ use crate::base::config::ClusterTimeouts;
 use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
 use crate::calls::outcome::{Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::coordinator::Detail;
+use crate::coordinator::admission::readiness::NotAdmitted;
 use crate::coordinator::io::Output;
 use crate::coordinator::kinds::AnyTxn;
 use crate::coordinator::links::ShardLinks;
@@ -21,11 +22,12 @@ use crate::coordinator::links::reads::{ReadKind, ShardRead};
 use crate::coordinator::message::{ShardRequest, ShardResponse};
 use crate::coordinator::named::accounts::AccountChange;
 use crate::coordinator::named::reads::{NamedRead, NamedReads, key_use};
+use crate::coordinator::named::receivers::Receivers;
 use crate::coordinator::payload::TxnGroup;
 use crate::coordinator::reads::key_checks::KeyChecks;
 use crate::coordinator::reads::lookup::{LookupAnswer, Lookups};
 use crate::coordinator::transaction::Transaction;
-use crate::ledger::Unread;
+use crate::ledger::{Account, Unread};
 
 pub(super) use key_checks::KeyUse;
 
@@ -43,6 +45,11 @@ pub(crate) struct PendingReads {
     lookups: Lookups,
     named: NamedReads,
     key_checks: KeyChecks,
+    pub receivers: Receivers,
+    /// The receivers that are being read, by tags that count down from [`u64::MAX`], and so differ
+    /// from those of all operations.
+    receiver_reads: BTreeMap<u64, Account>,
+    receivers_read: u64,
     /// When each unanswered read was first sent, by tag.
     first_sent: BTreeMap<u64, Time>,
 }
@@ -128,6 +135,24 @@ impl PendingReads {
                 None => self.end_key_check(tag, KeyUse::Unknown, out),
             }
         }
+    }
+
+    /// Begins the reads of receivers that are due (L17). Returns whether one has ended at once.
+    pub(super) fn begin_receiver_reads(
+        &mut self,
+        now: Time,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) -> bool {
+        let mut has_ended = false;
+        while let Some((account, read)) = self.receivers.next_read() {
+            let tag = u64::MAX - self.receivers_read;
+            self.receivers_read += 1;
+            self.receiver_reads.insert(tag, account);
+            self.begin_named(now, tag, read, links, out);
+            has_ended |= !self.receiver_reads.contains_key(&tag);
+        }
+        has_ended
     }
 
     /// Takes over the answer to transaction `i` of a group and returns `true`, if it has frozen an
@@ -314,6 +339,24 @@ impl PendingReads {
         }
     }
 
+    /// Whether `txn` needs no further check of a receiver (L17).
+    #[inline]
+    pub(crate) fn knows_receiver(&self, txn: &AnyTxn, links: &ShardLinks) -> bool {
+        txn.as_named().is_none_or(|txn| self.receivers.allow(txn, links))
+    }
+
+    /// See [`Receivers::check`].
+    pub(crate) fn check_receiver(
+        &mut self,
+        now: Time,
+        since: Time,
+        txn: &mut AnyTxn,
+        links: &ShardLinks,
+    ) -> Result<(), NotAdmitted> {
+        let AnyTxn::Named(txn) = txn else { return Ok(()) };
+        self.receivers.check(now, since, txn, links)
+    }
+
     fn on_status(
         &mut self,
         tag: u64,
@@ -331,6 +374,10 @@ impl PendingReads {
     /// transaction is answered instead.
     fn answer(&mut self, tag: u64, outcome: impl Into<Outcome>, out: &mut Output) {
         let outcome = outcome.into();
+        if let Some(receiver) = self.receiver_reads.remove(&tag) {
+            self.forget(tag);
+            return self.receivers.record(&receiver, &outcome);
+        }
         match self.key_checks.txn(tag) {
             Some(txn) => {
                 let key = txn.as_named().map_or(KeyUse::Unknown, |txn| key_use(txn, &outcome));

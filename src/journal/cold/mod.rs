@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use crossbeam::channel::bounded;
 
-use super::lookup::EncodedEntry;
+use super::lookup::KeyLookup;
 use super::reader::{QueuedTask, ReaderQueues, reader_queues};
 use super::view::{JournalView, ReadFailure};
 use super::{Journal, JournalReader, JournalReaders, Keeper};
@@ -120,12 +120,15 @@ impl<F> ColdForwarder<F> {
     pub(super) fn forward_lookup(
         &self,
         disk: &impl Disk,
-        view: &JournalView<F>,
         failure: ReadFailure,
-        entry: &EncodedEntry,
+        lookup: &KeyLookup<F>,
     ) -> bool {
-        self.view(disk, view, failure)
-            .is_some_and(|view| self.queues.lookups.send((entry.clone(), view)).is_ok())
+        let KeyLookup { entry, terms, view, tail, head } = lookup;
+        self.view(disk, view, failure).is_some_and(|view| {
+            let lookup =
+                KeyLookup { entry: entry.clone(), terms: *terms, view, tail: tail.clone(), head: *head };
+            self.queues.lookups.send(lookup).is_ok()
+        })
     }
 
     /// Returns a view that can read cold files, if `failure` is in one and the volume does not

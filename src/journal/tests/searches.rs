@@ -88,7 +88,7 @@ fn only_the_true_reversal_has_its_key_and_names_its_original() {
         [Some(first), None],
         "L8"
     );
-    assert_eq!(server.execute(&reversal.reference("again")).1, Some(VoteNote::from(stamps[0])), "L8");
+    assert_eq!(server.execute(&reversal).1, Some(VoteNote::from(stamps[0])), "L8");
 }
 
 #[test]

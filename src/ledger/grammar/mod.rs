@@ -121,6 +121,7 @@ pub enum Command {
         key: KeyText,
         transfers: Transfers,
         posts: bool,
+        keeps_key: bool,
     },
     /// `CANCEL` for a numbered account.
     Cancel {
@@ -168,6 +169,7 @@ struct RequestOptions<'a> {
     metadata: Vec<PairWords<'a>>,
     directions: [bool; 2],
     is_forced: bool,
+    keeps_key: bool,
     /// Sender, receiver and amount of each transfer of `TRANSACT`.
     transfers: Vec<[&'a [u8]; 3]>,
     posts: bool,
@@ -231,7 +233,16 @@ impl<'a> Words<'a> {
         let reference = utf8(options.reference.unwrap_or_default(), "REF")?;
         let date = options.date.map(|date| text(date).parse()).transpose()?;
         let metadata = metadata(&options.metadata)?;
-        Ok(Reversal { stamp, is_forced: options.is_forced, memo, date, reference, request_key, metadata })
+        Ok(Reversal {
+            stamp,
+            is_forced: options.is_forced,
+            memo,
+            date,
+            reference,
+            request_key,
+            metadata,
+            keeps_key: options.keeps_key,
+        })
     }
 
     fn with_world(&mut self, account: Account) -> Result<Request, Invalid> {
@@ -265,6 +276,7 @@ impl<'a> Words<'a> {
         request.memo = options.memo.map(|memo| utf8(memo, "MEMO")).transpose()?.unwrap_or_default();
         request.date = options.date.map(|date| text(date).parse()).transpose()?;
         request.is_forced = options.is_forced;
+        request.handling.keeps_key = options.keeps_key;
         if let Some(hold) = options.hold {
             if !matches!(request.kind, Kind::Post | Kind::Void) {
                 return Err(syntax("HOLD names the reservation of a POST; add that, or leave HOLD out"));
@@ -308,7 +320,7 @@ impl<'a> Words<'a> {
         let one = |words| numbered_transfer(account, words);
         let transfers = options.transfers.iter().map(one).collect::<Result<Transfers, Invalid>>()?;
         check_numbered(account, &transfers, options.posts)?;
-        Ok(Command::Transact { account, key, transfers, posts: options.posts })
+        Ok(Command::Transact { account, key, transfers, posts: options.posts, keeps_key: options.keeps_key })
     }
 
     fn options(&mut self) -> Result<RequestOptions<'a>, Invalid> {
@@ -369,6 +381,7 @@ impl<'a> Words<'a> {
             Verb::Metadata if is_word(word, "UNSET") => {
                 options.metadata.push((self.next("the name after UNSET")?, None))
             }
+            _ if is_word(word, "KEEPKEY") => options.keeps_key = true,
             _ if is_word(word, "META") => options.metadata.push(self.pair()?),
             _ if is_word(word, "ID") => {
                 return Err(syntax("this request takes no ID; give it a KEY of its own"));

@@ -30,6 +30,8 @@ pub enum Numbered {
     Post { transfer: Transfer, key: KeyText },
     /// Give reserved money back.
     Void { account: AccountId, key: KeyText },
+    /// A request with a key, which its refusal leaves unused.
+    KeepingKey(Box<Numbered>),
     /// Return the available balance and the reserved amount.
     FullBalance(AccountId),
     Balance {
@@ -40,6 +42,16 @@ pub enum Numbered {
     /// List the last transfers of an account, newest first.
     History { account: AccountId, count: u32 },
 }
+
+impl Numbered {
+    fn has_key(&self) -> bool {
+        use Numbered::*;
+        matches!(self, Transfer { key: Some(_), .. } | Hold { .. } | Post { .. } | Void { .. })
+    }
+}
+
+/// The most words that follow a verb, apart from `KEEPKEY`. `HOLD` has as many.
+const MAX_WORDS: usize = 7;
 
 /// The reason why a list of words is not a request for numbered accounts.
 pub(crate) enum SyntaxError {
@@ -56,6 +68,15 @@ impl From<Invalid> for SyntaxError {
 
 /// Parses the words after the verb of a request for which [`super::parse`] returned `None`.
 pub(crate) fn parse(verb: Verb, words: &[&[u8]]) -> Result<Numbered, SyntaxError> {
+    if let [request @ .., last] = words
+        && is_word(last, "KEEPKEY")
+        && request.len() <= MAX_WORDS
+        && let Ok(request) = parse(verb, request)
+        && request.has_key()
+    {
+        return Ok(Numbered::KeepingKey(request.into()));
+    }
+
     Ok(match (verb, words) {
         (Verb::Transfer, [from, to, amount]) => {
             Numbered::Transfer { transfer: parse_transfer(from, to, amount)?, id: None, key: None }

@@ -61,7 +61,8 @@ fn numbered_accounts_come_here_only_for_transact_and_cancel() {
     assert_eq!(checked("CANCEL 2 KEY k"), Ok(Command::Cancel { account, key: key.clone() }));
     let transfers =
         [(2, 3), (1, 2)].map(|(a, b)| Transfer { from: AccountId(a), to: AccountId(b), amount: 5 });
-    let expected = Command::Transact { account, key, transfers: transfers[..].into(), posts: true };
+    let expected =
+        Command::Transact { account, key, transfers: transfers[..].into(), posts: true, keeps_key: false };
     assert_eq!(checked("TRANSACT 2 KEY k POST 2 3 5 TRANSFER 1 2 5"), Ok(expected));
 }
 

@@ -73,6 +73,7 @@ const META: Arg = for_names(&Optional(&PAIRS));
 const FINGERPRINT: Arg = for_names(&Optional(&After("FINGERPRINT", &Text("row"))));
 const UNSET: Arg = Optional(&Many(&All("names", &[Word("UNSET"), Text("name")])));
 const FORCE: Arg = for_names(&Optional(&Word("FORCE")));
+const KEEPKEY: Arg = Optional(&Word("KEEPKEY"));
 const LIMIT: Arg = OneOf("limit", &[Number("n"), Word("NONE")]);
 const DIRECTION: Arg = Optional(&OneOf("direction", &[Word("IN"), Word("OUT")]));
 const TRANSFER: Arg = All("transfer", &[FROM, TO, AMOUNT]);
@@ -88,14 +89,14 @@ const CURRENCY: Arg = Optional(&After("CURRENCY", &Text("code")));
 const CURSOR: Arg = Optional(&After("CURSOR", &Text("next")));
 
 /// Every write of named accounts takes these options, so the syntax in messages leaves them out.
-const COMMON_OPTIONS: [Arg; 4] = [MEMO, DATE, REF, META];
+const COMMON_OPTIONS: [Arg; 5] = [MEMO, DATE, REF, META, KEEPKEY];
 
 /// The requests of the [grammar](super) come first, in the order of their verbs.
 pub(crate) const REQUESTS: &[Usage] = &[
     Usage::new(
         "transfer",
         Write,
-        &[FROM, TO, AMOUNT, IDENTITY, FORCE, MEMO, DATE, REF, META],
+        &[FROM, TO, AMOUNT, IDENTITY, FORCE, MEMO, DATE, REF, META, KEEPKEY],
         "Move money within one currency, at most once under one key or id",
     )
     .example(r#"transfer alice/EUR bob/EUR 300 KEY order-1 MEMO "rent for May""#),
@@ -109,81 +110,98 @@ pub(crate) const REQUESTS: &[Usage] = &[
     Usage::new(
         "open",
         Write,
-        &[ACCOUNT, Optional(&After("LIMIT", &LIMIT)), MEMO, DATE, REF, META],
+        &[ACCOUNT, Optional(&After("LIMIT", &LIMIT)), MEMO, DATE, REF, META, KEEPKEY],
         "Open an account, with an overdraft up to its limit",
     )
     .example("open alice/EUR LIMIT 500"),
-    Usage::new("deposit", Write, &[ACCOUNT, AMOUNT, KEY, MEMO, DATE, REF, META], "Bring money into the bank")
-        .example("deposit alice/EUR 5000 KEY salary-5"),
+    Usage::new(
+        "deposit",
+        Write,
+        &[ACCOUNT, AMOUNT, KEY, MEMO, DATE, REF, META, KEEPKEY],
+        "Bring money into the bank",
+    )
+    .example("deposit alice/EUR 5000 KEY salary-5"),
     Usage::new(
         "withdraw",
         Write,
-        &[ACCOUNT, AMOUNT, KEY, FORCE, MEMO, DATE, REF, META],
+        &[ACCOUNT, AMOUNT, KEY, FORCE, MEMO, DATE, REF, META, KEEPKEY],
         "Take money out of the bank",
     )
     .example("withdraw alice/EUR 2000 KEY payout-1"),
     Usage::new(
         "transact",
         Write,
-        &[ACCOUNT, KEY, HOLD, Optional(&After("POST", &TRANSFER)), TRANSFERS, FORCE, MEMO, DATE, REF, META],
+        &[
+            ACCOUNT,
+            KEY,
+            HOLD,
+            Optional(&After("POST", &TRANSFER)),
+            TRANSFERS,
+            FORCE,
+            MEMO,
+            DATE,
+            REF,
+            META,
+            KEEPKEY,
+        ],
         "Make up to 1000 transfers of named or of numbered accounts, all or none",
     )
     .example("transact a/EUR KEY k TRANSFER a/EUR b/EUR 95 TRANSFER a/EUR fees/EUR 5"),
     Usage::new(
         "hold",
         Write,
-        &[FROM, TO, AMOUNT, KEY, After("TTL", &Number("seconds")), MEMO, DATE, REF, META],
+        &[FROM, TO, AMOUNT, KEY, After("TTL", &Number("seconds")), MEMO, DATE, REF, META, KEEPKEY],
         "Reserve money for a transfer, until it is posted, voided or its time is over",
     )
     .example("hold alice/EUR bob/EUR 500 KEY table-4 TTL 60"),
     Usage::new(
         "post",
         Write,
-        &[FROM, TO, AMOUNT, HOLD, KEY, MEMO, DATE, REF, META],
+        &[FROM, TO, AMOUNT, HOLD, KEY, MEMO, DATE, REF, META, KEEPKEY],
         "Spend reserved money, and release the rest",
     )
     .example("post alice/EUR bob/EUR 450 HOLD table-4 KEY bill-4"),
-    Usage::new("void", Write, &[PAYER, HOLD, KEY, MEMO, DATE, REF, META], "Release reserved money")
+    Usage::new("void", Write, &[PAYER, HOLD, KEY, MEMO, DATE, REF, META, KEEPKEY], "Release reserved money")
         .example("void alice/EUR KEY table-4"),
     Usage::new(
         "cancel",
         Write,
-        &[ACCOUNT, KEY, FINGERPRINT, MEMO, DATE, REF, META],
+        &[ACCOUNT, KEY, FINGERPRINT, MEMO, DATE, REF, META, KEEPKEY],
         "Cancel an unused key of a named or numbered account",
     )
     .example("cancel alice/EUR KEY order-2"),
     Usage::new(
         "reverse",
         Write,
-        &[Text("stamp"), Optional(&KEY), FORCE, MEMO, DATE, REF, META],
+        &[Text("stamp"), Optional(&KEY), FORCE, MEMO, DATE, REF, META, KEEPKEY],
         "Undo all transfers of an entry, at most once",
     )
     .example("reverse 1798236286123-145600000002 KEY refund-1"),
     Usage::new(
         "limit",
         Write,
-        &[ACCOUNT, LIMIT, Optional(&KEY), MEMO, DATE, REF, META],
+        &[ACCOUNT, LIMIT, Optional(&KEY), MEMO, DATE, REF, META, KEEPKEY],
         "Change the overdraft of an account",
     )
     .example("limit alice/EUR 10000"),
     Usage::new(
         "freeze",
         Write,
-        &[ACCOUNT, DIRECTION, Optional(&KEY), MEMO, DATE, REF, META],
+        &[ACCOUNT, DIRECTION, Optional(&KEY), MEMO, DATE, REF, META, KEEPKEY],
         "Stop the credits of an account, its debits, or both",
     )
     .example("freeze alice/EUR OUT"),
     Usage::new(
         "unfreeze",
         Write,
-        &[ACCOUNT, Optional(&KEY), MEMO, DATE, REF, META],
+        &[ACCOUNT, Optional(&KEY), MEMO, DATE, REF, META, KEEPKEY],
         "Lift every freeze of an account",
     )
     .example("unfreeze alice/EUR"),
     Usage::new(
         "close",
         Write,
-        &[ACCOUNT, Optional(&KEY), MEMO, DATE, REF, META],
+        &[ACCOUNT, Optional(&KEY), MEMO, DATE, REF, META, KEEPKEY],
         "Close an empty account permanently",
     )
     .example("close alice/EUR"),
@@ -383,6 +401,6 @@ mod tests {
     fn each_kind_of_account_has_its_own_form() {
         let transfer = Usage::of("transfer").expect("a request");
         assert_eq!(transfer.named_form(), "from to amount KEY key [FORCE]");
-        assert_eq!(transfer.numbered_form(), "from to amount [ID session:seq | KEY key]");
+        assert_eq!(transfer.numbered_form(), "from to amount [ID session:seq | KEY key] [KEEPKEY]");
     }
 }

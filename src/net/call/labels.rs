@@ -49,7 +49,7 @@ struct FrozenLedgerRequest {
 
 impl Serialize for Request {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Request { kind, account, transfers, key, memo, date, is_forced, is_replayed, labels } =
+        let Request { kind, account, transfers, key, memo, date, is_forced, is_replayed, labels, .. } =
             self.clone();
         if !labels.later_fields().0.is_empty() {
             return Err(ser::Error::custom("the serde form of a request has no place for metadata"));
@@ -82,7 +82,18 @@ impl<'de> Deserialize<'de> for Request {
         };
         labels.set_request_key(request_key);
         let account = name.parse().map_err(de::Error::custom)?;
-        Ok(Request { kind, account, transfers, key, memo, date, is_forced, is_replayed, labels })
+        Ok(Request {
+            kind,
+            account,
+            transfers,
+            key,
+            memo,
+            date,
+            is_forced,
+            is_replayed,
+            labels,
+            handling: Default::default(),
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::base::codec::encode_as;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers, TxnId, Value};
 use crate::calls::{Detail, Intent, NumberedRequest, Op};
+use crate::ledger::section::{Section, put_field};
 use crate::ledger::{Account, Query, Request};
 use crate::net::call::{Call, CallId, named};
 
@@ -57,9 +58,20 @@ enum FrozenOp<'a> {
         calls: Value,
         stops_at_refusal: bool,
     },
-    /// `Ledger` as one [compact call](named), for a request that has a section.
+    /// `Ledger` as one [compact call](named), for a request that has a section or keeps its key.
     Entry(Value),
+    /// From wire version 20 on: `Keyed` or `KeyedBy`, with its options as a [`Section`].
+    TaggedKeyed {
+        owner: Option<AccountId>,
+        key: KeyText,
+        transfers: Transfers,
+        intent: Intent,
+        options: Value,
+    },
 }
+
+/// The option by which a request keeps its key.
+const KEEPS_KEY: u8 = 1;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FrozenCall<'a> {
@@ -121,16 +133,27 @@ impl<'a> From<&'a Op> for FrozenOp<'a> {
         match message {
             Op::Read(account, Detail::Balance) => FrozenOp::Read(*account),
             Op::Read(account, Detail::WithReserved) => FrozenOp::ReadFull(*account),
-            Op::Keyed { owner, key, request } => {
+            Op::Keyed { owner, key, request, keeps_key } => {
                 let key = key.clone();
                 let transfers = frozen_transfers(request);
                 let intent = request.intent();
                 match *owner {
+                    owner if *keeps_key => {
+                        let mut options = Vec::new();
+                        put_field(&mut options, KEEPS_KEY, &[1]);
+                        FrozenOp::TaggedKeyed {
+                            owner,
+                            key,
+                            transfers,
+                            intent,
+                            options: Value::from_slice(&options),
+                        }
+                    }
                     None => FrozenOp::Keyed { key, transfers, intent },
                     Some(account) => FrozenOp::KeyedBy { account, key, transfers, intent },
                 }
             }
-            Op::Ledger { request, .. } if request.entry().has_section() => {
+            Op::Ledger { request, .. } if request.entry().has_section() || request.entry().keeps_key() => {
                 FrozenOp::Entry(named::encode_sequence(std::iter::once(request)).0)
             }
             Op::Ledger { request, .. } => FrozenOp::Ledger { request: Box::new(request.decode()) },
@@ -178,11 +201,21 @@ impl FrozenOp<'_> {
         Some(match self {
             FrozenOp::Read(account) => Op::Read(account, Detail::Balance),
             FrozenOp::ReadFull(account) => Op::Read(account, Detail::WithReserved),
-            FrozenOp::Keyed { key, transfers, intent } => {
-                Op::Keyed { owner: None, key, request: numbered_request(intent, transfers)? }
-            }
-            FrozenOp::KeyedBy { account, key, transfers, intent } => {
-                Op::Keyed { owner: Some(account), key, request: numbered_request(intent, transfers)? }
+            FrozenOp::Keyed { key, transfers, intent, .. } => Op::Keyed {
+                owner: None,
+                key,
+                request: numbered_request(intent, transfers)?,
+                keeps_key: false,
+            },
+            FrozenOp::KeyedBy { account, key, transfers, intent } => Op::Keyed {
+                owner: Some(account),
+                key,
+                request: numbered_request(intent, transfers)?,
+                keeps_key: false,
+            },
+            FrozenOp::TaggedKeyed { owner, key, transfers, intent, options } => {
+                let keeps_key = Section(&options.0).fields().any(|(number, _)| number == KEEPS_KEY);
+                Op::Keyed { owner, key, request: numbered_request(intent, transfers)?, keeps_key }
             }
             FrozenOp::Ledger { request } if request.check().is_ok() => Op::ledger(request),
             FrozenOp::Ledger { .. } => return None,

@@ -3,10 +3,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::types::{Reason, Session};
+use crate::base::codec;
+use crate::base::types::{Reason, Session, Value};
 use crate::calls::statement::Statement;
 use crate::calls::{ControlOutcome, Found, Op, Outcome, ReadOutcome, ShardReach, Unserved, WriteOutcome};
-use crate::ledger::{AccountInfo, Decline, Reading, Stamp, Unread};
+use crate::ledger::section::{Section, put_field};
+use crate::ledger::{AccountInfo, Decline, Difference, Field, Reading, Stamp, Unread};
 use crate::net::call::sections::{TaggedAccount, TaggedReading};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -21,7 +23,10 @@ pub(crate) enum FrozenOutcome {
     Forgotten,
     Found(Found),
     NoAnswer,
-    FullBalance { balance: u64, reserved: u64 },
+    FullBalance {
+        balance: u64,
+        reserved: u64,
+    },
     History(Statement),
     KeysFull,
     NotReserved,
@@ -38,19 +43,66 @@ pub(crate) enum FrozenOutcome {
     TimeInDoubt,
     TaggedAccount(TaggedAccount),
     TaggedRead(Box<TaggedReading>),
+    /// From wire version 20 on.
+    TaggedWrite(TaggedWrite),
 }
 
 /// The outcome of one transaction of a sequence. It is a separate type so that a decoder cannot
 /// meet outcomes that are nested without limit.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum FrozenStep {
-    Stamped { stamp: Stamp, is_repeated: bool },
+    Stamped {
+        stamp: Stamp,
+        is_repeated: bool,
+    },
     Declined(Decline),
     Aborted(Reason),
     Unsupported,
     Skipped,
     Unknown,
     TimeInDoubt,
+    /// From wire version 20 on.
+    TaggedWrite(TaggedWrite),
+}
+
+/// An outcome of a transaction that is newer than the frozen ones, as a [`Section`]. An outcome
+/// that the receiver does not know counts as *unknown*.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct TaggedWrite(Value);
+
+impl TaggedWrite {
+    /// The decline of a final refusal.
+    const REFUSED: u8 = 1;
+    /// The code of the field that differs, and the stamp of the original.
+    const DIFFERS: u8 = 2;
+
+    fn with_field(number: u8, value: &impl Serialize) -> TaggedWrite {
+        let mut bytes = Vec::new();
+        codec::encode(value, &mut bytes);
+        let mut section = Vec::new();
+        put_field(&mut section, number, &bytes);
+        TaggedWrite(Value::from_slice(&section))
+    }
+
+    fn refused(decline: Decline) -> TaggedWrite {
+        TaggedWrite::with_field(TaggedWrite::REFUSED, &decline)
+    }
+
+    fn differs(Difference { field, original }: Difference) -> TaggedWrite {
+        TaggedWrite::with_field(TaggedWrite::DIFFERS, &(field as u8, original))
+    }
+
+    fn outcome(&self) -> WriteOutcome {
+        let decode = |(number, bytes)| match number {
+            TaggedWrite::REFUSED => codec::decode(bytes).ok().map(WriteOutcome::Refused),
+            TaggedWrite::DIFFERS => {
+                let (code, original) = codec::decode(bytes).ok()?;
+                Some(WriteOutcome::Differs(Difference { field: Field::from_code(code)?, original }))
+            }
+            _ => None,
+        };
+        Section(&self.0.0).fields().find_map(decode).unwrap_or(WriteOutcome::Unknown)
+    }
 }
 
 impl FrozenOutcome {
@@ -79,6 +131,7 @@ impl FrozenOutcome {
             FrozenOutcome::Stamped(stamp) => WriteOutcome::Stamped(stamp).into(),
             FrozenOutcome::Declined(decline) => WriteOutcome::Declined(decline).into(),
             FrozenOutcome::Repeated(stamp) => WriteOutcome::Repeated(stamp).into(),
+            FrozenOutcome::TaggedWrite(tagged) => tagged.outcome().into(),
             FrozenOutcome::Balance(balance) => ReadOutcome::Balance(balance).into(),
             FrozenOutcome::Found(found) => ReadOutcome::Found(found).into(),
             FrozenOutcome::FullBalance { balance, reserved } => {
@@ -118,6 +171,12 @@ impl From<Outcome> for FrozenOutcome {
             Outcome::Write(WriteOutcome::Stamped(stamp)) => FrozenOutcome::Stamped(stamp),
             Outcome::Write(WriteOutcome::Declined(decline)) => FrozenOutcome::Declined(decline),
             Outcome::Write(WriteOutcome::Repeated(stamp)) => FrozenOutcome::Repeated(stamp),
+            Outcome::Write(WriteOutcome::Refused(decline)) => {
+                FrozenOutcome::TaggedWrite(TaggedWrite::refused(decline))
+            }
+            Outcome::Write(WriteOutcome::Differs(difference)) => {
+                FrozenOutcome::TaggedWrite(TaggedWrite::differs(difference))
+            }
             Outcome::Read(ReadOutcome::Balance(balance)) => FrozenOutcome::Balance(balance),
             Outcome::Read(ReadOutcome::Found(found)) => FrozenOutcome::Found(found),
             Outcome::Read(ReadOutcome::FullBalance { balance, reserved }) => {
@@ -149,6 +208,8 @@ impl From<WriteOutcome> for FrozenStep {
             WriteOutcome::Unsupported => FrozenStep::Unsupported,
             WriteOutcome::Skipped => FrozenStep::Skipped,
             WriteOutcome::TimeInDoubt => FrozenStep::TimeInDoubt,
+            WriteOutcome::Refused(decline) => FrozenStep::TaggedWrite(TaggedWrite::refused(decline)),
+            WriteOutcome::Differs(difference) => FrozenStep::TaggedWrite(TaggedWrite::differs(difference)),
             _ => FrozenStep::Unknown,
         }
     }
@@ -164,6 +225,7 @@ impl From<FrozenStep> for WriteOutcome {
             FrozenStep::Unsupported => WriteOutcome::Unsupported,
             FrozenStep::Skipped => WriteOutcome::Skipped,
             FrozenStep::TimeInDoubt => WriteOutcome::TimeInDoubt,
+            FrozenStep::TaggedWrite(tagged) => tagged.outcome(),
             FrozenStep::Unknown => WriteOutcome::Unknown,
         }
     }

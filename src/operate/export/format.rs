@@ -1,7 +1,8 @@
 //! Formats entries and accounts as the CSV or JSON rows of an export.
 //!
 //! In JSON, a post that had an `Idempotency-Key` has its hash in `post_key`, so that a copy of the
-//! bank can still tell a retry from a second capture.
+//! bank can still tell a retry from a second capture. Likewise, a final refusal has its record in
+//! `refusal`.
 
 use serde_json::Value;
 
@@ -40,6 +41,10 @@ impl ExportFormat {
                 // retry.
                 if let Some(key) = entry.annex.labels.post_key() {
                     object["post_key"] = key.to_text().into();
+                }
+                // L15: a copy needs the whole record to recognise the refused request.
+                if let Some(refusal) = entry.annex.labels.refusal() {
+                    object["refusal"] = refusal.to_string().into();
                 }
                 json_line(&object)
             }

@@ -49,7 +49,7 @@ fn find_missing<'a>(bank: &Bank, needed: &[Needed<'a>]) -> (Vec<Needed<'a>>, Opt
         while !accounts.is_empty() && missing.len() < MAX_LISTED {
             match bank.balances(&accounts, None) {
                 Ok(_) => break,
-                Err(Error::Declined { cause: Cause::UnknownAccount, account }) => {
+                Err(Error::Declined { cause: Cause::UnknownAccount, account, .. }) => {
                     missing.extend(chunk.iter().find(|(_, needed)| **needed == account));
                     accounts.retain(|other| *other != account);
                 }

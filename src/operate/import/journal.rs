@@ -6,8 +6,8 @@
 //!
 //! Each request keeps its idempotency key, its kind and its contents, so that the original client
 //! can retry it in the importing bank. The exceptions are that an expiry becomes a `VOID`, a second
-//! `OPEN` becomes a `LIMIT`, and a partially recovered transaction may get a new key. Requests that
-//! a limit, a freeze or the end of a reservation could stop are marked as replays (L9).
+//! `OPEN` becomes a `LIMIT`, and a partially recovered transaction may get a new key. All requests
+//! are marked as replays, which no limit, freeze, ended reservation or shared key stops (L9).
 //!
 //! An account change without a key gets one from its old stamp, so that it takes effect once. An
 //! open reservation whose deadline has passed lasts for one second. An account that a recovery has
@@ -64,6 +64,7 @@ struct EntryFields {
     fingerprint: Option<SmolStr>,
     reverses: Option<SmolStr>,
     post_key: Option<SmolStr>,
+    refusal: Option<SmolStr>,
     date: Option<SmolStr>,
     forced: bool,
     until: String,
@@ -192,7 +193,7 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
         memo: fields.memo,
         date: fields.date.map(|date| date.parse()).transpose()?,
         is_forced: fields.forced,
-        is_replayed: kind.max_transfers() > 0 || kind == Kind::Cancel && fields.forced,
+        is_replayed: true,
         labels: Labels::new(
             &fields.reference,
             fields.reverses.map(|stamp| stamp.parse()).transpose()?.map(Link::from_stored),
@@ -211,6 +212,9 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
     request.labels.set_fingerprint(fields.fingerprint.map(|print| print.parse()).transpose()?);
     if let Some(text) = &fields.post_key {
         request.labels.set_post_key(Some(PostKey::from_text(text).ok_or_else(|| unknown("post_key", text))?));
+    }
+    if let Some(text) = &fields.refusal {
+        request.labels.set_refusal(text.parse()?);
     }
     let stamp = fields.stamp.parse()?;
     if kind.pays() && matches!(request.check(), Err(Invalid::NoPayer(_) | Invalid::ForeignReservation { .. }))
@@ -285,7 +289,7 @@ impl ExportedState {
         if request.kind == Kind::Post {
             plan.posts.push(Post { line, stamp, account: request.account.clone() });
         }
-        if request.is_replayed && plan.first_replayed.is_none() {
+        if plan.first_replayed.is_none() {
             plan.first_replayed = Some(request.account.clone());
         }
         // After a recovery, an account may have been opened a second time. That only sets its

@@ -161,7 +161,9 @@ impl ImportPlan {
                     mention(&transfer.to, Some(*line));
                 }
             }
-            // The receiver of a reservation need not exist.
+            // L15: a refusal needs no account.
+            Kind::Cancel if request.labels.refusal().is_some() => {}
+            // The receiver of a replayed reservation need not exist.
             _ => mention(&request.account, Some(*line)),
         }
         self.reversals.extend(request.labels.reverses().map(|stamp| (stamp, request.clone())));

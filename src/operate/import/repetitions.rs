@@ -1,8 +1,9 @@
 //! Compares the duplicates, the transactions that the bank already had, with their entries in its
 //! journal.
 //!
-//! The bank treats a request that differs only in its date or memo as a retry. In a file, that is
-//! more likely a new payment under an old idempotency key, which must not be dropped silently.
+//! The bank treats a request as a retry if it only lacks the original's date or memo, and at a held
+//! level 9 also if it has other ones. In a file, that is more likely a new payment under an old
+//! idempotency key, which must not be dropped silently.
 
 use super::mistake::{ImportMistake, Mistakes};
 use super::plan::{FileKind, ImportPlan, ImportStep, stamp_in};
@@ -150,7 +151,10 @@ impl DuplicateChecker {
         }
         if self.compared < self.duplicates {
             let rest = count((self.duplicates - self.compared) as u64, "transaction");
-            args.note(&format!("date and memo were not compared for {rest} that the bank had already"));
+            args.note(&format!(
+                "date and memo of {rest} that the bank had already were compared only by the bank, which needs \
+                 level 10 for that"
+            ));
         }
     }
 }

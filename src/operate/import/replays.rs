@@ -35,6 +35,8 @@ pub(super) struct Post {
 pub(super) struct Replays<'a> {
     bank: &'a Bank,
     is_journal: bool,
+    /// Whether the file is a table with request keys, which only the export of a bank has.
+    is_exported_table: bool,
     /// The reason why requests are sent without the replay flag, if they are. Those for which
     /// [`needs_mark`] holds keep it.
     obstacle: Option<String>,
@@ -51,7 +53,13 @@ impl<'a> Replays<'a> {
         args: &ImportArgs,
     ) -> Result<Replays<'a>, Error> {
         let is_journal = plan.contents == FileKind::Journal;
-        let mut replays = Replays { bank, is_journal, obstacle: None, altered: Occurrences::default() };
+        let mut replays = Replays {
+            bank,
+            is_journal,
+            is_exported_table: !is_journal && plan.has_request_keys,
+            obstacle: None,
+            altered: Occurrences::default(),
+        };
         if let Some(account) = &plan.first_replayed {
             replays.obstacle = find_obstacle(bank, account)?;
             replays.skip_altered_posts(plan)?;
@@ -99,15 +107,15 @@ impl<'a> Replays<'a> {
         Ok(())
     }
 
-    /// Passes the requests to `call`, which may stop at a refusal. If a request is refused because
-    /// an earlier form of the same request has its key, it is treated as a duplicate, and the
-    /// remaining requests are sent again.
+    /// Passes the requests to `call`, which may stop at a refusal. If a refusal can be
+    /// [settled](Replays::settle), the remaining requests are sent again.
     pub(super) fn execute(
         &mut self,
         mut requests: Vec<Request>,
         call: impl Fn(Vec<Request>) -> RequestResults,
     ) -> RequestResults {
-        if !self.is_journal {
+        let has_openings = || requests.iter().any(|request| matches!(request.kind, Kind::Open(_)));
+        if !self.is_journal && !self.is_exported_table && !has_openings() {
             return call(requests);
         }
         if self.obstacle.is_some() {
@@ -120,18 +128,31 @@ impl<'a> Replays<'a> {
         while goes_on && all.len() < requests.len() {
             let rest = &requests[all.len()..];
             goes_on = false;
-            for (request, mut result) in rest.iter().zip(call(rest.to_vec())) {
-                goes_on = false;
-                if let Err(Error::Declined { cause: Cause::KeyReused, .. }) = result
-                    && let Some(stamp) = self.find_copy(request)
-                {
-                    result = Ok(Executed::new(stamp, true));
-                    goes_on = true;
-                }
-                all.push(result);
+            for (request, result) in rest.iter().zip(call(rest.to_vec())) {
+                let settled = result.as_ref().err().and_then(|error| self.settle(request, error));
+                goes_on = settled.is_some();
+                all.push(settled.map_or(result, Ok));
             }
         }
         all
+    }
+
+    /// Returns the result of a request that was refused with `error`, if the bank has it already
+    /// in another form, or refuses only that it shares its key (L16).
+    fn settle(&mut self, request: &Request, error: &Error) -> Option<Executed> {
+        let Error::Declined { cause, difference, .. } = error else { return None };
+        let stamp = match (cause, difference) {
+            (Cause::Closed, _) if matches!(request.kind, Kind::Open(_)) => {
+                self.bank.account(&request.account).ok()?.opened
+            }
+            (Cause::KeyReused, Some(difference)) if self.is_journal => difference.original,
+            (Cause::KeyReused, None) if self.is_journal => self.find_copy(request)?,
+            (Cause::KeyReused, None) if self.is_exported_table => {
+                return self.bank.execute_in_order([request.clone().replayed()]).pop()?.ok();
+            }
+            _ => return None,
+        };
+        Some(Executed::new(stamp, true))
     }
 
     /// Returns the stamp of an entry that has the key of `request` and the same effect. A payment
@@ -177,7 +198,7 @@ impl<'a> Replays<'a> {
 /// replay that has no effect.
 fn find_obstacle(bank: &Bank, account: &Account) -> Result<Option<String>, Error> {
     let unused_key = format!("{:032x}", bank.random());
-    match bank.execute(Request::void(&unused_key, account).replayed()) {
+    match bank.execute(Request::void(&unused_key, account).replayed().keep_key()) {
         Ok(_) | Err(Error::Declined { .. }) => Ok(None),
         Err(Error::Denied(_)) => {
             Ok(Some("this user lacks the right that `bank user add --treasury` gives".into()))

@@ -74,7 +74,7 @@ impl<'a> Originals<'a> {
             let is_ready =
                 |step: &&ImportStep| self.line_of_original(step).is_none_or(|line| line < first.line);
             let (ready, rest) = steps.split_at(1 + later.iter().take_while(is_ready).count());
-            let results = call(ready.iter().map(|step| self.request(step)).collect());
+            let results = call(ready.iter().map(|step| self.request(step).keep_key()).collect());
             steps = rest;
             for (step, result) in ready.iter().zip(&results) {
                 match result {

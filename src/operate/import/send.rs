@@ -9,7 +9,7 @@ use super::ImportArgs;
 use super::plan::{FileKind, ImportPlan, ImportStep};
 use crate::client::window::BatchWindow;
 use crate::client::{Error, Executed};
-use crate::ledger::Cause;
+use crate::ledger::{Cause, Difference, Kind};
 use crate::terminal::exit::{CommandError, Exit};
 use crate::terminal::print;
 use crate::terminal::print::progress::bar;
@@ -187,7 +187,17 @@ fn explain_step(
 ) -> (Exit, String, String) {
     let (exit, usual, condition) = explain(error, args);
     let (cause, account) = match error {
-        Error::Declined { cause, account } if plan.derives_keys || args.layout.may_change_keys() => {
+        Error::Declined { account, difference: Some(Difference { field, .. }), .. }
+            if matches!(step.request.kind, Kind::Open(_)) =>
+        {
+            let why = format!(
+                "{account} was opened with another {field} field; nothing was done: leave that field of the row \
+                 empty; `{} metadata` edits an open account",
+                args.command("client")
+            );
+            return (exit, why, condition);
+        }
+        Error::Declined { cause, account, .. } if plan.derives_keys || args.layout.may_change_keys() => {
             (cause, account)
         }
         _ => return (exit, usual, condition),
@@ -225,34 +235,38 @@ pub(super) fn explain(error: &Error, args: &ImportArgs) -> (Exit, String, String
                 format!("once `{}` shows no cluster that is down", args.command("status")),
             );
         }
-        Error::Declined { cause: Cause::KeyReused, account } => {
+        Error::Declined { account, difference: Some(Difference { field, original }), .. } => format!(
+            "{account} has this row under its key with another {field} field, at {original}; nothing was done: restore the \
+             row's {field} if it is that entry, and otherwise give it an id of its own"
+        ),
+        Error::Declined { cause: Cause::KeyReused, account, .. } => {
             format!(
                 "{account} has used this key for another request; nothing was done: look the key up, because that \
                  request may have booked this row already"
             )
         }
-        Error::Declined { cause: Cause::UnknownAccount, account } => {
+        Error::Declined { cause: Cause::UnknownAccount, account, .. } => {
             format!("{account} was never opened; nothing was done: check the spelling, or add --open-missing")
         }
-        Error::Declined { cause: Cause::Exists, account } => {
+        Error::Declined { cause: Cause::Exists, account, .. } => {
             format!(
                 "{account} was opened with another limit; nothing was done: delete the row, and use `{} limit`",
                 args.command("client")
             )
         }
-        Error::Declined { cause: Cause::NotReserved, account } => format!(
+        Error::Declined { cause: Cause::NotReserved, account, .. } => format!(
             "{account} has no reservation under this key; nothing was done: import an export that includes \
              its hold; if that hold has ended in this bank, the import needs a user with --treasury, and \
              servers of this release"
         ),
         // The usual remedies are for a single request.
-        Error::Declined { cause: cause @ Cause::Insufficient, account } => {
+        Error::Declined { cause: cause @ Cause::Insufficient, account, .. } => {
             cause.explain_with(account, "fund it, or raise its LIMIT")
         }
-        Error::Declined { cause: cause @ Cause::Frozen, account } => {
+        Error::Declined { cause: cause @ Cause::Frozen, account, .. } => {
             cause.explain_with(account, "UNFREEZE lifts that")
         }
-        Error::Declined { cause: cause @ (Cause::Closed | Cause::Overflow), account } => {
+        Error::Declined { cause: cause @ (Cause::Closed | Cause::Overflow), account, .. } => {
             cause.explain_with(account, "correct the row, and keep its key")
         }
         other => other.to_string(),

@@ -185,7 +185,7 @@ impl Exchange {
 
     /// Records that the read of this exchange is followed by the write `request`.
     pub(crate) fn record_follow_up(&mut self, request: &Arc<Request>) {
-        self.account_is_in_path = false;
+        self.account_is_in_path &= request.handling.lacks_hold;
         self.expect_write(request);
     }
 
@@ -351,7 +351,9 @@ impl Exchange {
     /// outcome (A3).
     pub(crate) fn encode_refusal(&self, problem: Problem) -> Vec<u8> {
         if self.is_streaming() {
-            let comment = self.encoder.chunk(&format!(": {}\n\n", json_line(&problem.to_json())));
+            let comment = self
+                .encoder
+                .chunk(&format!(": {}\n\n", json_line(&problem.to_json().parse().expect("it is JSON"))));
             let end = self.encoder.chunk("");
             (comment + &end).into()
         } else if matches!(self.state, ExchangeState::ReplayedPost(_)) {

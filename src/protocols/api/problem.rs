@@ -2,10 +2,10 @@
 
 use std::fmt::Display;
 
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::calls::failure::{Code, Failure};
-use crate::ledger::{Invalid, Vocabulary};
+use crate::ledger::{Account, Invalid, Vocabulary};
 use crate::protocols::api::response::Status;
 
 /// The routes and fields that remedies name.
@@ -88,23 +88,42 @@ impl Problem {
         }
     }
 
-    pub(super) fn to_json(&self) -> Value {
-        let mut object = json!({
-            "status": self.status as u16,
-            "title": self.status.name(),
-            "code": self.code().name(),
-            "detail": self.to_string(),
-            "outcome": if self.failure.is_definite() { "not-done" } else { "unknown" },
-        });
-
-        if let Some(account) = self.failure.account() {
-            object["account"] = account.as_str().into();
-        }
-        if let Some(owner) = self.failure.key_owner() {
-            object["key_owner"] = owner.as_str().into();
-        }
-        object
+    /// Returns the JSON object on one line. A batch may have hundreds, so it builds no tree.
+    pub(super) fn to_json(&self) -> String {
+        let difference =
+            if let Failure::Differs(difference, _) = *self.failure { Some(difference) } else { None };
+        let object = ProblemObject {
+            status: self.status as u16,
+            title: self.status.name(),
+            code: self.code().name(),
+            detail: self.to_string(),
+            outcome: if self.failure.is_definite() { "not-done" } else { "unknown" },
+            r#final: self.failure.is_final(),
+            account: self.failure.account().map(Account::as_str),
+            key_owner: self.failure.key_owner().map(Account::as_str),
+            field: difference.map(|difference| difference.field.name()),
+            stamp: difference.map(|difference| difference.original.to_string()),
+        };
+        serde_json::to_string(&object).expect("it has only texts and numbers")
     }
+}
+
+#[derive(Serialize)]
+struct ProblemObject<'a> {
+    status: u16,
+    title: &'a str,
+    code: &'a str,
+    detail: String,
+    outcome: &'a str,
+    r#final: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    account: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_owner: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    field: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stamp: Option<String>,
 }
 
 impl From<Invalid> for Problem {

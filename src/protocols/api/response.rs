@@ -78,12 +78,7 @@ impl Encoder {
     }
 
     pub(super) fn problem(self, problem: &Problem) -> Vec<u8> {
-        self.complete(
-            problem.status(),
-            "application/problem+json",
-            problem.header(),
-            &problem.to_json().to_string(),
-        )
+        self.complete(problem.status(), "application/problem+json", problem.header(), &problem.to_json())
     }
 
     /// Encodes a complete response. Appends a line break to the body, for people at a terminal.

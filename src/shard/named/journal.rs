@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 use crate::bank::named::{Anchor, EventBuffer, IndexRecord, JournalEvent, Ledger};
 use crate::bank::{Bank, command};
 use crate::base::config::{INDEXING_TIME, Limits, Stagger, Timeouts};
-use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
+use crate::base::types::{ClientId, NodeId, ShardId, Slot, Time, Value};
 use crate::base::vec_map::VecMap;
 use crate::paxos::Replica;
 use crate::shard::io::CoreSettings;
@@ -215,6 +215,20 @@ pub(crate) struct IndexReport {
     /// The position up to which the peer's index covers the journal.
     pub indexed: u64,
     pub has_cold_files: bool,
+}
+
+/// The parts of a leader's state that the search for idempotency keys needs (J3, L16).
+#[derive(Clone, Copy)]
+pub(crate) struct SearchedState<'a> {
+    pub shard: ShardId,
+    pub bank: &'a Bank,
+    pub(in crate::shard) journal: &'a JournalState,
+}
+
+impl SearchedState<'_> {
+    pub(crate) fn unwritten_events(&self) -> impl Iterator<Item = &EventChunk> {
+        self.journal.unwritten_events()
+    }
 }
 
 /// The state of a server's own journal, and the reports about the journals of its peers.

@@ -5,7 +5,7 @@
 
 use super::journal::{ExcerptRequest, IndexReport, JournalProgress, JournalWork, needs_confirmation};
 use super::short_holds;
-use crate::bank::command::{self, MAX_COPY_BYTES, SplitStep, ValueStats};
+use crate::bank::command::{self, Command, MAX_COPY_BYTES, SplitStep, ValueStats};
 use crate::bank::named::Anchor;
 use crate::bank::{BlockResult, SlotEffects};
 use crate::base::config::{Limits, Roster};
@@ -93,9 +93,17 @@ impl Shard {
         space_for_own_blocks(bytes.len(), bytes.len().div_ceil(super::copying::chunk_bytes(limits)))
     }
 
-    /// Returns the search for old idempotency keys that a request has to wait for, if any (J3).
-    pub(in crate::shard) fn key_search(&self, size: &ValueStats) -> Option<KeySearch> {
-        (size.entries > 0 && self.services.journal.0.progress().indexed > 0).then(KeySearch::default)
+    /// Returns the search of the journal that a request has to wait for, if any: for old
+    /// idempotency keys (J3), or for the original of a retry (L16).
+    pub(in crate::shard) fn key_search(&self, blocks: &Value, size: &ValueStats) -> Option<KeySearch> {
+        let has_original = |block: Command<'_>| {
+            let Command::Ledger(block) = block else { return false };
+            let mut compared = block.entries().filter(|entry| entry.needs_comparison(self.bank.rules()));
+            compared.any(|entry| self.bank.ledger().recent_original(&entry).is_some())
+        };
+        let has_index = self.services.journal.0.progress().indexed > 0;
+        (size.entries > 0 && (has_index || command::blocks(&blocks.0).flatten().any(has_original)))
+            .then(KeySearch::default)
     }
 
     /// The wall time for the slots of this turn, if this server leads and knows it (L4).

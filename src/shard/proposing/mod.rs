@@ -31,7 +31,7 @@ impl Shard {
         } else {
             None
         };
-        let search = self.key_search(&size);
+        let search = self.key_search(&blocks, &size);
         self.requests.push(QueuedRequest { requester, request, blocks, size, overdue, search });
         Ok(())
     }

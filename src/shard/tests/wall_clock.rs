@@ -423,7 +423,9 @@ fn a_hold_is_refused_while_a_missing_clock_could_take_a_tenth_of_its_time() {
 
     let (mut shard, now) = leader_of_three();
     statuses_of(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY), open(), hold(2, "old", 600)]);
-    let inputs = vec![clock(S2, TODAY + 900 * SECOND), hold(3, "old", 600), hold(4, "new", 600)];
+    // The fields of a replay are not compared, so it needs no reader of the journal (L16).
+    let retry = ledger::Request::hold("old", &from, &to, Amount(5), Duration::from_secs(600)).replayed();
+    let inputs = vec![clock(S2, TODAY + 900 * SECOND), execute(3, &BOTH[..1], &retry), hold(4, "new", 600)];
     assert_eq!(statuses_of(&mut shard, now, inputs), [TxnStatus::Keyed(KeyAnswer::Done), refused]);
     assert_eq!(statuses_of(&mut shard, now, vec![clock(S3, TODAY), hold(5, "new", 600)]), [booked]);
 }

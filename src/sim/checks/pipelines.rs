@@ -28,7 +28,9 @@ impl World {
             }
         }
         let mut events = EventsByMemo::new();
-        for event in self.checker.events.iter().filter(|event| !event.is_expiry) {
+        for event in
+            self.checker.events.iter().filter(|event| !event.is_expiry && !event.request.memo.is_empty())
+        {
             events.entry(&event.request.memo).or_default().push(event);
         }
         let mut compared = 0;
@@ -39,7 +41,12 @@ impl World {
                 check_stop(pipeline, &events);
             }
             if *number > 0 {
-                compared += compare_with_model(pipeline, &events, &mut balances);
+                compared += compare_with_model(
+                    Predictor::new(&self.checker.events),
+                    pipeline,
+                    &events,
+                    &mut balances,
+                );
             }
         }
         for (_, submission) in self.all_submissions() {
@@ -114,11 +121,11 @@ fn check_stop(pipeline: &[&SubmittedOp], events: &EventsByMemo<'_>) {
 /// Compares the answers of a pipeline with those of the sequential model, and records the model's
 /// balances in `balances`. Returns the number of answers that the model could predict.
 fn compare_with_model(
+    mut predictor: Predictor,
     pipeline: &[&SubmittedOp],
     events: &EventsByMemo<'_>,
     balances: &mut ModelBalances,
 ) -> usize {
-    let mut predictor = Predictor::default();
     let mut compared = 0;
     for submission in pipeline {
         compared += usize::from(predictor.check(submission, !events_of(submission, events).is_empty()));

@@ -6,16 +6,25 @@ use super::pipelines::definite;
 use crate::base::types::{AccountId, Reason, Transfer};
 use crate::coordinator::{Op, Outcome, ReadOutcome, Unserved, WriteOutcome};
 use crate::ledger::{Account, Amount, Cause, Limit, NamedTransfer, Request};
-use crate::sim::serializability::ledger::{ModelAnswer, NamedAccountsModel};
+use crate::sim::serializability::ledger::{AppliedEvent, ModelAnswer, NamedAccountsModel, recorded_refusal};
 use crate::sim::world::clients::{SubmittedOp, WithKey};
 
 /// Runs the operations of one client on the sequential model, in their order.
-#[derive(Default)]
 pub(crate) struct Predictor {
     model: NamedAccountsModel,
     /// The accounts of requests that may have taken effect, but had no definite answer or involved
     /// another such account. Their balances cannot be predicted.
     unpredictable: BTreeSet<Account>,
+    /// The keys that record a refusal at the end of the run (L15).
+    refused_keys: BTreeSet<OwnedKey>,
+    /// The keys of the client's requests so far.
+    sent_keys: BTreeSet<OwnedKey>,
+}
+
+type OwnedKey = (Account, String);
+
+fn own_key(request: &Request) -> Option<OwnedKey> {
+    Some((request.account.clone(), request.own_key()?.into()))
 }
 
 /// Returns the name of a numbered account in the model, which treats it as a named account without
@@ -25,6 +34,17 @@ fn as_named(account: AccountId) -> Account {
 }
 
 impl Predictor {
+    /// Creates the predictor for a client of a run with these `events`.
+    pub(crate) fn new(events: &[AppliedEvent]) -> Predictor {
+        let records = events.iter().filter(|event| recorded_refusal(&event.request).is_some());
+        Predictor {
+            model: NamedAccountsModel::default(),
+            unpredictable: BTreeSet::new(),
+            refused_keys: records.filter_map(|event| own_key(&event.request)).collect(),
+            sent_keys: BTreeSet::new(),
+        }
+    }
+
     /// Adds a numbered account of the client to the model.
     pub(crate) fn add_numbered(&mut self, account: AccountId, balance: u64) {
         let account = as_named(account);
@@ -85,6 +105,16 @@ impl Predictor {
     }
 
     fn check_write(&mut self, request: &Request, outcome: Option<&Outcome>, has_effect: bool) -> bool {
+        let key = own_key(request);
+        let is_key_reused = key.clone().is_some_and(|key| !self.sent_keys.insert(key));
+        if let Some(Outcome::Write(WriteOutcome::Refused(_))) = outcome {
+            self.refused_keys.extend(key.clone());
+        }
+        // The verdict checks the answers under a key that a refusal has used up.
+        if is_key_reused && !has_effect && key.is_some_and(|key| self.refused_keys.contains(&key)) {
+            return false;
+        }
+
         let sides = request.transfers.iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
         let accounts: Vec<&Account> =
             sides.chain([&request.account]).filter(|account| !account.is_world()).collect();
@@ -98,6 +128,8 @@ impl Predictor {
             Some(Outcome::Write(WriteOutcome::Stamped(_) | WriteOutcome::Repeated(_))) if has_effect => {
                 &[ModelAnswer::New]
             }
+            // O1: a later request may take the key while a refusal is recorded.
+            Some(Outcome::Write(WriteOutcome::Differs(_))) => &[ModelAnswer::Repeated, ModelAnswer::Declined],
             Some(Outcome::Write(WriteOutcome::Stamped(_) | WriteOutcome::Repeated(_))) => {
                 &[ModelAnswer::Repeated]
             }
@@ -114,7 +146,9 @@ impl Predictor {
                 &[ModelAnswer::Declined, ModelAnswer::Repeated]
             }
             Some(Outcome::Write(
-                WriteOutcome::Declined(_) | WriteOutcome::Aborted(Reason::InsufficientBalance),
+                WriteOutcome::Declined(_)
+                | WriteOutcome::Refused(_)
+                | WriteOutcome::Aborted(Reason::InsufficientBalance),
             )) => &[ModelAnswer::Declined],
             _ => return false,
         };

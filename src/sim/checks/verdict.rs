@@ -7,7 +7,7 @@ use crate::bank::command::Intent;
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, KeyText, Reason, TxnId};
 use crate::coordinator::{Op, Outcome, ReadOutcome, Unserved, WriteOutcome};
-use crate::ledger::Request;
+use crate::ledger::{Cause, Request};
 use crate::sim::checks::reservations::ReservationAccounts;
 use crate::sim::serializability::ledger::{self, AnsweredQuery, AnsweredRead, ReadAnswer, Transcript, Write};
 use crate::sim::serializability::{self, Call, Failure, Operation, Reply};
@@ -27,7 +27,12 @@ fn aborted(reason: Reason) -> Reply {
 
 /// Returns a request of numbered accounts as an operation of its own. Returns `None` if
 /// [`joint_operation`] combines it with its retries, or if the search does not check its kind.
-fn operation(client: u32, submitted: &SubmittedOp, reservations: &ReservationAccounts) -> Option<Operation> {
+fn operation(
+    client: u32,
+    submitted: &SubmittedOp,
+    all: &[(u32, &SubmittedOp)],
+    reservations: &ReservationAccounts,
+) -> Option<Operation> {
     let call = match &submitted.op {
         Op::Transfer(transfer) => Call::Transfer(*transfer),
         Op::Transaction { id: None, transfers } => Call::Transaction(transfers[..].into()),
@@ -47,8 +52,16 @@ fn operation(client: u32, submitted: &SubmittedOp, reservations: &ReservationAcc
         | Op::Sequence { .. }
         | Op::AwaitIdle => return None,
     };
+    let mut invoked = submitted.invoked;
     let reply = match submitted.outcomes.last() {
         Some(Outcome::Write(WriteOutcome::Committed)) => Some(Reply::Committed),
+        // L15: any attempt of the request may have met the cause.
+        Some(Outcome::Write(WriteOutcome::Refused(decline))) => {
+            let attempts = all.iter().filter(|(_, other)| other.op == submitted.op);
+            invoked = attempts.fold(invoked, |first, (_, other)| first.min(other.invoked));
+            let is_insufficient = decline.cause == Cause::Insufficient;
+            Some(Reply::Aborted(if is_insufficient { Reason::InsufficientBalance } else { Reason::NoQuorum }))
+        }
         Some(outcome) if let Some(reason) = outcome.reason() => Some(aborted(reason)),
         Some(Outcome::Write(WriteOutcome::KeysFull | WriteOutcome::NotReserved)) => {
             Some(Reply::Aborted(Reason::NoQuorum))
@@ -58,7 +71,7 @@ fn operation(client: u32, submitted: &SubmittedOp, reservations: &ReservationAcc
         }
         _ => None,
     };
-    Some(Operation { client, call, invoked: submitted.invoked, replied: submitted.answered.zip(reply) })
+    Some(Operation { client, call, invoked, replied: submitted.answered.zip(reply) })
 }
 
 /// The client-chosen id or the idempotency key that makes several requests one operation.
@@ -124,6 +137,10 @@ fn named_write(submitted: &SubmittedOp) -> Option<Write> {
         Some(Outcome::Write(WriteOutcome::Stamped(stamp))) => Some(ledger::WriteReply::Executed(*stamp)),
         Some(Outcome::Write(WriteOutcome::Repeated(stamp))) => Some(ledger::WriteReply::Stamped(*stamp)),
         Some(Outcome::Write(WriteOutcome::Declined(decline))) => Some(ledger::WriteReply::Declined(*decline)),
+        Some(Outcome::Write(WriteOutcome::Refused(decline))) => Some(ledger::WriteReply::Refused(*decline)),
+        Some(Outcome::Write(WriteOutcome::Differs(difference))) => {
+            Some(ledger::WriteReply::Differs(*difference))
+        }
         Some(Outcome::Write(WriteOutcome::Aborted(_))) => Some(ledger::WriteReply::Aborted),
         Some(Outcome::Write(WriteOutcome::Skipped | WriteOutcome::TimeInDoubt)) => {
             Some(ledger::WriteReply::Unsent)
@@ -215,7 +232,7 @@ impl World {
             }
         }
         let mut all: Vec<Operation> =
-            submitted.iter().filter_map(|(id, submitted)| operation(*id, submitted, &reservations)).collect();
+            submitted.iter().filter_map(|(id, one)| operation(*id, one, &submitted, &reservations)).collect();
         all.extend(joint.into_values().filter_map(|(call, all)| joint_operation(&all, call, &reservations)));
         // Logical time 0 is reserved for the transfers that empty the extra accounts.
         for operation in &mut all {
@@ -235,6 +252,14 @@ impl World {
         if let Err(broken) = self.ledger_transcript().check() {
             panic!("{broken}");
         }
+        for (_, SubmittedOp { op, outcomes, .. }) in self.all_submissions() {
+            if let (Some(keyed), Some(Outcome::Write(WriteOutcome::Refused(_)))) =
+                (WithKey::of(op), outcomes.last())
+            {
+                assert!(!self.checker.has_ever_paid(keyed), "L15: {op:?} was finally refused, but has paid");
+            }
+        }
+
         let (topology, history) = self.history();
         match serializability::check_within(BUDGET, &topology, &history) {
             Ok(_) => true,

@@ -4,7 +4,7 @@ use super::steps::CustomerStep;
 use crate::base::types::Reason;
 use crate::calls::failure::Code;
 use crate::coordinator::{Outcome, WriteOutcome};
-use crate::ledger::{Account, Cause, Decline, Mention, Request, Stamp};
+use crate::ledger::{Account, Cause, Decline, Difference, Field, Mention, Request, Stamp};
 
 /// The answer that a customer has received for one step.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,8 +31,33 @@ impl CustomerAnswer {
             CustomerAnswer::Outcome(Outcome::Write(
                 WriteOutcome::Stamped(stamp) | WriteOutcome::Repeated(stamp),
             )) => Some(*stamp),
+            CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Differs(difference))) => {
+                Some(difference.original)
+            }
             _ => None,
         }
+    }
+
+    pub(super) fn differs(field: &str, original: &str) -> CustomerAnswer {
+        let field = Field::from_name(field).expect("a field");
+        let original = original.parse().expect("a stamp");
+        CustomerAnswer::Outcome(WriteOutcome::Differs(Difference { field, original }).into())
+    }
+
+    /// Marks a refusal as final, if its client was told so. A used key needs no such mark.
+    pub(super) fn final_if(self, is_final: bool) -> CustomerAnswer {
+        let decline = match self {
+            CustomerAnswer::Outcome(Outcome::Write(outcome)) if is_final => match outcome {
+                WriteOutcome::Declined(Decline { cause: Cause::KeyReused | Cause::Cancelled, .. }) => {
+                    return self;
+                }
+                WriteOutcome::Declined(decline) => decline,
+                WriteOutcome::Aborted(Reason::InsufficientBalance) => Cause::Insufficient.into(),
+                _ => panic!("L15: {outcome:?} is marked as final"),
+            },
+            _ => return self,
+        };
+        CustomerAnswer::Outcome(WriteOutcome::Refused(decline).into())
     }
 
     /// Returns the refusal of `request` for `cause`, because of its first account that satisfies

@@ -11,6 +11,7 @@ use super::program::Program;
 use crate::base::types::Time;
 use crate::base::vec_map::VecMap;
 use crate::client::{Bank, Error, TIMEOUT};
+use crate::coordinator::{Op, Outcome, WriteOutcome};
 use crate::ledger::{Account, Entry, EntryKind, ListedAccount, Request, Selection, State};
 use crate::operate::export::ExportFormat;
 use crate::operate::import::import_text;
@@ -62,16 +63,27 @@ pub(super) fn check(original: &mut Simulation, copy: &mut Simulation, rng: &mut 
     original.gateways.stop(&mut original.run.world);
 }
 
-/// Retries every request with a key that has taken effect, and every reversal, at both banks, and
-/// compares the answers.
+/// Retries every request with a key that has taken effect or is finally refused, and every
+/// reversal, at both banks, and compares the answers.
 fn compare(original: &mut BankWithGateways<'_>, copy: &mut BankWithGateways<'_>, journal: &[Entry]) {
     let world = &original.run.world;
     let memos: BTreeSet<&str> =
         world.checker.events.iter().map(|event| event.request.memo.as_str()).collect();
+    let refused = world.all_submissions().filter_map(|(_, submitted)| {
+        match (&submitted.op, submitted.outcomes.last()) {
+            (Op::Ledger { request, .. }, Some(Outcome::Write(WriteOutcome::Refused(_)))) => {
+                Some(request.decode())
+            }
+            _ => None,
+        }
+    });
     let requests = memos
         .into_iter()
+        .filter(|memo| !memo.is_empty())
         .filter_map(|memo| world.request_with_memo(memo))
-        .filter(|request| request.key.is_some());
+        .filter(|request| request.key.is_some())
+        // The key of a reversal contains a stamp, which the copy changes.
+        .chain(refused.filter(|request| request.labels.reverses().is_none()));
     // Only an import has the right to mark a request as replayed.
     let requests: Vec<Request> = requests.map(|request| Request { is_replayed: false, ..request }).collect();
     let stamps: BTreeSet<_> = journal.iter().filter_map(Entry::reverses).collect();

@@ -3,7 +3,8 @@
 //! for the checks.
 //!
 //! It follows the manual's rules for every kind of write: after an unknown outcome it retries under
-//! the same key or cancels that key, and it may cancel the key of a refused request.
+//! the same key or cancels that key. Each attempt that may take effect has its own memo, so it
+//! learns of an earlier success as a difference in that field (L16).
 
 use std::ops::Range;
 use std::time::Duration;
@@ -21,8 +22,7 @@ use crate::base::types::Time;
 use crate::base::vec_map::VecMap;
 use crate::client::Bank;
 use crate::coordinator::{Op, Outcome, PipelineId, PipelineMode, WriteOutcome};
-use crate::ledger::{Cause, Decline, Request, Stamp};
-use crate::ledger::{Kind, PostKey};
+use crate::ledger::{Kind, PostKey, Request, Stamp};
 use crate::sim::checks::bounds;
 use crate::sim::checks::predictor::Predictor;
 use crate::sim::coverage::Seen;
@@ -149,9 +149,9 @@ impl Customer {
         !self.is_waiting() && self.history.len() >= STEPS
     }
 
-    /// Sends the next burst, if one is due. Each write increments the counter `submissions` and
-    /// gets the new value as its memo, which distinguishes it from other writes with the same
-    /// idempotency key.
+    /// Sends the next burst, if one is due. Each write increments the counter `submissions`. Unless
+    /// it is known to be a retry, it gets the new value as its memo, which distinguishes it from
+    /// other writes with the same idempotency key.
     pub(super) fn send_next_burst(&mut self, world: &mut World, wires: &mut Wires, submissions: &mut u64) {
         if self.is_waiting() || self.is_done() || wires.gateways.is_empty() {
             return;
@@ -160,7 +160,8 @@ impl Customer {
         for step in &mut steps {
             if let CustomerStep::Write(request) = step {
                 *submissions += 1;
-                request.memo = submissions.to_string().into();
+                let is_retry = self.generator.has_paid(request);
+                request.memo = if is_retry { "".into() } else { submissions.to_string().into() };
                 metadata::add(request, *submissions);
                 match (self.protocol, request.kind) {
                     (CustomerProtocol::Resp, Kind::Open(_)) => request.labels.set_request_key(""),
@@ -249,14 +250,14 @@ impl Customer {
             Kind::Open(_) => None,
             Kind::Cancel => is_unknown.then(|| request.clone()),
             _ if is_unknown && self.rng.one_in(2) => Some(request.clone()),
-            _ if is_unknown || self.rng.one_in(6) => cancellation(request),
+            _ if is_unknown => cancellation(request),
             _ => None,
         };
         self.follow_ups.extend(next.map(CustomerStep::Write));
     }
 
-    /// Rewrites two kinds of answers that are correct, although they differ from the answer that a
-    /// shard would give at the request's position in the sequence.
+    /// Rewrites the answers that are correct, although they differ from the answer that a shard
+    /// would give at the request's position in the sequence.
     fn normalize_answers(&mut self, effects: &StampsByMemo) {
         for index in 0..self.history.len() {
             let answered = &self.history[index];
@@ -275,27 +276,6 @@ impl Customer {
                         .any(|later| later.answer == CustomerAnswer::UNKNOWN && came_first(later))
                         .then_some(CustomerAnswer::Late(stamp))
                 }
-                // In HTTP, a post first reads its reservation. If there is none, it reports
-                // `NotReserved` even if its key is cancelled.
-                (
-                    CustomerProtocol::Http,
-                    CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Declined(Decline {
-                        cause: Cause::NotReserved,
-                        ..
-                    }))),
-                ) => {
-                    let key = |one: &Answered| {
-                        one.request().map(|request| (request.account.clone(), request.key.clone()))
-                    };
-                    let is_cancel = |other: &Answered| {
-                        other.request().is_some_and(|request| request.kind == Kind::Cancel)
-                    };
-                    let mut cancels = self
-                        .history
-                        .iter()
-                        .filter(|other| is_cancel(other) && other.effect(effects).is_some());
-                    cancels.any(|cancel| key(cancel) == key(answered)).then_some(CustomerAnswer::NOT_DONE)
-                }
                 _ => None,
             };
             if let Some(answer) = excused {
@@ -311,10 +291,11 @@ impl Customer {
         // Stamps are in order only within one burst (O3), and only if its steps are pipelined.
         let is_pipelined = is_ordered && self.protocol != CustomerProtocol::Library(Calls::OneByOne);
         let pipeline = is_pipelined.then_some(PipelineId { number: 0, mode: PipelineMode::Overlapping });
+        let submitted = world.checker.events.iter().filter(|event| !event.request.memo.is_empty());
         let effects: StampsByMemo =
-            world.checker.events.iter().map(|event| (event.request.memo.clone(), event.stamp)).collect();
+            submitted.map(|event| (event.request.memo.clone(), event.stamp)).collect();
         self.normalize_answers(&effects);
-        let mut predictor = Predictor::default();
+        let mut predictor = Predictor::new(&world.checker.events);
         for account in &self.generator.numbered {
             predictor.add_numbered(*account, world.options.topology.initial_balance);
         }
@@ -349,7 +330,10 @@ impl Customer {
                 // No event records whether a transaction of numbered accounts has taken effect.
                 CustomerStep::Numbered(op) => (
                     op,
-                    !matches!(outcomes[0], Outcome::Write(WriteOutcome::Aborted(_))),
+                    !matches!(
+                        outcomes[0],
+                        Outcome::Write(WriteOutcome::Aborted(_) | WriteOutcome::Refused(_))
+                    ),
                     Seen::PredictedNumbered,
                 ),
                 CustomerStep::Write(request) => {

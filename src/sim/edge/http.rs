@@ -76,6 +76,9 @@ fn format_write(request: &Request) -> String {
     };
     body["memo"] = request.memo.as_str().into();
     request.labels.add_to_json(&mut body);
+    if request.handling.keeps_key {
+        body["keep_key"] = true.into();
+    }
     let body = body.to_string();
     let method = if matches!(request.kind, Kind::Open(_)) { "PUT" } else { "POST" };
 
@@ -106,7 +109,11 @@ fn interpret(step: &CustomerStep, response: &str) -> CustomerAnswer {
         // A client may rely on either of these two fields, whatever the error code is (A3).
         (_, Some(_)) if body["outcome"] == "unknown" && body["status"] == 504 => CustomerAnswer::UNKNOWN,
         (_, Some("UNKNOWN")) => CustomerAnswer::NOT_DONE,
-        (_, Some(code)) => CustomerAnswer::error(step, code, body["detail"].as_str().unwrap_or_default()),
+        (_, Some(_)) if let Some(field) = body["field"].as_str() => {
+            CustomerAnswer::differs(field, body["stamp"].as_str().unwrap_or_default())
+        }
+        (_, Some(code)) => CustomerAnswer::error(step, code, body["detail"].as_str().unwrap_or_default())
+            .final_if(body["final"] == true),
         (CustomerStep::Read(read), None) => CustomerAnswer::Numbers(numbers(read, &body)),
         (_, None) => {
             let stamp = body["stamp"].as_str().and_then(|stamp| stamp.parse().ok());

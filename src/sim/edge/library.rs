@@ -60,6 +60,7 @@ fn run_one(bank: &Bank, step: &CustomerStep) -> CustomerAnswer {
             let metadata = Metadata::from(expected.labels.metadata());
             let request =
                 metadata.iter().fold(request, |request, (name, value)| request.metadata(name, value));
+            let request = if expected.handling.keeps_key { request.keep_key() } else { request };
             of_write(expected, bank.execute(request).map(|stamp| Executed::new(stamp, false)))
         }
         CustomerStep::Numbered(Op::Read(account, _)) => {
@@ -67,7 +68,7 @@ fn run_one(bank: &Bank, step: &CustomerStep) -> CustomerAnswer {
                 CustomerAnswer::Outcome(Outcome::Read(ReadOutcome::Balance(balance)))
             })
         }
-        CustomerStep::Numbered(Op::Keyed { owner, key, request }) => {
+        CustomerStep::Numbered(Op::Keyed { owner, key, request, .. }) => {
             let transfers = request.transfers();
             let result = match owner {
                 Some(owner) => bank.transact_for(*owner, key, transfers),
@@ -82,26 +83,31 @@ fn run_one(bank: &Bank, step: &CustomerStep) -> CustomerAnswer {
 }
 
 fn of_write(request: &Request, result: Result<Executed, Error>) -> CustomerAnswer {
-    match result {
+    let is_final = result.as_ref().is_err_and(Error::is_final);
+    let answer = match result {
         Ok(Executed { stamp, is_late: true, .. }) => CustomerAnswer::Late(stamp),
         Ok(Executed { stamp, .. }) => CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Stamped(stamp))),
+        Err(Error::Declined { difference: Some(difference), .. }) => {
+            return CustomerAnswer::Outcome(WriteOutcome::Differs(difference).into());
+        }
         // A single post spends only reserved money.
         Err(Error::Declined { cause: Cause::Insufficient, .. })
             if request.kind == Kind::Post && request.transfers.len() == 1 =>
         {
             CustomerAnswer::ABOVE_HOLD
         }
-        Err(Error::Declined { cause, account }) => {
+        Err(Error::Declined { cause, account, .. }) => {
             CustomerAnswer::declined(request, cause, |other| *other == account)
         }
-        Err(error) => of_error(error),
-    }
+        Err(error) => return of_error(error),
+    };
+    answer.final_if(is_final)
 }
 
 fn of_error(error: Error) -> CustomerAnswer {
     match error {
-        Error::Aborted { reason: reason @ Reason::InsufficientBalance, .. } => {
-            CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Aborted(reason)))
+        Error::Aborted { reason: reason @ Reason::InsufficientBalance, is_final, .. } => {
+            CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Aborted(reason))).final_if(is_final)
         }
         Error::Aborted { .. } => CustomerAnswer::NOT_DONE,
         _ if !error.is_definite() => CustomerAnswer::UNKNOWN,

@@ -61,10 +61,13 @@ impl RespPipeline {
 fn words(step: &CustomerStep) -> String {
     match step {
         CustomerStep::Write(request) => {
-            format!("{} MEMO {}{}", write_words(request), request.memo, metadata_words(request))
+            let memo =
+                if request.memo.is_empty() { String::new() } else { format!(" MEMO {}", request.memo) };
+            let keep = if request.handling.keeps_key { " KEEPKEY" } else { "" };
+            format!("{}{memo}{}{keep}", write_words(request), metadata_words(request))
         }
         CustomerStep::Numbered(Op::Read(account, _)) => format!("BALANCE {account}"),
-        CustomerStep::Numbered(Op::Keyed { owner, key, request }) => {
+        CustomerStep::Numbered(Op::Keyed { owner, key, request, .. }) => {
             let key = String::from_utf8_lossy(key);
             let one = |Transfer { from, to, amount }: &Transfer| format!("TRANSFER {from} {to} {amount} ");
             let transfers: String = request.transfers().iter().map(one).collect();
@@ -122,7 +125,11 @@ fn interpret(step: &CustomerStep, reply: &Reply) -> CustomerAnswer {
     match (step, reply) {
         (_, Reply::Error(text)) => {
             let (code, message) = text.split_once(' ').unwrap_or((text, ""));
-            CustomerAnswer::error(step, code, message)
+            let after = |words| message.split_once(words)?.1.split([',', ';']).next();
+            match after(" request with another ").zip(after(" took effect at ")) {
+                Some((field, original)) => CustomerAnswer::differs(field, original),
+                None => CustomerAnswer::error(step, code, message).final_if(message.contains("is final")),
+            }
         }
         (CustomerStep::Write(_), stamp) => CustomerAnswer::Outcome(Outcome::Write(WriteOutcome::Stamped(
             stamp.to_string().parse().expect("a stamp"),

@@ -112,6 +112,14 @@ impl StepGenerator {
         }
     }
 
+    /// Whether the customer has heard that this payment has taken effect.
+    pub(super) fn has_paid(&self, request: &Request) -> bool {
+        self.paid.iter().any(|(_, paid)| {
+            (paid.kind, &paid.key, &paid.transfers) == (request.kind, &request.key, &request.transfers)
+                && paid.own_key() == request.own_key()
+        })
+    }
+
     pub(super) fn openings(&mut self) -> Vec<CustomerStep> {
         let limit = Limit::of(Amount(self.rng.below(2) * 5));
         let open = |account| CustomerStep::Write(Request::open(account, limit).request_key("opening"));
@@ -145,6 +153,7 @@ impl StepGenerator {
                     owner,
                     key,
                     request: NumberedRequest::pay(transfers.into()),
+                    keeps_key: false,
                 })
             }
         };
@@ -231,11 +240,12 @@ impl StepGenerator {
                 .and_then(|earlier| cancellation(&earlier)),
             _ => None,
         };
-        request.unwrap_or_else(|| Request::single(Kind::Transfer, first).key(&key))
+        let request = request.unwrap_or_else(|| Request::single(Kind::Transfer, first).key(&key));
+        if self.earlier.len().is_multiple_of(7) { request.keep_key() } else { request }
     }
 
     /// Mostly gives `request` the request key `new`. Sometimes it gets none, or one that other
-    /// requests have, as programs of release 0.5.0 may choose it.
+    /// requests have.
     fn with_own_key(&mut self, request: Request, new: &str) -> Request {
         match (self.rng.below(8), request.key.clone()) {
             (0, _) => request,

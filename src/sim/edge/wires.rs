@@ -217,6 +217,10 @@ impl Sockets for Wires {
         self.answer(token, ToClient::Bytes(bytes.into()));
     }
 
+    fn is_of_the_last_release(&self, _: usize) -> bool {
+        false
+    }
+
     fn answer_call(&mut self, token: usize, answer: CallAnswer) {
         self.coverage.see_if(matches!(answer.result, CallResult::Busy), Seen::GatewayBusy);
         self.answer(token, ToClient::Answer(answer));

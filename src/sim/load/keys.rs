@@ -31,7 +31,7 @@ pub(crate) struct KeyedOp {
 /// Returns the operation for `request` under a key that belongs to `account`.
 fn with_key(account: AccountId, key: KeyText, request: NumberedRequest) -> Op {
     let owner = (account != request.default_owner()).then_some(account);
-    Op::Keyed { owner, key, request }
+    Op::Keyed { owner, key, request, keeps_key: false }
 }
 
 impl Simulation {

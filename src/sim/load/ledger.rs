@@ -60,7 +60,8 @@ impl Simulation {
                 self.world.submit(client, read);
                 return;
             }
-            25..42 => match self.revisit_request() {
+            25..29 => return self.retry_without_memo(client),
+            29..42 => match self.revisit_request() {
                 Some(request) => return self.submit_request(client, request),
                 None => return,
             },
@@ -107,9 +108,28 @@ impl Simulation {
         if self.is_replay_due(&request) {
             request = request.replayed();
         }
+        if self.ledger.submissions.is_multiple_of(7) {
+            request = request.keep_key();
+        }
         if request.check().is_ok() {
             let op = self.next_submission(request);
             self.world.submit(client, op);
+        }
+    }
+
+    /// Retries a request that has taken effect, and sometimes changes one of its fields (L16). Such
+    /// a submission needs no memo, because it cannot take effect itself.
+    fn retry_without_memo(&mut self, client: u32) {
+        let Some(request) = self.applied_request() else { return };
+        let mut request = request.memo("");
+        match (self.below(6), &mut request.kind) {
+            (0, Kind::Hold { seconds }) => *seconds += 1,
+            (1, _) => request = request.reference(self.ledger.reference()),
+            (2, _) => metadata::add(&mut request, self.ledger.submissions),
+            _ => {}
+        }
+        if request.check().is_ok() {
+            self.world.submit(client, Op::ledger(request));
         }
     }
 
@@ -147,7 +167,8 @@ impl Simulation {
     pub(crate) fn applied_request(&mut self) -> Option<Request> {
         let index = self.below(self.world.checker.events.len() as u64) as usize;
         let events = &self.world.checker.events;
-        let request = self.world.request_with_memo(&events[index].request.memo)?;
+        let memo = Some(&events.get(index)?.request.memo).filter(|memo| !memo.is_empty())?;
+        let request = self.world.request_with_memo(memo)?;
         let is_its_post = |other: &Request| {
             (other.kind, &other.account, &other.key) == (Kind::Post, &request.account, &request.key)
         };

@@ -260,7 +260,7 @@ impl Simulation {
         let Some(client) = self.any_client() else { return };
         for _ in 0..FINAL_RETRIES {
             let Some(request) = self.applied_request() else { continue };
-            self.retry_until_success("J3", client, |run| run.next_submission(request.clone()));
+            self.retry_until_success("J3", client, |_| Op::ledger(request.clone().memo("")));
         }
         let accounts = self.world.checker.named_accounts().into_keys().map(|(_, account)| account);
         let accounts: BTreeSet<Account> = accounts.filter(|account| !account.is_world()).collect();

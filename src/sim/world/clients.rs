@@ -12,7 +12,7 @@ use crate::coordinator::{
     self, ControlOutcome, Coordinator, Detail, Found, LinkEvent, Op, Outcome, PipelineId, PipelineMode,
     ReadOutcome, Unserved, WriteOutcome,
 };
-use crate::ledger::Cause;
+use crate::ledger::{Cause, Field};
 use crate::sim::checks::bounds;
 use crate::sim::coverage::Seen;
 use crate::sim::world::clock::SimClock;
@@ -56,7 +56,7 @@ pub(crate) struct WithKey<'a> {
 
 impl WithKey<'_> {
     pub(crate) fn of(op: &Op) -> Option<WithKey<'_>> {
-        let Op::Keyed { owner, key, request } = op else { return None };
+        let Op::Keyed { owner, key, request, .. } = op else { return None };
         let account = owner.unwrap_or_else(|| request.default_owner());
         Some(WithKey { account, key, transfers: request.transfers(), intent: request.intent() })
     }
@@ -134,6 +134,7 @@ impl SubmittedOp {
                 o,
                 Outcome::Write(
                     WriteOutcome::Aborted(_)
+                        | WriteOutcome::Refused(_)
                         | WriteOutcome::KeysFull
                         | WriteOutcome::TimeInDoubt
                         | WriteOutcome::NotReserved
@@ -170,15 +171,16 @@ impl World {
         let timeouts = self.options.rollout.timeouts(None, self.now, timeouts);
         let shown = if odd_clocks { self.rng.below(1 << 40) } else { 0 };
         let clock = SimClock::new(Time(shown));
+        let coordinator =
+            Coordinator::new(topology, self.checker.account_map.clone(), timeouts, clock.local(self.now))
+                .with_roster(self.options.roster(), clock.local(self.now))
+                .with_limits(limits);
         let client = SimClient {
-            coordinator: Coordinator::new(
-                topology,
-                self.checker.account_map.clone(),
-                timeouts,
-                clock.local(self.now),
-            )
-            .with_roster(self.options.roster(), clock.local(self.now))
-            .with_limits(limits),
+            coordinator: if self.options.has_final_refusals {
+                coordinator.with_final_refusals()
+            } else {
+                coordinator
+            },
             inbox: Vec::new(),
             paused: false,
             submissions: VecMap::new(),
@@ -497,6 +499,8 @@ impl World {
             let denies =
                 matches!(outcome, Outcome::Write(WriteOutcome::Aborted(_) | WriteOutcome::NotReserved))
                     && committed;
+            let is_final = matches!(outcome, Outcome::Write(WriteOutcome::Refused(_)));
+            self.coverage.see_if(is_final, Seen::NumberedFinallyRefused);
             let is_true = !denies || !self.checker.has_paid(keyed);
             assert!(is_true, "B4: K{id} was told that nothing was done for {op:?}, which had committed");
             return self.checker.check_keyed_outcome(id, keyed, &outcome);
@@ -515,6 +519,13 @@ impl World {
             }
             (Op::Ledger { .. }, Outcome::Write(WriteOutcome::Declined(decline))) => {
                 self.coverage.see(declined(decline.cause))
+            }
+            (Op::Ledger { .. }, Outcome::Write(WriteOutcome::Refused(decline))) => {
+                self.coverage.see(declined(decline.cause));
+                self.coverage.see(Seen::FinallyRefused)
+            }
+            (Op::Ledger { .. }, Outcome::Write(WriteOutcome::Differs(difference))) => {
+                self.coverage.see_if(difference.field != Field::Memo, Seen::FieldDiffered)
             }
             (Op::Ledger { .. }, Outcome::Write(WriteOutcome::TimeInDoubt)) => {
                 self.coverage.see(Seen::HoldTooShort)

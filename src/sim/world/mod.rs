@@ -80,6 +80,8 @@ pub struct Options {
     pub has_old_logs: bool,
     /// Whether these logs have filled the disks, so that only their reserve is left.
     pub has_full_logs: bool,
+    /// Whether the coordinators of clients record refusals, as those of gateways do (L15).
+    pub has_final_refusals: bool,
     pub rollout: Rollout,
     pub trace: TraceSink,
 }

@@ -34,7 +34,7 @@ fn verdict(requests: &[Request]) -> String {
             shard,
             decided_at,
             stamp,
-            vote: ShardVote { stamp, wall },
+            vote: ShardVote { stamp, wall, has_one_outcome: true },
             request,
             is_expiry: false,
             until,

@@ -390,7 +390,7 @@ fn completion_offers_commands_and_servers() {
     assert_eq!(complete("f"), (0, vec!["fail".into(), "freeze".into(), "find".into()]));
     assert_eq!(complete("").1.len(), 57);
     assert_eq!(complete("statement a/EUR ").1, ["FROM", "TO", "COUNT", "REV", "--json"]);
-    assert_eq!(complete("freeze a/EUR ").1, ["IN", "OUT", "KEY", "MEMO", "DATE", "REF", "META"]);
+    assert_eq!(complete("freeze a/EUR ").1, ["IN", "OUT", "KEY", "MEMO", "DATE", "REF", "META", "KEEPKEY"]);
     assert_eq!(complete("transfer a/EUR b/EUR 5 m").1, ["MEMO", "META"]);
     assert_eq!(complete("transfer a/EUR m").1, Vec::<String>::new());
     assert_eq!(complete("help na").1, ["named"]);

@@ -48,7 +48,10 @@ fn each_write_of_a_batch_has_its_place_and_its_result() {
     let first = responses(&mut http, &requests);
     assert_eq!(results(&first), expected, "O1");
     assert_eq!([&first[5]["replayed"], &first[6]["replayed"]], [&Value::Null, &json!(true)]);
-    assert_eq!(http.keyed("onward", &payment("new/EUR", &b, 70)).body, first[5]["body"]);
+    assert_eq!(
+        http.keyed("onward", &format!("POST /transactions {}", requests[5]["body"])).body,
+        first[5]["body"]
+    );
     assert_eq!(results(&responses(&mut http, &requests)), expected);
 
     let balances = http.get(&format!("/balances?account={a}&account={b}&account=new/EUR"));

@@ -9,7 +9,7 @@ use crate::support::eventually;
 #[test]
 fn a_failure_has_its_status_and_moves_no_money() {
     let (_all, mut http, [a, b]) = funded();
-    let held = http.keyed("held", &hold(&a, "nobody/EUR", 10)).stamp();
+    let held = http.keyed("held", &hold(&a, &b, 10)).stamp();
     http.ask(&format!("POST /accounts/{a}/keys/never/cancel")).stamp();
     http.ask(&format!(r#"POST /accounts/{b}/freeze {{"direction":"out"}}"#)).stamp();
     let journal = http.get("/journal");
@@ -18,6 +18,7 @@ fn a_failure_has_its_status_and_moves_no_money() {
             json!([{ "from": a, "to": b, "amount": "5" }, { "from": from, "to": to, "amount": amount }]);
         format!("POST /transactions {}", json!({ "account": a, "transfers": transfers }))
     };
+    let mut new_keys = (0..).map(|number| format!("new-{number}"));
     for (key, request, status, code) in [
         ("k", with_second(&a, &b, "0.5"), 400, "ERR"),
         ("k", with_second(&a, "b/USD", "1"), 400, "INVALID"),
@@ -29,7 +30,8 @@ fn a_failure_has_its_status_and_moves_no_money() {
         ("k", format!(r#"PUT /accounts/{a} {{"limit":1}}"#), 409, "EXISTS"),
         ("k", format!("POST /accounts/{a}/close"), 422, "NOTEMPTY"),
         ("k", format!("POST /accounts/{a}/holds/k/post"), 422, "NOHOLD"),
-        ("k", format!("POST /accounts/{a}/holds/held/post"), 422, "UNKNOWNACCOUNT"),
+        ("k", hold(&a, "nobody/EUR", 1), 422, "UNKNOWNACCOUNT"),
+        ("in", format!("POST /accounts/{a}/holds/none/post"), 409, "IDREUSED"),
         ("k", "POST /accounts/nobody/EUR/holds/held/post".into(), 404, "UNKNOWNACCOUNT"),
         ("k", "POST /accounts/nobody/EUR/freeze".into(), 404, "UNKNOWNACCOUNT"),
         ("k", "GET /accounts/nobody/EUR".into(), 404, "UNKNOWNACCOUNT"),
@@ -37,9 +39,12 @@ fn a_failure_has_its_status_and_moves_no_money() {
         ("k", "POST /transactions/1-100000000001/reverse".into(), 404, "NOENTRY"),
         ("k", "GET /transactions/18000000000000-100000065535".into(), 404, "NOENTRY"),
     ] {
-        http.keyed(key, &request).assert_refused(status, code);
+        let key = new_keys.next().filter(|_| key == "k").unwrap_or(key.into());
+        http.keyed(&key, &request).assert_refused(status, code);
     }
-    assert_eq!(http.get("/journal"), journal);
+    let mut entries = http.get("/journal")["data"].take();
+    entries.as_array_mut().expect("a list").retain(|entry| entry.get("refused").is_none());
+    assert_eq!(entries, journal["data"]);
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -97,11 +102,11 @@ fn a_filter_works_or_is_refused() {
 }
 
 #[test]
-fn a_refusal_does_not_use_its_key_up() {
+fn an_invalid_request_does_not_use_its_key_up() {
     let (_all, mut http, [a, b]) = funded();
-    http.keyed("k", &payment(&a, &b, 0)).assert_refused(400, "INVALID");
-    http.keyed("k", &payment(&a, &b, 150)).assert_refused(422, "INSUFFICIENT");
-    http.keyed("more", &payment("world/EUR", &a, 50)).stamp();
-    let paid = http.keyed("k", &payment(&a, &b, 150));
+    let invalid = http.keyed("k", &payment(&a, &b, 0));
+    invalid.assert_refused(400, "INVALID");
+    assert_eq!(invalid.body["final"], false);
+    let paid = http.keyed("k", &payment(&a, &b, 50));
     assert_eq!((paid.status, paid.header("Idempotent-Replayed")), (201, None));
 }

@@ -80,10 +80,10 @@ fn a_hold_shows_its_state_and_a_capture_says_why_it_fails() {
     }
     http.keyed("expired", &hold(&a, &b, 10).replace("3600", "1")).stamp();
     let post = |body: &str| format!("POST {}/post {body}", path("posted"));
-    http.keyed("open", &post(r#"{"amount":11}"#)).assert_refused(422, "ABOVEHOLD");
+    http.keyed("above", &post(r#"{"amount":11}"#)).assert_refused(422, "ABOVEHOLD");
     http.ask(&format!("POST /accounts/{b}/freeze")).stamp();
-    http.keyed("open", &post("{}")).assert_refused(422, "FROZEN");
-    let paid = http.keyed("open", &post(r#"{"force":true}"#)).stamp();
+    http.keyed("plain", &post("{}")).assert_refused(422, "FROZEN");
+    let paid = http.keyed("forced", &post(r#"{"force":true}"#)).stamp();
     http.ask(&format!("POST {}/void", path("voided"))).stamp();
     eventually("the expiry", || (http.get(&path("expired"))["state"] != "open").then_some(()));
     for state in ["open", "posted", "voided", "expired"] {
@@ -102,13 +102,14 @@ fn a_hold_shows_its_state_and_a_capture_says_why_it_fails() {
 
 #[test]
 fn a_refused_post_does_not_claim_its_hold() {
-    let (_all, mut http, [a, _]) = funded();
-    http.keyed("card", &hold(&a, "late/EUR", 40)).stamp();
+    let (_all, mut http, [a, b]) = funded();
+    http.keyed("card", &hold(&a, &b, 40)).stamp();
+    http.ask(&format!("POST /accounts/{b}/freeze")).stamp();
     let post = format!("POST /accounts/{a}/holds/card/post");
-    http.keyed("one", &post).assert_refused(422, "UNKNOWNACCOUNT");
-    http.ask("PUT /accounts/late/EUR").stamp();
+    http.keyed("one", &post).assert_refused(422, "FROZEN");
+    http.ask(&format!("POST /accounts/{b}/unfreeze")).stamp();
     http.keyed("two", &post).stamp();
-    http.keyed("one", &post).assert_refused(409, "IDREUSED");
+    http.keyed("one", &post).assert_refused(422, "FROZEN");
 }
 
 #[test]
@@ -121,8 +122,9 @@ fn of_racing_posts_exactly_one_succeeds() {
             let racers = [1, 2, 3].map(|server| {
                 let mut http = Http::to(&all.config, server);
                 let post = &post;
-                let answer =
-                    move || Some(http.keyed(&format!("parcel-{server}"), post).status).filter(|it| *it < 500);
+                let answer = move || {
+                    Some(http.keyed(&format!("parcel-{round}-{server}"), post).status).filter(|it| *it < 500)
+                };
                 scope.spawn(|| eventually("a definite answer", answer))
             });
             racers.map(|racer| racer.join().expect("no panic"))

@@ -1,6 +1,6 @@
-//! The remedies for single requests.
+//! The remedies for single requests whose refusals are not final.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::balance;
 use crate::http::client::{Http, Response};
@@ -21,7 +21,8 @@ fn advised(refusal: &Response, method: &str, ending: &str, account: &str, key: &
     format!("{method} {path} {{}}")
 }
 
-/// A request under the key `k` whose first attempt arrives before one of the client's later steps.
+/// A request that keeps its key `k`, and whose first attempt arrives before one of the client's
+/// later steps.
 struct Delayed {
     http: Http,
     request: String,
@@ -30,7 +31,14 @@ struct Delayed {
 
 impl Delayed {
     fn new(all: &Processes, request: String, steps: usize) -> Delayed {
-        Delayed { http: Http::to(&all.config, 1), request, steps_left: Some(steps) }
+        let (route, body) = request.split_at(request.find(" {").expect("a body"));
+        let mut body: Value = serde_json::from_str(body).expect("JSON");
+        body["keep_key"] = true.into();
+        Delayed {
+            http: Http::to(&all.config, 1),
+            request: format!("{route} {body}"),
+            steps_left: Some(steps),
+        }
     }
 
     fn attempt(&mut self) -> Response {
@@ -190,7 +198,7 @@ fn a_refused_reversal_is_replaced_by_a_transfer() {
                 (422, &json!(named(owner))),
                 "{refusal:?}"
             );
-            let over_resp = Guest::of(&all, 1).ask(&format!("REVERSE {paid} KEY k"));
+            let over_resp = Guest::of(&all, 1).ask(&format!("REVERSE {paid} KEY k KEEPKEY"));
             assert!(over_resp.contains(&format!("belongs to {}", named(owner))), "{over_resp}");
             run_all(&all, &[named(cure)]);
 
@@ -214,7 +222,7 @@ fn a_capture_above_its_hold_is_lowered_or_replaced() {
             |amount: u64| format!("POST /accounts/{ann}/holds/h/post {}", json!({ "amount": amount }));
         let mut client = Delayed::new(&all, capture(100), steps);
 
-        let refusal = client.http.keyed("k", &capture(101));
+        let refusal = Delayed::new(&all, capture(101), 0).attempt();
         refusal.assert_refused(422, "ABOVEHOLD");
         client.replace(&advised(&refusal, "POST", "/void", &ann, "h"), &payment(&ann, &shop, 100));
         assert_eq!(balance(&all, &shop), 100, "{steps}");

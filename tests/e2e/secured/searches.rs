@@ -43,8 +43,10 @@ fn a_search_shows_only_the_accounts_of_its_user() {
     let boss = connect(&all, "boss");
     let accounts = NAMES.map(|name| name.parse::<Account>().expect("a name"));
     let execute = |request: Request| boss.execute(request).expect("it takes effect");
-    for (n, account) in accounts.iter().enumerate() {
+    for account in &accounts {
         execute(Request::open(account, Limit::NONE).metadata("tier", "gold"));
+    }
+    for (n, account) in accounts.iter().enumerate() {
         execute(
             Request::hold("card", account, &accounts[n ^ 2], Amount(1), Duration::from_secs(3600))
                 .reference("held"),

@@ -28,6 +28,7 @@ use crate::ledger::Stamp;
 pub struct KeyFinding {
     /// The purpose of the earlier use of the key in the lowest bits, and flags in the higher ones.
     pub(in crate::bank) code: u8,
+    /// The stamp of that use. From level 10 on, further flags are in the high bits of its shard.
     pub(in crate::bank) stamp: StampRecord,
 }
 

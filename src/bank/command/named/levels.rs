@@ -10,6 +10,7 @@ impl Feature {
             Tag::Reference | Tag::Link => Feature::Labels,
             Tag::RequestKey => Feature::RequestKeys,
             Tag::Metadata | Tag::EarlierMetadata | Tag::Fingerprint => Feature::Metadata,
+            Tag::Refusal => Feature::OneOutcome,
         }
     }
 }
@@ -46,9 +47,10 @@ mod tests {
 
     #[test]
     fn a_level_knows_neither_newer_nor_unassigned_tags() {
-        let is_known = |bytes| [8, HIGHEST_LEVEL].map(|level| Section(bytes).is_known_at(level));
-        assert_eq!(is_known(b"\x01\x01a"), [true, true]);
-        assert_eq!(is_known(b"\x01\x01a\x04\x01b"), [false, true]);
-        assert_eq!(is_known(b"\x01\x01a\x7f\x01b"), [false, false]);
+        let is_known = |bytes| [8, 9, HIGHEST_LEVEL].map(|level| Section(bytes).is_known_at(level));
+        assert_eq!(is_known(b"\x01\x01a"), [true, true, true]);
+        assert_eq!(is_known(b"\x01\x01a\x04\x01b"), [false, true, true]);
+        assert_eq!(is_known(b"\x01\x01a\x07\x01b"), [false, false, true]);
+        assert_eq!(is_known(b"\x01\x01a\x7f\x01b"), [false, false, false]);
     }
 }

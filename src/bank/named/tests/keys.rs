@@ -7,12 +7,14 @@ fn a_repetition_gets_the_first_stamp_whatever_has_happened_since() {
     let mut d1 = TestShard::after(&[]);
     let opened = d1.done("OPEN a/EUR LIMIT 5");
     let first = d1.done("WITHDRAW a/EUR 5 KEY k MEMO one DATE 2026-01-01");
-    for line in &["DEPOSIT a/EUR 5 KEY l", "LIMIT a/EUR 0", "CLOSE a/EUR"] {
-        d1.done(line);
-    }
-    assert_eq!(d1.send("TRANSFER a/EUR world/EUR 5 KEY k MEMO another"), Repeated(first));
+    d1.done("DEPOSIT a/EUR 5 KEY l");
+    d1.done("LIMIT a/EUR 0");
     assert_eq!(d1.send("OPEN a/EUR LIMIT 5"), Repeated(opened));
     assert_eq!(d1.send("OPEN a/EUR"), No(Cause::Exists));
+    d1.done("CLOSE a/EUR");
+    assert_eq!(d1.send("TRANSFER a/EUR world/EUR 5 KEY k MEMO one"), Repeated(first));
+    assert_eq!(d1.send("WITHDRAW a/EUR 5 KEY k"), Repeated(first));
+    assert_eq!(d1.send("OPEN a/EUR LIMIT 5"), No(Cause::Closed), "L16");
     assert_eq!(d1.send("WITHDRAW a/EUR 4 KEY k"), No(Cause::KeyReused));
     assert_eq!(d1.effects.events.iter().count(), 0);
 }
@@ -127,10 +129,7 @@ fn a_reservation_is_spent_or_given_up_once() {
     }
     let ends = ["POST a/EUR b/EUR 7 KEY p", "VOID a/EUR KEY v"];
     let ended = ends.map(|line| Repeated(d1.done(line)));
-    assert_eq!(
-        (ends.map(|line| d1.send(line)), holds.map(|line| d1.send(&format!("{line}0")))),
-        (ended, held)
-    );
+    assert_eq!((ends.map(|line| d1.send(line)), holds.map(|line| d1.send(&line))), (ended, held));
     assert_eq!(d1.send("VOID a/EUR KEY p"), No(Cause::KeyReused));
     for line in ["POST a/EUR b/EUR 7 KEY v", "VOID a/EUR KEY never"] {
         assert_eq!(d1.send(line), No(Cause::NotReserved), "{line}");

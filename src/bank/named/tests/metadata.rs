@@ -65,15 +65,17 @@ fn only_an_opening_and_an_edit_give_metadata_to_an_account() {
 }
 
 #[test]
-fn a_retry_with_other_metadata_changes_nothing() {
+fn a_request_with_other_metadata_is_no_retry() {
     let mut d1 = TestShard::after(&[]);
     let opened = d1.done("OPEN a/EUR META tier free");
     let paid = d1.done("DEPOSIT a/EUR 5 KEY in META invoice 903");
     let edited = d1.done("METADATA a/EUR META tier gold KEY up");
     d1.done("METADATA a/EUR META tier silver");
 
-    assert_eq!(d1.send("OPEN a/EUR META tier other"), Repeated(opened));
-    assert_eq!(d1.send("DEPOSIT a/EUR 5 KEY in META invoice 904"), Repeated(paid));
+    assert_eq!(d1.send("OPEN a/EUR META tier free"), Repeated(opened));
+    assert_eq!(d1.send("OPEN a/EUR META tier silver"), No(Cause::KeyReused), "L16");
+    assert_eq!(d1.send("DEPOSIT a/EUR 5 KEY in META invoice 903"), Repeated(paid));
+    assert_eq!(d1.send("DEPOSIT a/EUR 5 KEY in META invoice 904"), No(Cause::KeyReused), "L16");
     assert_eq!(d1.send("METADATA a/EUR META tier gold KEY up"), Repeated(edited));
     assert_eq!(d1.send("METADATA a/EUR META tier other KEY up"), No(Cause::KeyReused), "L5");
     assert_eq!(d1.metadata("a/EUR"), r#"{"tier":"silver"}"#);

@@ -10,7 +10,8 @@ mod request_keys;
 mod split;
 mod stamps;
 
-use crate::bank::command::{self, TxnRange};
+use super::{JournalEvent, Original};
+use crate::bank::command::{self, KeyFinding, LedgerEntry, TxnRange};
 use crate::bank::levels::Feature;
 use crate::bank::{Bank, BlockResult, IncomingImage, KeyAnswer, SlotEffects, TxnStatus, VoteNote};
 use crate::base::config::rules::HIGHEST_LEVEL;
@@ -140,8 +141,30 @@ impl TestShard {
         let is_in =
             |shard, t: &NamedTransfer| [&t.from, &t.to].iter().any(|a| a.home(&placement) == Some(shard));
         let is_across = request.kind().pays() && request.transfers().iter().any(|t| is_in(D2, t));
-        let entry = |out: &mut Vec<u8>| command::put_entry(out, request, "ann", |t| is_in(D1, t));
-        self.apply(|out| command::put_ledger(out, range, if is_across { &[D1, D2] } else { &[D1] }, entry))
+        let mut bytes = Vec::new();
+        command::put_entry(&mut bytes, request, "ann", |t| is_in(D1, t));
+        let entry = LedgerEntry::decode(&bytes).expect("an entry");
+        let finding =
+            self.recent_original(&entry).map(|event| (0, KeyFinding::nothing().compared(&entry, &event)));
+        self.apply(|out| {
+            command::put_ledger(out, range, if is_across { &[D1, D2] } else { &[D1] }, |out| {
+                out.extend(&bytes)
+            });
+            command::set_findings(out, 0, finding.as_slice());
+        })
+    }
+
+    /// The event with which a leader compares the fields of `entry`, if the state remembers it.
+    fn recent_original(&self, entry: &LedgerEntry<'_>) -> Option<JournalEvent<'_>> {
+        match self
+            .bank
+            .ledger()
+            .recent_original(entry)
+            .filter(|_| entry.needs_comparison(self.bank.rules()))?
+        {
+            Original::At(position) => JournalEvent::all(self.journal.get(position as usize..)?).next(),
+            Original::Opening(stamp) => JournalEvent::all(&self.journal).find(|event| event.stamp == stamp),
+        }
     }
 
     fn send(&mut self, line: &str) -> TestAnswer {

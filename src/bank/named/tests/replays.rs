@@ -16,8 +16,9 @@ impl TestShard {
         let mut bytes = Vec::new();
         command::put_entry(&mut bytes, request, "ann", |_| true);
         let entry = command::LedgerEntry::decode(&bytes).expect("an entry");
-        let found =
-            JournalEvent::all(&self.journal).filter_map(|event| KeyFinding::of(&entry, &event)).last();
+        let found = JournalEvent::all(&self.journal)
+            .filter_map(|event| Some(KeyFinding::of(&entry, &event)?.compared(&entry, &event)))
+            .last();
         let is_across =
             request.kind().pays() && request.transfers().iter().any(|one| one.to.as_str().contains('C'));
         let participants: &[ShardId] = if is_across { &[D1, D2] } else { &[D1] };

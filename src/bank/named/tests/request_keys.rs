@@ -1,10 +1,9 @@
-//! Request keys (L10), in the state and after they have moved to the index.
+//! Request keys (L10), refused keys (L15) and exclusive keys (L16), in the state and after they
+//! have moved to the index.
 
 use super::*;
-use crate::bank::command::{KeyFinding, LedgerEntry};
-use crate::bank::levels::Feature;
-use crate::bank::named::JournalEvent;
-use crate::ledger::Decline;
+use crate::bank::command::EncodedRequest;
+use crate::ledger::{Decline, Difference, Field};
 
 const HELD: [&str; 4] = [
     "OPEN a/EUR LIMIT 99",
@@ -23,9 +22,12 @@ impl TestShard {
         let find = |judge: fn(&LedgerEntry<'_>, &JournalEvent<'_>) -> Option<KeyFinding>| {
             events.iter().rev().find_map(|event| judge(&entry, event))
         };
-        let first = find(KeyFinding::of).or(find(KeyFinding::of_usage).filter(|_| entry.cancels_key()));
+        let rules = self.bank.rules();
+        let first = find(|request, event| Some(KeyFinding::of(request, event)?.compared(request, event)));
+        let first = first.or(find(KeyFinding::of_usage).filter(|_| entry.needs_unused_key(rules)));
         let own = find(KeyFinding::of_request_key).filter(|_| !entry.request_key.is_empty());
-        let finding = own.into_iter().fold(first.unwrap_or_else(KeyFinding::nothing), KeyFinding::join);
+        let first = first.unwrap_or_else(KeyFinding::nothing);
+        let finding = own.map_or(first, |own| first.join(own, rules));
         let searched = self.journal.len() as u64;
         self.range.first += 1;
         let range = self.range;
@@ -34,6 +36,15 @@ impl TestShard {
             command::set_findings(out, searched, &[(0, finding)]);
         });
         result.notes().next().flatten().expect("a note")
+    }
+
+    /// Records that the request `line` is refused for `cause`.
+    fn refuse(&mut self, line: &str, cause: Cause) {
+        let refused = request(line);
+        let mut record = Request::cancel(refused.own_key().expect("a key"), refused.account());
+        record.labels.set_refusal(EncodedRequest::from(refused).entry().refusal_for(cause.into()));
+        self.range.first += 1;
+        assert!(matches!(answer(&self.send_as(self.range, &record)), Done(_)), "L15: {line}");
     }
 
     fn forget(&mut self) {
@@ -60,7 +71,10 @@ fn the_state_and_the_index_give_the_same_answers() {
             ("POST a/EUR b/EUR 9 KEY plain", plain.into()),
             ("POST a/EUR b/EUR 9 HOLD plain KEY one", Decline::POSTED_WITHOUT_KEY.into()),
             ("POST a/EUR b/EUR 9 HOLD plain KEY never", Decline::POSTED_WITHOUT_KEY.into()),
-            ("POST a/EUR b/EUR 10 HOLD open KEY one", Decline::ABOVE_HOLD.into()),
+            ("POST a/EUR b/EUR 10 HOLD open KEY fresh", Decline::ABOVE_HOLD.into()),
+            ("POST a/EUR b/EUR 9 HOLD open KEY one", refused(Cause::KeyReused)),
+            ("POST a/EUR b/EUR 9 HOLD open KEY plain", refused(Cause::KeyReused)),
+            ("TRANSFER a/EUR b/EUR 20 KEY one", refused(Cause::KeyReused)),
             ("POST a/EUR b/EUR 9 HOLD open KEY never", refused(Cause::Cancelled)),
             ("VOID a/EUR HOLD open KEY never", refused(Cause::Cancelled)),
             ("VOID a/EUR HOLD far KEY other", voided.into()),
@@ -75,14 +89,78 @@ fn the_state_and_the_index_give_the_same_answers() {
 }
 
 #[test]
-fn a_key_cannot_be_cancelled_while_any_of_its_payments_is_in_doubt() {
+fn a_recorded_refusal_answers_its_request_for_ever() {
+    let mut d1 = TestShard::after(&HELD);
+    let refusals = [
+        ("TRANSFER a/EUR b/EUR 5 KEY poor", Cause::Insufficient),
+        ("POST a/EUR b/EUR 5 HOLD h KEY cold", Cause::Frozen),
+        ("WITHDRAW late/EUR 5 KEY early", Cause::UnknownAccount),
+    ];
+    for (line, cause) in refusals {
+        d1.refuse(line, cause);
+    }
+    d1.done("OPEN late/EUR LIMIT 9");
+
+    for _ in 0..2 {
+        for (line, cause) in refusals {
+            assert_eq!(d1.note_after_search(line).final_decline(), Some(cause.into()), "L15: {line}");
+            let other = line.replace(" 5 ", " 4 ");
+            assert_eq!(d1.note_after_search(&other), Decline::from(Cause::KeyReused).into(), "L15: {other}");
+        }
+        assert!(d1.note_after_search("CANCEL a/EUR KEY poor").stamp().is_some(), "L15");
+        d1.forget();
+    }
+}
+
+#[test]
+fn a_dry_run_under_a_used_key_tells_whether_its_reservation_exists() {
+    let mut d1 = TestShard::after(&HELD);
+    d1.done("WITHDRAW a/EUR 1 KEY used");
+    for (hold, cause) in [("none", Cause::NotReserved), ("h", Cause::KeyReused)] {
+        let mut bytes = Vec::new();
+        command::put_entry(
+            &mut bytes,
+            &request(&format!("POST a/EUR world/EUR 1 HOLD {hold} KEY used")),
+            "",
+            |_| true,
+        );
+        command::set_dry_run(&mut bytes, true);
+        d1.range.first += 1;
+        let range = d1.range;
+        let result = d1.apply(|out| command::put_ledger(out, range, &[D1], |out| out.extend(&bytes)));
+        assert_eq!(answer(&result), No(cause), "L15");
+    }
+}
+
+#[test]
+fn a_retry_with_fields_waits_until_the_leader_has_compared_them() {
+    let mut d1 = TestShard::after(&HELD);
+    let original = d1.done("TRANSFER a/EUR b/EUR 5 KEY rent MEMO November");
+    let december = "TRANSFER a/EUR b/EUR 5 KEY rent MEMO December";
+    let entry = |out: &mut Vec<u8>| command::put_entry(out, &request(december), "", |_| true);
+    d1.range.first += 1;
+    let range = d1.range;
+    assert_eq!(answer(&d1.apply(|out| command::put_ledger(out, range, &[D1], entry))), PENDING, "L16");
+
+    for _ in 0..2 {
+        assert_eq!(
+            d1.note_after_search(december).difference(),
+            Some(Difference { field: Field::Memo, original })
+        );
+        assert_eq!(d1.note_after_search("TRANSFER a/EUR b/EUR 5 KEY rent"), original.into());
+        d1.forget();
+    }
+}
+
+#[test]
+fn no_other_request_gets_a_key_while_its_payment_is_in_doubt() {
     let mut d1 = TestShard::after(&HELD);
     d1.done("HOLD a/EUR B/EUR 5 KEY second TTL 9");
-    let posts = ["POST a/EUR B/EUR 5 HOLD far KEY k", "POST a/EUR B/EUR 5 HOLD second KEY k"];
-    for vote in posts.map(|line| d1.yes(line)) {
-        assert_eq!(d1.send("CANCEL a/EUR KEY k"), PENDING, "L10");
-        d1.abort(vote);
+    let vote = d1.yes("POST a/EUR B/EUR 5 HOLD far KEY k");
+    for rival in ["CANCEL a/EUR KEY k", "POST a/EUR B/EUR 5 HOLD second KEY k", "WITHDRAW a/EUR 1 KEY k"] {
+        assert_eq!(d1.send(rival), PENDING, "L10: {rival}");
     }
+    d1.abort(vote);
     d1.done("CANCEL a/EUR KEY k");
     let vote = d1.yes("POST a/EUR B/EUR 5 HOLD far KEY paid");
     d1.commit(vote);

@@ -78,14 +78,14 @@ pub(in crate::operate::import) fn undo(
 
     let mut refused = 0;
     for chunk in payments.chunks(FULL_CHUNK) {
-        let results = bank.execute_in_order(chunk.iter().map(|payment| payment.reversal.clone()));
+        let results = bank.execute_in_order(chunk.iter().map(|payment| payment.reversal.clone().keep_key()));
         for (Payment { line, description, .. }, result) in chunk.iter().zip(results) {
             let why = match result {
                 Ok(_) => continue,
-                Err(Error::Declined { cause: Cause::Insufficient, account }) => {
+                Err(Error::Declined { cause: Cause::Insufficient, account, .. }) => {
                     format!("{account} has spent the money")
                 }
-                Err(Error::Declined { cause, account }) => {
+                Err(Error::Declined { cause, account, .. }) => {
                     cause.explain_with(&account, "the payment stays booked")
                 }
                 Err(error @ Error::Denied(_)) => error.to_string(),

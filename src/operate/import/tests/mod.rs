@@ -337,7 +337,12 @@ fn send_sample(keeps_going: bool, third: &Error) -> (CommandError, Vec<usize>) {
 
 #[test]
 fn only_refusals_are_passed_and_only_on_request() {
-    let refusal = Error::Declined { cause: Cause::Frozen, account: account("bob/EUR") };
+    let refusal = Error::Declined {
+        cause: Cause::Frozen,
+        account: account("bob/EUR"),
+        is_final: false,
+        difference: None,
+    };
     let unknown = Error::UnknownKey { key: "order-17".into(), refusal: None };
     let stopped = "done before line 4: 2 of 5 transactions (1 new, 1 already there)";
     for (keeps_going, third, exit, message) in [
@@ -365,7 +370,8 @@ fn every_stop_with_derived_keys_warns_against_edits_and_a_refusal_names_the_owne
         let sent = send::send(std::time::SystemTime::now, &plan, &args(keeps_going), &interrupt, execute);
         sent.expect_err("it stops").message
     };
-    let refusal = |cause| Error::Declined { cause, account: account("shop/E") };
+    let refusal =
+        |cause| Error::Declined { cause, account: account("shop/E"), is_final: false, difference: None };
     for error in [refusal(Cause::Frozen), Error::UnknownKey { key: "k".into(), refusal: None }] {
         for (keeps_going, is_interrupted) in [(false, false), (false, true), (true, false), (true, true)] {
             let advice = advice(keeps_going, is_interrupted, &error);

@@ -239,7 +239,7 @@ fn lost_openings_lost_holds_and_blocked_keys_replay_to_the_same_ledger() {
     assert_eq!(keys[0], keys[1]);
     for (opening, [hold, post]) in openings.iter().zip(&holds) {
         assert!(
-            bank.vote(opening).stamp.is_some() && bank.vote(hold).stamp.is_some(),
+            bank.vote(opening).stamp.is_some() && bank.vote(&hold.clone().replayed()).stamp.is_some(),
             "both are repetitions"
         );
         bank.execute(post);

@@ -20,7 +20,7 @@ use crate::protocols::api::response::Status;
 use crate::protocols::api::{PREFIX, guards, json, keys};
 
 /// The fields that every write accepts in addition to those of its route.
-pub(super) const COMMON_WRITE_FIELDS: &[&str] = &["memo", "date", "ref", "metadata"];
+pub(super) const COMMON_WRITE_FIELDS: &[&str] = &["memo", "date", "ref", "metadata", "keep_key"];
 
 pub(super) static ROUTES: [Route; 26] = [
     post("/transactions", &["transfers", "account", "force"], writes::transact).creating(),

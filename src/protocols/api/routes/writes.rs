@@ -86,6 +86,7 @@ pub(super) fn reverse(input: &RouteInput<'_>) -> Planned {
         reference: fields.get("ref")?.unwrap_or_default(),
         request_key: own_key(input).map(Into::into),
         metadata: fields.metadata(false)?,
+        keeps_key: fields.flag("keep_key")?,
     })?;
     Ok(RequestPlan::Read(read.into(), ExchangeState::Plain))
 }
@@ -148,6 +149,7 @@ fn complete(input: &RouteInput<'_>, mut request: Request) -> Result<Request, Pro
         request = request.request_key(&key);
     }
     request.date = fields.get("date")?;
+    request.handling.keeps_key = fields.flag("keep_key")?;
     if let Some(memo) = fields.text("memo")? {
         request.memo = memo.into();
     }

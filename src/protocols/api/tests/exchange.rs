@@ -93,7 +93,9 @@ fn an_event_stream_goes_on_directly_behind_its_last_event() {
 
 #[test]
 fn only_a_definite_refusal_says_that_nothing_was_done() {
-    let outcome_of = |failure: Failure| Problem::from(failure).to_json()["outcome"].clone();
+    let outcome_of = |failure: Failure| {
+        Problem::from(failure).to_json().parse::<serde_json::Value>().expect("JSON")["outcome"].take()
+    };
     let account = || "a/EUR".parse().expect("a name");
     let declines = Cause::ALL.map(|cause| Failure::declined(cause, account()));
     for failure in declines.into_iter().chain(Reason::ALL.map(Failure::Aborted)) {

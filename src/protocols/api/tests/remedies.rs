@@ -1,9 +1,10 @@
 //! The advice in error responses: it names routes, and never pays under a second key.
 
 use crate::base::types::{Reason, ShardId};
+use crate::calls::failure::Code;
 use crate::calls::failure::{Advice, DeclinedRequest, Failure};
 use crate::ledger::reversal::Irreversible;
-use crate::ledger::{Account, Cause, EntryKind, Invalid, Kind, Stamp, Unread};
+use crate::ledger::{Account, Cause, Difference, EntryKind, Field, Invalid, Kind, Stamp, Unread};
 use crate::protocols::api::PREFIX;
 use crate::protocols::api::problem::Problem;
 use crate::protocols::api::response::Status;
@@ -40,6 +41,12 @@ fn failures() -> Vec<Failure> {
             request: request.clone(),
         }));
     }
+    let declines: Vec<Failure> =
+        all.iter().filter(|one| matches!(one, Failure::Declined { .. })).cloned().collect();
+    all.extend(declines.into_iter().map(|refusal| Failure::Final(refusal.into())));
+    all.extend(
+        Field::ALL.map(|field| Failure::Differs(Difference { field, original: Stamp::ZERO }, Some(a()))),
+    );
     for advice in [Advice::SameKey, Advice::SameReversal, Advice::CheckAccount] {
         all.push(Failure::Unknown { advice, obstacle: Some(Reason::NoQuorum), detail: None });
     }
@@ -66,6 +73,8 @@ fn is_for_named_accounts(failure: &Failure) -> bool {
     match failure {
         Failure::Aborted(_)
         | Failure::Declined { .. }
+        | Failure::Final(_)
+        | Failure::Differs(..)
         | Failure::ReversalDiffers(_)
         | Failure::KeyConflict(..)
         | Failure::AboveHold
@@ -111,9 +120,11 @@ fn every_word_in_capitals_begins_a_route() {
 }
 
 #[test]
-fn a_write_is_retried_under_its_key_until_that_is_cancelled() {
+fn a_write_is_retried_under_its_key_until_that_is_used_up() {
     for failure in failures() {
-        let is_cancelled = matches!(failure, Failure::Declined { cause: Cause::Cancelled, .. });
+        // After any other `IDREUSED`, the request under the key may be this very payment.
+        let is_used_up =
+            matches!(failure, Failure::Differs(..)) || failure.is_final() && failure.code() != Code::IdReused;
         let is_write = matches!(failure, Failure::Aborted(_) | Failure::Overloaded(_));
         let problem = Problem::from(failure);
         let detail = problem.to_string();
@@ -123,7 +134,7 @@ fn a_write_is_retried_under_its_key_until_that_is_cancelled() {
         }
         assert_eq!(
             detail.contains("another Idempotency-Key") || detail.contains("a new "),
-            is_cancelled,
+            is_used_up,
             "{detail}"
         );
         if detail.contains("in another way") {
@@ -137,11 +148,11 @@ fn a_write_is_retried_under_its_key_until_that_is_cancelled() {
 fn a_refusal_has_its_accounts_as_fields() {
     let request = DeclinedRequest::Reversal { key_owner: account("shop/EUR"), has_key: true };
     let reversal = Failure::Declined { cause: Cause::Frozen, account: account("a/EUR"), request };
-    let object = Problem::from(reversal).to_json();
+    let object: serde_json::Value = Problem::from(reversal).to_json().parse().expect("JSON");
     assert_eq!([&object["account"], &object["key_owner"]], ["a/EUR", "shop/EUR"]);
 
     for failure in failures() {
-        let object = Problem::from(failure).to_json();
+        let object: serde_json::Value = Problem::from(failure).to_json().parse().expect("JSON");
         let names_it = object["detail"].as_str().is_some_and(|detail| detail.starts_with("a/EUR "));
         assert!(!names_it || object["code"] == "INVALID" || object["account"] == "a/EUR", "{object}");
     }

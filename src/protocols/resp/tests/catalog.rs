@@ -52,10 +52,11 @@ fn every_described_form_is_accepted() {
             let line = format!("{} {rest}", request.name);
             let numbered = line.replace("a/EUR", "1").replace("b/EUR", "2");
             let is_accepted = [&line, &numbered].iter().any(|line| parse(&words(line)).is_ok());
-            // Only named accounts take these options, and they need a key. A list needs a transfer.
-            let has_options =
-                ["FORCE", "MEMO", "DATE", "REF", "META"].iter().any(|option| line.contains(option));
-            let lacks_key = request.name == "transfer" && has_options && !line.contains("KEY");
+            // These options need a key. A list needs a transfer.
+            let has_options = ["FORCE", "MEMO", "DATE", "REF", "META", "KEEPKEY"]
+                .iter()
+                .any(|option| line.contains(option));
+            let lacks_key = request.name == "transfer" && has_options && !line.contains(" KEY ");
             let is_empty = request.name == "transact" && !line.contains("b/EUR");
             let lacks_post = request.name == "transact" && line.contains("HOLD") && !line.contains("POST");
             let is_empty = is_empty

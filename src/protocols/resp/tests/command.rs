@@ -207,7 +207,7 @@ fn arguments_of_the_wrong_kind() {
             "TRANSFER 1 2 9223372036854775808",
             "amount must be a whole number from 0 to 9223372036854775807, not '9223372036854775808'".into(),
         ),
-        ("TRANSFER 1 2 3 AS D1-2:7", "syntax error: expected ID or KEY, not 'AS'; the form is TRANSFER from to amount [ID session:seq | KEY key]".into()),
+        ("TRANSFER 1 2 3 AS D1-2:7", "syntax error: expected ID or KEY, not 'AS'; the form is TRANSFER from to amount [ID session:seq | KEY key] [KEEPKEY]".into()),
         ("TRANSFER 1 2 3 ID 7", format!("{id} '7'")),
         ("BALANCE account", "'account' has no currency; write an account as in alice/EUR, or as a whole number".into()),
         ("BALANCE 1 REMOTE", "syntax error: expected FULL or LOCAL, not 'REMOTE'; the form is BALANCE account [FULL|LOCAL]".into()),

@@ -81,7 +81,8 @@ impl KeyHistory {
     pub(crate) fn end_slot(&mut self) {
         for id in self.refused.drain(..) {
             let key = &self.attempts[&id].key;
-            let is_used = self.effects.contains_key(key) || self.reserved.contains(key);
+            let is_used =
+                self.effects.contains_key(key) || self.reserved.contains(key) || self.cancelled.contains(key);
             assert!(is_used, "B4: {id} was refused permanently, although nothing took effect under its key");
         }
     }
@@ -105,6 +106,16 @@ impl Checker {
         let attempt = &self.keys.attempts[id];
         let forgotten = self.logs[shard.index()].bank.keys().clock().forgotten;
         attempt.pays && attempt.contents == hash_contents(transfers) && *time >= forgotten
+    }
+
+    /// Whether `transfers` were paid or posted under `key`, however long ago.
+    pub(crate) fn has_ever_paid(&self, WithKey { account, key, transfers, intent }: WithKey<'_>) -> bool {
+        self.keys.effects.get(&(account, key.to_vec())).is_some_and(|(id, ..)| {
+            let attempt = &self.keys.attempts[id];
+            attempt.pays == (intent == Intent::Pay)
+                && !intent.is_local()
+                && attempt.contents == hash_contents(transfers)
+        })
     }
 
     /// Records an attempt that was decided in the shard of its key.
@@ -142,7 +153,7 @@ impl Checker {
             self.coverage.see_if(is_new && *answer == KeyAnswer::Done, Seen::Reserved);
             self.coverage.see(match answer {
                 KeyAnswer::Done => Seen::KeyAlreadyDone,
-                KeyAnswer::Taken => Seen::KeyTaken,
+                KeyAnswer::Taken | KeyAnswer::OtherTtl => Seen::KeyTaken,
                 KeyAnswer::Pending | KeyAnswer::Moved => Seen::KeyPending,
                 KeyAnswer::Late => Seen::KeyLate,
                 KeyAnswer::Gone => Seen::NotReserved,
@@ -189,7 +200,7 @@ impl Checker {
             }
             // If the client used the key only once, no attempt that its coordinator sent may take
             // effect.
-            Outcome::Write(WriteOutcome::Aborted(_))
+            Outcome::Write(WriteOutcome::Aborted(_) | WriteOutcome::Refused(_))
                 if self.keys.request_counts.get(&(client, key.clone())) == Some(&1) =>
             {
                 for id in self.keys.sent.remove(&(client, key)).unwrap_or_default() {

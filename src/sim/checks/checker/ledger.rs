@@ -36,13 +36,15 @@ pub(super) struct ExpectedLedger {
     all_settled: u64,
     /// The stamp of each account's last freeze or change of its limit.
     changed: VecMap<Account, Stamp>,
+    /// Whether the shard had level 10 before the present slot.
+    has_one_outcome: bool,
     /// The deadlines of the open reservations, by account and key.
     deadlines: VecMap<(Account, Vec<u8>), u64>,
 }
 
 impl ExpectedLedger {
     /// Checks a stamp that the shard issues itself, when its time is `before`.
-    fn check_issued(ShardVote { stamp, wall }: ShardVote, before: u64) {
+    fn check_issued(ShardVote { stamp, wall, .. }: ShardVote, before: u64) {
         assert!(stamp.nanos() > before, "L3: {stamp} is issued after a vote or an event at {before}");
         assert!(stamp.nanos() >= wall, "L3: {stamp} is issued at the wall time {wall}");
     }
@@ -99,7 +101,7 @@ impl ExpectedLedger {
         for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
             self.time = self.time.max(lock.vote.nanos());
             self.locks.entry(id).or_insert_with(|| {
-                let vote = ShardVote { stamp: lock.vote, wall };
+                let vote = ShardVote { stamp: lock.vote, wall, has_one_outcome: self.has_one_outcome };
                 ExpectedLedger::check_issued(vote, before);
                 InDoubtYes { vote, request: lock.entry().to_request() }
             });
@@ -129,6 +131,10 @@ impl ExpectedLedger {
         coverage.see_if(
             event.details.is_expiry && event.stamp.nanos() > vote.wall + YEAR_NANOS,
             Seen::ExpiredYearsAhead,
+        );
+        coverage.see_if(
+            request.labels.refusal().is_some() && lines(event).next().is_none(),
+            Seen::RefusedWithoutAccount,
         );
         coverage.see_if(request.is_forced, Seen::Forced);
         coverage.see_if(request.kind == Kind::Close, Seen::AccountClosed);
@@ -169,7 +175,12 @@ fn executed(shard: ShardId, value: &Value, effects: &SlotEffects) -> Vec<TxnId> 
 }
 
 /// Returns the YES votes on transactions of named accounts that a slot reports.
-fn yes_votes(value: &Value, effects: &SlotEffects, wall: u64) -> VecMap<TxnId, InDoubtYes> {
+fn yes_votes(
+    value: &Value,
+    effects: &SlotEffects,
+    wall: u64,
+    has_one_outcome: bool,
+) -> VecMap<TxnId, InDoubtYes> {
     let mut all = VecMap::new();
     for (block, result) in command::blocks(&value.0).flatten().zip(&effects.results) {
         let Command::Ledger(block) = block else { continue };
@@ -180,7 +191,10 @@ fn yes_votes(value: &Value, effects: &SlotEffects, wall: u64) -> VecMap<TxnId, I
             {
                 all.insert(
                     block.range.id(seq),
-                    InDoubtYes { vote: ShardVote { stamp, wall }, request: entry.to_request() },
+                    InDoubtYes {
+                        vote: ShardVote { stamp, wall, has_one_outcome },
+                        request: entry.to_request(),
+                    },
                 );
             }
         }
@@ -210,7 +224,8 @@ impl Checker {
         // A slot may have several copies of one block.
         done.sort_unstable();
         done.dedup();
-        let mut new_locks = yes_votes(value, effects, wall);
+        let has_one_outcome = expected.has_one_outcome;
+        let mut new_locks = yes_votes(value, effects, wall, has_one_outcome);
         let ended = effects.tally.general_commits().filter_map(|(id, _)| {
             expected.locks.remove(&id).map(|lock| (id, lock)).or_else(|| {
                 // O7: the vote and its outcome share this slot.
@@ -242,7 +257,7 @@ impl Checker {
                 continue;
             }
             let lock = ended.iter().find(|(_, lock)| lock.request == request);
-            let vote = lock.map_or(ShardVote { stamp, wall }, |(_, lock)| lock.vote);
+            let vote = lock.map_or(ShardVote { stamp, wall, has_one_outcome }, |(_, lock)| lock.vote);
             if lock.is_none() {
                 ExpectedLedger::check_issued(vote, expected.time);
             }
@@ -263,6 +278,7 @@ impl Checker {
         if log.bank.ledger().has_buckets() {
             expected.follow_state(&log.bank, wall, before);
         }
+        expected.has_one_outcome = log.bank.rules().has_one_outcome_per_key();
         for until in self.events[earlier_events..].iter().filter_map(|event| event.until) {
             self.check_start_of_reservation(shard, wall, until);
         }

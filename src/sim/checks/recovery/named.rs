@@ -40,8 +40,17 @@ impl Restarted<'_> {
         let mut bytes = Vec::new();
         command::put_entry(&mut bytes, request, "", |_| true);
         let entry = LedgerEntry::decode(&bytes).expect("it was just encoded");
-        let finding =
-            self.events.iter().rev().find_map(|event| KeyFinding::of(&entry, event)).map(|found| (0, found));
+        let judge = |event: &JournalEvent<'_>| {
+            let opens = |other: LedgerEntry<'_>| {
+                matches!(other.kind, Kind::Open(_)) && other.account == entry.account
+            };
+            let found = match entry.kind {
+                Kind::Open(_) => event.entry.is_some_and(opens).then(KeyFinding::nothing),
+                _ => KeyFinding::of(&entry, event),
+            };
+            Some((0, found?.compared(&entry, event)))
+        };
+        let finding = self.events.iter().rev().find_map(judge);
         let range = TxnRange { session: self.session, first: self.bank.applied().0, count: 1 };
         let searched = self.bank.ledger().head().position;
         apply(&mut self.bank, |out| {

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::model::{ModelMetadata, is_retry_of};
+use super::model::{ModelMetadata, differing_field, is_retry_of};
 use super::states::{States, whole};
-use super::{AnsweredRead, AppliedTransaction, Broken, Transactions, Transcript, Write, WriteReply};
+use super::{
+    AnsweredRead, AppliedTransaction, Broken, Transactions, Transcript, Write, WriteReply, recorded_refusal,
+};
 use crate::base::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Cause, Decline, Kind, NamedTransfer, Request, Stamp, State};
 
-struct AnswerChecker<'a> {
+pub(super) struct AnswerChecker<'a> {
     map: &'a BucketMap,
-    transactions: &'a Transactions<'a>,
+    pub transactions: &'a Transactions<'a>,
     /// The states in the order of application.
     states: &'a States,
     /// For each transaction, the first logical time at which a client had received its stamp or a
@@ -29,6 +31,7 @@ pub(super) fn check(
     for write in &transcript.writes {
         checker.check_write(write)?;
     }
+    super::refusals::check(&transcript.writes, &checker)?;
     for read in &transcript.reads {
         check_read(read, &transcript.map, books, known)?;
     }
@@ -63,7 +66,7 @@ fn is_request_key(one: &Request, other: &Request) -> bool {
 impl AnswerChecker<'_> {
     fn check_write(&self, write: &Write) -> Result<(), Broken> {
         let &Write { ref request, invoked, replied: Some((answered, reply)) } = write else { return Ok(()) };
-        if let WriteReply::Stamped(stamp) | WriteReply::Executed(stamp) = reply {
+        if let Some(stamp) = reply.stamp() {
             let found = self.transactions.get(&stamp);
             let other = found.map(|transaction| transaction.request);
             ensure!(
@@ -76,7 +79,7 @@ impl AnswerChecker<'_> {
                 "L10",
                 "{request} was told {stamp} without the mark of a retry"
             );
-            return Ok(());
+            return self.check_fields(request, reply, &self.transactions[&stamp]);
         }
         // L9: a replayed `POST` may have replaced the end of the reservation.
         let is_overruled = request.kind == Kind::Void
@@ -89,7 +92,7 @@ impl AnswerChecker<'_> {
             is_overruled || self.transactions.values().any(|other| other.cancels_request_key(request));
         for transaction @ AppliedTransaction { stamp, .. } in self.transactions.values() {
             ensure!(
-                transaction.request.memo != request.memo,
+                transaction.request.memo != request.memo || request.memo.is_empty(),
                 "T8",
                 "{request} was told {reply:?}, but has {stamp}"
             );
@@ -97,16 +100,39 @@ impl AnswerChecker<'_> {
             let is_denied = is_retry && self.known[stamp] <= invoked && reply != WriteReply::Unsent;
             ensure!(!is_denied, "L5", "{request} was told {reply:?}, although it repeats {stamp}");
         }
-        if let WriteReply::Declined(decline @ Decline { cause, .. }) = reply {
-            let is_true = self.key_justifies(request, cause, invoked, answered)
-                || self.account_justifies(request, decline, invoked, answered);
+        if let WriteReply::Declined(decline) = reply {
             ensure!(
-                is_true,
+                self.justifies(request, decline, invoked, answered),
                 "H1",
                 "{request} was declined for a cause that never held meanwhile: {decline:?}"
             );
         }
         Ok(())
+    }
+
+    /// Checks that a request that repeats `original` is told the field in which it differs, if any
+    /// (L16). Below level 10, it need not be told.
+    fn check_fields(
+        &self,
+        request: &Request,
+        reply: WriteReply,
+        original: &AppliedTransaction<'_>,
+    ) -> Result<(), Broken> {
+        let told = if let WriteReply::Differs(difference) = reply { Some(difference.field) } else { None };
+        let expected = differing_field(request, original.request);
+        ensure!(
+            told == expected || told.is_none() && !original.has_one_outcome(self.map),
+            "L16",
+            "{request} was told {reply:?}, but differs from its original in {expected:?}"
+        );
+        Ok(())
+    }
+
+    /// Whether the cause of `decline` held for `request` at some time between `invoked` and
+    /// `answered`.
+    pub(super) fn justifies(&self, request: &Request, decline: Decline, invoked: u64, answered: u64) -> bool {
+        self.key_justifies(request, decline.cause, invoked, answered)
+            || self.account_justifies(request, decline, invoked, answered)
     }
 
     /// Whether the state of the request's idempotency key justified `cause` at some time between
@@ -121,19 +147,26 @@ impl AnswerChecker<'_> {
             self.transactions.values().filter(was_applied)
         };
         let uses = |until: u64| applied(until).filter(|transaction| transaction.shares_key(request));
+        let is_record = |other: &&AppliedTransaction<'_>| recorded_refusal(other.request).is_some();
         match cause {
-            Cause::Cancelled => {
-                uses(answered).any(|transaction| transaction.request.kind == Kind::Cancel)
-                    || applied(answered).any(|transaction| transaction.cancels_request_key(request))
-            }
+            Cause::Cancelled => applied(answered).filter(|other| !is_record(other)).any(|other| {
+                other.request.kind == Kind::Cancel && other.shares_key(request)
+                    || other.cancels_request_key(request)
+            }),
             Cause::KeyReused => {
                 uses(answered).any(|transaction| !transaction.answers(request))
-                    || request.kind == Kind::Cancel
-                        && applied(answered).any(|transaction| is_request_key(request, transaction.request))
+                    || applied(answered).any(|other| {
+                        let own = request.labels.request_key();
+                        is_request_key(request, other.request)
+                            || is_request_key(other.request, request) && !other.shares_key(request)
+                            || !own.is_empty()
+                                && own == other.request.labels.request_key()
+                                && !other.answers(request)
+                    })
             }
             Cause::NotReserved => {
                 uses(invoked).next().is_none()
-                    || uses(answered).any(|t| t.is_expiry || t.request.kind == Kind::Void)
+                    || uses(answered).any(|t| t.is_expiry || t.request.kind == Kind::Void || is_record(&t))
             }
             _ => false,
         }

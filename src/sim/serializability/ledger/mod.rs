@@ -14,8 +14,9 @@
 //! 6. [`real_time`] compares the order of the stamps with that of the clients' requests and
 //!    answers.
 //!
-//! Every submission has a unique memo, which distinguishes it from other submissions with its
-//! idempotency key.
+//! Every submission that may take effect has a unique memo, which distinguishes it from other
+//! submissions with its idempotency key. The *record* of a final refusal (L15) has no memo, and
+//! [`refusals`] looks for the submission that explains it.
 
 /// Returns a [`Broken`] rule unless the condition holds.
 macro_rules! ensure {
@@ -31,6 +32,7 @@ mod answers;
 mod model;
 mod readings;
 mod real_time;
+mod refusals;
 mod states;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +42,7 @@ use crate::base::types::ShardId;
 use crate::base::vec_map::VecMap;
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{
-    Account, AccountInfo, Decline, Kind, NamedTransfer, Query, Reading, Request, Stamp, Unread,
+    Account, AccountInfo, Decline, Difference, Kind, NamedTransfer, Query, Reading, Request, Stamp, Unread,
 };
 use crate::ledger::{Entry, EntryKind, Page};
 use readings::Past;
@@ -98,6 +100,8 @@ pub struct ShardVote {
     pub stamp: Stamp,
     /// The wall time in the vote's slot.
     pub wall: u64,
+    /// Whether the shard had level 10 before that slot.
+    pub has_one_outcome: bool,
 }
 
 /// A transaction or an expiry that has taken effect in one shard.
@@ -125,12 +129,27 @@ pub enum WriteReply {
     Stamped(Stamp),
     /// This submission has taken effect: the answer is not marked as that of a retry.
     Executed(Stamp),
+    /// Like `Stamped`, but the request is no retry, because it has another field (L16).
+    Differs(Difference),
     Declined(Decline),
+    /// Like `Declined`, and no submission of the request will ever take effect (L15).
+    Refused(Decline),
     /// The request had no effect, for a reason that has nothing to do with its accounts.
     Aborted,
     /// The request had no effect, and no shard need have checked its key: its pipeline skipped it,
     /// or a gateway could not carry it out.
     Unsent,
+}
+
+impl WriteReply {
+    /// The stamp that the client has learnt.
+    fn stamp(self) -> Option<Stamp> {
+        match self {
+            WriteReply::Stamped(stamp) | WriteReply::Executed(stamp) => Some(stamp),
+            WriteReply::Differs(difference) => Some(difference.original),
+            _ => None,
+        }
+    }
 }
 
 /// One submission of a request, with the logical times of its invocation and its final answer.
@@ -215,6 +234,17 @@ impl AppliedTransaction<'_> {
     fn vote(&self, map: &BucketMap, home: ShardId) -> Stamp {
         if self.events.is_empty() { self.stamp } else { self.event(map, home).vote.stamp }
     }
+
+    /// Whether the shard of the key had level 10 when it voted. Without events, it had.
+    fn has_one_outcome(&self, map: &BucketMap) -> bool {
+        let home = self.request.account.home_in(map).filter(|_| !self.events.is_empty());
+        home.is_none_or(|home| self.event(map, home).vote.has_one_outcome)
+    }
+}
+
+/// Returns the refusal that `request` records, if it is such a record.
+pub(crate) fn recorded_refusal(request: &Request) -> Option<Decline> {
+    request.labels.refusal().map(|refusal| refusal.decline())
 }
 
 type Transactions<'a> = BTreeMap<Stamp, AppliedTransaction<'a>>;
@@ -250,10 +280,8 @@ impl Transcript {
     /// stamp or a shard had applied it.
     fn known(&self) -> BTreeMap<Stamp, u64> {
         let applied = self.events.iter().map(|event| (event.stamp, event.decided_at));
-        let acknowledged = self.writes.iter().filter_map(|write| match write.replied? {
-            (time, WriteReply::Stamped(stamp) | WriteReply::Executed(stamp)) => Some((stamp, time)),
-            _ => None,
-        });
+        let replies = self.writes.iter().filter_map(|write| write.replied);
+        let acknowledged = replies.filter_map(|(time, reply)| Some((reply.stamp()?, time)));
         let mut known = BTreeMap::new();
         for (stamp, time) in applied.chain(acknowledged) {
             let first = known.entry(stamp).or_insert(time);
@@ -270,10 +298,17 @@ impl Transcript {
         let mut stamps = BTreeMap::new();
         for event in &self.events {
             let AppliedEvent { shard, stamp, is_expiry, request: ref part, .. } = *event;
-            ensure!(by_memo.contains_key(part.memo.as_str()), "L5", "nobody asked for {part} at {stamp}");
-            let request = by_memo[part.memo.as_str()];
-            let first = *stamps.entry((&request.memo, is_expiry)).or_insert(stamp);
-            ensure!(first == stamp, "L3", "one submission of {request} has the stamps {first} and {stamp}");
+            let mut request = part;
+            if recorded_refusal(part).is_none() {
+                ensure!(by_memo.contains_key(part.memo.as_str()), "L5", "nobody asked for {part} at {stamp}");
+                request = by_memo[part.memo.as_str()];
+                let first = *stamps.entry((&request.memo, is_expiry)).or_insert(stamp);
+                ensure!(
+                    first == stamp,
+                    "L3",
+                    "one submission of {request} has the stamps {first} and {stamp}"
+                );
+            }
             let new = AppliedTransaction { stamp, request, is_expiry, events: VecMap::new() };
             let known = all.entry(stamp).or_insert(new);
             let is_same = (known.request, known.is_expiry) == (request, is_expiry);
@@ -296,7 +331,7 @@ impl Transcript {
         ensure!(found == expected, "T2", "{request} at {stamp} is in {found:?} instead of {expected:?}");
         for (shard, event) in events {
             let own = request.transfers.iter().filter(|transfer| homes(transfer).contains(&Some(*shard)));
-            let mut whole = request.clone();
+            let mut whole = Request { handling: Default::default(), ..request.clone() };
             if transaction.is_expiry {
                 // L13: an expiry inherits no metadata.
                 whole.labels = request.labels.without_later_fields();

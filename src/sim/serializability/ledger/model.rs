@@ -9,13 +9,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{AccountPart, AppliedTransaction, Broken};
+use super::{AccountPart, AppliedTransaction, Broken, recorded_refusal};
 use crate::base::config::{BucketMap, Topology};
 use crate::base::types::ShardId;
 use crate::base::vec_map::VecMap;
 use crate::ledger::{
-    Account, AccountInfo, Amount, Direction, Kind, Labels, Limit, Metadata, NamedTransfer, Request, Stamp,
-    State,
+    Account, AccountInfo, Amount, Direction, Field, Kind, Labels, Limit, Metadata, NamedTransfer, Request,
+    Stamp, State,
 };
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
@@ -136,9 +136,32 @@ pub enum ModelAnswer {
     Declined,
 }
 
-/// Whether `request` is a retry of `earlier`, whatever their texts and times are (L5). A
-/// payment with a request key repeats only the payment with that key, or a reversal without any
-/// (L10).
+/// Returns the first field that keeps `request` from being a retry of `original` after all (L16).
+pub(super) fn differing_field(request: &Request, original: &Request) -> Option<Field> {
+    let [own_key, first_key] = [request, original].map(|one| one.labels.request_key());
+    let only_finds_work_done = match request.kind {
+        Kind::Cancel => own_key.is_empty() || own_key != first_key,
+        Kind::Void => original.kind != Kind::Void || own_key != first_key,
+        _ => false,
+    };
+    if only_finds_work_done || request.is_replayed {
+        return None;
+    }
+
+    let [metadata, first_metadata] = [request, original].map(|one| Metadata::from(one.labels.metadata()));
+    let changes = |text: &str, first: &str| !text.is_empty() && text != first;
+    let fields = [
+        (Field::Ttl, request.kind != original.kind && !original.is_replayed),
+        (Field::Date, request.date.is_some() && request.date != original.date),
+        (Field::Memo, changes(&request.memo, &original.memo)),
+        (Field::Metadata, metadata != Metadata::default() && metadata != first_metadata),
+        (Field::Reference, changes(request.labels.reference(), original.labels.reference())),
+    ];
+    fields.into_iter().find_map(|(field, differs)| differs.then_some(field))
+}
+
+/// Whether `request` repeats `earlier`, whatever their texts and times are (L5). A payment with a
+/// request key repeats only the payment with that key, or a reversal without any (L10).
 pub(super) fn is_retry_of(request: &Request, earlier: &Request) -> bool {
     let bare = |request: &Request| {
         let kind =
@@ -148,6 +171,7 @@ pub(super) fn is_retry_of(request: &Request, earlier: &Request) -> bool {
             memo: "".into(),
             date: None,
             is_replayed: false,
+            handling: Default::default(),
             labels: if kind == Kind::Metadata {
                 Labels::of_metadata(request.labels.metadata())
             } else {
@@ -264,6 +288,7 @@ impl NamedAccountsModel {
         let AppliedTransaction { stamp, request, .. } = *transaction;
         let owner = self.part(&request.account, &request.account);
         let mut changes = AccountChanges::new();
+        self.check_exclusive(transaction)?;
         self.use_request_key(stamp, request)?;
         if let Kind::Open(limit) = request.kind {
             let mut metadata = ModelMetadata::default();
@@ -285,6 +310,10 @@ impl NamedAccountsModel {
                 AccountChange { terms: Some(AccountTerms::open(limit)), ..AccountChange::default() },
             )]
             .into());
+        }
+        if recorded_refusal(request).is_some() && !self.holders.contains_key(&request.account) {
+            self.use_key(transaction, &owner)?;
+            return Ok(changes);
         }
         self.holder(transaction, &owner)?;
         if let Some(NamedTransfer { from, to, amount }) = self.use_key(transaction, &owner)? {
@@ -342,6 +371,23 @@ impl NamedAccountsModel {
 
     fn has_cancelled_request_key(&self, request: &Request) -> bool {
         self.cancelled.contains(&(request.account.clone(), request.labels.request_key().into()))
+    }
+
+    /// Checks that no earlier transaction had the keys that this one takes, as either of its keys
+    /// (L16).
+    fn check_exclusive(&self, transaction: &AppliedTransaction<'_>) -> Result<(), Broken> {
+        let AppliedTransaction { stamp, request, is_expiry, .. } = *transaction;
+        if is_expiry || request.is_replayed || !transaction.has_one_outcome(&self.map) {
+            return Ok(());
+        }
+
+        let first = request.key.as_deref().filter(|_| !matches!(request.kind, Kind::Post | Kind::Void));
+        let second = request.own_key().filter(|key| Some(*key) != request.key.as_deref());
+        let owned = |key: &str| (request.account.clone(), key.to_string());
+        let is_shared = first.into_iter().chain(second).any(|key| self.request_keys.contains(&owned(key)))
+            || second.is_some_and(|key| self.keys.contains_key(&owned(key)));
+        ensure!(!is_shared, "L16", "{request} at {stamp} has the key of another request");
+        Ok(())
     }
 
     /// Checks that nothing takes effect under a cancelled key, before or after the cancellation.

@@ -123,7 +123,7 @@ impl Past<'_> {
         let mut known = self.known.iter().filter(|(_, time)| **time <= invoked).map(|(stamp, _)| stamp);
         let is_true = match why {
             Unread::UnknownAccount(account) => {
-                !known.any(|stamp| self.transactions[stamp].request.account == *account)
+                !known.any(|stamp| self.changes[stamp].keys().any(|(_, changed)| changed == account))
             }
             Unread::Future => query.at().is_some_and(|at| known.all(|stamp| stamp.nanos() < at.nanos())),
             Unread::Copied => {
@@ -248,7 +248,11 @@ impl Past<'_> {
             balance: Some(balance),
             ..self.entry(stamp, Some(account))
         };
-        select(lines.filter(has_key), selection, at).into_iter().map(line).collect()
+        // L15: a refusal from before the opening is no line of the account, but its key finds it.
+        let early = self.changes.range(..=at).filter(|(_, changes)| key.is_some() && changes.is_empty());
+        let early = early.map(|(stamp, _)| (*stamp, (0, 0))).filter(has_key);
+        let early = early.map(|(stamp, _)| self.entry(stamp, None));
+        early.chain(select(lines.filter(has_key), selection, at).into_iter().map(line)).collect()
     }
 
     /// Returns the alternative form of a payee's line for a replayed `POST`. An import brings all

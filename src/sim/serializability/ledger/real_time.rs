@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::answers::check_read;
 use super::readings::Past;
 use super::states::{States, whole};
-use super::{Broken, Transcript, WriteReply};
+use super::{Broken, Transcript, recorded_refusal};
 use crate::ledger::Stamp;
 
 pub(super) fn check(transcript: &Transcript, books: &States, past: &Past<'_>) -> Result<(), Broken> {
@@ -19,7 +19,8 @@ pub(super) fn check(transcript: &Transcript, books: &States, past: &Past<'_>) ->
     for write in &transcript.writes {
         keep_first(&mut invoked, write.request.memo.as_str(), write.invoked);
     }
-    for (stamp, transaction) in past.transactions.iter().filter(|(_, one)| !one.is_expiry) {
+    let submitted = past.transactions.iter().filter(|(_, one)| recorded_refusal(one.request).is_none());
+    for (stamp, transaction) in submitted.filter(|(_, one)| !one.is_expiry) {
         let request = transaction.request;
         ensure!(
             invoked[request.memo.as_str()] < passed[stamp],
@@ -44,7 +45,9 @@ pub(super) fn check(transcript: &Transcript, books: &States, past: &Past<'_>) ->
 fn times_of_passing(transcript: &Transcript, books: &States, past: &Past<'_>) -> BTreeMap<Stamp, u64> {
     let mut times: BTreeMap<Stamp, u64> = past.transactions.keys().map(|stamp| (*stamp, u64::MAX)).collect();
     for write in &transcript.writes {
-        if let Some((time, WriteReply::Stamped(stamp) | WriteReply::Executed(stamp))) = write.replied {
+        if let Some((time, reply)) = write.replied
+            && let Some(stamp) = reply.stamp()
+        {
             keep_first(&mut times, stamp, time);
         }
     }
