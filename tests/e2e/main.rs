@@ -51,6 +51,7 @@ mod lost_answers;
 mod make;
 mod metadata;
 mod order;
+mod outcomes;
 mod past;
 mod perf;
 mod power;
