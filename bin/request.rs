@@ -33,7 +33,7 @@ pub enum Request {
         id: Option<TxnId>,
         #[arg(long, help = KEY_HELP, conflicts_with = "id", value_parser = key)]
         key: Option<KeyText>,
-        #[arg(long, help = KEEP_HELP, requires = "key")]
+        #[arg(long, alias = "keep-key", help = KEEP_HELP, requires = "key")]
         keepkey: bool,
     },
     /// Make several transfers together or not at all. The exit codes are those of `transfer`.
@@ -46,7 +46,7 @@ pub enum Request {
         id: Option<TxnId>,
         #[arg(long, help = KEY_HELP, conflicts_with = "id", value_parser = key)]
         key: Option<KeyText>,
-        #[arg(long, help = KEEP_HELP, requires = "key")]
+        #[arg(long, alias = "keep-key", help = KEEP_HELP, requires = "key")]
         keepkey: bool,
     },
     #[command(about = summary("hold"))]
@@ -57,7 +57,7 @@ pub enum Request {
         amount: i64,
         #[arg(long, help = KEY_HELP, value_parser = key)]
         key: KeyText,
-        #[arg(long, help = KEEP_HELP, requires = "key")]
+        #[arg(long, alias = "keep-key", help = KEEP_HELP, requires = "key")]
         keepkey: bool,
         #[arg(help = format!("Seconds until the money comes back, from 1 to {MAX_RESERVATION_SECONDS}"))]
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..=MAX_RESERVATION_SECONDS))]
@@ -73,7 +73,7 @@ pub enum Request {
         /// accounts take, this is the request's own key.
         #[arg(long, value_parser = key)]
         key: KeyText,
-        #[arg(long, help = KEEP_HELP, requires = "key")]
+        #[arg(long, alias = "keep-key", help = KEEP_HELP, requires = "key")]
         keepkey: bool,
     },
     #[command(about = summary("void"))]
@@ -83,7 +83,7 @@ pub enum Request {
         /// accounts take, this is the request's own key.
         #[arg(long, value_parser = key)]
         key: KeyText,
-        #[arg(long, help = KEEP_HELP, requires = "key")]
+        #[arg(long, alias = "keep-key", help = KEEP_HELP, requires = "key")]
         keepkey: bool,
     },
     #[command(about = summary("history"))]

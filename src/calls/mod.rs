@@ -7,7 +7,7 @@ pub(crate) mod intent;
 pub(crate) mod numbered;
 pub(crate) mod op;
 pub(crate) mod outcome;
-mod remedy;
+pub(crate) mod remedy;
 pub(crate) mod request;
 pub(crate) mod results;
 pub(crate) mod statement;

@@ -11,6 +11,8 @@ use crate::base::types::Reason;
 use crate::calls::failure::{Advice, DeclinedRequest, Failure};
 use crate::ledger::{Account, Cause, Difference, Field, Kind, Unread, Vocabulary};
 
+pub(crate) const NOT_FINAL: &str = "this refusal is not final";
+
 impl Failure {
     pub(crate) fn message(&self, words: &Vocabulary) -> String {
         let Vocabulary { key, force, lookup, void, .. } = words;
@@ -24,8 +26,8 @@ impl Failure {
             ),
             Failure::Differs(Difference { field, original }, Some(owner)) => format!(
                 "{owner} has the same request with another {field}, which took effect at {original}; nothing was \
-                 done: a retry must not change that field; a new payment needs a new {key}{}",
-                if *field == Field::Metadata { ", and only an edit changes the metadata of an account" } else { "" }
+                 done: a retry must not change that field, and only a separate payment needs a new {key}{}",
+                if *field == Field::Metadata { "; an edit changes the metadata of an account" } else { "" }
             ),
             Failure::ReversalDiffers(owner) => format!(
                 "this entry is reversed already, or another request has this {key}; nothing was done: to retry that \
@@ -42,12 +44,12 @@ impl Failure {
             ),
             Failure::KeyConflict(_, account) => format!(
                 "{account} has posted this reservation already with another request, or this post does not match \
-                 what its key has reserved, or another request has used its {key}; nothing was done: {lookup} with the reservation's key shows what was \
-                 reserved and paid; while a reservation is open, {void} ends it"
+                 what its key has reserved, or another request has used its {key}; nothing was done: {lookup} with \
+                 the reservation's key shows what was reserved and paid; while a reservation is open, {void} ends it"
             ),
             Failure::AboveHold => format!(
                 "the amount is more than is reserved; nothing was done, and the reservation is still open: post up to \
-                 its amount, or end it with {void}"
+                 its amount, or end it with {void}; {NOT_FINAL}"
             ),
             Failure::PostedWithoutKey(account) => format!(
                 "{account} has posted this reservation already, without this {key}; nothing was done: {lookup} with \
@@ -134,6 +136,11 @@ fn final_message(refusal: &Failure, words: &Vocabulary) -> String {
         Failure::Aborted(Reason::InsufficientBalance) => {
             "the sender has less than the amount; nothing was done".into()
         }
+        Failure::AboveHold => format!(
+            "the amount is more than was reserved; nothing was done: if the reservation is still open, post up to \
+             its amount, or end it with {}",
+            words.void
+        ),
         _ => refusal.message(words),
     };
     format!("{cause}; {}", words.final_advice())
@@ -172,6 +179,10 @@ fn decline_message(cause: Cause, account: &Account, request: &DeclinedRequest, w
             "the key is not cancelled, and its request can still pay once the account is opened; check the spelling, \
              or open the account with {open} and then cancel the key again"
         ),
+        (DeclinedRequest::Other, Cause::Closed) => "that is permanent, so use another account".into(),
+        (DeclinedRequest::Keyed { .. }, Cause::UnknownAccount) => {
+            format!("{}; then retry with the same {key}", cause.remedy(None, words))
+        }
         (DeclinedRequest::Cancel | DeclinedRequest::Other, _) | (_, Cause::Cancelled) => {
             cause.remedy(None, words)
         }
@@ -191,5 +202,12 @@ fn decline_message(cause: Cause, account: &Account, request: &DeclinedRequest, w
              another way may pay twice"
         ),
     };
-    cause.explain_with(account, &remedy)
+
+    let message = cause.explain_with(account, &remedy);
+    match (request, cause) {
+        (DeclinedRequest::Cancel | DeclinedRequest::Other, _) | (_, Cause::Cancelled | Cause::KeyReused) => {
+            message
+        }
+        _ => format!("{message}; {NOT_FINAL}"),
+    }
 }

@@ -8,6 +8,7 @@ use crossbeam::channel::RecvTimeoutError;
 use crate::base::types::{AccountId, NodeId, Reason, Transfer};
 use crate::calls::ReadOutcome;
 use crate::calls::failure::Failure;
+use crate::calls::remedy::NOT_FINAL;
 use crate::calls::results::{self, Success};
 use crate::cli::answer::{self, aborted, unknown};
 use crate::cli::prompt::describe_shortfall;
@@ -104,6 +105,14 @@ fn ask<T>(
         (Err(Failure::Final(refusal)), _) if matches!(**refusal, Failure::Aborted(_)) => {
             let advice = Vocabulary::COMMANDS.final_advice();
             Some(explain(config, op, refusal).map_or(advice.clone(), |cause| format!("{cause}\n{advice}")))
+        }
+        (Err(failure @ Failure::Aborted(Reason::InsufficientBalance | Reason::UnknownAccount)), _)
+            if matches!(op, Op::Keyed { keeps_key: true, .. }) =>
+        {
+            Some(
+                explain(config, op, failure)
+                    .map_or(NOT_FINAL.into(), |cause| format!("{cause}\n{NOT_FINAL}")),
+            )
         }
         (Err(failure), _) => explain(config, op, failure),
         (Ok(_), _) => None,

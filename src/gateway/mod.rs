@@ -403,15 +403,12 @@ impl Gateway {
             (MultiStep::Transaction { id: None, key: None, .. }, _) if self.requires_id(shard) => {
                 Some(Err(own_failures::id_required()))
             }
-            (MultiStep::Transaction { id, key, transfers }, _) => {
+            (MultiStep::Transaction { id, key, keeps_key, transfers }, _) => {
                 let transfers = transfers.into();
                 let op = match key {
-                    Some(key) => Op::Keyed {
-                        owner: None,
-                        key,
-                        request: NumberedRequest::pay(transfers),
-                        keeps_key: false,
-                    },
+                    Some(key) => {
+                        Op::Keyed { owner: None, key, request: NumberedRequest::pay(transfers), keeps_key }
+                    }
                     None => Op::Transaction { id, transfers },
                 };
                 self.submit(now, from, op, ReplyShape::Array).map(Err)

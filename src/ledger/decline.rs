@@ -90,8 +90,9 @@ impl Cause {
         match self {
             Cause::Cancelled => format!("a new request needs another {key}"),
             Cause::KeyReused => format!(
-                "{lookup} shows that request, which may have made this payment already; if it says `recovered in \
-                 part`, leave the payment to an operator; while a reservation is open, {void} ends it"
+                "{lookup} shows that request, which may have made this payment already; if it was refused, a new \
+                 try needs a new {key}; if it says `recovered in part`, leave the payment to an operator; while a \
+                 reservation is open, {void} ends it"
             ),
             Cause::NotReserved => "it never had one, or that was voided or has ended".into(),
             Cause::UnknownAccount => format!("check the spelling, or open it with {open}"),

@@ -19,7 +19,7 @@ pub(crate) struct Vocabulary {
 impl Vocabulary {
     /// The end of the message of a refusal that has used up its key (L15).
     pub(crate) fn final_advice(&self) -> String {
-        format!("this refusal is final, so a new try needs a new {}", self.key)
+        format!("this refusal is final even once its cause is gone, so a new try needs a new {}", self.key)
     }
 
     /// The words of Redis clients and of `bank client`. The library's functions have the same

@@ -6,7 +6,7 @@ use std::time::Duration;
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Direction, Entry, EntryKind, Limit, Request, Selection};
 
-use crate::support::processes::Processes;
+use crate::support::processes::{Guest, Processes};
 use crate::support::{LIMIT, Ran, data, eventually, put, run, temp};
 
 fn sample(name: &str) -> String {
@@ -102,6 +102,11 @@ fn missing_accounts_refused_rows_and_reused_keys_are_named() {
     assert_eq!(keys(&["--date-to", "2019-05-01"]), "1");
     assert_eq!(keys(&["--date-from", "2019-05-02", "--date-to", "2019-12-31"]), "3");
     assert_eq!(keys(&["--date-from", "2020-01-01"]), "4");
+
+    assert!(Guest::of(&all, 1).ask("WITHDRAW cy/E 50 KEY payout").starts_with("-INSUFFICIENT"));
+    let ran = import_text(&all, "key,from,to,amount\ngift,world/E,cy/E,90\npayout,cy/E,world/E,50\n", &[])
+        .with_code(1);
+    assert!(ran.err.contains("line 3: cy/E has refused") && ran.err.contains("a new key"), "L15: {ran:?}");
 }
 
 #[test]

@@ -85,6 +85,8 @@ pub(super) fn flags_to_keywords(words: &[String]) -> (Vec<&str>, bool) {
             plain.extend(&mut rest);
         } else if word == "--json" && page.is_some_and(|page| page.has_json) {
             is_json = true;
+        } else if word == "--keep-key" {
+            flags.push("KEEPKEY");
         } else if word.starts_with("--") {
             let (flag, value) =
                 word.split_once('=').map_or((word, None), |(flag, value)| (flag, Some(value)));

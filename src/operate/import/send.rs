@@ -197,6 +197,16 @@ fn explain_step(
             );
             return (exit, why, condition);
         }
+        Error::Declined { cause, account, is_final: true, .. }
+            if !matches!(cause, Cause::KeyReused | Cause::Cancelled) =>
+        {
+            let why = format!(
+                "{} has refused a request under this row's key for ever ({cause}, on {account}); nothing was done: \
+                 give the row a new key to try it again, or remove it",
+                step.request.account
+            );
+            return (exit, why, condition);
+        }
         Error::Declined { cause, account, .. } if plan.derives_keys || args.layout.may_change_keys() => {
             (cause, account)
         }

@@ -32,6 +32,7 @@ pub(crate) enum MultiStep {
     Transaction {
         id: Option<TxnId>,
         key: Option<KeyText>,
+        keeps_key: bool,
         transfers: Vec<Transfer>,
     },
 }
@@ -49,6 +50,7 @@ struct MultiQueue {
     /// The id or the idempotency key of the first transfer, which identifies the whole transaction.
     id: Option<TxnId>,
     key: Option<KeyText>,
+    keeps_key: bool,
     /// Whether a request was refused, so that `EXEC` will do nothing.
     has_failed: bool,
 }
@@ -111,6 +113,12 @@ impl MultiState {
             Ok(Command::Numbered(Numbered::Transfer { transfer, id, key })) => {
                 MultiStep::Answer(queue.add(*transfer, *id, key))
             }
+            Ok(Command::Numbered(Numbered::KeepingKey(request)))
+                if let Numbered::Transfer { transfer, id, key } = &**request =>
+            {
+                queue.keeps_key = true;
+                MultiStep::Answer(queue.add(*transfer, *id, key))
+            }
             Ok(Command::Ledger(command)) if !matches!(command, grammar::Command::Read(_)) => {
                 MultiStep::Answer(queue.fail(not_allowed_in_multi(NOT_QUEUED)))
             }
@@ -151,13 +159,13 @@ impl MultiQueue {
     }
 
     fn finish(self) -> MultiStep {
-        let MultiQueue { transfers, id, key, has_failed } = self;
+        let MultiQueue { transfers, id, key, keeps_key, has_failed } = self;
         match has_failed {
             true => {
                 refuse(Code::ExecAbort, "Transaction discarded because of previous errors; nothing was done")
             }
             false if transfers.is_empty() => MultiStep::Answer(Ok(Reply::Array(Vec::new()))),
-            false => MultiStep::Transaction { id, key, transfers },
+            false => MultiStep::Transaction { id, key, keeps_key, transfers },
         }
     }
 }

@@ -13,9 +13,10 @@ fn answers(lines: &str) -> Vec<String> {
         .step(&resp::parse(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>()))
     {
         MultiStep::Single => "-".into(),
-        MultiStep::Transaction { id, key, transfers } => {
+        MultiStep::Transaction { id, key, keeps_key, transfers } => {
             let named = if id.is_some() { "!" } else { "" };
-            format!("{}{named}{}", transfers.len(), if key.is_some() { "*" } else { "" })
+            let kept = if keeps_key { "+" } else { "" };
+            format!("{}{named}{}{kept}", transfers.len(), if key.is_some() { "*" } else { "" })
         }
         MultiStep::Answer(Ok(Reply::Simple(text))) => text.into_owned(),
         MultiStep::Answer(Err(failure)) => failure.code().to_string(),
@@ -34,6 +35,7 @@ fn transfers_wait_for_the_end_of_their_transaction() {
         ("MULTI,EXEC,PING", "OK [0] -"),
         ("MULTI,TRANSFER 1 2 3 ID D1-2:7,TRANSFER 1 2 3,EXEC", "OK QUEUED QUEUED 2!"),
         ("MULTI,TRANSFER 1 2 3 KEY a,TRANSFER 1 2 3,EXEC", "OK QUEUED QUEUED 2*"),
+        ("MULTI,TRANSFER 1 2 3 KEY a KEEPKEY,TRANSFER 1 2 3,EXEC", "OK QUEUED QUEUED 2*+"),
         ("MULTI,TRANSFER 1 2 3,TRANSFER 1 2 3 KEY a,EXEC", "OK QUEUED ERR EXECABORT"),
         // The id of the first transfer stands for all.
         ("MULTI,TRANSFER 1 2 3,TRANSFER 1 2 3 ID D1-2:7,EXEC", "OK QUEUED ERR EXECABORT"),
