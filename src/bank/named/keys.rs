@@ -208,9 +208,15 @@ impl KeyFinding {
     /// Adds the result of comparing the fields of `request` with those of `original`, the event of
     /// the request that it seems to retry (L16).
     pub(crate) fn compared(self, request: &LedgerEntry<'_>, original: &JournalEvent<'_>) -> KeyFinding {
-        let is_end =
-            original.details.is_expiry || original.entry.is_some_and(|used| ends_reservation(used.kind));
-        if ends_reservation(request.kind) && !is_end {
+        // The true original may be applied after this search: the end of an open reservation, or a
+        // replayed post that replaces a release (L9).
+        let used = original.entry.map(|used| used.kind);
+        let is_last_use = match request.kind {
+            Kind::Post => used == Some(Kind::Post),
+            Kind::Void => original.details.is_expiry || used.is_some_and(ends_reservation),
+            _ => true,
+        };
+        if !is_last_use {
             return self;
         }
 

@@ -243,3 +243,22 @@ fn a_recovery_completes_a_replayed_post_behind_the_end_of_its_reservation() {
     assert_matches!(d1.search_and_send(&post), Repeated(_));
     assert_eq!((d1.send(hold), d1.money("a/E")), (Repeated(held), (-7, 0)));
 }
+
+#[test]
+fn a_comparison_with_a_release_says_nothing_about_the_post_that_replaces_it() {
+    let mut d1 = TestShard::after(&[OPEN[0], OPEN[1], "DEPOSIT a/E 9 KEY in", "HOLD a/E b/E 9 KEY k TTL 9"]);
+    d1.done("VOID a/E KEY k");
+    let mut bytes = Vec::new();
+    command::put_entry(&mut bytes, &request("POST a/E b/E 7 KEY k MEMO second"), "", |_| true);
+    let entry = LedgerEntry::decode(&bytes).expect("an entry");
+    let finding = KeyFinding::nothing().compared(&entry, &d1.recent_original(&entry).expect("the release"));
+
+    stamp_of(d1.replay("POST a/E b/E 7 KEY k MEMO first"));
+    d1.range.first += 1;
+    let range = d1.range;
+    let result = d1.apply(|out| {
+        command::put_ledger(out, range, &[D1], |out| out.extend(&bytes));
+        command::set_findings(out, 0, &[(0, finding)]);
+    });
+    assert_eq!(answer(&result), PENDING, "L16");
+}
