@@ -101,7 +101,7 @@ fn figures(guest: &mut Guest) -> Vec<String> {
 }
 
 /// Opens accounts with little money, makes payments, and draws requests whose results depend on
-/// their order.
+/// their order. They keep their keys, because the record of a refusal has no fixed place (O1).
 fn pipeline(guest: &mut Guest, seed: u64, currency: &str) -> Vec<String> {
     const HOLDERS: u64 = 5;
     let mut rng = SplitMix64::new(seed);
@@ -120,8 +120,8 @@ fn pipeline(guest: &mut Guest, seed: u64, currency: &str) -> Vec<String> {
             4..7 => format!("STATEMENT {a} REV COUNT 3"),
             7 => format!("BALANCE {a}"),
             8 => format!("HOLDS ACCOUNT {a}"),
-            9 => format!("HOLD {a} {b} 1 KEY k{number} TTL 3600"),
-            _ => format!("TRANSFER {a} {b} {} KEY k{number}", 1 + rng.below(6)),
+            9 => format!("HOLD {a} {b} 1 KEY k{number} TTL 3600 KEEPKEY"),
+            _ => format!("TRANSFER {a} {b} {} KEY k{number} KEEPKEY", 1 + rng.below(6)),
         }
     };
     (0..120).map(draw).collect()

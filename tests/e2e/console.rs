@@ -113,8 +113,12 @@ fn interop_processes_count_each_transaction_once_and_show_an_outage() {
     let endpoints = &config.addresses[&NodeId(1)];
 
     let mut guest = Guest::at(&endpoints.client.to_string());
-    for request in ["TRANSFER 1 2 1", "TRANSFER 1 1001 1", "TRANSFER 2001 3 1", "TRANSFER 1002 4 1 KEY rent"]
-    {
+    for request in [
+        "TRANSFER 1 2 1 KEY a",
+        "TRANSFER 1 1001 1 KEY b",
+        "TRANSFER 2001 3 1 KEY c",
+        "TRANSFER 1002 4 1 KEY rent",
+    ] {
         assert_eq!(guest.ask(request), "+OK", "{request}");
     }
     assert!(guest.ask("TRANSFER 5 1005 99 KEY too-much").starts_with("-INSUFFICIENT"));

@@ -174,7 +174,7 @@ fn pages_have_no_gap_and_no_copy_while_leaders_are_killed() {
     let bank = connect(&all);
     let name = |n: usize| format!("c{n}/EUR").parse::<Account>().expect("a name");
     execute(&bank, (0..60).map(|n| Request::open(&name(n), Limit::NONE)));
-    let hold = |key: &str, n| Request::hold(key, &name(n), &name(n + 1), Amount(1), HOUR);
+    let hold = |key: &str, n| Request::hold(key, &name(n), &name((n + 1) % 60), Amount(1), HOUR);
     let mut lasting = execute(&bank, (0..60).map(|n| hold("lasting", n)));
     let mut lists = ["ACCOUNTS", "HOLDS"].map(|verb| (verb, Some(String::new()), Vec::new()));
     for round in 0.. {

@@ -34,6 +34,8 @@ fn requests(seed: u64, twin: u64, count: usize) -> Vec<String> {
         let amount = 1 + rng.below(if is_numbered { 120 } else { 20 });
         let key = format!("k{seed}.{}", all.len());
         let hold = &mut holds[usize::from(is_numbered)];
+        // The record of a refusal has no fixed place among the lines of a statement (O1).
+        let key = if is_numbered { key } else { format!("{key} KEEPKEY") };
         all.push(match (rng.below(40), is_numbered) {
             (0..4, _) => format!("BALANCE {a}"),
             (4, _) => all[rng.below(all.len() as u64) as usize].clone(),

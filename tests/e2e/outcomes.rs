@@ -45,6 +45,7 @@ fn a_key_has_one_outcome_across_a_split_a_restore_a_recovery_and_a_copy() {
     check(&original.config, &outcomes, 0);
 
     original.run("add", &["C3"]).with_code(0);
+    original.run("restart", &[]).with_code(0);
     original.run("up", &[]).with_code(0);
     original.run("split", &["C1", "C3", "--yes"]).with_code(0);
     check(&original.config, &outcomes, 1);
@@ -181,13 +182,19 @@ fn check(config: &str, outcomes: &[(Case, Answer)], round: usize) {
             continue;
         }
 
-        expect(&Write { fields: ["", "", "", "", write.fields[4]], ..write.clone() }, outcome);
+        let bare = Write { fields: ["", "", "", "", write.fields[4]], ..write.clone() };
+        if let Answer::Differs { original, .. } = outcome {
+            expect(&bare, &Answer::Done(*original));
+            continue;
+        }
+
+        expect(&bare, outcome);
         for (changed, field) in
             changed_fields(write, if case.has_no_obstacle() { None } else { Some(number + round) })
         {
             match outcome {
                 // The library reports no field for numbered accounts.
-                Answer::Done(None) if interface == Interface::Rust => {
+                Answer::Done(None) if interface == Interface::Rust && !write.keeps_key => {
                     expect(&changed, &Answer::finally("IDREUSED"))
                 }
                 // A copy has stored only the time that was left.
@@ -203,7 +210,7 @@ fn check(config: &str, outcomes: &[(Case, Answer)], round: usize) {
             }
         }
         if write.kind != Kind::Open {
-            check_other_kinds(&mut clients, interface, write, outcome);
+            check_other_kinds(&mut clients, interface, case, outcome);
         }
     }
 
@@ -229,8 +236,9 @@ fn changed_fields(write: &Write, turn: Option<usize>) -> Vec<(Write, &'static st
 }
 
 /// Checks that other kinds of request cannot use the key, and that only an unused one is cancelled.
-fn check_other_kinds(clients: &mut Clients, interface: Interface, write: &Write, outcome: &Answer) {
-    let is_cancelled = *outcome == Answer::finally("CANCELLED")
+fn check_other_kinds(clients: &mut Clients, interface: Interface, case: &Case, outcome: &Answer) {
+    let write = &case.write;
+    let is_cancelled = case.arrangement().iter().any(|line| line.starts_with("CANCEL"))
         || write.kind == Kind::Cancel && matches!(outcome, Answer::Done(_));
     let others = if write.is_numbered() {
         &[Kind::Transact][..]

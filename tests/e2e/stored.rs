@@ -116,8 +116,9 @@ impl Sample {
         assert_eq!(stored, expected);
     }
 
-    /// Checks that retries and reads get the replies that they got from the release.
-    fn check_named_accounts(&self, all: &Processes) {
+    /// Checks that retries and reads get the replies that they got from the release. A
+    /// refusal adds a line to a statement (L15), so only the last check sends refused requests.
+    fn check_named_accounts(&self, all: &Processes, is_last: bool) {
         let mut guest = Guest::of(all, 1);
         for request in self.replies.keys() {
             guest.send(request);
@@ -130,7 +131,7 @@ impl Sample {
             assert_eq!(whole_reply(&mut guest), expected, "{request}");
         }
 
-        for (request, status) in &self.http_statuses {
+        for (request, status) in self.http_statuses.iter().filter(|(_, status)| **status < 400 || is_last) {
             let mut guest = Guest::of(all, 1);
             guest.send(request);
             let line = guest.line();
@@ -208,7 +209,7 @@ fn directories_of_earlier_releases_open_and_reach_the_newest_level() {
             true => &[SERVING_LEVEL, HIGHEST_LEVEL, HIGHEST_LEVEL],
             false => &[HIGHEST_LEVEL],
         };
-        for &level in levels {
+        for (round, &level) in levels.iter().enumerate() {
             for server in servers.clone() {
                 all.launch_with_level(server, level);
             }
@@ -221,7 +222,7 @@ fn directories_of_earlier_releases_open_and_reach_the_newest_level() {
             sample.pay(&all);
             pay_by_name(&all);
             sample.check(&all);
-            sample.check_named_accounts(&all);
+            sample.check_named_accounts(&all, round + 1 == levels.len());
             for server in servers.clone() {
                 all.kill(server);
             }
@@ -255,6 +256,6 @@ fn backups_of_earlier_releases_are_restored() {
         sample.pay(&all);
         pay_by_name(&all);
         sample.check(&all);
-        sample.check_named_accounts(&all);
+        sample.check_named_accounts(&all, true);
     });
 }

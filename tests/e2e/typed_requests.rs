@@ -58,7 +58,9 @@ fn the_command_line_has_every_request() {
     assert_eq!((repeated.err.clone(), stamp(repeated)), (String::new(), stamp(deposit)));
 
     let paid = stamp(ask("transfer alice/EUR bob/EUR 5 key order-1 memo rent_for_May"));
-    assert_eq!(stamp(ask("transfer alice/EUR bob/EUR 5 --key order-1 --date 2026-11-30")), paid);
+    assert_eq!(stamp(ask("transfer alice/EUR bob/EUR 5 --key order-1 --keep-key")), paid);
+    let dated = ask("transfer alice/EUR bob/EUR 5 --key order-1 --date 2026-11-30").with_code(1);
+    assert!(dated.err.contains("another date"), "{dated:?}");
     assert_eq!(Guest::of(&all, 1).ask("TRANSFER alice/EUR bob/EUR 5 KEY order-1"), paid.to_string());
     refused(
         "transfer alice/EUR bob/EUR 6 key order-1",

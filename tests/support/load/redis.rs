@@ -1,10 +1,8 @@
 //! Clients that speak RESP, identify their transfers by ids or keys, and repeat requests until they
 //! know the outcome. Those with keys also reserve money, and the last ones use [`named`] accounts.
 //!
-//! The refusal of a request with a key says nothing about an earlier attempt whose reply was lost,
-//! which may still take effect. A client of numbered accounts then *seals* the key: it spends it on
-//! a transaction that changes no balance. If that commits, the earlier attempt never will. If the
-//! key is taken, the earlier attempt has taken it.
+//! A temporary error says nothing about an earlier attempt whose reply was lost, so a request with
+//! a key is then repeated until it succeeds or is refused.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -77,8 +75,6 @@ struct Open {
 enum Purpose {
     /// The first request under its id or key, or a read.
     New,
-    /// It seals the key of the request with this index, which was refused for this reason.
-    Seal(usize, Reason),
     /// It follows the request with this index, which made a reservation or is for named accounts.
     Sequel(usize),
     /// It comes under a key that is spent, and must change nothing.
@@ -272,7 +268,7 @@ impl Client<'_> {
         match answer(code) {
             // A request that follows another one needs no money, so it gets through in the end.
             Some(Answer::Refused(Reason::LockContention | Reason::NoQuorum | Reason::StorageFull))
-                if !is_new =>
+                if !is_new || entry.was_unknown && matches!(entry.identity, Identity::Key(_)) =>
             {
                 self.repeat(open);
             }
@@ -310,15 +306,7 @@ impl Client<'_> {
             }
             return;
         }
-        let entry = &self.record.entries[index];
-        // Refusals after a lost reply are rare, so the client also seals some other keys.
-        let seals = matches!(entry.identity, Identity::Key(_)) && (entry.was_unknown || self.rng.one_in(2));
-        match (purpose, answer) {
-            (Purpose::New, Answer::Refused(reason)) if seals && reason != Reason::IdReused => {
-                self.follow(index, seal(&entry.request), Purpose::Seal(index, reason));
-            }
-            _ => self.conclude(index, purpose, answer),
-        }
+        self.conclude(index, purpose, answer);
     }
 
     /// Records the final answer to a request of numbered accounts, and does what follows from it.
@@ -327,14 +315,8 @@ impl Client<'_> {
         self.shared.answer(entry, answer);
         let has_key = matches!(entry.identity, Identity::Key(_));
         match (purpose, &entry.request, answer) {
-            (Purpose::Seal(sealed, reason), _, Answer::Done) => {
-                self.conclude(sealed, Purpose::New, Answer::Refused(reason));
-            }
-            (Purpose::Seal(sealed, _), _, Answer::Refused(Reason::IdReused)) => {
-                self.conclude(sealed, Purpose::New, Answer::Done);
-            }
             (Purpose::New, paid @ Request::Pay(_), Answer::Done) if has_key && self.rng.one_in(50) => {
-                let other = seal(paid);
+                let other = rival(paid);
                 self.follow(index, other, Purpose::Probe);
             }
             (Purpose::New, &Request::Hold { transfer, expires }, Answer::Done) => {
@@ -387,9 +369,9 @@ fn open_session(connection: &mut Connection) -> io::Result<String> {
     if reply.starts_with('-') { Err(io::Error::other(reply)) } else { Ok(reply) }
 }
 
-/// The transaction that seals the key of a request. A key belongs to the payer with the lowest
+/// Another transaction under the key of a request. A key belongs to the payer with the lowest
 /// number, so the money goes to the next account and back.
-fn seal(request: &Request) -> Request {
+fn rival(request: &Request) -> Request {
     let from = match request {
         Request::Pay(transfers) => transfers[0].from,
         Request::Hold { transfer, .. } => transfer.from,

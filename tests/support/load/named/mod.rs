@@ -4,8 +4,9 @@
 //! deposit, pay, reserve, withdraw and reverse, and repeat some requests whose stamps they know
 //! already.
 //!
-//! A refusal says nothing about an earlier attempt whose reply was lost. The client then sends
-//! `CANCEL`, and the request once more, which gets either `CANCELLED` or the stamp of that attempt.
+//! Some requests keep their key, so their refusal says nothing about an earlier attempt whose reply
+//! was lost. The client then sends `CANCEL`, and the request once more, which gets either
+//! `CANCELLED` or the stamp of that attempt.
 
 pub mod past;
 pub mod readers;
@@ -152,8 +153,7 @@ impl Customers {
             }
             (_, Answer::Stamped(_)) if rng.one_in(10) => (later, first.clone()),
             (_, Answer::Stamped(_)) if rng.one_in(50) => (later, Request::cancel(key, account).into()),
-            // Refusals after a lost reply are rare, so the client also cancels some other keys.
-            (_, Answer::Refused(_)) if entry.was_unknown || rng.one_in(4) => {
+            (_, Answer::Refused(_)) if keeps_key(key) => {
                 (Duration::ZERO, Request::cancel(key, account).into())
             }
             _ => return None,
@@ -187,10 +187,16 @@ fn ending(rng: &mut SplitMix64, key: &str, NamedTransfer { from, to, amount }: &
     }
 }
 
+/// Whether the requests under this key ask to keep it.
+fn keeps_key(key: &str) -> bool {
+    key.ends_with(['0', '3', '7'])
+}
+
 /// The text of a request. `key` has the word `KEY` and the key, or is empty.
 pub fn text(request: &Request, key: &str) -> String {
     let words = |t: &NamedTransfer| format!("{} {} {}", t.from, t.to, t.amount);
     let account = request.account();
+    let key = if keeps_key(key) { format!("{key} KEEPKEY") } else { key.into() };
     match (request.kind(), request.transfers()) {
         (Kind::Open(limit), _) => format!("OPEN {account} LIMIT {limit}"),
         (Kind::Void, _) => format!("VOID {account} {key}"),

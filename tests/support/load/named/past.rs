@@ -27,7 +27,14 @@ impl Effect<'_> {
         let kind = expected_kind(self.request.kind());
         let account = Some(self.request.account().clone());
         let key = self.key.unwrap_or_default().into();
-        Streamed { stamp: self.stamp, kind, account, key, transfers: fingerprint(self.request.transfers()) }
+        Streamed {
+            stamp: self.stamp,
+            kind,
+            account,
+            key,
+            transfers: fingerprint(self.request.transfers()),
+            is_refusal: false,
+        }
     }
 
     fn payments(&self) -> &[NamedTransfer] {
@@ -45,7 +52,7 @@ pub fn check_stream(reader: &str, stream: &[Streamed], effects: &[Effect]) -> Ve
     let mut faults: Vec<String> =
         disordered.map(|[one, next]| format!("{reader} gets {} behind {}", next.stamp, one.stamp)).collect();
     let mut unexplained: BTreeMap<Stamp, &Streamed> =
-        stream.iter().map(|entry| (entry.stamp, entry)).collect();
+        stream.iter().filter(|entry| !entry.is_refusal).map(|entry| (entry.stamp, entry)).collect();
     for effect in effects {
         let expected = effect.streamed();
         let Effect { stamp, request, .. } = effect;

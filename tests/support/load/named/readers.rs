@@ -33,12 +33,17 @@ pub struct Streamed {
     pub key: String,
     /// The [`fingerprint`] of the transfers that have moved or reserved money.
     pub transfers: u64,
+    /// Whether it records a final refusal.
+    pub is_refusal: bool,
 }
 
 impl Streamed {
-    fn of(Entry { stamp, kind, account, key, transfers, .. }: Entry) -> Streamed {
+    fn of(entry: Entry) -> Streamed {
+        let is_refusal = entry.refused().is_some();
+        let Entry { stamp, kind, account, key, transfers, .. } = entry;
         let counts = kind.moves_money() || kind == EntryKind::Hold;
-        Streamed { stamp, kind, account, key, transfers: fingerprint(if counts { &transfers } else { &[] }) }
+        let transfers = fingerprint(if counts { &transfers } else { &[] });
+        Streamed { stamp, kind, account, key, transfers, is_refusal }
     }
 }
 

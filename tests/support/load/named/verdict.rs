@@ -7,7 +7,7 @@
 //!   them is lost or done twice. Each currency adds up to zero with `world` (L2).
 //! * The stream and all balances that readers have seen [fit these requests](super::past).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shardpaxosbank::internal::sim::serializability::ledger::NamedAccountsModel;
 use shardpaxosbank::ledger::{Account, Kind, Request, Stamp};
@@ -17,6 +17,7 @@ use super::super::record::{Answer, Entry, Record};
 use super::super::state::{NamedFunds, State};
 use super::SHORT_TTL;
 use super::past::{self, Effect};
+use super::readers::Streamed;
 
 /// Returns the faults that each check finds.
 pub fn judge(records: &[Record], state: &State) -> [Vec<String>; 8] {
@@ -25,7 +26,8 @@ pub fn judge(records: &[Record], state: &State) -> [Vec<String>; 8] {
     let mut effects = Effects::default();
     let stamps = answered.iter().filter_map(|one| effects.take(one).err()).collect();
     let impossible = answered.iter().filter(|one| !effects.allow(one));
-    let refusals = impossible.map(|one| format!("{:?} has an impossible answer", one.entry)).collect();
+    let impossible = impossible.map(|one| format!("{:?} has an impossible answer", one.entry));
+    let refusals = impossible.chain(check_records(&state.stream, &answered)).collect();
     let (expected, order) = effects.replay();
     let effects = effects.in_order();
     let found = &state.named;
@@ -34,6 +36,20 @@ pub fn judge(records: &[Record], state: &State) -> [Vec<String>; 8] {
     let reread = past::check_stream("a later reader", &state.stream, &effects);
     let seen = past::check_sights(records.iter().flat_map(|record| &record.sights), &effects);
     [stamps, refusals, order, check_funds(&expected, found), check_sums(found), consumed, reread, seen]
+}
+
+/// Checks that each refusal in the stream was told to a client (L15).
+fn check_records(stream: &[Streamed], answered: &[Answered]) -> Vec<String> {
+    let refused = answered.iter().filter(|one| one.answer == Answer::Refused(Reason::InsufficientBalance));
+    let keys: BTreeSet<_> =
+        refused.map(|one| (Some(one.request.account()), one.entry.identity.key())).collect();
+    let is_untold =
+        |entry: &&Streamed| entry.is_refusal && !keys.contains(&(entry.account.as_ref(), Some(&entry.key)));
+    stream
+        .iter()
+        .filter(is_untold)
+        .map(|entry| format!("{entry:?} is a refusal that nobody was told"))
+        .collect()
 }
 
 /// A request of named accounts and its final answer.
