@@ -132,7 +132,13 @@ impl Advice {
 fn final_message(refusal: &Failure, words: &Vocabulary) -> String {
     let cause = match refusal {
         _ if refusal.is_final() => return refusal.message(words),
-        Failure::Declined { cause, account, .. } => return cause.explain_final(account, words),
+        Failure::Declined { cause, account, .. } => {
+            let message = cause.explain_final(account, words);
+            return match refusal.key_owner().filter(|owner| *owner != account) {
+                Some(owner) => format!("{message}; the key belongs to {owner}"),
+                None => message,
+            };
+        }
         Failure::Aborted(Reason::InsufficientBalance) => {
             "the sender has less than the amount; nothing was done".into()
         }

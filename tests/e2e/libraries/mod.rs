@@ -10,7 +10,7 @@
 //! | `connect` | Creates the client. |
 //! | `follow`, `take` | Begins a stream, and returns its next items. |
 //! | `page` | Returns one page of the list that its first argument names. |
-//! | `start`, `cancel`, `join` | Begins concurrent lines, cancels them, and returns their results. |
+//! | `start`, `cancel`, `join` | Begins concurrent lines, cancels them, and returns the results. |
 //! | `listen`, `events` | Begins to record what the library logs, and returns it. |
 //! | `fork` | In Python, runs each list of lines in a child of its own. |
 //! | `in_new_loops` | With asyncio, runs each line in an `asyncio.run` of its own. |

@@ -149,6 +149,8 @@ fn a_write_is_retried_under_its_key_until_that_is_used_up() {
 fn a_refusal_has_its_accounts_as_fields() {
     let request = DeclinedRequest::Reversal { key_owner: account("shop/EUR"), has_key: true };
     let reversal = Failure::Declined { cause: Cause::Frozen, account: account("a/EUR"), request };
+    let finally = Problem::from(Failure::Final(reversal.clone().into())).to_string();
+    assert!(finally.ends_with("the key belongs to shop/EUR"), "{finally}");
     let object: serde_json::Value = Problem::from(reversal).to_json().parse().expect("JSON");
     assert_eq!([&object["account"], &object["key_owner"]], ["a/EUR", "shop/EUR"]);
 
