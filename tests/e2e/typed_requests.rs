@@ -64,7 +64,7 @@ fn the_command_line_has_every_request() {
     assert_eq!(Guest::of(&all, 1).ask("TRANSFER alice/EUR bob/EUR 5 KEY order-1"), paid.to_string());
     refused(
         "transfer alice/EUR bob/EUR 6 key order-1",
-        &["aborted: id-reused", "alice/EUR has another request that took effect"],
+        &["aborted: id-reused", "alice/EUR has another request under this key"],
     );
     refused("transfer alice/EUR carol/EUR 6", &["aborted: unknown-account", "carol/EUR was never opened"]);
     refused("balance carol/EUR", &["aborted: unknown-account", "carol/EUR was never opened"]);

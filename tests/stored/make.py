@@ -103,7 +103,9 @@ class Bank:
         shape = [word for name, number in TOPOLOGY.items() for word in (f"--{name}", number)]
         self.run("init", self.directory, "--base-port", PORT, *shape)
         # The samples must have transfers without keys, too.
-        self.config_file.write_text(self.config_file.read_text().replace("require_id = true", "require_id = false"))
+        self.config_file.write_text(
+            self.config_file.read_text().replace("require_id = true", "require_id = false")
+        )
 
     def config(self) -> dict[str, Any]:
         return tomllib.loads(self.config_file.read_text())
