@@ -94,6 +94,10 @@ fn ask<T>(
     show: impl FnOnce(&Op, Result<Success, Failure>) -> Result<T, CommandError>,
 ) -> Result<T, CommandError> {
     let SubmitResult { result, rejection } = submit(config, op)?;
+    let explain_and_add = |failure, line: String| match explain(config, op, failure) {
+        Some(cause) => Some(format!("{cause}\n{line}")),
+        None => Some(line),
+    };
     let hint = match (&result, rejection) {
         (Err(failure), Some(why)) if failure.suggests_unreachable_shard() => {
             let exit = if matches!(failure, Failure::Unknown { .. }) { Exit::Unknown } else { Exit::Usage };
@@ -103,16 +107,12 @@ fn ask<T>(
             Some(advise_start(&config.context, path))
         }
         (Err(Failure::Final(refusal)), _) if matches!(**refusal, Failure::Aborted(_)) => {
-            let advice = Vocabulary::COMMANDS.final_advice();
-            Some(explain(config, op, refusal).map_or(advice.clone(), |cause| format!("{cause}\n{advice}")))
+            explain_and_add(refusal, Vocabulary::COMMANDS.final_advice())
         }
         (Err(failure @ Failure::Aborted(Reason::InsufficientBalance | Reason::UnknownAccount)), _)
             if matches!(op, Op::Keyed { keeps_key: true, .. }) =>
         {
-            Some(
-                explain(config, op, failure)
-                    .map_or(NOT_FINAL.into(), |cause| format!("{cause}\n{NOT_FINAL}")),
-            )
+            explain_and_add(failure, NOT_FINAL.into())
         }
         (Err(failure), _) => explain(config, op, failure),
         (Ok(_), _) => None,

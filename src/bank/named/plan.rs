@@ -249,46 +249,34 @@ impl Planning<'_> {
         // A capture may use the key of its own reservation, and a copy the keys that were shared.
         let may_share =
             !rules.has(Feature::OneOutcome) || entry.is_replayed || entry.request_key == entry.key;
-        match ledger.request_key_state(entry, finding, self.is_certain()) {
-            RequestKeyState::Refused(decline) => Err(PlanRefusal::Refused(decline)),
-            RequestKeyState::Unused => Ok(()),
-            RequestKeyState::Taken | RequestKeyState::InDoubt if may_share || self.is_done() => Ok(()),
+        let state = match ledger.request_key_state(entry, finding, self.is_certain()) {
+            RequestKeyState::Unused => return Ok(()),
+            RequestKeyState::Refused(decline) => return Err(PlanRefusal::Refused(decline)),
+            state => state,
+        };
+
+        // The first key may show that the request has nothing left to do.
+        let first = ledger.accounts.find(entry.account).map(|owner| self.check_key(self.key(owner)));
+        let is_done = match first {
+            Some(Err(PlanRefusal::Duplicate(_) | PlanRefusal::Declined(Decline::POSTED_WITHOUT_KEY))) => true,
+            Some(_) => matches!(entry.kind, Kind::Open(_)),
+            None => false,
+        };
+        match (state, first) {
+            (RequestKeyState::Taken | RequestKeyState::InDoubt, _) if may_share || is_done => Ok(()),
             // An older gateway may have made the payment under this very key, and dropped it (A5).
-            _ if entry.kind.pays() && self.is_done() => Ok(()),
-            RequestKeyState::Cancelled => Err(Cause::Cancelled.into()),
-            RequestKeyState::Taken if self.awaits_first_key() => Err(PlanRefusal::Pending),
+            _ if entry.kind.pays() && is_done => Ok(()),
+            (RequestKeyState::Cancelled, _) => Err(Cause::Cancelled.into()),
+            (RequestKeyState::Taken, Some(Err(PlanRefusal::Pending))) => Err(PlanRefusal::Pending),
             // A dry run may be a post whose gateway has found no reservation. Its coordinator has
             // to learn whether there is one by now.
-            RequestKeyState::Taken if entry.is_dry_run() && self.lacks_reservation() => Ok(()),
-            RequestKeyState::Taken => Err(Cause::KeyReused.into()),
-            RequestKeyState::InDoubt | RequestKeyState::Uncertain => Err(PlanRefusal::Pending),
+            (
+                RequestKeyState::Taken,
+                None | Some(Err(PlanRefusal::Declined(Decline { cause: Cause::NotReserved, .. }))),
+            ) if entry.is_dry_run() => Ok(()),
+            (RequestKeyState::Taken, _) => Err(Cause::KeyReused.into()),
+            _ => Err(PlanRefusal::Pending),
         }
-    }
-
-    /// Whether the first key shows that the request has nothing left to do.
-    fn is_done(&self) -> bool {
-        let Some(owner) = self.ledger.accounts.find(self.entry.account) else { return false };
-        matches!(self.entry.kind, Kind::Open(_))
-            || matches!(
-                self.check_key(self.key(owner)),
-                Err(PlanRefusal::Duplicate(_) | PlanRefusal::Declined(Decline::POSTED_WITHOUT_KEY))
-            )
-    }
-
-    fn lacks_reservation(&self) -> bool {
-        let is_missing = |owner| {
-            matches!(
-                self.check_key(self.key(owner)),
-                Err(PlanRefusal::Declined(Decline { cause: Cause::NotReserved, .. }))
-            )
-        };
-        self.ledger.accounts.find(self.entry.account).is_none_or(is_missing)
-    }
-
-    /// Whether the first key cannot show yet whether the request is a retry.
-    fn awaits_first_key(&self) -> bool {
-        let owner = self.ledger.accounts.find(self.entry.account);
-        owner.is_some_and(|owner| matches!(self.check_key(self.key(owner)), Err(PlanRefusal::Pending)))
     }
 
     /// Checks a request whose owner is `unknown`. Only the record of a refusal may use the key of

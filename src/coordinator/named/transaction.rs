@@ -174,7 +174,6 @@ impl NamedTxn {
     #[inline]
     pub(crate) fn sequel(&self, outcome: WriteOutcome) -> Sequel {
         match (self.stage, outcome) {
-            (RefusalStage::Attempt, WriteOutcome::Stamped(_)) => Sequel::Answer(outcome),
             (RefusalStage::Recording, _) => {
                 self.stage.sequel(outcome, self.recorded().map(WriteOutcome::Refused))
             }

@@ -201,7 +201,7 @@ impl FrozenOp<'_> {
         Some(match self {
             FrozenOp::Read(account) => Op::Read(account, Detail::Balance),
             FrozenOp::ReadFull(account) => Op::Read(account, Detail::WithReserved),
-            FrozenOp::Keyed { key, transfers, intent, .. } => Op::Keyed {
+            FrozenOp::Keyed { key, transfers, intent } => Op::Keyed {
                 owner: None,
                 key,
                 request: numbered_request(intent, transfers)?,
