@@ -5,6 +5,7 @@ use std::fmt;
 use crate::base::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
 use crate::calls::Op;
 use crate::calls::failure::Failure;
+use crate::calls::intent::Intent;
 use crate::ledger::{Account, Cause, Difference, Invalid, Mention, Unread, Vocabulary};
 
 /// The reason why a call failed, or why its outcome is unknown. [`Error::is_definite`] says whether
@@ -122,7 +123,9 @@ impl Error {
     /// Converts the final failure of `op` into an error.
     pub(super) fn of(op: &Op, failure: Failure) -> Error {
         let id = op.id();
-        let is_final = id.is_none() && failure.is_final();
+        // The reservation that a numbered `HOLD` has made may have been posted since.
+        let may_have_held = failure == Failure::KeyMismatch && matches!(op.intent(), Some(Intent::Hold(_)));
+        let is_final = id.is_none() && failure.is_final() && !may_have_held;
         let declined = |cause, account| Error::Declined { cause, account, is_final, difference: None };
         let failure = if let Failure::Final(refusal) = failure { *refusal } else { failure };
         match (failure, id) {
@@ -181,7 +184,8 @@ impl Error {
     }
 
     /// Whether the idempotency key is used up, so that no call with this request has taken effect
-    /// or ever will. A new try then needs a new key.
+    /// or ever will. A new try then needs a new key. If the key was used for something else, look
+    /// it up first, because that request may have paid the same order.
     ///
     /// A refusal is final unless the request [keeps its key](crate::ledger::Request::keep_key) or
     /// has none of its own. Otherwise an earlier call may still take effect, until its key is

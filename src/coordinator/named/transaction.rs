@@ -19,6 +19,10 @@ use crate::ledger::{Cause, Decline, Kind, Mention, Refusal, Request, bucket_of, 
 /// possible balance.
 const DRY_RUN_AMOUNT: u128 = 1 << 43;
 
+/// The foregone decline of a repeated post whose reservation the gateway did not find. A shard that
+/// finds none either names the owner, which is lower, and so takes its place.
+const RESERVED_SINCE: Decline = Decline { cause: Cause::NotReserved, mention: Mention(1) };
+
 /// A valid request of named accounts, and the user who made it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NamedTxn {
@@ -194,6 +198,7 @@ impl NamedTxn {
             (RefusalStage::Repetition, Cause::NotReserved) if has_own_key => {
                 Sequel::Answer(WriteOutcome::Declined(Cause::KeyReused.into()))
             }
+            _ if decline == RESERVED_SINCE => Sequel::Answer(WriteOutcome::Unknown),
             (stage, _) => {
                 let refusal = self.is_recorded(decline).then_some(WriteOutcome::Refused(decline));
                 stage.sequel(WriteOutcome::Declined(decline), refusal)
@@ -296,6 +301,9 @@ impl TxnReadiness for NamedTxn {
             (None, _) => unreachable!("L15: only a decline is recorded"),
         };
         *self = NamedTxn { stage, refused, ..NamedTxn::new(map, request, self.user.clone()) };
+        if stage == RefusalStage::Repetition && self.request.lacks_hold() {
+            self.foregone_decline = Some(RESERVED_SINCE);
+        }
     }
 
     fn retried(&mut self, reason: Option<RetryReason>) {
@@ -320,7 +328,6 @@ impl TxnReadiness for NamedTxn {
 
     fn may_send_ahead(&self, _: Time, _: bool, links: &ShardLinks, _: &Limits) -> bool {
         let lacks_level = || self.needs_level && !links[self.participants[0].index()].level.has_one_outcome();
-        let is_record = || self.request.entry().kind == Kind::Cancel;
-        !self.needs_dry_run && self.foregone_decline.is_none() && !(lacks_level() && is_record())
+        !self.needs_dry_run && self.foregone_decline.is_none() && !lacks_level()
     }
 }

@@ -192,7 +192,10 @@ impl KnownAccounts {
             // T8: the account may exist by the time that another copy arrives. The shards therefore
             // decide, and remember that they refused this id.
             Some(false) if unsent.work.txn().is_some_and(|txn| txn.client_id().is_some()) => {}
-            // L15: a refusal under a key is recorded first.
+            // L15: a refusal under a key is recorded first. A record that has waited in a pipeline
+            // is checked a second time.
+            Some(false) if matches!(&unsent.work, ValidOp::Txn(AnyTxn::Numbered(txn)) if txn.is_record()) => {
+            }
             Some(false)
                 if let ValidOp::Txn(AnyTxn::Numbered(txn)) = &mut unsent.work
                     && let Sequel::Send(stage) =

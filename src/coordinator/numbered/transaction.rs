@@ -175,6 +175,11 @@ impl NumberedTxn {
         }
     }
 
+    /// Whether the transaction is sent as the record of its refusal.
+    pub(crate) fn is_record(&self) -> bool {
+        self.recording_shard().is_some()
+    }
+
     /// The shard of the key, if the transaction is sent only there, to record its refusal.
     fn recording_shard(&self) -> Option<&Participants> {
         self.key().filter(|key| key.recorded.is_some()).map(IdempotencyKey::alone)

@@ -73,6 +73,30 @@ fn a_refusal_counts_only_if_the_shard_of_the_key_has_looked_at_it() {
     }
 }
 
+/// The gateway has found no reservation, but the record of the refusal finds the key used.
+#[test]
+fn a_post_is_refused_for_good_only_if_no_reservation_has_taken_its_key() {
+    let declined =
+        |cause| noted_result(vec![(TxnStatus::Declined.code(), Some(Decline::from(cause).into()))]);
+    let consent = noted_result(vec![(TxnStatus::Contended.code(), Some(VoteNote::NO_OBJECTION))]);
+    for (repetition, outcome) in
+        [(declined(Cause::NotReserved), WriteOutcome::NO_RESERVATION), (consent, WriteOutcome::Unknown)]
+    {
+        let mut world = World::client();
+        world.coordinator.front.has_final_refusals = true;
+        let mut post =
+            ledger::Request::post("card", &account_in(1), &"world/EUR".parse().expect("a name"), Amount(1));
+        post.handling.lacks_hold = true;
+
+        let mut out = world.turn([execute(post)]);
+        for result in [declined(Cause::NotReserved), declined(Cause::KeyReused), repetition] {
+            assert_eq!(outcomes(&out), []);
+            out = world.turn([vote(&out.send, S1, result)]);
+        }
+        assert_eq!(outcomes(&out), [Outcome::Write(outcome)], "L15");
+    }
+}
+
 #[test]
 fn a_freeze_and_its_repetition_are_answered_when_the_account_is_settled() {
     let stamp = Stamp::new(5, ShardId(1));

@@ -13,7 +13,7 @@ use super::mistake::Occurrences;
 use super::plan::{FileKind, ImportPlan, key_of};
 use crate::client::{Bank, Error, Executed};
 use crate::ledger::reversal::is_partial_key;
-use crate::ledger::{Account, Cause, Entry, EntryKind, Kind, Request, Stamp, State};
+use crate::ledger::{Account, Cause, Entry, EntryKind, Kind, Limit, Request, Stamp, State};
 use crate::terminal::print::progress::counter;
 
 type RequestResults = Vec<Result<Executed, Error>>;
@@ -142,8 +142,8 @@ impl<'a> Replays<'a> {
     fn settle(&mut self, request: &Request, error: &Error) -> Option<Executed> {
         let Error::Declined { cause, difference, .. } = error else { return None };
         let stamp = match (cause, difference) {
-            (Cause::Closed, _) if matches!(request.kind, Kind::Open(_)) => {
-                self.bank.account(&request.account).ok()?.opened
+            (Cause::Closed, _) if let Kind::Open(limit) = request.kind => {
+                self.find_opening(request, limit)?
             }
             (Cause::KeyReused, Some(difference)) if self.is_journal => difference.original,
             (Cause::KeyReused, None) if self.is_journal => self.find_copy(request)?,
@@ -153,6 +153,18 @@ impl<'a> Replays<'a> {
             _ => return None,
         };
         Some(Executed::new(stamp, true))
+    }
+
+    /// Returns the stamp of a closed account's opening, if `request` repeats it. An exported table
+    /// has the account's last limit and metadata instead.
+    fn find_opening(&self, request: &Request, limit: Limit) -> Option<Stamp> {
+        let opened = self.bank.account(&request.account).ok()?.opened;
+        let is_repeated = |first: Entry| {
+            let pairs = request.labels.metadata();
+            first.limit == Some(limit) && (pairs.is_empty() || pairs == first.annex.labels.metadata())
+        };
+        let is_export = self.is_journal || self.is_exported_table;
+        (is_export || self.bank.entry(opened).ok()?.is_some_and(is_repeated)).then_some(opened)
     }
 
     /// Returns the stamp of an entry that has the key of `request` and the same effect. A payment

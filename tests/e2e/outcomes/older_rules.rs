@@ -1,11 +1,14 @@
 //! Keys that a bank has stored at level 9, and the rules that it follows while it holds that level.
 
+use std::time::Duration;
+
+use shardpaxosbank::client::{AccountId, Bank, Transfer};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 
 use super::clients::{Answer, Clients};
 use crate::import::{export, import_text, sorted_accounts};
 use crate::stored::reach_level;
-use crate::support::processes::Processes;
+use crate::support::processes::{Guest, Processes};
 use crate::support::run;
 
 /// Requests that succeed only below level 10, and those that they need.
@@ -43,6 +46,10 @@ fn a_held_level_keeps_the_old_rules_and_its_keys_stay_retries_in_the_bank_and_in
 
     run(&["raise-level", "--config", &all.path, "--yes"]).with_code(0);
     reach_level(&all, HIGHEST_LEVEL);
+    let mut guest = Guest::of(&all, 1);
+    guest.send("DEPOSIT ann/EUR 1 KEY ahead\r\nHOLD ann/EUR typo/EUR 1 KEY behind TTL 3600");
+    let [_, held] = [guest.reply(), guest.reply()];
+    assert!(held.starts_with("-UNKNOWNACCOUNT"), "L17: {held}");
     assert_eq!(HISTORY.map(|line| clients.command(line)), stamps, "L16: an old request stays a retry");
     for (line, field, original) in [
         (december, "memo", 4),
@@ -78,5 +85,42 @@ fn a_hold_needs_its_receiver_and_finds_it_once_it_is_opened() {
         assert_eq!(first.command(&hold("early")), Answer::finally("UNKNOWNACCOUNT"), "L17");
         second.command(&format!("OPEN {shop}"));
         assert!(matches!(first.command(&hold("later")), Answer::Done(_)), "L17: {shop} is open");
+    }
+}
+
+#[test]
+fn a_refusal_that_has_waited_in_a_pipeline_is_final_too() {
+    let all = Processes::builder().servers(1).start();
+    let mut guest = Guest::of(&all, 1);
+    guest.send("TRANSFER 1 2 1 KEY ahead\r\nTRANSFER 1 11 5 KEY behind");
+    let [_, refused] = [guest.reply(), guest.reply()];
+    assert_eq!(Answer::of_resp(&refused), Answer::finally("UNKNOWNACCOUNT"));
+
+    run(&["grow", "--config", &all.path, "--accounts", "11"]).with_code(0);
+    assert_eq!(guest.ask("TRANSFER 1 11 5 KEY other"), "+OK");
+    assert_eq!(
+        Answer::of_resp(&guest.ask("TRANSFER 1 11 5 KEY behind")),
+        Answer::finally("UNKNOWNACCOUNT"),
+        "L15"
+    );
+}
+
+#[test]
+fn a_numbered_hold_that_was_posted_is_not_called_a_final_refusal() {
+    let all = Processes::builder().servers(1).start();
+    let bank = Bank::connect(&all.path).expect("a bank");
+    let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 5 };
+    let hold = || bank.hold("card", transfer, Duration::from_secs(3600));
+    hold().expect("it has the money");
+    bank.post("card", transfer).expect("a reservation");
+    assert!(!hold().expect_err("the reservation has ended").is_final());
+}
+
+#[test]
+fn an_import_accepts_the_opening_of_a_closed_account_only_as_it_was() {
+    let all = Processes::builder().servers(1).start();
+    let file = |limit| format!("type,account,key,limit\nopen,ann/EUR,,{limit}\nclose,ann/EUR,end,\n");
+    for (limit, code) in [(5, 0), (5, 0), (7, 1)] {
+        import_text(&all, &file(limit), &[]).with_code(code);
     }
 }
