@@ -101,8 +101,8 @@ pub enum User {
         config: ConfigFlag,
         /// Up to 64 lower-case letters, digits, - and _. Not ca, and not like a server, such as s1.
         name: String,
-        /// read: see balances and transfers. transfer: move money too. operator: send admin
-        /// commands to servers too.
+        /// monitor: see the servers' status and metrics. read: see balances and transfers too.
+        /// transfer: move money too. operator: send admin commands to servers too.
         #[arg(long)]
         role: UserRole,
         /// The numbered accounts that the user may take money from, such as "1-1000, 2001", "all"

@@ -462,6 +462,10 @@ struct Node {
     /// The ports stay the same.
     #[arg(long, value_name = "HOST")]
     listen: Option<String>,
+    /// Listen beyond loopback even if the bank requires no login, as with `open_to_network = true`
+    /// in the configuration. Anybody who reaches the server can then move all the money.
+    #[arg(long)]
+    open_to_network: bool,
     /// Write the process id to this file once the server listens.
     #[arg(long, value_name = "FILE")]
     pid_file: Option<PathBuf>,
@@ -497,9 +501,13 @@ struct Init {
     #[arg(long, help = LOCKS_HELP, default_value_t = Locks::default())]
     locks: Locks,
     /// Encrypt all connections, and require a login. Creates certificates for the servers and for
-    /// the user operator.
+    /// the user operator. This is the default if a host is not a loopback address.
     #[arg(long)]
     tls: bool,
+    /// Use neither TLS nor logins, whatever the hosts are. Anybody who reaches them can then move
+    /// all the money.
+    #[arg(long, conflicts_with = "tls")]
+    open_to_network: bool,
     /// Write only the configuration. `bank node --format` creates the directories elsewhere.
     #[arg(long)]
     config_only: bool,
@@ -623,6 +631,7 @@ fn execute(command: Command, typed: Option<TypedRequest>) -> Result<Exit, Comman
             format: node.format,
             rejoin: node.rejoin,
             listen: node.listen,
+            is_open_to_network: node.open_to_network,
             pid_file: node.pid_file,
             hold_level: node.hold.level,
         })?,
@@ -633,8 +642,13 @@ fn execute(command: Command, typed: Option<TypedRequest>) -> Result<Exit, Comman
                 accounts: init.accounts,
                 initial_balance: init.balance,
             };
-            let Init { dir, hosts, base_port, locks, tls, config_only, .. } = init;
-            done(init::init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only })?)
+            let access = match (init.tls, init.open_to_network) {
+                (true, _) => init::Access::Secured,
+                (_, true) => init::Access::OpenToNetwork,
+                _ => init::Access::ByHosts,
+            };
+            let Init { dir, hosts, base_port, locks, config_only, .. } = init;
+            done(init::init(&InitArgs { dir, topology, hosts, base_port, locks, access, config_only })?)
         }
         Command::Status { bank, json, watch } => {
             let form = if watch { StatusFormat::Watch } else { StatusFormat::Text };

@@ -42,7 +42,7 @@ pub struct Bench {
     /// allow_admin, and must have no other users meanwhile.
     #[arg(long, value_name = "BANK", value_parser = config_file())]
     config: Option<PathBuf>,
-    /// Do not ask at a terminal before the balances of --config are changed.
+    /// Confirm that the balances of --config may change. Without a terminal, this is required.
     #[arg(long, requires = "config")]
     yes: bool,
     /// Keep the logs of started servers in a temporary subdirectory of this one.

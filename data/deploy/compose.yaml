@@ -1,14 +1,16 @@
 # Nine servers on one machine, each in a container with its own volume. Create the configuration in this
 # folder first:
 #
-#   bank init . --tls --config-only --host s1 --host s2 --host s3 --host s4 --host s5 --host s6 --host s7 --host s8 --host s9
+#   bank init . --config-only --host s1 --host s2 --host s3 --host s4 --host s5 --host s6 --host s7 --host s8 --host s9
 #   bank cert renew --host localhost --host 127.0.0.1
 #   bank user add shop --role transfer --password --offline
 #   sudo chown -R 999 certificates
-#   docker compose up
+#   docker compose up -d
+#   docker compose run --rm --no-deps s1 found /etc/bank
 #   sudo redis-cli -p 7101 --tls --cacert certificates/ca.crt --user shop --askpass TRANSFER 100 1501 8 KEY first
 #
-# The second command adds the names by which clients on this machine reach the published ports.
+# The bank is secured. The second command adds the names by which clients on this machine reach the published ports.
+# `found` begins the new bank. Run it this once, and never from a script.
 # The user 999 runs the servers. All of them see all keys, which is no loss on one machine.
 # They mount this whole folder, because a mount of cluster.toml alone would miss edits that replace the file.
 #
@@ -38,9 +40,8 @@
 #
 #   sudo cat new/cluster.toml > cluster.toml && sync && docker compose up
 #
-# --format has no effect on a volume that already holds a server. The bank starts to work when all servers
-# of a cluster run. If a server later loses its volume, it gets a new one, catches up, and is readmitted by
-# the others.
+# --format has no effect on a volume that already holds a server. If a server later loses its volume, it gets a new one,
+# catches up, and is readmitted by the others. If all volumes are missing, the servers wait.
 
 x-server: &server
   # The first service builds the image for all.

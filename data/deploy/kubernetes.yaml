@@ -2,19 +2,23 @@
 # Each pod needs a node of its own, so that no node takes a majority with it. All use the same ports.
 # Create the configuration first:
 #
-#   bank init . --tls --config-only $(for i in 0 1 2 3 4 5 6 7 8; do echo --host bank-$i.bank; done)
+#   bank init . --config-only $(for i in 0 1 2 3 4 5 6 7 8; do echo --host bank-$i.bank; done)
 #   bank cert renew --host=bank-clients{,.default,.default.svc,.default.svc.cluster.local} --host=localhost
 #   bank user add shop --role transfer --password --offline
 #   kubectl create configmap bank --from-file=cluster.toml
 #   kubectl create secret generic bank-certificates $(ls certificates/{ca.crt,S[0-9]*,users.toml} | sed s/^/--from-file=/)
 #   kubectl apply -f kubernetes.yaml
 #
-# The second command adds the names that clients verify: those of the Service bank-clients, here in the
-# namespace "default", and localhost for `kubectl port-forward`.
+# The bank is secured. The second command adds the names that clients verify: those of the Service bank-clients, here in
+# the namespace "default", and localhost for `kubectl port-forward`.
 #
-# --format has no effect on a volume that already holds a server. The bank starts to work when all servers
-# of a cluster run. If a server later loses its volume, it gets a new one, catches up, and is readmitted by
-# the others.
+# The pods become ready once you have founded the bank, in the pod of kubernetes-operator.yaml. Do that this once, and never
+# from a Job or a script:
+#
+#   kubectl exec bank-operator -- bank found /etc/bank --wait 600
+#
+# --format has no effect on a volume that already holds a server. If a server later loses its volume, it gets a new one,
+# catches up, and is readmitted by the others. If all volumes are missing, the servers wait.
 #
 # At 1,000 transfers a second, a volume of 20 GiB lasts a day and a half. To keep old history on cheaper volumes, enable the
 # two blocks "cold" below, and add `--cold-dir /var/lib/bank-cold --cold-after-hours 6` to the command. For a bank that

@@ -49,7 +49,7 @@ use crate::bench::named::Twins;
 use crate::cli::{build, local};
 use crate::client::config_file::{self, ClusterConfig};
 use crate::node::health::poll;
-use crate::operate::init::{InitArgs, init, port_stride};
+use crate::operate::init::{Access, InitArgs, init, port_stride};
 use crate::runner::cluster::{DataDir, Fleet, Processes, ThreadFleet};
 use crate::terminal::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
 use crate::terminal::print::layout::fold;
@@ -151,8 +151,8 @@ fn load(config: &Path) -> Result<ClusterConfig, CommandError> {
     config_file::load(config).map_err(CommandError::usage)
 }
 
-/// Warns that the run changes the balances of a running bank. At a terminal, it asks for
-/// confirmation unless `is_confirmed`; without a terminal, the run goes ahead.
+/// Warns that the run changes the balances of a running bank. Fails unless `is_confirmed`, or
+/// the user is at a terminal and confirms.
 fn confirm(config: &Path, is_confirmed: bool) -> Result<(), CommandError> {
     load(config)?;
     print::note(format_args!(
@@ -160,11 +160,11 @@ fn confirm(config: &Path, is_confirmed: bool) -> Result<(), CommandError> {
          undo them",
         config.display()
     ));
-    if is_confirmed || !print::is_interactive() || print::confirm("Type yes to change these balances:") {
+    if is_confirmed || print::is_interactive() && print::confirm("Type yes to change these balances:") {
         return Ok(());
     }
     Err(CommandError::usage(
-        "not confirmed, so nothing was changed; without --config the benchmark starts its own bank",
+        "not confirmed, so nothing was changed; --yes confirms, and without --config the benchmark starts its own bank",
     ))
 }
 
@@ -219,7 +219,8 @@ impl BankUnderTest {
                 let base_port = free_ports(&topology)?;
                 let dir = place.clone();
                 let config = place.join("cluster.toml");
-                init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only: false })?;
+                let access = if tls { Access::Secured } else { Access::ByHosts };
+                init(&InitArgs { dir, topology, hosts, base_port, locks, access, config_only: false })?;
                 stop_guard = Some(StopGuard(config.clone()));
                 local::up(&config, None, None)?;
                 pids = local::pids(&place, topology.roster());

@@ -20,14 +20,13 @@ use crate::cli::own_address::{self, Bound};
 use crate::client::config_file::{self, ClusterConfig};
 use crate::client::config_reload::ReloadedConfig;
 use crate::journal::cold::ColdOptions;
-use crate::net::address::Address;
+use crate::net::address::{Address, is_loopback_ip};
 use crate::net::security::certificate::CertificateSubject;
-use crate::net::security::keep_private;
 use crate::node::event_loop::placement::check_placement;
 use crate::node::event_loop::{self, Control, Directories, poll_and_waker};
 use crate::node::http::{self, ServerPages};
 use crate::runner::capacity::affordable_connections;
-use crate::runner::cluster::{IfUnformatted, LoopResources, open_log, prepare};
+use crate::runner::cluster::{IfUnformatted, LoopResources, open_log, prepare, protect};
 use crate::terminal::exit::{CommandError, Exit, ResultExt};
 use crate::terminal::{print, signals};
 use crate::transport::admin::config_changes::{ConfigState, SharedConfigState};
@@ -58,6 +57,8 @@ pub struct NodeArgs {
     pub rejoin: bool,
     /// The host to listen on, if it differs from the one in the configuration.
     pub listen: Option<String>,
+    /// Whether to act as if the configuration had `open_to_network = true`.
+    pub is_open_to_network: bool,
     /// The file that receives the process id once the server listens.
     pub pid_file: Option<PathBuf>,
     /// The level above which the cluster must not rise. The directory remembers it.
@@ -74,9 +75,9 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let (server, config, file) = configure(&args.config, &args.server)?;
     let topology = config.context.topology;
     let with_server_name = |e: CommandError| e.about(server);
-    let host = args.listen.as_deref();
+    let binder = Binder::new(&config.context, args.listen.as_deref(), args.is_open_to_network);
     let Listening { listeners, description, bound } =
-        open_listeners(server, &config, host).map_err(with_server_name)?;
+        open_listeners(server, &config, binder).map_err(with_server_name)?;
     let bank_id = config.context.cluster_id;
     let if_unformatted = match (args.format, args.rejoin) {
         (true, _) => IfUnformatted::Format(bank_id, Origin::Provisional),
@@ -93,7 +94,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     if args.hold_level.is_some() {
         wal.set_held_level(args.hold_level).or_usage("--hold-level")?;
     }
-    protect(&args.data_dir, &config.context);
+    protect(wal.disk());
     let (control, commands) = crossbeam::channel::unbounded();
     let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: cannot create an event loop"))?;
     let stop = control.clone();
@@ -127,7 +128,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     // Serves the pages until this function returns.
     let pages = || ServerPages::new(status.clone(), context.clone(), clock).with_directory(&args.data_dir);
     let serve = |address| {
-        bind(address, host, |found| http::serve(found, pages().with_config_updates(config_state.clone())))
+        binder.bind(address, |found| http::serve(found, pages().with_config_updates(config_state.clone())))
     };
     let _http = context.addresses[&server].admin.as_ref().map(serve).transpose().map_err(with_server_name)?;
     // The lock on the directory guarantees that no running server's file is overwritten.
@@ -208,18 +209,6 @@ pub(super) fn configure(
     Ok((server, config, file))
 }
 
-/// Keeps other users of the machine out of the data directory of a secured bank.
-fn protect(dir: &Path, context: &Context) {
-    if context.security().is_some()
-        && let Err(e) = keep_private(dir)
-    {
-        log::warn!(
-            "{}: every user of this machine can read the log in it, and `chmod 700` fails: {e}",
-            dir.display()
-        );
-    }
-}
-
 fn warn_of_skipped_syncs(server: NodeId) {
     if flush::is_skipped() {
         log::warn!(
@@ -243,11 +232,13 @@ struct Listening {
 fn open_listeners(
     server: NodeId,
     config: &ClusterConfig,
-    host: Option<&str>,
+    binder: Binder<'_>,
 ) -> Result<Listening, CommandError> {
     let endpoints = &config.context.addresses[&server];
-    let (listener, peer) = bind(&endpoints.peer, host, listen)?;
-    if host.is_none() && is_loopback_by_mistake(&endpoints.peer, peer, config.context.addresses.values()) {
+    let (listener, peer) = binder.bind(&endpoints.peer, listen)?;
+    if binder.host.is_none()
+        && is_loopback_by_mistake(&endpoints.peer, peer, config.context.addresses.values())
+    {
         log::warn!(
             "{server} listens on {} only, to which {} resolves on this machine (see /etc/hosts): other machines cannot reach \
              it; --listen names another host",
@@ -255,13 +246,7 @@ fn open_listeners(
             endpoints.peer.host()
         );
     }
-    if !peer.ip().is_loopback() && config.context.security().is_none_or(|security| !security.is_required()) {
-        log::warn!(
-            "{server} encrypts nothing and asks nobody for a login: anybody who reaches {peer} can move all the money; \
-             `bank cert create` and tls in the configuration protect it"
-        );
-    }
-    let mut bound = vec![Bound { address: on_host(&endpoints.peer, host)?, socket: peer }];
+    let mut bound = vec![Bound { address: binder.address(&endpoints.peer)?, socket: peer }];
     if endpoints.peer == endpoints.client {
         return Ok(Listening {
             listeners: vec![(listener, Audience::Anybody)],
@@ -269,19 +254,14 @@ fn open_listeners(
             bound,
         });
     }
-    let (clients, client) = bind(&endpoints.client, host, listen)?;
+    let (clients, client) = binder.bind(&endpoints.client, listen)?;
     let description = format!("{client} for clients, and on {peer} for servers");
-    bound.push(Bound { address: on_host(&endpoints.client, host)?, socket: client });
+    bound.push(Bound { address: binder.address(&endpoints.client)?, socket: client });
     Ok(Listening {
         listeners: vec![(listener, Audience::Peers), (clients, Audience::Clients)],
         description,
         bound,
     })
-}
-
-/// Returns `address`, with its host replaced by `host` if that is given.
-fn on_host(address: &Address, host: Option<&str>) -> Result<Address, CommandError> {
-    host.map_or(Ok(address.clone()), |host| address.with_host(host)).map_err(CommandError::usage)
 }
 
 /// Whether the server listens only on a loopback address, although its host name suggests that
@@ -295,19 +275,54 @@ fn is_loopback_by_mistake<'a>(
     found.ip().is_loopback() && !names_this_machine && all.any(|other| other.peer.host() != address.host())
 }
 
-/// Binds `address` by calling `attempt`, and retries for a while if the address is in use. If
-/// `host` is given, it replaces the host of the address.
-fn bind<T>(
-    address: &Address,
-    host: Option<&str>,
-    attempt: impl Fn(SocketAddr) -> io::Result<T>,
-) -> Result<T, CommandError> {
-    let address = on_host(address, host)?;
-    when_free(|| address.try_each(&attempt)).map_err(|e| {
-        let is_permanent = matches!(e.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied);
-        // Other errors may be temporary: while a machine boots, names and addresses can be missing.
-        CommandError::new(if is_permanent { Exit::Usage } else { Exit::NotYet }, e.to_string())
-    })
+/// Binds the addresses of a server. Every listener of `bank node` passes through it.
+#[derive(Clone, Copy)]
+pub(super) struct Binder<'a> {
+    /// Replaces the host of each address.
+    host: Option<&'a str>,
+    may_leave_loopback: bool,
+}
+
+impl<'a> Binder<'a> {
+    pub(super) fn new(context: &Context, host: Option<&'a str>, is_open_to_network: bool) -> Binder<'a> {
+        let needs_login = context.security().is_some_and(|security| security.is_required());
+        Binder { host, may_leave_loopback: needs_login || context.is_open_to_network || is_open_to_network }
+    }
+
+    /// Refuses an address at which strangers could use the bank, unless the operator wants that
+    /// (U4).
+    pub(super) fn check(self, found: SocketAddr) -> io::Result<()> {
+        if self.may_leave_loopback || is_loopback_ip(found.ip()) {
+            return Ok(());
+        }
+        let why = format!(
+            "anybody who reaches {found} could move all the money, because tls is not \"required\"; secure the \
+             bank as docs/operating/security.md says, or accept that with `open_to_network = true` in the \
+             configuration or with `bank node --open-to-network`"
+        );
+        Err(io::Error::new(ErrorKind::PermissionDenied, why))
+    }
+
+    fn address(self, configured: &Address) -> Result<Address, CommandError> {
+        self.host
+            .map_or(Ok(configured.clone()), |host| configured.with_host(host))
+            .map_err(CommandError::usage)
+    }
+
+    /// Binds an address by calling `attempt`, and retries for a while if the address is in use.
+    fn bind<T>(
+        self,
+        configured: &Address,
+        attempt: impl Fn(SocketAddr) -> io::Result<T>,
+    ) -> Result<T, CommandError> {
+        let address = self.address(configured)?;
+        when_free(|| address.try_each(|found| self.check(found).and_then(|()| attempt(found)))).map_err(|e| {
+            let is_permanent = matches!(e.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied);
+            // Other errors may be temporary: while a machine boots, names and addresses can be
+            // missing.
+            CommandError::new(if is_permanent { Exit::Usage } else { Exit::NotYet }, e.to_string())
+        })
+    }
 }
 
 /// Calls `attempt`, and retries for up to [`IN_USE_TIMEOUT`] while another process holds the

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use crate::base::config::{AccountMap, Keep, Locks, Move, Roster, Settings, Timeouts, Topology, limits};
 use crate::base::os::whole;
 use crate::base::types::{AccountId, NodeId, ShardId};
-use crate::net::address::Address;
+use crate::net::address::{Address, are_several_machines};
 use crate::net::context::{Context, Endpoints};
 use crate::net::security::certificate::CertificateSubject;
 use crate::net::security::proxies::Proxies;
@@ -29,6 +29,8 @@ pub const CERTIFICATES: &str = "BANK_CERTIFICATES";
 /// The directory of certificates and keys if neither [`CERTIFICATES`] nor the configuration names
 /// one.
 const DEFAULT_CERTIFICATES: &str = "certificates";
+/// The default of `max_clock_offset_ms` for several hosts. It suits NTP within a data centre.
+const CLOCK_OFFSET_MS: u32 = 5;
 
 /// The contents of `cluster.toml`, before validation.
 #[derive(Deserialize)]
@@ -46,6 +48,8 @@ struct File {
     allow_admin: bool,
     locks: Option<String>,
     tls: Option<String>,
+    #[serde(default)]
+    open_to_network: bool,
     /// The directory of certificates and keys.
     certificates: Option<PathBuf>,
     preferred_leaders: Option<toml::Value>,
@@ -275,7 +279,7 @@ fn clock_offset(value: &toml::Value, timeouts: &Timeouts) -> Result<Duration, Fa
 fn check_placement(text: &str) -> Result<(), Fault> {
     let Ok(file) = toml::from_str::<toml::Table>(text) else { return Ok(()) };
     for (name, table) in &file {
-        let mut keys = ["preferred_leaders", "max_clock_offset_ms"].into_iter();
+        let mut keys = ["preferred_leaders", "max_clock_offset_ms", "open_to_network"].into_iter();
         if let Some(key) = keys.find(|key| table.get(key).is_some()) {
             return Err(Fault::new(format!("[{name}] has {key}; move that line above the first table")));
         }
@@ -353,6 +357,7 @@ fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
         readers.try_into().ok().filter(|count| *count <= limits::MAX_READERS).ok_or_else(|| {
             Fault::new(format!("[limits] readers {readers}: must be 0 to {}", limits::MAX_READERS))
         })?;
+    context.is_open_to_network = file.open_to_network;
     context.aliases = file.clients.host_names;
     let map = account_map(&file.moved, &topology).map_err(|e| Fault::within("[moved]", e))?;
     context.moved_accounts = map.moved().clone();
@@ -360,9 +365,11 @@ fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
         context.preferred_leaders =
             preferred_leaders(names, context.roster()).map_err(|e| Fault::within("preferred_leaders:", e))?;
     }
-    if let Some(value) = &file.max_clock_offset_ms {
+    let has_several_clocks = are_several_machines(context.addresses.values().map(|at| at.peer.host()));
+    let usual_offset = has_several_clocks.then(|| CLOCK_OFFSET_MS.into());
+    if let Some(value) = file.max_clock_offset_ms.or(usual_offset) {
         context.clock_offset =
-            clock_offset(value, &timeouts).map_err(|e| Fault::within("max_clock_offset_ms:", e))?;
+            clock_offset(&value, &timeouts).map_err(|e| Fault::within("max_clock_offset_ms:", e))?;
     }
 
     let config = ClusterConfig {
@@ -462,6 +469,13 @@ mod tests {
     fn the_clock_offset_is_a_top_level_number_of_milliseconds() {
         let offset = |text: &str| parse(text).expect("a sound file").0.context.clock_offset;
         assert_eq!(offset(GOOD), Duration::ZERO);
+        assert_eq!(offset(&GOOD.replacen("127.0.0.1", "localhost", 1)), Duration::ZERO);
+        assert_eq!(offset(&GOOD.replace("127.0.0.1", "a.example")), Duration::ZERO);
+        for port in ["7001", "7002", "7003"] {
+            let moved = GOOD.replace(&format!("127.0.0.1:{port}"), "b.example:7001");
+            assert_eq!(offset(&moved), Duration::from_millis(5), "L12");
+            assert_eq!(offset(&format!("max_clock_offset_ms = 0\n{moved}")), Duration::ZERO);
+        }
         assert_eq!(offset(&format!("max_clock_offset_ms = 250\n{GOOD}")), Duration::from_millis(250));
 
         for value in ["251", "-1", "2.5", "\"5\"", "\"5ms\""] {

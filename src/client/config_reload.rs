@@ -1,7 +1,7 @@
 //! Reloads the configuration file while a program runs.
 //!
-//! Only the addresses of other servers and the preferred leaders change without a restart. A file
-//! that cannot be read, is invalid or describes another bank changes nothing.
+//! Only the addresses of other servers, the clock offset and the preferred leaders change without a
+//! restart. A file that cannot be read, is invalid or describes another bank changes nothing.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -61,6 +61,12 @@ impl<'a> EntrySearch<'a> {
             |(text, hash)| entry.reference == text || event.details.held_reference == Some(hash);
         self.reference.is_none_or(has_reference) && entry.metadata().includes(self.pairs)
     }
+
+    /// Returns the part of a matching entry that the user may see, if any. Nobody finds an entry by
+    /// metadata that is hidden from them (U3).
+    fn view(&self, entry: Entry) -> Option<Entry> {
+        self.scope.view(entry).filter(|entry| self.pairs.is_empty() || self.scope.covers_owner(entry))
+    }
 }
 
 impl EventFilter<'_> {
@@ -534,11 +540,8 @@ impl<'a> PageBuilder<'a> {
         }
         let only = if let EventFilter::Account(_, name) = self.filter { Some(name) } else { None };
         let entry = Entry { change: line.map(|line| line.change), ..event.to_entry(only)? };
-        let visible = if let EventFilter::Search(search) = self.filter {
-            search.scope.view(entry)
-        } else {
-            Some(entry)
-        };
+        let visible =
+            if let EventFilter::Search(search) = self.filter { search.view(entry) } else { Some(entry) };
         let Some(entry) = visible else { return Some(()) };
         // If the `HOLD` is in another shard, the coordinator adds its texts.
         if event.details.has_held_memo || event.details.held_reference.is_some() {

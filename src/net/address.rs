@@ -4,7 +4,7 @@
 //! so event loops use a [`Resolver`], which runs it on a thread of its own.
 
 use std::collections::HashMap;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,6 +127,27 @@ impl Address {
     }
 }
 
+/// Whether `host` is one of the usual names of the loopback address. Other names of this machine,
+/// such as its host name, do not count.
+pub(crate) fn is_local(host: &str) -> bool {
+    matches!(host, "127.0.0.1" | "::1" | "[::1]") || host.eq_ignore_ascii_case("localhost")
+}
+
+/// Whether only this machine can reach `host`, as far as that is certain without a lookup.
+pub(crate) fn is_loopback(host: &str) -> bool {
+    is_local(host) || host.trim_matches(['[', ']']).parse().is_ok_and(is_loopback_ip)
+}
+
+pub(crate) fn is_loopback_ip(ip: IpAddr) -> bool {
+    ip.to_canonical().is_loopback()
+}
+
+/// Whether `hosts` may name different machines.
+pub(crate) fn are_several_machines<'a>(hosts: impl IntoIterator<Item = &'a str>) -> bool {
+    let mut machines = hosts.into_iter().map(|host| if is_local(host) { "" } else { host });
+    machines.next().is_some_and(|first| machines.any(|other| other != first))
+}
+
 /// Looks up names without blocking the caller.
 pub(crate) struct Resolver {
     /// The addresses that are being looked up, each with its result once there is one.
@@ -218,6 +239,16 @@ mod tests {
         assert!(address.with_host("no host").is_err());
         assert_eq!((address.host(), address.is_literal()), ("bank-1", false));
         assert!("[::1]:7001".parse::<Address>().expect("an address").is_literal());
+    }
+
+    #[test]
+    fn only_addresses_of_the_loopback_interface_count_as_such() {
+        for host in ["127.0.0.1", "127.8.0.2", "[::1]", "::1", "[::ffff:127.0.0.1]", "LocalHost"] {
+            assert!(is_loopback(host), "{host}");
+        }
+        for host in ["0.0.0.0", "[::]", "10.0.0.1", "[::ffff:10.0.0.1]", "localhost.example", "bank-1"] {
+            assert!(!is_loopback(host), "{host}");
+        }
     }
 
     #[test]

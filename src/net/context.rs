@@ -24,10 +24,12 @@ pub struct Context {
     pub addresses: BTreeMap<NodeId, Endpoints>,
     /// The TLS settings for connections with the servers; `None` if they are not encrypted.
     pub security: Option<Arc<Security>>,
+    /// The value of `open_to_network`.
+    pub is_open_to_network: bool,
     /// The host names of proxies and services that lead to the servers.
     pub aliases: Vec<String>,
     pub moved_accounts: MovedAccounts,
-    /// The value of `max_clock_offset_ms`.
+    /// The value of `max_clock_offset_ms`, or its default for these addresses.
     pub clock_offset: Duration,
     /// The value of `readers`, where 0 leaves the number to the machine.
     pub readers: u16,

@@ -40,7 +40,8 @@ impl ReloadedConfig {
             }
             findings.push(Finding::new(FindingKind::RestartNeeded, text));
         }
-        ConfigState { addresses, preferred_leaders, findings, listed_clusters, failed_reloads }
+        let clock_offset = current.context.clock_offset;
+        ConfigState { addresses, preferred_leaders, clock_offset, findings, listed_clusters, failed_reloads }
     }
 
     /// Starts a thread that checks the file, the certificates and the users every second, so that
@@ -59,6 +60,7 @@ impl ReloadedConfig {
             let mut reported = Arc::new(ConfigState {
                 addresses,
                 preferred_leaders: started.context.preferred_leaders.clone(),
+                clock_offset: started.context.clock_offset,
                 findings: Vec::new(),
                 listed_clusters,
                 failed_reloads: 0,
@@ -97,8 +99,8 @@ fn needs_restart(me: NodeId, started: &ClusterConfig, current: &ClusterConfig) -
         ("the list of clusters", started.context.roster() != current.context.roster()),
         ("allow_admin", started.allow_admin != current.allow_admin),
         ("locks", old.locks != new.locks),
-        ("max_clock_offset_ms", started.context.clock_offset != current.context.clock_offset),
         ("tls", old_tls.map(|tls| tls.is_required()) != new_tls.map(|tls| tls.is_required())),
+        ("open_to_network", started.context.is_open_to_network && !current.context.is_open_to_network),
         ("certificates", old_dir.zip(new_dir).is_some_and(|(old, new)| old != new)),
         ("[timeouts]", old.timeouts != new.timeouts),
         ("[keep]", old.keep != new.keep),
@@ -119,6 +121,9 @@ fn needs_restart(me: NodeId, started: &ClusterConfig, current: &ClusterConfig) -
 fn log_changes(me: NodeId, before: &ConfigState, news: &ConfigState) {
     for (server, at) in news.addresses.iter().filter(|(server, at)| before.addresses[server] != **at) {
         log::info!("{me} looks for {server} at {} (peers) and {} (clients) from now on", at.peer, at.client);
+    }
+    if before.clock_offset != news.clock_offset {
+        log::info!("{me} has a max_clock_offset_ms of {} from now on", news.clock_offset.as_millis());
     }
     match (before.preferred_leaders.contains(&me), news.preferred_leaders.contains(&me)) {
         (false, true) => log::info!("{me} is a preferred leader from now on"),

@@ -17,12 +17,13 @@ use crate::base::config::Topology;
 use crate::base::os::{durable, whole};
 use crate::base::types::{NodeId, ShardId};
 use crate::client::config_file;
+use crate::net::address::is_local;
 use crate::node::bank_dir::server_dir;
 use crate::node::health::list;
 use crate::operate::access::certify_added;
 use crate::operate::addresses::PortPlan;
 use crate::operate::configuration::{self, argument, quoted};
-use crate::operate::init::{format_founders, has_several_clocks, is_local};
+use crate::operate::init::format_founders;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::terminal::print::layout::{cluster, count};
 use crate::transport::connections::Context;
@@ -62,13 +63,6 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
             .about(path.display())
     })?;
     let config = config_file::check(path, &text).map_err(CommandError::usage)?;
-    let hosts = config.context.addresses.values().map(|at| at.peer.host().to_string());
-    let advice = match context.clock_offset.is_zero() && has_several_clocks(&Vec::from_iter(hosts)) {
-        true => {
-            "The bank spans several hosts, so set max_clock_offset_ms; see docs/reference/consistency.md.\n"
-        }
-        false => "",
-    };
     let data = args.data_dir.as_deref().or(path.parent()).unwrap_or(Path::new(""));
     let mut dirs = servers.iter().map(|server| server_dir(data, *server));
     if let Some(dir) = dirs.find(|dir| dir.exists()) {
@@ -85,7 +79,7 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     }
     replace(path, &text).or_usage(cannot_be("written", path))?;
     Ok(format!(
-        "Added {} with {} to {}.\nThe previous file is kept as {}.\n{advice}{}",
+        "Added {} with {} to {}.\nThe previous file is kept as {}.\n{}",
         cluster(args.cluster),
         list(&servers),
         path.display(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::base::types::NodeId;
-use crate::operate::init::is_local;
+use crate::net::address::is_local;
 use crate::transport::connections::Endpoints;
 
 /// Assigns each server the lowest ports that this plan has not assigned or marked as taken on its

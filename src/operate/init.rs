@@ -8,6 +8,7 @@ use crate::base::os::durable;
 use crate::base::types::{NodeId, Origin};
 use crate::base::vec_map::VecMap;
 use crate::client::config_file;
+use crate::net::address::{are_several_machines, is_loopback};
 use crate::net::security::Tls;
 use crate::node::bank_dir::{format_log, server_dir};
 use crate::operate::access::create_certificates;
@@ -26,11 +27,32 @@ pub struct InitArgs {
     pub hosts: Vec<String>,
     pub base_port: u16,
     pub locks: Locks,
-    /// Whether to encrypt connections, and to create the certificates for that.
-    pub tls: bool,
+    pub access: Access,
     /// Whether to write only the configuration, because the data directories belong on other
     /// machines.
     pub config_only: bool,
+}
+
+/// Who may use a new bank.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Access {
+    /// Everybody on this machine if all hosts are loopback addresses, and otherwise only its users.
+    ByHosts,
+    /// Only its users, over encrypted connections.
+    Secured,
+    /// Everybody who reaches its hosts.
+    OpenToNetwork,
+}
+
+impl InitArgs {
+    /// Whether the bank encrypts its connections, and so needs certificates (U4).
+    fn is_secured(&self) -> bool {
+        match self.access {
+            Access::ByHosts => !self.hosts.iter().all(|host| is_loopback(host)),
+            Access::Secured => true,
+            Access::OpenToNetwork => false,
+        }
+    }
 }
 
 /// Writes `cluster.toml` and formats a directory for each server. Returns a message for the user.
@@ -58,22 +80,23 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
         format_founders(&args.dir, cluster_id, args.topology, args.topology.roster().servers())
             .inspect_err(|_| remove_unfinished(args, &path))?;
     }
-    if args.tls {
+    let mut secrets = String::new();
+    if args.is_secured() {
         create_certificates(&path)?;
+        secrets = format!(
+            "\nThe bank needs TLS and a login. Its certificates are in {}; docs/operating/security.md says \
+             who needs which",
+            config_file::load_with_certificates(&path).map_err(CommandError::usage)?.1.display()
+        );
     }
 
     let servers = count(args.topology.roster().server_count() as u64, "server");
     if args.config_only {
         let advice = "format each directory where its server runs: `bank node --format`";
-        return Ok(format!("Created {shown} for {servers}; {advice}"));
+        return Ok(format!("Created {shown} for {servers}; {advice}{secrets}"));
     }
-    let has_remote_hosts = !args.hosts.iter().all(|host| is_local(host));
-    let advice = match has_remote_hosts && !args.tls {
-        true => "\nAnybody who reaches these hosts can move all the money; `bank init --tls` protects a bank",
-        false => "",
-    };
     let up = format!("bank up {}", configuration::argument(&path));
-    Ok(format!("Created {shown} and directories for {servers}; start the bank with `{up}`{advice}"))
+    Ok(format!("Created {shown} and directories for {servers}; start the bank with `{up}`{secrets}"))
 }
 
 /// Removes the configuration and the directories that a failed `bank init` has just created. They
@@ -84,17 +107,6 @@ fn remove_unfinished(args: &InitArgs, config: &Path) {
         let _ = std::fs::remove_dir_all(server_dir(&args.dir, server));
     }
     let _ = std::fs::remove_file(config);
-}
-
-/// Whether `host` is one of the usual names of the loopback address. Other names of this machine,
-/// such as its host name, do not count.
-pub(super) fn is_local(host: &str) -> bool {
-    matches!(host, "127.0.0.1" | "localhost" | "::1" | "[::1]")
-}
-
-/// Whether `hosts` may name different machines.
-pub(super) fn has_several_clocks(hosts: &[String]) -> bool {
-    hosts.windows(2).any(|pair| pair[0] != pair[1] && !pair.iter().all(|host| is_local(host)))
 }
 
 /// Formats a directory in `data` for each of `servers`, as the first members of their clusters,
@@ -141,6 +153,10 @@ pub(crate) fn config_text(args: &InitArgs, cluster_id: u128) -> Result<String, C
         return Err(CommandError::usage(message));
     }
     let template = include_str!("../../data/cluster.toml");
+    let enabled = [
+        ("# open_to_network", args.access == Access::OpenToNetwork),
+        ("# max_clock_offset_ms", are_several_machines(args.hosts.iter().map(String::as_str))),
+    ];
     let mut lines = Vec::new();
     for line in template.lines().take_while(|line| *line != "[servers]") {
         let (key, rest) = line.split_once(" = ").unwrap_or_default();
@@ -151,9 +167,9 @@ pub(crate) fn config_text(args: &InitArgs, cluster_id: u128) -> Result<String, C
             "accounts" => accounts.to_string(),
             "initial_balance" => initial_balance.to_string(),
             "locks" => format!("\"{}\"", args.locks),
-            "tls" => format!("\"{}\"", if args.tls { Tls::Required } else { Tls::Off }),
-            "# max_clock_offset_ms" if has_several_clocks(&args.hosts) => {
-                lines.push(format!("max_clock_offset_ms = {rest}"));
+            "tls" => format!("\"{}\"", if args.is_secured() { Tls::Required } else { Tls::Off }),
+            _ if enabled.contains(&(key, true)) => {
+                lines.push(line.trim_start_matches("# ").to_string());
                 continue;
             }
             _ => {

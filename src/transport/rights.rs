@@ -48,7 +48,8 @@ fn require(is_met: bool, missing: impl FnOnce() -> MissingRight) -> Result<(), M
 pub(crate) fn check(user: &User, op: &Op) -> Result<(), MissingRight> {
     // `Op::Open` opens a session, which only transactions need, so it requires the same role.
     let writes = matches!(op, Op::Open) || op.is_transaction();
-    require(!writes || user.role >= UserRole::Transfer, || MissingRight::Role)?;
+    let least = if writes { UserRole::Transfer } else { UserRole::Read };
+    require(user.role >= least, || MissingRight::Role)?;
     match op {
         Op::Confirm { .. } | Op::AwaitIdle => Ok(()),
         // The gateway checks each transaction of a sequence separately.
@@ -75,9 +76,15 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), MissingRight> {
 ///
 /// # Errors
 ///
-/// The user is restricted to named accounts.
+/// The user may only monitor, or is restricted to named accounts.
 pub(crate) fn check_numbered(user: &User) -> Result<(), MissingRight> {
+    check_reader(user)?;
     require(user.may_read_numbered(), || MissingRight::Numbered)
+}
+
+/// Checks that a user may see anything besides the state of the servers.
+pub(crate) fn check_reader(user: &User) -> Result<(), MissingRight> {
+    require(user.role >= UserRole::Read, || MissingRight::Role)
 }
 
 fn check_query(user: &User, query: &Query) -> Result<(), MissingRight> {

@@ -201,12 +201,13 @@ impl FileDisk {
     pub(crate) const LOCK: &str = LOCK;
 
     /// Opens a data directory and locks it, because two servers on one log would destroy it.
-    /// Creates the directory if it is missing. The lock belongs to the operating system and ends
+    /// Creates the directory, with mode 700, if it is missing. The lock belongs to the operating system and ends
     /// with the process, so a remaining lock file is harmless.
     pub fn open(dir: impl Into<PathBuf>) -> io::Result<FileDisk> {
         let dir = dir.into();
         if !dir.is_dir() {
-            durable::create_dirs(&dir).map_err(|e| with_path(&dir, e))?;
+            let parent = dir.parent().map_or(Ok(()), durable::create_dirs);
+            parent.and_then(|()| durable::create_private_dirs(&dir)).map_err(|e| with_path(&dir, e))?;
         }
         let lock = Some(Arc::new(Mutex::new(DataDirectoryLock::take(&dir)?)));
         let open = Some(Arc::new(File::open(&dir).map_err(|e| with_path(&dir, e))?));

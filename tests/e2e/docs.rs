@@ -21,7 +21,7 @@ fn read(page: &str) -> String {
 }
 
 /// The pages in a folder and in all folders below it.
-fn pages_below(folder: &str) -> Vec<String> {
+pub fn pages_below(folder: &str) -> Vec<String> {
     let mut pages = Vec::new();
     for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).expect("a folder") {
         let entry = entry.expect("an entry");
@@ -36,13 +36,17 @@ fn pages_below(folder: &str) -> Vec<String> {
 }
 
 /// The shell commands of a page by block, each with its info string.
-pub fn blocks(page: &str) -> Vec<(String, String)> {
+pub fn examples(page: &str) -> Vec<(String, String)> {
     let text = read(page);
     let fenced = text.split("\n```").skip(1).step_by(2);
     let (infos, codes): (Vec<&str>, Vec<&str>) = fenced.filter_map(|block| block.split_once('\n')).unzip();
     let shell = infos.into_iter().zip(codes).filter(|(info, _)| info.split(' ').next() == Some("sh"));
-    let runs = shell.filter(|(info, _)| !info.contains("no-run"));
-    runs.map(|(info, code)| (code.to_string(), info.to_string())).collect()
+    shell.map(|(info, code)| (code.to_string(), info.to_string())).collect()
+}
+
+/// The [`examples`] that can run on one machine, one after the other.
+pub fn blocks(page: &str) -> Vec<(String, String)> {
+    examples(page).into_iter().filter(|(_, info)| !info.contains("no-run")).collect()
 }
 
 /// Compares a reply with the comment that a page has for it, in which `…` stands for any text. A

@@ -27,6 +27,7 @@ mod docs;
 mod durable_files;
 mod examples;
 mod export;
+mod exposure;
 mod failing_disk;
 mod finding;
 mod founding;

@@ -99,7 +99,7 @@ fn interop_the_offset_that_the_status_proposes_puts_skewed_clocks_in_order() {
     let mut currencies = (0..).map(|n| format!("C{n}X"));
     eventually("a contradiction", || contradictions(&all, &currencies.next()?, 5).pop());
 
-    let advice = "set max_clock_offset_ms = 25 and restart the servers one by one";
+    let advice = "set max_clock_offset_ms = 25 for all servers";
     eventually("the status to name the clocks", || {
         Some(status_of(&all))
             .filter(|status| status.contains("behind S1, S2 and S3") && status.contains(advice))
@@ -108,12 +108,10 @@ fn interop_the_offset_that_the_status_proposes_puts_skewed_clocks_in_order() {
     let text = fs::read_to_string(&all.path).expect("a configuration");
     fs::write(&all.path, format!("max_clock_offset_ms = 25\n{text}")).expect("space");
     for server in 1..=9 {
-        all.stop(server);
-        all.launch_as(server, skewed(server, all.command(server, "--format")));
-        all.listens(server);
+        all.running[server - 1].as_mut().expect("it runs").complains_of("has a max_clock_offset_ms of 25");
     }
     assert_eq!(contradictions(&all, "EUR", 25), [""; 0]);
-    assert!(!status_of(&all).contains("max_clock_offset_ms"));
+    eventually("no warning", || (!status_of(&all).contains("max_clock_offset_ms")).then_some(()));
 
     // libfaketime removes its shared memory only in an orderly stop.
     for server in 1..=3 {
@@ -154,8 +152,32 @@ fn interop_a_hold_beside_a_slow_clock_lasts_its_time_or_is_not_booked() {
     all.stop(2);
 }
 
+/// Follows the manual's steps for moving a server. 127.0.0.2 stands for another host.
+#[cfg(target_os = "linux")]
 #[test]
-fn init_and_add_ask_for_an_offset_only_on_several_hosts() {
+fn a_server_that_moves_to_another_host_gives_all_servers_an_offset() {
+    let mut all = Processes::builder().clusters(2).servers(1).start();
+    let text = fs::read_to_string(&all.path).expect("a configuration");
+    fs::write(&all.path, text.replace("S2 = \"127.0.0.1", "S2 = \"127.0.0.2")).expect("space");
+    all.stop(2);
+    all.launch_all(&[2]);
+    all.running[0].as_mut().expect("it runs").complains_of("has a max_clock_offset_ms of 5");
+
+    // A stamp is a time before the proposal, and the reply follows it by at least the offset.
+    let mut guest = Guest::of(&all, 1);
+    for account in open(&all, "EUR", [1, 2]) {
+        for n in 0..20 {
+            let stamp = book(&mut guest, &format!("DEPOSIT {account} 1 KEY {n}"));
+            let age = std::time::UNIX_EPOCH.elapsed().expect("a date").saturating_sub(stamp.unix_time());
+            assert!(age.as_millis() >= 5, "L12: {account} has its stamp after {age:?}");
+        }
+    }
+    let status = status_of(&all);
+    assert!(!status.contains("max_clock_offset_ms") && !status.contains("restart"), "{status}");
+}
+
+#[test]
+fn init_writes_an_offset_only_for_several_hosts() {
     for (hosts, has_offset) in [(["localhost", "127.0.0.1"], false), (["a", "a"], false), (["a", "b"], true)]
     {
         let dir = temp();
@@ -163,8 +185,5 @@ fn init_and_add_ask_for_an_offset_only_on_several_hosts() {
         run(&["init", &path, "--host", hosts[0], "--host", hosts[1], "--config-only"]).with_code(0);
         let text = fs::read_to_string(dir.path().join("cluster.toml")).expect("a configuration");
         assert_eq!(text.contains("\nmax_clock_offset_ms = 5\n"), has_offset, "{hosts:?}");
-
-        let added = run(&["add", "--config", &path, "C4", "--host", "c", "--config-only"]).with_code(0);
-        assert_eq!(added.out.contains("set max_clock_offset_ms"), !has_offset, "{added:?}");
     }
 }

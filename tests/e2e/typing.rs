@@ -386,8 +386,10 @@ fn a_benchmark_asks_before_it_changes_real_balances() {
     };
     let is_untouched =
         || (1..=10).all(|account| Guest::of(&all, 1).ask(&format!("BALANCE {account}")).trim() == ":100");
+    assert!(run(&bench).with_code(2).err.contains("--yes confirms"));
     assert_eq!((answered("\r"), is_untouched()), (Some(2), true));
     assert_eq!((answered("yes\r"), is_untouched()), (Some(0), false));
-    assert_eq!(Screen::start(bank(&[&bench[..], &["--yes"]].concat()), all.dir.path()).end().0, Some(0));
-    assert!(run(&bench).with_code(0).err.starts_with("warning: the benchmark makes real transfers"));
+    let confirmed = [&bench[..], &["--yes"]].concat();
+    assert_eq!(Screen::start(bank(&confirmed), all.dir.path()).end().0, Some(0));
+    assert!(run(&confirmed).with_code(0).err.starts_with("warning: the benchmark makes real transfers"));
 }

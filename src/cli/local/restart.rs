@@ -126,8 +126,10 @@ fn check_can_start(
             path.display()
         )));
     }
-    for address in [&endpoints.peer, &endpoints.client].into_iter().chain(&endpoints.admin) {
-        is_free(address).or_usage(format_args!("{server} would be unable to listen on {address}"))?;
+    let binder = node::Binder::new(context, None, false);
+    for address in endpoints.all() {
+        let checked = address.try_each(|found| binder.check(found)).and_then(|()| is_free(address));
+        checked.or_usage(format_args!("{server} would be unable to listen on {address}"))?;
     }
     Ok(())
 }

@@ -75,14 +75,13 @@ pub(crate) struct Volume {
 impl Volume {
     /// Creates the volume of the server whose data directory is `hot`, without touching the volume
     /// yet. Without `options`, a server reads the files that have moved earlier, and moves no more.
-    /// With `is_private`, it tries to close the directory to other users before each write. Returns
+    /// It tries to close the directory to other users before each write. Returns
     /// `None` if the server has no cold directory.
     pub(crate) fn of(
         hot: &impl Disk,
         hot_path: PathBuf,
         owner: &DirectoryIdentity,
         options: Option<ColdOptions>,
-        is_private: bool,
     ) -> Option<Volume> {
         let options = options
             .or_else(|| Some(ColdOptions { dir: location::recorded_path(hot)?, after: Duration::MAX }))?;
@@ -94,10 +93,7 @@ impl Volume {
                     "it is in memory or in a container's layer; mount a volume there",
                 ));
             }
-            if writes
-                && is_private
-                && let Err(e) = keep_private(&dir)
-            {
+            if writes && let Err(e) = keep_private(&dir) {
                 warned.call_once(|| {
                     log::warn!(
                         "{}: other users can read the journal in it, and `chmod 700` fails: {e}",

@@ -360,7 +360,7 @@ fn a_server_with_stubs_needs_to_know_its_cold_directory() {
     let (mut tiered, _) = Tiered::moved(&old_payment(), 20);
     let Server { disk, wal, journal, keeper, readers, .. } = &mut tiered.server;
     assert!(
-        Volume::of(disk, "hot".into(), wal.identity(), None, false)
+        Volume::of(disk, "hot".into(), wal.identity(), None)
             .is_some_and(|volume| volume.path() == tiered.volume.path())
     );
     assert!(
@@ -486,7 +486,7 @@ fn a_directory_in_memory_is_claimed_only_beside_its_data_directory() {
     let dir = tempfile::tempdir_in("/dev/shm").expect("a directory in memory");
     for (hot, is_claimed) in [("/", false), ("/dev/shm", true)] {
         let options = Some(ColdOptions { dir: dir.path().into(), after: Duration::ZERO });
-        let volume = Volume::of(&server.disk, hot.into(), server.wal.identity(), options, false);
+        let volume = Volume::of(&server.disk, hot.into(), server.wal.identity(), options);
         assert_eq!(volume.expect("a volume").probe(&server.disk, false), is_claimed);
     }
 }

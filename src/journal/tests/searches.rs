@@ -298,7 +298,7 @@ fn a_scope_hides_the_owner_of_a_key_who_is_only_in_other_transfers() {
     for (user, expected) in [(0, Some(own(0))), (1, Some(own(0))), (2, None)] {
         let scope = Scope::of(vec![own(user).to_string()]);
         let mut seen = scope.view(entry.clone()).expect("a transfer of the user");
-        scope.hide_owner(&mut seen);
+        scope.redact(&mut seen);
         assert_eq!(seen.account, expected, "U3: user {user}");
     }
 }

@@ -44,7 +44,7 @@ pub enum UserError {
         "a new user cannot be called {0:?}: on a volume that ignores case, its files would be those of the server {1}; choose another name"
     )]
     ServerName(String, NodeId),
-    #[error("{0:?} is no role; there are read, transfer and operator")]
+    #[error("{0:?} is no role; there are monitor, read, transfer and operator")]
     Role(String),
     #[error("{0:?} is no account or range; a list of accounts looks like \"1-1000, 2001\"")]
     Accounts(String),
@@ -63,13 +63,15 @@ named_enum! {
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
     #[serde(try_from = "String", rename_all = "lowercase")]
     pub enum UserRole {
-        /// See balances, transfers, and the state of the servers.
+        /// See the state and the metrics of the servers.
+        Monitor => "monitor",
+        /// See balances and transfers.
         Read => "read",
         /// Move money.
         Transfer => "transfer",
         /// Send admin commands to servers, and write to their logs as a coordinator.
-    /// Other users hand whole transfers to a gateway, because a coordinator that prepared only the
-    /// receiving half of a transfer could create money.
+        /// Other users hand whole transfers to a gateway, because a coordinator that prepared only
+        /// the receiving half of a transfer could create money.
         Operator => "operator",
     }
 }
@@ -160,7 +162,7 @@ impl From<AccountRanges> for String {
 pub struct User {
     pub role: UserRole,
     /// The numbered accounts that the user may debit. A user with this list may read all numbered
-    /// accounts. With the role `read`, the list allows no debit, and is kept for a later change of
+    /// accounts. With a role below `transfer`, the list allows no debit, and is kept for a later change of
     /// the role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accounts: Option<AccountRanges>,
@@ -220,12 +222,12 @@ impl User {
 
     /// Whether the user may read numbered accounts.
     pub(crate) fn may_read_numbered(&self) -> bool {
-        self.accounts.is_some() || !self.is_bound()
+        self.role >= UserRole::Read && (self.accounts.is_some() || !self.is_bound())
     }
 
     /// Whether the user may read at least some named accounts.
     pub(crate) fn may_read_named(&self) -> bool {
-        self.names.is_some() || !self.is_bound()
+        self.role >= UserRole::Read && (self.names.is_some() || !self.is_bound())
     }
 
     /// Whether the user may read `account`, and do with it what the user's role allows.
@@ -235,11 +237,11 @@ impl User {
 
     /// Like [`User::may_access`], for the name in an encoded request.
     pub(crate) fn may_access_name(&self, name: &[u8]) -> bool {
-        self.names.as_ref().map_or(!self.is_bound(), |names| names.contain(name))
+        self.may_read_named() && self.names.as_ref().is_none_or(|names| names.contain(name))
     }
 
     /// Whether the right `treasury` is in effect: always for operators, and with the role
-    /// `transfer` if it was granted. With the role `read`, a granted right is stored but has no
+    /// `transfer` if it was granted. With a lower role, a granted right is stored but has no
     /// effect.
     pub fn has_treasury(&self) -> bool {
         self.role == UserRole::Operator || self.role == UserRole::Transfer && self.treasury

@@ -161,7 +161,7 @@ fn check_offset(me: NodeId, clocks: &BTreeMap<NodeId, u64>, offset: Duration) ->
         offset.as_millis()
     );
     if let Some(ms) = PROPOSED_OFFSETS_MS.into_iter().find(|ms| lead <= Duration::from_millis(*ms)) {
-        text += &format!(", or set max_clock_offset_ms = {ms} and restart the servers one by one");
+        text += &format!(", or set max_clock_offset_ms = {ms} for all servers");
     }
     Some(Finding::new(FindingKind::ClockOffset, text))
 }

@@ -348,9 +348,7 @@ impl<D: SharedDisk> Node<D> {
         status.lock().last_backup = last_backup(wal.disk());
         status.lock().followed_backup = backups::followed_backup(wal.disk());
         let data = directories.data.clone().unwrap_or_default();
-        let cold =
-            Volume::of(wal.disk(), data, wal.identity(), directories.cold, context.security().is_some())
-                .map(Arc::new);
+        let cold = Volume::of(wal.disk(), data, wal.identity(), directories.cold).map(Arc::new);
         let (journal, workers) = journal::open(wal.disk(), shard, cold.as_ref())?;
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
         conns.owner = Some(me);

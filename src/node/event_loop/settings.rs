@@ -79,7 +79,7 @@ impl OtherOffsets {
 
         let text = format!(
             "max_clock_offset_ms is {} here, and {} at {}, so payments of named accounts can appear out of \
-             order; give all servers the same value, and restart the changed ones one by one",
+             order; give all servers the same value",
             own.as_millis(),
             theirs.as_millis(),
             name_or_count(&Vec::from_iter(servers))
@@ -96,7 +96,7 @@ impl<D: SharedDisk> Node<D> {
         self.admission.other_timeouts.has_changed |= before.is_none_or(|(_, before)| before != timeouts);
     }
 
-    /// Switches to the addresses and preferred leaders in the reloaded configuration file, and
+    /// Switches to the addresses, clock offset and preferred leaders in the reloaded configuration file, and
     /// keeps its findings for the next inspection.
     pub(super) fn apply_config(
         &mut self,
@@ -120,6 +120,9 @@ impl<D: SharedDisk> Node<D> {
                 None
             });
         }
+
+        self.conns.context.clock_offset = config.clock_offset;
+        state.shard.set_clock_offset(config.clock_offset);
 
         self.conns.context.preferred_leaders.clone_from(&config.preferred_leaders);
         self.reports.preference.is_preferred = self.conns.context.is_preferred_leader(self.me);

@@ -145,6 +145,11 @@ impl ServerPages {
         if !(matches!(method, "GET" | "HEAD") || method == "OPTIONS" && HEALTH_CHECK_PATHS.contains(&path)) {
             return PageResponse::new(405, "these pages can only be read: GET or HEAD");
         }
+        if matches!(path, "/" | "/console.json")
+            && let Err(denied) = login.check_reader()
+        {
+            return PageResponse::new(403, &format!("{denied}; it may read /metrics and /status"));
+        }
         let status = self.status.lock().brief();
         // Read the clock after the status, so that the status is never newer than `now`.
         let now = uptime(self.clock.now());

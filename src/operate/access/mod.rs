@@ -454,6 +454,9 @@ pub fn add_user(path: &Path, new: NewUser, scope: ChangeScope) -> Result<String,
 /// Describes the rights that a user has besides its role. The text continues a sentence after the
 /// name of the role.
 fn describe_rights(user: &User) -> String {
+    if user.role == UserRole::Monitor {
+        return String::new();
+    }
     let treasury = if user.treasury && user.has_treasury() { " and the right treasury" } else { "" };
     let numbered = match (&user.accounts, user.role) {
         (Some(accounts), _) if *accounts == AccountRanges::all() => "; it has all numbered accounts".into(),
@@ -480,10 +483,13 @@ fn choose_rights(new: NewUser, before: Option<&User>) -> Result<User, CommandErr
             "a list of accounts limits what a user with the role transfer may debit; the role {role} has none"
         ));
     }
+    if matches!(&names, Some(Choice::Listed(_))) && role == UserRole::Monitor {
+        return refuse("the role monitor sees no accounts; a list of names needs `--role read`".into());
+    }
     let mut user = User { role, ..before.cloned().unwrap_or(User::new(role)) };
     user.treasury = treasury.unwrap_or(user.treasury);
     match treasury {
-        Some(true) if role == UserRole::Read => {
+        Some(true) if role < UserRole::Transfer => {
             return refuse("the right treasury moves money, so it needs `--role transfer`".into());
         }
         Some(false) if role == UserRole::Operator => {
@@ -594,14 +600,15 @@ pub fn list_users(path: &Path) -> Result<String, CommandError> {
     let mut grid = Grid::new(["user", "role", "may debit", "logs in with", "names", "treasury"]);
     for (name, user) in &users.by_name {
         let accounts = match (&user.accounts, user.role) {
-            (_, UserRole::Read) => "—".to_string(),
+            (_, UserRole::Monitor | UserRole::Read) => "—".to_string(),
             (None, _) if user.may_read_numbered() => "all accounts".into(),
             (None, _) => "names only".into(),
             (Some(accounts), _) => accounts.to_string(),
         };
         let names = match &user.names {
+            _ if !user.may_read_named() => "none".into(),
             Some(names) => names.to_string(),
-            None => if user.may_read_named() { "all" } else { "none" }.into(),
+            None => "all".into(),
         };
         let treasury = if user.has_treasury() { "yes" } else { "no" };
         let login = match (user.password.is_some(), bank.has_certificate(name, &users)) {

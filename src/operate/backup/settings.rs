@@ -245,7 +245,15 @@ fn default_configuration(
     let dir = PathBuf::new();
     let hosts = Vec::new();
     let locks = Locks::default();
-    let args = InitArgs { dir, topology, hosts, base_port: BASE_PORT, locks, tls: false, config_only: true };
+    let args = InitArgs {
+        dir,
+        topology,
+        hosts,
+        base_port: BASE_PORT,
+        locks,
+        access: init::Access::ByHosts,
+        config_only: true,
+    };
     let [all, founders] = [clusters, founding.clusters].map(|count| format!("\nclusters = {count}"));
     Ok(init::config_text(&args, cluster_id)?.replacen(&all, &founders, 1))
 }

@@ -26,6 +26,7 @@ use crate::base::types::{NodeId, Origin, Slot};
 use crate::base::vec_map::VecMap;
 use crate::journal::{self, Inventory};
 use crate::net::address::Address;
+use crate::net::security::keep_private;
 use crate::node::bank_dir::{Exchange, format_log, server_dir};
 use crate::node::event_loop::{self, Control, NodeState, Setup, StateReadError, StateReader, poll_and_waker};
 use crate::node::http::{self, Http, ServerPages};
@@ -477,6 +478,7 @@ impl ThreadFleet {
         let admin = true;
         let reach = witness_reach(&self.context.topology);
         let resources = LoopResources { poll, waker, listeners, control: commands, status, admin, reach };
+        protect(log.0.disk());
         let setup = prepare(server, self.context.clone(), self.settings, self.clock, log, resources)?;
         Ok(RestoredServer { server, setup, control })
     }
@@ -575,6 +577,15 @@ pub struct LoopResources {
     pub admin: bool,
     /// The number of clusters on either side of its own for which the server is a witness (W4).
     pub reach: u16,
+}
+
+/// Keeps other users of the machine out of a data directory that existed before its server did.
+/// Call it only once the directory is known to be a server's.
+pub(crate) fn protect(disk: &FileDisk) {
+    if let Err(e) = keep_private(disk.dir()) {
+        let dir = disk.dir().display();
+        log::warn!("{dir}: every user of this machine can read the log in it, and `chmod 700` fails: {e}");
+    }
 }
 
 /// Restores a server from its log, and assembles the setup for its event loop.

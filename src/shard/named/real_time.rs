@@ -12,6 +12,7 @@
 //! While such slots are possible, a read raises the shard's time, so that their stamps follow it.
 
 use std::slice;
+use std::time::Duration;
 
 use crate::bank::command::{self, Command, LedgerEntry};
 use crate::base::types::{Slot, Time, Value};
@@ -67,6 +68,11 @@ impl Shard {
     /// log.
     pub(crate) fn is_ordered_by_clocks(&self) -> bool {
         self.settings.roster.clusters() > 1
+    }
+
+    /// Changes the most by which two clocks are assumed to differ. It applies to later slots.
+    pub(crate) fn set_clock_offset(&mut self, offset: Duration) {
+        self.settings.limits.clock_offset = offset;
     }
 
     /// Delays this leader's decision of `slot` until all clocks have passed the stamps that exist

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -15,6 +16,9 @@ pub struct ConfigState {
     /// The addresses in effect. The server's own addresses are those with which it started.
     pub(crate) addresses: BTreeMap<NodeId, Endpoints>,
     pub(crate) preferred_leaders: Vec<NodeId>,
+    /// It changes without a restart, because moving one server to another host changes its default
+    /// for all servers (L12).
+    pub(crate) clock_offset: Duration,
     /// The reasons why the file, or a part of it, is not in effect.
     pub(crate) findings: Vec<Finding>,
     /// The number of clusters in the file.

@@ -141,11 +141,16 @@ impl Login {
         self.check_with(|_| Ok(()))
     }
 
+    /// Checks that the other end may see more than the state of the servers.
+    pub(crate) fn check_reader(&self) -> Result<(), Denied> {
+        self.check_with(rights::check_reader)
+    }
+
     /// Checks whether the other end may see numbered accounts, for a read that is not an [`Op`].
     ///
     /// # Errors
     ///
-    /// The other end has not logged in, or is restricted to named accounts.
+    /// The other end has not logged in, may only monitor, or is restricted to named accounts.
     pub(crate) fn check_numbered(&self) -> Result<(), Denied> {
         self.check_with(rights::check_numbered)
     }
@@ -177,14 +182,14 @@ impl Login {
         Some(user.names.as_ref()?.scope())
     }
 
-    /// Removes the account names that the user may not see from `outcome` (U3).
+    /// Removes what the user may not see from the entries of `outcome` (U3).
     pub(crate) fn redact(&self, outcome: &mut Outcome) {
         if let Outcome::Read(ReadOutcome::Query(result)) = outcome
-            && let Ok(Reading::Page(page)) = &mut **result
+            && let Ok(Reading::Page(page) | Reading::Partial(page, _)) = &mut **result
             && let Some(scope) = self.scope()
         {
             for entry in &mut page.entries {
-                scope.hide_owner(entry);
+                scope.redact(entry);
             }
         }
     }

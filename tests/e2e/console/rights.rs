@@ -144,6 +144,11 @@ fn each_user_sees_in_the_console_what_the_api_shows_it() {
                     entry["reversed_by"] = refunded.to_string().into();
                 }
             }
+            for entry in expected.iter().flatten().filter(|entry| entry["stamp"] == paid.to_string()) {
+                let sees_owner = ["everything", "buyer"].contains(&user);
+                let shown = ["metadata", "user"].map(|field| entry.get(field).is_some());
+                assert_eq!(shown, [sees_owner; 2], "U3: {user} gets {entry} from {path}");
+            }
             assert!(user != "everything" || expected.as_ref().is_some_and(|all| !all.is_empty()), "{path}");
 
             let shown = market.in_console(user, field, query).map(|mut answer| answer["entries"].take());
@@ -159,6 +164,38 @@ fn each_user_sees_in_the_console_what_the_api_shows_it() {
             let expected = market.over_api(user, path).map(|accounts| accounts.iter().map(row).collect());
             let shown = market.in_console(user, "accounts", query).map(|mut answer| answer["rows"].take());
             assert_eq!(shown, expected, "U3: {user} asks for {query}");
+        }
+    }
+}
+
+#[test]
+fn a_monitor_gets_the_state_of_the_servers_and_nothing_else() {
+    let market = Market::start();
+    // Lists of accounts stay with a user whose role changes.
+    market.user("add demoted --role transfer --names * --accounts 1-3 --treasury");
+    for user in ["demoted", "new"] {
+        market.user(&format!("add {user} --role monitor"));
+        eventually("the role", || market.get(user, "/").1.contains("the role of").then_some(()));
+
+        for path in ["/metrics", "/status", "/readyz"] {
+            assert_eq!(market.get(user, path).0, 200, "{path}");
+        }
+        let pages = ["/", "/console.json", "/console.json?account=1", "/console.json?named=buyer/EUR"];
+        let api = ["journal", "books", "accounts", "holds", "accounts/buyer/EUR", "transactions?ref=order-1"];
+        for path in pages.map(String::from).into_iter().chain(api.map(|path| format!("/v1/{path}"))) {
+            assert_eq!(market.get(user, &path).0, 403, "U4: {user} asks for {path}");
+        }
+
+        let run_as_user = |words: &str| {
+            let mut command = bank(&Vec::from_iter(words.split(' ')));
+            command.env("BANK_CONFIG", &market.local.config).env("BANK_USER", user);
+            Running::start(command).finish()
+        };
+        run_as_user("status").with_code(0);
+        for words in ["client balance 1", "client balance buyer/EUR", "client transfer 1 2 3 key k", "export"]
+        {
+            let ran = run_as_user(words);
+            assert!(ran.code != Some(0) && ran.err.contains("role"), "U4: {words}: {ran:?}");
         }
     }
 }
@@ -197,8 +234,9 @@ fn interop_the_page_follows_the_rights_of_its_user() {
     click(browser, "#found td a");
     shows(browser, "#found", &format!("Transaction {}", market.paid));
     shows(browser, "#found", &format!("reversed by {}", market.refunded));
-    look_up(browser, "#meta", "invoice=903");
-    shows(browser, "#found", "shop/EUR → courier/EUR 3");
+    browser.until("!document.querySelector('#found').innerText.includes('invoice')");
+    look_up(browser, "#meta", "tier=gold");
+    shows(browser, "#found", "courier/EUR");
     look_up(browser, "#search", "buyer/EUR");
     shows(browser, "#found", "Not allowed: app may not read buyer/EUR");
 

@@ -80,6 +80,13 @@ fn a_search_shows_only_the_accounts_of_its_user() {
             Some(visible).filter(|n| *n > 0),
             "U3: {user}"
         );
+        if let Some(entry) = &found {
+            assert_eq!(
+                [entry.metadata().is_empty(), entry.user.is_empty()],
+                [!places.contains(&0); 2],
+                "U3: {user}"
+            );
+        }
         assert_eq!(bank.entry(paid), Ok(found), "U3: {user}");
         assert_eq!(bank.list_holds(&HoldCursor::of(&accounts[0]), 9).is_ok(), places.contains(&0), "{user}");
         assert_eq!(bank.books_at(None, Some("EUR")).is_ok(), !flags.contains("--names"), "{user}");
@@ -96,7 +103,17 @@ fn a_search_shows_only_the_accounts_of_its_user() {
             [own.len(); 2],
             "U3: {user}"
         );
-        assert_eq!(said("SEARCH META invoice 903"), said("FIND paid COUNT 1"), "U3: {user}");
+        let sees_owner = places.contains(&0);
+        let expected = if sees_owner { said("FIND paid COUNT 1") } else { json!([]) };
+        assert_eq!(said("SEARCH META invoice 903"), expected, "U3: {user}");
+        assert_eq!(said("SEARCH META invoice 903 REF paid"), expected, "U3: {user}");
+        let statements = own.iter().map(|account| format!("STATEMENT {account} TO {paid} REV COUNT 1"));
+        for request in statements.chain(["FIND paid COUNT 1".into()]).filter(|_| visible > 0) {
+            let reply = said(&request).to_string();
+            assert!(reply.contains(&paid.to_string()), "{request}: {reply}");
+            let shown = ["invoice", "boss"].map(|secret| reply.contains(secret));
+            assert_eq!(shown, [sees_owner; 2], "U3: {user} gets {reply}");
+        }
         let rest = said(&format!("ACCOUNTS CURSOR {cursor}"));
         assert_eq!(
             length(&rest[1]),
