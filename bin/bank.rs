@@ -39,6 +39,7 @@ use shardpaxosbank::internal::cli::run::{self, RunArgs};
 use shardpaxosbank::internal::cli::status::{self, StatusFormat};
 use shardpaxosbank::internal::exit::{CommandError, Exit};
 use shardpaxosbank::internal::operate::configuration;
+use shardpaxosbank::internal::operate::found;
 use shardpaxosbank::internal::operate::grow;
 use shardpaxosbank::internal::operate::init::{self, InitArgs};
 use shardpaxosbank::internal::print;
@@ -90,6 +91,19 @@ enum Command {
     Node(Node),
     /// Create the configuration and directories of a new bank.
     Init(Init),
+    /// Found a new bank whose servers run with --format.
+    #[command(after_help = "Run this once, by hand. Never put it into a start script: if all volumes are \
+        missing, it founds an empty bank in place of yours. It changes nothing in a bank that is founded, \
+        and the directories of `bank init` do not need it. The configuration must set allow_admin. The \
+        exit code is 0 if every cluster is founded afterwards.")]
+    Found {
+        #[command(flatten)]
+        bank: BankOperand,
+        /// Give up if the servers have not started and founded the bank after this many seconds.
+        #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+        #[arg(value_parser = clap::value_parser!(u32).range(1..=86_400))]
+        wait: u32,
+    },
     /// Start all servers of a bank as processes of this machine.
     #[command(after_help = "The command waits until each cluster has a leader, and then prints the \
         addresses.")]
@@ -451,11 +465,10 @@ struct Node {
     cold_after_hours: u32,
     /// Format the directory first if it holds no server yet. This flag can stay in the start
     /// command: if the bank exists already, the server catches up from the others, and votes once
-    /// they have readmitted it.
+    /// they have readmitted it. A new bank waits for `bank found`.
     #[arg(long)]
     format: bool,
-    /// Like --format, but never start a new bank: the directory replaces one that was lost or
-    /// damaged.
+    /// Like --format, but refuse `bank found`: the directory replaces one that was lost or damaged.
     #[arg(long, conflicts_with = "format")]
     rejoin: bool,
     /// Listen on this host instead of the one in the configuration, such as 0.0.0.0 in a container.
@@ -636,6 +649,7 @@ fn execute(command: Command, typed: Option<TypedRequest>) -> Result<Exit, Comman
             let Init { dir, hosts, base_port, locks, tls, config_only, .. } = init;
             done(init::init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only })?)
         }
+        Command::Found { bank, wait } => done(found::found(&bank.path(), Duration::from_secs(wait.into()))?),
         Command::Status { bank, json, watch } => {
             let form = if watch { StatusFormat::Watch } else { StatusFormat::Text };
             status::status(&bank.path(), if json { StatusFormat::Json } else { form })?

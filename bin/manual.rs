@@ -15,7 +15,7 @@ use shardpaxosbank::internal::print;
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Try", &["demo", "run", "bench"]),
     ("Use", &["init", "up", "down", "client", "import", "export", "status"]),
-    ("Operate", &["node", "restart", "lead", "raise-level", "cert", "user"]),
+    ("Operate", &["node", "found", "restart", "lead", "raise-level", "cert", "user"]),
     ("Grow", &["grow", "add", "split"]),
     ("Protect", &["audit", "backup", "restore", "recover"]),
     ("Inspect", &["log", "wal", "sim"]),

@@ -15,6 +15,7 @@ use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::admin::status::ServerRole;
 use shardpaxosbank::internal::admin::status::Status;
 use shardpaxosbank::internal::net::connections::Context;
+use shardpaxosbank::internal::operate::found::found;
 use shardpaxosbank::internal::sim::bounds;
 use shardpaxosbank::types::{NodeId, ShardId};
 
@@ -84,6 +85,7 @@ impl Servers {
             net::run(&format!("mount -t tmpfs -o size={DISK} tmpfs {}", place.display()))?;
             all.start(server)?;
         }
+        found(&all.config_file(), bounds::RECOVERY).map_err(|e| e.to_string())?;
         Ok(all)
     }
 

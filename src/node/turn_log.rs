@@ -336,7 +336,7 @@ impl StatusPublisher {
             Standing::Following(leader) => Some(leader),
             Standing::Searching | Standing::NoQuorum => None,
         };
-        let awaited = replica.awaited_founders(now);
+        let awaited = shard.awaited_founders(now);
         let led_until = replica.led_until(now, shard.timeouts().election()).map_or(Duration::ZERO, uptime);
         let in_flight = if replica.is_leader() { replica.position().0 - replica.decided().0 } else { 0 };
         let known_decided = self.known_decided.max(replica.known_decided());

@@ -1,6 +1,6 @@
 //! The operator's tools for a bank's data: backup, restore, recovery, audit, import and export.
-//! They also manage users and certificates, add accounts and clusters, and steer leaders and
-//! levels.
+//! They also found a bank, manage users and certificates, add accounts and clusters, and steer
+//! leaders and levels.
 
 pub mod access;
 pub mod add;
@@ -12,6 +12,7 @@ mod conversions;
 pub(crate) mod csv;
 pub(crate) mod data_dirs;
 pub mod export;
+pub mod found;
 pub mod grow;
 pub mod import;
 pub mod init;

@@ -5,6 +5,10 @@
 //! when its own log names it. A bank of such disks therefore starts with a *founding entry* in its
 //! first slot, which holds a `Rejoin` for one disk of each server.
 //!
+//! * Empty disks look the same in a new bank and in one whose volumes are missing. A provisional
+//!   disk is therefore a learner, which promises nothing, until an operator *allows founding* with
+//!   `bank found`. Only the running process remembers that. A server that loses its disk or its
+//!   votes has to start again, so it cannot help to found a second bank.
 //! * A candidate proposes a founding entry when every server has promised and none knows of a vote
 //!   or a decided slot. If a majority had ever decided anything, one of its disks would be among
 //!   the servers and report it. Where a majority votes already, the bank needs no founding entry,
@@ -23,8 +27,8 @@
 //! to be founders, and no entry names them. An entry would protect nothing: every disk that
 //! `--format` formats later is provisional, and does not vote until it is readmitted.
 //!
-//! The first start of a bank therefore needs every server of a cluster for a moment. A cluster of
-//! one server founds its bank alone, and nobody can tell it that there was one before.
+//! The first start of a bank therefore needs every server of a cluster for a moment. Without a
+//! peer or a witness (W4) that remembers the bank, only the operator knows whether it is new.
 
 use std::time::Duration;
 
@@ -53,9 +57,28 @@ impl Replica {
     }
 
     /// Whether this server has a provisional disk and knows of no bank.
-    pub(super) fn may_found(&self) -> bool {
+    fn is_blank(&self) -> bool {
         let knows_no_bank = self.known_decided() < FIRST && self.membership.outdated_until < FIRST;
         self.membership.is_provisional() && knows_no_bank && !self.is_voter()
+    }
+
+    /// Whether this server campaigns and promises for a new bank, although it is no voter.
+    pub(super) fn may_found(&self) -> bool {
+        self.is_blank() && self.membership.is_founding_allowed
+    }
+
+    /// Whether this server knows of no bank, and no operator has allowed it to found one.
+    pub(crate) fn awaits_founding(&self) -> bool {
+        self.is_blank() && !self.membership.is_founding_allowed
+    }
+
+    /// Lets this server take part in founding a bank, until its process ends.
+    pub(crate) fn allow_founding(&mut self) {
+        if self.awaits_founding() {
+            // Its peers had no reason to answer so far, so their silence means nothing.
+            self.election.end_search();
+        }
+        self.membership.is_founding_allowed = true;
     }
 
     /// Returns the servers that keep a new bank from starting, because they have been silent for an
@@ -133,9 +156,10 @@ impl Replica {
         disks.iter().any(|(server, known)| *server == self.me && known.incarnation == mine)
     }
 
-    /// Whether a proposal is a founding entry that names this provisional disk.
+    /// Whether a proposal is a founding entry that names this provisional disk. The entry proves
+    /// that founding was allowed, even if this server has restarted since its promise.
     pub(super) fn is_invited(&self, m: &Accept) -> bool {
-        let first = m.values.first().filter(|_| m.first == FIRST && self.may_found());
+        let first = m.values.first().filter(|_| m.first == FIRST && self.is_blank());
         first.and_then(|value| self.founders(value)).is_some_and(|disks| self.is_among(&disks))
     }
 

@@ -53,6 +53,8 @@ pub(crate) struct Membership {
     /// Whether a witness remembers decided slots of this shard, which proves that the shard is not
     /// new (W4).
     pub(super) is_founded: bool,
+    /// Whether an operator has told this process that the bank is new. It is never stored.
+    pub(super) is_founding_allowed: bool,
 }
 
 impl Default for Membership {
@@ -74,6 +76,7 @@ impl Membership {
             outdated_until: Slot::ZERO,
             promise_unsaved: false,
             is_founded: false,
+            is_founding_allowed: false,
         }
     }
 
@@ -86,6 +89,10 @@ impl Membership {
         self.rejoined
             .get(&self.me)
             .map_or(self.origin == Origin::Founder, |known| known.incarnation == self.mine)
+    }
+
+    pub(crate) fn is_replacement(&self) -> bool {
+        self.origin == Origin::Replacement
     }
 
     pub(super) fn is_provisional(&self) -> bool {

@@ -254,6 +254,7 @@ fn is_hindered(status: &Status) -> bool {
         || status.disputed
         || status.room.is_some()
         || !status.awaited.is_empty()
+        || has_finding(status, FindingKind::Unfounded)
         || has_finding(status, FindingKind::DiskFromThePast)
 }
 

@@ -75,6 +75,9 @@ pub enum Input {
     Absent(Vec<NodeId>),
     /// The owner of all servers directs their elections, or stops doing that (P7).
     Direct(Option<paxos::Direction>),
+    /// An operator allows this server to found its shard (W3). The driver first checks
+    /// [`Shard::founding_obstacle`](super::Shard::founding_obstacle).
+    Found,
     /// An operator requests that the bank grow to `total` numbered accounts. Only a leader acts on
     /// this input.
     Grow {

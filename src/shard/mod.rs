@@ -20,6 +20,7 @@ mod applying;
 mod digests;
 mod disk_reads;
 pub mod drive;
+pub(crate) mod founding;
 pub mod history;
 mod io;
 mod jitter;
@@ -384,6 +385,7 @@ impl Shard {
                 self.key_clock.request_tick_now(now, &self.bank, &self.settings.limits);
             }
             Input::HandOver(to) => self.begin_handover(now, to),
+            Input::Found => self.begin_founding(now, out),
             Input::Grow { .. } | Input::Split(_) if !self.is_established_leader() => {}
             Input::Grow { total } => propose_growth(total, &self.bank, &mut self.requests),
             Input::Split(step) => propose_split(step, self.settings.roster, &mut self.requests),

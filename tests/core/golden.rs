@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `world` | creates the world, with `clusters=`, `servers=`, `accounts=`, `balance=`, `seed=` |
 //! | | `idle=` sets the idle timeout of sessions in ms, `reserve=` the reserve in bytes |
-//! | | with `provisional=1`, each server formats its own disk when it starts |
+//! | | with `provisional=1`, each server formats its own disk when it starts, and may found |
 //! | | named accounts need `clocks=1`, which gives each server a wall clock set to 2027-01-01 |
 //! | | servers have the newest rules, with shared locks unless it says `locks=exclusive` |
 //! | `client` | adds a coordinator |

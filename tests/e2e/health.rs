@@ -68,6 +68,7 @@ impl Watched {
         for server in 1..=self.ports.len() {
             self.all.listens(server);
         }
+        self.all.found();
         self.is_well();
         self
     }

@@ -74,6 +74,7 @@ impl Bank {
     fn start() -> Bank {
         let mut all = Processes::builder().prepare();
         all.launch_all(&[1, 2, 3]);
+        all.found();
         Bank { all, rng: SplitMix64::new(1) }
     }
 
@@ -83,7 +84,7 @@ impl Bank {
 
     /// Runs two transfers of 1, from account 1 to 2 and from 3 to 4.
     fn works(&self) {
-        // The bank may still be founding itself, or electing a leader.
+        // The bank may still be electing a leader.
         let balance = || Guest::at(&self.address().to_string()).ask("BALANCE 1");
         eventually("a leader", || balance().starts_with(':').then_some(()));
         let rows = ["(1, 2, 1)", "(3, 4, 1)", "(1)"].map(String::from);
@@ -151,6 +152,7 @@ fn the_raise_level_of_0_9_0_does_not_end_a_hold() {
     let mut all = Processes::builder().servers(1).prepare();
     all.launch_with_level(1, 9);
     all.listens(1);
+    all.found();
     let bank = Bank { all, rng: SplitMix64::new(1) };
 
     let is_held_after = |newest_version| {

@@ -281,6 +281,7 @@ fn a_new_bank_takes_a_pipeline_that_opens_accounts_and_fills_them() {
     let patient = "[timeouts]\nunreachable_timeout_ms = 30000";
     let mut all = Processes::builder().clusters(3).servers(1).settings(patient).prepare();
     all.launch_all(&[1, 2, 3]);
+    all.found();
     let pair = |n: usize| format!("OPEN customer:{n}/EUR\r\nDEPOSIT customer:{n}/EUR 5 KEY welcome\r\n");
     let said = talk(&all.client_address(1), (0..50).map(pair).collect::<String>().as_bytes());
     assert_eq!(said.lines().filter(|line| line.parse::<Stamp>().is_ok()).count(), 100, "{said}");

@@ -45,6 +45,7 @@ fn start(users: &[(&str, &str, &str, Option<&str>)]) -> Processes {
 /// Starts the three servers, and waits until the bank is founded.
 fn launch(all: &mut Processes) {
     all.launch_all(&[1, 2, 3]);
+    all.found();
     connect(all, "operator").balance(AccountId(1)).expect("the bank begins");
 }
 
@@ -312,6 +313,7 @@ fn a_running_bank_changes_over_server_by_server() {
     for server in 1..=3 {
         all.listens(server);
     }
+    all.found();
     let mut paid = 0;
     for tls in ["optional", "required"] {
         if tls == "required" {

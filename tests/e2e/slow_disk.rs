@@ -99,6 +99,7 @@ fn processes_with_slow_disks_elect_a_leader_and_keep_it() {
     for server in 1..=3 {
         all.launch_as(server, with_syncs_of(400, all.command(server, "--format")));
     }
+    all.found();
     let mut live = vec![1, 2, 3];
     for round in 0..2 {
         let leads = |server: &usize| {

@@ -55,6 +55,7 @@ impl Setting {
         Running::start(add).finish().with_code(0);
         run(&["cert", "renew", "wallet", "--config", &all.path]).with_code(0);
         all.launch_all(&[1, 2, 3]);
+        all.found();
         // The library waits for the shards, and reading `world` needs all of them.
         let world = "world/EUR".parse().expect("a name");
         connect(&all).account(&world).expect("the bank begins");

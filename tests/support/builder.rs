@@ -132,7 +132,8 @@ impl ProcessBuilder {
         text
     }
 
-    /// Writes the configuration, and starts no server.
+    /// Writes the configuration, and starts no server. A new bank needs [`Processes::found`] once
+    /// its servers are launched.
     pub fn prepare(self) -> Processes {
         let dir = temp();
         let path = put(dir.path(), "cluster.toml", &self.text());
@@ -152,7 +153,7 @@ impl ProcessBuilder {
         all
     }
 
-    /// Starts all servers, and waits until every shard answers.
+    /// Starts all servers, founds the bank, and waits until every shard answers.
     pub fn start(self) -> Processes {
         self.start_with(|_, command| command)
     }
@@ -169,6 +170,7 @@ impl ProcessBuilder {
         for server in servers {
             all.listens(server);
         }
+        all.found();
         all.begins();
         all
     }

@@ -39,6 +39,16 @@ impl Processes {
         self.launch_as(server, command);
     }
 
+    /// Founds the bank, once all of its servers are launched.
+    pub fn found(&self) {
+        self.begin_founding().finish().with_code(0);
+    }
+
+    /// Starts `bank found`, which waits for the servers.
+    pub fn begin_founding(&self) -> Running {
+        Running::start(bank(&["found", "--config", &self.path, "--wait", &LIMIT.as_secs().to_string()]))
+    }
+
     /// Waits until every shard answers.
     pub fn begins(&self) {
         for shard in self.topology().roster().shards() {

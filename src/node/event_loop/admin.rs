@@ -81,6 +81,7 @@ impl PendingCommands {
             | AdminCommand::Recover
             | AdminCommand::HandOver(_)
             | AdminCommand::ReleaseLevel
+            | AdminCommand::Found
             | AdminCommand::Accounts { at_least: 1.. }
             | AdminCommand::Audit(AuditRequest::BeginWithVotes)
             | AdminCommand::Backup(
@@ -154,10 +155,11 @@ impl<D: SharedDisk> Node<D> {
             let why = format!("{}: this command needs a user with the role operator", self.me);
             return self.report(reply, AdminReport::Failed(why));
         }
-        // U2: the operator may have been removed. `Recover` is exempt, because a disconnected
-        // server cannot reach a leader to confirm its users.
-        let is_user_unconfirmed = !(command.is_open_to_all_users() || command == AdminCommand::Recover)
-            && self.conns.is_user_unconfirmed(token);
+        // U2: the operator may have been removed. Two commands are exempt, because the server
+        // cannot reach a leader to confirm its users until it has executed them.
+        let precedes_leader = matches!(command, AdminCommand::Recover | AdminCommand::Found);
+        let is_user_unconfirmed =
+            !(command.is_open_to_all_users() || precedes_leader) && self.conns.is_user_unconfirmed(token);
         let command = match &mut self.users {
             None => command,
             Some(_) if !is_user_unconfirmed => command,
@@ -296,6 +298,7 @@ impl<D: SharedDisk> Node<D> {
                 AdminReport::Done
             }
             AdminCommand::ReleaseLevel => self.release_level(state),
+            AdminCommand::Found => self.allow_founding(&state.shard, inputs),
             AdminCommand::Status => {
                 self.inspect(state, now);
                 self.publish(state, now);

@@ -134,6 +134,7 @@ impl<D: SharedDisk> Node<D> {
         }
         findings.extend(self.inspection.completeness.check(now, JournalFacts::of(&state.shard)));
         findings.extend(self.inspection.rejoining.check(now, self.me, RejoinFacts::of(&state.shard, now)));
+        findings.extend(self.check_founding(&state.shard, now));
         findings.extend(wrong_clock);
         findings.extend(self.reports.clocks.check_holds(now, &state.shard));
         findings.extend(stamps_ahead(now, &state.shard));

@@ -37,6 +37,7 @@ mod backups;
 mod clocks;
 mod completeness;
 mod findings;
+mod founding;
 mod gateway_links;
 mod graceful_shutdown;
 mod journal;
@@ -240,6 +241,7 @@ struct Inspection {
     other_clusters: OtherClusters,
     volumes: Volumes,
     was_behind: bool,
+    was_unfounded: bool,
     logged_cuts: usize,
 }
 
@@ -383,6 +385,7 @@ impl<D: SharedDisk> Node<D> {
             other_clusters: OtherClusters::default(),
             volumes: Volumes::new(me, directories.data, cold),
             was_behind: false,
+            was_unfounded: false,
             logged_cuts: 0,
         };
         let operator = OperatorRequests {

@@ -68,7 +68,7 @@ fn remote_cause(kind: FindingKind) -> RemoteCause {
 
         // These concern the server's own files, or compare it with its own cluster.
         Isolated | JournalIncomplete | JournalUnchecked | IndexBehind | UsersUnconfirmed | FilesLost
-        | Behind | DiskSlow | LevelTooLow => RemoteCause::None,
+        | Behind | DiskSlow | LevelTooLow | Unfounded => RemoteCause::None,
 
         // These leave a server ready.
         Refused | Unreachable | StatesDiffer | DiskFull | DiskFilling | ColdUnavailable | ColdSlow

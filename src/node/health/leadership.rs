@@ -46,7 +46,8 @@ fn hinders_leader(finding: &Finding, leader: NodeId) -> bool {
         FindingKind::StatesDiffer
         | FindingKind::DiskFromThePast
         | FindingKind::ShardFromThePast
-        | FindingKind::LevelTooLow => true,
+        | FindingKind::LevelTooLow
+        | FindingKind::Unfounded => true,
 
         FindingKind::Refused
         | FindingKind::Unreachable
@@ -108,7 +109,7 @@ mod tests {
 
     #[test]
     fn every_kind_of_finding_is_known_to_end_a_leadership_or_not() {
-        let ending = "isolated states-differ disk-from-the-past shard-from-the-past level-too-low";
+        let ending = "isolated states-differ disk-from-the-past shard-from-the-past level-too-low unfounded";
         let harmless = "refused unreachable disk-full disk-filling cold-unavailable cold-slow \
             journal-incomplete journal-unchecked index-behind keys-full file-refused restart-needed \
             timeouts-differ users-file-behind users-file-ignored users-unconfirmed certificate-expires \

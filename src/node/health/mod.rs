@@ -231,7 +231,7 @@ fn known_cuts(topology: &Topology, answers: &StatusByServer<'_>) -> BTreeSet<Cut
 
 /// Whether `shard` is an added one, to which no shard has given buckets. That is certain only if
 /// every earlier cluster has a leader.
-fn is_before_its_cut(shard: ShardId, topology: &Topology, answers: &StatusByServer<'_>) -> bool {
+pub(crate) fn is_before_its_cut(shard: ShardId, topology: &Topology, answers: &StatusByServer<'_>) -> bool {
     let is_leading = |server| answers.get(&server).is_some_and(|status| leads(status, status.uptime));
     let has_leader = |earlier| topology.roster().servers_of(earlier).any(is_leading);
     let mut growths = answers.values().flat_map(|status| &status.growth);

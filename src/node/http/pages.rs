@@ -19,7 +19,7 @@ use crate::node::http::console::{self, Console};
 use crate::node::http::exposition;
 use crate::node::http::readyz::{FAILED, LEADS, LEARNER, REPAIRING};
 use crate::transport::admin::config_changes::SharedConfigState;
-use crate::transport::admin::findings::Finding;
+use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::transport::admin::growth::share;
 use crate::transport::admin::status::{LedgerStatus, Pace, ServerRole, Status, awaited_servers_message};
 use crate::transport::connections::Context;
@@ -204,6 +204,9 @@ pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, Unread
         _ if status.failed => (FAILED, "an operator has disconnected it"),
         _ if !status.awaited.is_empty() => {
             return unready("founding", awaited_servers_message(&status.awaited));
+        }
+        _ if status.findings.iter().any(|finding| finding.is(FindingKind::Unfounded)) => {
+            (FindingKind::Unfounded.name(), "its disk is empty, and it waits for `bank found`")
         }
         ServerRole::Learner if finding.is_none() => {
             (LEARNER, "its disk is new or stale, and it does not vote until the others readmit it")

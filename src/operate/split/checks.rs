@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use super::{POLL_INTERVAL, SplitArgs};
-use crate::base::types::{NodeId, ShardId};
-use crate::node::health::{ClusterHealth, StatusByServer, list, poll, servers_are};
+use crate::base::types::{NodeId, ShardId, Slot};
+use crate::node::health::{ClusterHealth, StatusByServer, is_before_its_cut, list, poll, servers_are};
 use crate::operate::configuration::{advise_start, argument};
+use crate::operate::found::found_shards;
 use crate::terminal::exit::CommandError;
 use crate::terminal::print;
 use crate::terminal::print::layout::{bytes, cluster};
@@ -48,10 +49,10 @@ pub(super) fn check_clusters(args: &SplitArgs, context: &Context) -> Result<(), 
     }))
 }
 
-/// Waits until the servers are ready for the split, and fails if that takes too long. Returns the
-/// statuses of the servers that answer.
+/// Waits until the servers are ready for the split, and fails if that takes too long. Founds the
+/// child if it waits for that. Returns the statuses of the servers that answer.
 pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<Status>, CommandError> {
-    let begun = Instant::now();
+    let mut begun = Instant::now();
     let mut has_reported = false;
     loop {
         let mut statuses = Vec::new();
@@ -70,6 +71,12 @@ pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<S
         {
             return Err(CommandError::failure(why));
         }
+        if needs_founding(args.child, context, &statuses) {
+            found_shards(context, &[args.child], args.timeout)?;
+            begun = Instant::now();
+            continue;
+        }
+
         // A child that is copying is busy, and may need longer to become ready than an idle one.
         let is_begun =
             statuses.iter().flat_map(|status| &status.growth).any(|growth| growth.split.copy.is_some());
@@ -86,6 +93,18 @@ pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<S
             Some(_) => std::thread::sleep(POLL_INTERVAL),
         }
     }
+}
+
+/// Whether the servers of `child` run on empty disks, and have never had accounts. Founding it can
+/// then lose nothing (G12), so it needs no `bank found`.
+fn needs_founding(child: ShardId, context: &Context, statuses: &[Status]) -> bool {
+    let answers: StatusByServer<'_> = statuses.iter().map(|status| (status.server, status)).collect();
+    let servers = || context.roster().servers_of(child).map(|server| answers.get(&server));
+    let waits = |status: &&Status| status.findings.iter().any(|finding| finding.is(FindingKind::Unfounded));
+
+    servers().all(|status| status.is_some_and(|status| status.decided == Slot::ZERO))
+        && servers().flatten().any(waits)
+        && is_before_its_cut(child, &context.topology, &answers)
 }
 
 /// Returns an error message if some servers do not list the child, because they would stop when it

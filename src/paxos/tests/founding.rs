@@ -30,11 +30,18 @@ const NAMES: RejoinCodec = RejoinCodec {
 };
 
 /// S1 with disk 1, which its start line formatted, in a cluster of this many servers.
-fn provisional(servers: u16) -> Replica {
+fn formatted(servers: u16) -> Replica {
     let start = DurableState::default();
     let all = (1..=servers).map(NodeId).collect();
     Replica::new(S1, all, Timeouts::default(), Time(0), 1, start)
         .with_membership(Membership::new(S1, disk(1), Origin::Provisional, NAMES), [])
+}
+
+/// Like [`formatted`], after `bank found`.
+fn provisional(servers: u16) -> Replica {
+    let mut s1 = formatted(servers);
+    s1.allow_founding();
+    s1
 }
 
 /// S1 asks for pre-votes, and these servers grant them, each with whether its disk votes.
@@ -66,6 +73,23 @@ fn promise(s1: &mut Replica, from: NodeId, n: u8, first: Option<(u64, &[u8])>) -
         incarnation: disk(n),
     };
     step(s1, now, |r, out| r.message(now, from, Message::Promise(promise), out))
+}
+
+#[test]
+fn an_empty_disk_does_not_campaign_until_founding_is_allowed() {
+    assert_eq!(ask(&mut formatted(3), &[(S2, false), (S3, false)]), Ballot::ZERO);
+    assert_eq!(ask(&mut formatted(1), &[]), Ballot::ZERO);
+}
+
+/// S2 was allowed to found long ago, and has missed the founding. S1 has lost its disk since, and
+/// S3 its votes. With their promises, S2 would found a second bank.
+#[test]
+fn an_empty_disk_promises_nothing_until_founding_is_allowed() {
+    for (mut s1, promises) in [(formatted(3), false), (provisional(3), true)] {
+        let prepare = Message::Prepare(Prepare { ballot: Ballot::new(1, S2), decided: Slot::ZERO });
+        let sent = step(&mut s1, NOW, |r, out| r.message(NOW, S2, prepare, out));
+        assert_eq!(sent.iter().any(|(_, m)| matches!(m, Message::Promise(_))), promises, "{sent:?}");
+    }
 }
 
 /// S2 might belong to a majority that has lost both of its disks.
@@ -107,12 +131,12 @@ fn a_new_bank_begins_when_every_server_has_promised() {
 }
 
 /// A provisional disk accepts the founding entry that names it, and votes from then on. It does not
-/// accept one that names another disk of its server.
+/// accept one that names another disk of its server. It has restarted since `bank found`.
 #[test]
 fn a_provisional_disk_votes_when_it_is_named() {
     let ballot = Ballot::new(4, S3);
     for (named, votes) in [(1, true), (7, false)] {
-        let mut s1 = provisional(3);
+        let mut s1 = formatted(3);
         let beat = Heartbeat { ballot, round: 1, decided: Slot::ZERO, phase1_end: Slot(1) };
         let sent = step(&mut s1, NOW, |r, out| r.message(NOW, S3, Message::Heartbeat(beat.clone()), out));
         assert_matches!(&sent[..], [(S3, Message::Learner(_))], "it vouches for nobody: {sent:?}");

@@ -3,6 +3,7 @@
 use super::*;
 use crate::paxos::{Membership, RejoinCodec};
 use crate::shard::Digests;
+use crate::shard::founding::FoundingObstacle;
 use crate::shard::witness::{
     DiskMilestone, Memory, RollbackCondition, ShardMilestone, Testimony, WitnessStart, witnesses,
 };
@@ -116,7 +117,28 @@ fn an_empty_disk_founds_no_shard_that_a_witness_remembers() {
         let (mut shard, _) =
             watched((Shard::new(S1, topology, Timeouts::default(), now, replica, bank), now));
         turn(&mut shard, now, Input::Testimony(Box::new(testimony(S2, decided))));
+        assert_eq!(shard.founding_obstacle(), (!founds).then_some(FoundingObstacle::Remembered));
+        shard.allow_founding();
         turn(&mut shard, now, Input::Timer { random: 1 });
         assert_eq!((shard.replica().is_leader(), shard.detected_rollback(now).is_none()), (founds, founds));
+    }
+}
+
+/// C2 may still be starting, and be the only one that remembers D1.
+#[test]
+fn founding_waits_for_all_peers_and_a_majority_of_each_other_cluster() {
+    let topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 4, initial_balance: 10 };
+    let now = Time(0);
+    let servers = topology.roster().cluster_of(S1).collect();
+    let replica = Replica::new(S1, servers, Timeouts::default(), now, 1, DurableState::default());
+    let bank = Bank::new(topology, ShardId(1));
+    let start = WitnessStart { memory: Memory::default(), disk: OWN, process: PROCESS, reach: 1 };
+    let mut shard = Shard::new(S1, topology, Timeouts::default(), now, replica, bank).with_witness(start);
+
+    for (from, unheard) in [(2, &[3, 4, 5, 6][..]), (4, &[3, 5, 6]), (5, &[3]), (3, &[])] {
+        turn(&mut shard, now, Input::Testimony(Box::new(testimony(NodeId(from), 0))));
+        let unheard: Vec<NodeId> = unheard.iter().copied().map(NodeId).collect();
+        let expected = (!unheard.is_empty()).then_some(FoundingObstacle::Unheard(unheard));
+        assert_eq!(shard.founding_obstacle(), expected, "after S{from}");
     }
 }

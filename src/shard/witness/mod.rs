@@ -246,6 +246,23 @@ impl Witness {
         if self.rounds > 0 && self.others.values().any(is_awaited) { self.rounds } else { 0 }
     }
 
+    /// Returns the silent witnesses whose answers this server needs before it founds its shard: all
+    /// of its peers, and a majority of each other cluster. Clusters that were added after its own
+    /// need not run yet.
+    pub(crate) fn unheard_before_founding(&self) -> Vec<NodeId> {
+        let roster = self.topology.roster();
+        let is_silent = |server: &NodeId| self.others.get(server).is_some_and(|other| !other.answered);
+
+        let mut unheard = Vec::new();
+        for shard in roster.with_clusters(self.topology.clusters.max(self.home().0)).shards() {
+            let silent: Vec<NodeId> = roster.servers_of(shard).filter(is_silent).collect();
+            if shard == self.home() || silent.len() > roster.spare() {
+                unheard.extend(silent);
+            }
+        }
+        unheard
+    }
+
     /// Stops waiting for the witnesses that `is_absent` selects, as if their time had run out.
     /// Their first answers still count.
     pub(crate) fn excuse(&mut self, is_absent: impl Fn(NodeId) -> bool) {

@@ -245,6 +245,9 @@ impl World {
                 drive::restore(config, local, random, &mut log, recovered)?.with_roster(roster, local);
             misled = log.misreads();
             shard.allow_level(allowed_level);
+            // W3: the worst operator runs `bank found` after every start. Without that, a
+            // provisional disk behaves like a replacement.
+            shard.allow_founding();
             if is_witness {
                 shard = drive::make_witness(shard, random, &wal, WITNESS_REACH);
             }

@@ -75,6 +75,9 @@ pub enum AdminCommand {
     Wal,
     /// Ends the server's hold on the level, so that its cluster can rise to that of its release.
     ReleaseLevel,
+    /// Allows the server to found its shard, until its process ends (W3). Servers of 0.9.0 cannot
+    /// decode it.
+    Found,
 }
 
 impl AdminCommand {

@@ -20,8 +20,8 @@ use crate::transport::blocking_connection::BlockingConnection;
 
 /// The timeout for an answer. For `AwaitApplied`, it includes the time to catch up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
-/// The timeout for `Status` and `Split`, which servers answer without waiting. The caller wants to
-/// know at once whether a server is up.
+/// The timeout for `Status`, `Split` and `Found`, which servers answer without waiting. The caller
+/// wants to know at once whether a server is up.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection is reused only for this long after its last report. If the host has vanished
@@ -74,7 +74,7 @@ pub fn ask(context: &Context, server: NodeId, command: &AdminCommand) -> Result<
 
 /// Returns the time that a server may take to answer `command`.
 fn answer_timeout(command: &AdminCommand) -> Duration {
-    if matches!(command, AdminCommand::Status | AdminCommand::Split(_)) {
+    if matches!(command, AdminCommand::Status | AdminCommand::Split(_) | AdminCommand::Found) {
         STATUS_TIMEOUT
     } else {
         ANSWER_TIMEOUT

@@ -106,6 +106,8 @@ named_enum! {
         /// A peer of the last release holds the cluster below the level at which this one serves
         /// (P8).
         LevelTooLow => "level-too-low",
+        /// This server has an empty disk, knows of no bank, and waits for `bank found` (W3).
+        Unfounded => "unfounded",
     }
 }
 

@@ -256,7 +256,7 @@ impl Status {
 pub(crate) fn awaited_servers_message(silent: &[NodeId]) -> String {
     let names: Vec<String> = silent.iter().map(NodeId::to_string).collect();
     let are = if names.len() == 1 { "is" } else { "are" };
-    format!("a new bank begins when all servers of its cluster answer; {} {are} silent", names.join(", "))
+    format!("a new bank needs all of its servers; {} {are} silent", names.join(", "))
 }
 
 /// Returns the message that damaged slots stop the cluster. `slots` are inclusive ranges, and

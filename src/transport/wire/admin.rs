@@ -42,6 +42,7 @@ pub(super) enum FrozenCommand {
     Locks,
     Wal,
     ReleaseLevel,
+    Found,
 }
 
 encode_as!(AdminCommand => FrozenCommand);
@@ -69,6 +70,7 @@ impl From<&AdminCommand> for FrozenCommand {
             AdminCommand::Locks => FrozenCommand::Locks,
             AdminCommand::Wal => FrozenCommand::Wal,
             AdminCommand::ReleaseLevel => FrozenCommand::ReleaseLevel,
+            AdminCommand::Found => FrozenCommand::Found,
         }
     }
 }
@@ -96,6 +98,7 @@ impl From<FrozenCommand> for AdminCommand {
             FrozenCommand::Locks => AdminCommand::Locks,
             FrozenCommand::Wal => AdminCommand::Wal,
             FrozenCommand::ReleaseLevel => AdminCommand::ReleaseLevel,
+            FrozenCommand::Found => AdminCommand::Found,
         }
     }
 }

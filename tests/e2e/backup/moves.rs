@@ -84,6 +84,7 @@ fn nobody_routes_by_the_ranges_alone() {
 fn a_table_in_the_configuration_founds_no_bank() {
     let mut all = Processes::builder().clusters(2).settings("[moved]\nC2 = [1]").prepare();
     all.launch_all(&SERVERS);
+    let _founding = all.begin_founding();
     let ended = eventually("a server stops", || {
         all.running.iter_mut().find_map(|server| server.take_if(|server| server.has_ended()))
     });

@@ -130,6 +130,7 @@ fn a_cluster_without_the_offset_of_the_others_raises_an_alert_until_it_has_it() 
     let usual = std::mem::replace(&mut bank.all.path, lacking);
     bank.all.launch_all(&[4, 5, 6]);
     bank.all.path = usual;
+    bank.all.found();
 
     bank.status_says(0, "Warning at S1, S2 and S3: max_clock_offset_ms is 5 here, and 0 at S4, S5 and S6");
     bank.status_says(0, "Warning at S4, S5 and S6: max_clock_offset_ms is 0 here, and 5 at S1, S2 and S3");

@@ -20,6 +20,7 @@ fn check_readiness(signal: Option<i32>) {
         command.env("SYNC_SWITCH", &switch);
         bank.all.launch_as(server, command);
     }
+    bank.all.found();
     bank.is_well();
     bank.answers(1, "TRANSFER 1 11 1 KEY quick", "+OK");
 

@@ -107,6 +107,7 @@ fn gateways_witnesses_and_programs_follow_servers_that_move() {
     let ports = free_ports(4);
     let mut all = Processes::builder().clusters(2).servers(1).ports(&ports[..2]).prepare();
     all.launch_all(&[1, 2]);
+    all.found();
     let program = Bank::connect(&all.path).expect("the bank").with_timeout(LIMIT);
     for server in [1, 2] {
         let request = format!("TRANSFER 1 11 1 KEY before-{server}");

@@ -101,6 +101,7 @@ fn a_held_level_survives_restarts_until_one_command_raises_it() {
     for server in SERVERS {
         bank.all.launch_with_level(server, SERVING_LEVEL);
     }
+    bank.all.found();
     eventually("the old level", || (bank.levels() == [Some(SERVING_LEVEL); 3]).then_some(()));
 
     // A server that is down holds the level back, although no operator wants that.

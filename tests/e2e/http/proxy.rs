@@ -34,6 +34,7 @@ impl Proxied {
             add(&all, user, "kä:se");
         }
         all.launch_all(&[1, 2, 3]);
+        all.found();
         let dir = all.dir.path();
         let port = free_ports(1)[0];
         let mut site = fs::read_to_string(data("deploy/nginx.conf"))

@@ -152,6 +152,7 @@ fn start_with_capped_memory() -> Processes {
         all.launch_as(server, capped);
         all.listens(server);
     }
+    all.found();
     all.begins();
     all
 }

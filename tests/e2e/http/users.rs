@@ -22,6 +22,7 @@ pub(super) fn start(users: &[&str]) -> Processes {
         add(&all, user, "kä:se");
     }
     all.launch_all(&[1, 2, 3]);
+    all.found();
     eventually("the bank begins", || {
         (connect(&all, "operator").ask("GET /accounts").status == 200).then_some(())
     });

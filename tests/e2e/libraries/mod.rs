@@ -168,6 +168,7 @@ fn interop_typescript_passes_all_scenarios() {
 fn interop_each_library_logs_in_with_a_certificate() {
     let (mut all, other) = (secured(), secured());
     all.launch_all(&[1]);
+    all.found();
     let url = json!([format!("https://{}", all.client_address(1))]);
     let [ca, cert, key] = certificates(&all, "operator");
     let [_, foreign_cert, foreign_key] = certificates(&other, "operator");

@@ -448,6 +448,7 @@ fn partly_visible_refund(scene: &mut Scene) {
     run(&["user", "add", "clerk", "--config", &all.path, "--role", "transfer", "--names", "fees/EUR"])
         .with_code(0);
     all.launch_all(&[1]);
+    all.found();
     let log_in = |scene: &mut Scene, user: &str| {
         let [ca, cert, key] = certificates(&all, user);
         let url = format!("https://{}", all.client_address(1));

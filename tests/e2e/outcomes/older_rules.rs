@@ -30,6 +30,7 @@ fn a_held_level_keeps_the_old_rules_and_its_keys_stay_retries_in_the_bank_and_in
         all.launch_with_level(server, 9);
         all.listens(server);
     }
+    all.found();
     all.begins();
     let mut clients = Clients::to(&all.path, 1);
     for line in ["OPEN gone/EUR", HISTORY[0], HISTORY[1]] {

@@ -93,6 +93,7 @@ fn has_ended(Encrypted(mut line): Encrypted) -> bool {
 fn changes_reach_a_cluster_that_was_down_and_no_file_undoes_them() {
     let mut all = Machines::new(3);
     all.launch(&[1, 2, 3], "--format");
+    all.0.found();
     let mut open = all.connect(2, "shop");
     assert_eq!(open.ask("TRANSFER 1 2 1\n"), ["+OK"]);
     all.0.kill(1);
@@ -142,6 +143,7 @@ fn changes_reach_a_cluster_that_was_down_and_no_file_undoes_them() {
 fn a_server_with_an_empty_disk_and_an_old_file_serves_no_removed_user() {
     let mut all = Machines::new(1);
     all.launch(&[1, 2, 3], "--format");
+    all.0.found();
     for name in ["shop", "admin"] {
         command(&all.0, &format!("user remove {name}")).with_code(0);
     }
@@ -174,6 +176,7 @@ fn a_server_with_an_empty_disk_and_an_old_file_serves_no_removed_user() {
 fn a_revoked_certificate_ends_and_its_user_stays() {
     let mut all = Machines::new(1);
     all.launch(&[1, 2, 3], "--format");
+    all.0.found();
     let serial = |name: &str| certificate::read(&all.file("certificates", name)).expect("a file").serial;
     let stolen = serial("kept.crt");
     let of_server = serial("S2.crt");

@@ -3,8 +3,8 @@
 use shardpaxosbank::internal::admin::command::AdminReport;
 use shardpaxosbank::internal::bank::command::{Parent, SplitStep};
 use shardpaxosbank::internal::shard::witness::Memory;
-use shardpaxosbank::internal::wal::{ExpectedIdentity, FileDisk, Overlay, Wal};
-use shardpaxosbank::types::ShardId;
+use shardpaxosbank::internal::wal::{DirectoryIdentity, ExpectedIdentity, FileDisk, Overlay, Wal};
+use shardpaxosbank::types::{Origin, ShardId};
 
 use super::*;
 
@@ -95,7 +95,17 @@ fn an_empty_child_is_a_fault_and_does_not_displace_the_real_one() {
     remove_marks(&bank.file("S1"));
     fs::rename(bank.file("S2"), bank.file("real")).expect("a directory");
 
-    // Alone, it founds a shard before its parent can object.
+    // A directory as `bank add` makes it founds a shard before its parent can object.
+    let context = config_file::load(bank.file("cluster.toml").as_ref()).expect("a configuration").context;
+    let identity = DirectoryIdentity {
+        cluster_id: context.cluster_id,
+        topology: context.topology,
+        server: NodeId(2),
+        incarnation: 1,
+        origin: Origin::Founder,
+    };
+    let disk = FileDisk::open(bank.file("S2")).expect("a directory");
+    drop(Wal::format(disk, identity, 1 << 20).expect("an empty directory"));
     let empty = bank.format("S2");
     eventually("a leader", || (bank.statuses()[1]["role"] == "leader").then_some(()));
     bank.run("up", &[]);
@@ -200,6 +210,30 @@ fn a_child_that_keeps_one_of_three_disks_before_its_cut_needs_no_recovery() {
     assert!(!bank.run("status", &[]).out.contains("recover"));
     drop(running);
     let _running = replace(&[4, 5, 6]);
+    bank.says("found", 0, "Founded C2");
     bank.eventually_says("status", 0, "`bank split` gives it some");
     bank.says("split C1 C2 --yes", 0, "The split is complete");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn an_added_cluster_waits_until_a_split_founds_it_and_is_not_founded_after_its_cut() {
+    let bank = Growing::start(Processes::builder().servers(1));
+    for name in 'a'..='h' {
+        bank.says(&format!("client open {name}/EUR"), 0, "");
+    }
+    bank.says("add C2 --config-only", 0, "Added C2");
+    bank.run("down", &[]).with_code(0);
+    let _parent = bank.format("S1");
+    let child = bank.format("S2");
+    bank.eventually_says("status", 0, "it waits for `bank found`); the bank does not depend on C2 yet");
+
+    bank.says("split C1 C2 --yes", 0, "The split is complete");
+    bank.deposit_everywhere("after");
+
+    drop(child);
+    fs::remove_dir_all(bank.file("S2")).expect("a directory");
+    let _empty = bank.format("S2");
+    bank.says("found", 1, "the bank is not new: D2 had decided slot");
+    bank.says("split C1 C2 --yes", 1, "C2 has no leader");
+    assert_eq!(bank.statuses()[1]["decided"], 0);
 }
