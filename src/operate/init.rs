@@ -92,7 +92,10 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
 
     let servers = count(args.topology.roster().server_count() as u64, "server");
     if args.config_only {
-        let advice = "format each directory where its server runs: `bank node --format`";
+        let advice = format!(
+            "start each server with `bank node --format`, and then run `bank found {}` once",
+            configuration::argument(&path)
+        );
         return Ok(format!("Created {shown} for {servers}; {advice}{secrets}"));
     }
     let up = format!("bank up {}", configuration::argument(&path));

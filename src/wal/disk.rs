@@ -201,8 +201,8 @@ impl FileDisk {
     pub(crate) const LOCK: &str = LOCK;
 
     /// Opens a data directory and locks it, because two servers on one log would destroy it.
-    /// Creates the directory, with mode 700, if it is missing. The lock belongs to the operating system and ends
-    /// with the process, so a remaining lock file is harmless.
+    /// Creates the directory, with mode 700, if it is missing. The lock belongs to the operating
+    /// system and ends with the process, so a remaining lock file is harmless.
     pub fn open(dir: impl Into<PathBuf>) -> io::Result<FileDisk> {
         let dir = dir.into();
         if !dir.is_dir() {

@@ -101,10 +101,11 @@ fn data_directories_are_their_owners_alone() {
 
 #[test]
 fn a_directory_that_holds_no_server_keeps_its_mode() {
-    let mut all = Processes::builder().servers(1).prepare();
+    let all = Processes::builder().servers(1).prepare();
     fs::create_dir(all.place(1)).expect("a directory");
     fs::set_permissions(all.place(1), Permissions::from_mode(0o755)).expect("its owner");
-    all.launch(1);
-    assert!(all.refusal(1).is_some());
+    let dir = all.place(1).display().to_string();
+    let said = run(&["node", "--config", &all.path, "--server", "S1", "--data-dir", &dir]).with_code(2).err;
+    assert!(said.contains("--format"), "{said}");
     assert_eq!(mode_of(&all.place(1)), 0o755);
 }

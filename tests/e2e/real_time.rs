@@ -1,6 +1,7 @@
 //! Stamps and reads agree with real time, on uneven disks and on clocks that differ (L12).
 
 use std::fs;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -23,6 +24,11 @@ fn book(guest: &mut Guest, request: &str) -> Stamp {
 /// Returns the output of `bank status` on one line.
 fn status_of(all: &Processes) -> String {
     Vec::from_iter(run(&["status", "--config", &all.path]).out.split_whitespace()).join(" ")
+}
+
+fn verbose(mut command: Command) -> Command {
+    command.env("RUST_LOG", "info");
+    command
 }
 
 /// Opens an account without a limit in each of `shards`.
@@ -94,7 +100,7 @@ fn equal_clocks_need_no_offset_however_uneven_the_disks_are() {
 
 #[cfg_attr(feature = "full", test)]
 fn interop_the_offset_that_the_status_proposes_puts_skewed_clocks_in_order() {
-    let skewed = |server, command| if server <= 3 { with_clock("+0.020", command) } else { command };
+    let skewed = |server, command| verbose(if server <= 3 { with_clock("+0.020", command) } else { command });
     let mut all = Processes::builder().clusters(3).start_with(skewed);
     let mut currencies = (0..).map(|n| format!("C{n}X"));
     eventually("a contradiction", || contradictions(&all, &currencies.next()?, 5).pop());
@@ -156,7 +162,7 @@ fn interop_a_hold_beside_a_slow_clock_lasts_its_time_or_is_not_booked() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_server_that_moves_to_another_host_gives_all_servers_an_offset() {
-    let mut all = Processes::builder().clusters(2).servers(1).start();
+    let mut all = Processes::builder().clusters(2).servers(1).start_with(|_, command| verbose(command));
     let text = fs::read_to_string(&all.path).expect("a configuration");
     fs::write(&all.path, text.replace("S2 = \"127.0.0.1", "S2 = \"127.0.0.2")).expect("space");
     all.stop(2);

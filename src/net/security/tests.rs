@@ -194,7 +194,10 @@ fn changed_secrets_are_read_again() {
     }
     std::fs::write(dir.path().join(users::FILE), "[alice]\nrole = \"king\"\n").expect("a file");
     let e = of(&dir, CertificateSubject::Server(S1)).users().expect_err("there is no such role").to_string();
-    assert!(e.ends_with("users.toml:2: \"king\" is no role; there are read, transfer and operator"), "{e}");
+    assert!(
+        e.ends_with("users.toml:2: \"king\" is no role; there are monitor, read, transfer and operator"),
+        "{e}"
+    );
     assert_eq!(*security.users().expect("the earlier ones"), users);
 }
 

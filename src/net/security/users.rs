@@ -162,8 +162,8 @@ impl From<AccountRanges> for String {
 pub struct User {
     pub role: UserRole,
     /// The numbered accounts that the user may debit. A user with this list may read all numbered
-    /// accounts. With a role below `transfer`, the list allows no debit, and is kept for a later change of
-    /// the role.
+    /// accounts. With a role below `transfer`, the list allows no debit, and is kept for a later
+    /// change of the role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accounts: Option<AccountRanges>,
     /// The named accounts that the user may read, and with the role `transfer` debit and change.

@@ -96,8 +96,8 @@ impl<D: SharedDisk> Node<D> {
         self.admission.other_timeouts.has_changed |= before.is_none_or(|(_, before)| before != timeouts);
     }
 
-    /// Switches to the addresses, clock offset and preferred leaders in the reloaded configuration file, and
-    /// keeps its findings for the next inspection.
+    /// Switches to the addresses, clock offset and preferred leaders in the reloaded configuration
+    /// file, and keeps its findings for the next inspection.
     pub(super) fn apply_config(
         &mut self,
         state: &mut NodeState<D>,

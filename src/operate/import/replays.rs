@@ -155,8 +155,8 @@ impl<'a> Replays<'a> {
         Some(Executed::new(stamp, true))
     }
 
-    /// Returns the stamp of a closed account's opening, if `request` repeats it. An exported table
-    /// has the account's last limit and metadata instead.
+    /// Returns the stamp of a closed account's opening, if `request` repeats it. The entries of an
+    /// export are not compared.
     fn find_opening(&self, request: &Request, limit: Limit) -> Option<Stamp> {
         let opened = self.bank.account(&request.account).ok()?.opened;
         let is_repeated = |first: Entry| {

@@ -48,7 +48,8 @@ const INTRUDE: &str = r#"
 
 const STRANGER: &str = "stranger";
 
-/// Some hosts and a stranger, cut off from all other networks. Dropping it ends all their processes.
+/// Some hosts and a stranger, cut off from all other networks. Dropping it ends all their
+/// processes.
 struct Network {
     first_process: Running,
     hosts: Vec<String>,

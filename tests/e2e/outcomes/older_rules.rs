@@ -120,8 +120,8 @@ fn a_numbered_hold_that_was_posted_is_not_called_a_final_refusal() {
 #[test]
 fn an_import_accepts_the_opening_of_a_closed_account_only_as_it_was() {
     let all = Processes::builder().servers(1).start();
-    let file = |limit| format!("type,account,key,limit\nopen,ann/EUR,,{limit}\nclose,ann/EUR,end,\n");
+    let file = |limit| format!("account,limit,state\nann/EUR,{limit},closed\n");
     for (limit, code) in [(5, 0), (5, 0), (7, 1)] {
-        import_text(&all, &file(limit), &[]).with_code(code);
+        import_text(&all, &file(limit), &["--accounts"]).with_code(code);
     }
 }
