@@ -120,8 +120,9 @@ fn a_numbered_hold_that_was_posted_is_not_called_a_final_refusal() {
 #[test]
 fn an_import_accepts_the_opening_of_a_closed_account_only_as_it_was() {
     let all = Processes::builder().servers(1).start();
-    let file = |limit| format!("account,limit,state\nann/EUR,{limit},closed\n");
-    for (limit, code) in [(5, 0), (5, 0), (7, 1)] {
-        import_text(&all, &file(limit), &["--accounts"]).with_code(code);
-    }
+    let import = |limit| import_text(&all, &format!("account,limit\nann/EUR,{limit}\n"), &["--accounts"]);
+    import(5).with_code(0);
+    Guest::of(&all, 1).stamp("CLOSE ann/EUR KEY end");
+    import(5).with_code(0);
+    assert!(import(7).with_code(1).err.contains("closed"));
 }
