@@ -27,9 +27,10 @@ the newest journal entries. Only one backup can write there at a time, but you
 can verify or restore the previous one.
 
 With --follow, it keeps running, and adds each transaction of named accounts
-within three seconds. It waits through outages, and exits with 2 if the servers
-belong to another bank, or to a restored one. Other backups can update the same
-directory meanwhile.
+within three seconds. It waits through outages, and fetches lost files again. It
+exits with 2 if the servers belong to another bank, or to another history of
+this one. Other backups can update the same directory meanwhile. To copy that
+directory, pause all of them, as in `flock copy tar -cf copy.tar copy`.
 
 The second form reads data directories, whether their servers run or not. It
 includes cluster.toml if that is next to them. It does not clear the alert
@@ -62,8 +63,8 @@ pub struct Backup {
     /// Keep the backup complete up to a recent stamp, until the command is stopped.
     #[arg(long, requires = "to", conflicts_with_all = ["dirs", "salvage"])]
     follow: bool,
-    /// With --follow: the age at which the image of numbered accounts and users is renewed, such
-    /// as 90s or 1h.
+    /// With --follow: the age at which the image of numbered accounts is renewed, such as 90s or
+    /// 1h. A change of users renews it at once.
     #[arg(long, value_name = "TIME", requires = "follow", default_value = "5m", value_parser = duration)]
     renew_after: Duration,
     /// Do not clear the alert BankBackupOld. A job does that with --report, after its other steps.
@@ -107,13 +108,17 @@ pub struct Restore {
     /// '(' before it, leave out that stamp too.
     #[arg(long, value_name = "TIME")]
     until: Option<Moment>,
+    /// Take the numbered accounts from the backup's image even if they may have changed between it
+    /// and the moment of the named accounts. Without this flag, such a restore is refused.
+    #[arg(long)]
+    numbered_from_image: bool,
     /// The new bank's cluster id, 32 hexadecimal digits; random by default. If you reuse the old
     /// id, stop all old servers first, and never start them again. If one was still running when
     /// the new ones started, restore again.
     #[arg(long, value_name = "HEX", value_parser = cluster_id)]
     cluster_id: Option<u128>,
     /// The certificates of the copied bank, if it is secured. Without them, the new bank gets a new
-    /// authority, and all clients need new files.
+    /// authority, and all clients need new files. A backup without cluster.toml needs them.
     #[arg(long, value_name = "DIR", env = CERTIFICATES)]
     certificates: Option<PathBuf>,
     /// The number of servers in each cluster of the new bank: 1, 3, 5, 7 or 9. By default, it is
@@ -129,9 +134,19 @@ pub struct Restore {
 
 impl Restore {
     pub fn run(self) -> Result<Exit, CommandError> {
-        let Restore { backup, to, until, cluster_id, certificates, servers, moves } = self;
+        let Restore { backup, to, until, numbered_from_image, cluster_id, certificates, servers, moves } =
+            self;
         let until = until.map(Moment::end).filter(|end| *end != Stamp::MAX);
-        backup::restore(&RestoreArgs { from: backup, to, cluster_id, certificates, servers, moves, until })
+        backup::restore(&RestoreArgs {
+            from: backup,
+            to,
+            cluster_id,
+            certificates,
+            servers,
+            moves,
+            until,
+            numbered_from_image,
+        })
     }
 }
 

@@ -225,13 +225,14 @@ groups:
         annotations:
           summary: "The bank has no backup from the last three hours, or none at all."
           runbook: docs/runbooks.md#bankbackupold
-      # The series is 0 in a bank that was never followed.
+      # The series is 0 in a bank that never had a follower, and 1 if its follower has nothing that can be restored. A time in
+      # the future stems from wrong clocks, and would hide a dead follower.
       - alert: BankFollowedBackupOld
-        expr: time() - max(shardpaxosbank_followed_backup_timestamp_seconds != 0) > 60
+        expr: abs(time() - max(shardpaxosbank_followed_backup_timestamp_seconds != 0)) > 60
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "The followed backup stands still, so a loss of disks would lose everything since."
+          summary: "The followed backup stands still or cannot be restored, so a loss of disks would lose transactions."
           runbook: docs/runbooks.md#bankfollowedbackupold
 
       # ---- clocks ----

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crossbeam::channel::Receiver;
 use serde_json::{Value, json};
 
+use crate::base::clock::wall_time;
 use crate::base::types::{NodeId, Slot};
 use crate::base::vec_map::VecMap;
 use crate::node::health::lag_of;
@@ -88,12 +89,22 @@ fn to_text(
 
 /// Returns a line with the age of the followed backup, if the bank has one.
 fn followed_backup(statuses: &VecMap<NodeId, StatusResult>) -> Option<String> {
-    let age = statuses.values().flatten().filter_map(Status::followed_backup_age).min()?;
+    let best = statuses.values().flatten().max_by_key(|status| status.followed_backup)?;
+    let age = best.followed_backup_age()?;
+    let lead = Duration::from_secs(best.followed_backup).saturating_sub(Duration::from_nanos(wall_time()));
+
     let text = format!("the followed backup is {} old", whole_seconds(age));
-    if age <= MAX_FOLLOWED_AGE {
+    let warning = if best.followed_backup == Status::NOTHING_FOLLOWED {
+        "no followed backup is known to be recent and whole; see what `bank backup --follow` reports".into()
+    } else if lead > MAX_FOLLOWED_AGE {
+        let lead = whole_seconds(lead);
+        format!("the followed backup is dated {lead} ahead of this machine's clock; synchronise the clocks")
+    } else if age > MAX_FOLLOWED_AGE {
+        format!("{text}; see why `bank backup --follow` stands still")
+    } else {
         return Some(text);
-    }
-    Some(Tone::Unsure.paint(fold(&format!("warning: {text}; see why `bank backup --follow` stands still"))))
+    };
+    Some(Tone::Unsure.paint(fold(&format!("warning: {warning}"))))
 }
 
 /// Returns a table of the servers' releases and levels, if they are not all the same. A server

@@ -14,7 +14,7 @@ use super::cold::mover::Mover;
 use super::cold::worker::ColdJobResult;
 use super::durable::SyncProgress;
 use super::fetch::{Fetcher, KeeperMessage};
-use super::files::{self, FileSpan, Files};
+use super::files::{self, FileSpan, Files, may_retry};
 use super::index::JournalIndex;
 use super::lookup::{EncodedEntry, LookupResult};
 use super::pace::{CHECK_INTERVAL, delay_after_check};
@@ -25,7 +25,7 @@ use crate::base::config::Stagger;
 use crate::base::types::{ClientId, NodeId, Time, Value};
 use crate::coordinator::message::ShardResponse;
 use crate::shard::{EventChunk, JournalProgress, ListedEvents, Notice, Shard};
-use crate::wal::{Disk, is_full};
+use crate::wal::Disk;
 
 /// The backoff after running out of disk space.
 const BACKOFF: Duration = Duration::from_millis(250);
@@ -301,14 +301,14 @@ impl<D: Disk + Clone> Keeper<D> {
         }
         match self.fetcher.fetch(now, &gaps, &mut self.files) {
             Ok(has_stored) => self.is_busy |= has_stored,
-            Err(e) if is_full(&e) => self.fetcher.not_before = now + CHECK_INTERVAL,
+            Err(e) if may_retry(&e) => self.fetcher.not_before = now + CHECK_INTERVAL,
             Err(e) => return Err(e),
         }
         Ok(())
     }
 
     /// Runs `work` unless its `kind` is backing off. `work` returns whether more is left to do. If
-    /// it runs out of disk space, its kind backs off.
+    /// it runs out of disk space or misses a file, its kind backs off.
     fn attempt(
         &mut self,
         now: Time,
@@ -323,7 +323,7 @@ impl<D: Disk + Clone> Keeper<D> {
                 self.is_busy = self.is_busy || is_busy;
                 self.backoffs[kind as usize] = None;
             }
-            Err(e) if !is_full(&e) => return Err(e),
+            Err(e) if !may_retry(&e) => return Err(e),
             Err(e) => {
                 if self.backoffs[kind as usize].is_none() {
                     self.files.notices.push(Notice::Blocked(e.to_string()));
@@ -428,7 +428,7 @@ impl<D: Disk + Clone> Keeper<D> {
                 }
                 Ok(KeeperMessage::Synced(position)) => self.durable.record_report(from, position),
                 Ok(message) => match self.fetcher.handle_message(now, from, message, &self.files) {
-                    Err(e) if is_full(&e) => {}
+                    Err(e) if may_retry(&e) => {}
                     done => done?,
                 },
                 Err(error) => {

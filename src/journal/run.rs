@@ -374,8 +374,8 @@ impl<F: DiskFile> RunWriter<F> {
         }
 
         let name = run.summary.file_name();
-        let published = files::publish(disk, run.file, &name).and_then(|()| disk.open(&name));
-        run.file = published.map_err(files::retry_if_removed)?;
+        files::publish(disk, run.file, &name)?;
+        run.file = disk.open(&name)?;
         Ok(run)
     }
 }

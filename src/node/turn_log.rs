@@ -35,14 +35,22 @@ const IN_DOUBT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) enum ReportedDamage {
     /// Damage in a file of the journal, which the server fetches again from a peer.
     Journal(String),
+    /// A file of the log that the census has missed, and replaces (W5).
+    Lost(String),
     Other(String),
 }
 
 impl ReportedDamage {
     fn text(&self) -> &str {
-        let (ReportedDamage::Journal(text) | ReportedDamage::Other(text)) = self;
+        let (ReportedDamage::Journal(text) | ReportedDamage::Lost(text) | ReportedDamage::Other(text)) = self;
         text
     }
+}
+
+/// Returns the first word of each part of a fault's description. One of them names its file, which
+/// is the first unless the text explains another failure.
+fn subjects(text: &str) -> impl Iterator<Item = &str> {
+    text.split(": ").filter_map(|part| part.split(' ').next())
 }
 
 /// The counters and events that the event loop reports. The counters run from the start of the
@@ -188,9 +196,13 @@ pub(crate) struct StatusPublisher {
     turn: TurnLog,
     /// The highest slot that a leader has reported as decided.
     known_decided: Slot,
-    /// Every disk fault that has been reported since the start. Faults of the journal are removed
-    /// once they are repaired, so that they are reported again if they recur.
+    /// Every disk fault that has been reported since the start. Those of a file are removed once it
+    /// is replaced, so that they are reported again if they recur.
     damage: BTreeSet<ReportedDamage>,
+    /// The lost files of the log that the status does not show as replaced yet.
+    lost_files: Vec<String>,
+    /// The same for the damaged files of the journal, since a part of it has been fetched.
+    fetched_files: Vec<String>,
     samples: Samples,
     failures: Failures,
     in_doubt: InDoubtTimer,
@@ -272,15 +284,12 @@ impl StatusPublisher {
         self.status.lock().volumes = volumes;
     }
 
-    /// Publishes the start time of the last backup, in seconds since 1970.
-    pub(crate) fn publish_backup(&self, seconds: u64) {
-        self.status.lock().last_backup = seconds;
-    }
-
-    /// Publishes the time up to which a followed backup is complete, unless another one is further.
-    pub(crate) fn publish_followed_backup(&self, seconds: u64) {
+    /// Publishes the start time of the last backup, and the time up to which a followed backup is
+    /// complete, in seconds since 1970.
+    pub(crate) fn publish_backups(&self, last: u64, followed: u64) {
         let mut status = self.status.lock();
-        status.followed_backup = status.followed_backup.max(seconds);
+        status.last_backup = last;
+        status.followed_backup = followed;
     }
 
     /// Publishes the reason why the server has stopped permanently.
@@ -299,9 +308,36 @@ impl StatusPublisher {
         damage.retain(|what| self.damage.len() < MAX_REPORTED_FAULTS && self.damage.insert(what.clone()));
         for what in damage.iter() {
             log::error!("{server}: {}", what.text());
+            if let ReportedDamage::Lost(text) = what {
+                self.lost_files.extend(subjects(text).next().map(String::from));
+            }
         }
+
         if std::mem::take(&mut self.turn.has_fetched) {
-            self.damage.retain(|what| !matches!(what, ReportedDamage::Journal(_)));
+            for what in self.damage.extract_if(.., |what| matches!(what, ReportedDamage::Journal(_))) {
+                self.fetched_files.extend(subjects(what.text()).next().map(String::from));
+            }
+        }
+    }
+
+    /// Replaces all that the status says about a file with one line, once the file is whole again.
+    fn report_repairs<D: Disk>(&mut self, shard: &Shard, wal: &Wal<D>) {
+        let mut replaced = Vec::new();
+        if wal.missing_files().is_none() {
+            replaced.append(&mut self.lost_files);
+        }
+        if shard.journal_progress().missing_bytes == 0 {
+            replaced.append(&mut self.fetched_files);
+        }
+
+        for file in replaced {
+            let is_about_file = |text: &str| subjects(text).any(|subject| subject == file);
+            self.damage.retain(|what| !is_about_file(what.text()));
+
+            let listed = &mut self.status.lock().metrics.damage;
+            if listed.extract_if(.., |text| is_about_file(text)).count() > 0 {
+                listed.push(format!("{file}: was lost or damaged, and has been replaced"));
+            }
         }
     }
 
@@ -398,6 +434,9 @@ impl StatusPublisher {
             metrics.led_latency = Latencies::default();
         }
         self.samples.observe(state.uptime, || sample(&status, self.turn.half_commits, self.failures));
+        drop(status);
+
+        self.report_repairs(shard, wal);
     }
 }
 

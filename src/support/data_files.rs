@@ -26,6 +26,9 @@ named_enum! {
         ColdPath => "cold-dir",
         ColdReserve => "cold-reserve",
         LastBackup => "backup-*",
+        FollowedBackup => "followed-*",
+        Receipt => "receipt-*",
+        Secured => "secured",
     }
 }
 

@@ -213,7 +213,9 @@ impl<D: Disk> Wal<D> {
             // The keeper of the journal checks these on its own thread (J9, J10).
             FileKind::Journal | FileKind::Index | FileKind::ColdPath | FileKind::ColdReserve => Vec::new(),
             // A restart does without these.
-            FileKind::Unfinished | FileKind::Rejected | FileKind::FoundingLevel | FileKind::LastBackup => {
+            FileKind::Unfinished | FileKind::Rejected | FileKind::FoundingLevel => Vec::new(),
+            // Only backups need these.
+            FileKind::LastBackup | FileKind::FollowedBackup | FileKind::Receipt | FileKind::Secured => {
                 Vec::new()
             }
         }

@@ -3,11 +3,13 @@
 mod damage;
 mod followed;
 mod generations;
+mod history;
 mod journal;
 #[cfg(linux_calls)]
 mod moments;
 mod moves;
 mod network;
+mod setbacks;
 
 use std::assert_matches;
 use std::collections::BTreeMap;

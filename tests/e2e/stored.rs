@@ -242,7 +242,14 @@ fn backups_of_earlier_releases_are_restored() {
         if !sample.replies.is_empty() {
             run(&["audit", "--backup", &from]).with_code(0);
         }
-        run(&["restore", &from, "--to", &to, "--cluster-id", &sample.cluster_id]).with_code(0);
+        let mut restore = vec!["restore", &from, "--to", &to, "--cluster-id", &sample.cluster_id];
+        // A follower of 0.9.0 has not recorded whether the numbered accounts have changed.
+        if run(&["backup", "verify", &from]).with_code(0).out.contains("needs --numbered-from-image") {
+            assert!(copy.join("followed").exists());
+            run(&restore).with_code(2);
+            restore.push("--numbered-from-image");
+        }
+        run(&restore).with_code(0);
         for server in 1..=all.running.len() {
             std::fs::rename(restored.join(format!("S{server}")), all.place(server)).expect("a directory");
             all.launch(server);

@@ -3,6 +3,7 @@
 use super::Bank;
 use crate::bank::numbered::keys::NumberedKeys;
 use crate::bank::numbered::reservations::ReservationTable;
+use crate::bank::tables::StateTable;
 use crate::bank::{AccountRef, LockTable, ShardSessions, UserRecords};
 use crate::base::config::{AccountMap, Limits, Topology};
 use crate::base::types::{AccountId, NodeId, Rejoined, ShardId, Slot};
@@ -79,6 +80,18 @@ impl Bank {
     /// The sum of all balances and reservations of the numbered accounts of this shard.
     pub fn total(&self) -> u128 {
         self.accounts.numbered.total(self.locks())
+    }
+
+    /// A digest of the balances, keys and reservations of the numbered accounts of this shard.
+    pub(crate) fn numbered_digest(&self) -> u64 {
+        let numbered = &self.accounts.numbered;
+        let tables = [numbered.keys.table.contribution(), numbered.reservations.table().contribution()];
+        tables.into_iter().fold(numbered.balances.contribution(), u64::wrapping_add)
+    }
+
+    /// Whether the numbered accounts of this shard are as they were in the new bank.
+    pub(crate) fn has_initial_numbered_accounts(&self) -> bool {
+        self.numbered_digest() == self.accounts.numbered.balances.initial_contribution()
     }
 
     /// The idempotency keys of numbered accounts that this shard remembers.

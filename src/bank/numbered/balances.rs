@@ -247,6 +247,11 @@ impl NumberedBalances {
         self.digest_sum.sum().wrapping_add(contribution_of_changes(&self.changes))
     }
 
+    /// Returns the contribution that the balances had in the new bank.
+    pub(in crate::bank) fn initial_contribution(&self) -> u64 {
+        digest_balances(self.digest_key(0), repeat_n(self.topology.initial_balance, self.first_count))
+    }
+
     /// The number of accounts in the bank, if it has grown.
     pub(in crate::bank) fn grown_total(&self) -> Option<u64> {
         (self.total > self.topology.accounts).then_some(self.total)

@@ -15,9 +15,9 @@ use crate::base::config::Stagger;
 use crate::base::types::{NodeId, Time};
 use crate::journal::census::Census;
 use crate::journal::fetch::RequestedChunk;
-use crate::journal::files::{FileSpan, Files};
+use crate::journal::files::{FileSpan, Files, may_retry};
 use crate::shard::Notice;
-use crate::wal::{Disk, is_full};
+use crate::wal::Disk;
 
 /// The time between two probes of the volume, and between two searches for a file that is old
 /// enough to move.
@@ -107,7 +107,7 @@ impl Mover {
         if let Some(outcome) = self.outcome.take() {
             self.is_waiting = false;
             match self.handle_outcome(now, outcome, files) {
-                Err(e) if is_full(&e) => self.copy_due = now + RETRY_BACKOFF,
+                Err(e) if may_retry(&e) => self.copy_due = now + RETRY_BACKOFF,
                 done => done?,
             }
         }

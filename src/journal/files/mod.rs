@@ -149,13 +149,10 @@ pub(super) fn open<D: Disk>(disk: &D, name: &str) -> io::Result<Option<D::File>>
     }
 }
 
-/// Reports a file that somebody has removed between two steps like a full disk, so that the work
-/// begins again (J10).
-pub(super) fn retry_if_removed(error: io::Error) -> io::Error {
-    match error.kind() {
-        io::ErrorKind::NotFound => io::Error::new(io::ErrorKind::QuotaExceeded, error),
-        _ => error,
-    }
+/// Whether work that has failed with `error` begins again later, instead of stopping the server:
+/// the disk is full, or somebody has removed a file between two steps (J10).
+pub(super) fn may_retry(error: &io::Error) -> bool {
+    is_full(error) || error.kind() == io::ErrorKind::NotFound
 }
 
 /// Removes the journal files whose writing was interrupted. The index removes its own.
@@ -187,17 +184,20 @@ pub(super) fn publish<D: Disk>(disk: &D, mut file: D::File, name: &str) -> io::R
     disk.sync_dir().map_err(fatal_error)
 }
 
-/// Replaces a file atomically and durably. It is written once more if somebody removes it before it
-/// has its name, because the caller may have the only copy of the bytes (J2).
+/// Replaces a file atomically and durably. It is written again whenever somebody removes it before
+/// it has its name, because the caller may have the only copy of the bytes (J2).
 pub(super) fn write_atomically<D: Disk>(disk: &D, name: &str, head: &[u8], rest: &[u8]) -> io::Result<()> {
-    let write = || {
+    loop {
         let mut file = create(disk, &unfinished(name))?;
         if let Err(e) = file.write_at(head, 0).and_then(|()| file.write_bulk(rest, head.len() as u64)) {
             return remove(disk, &unfinished(name)).and(Err(e));
         }
-        publish(disk, file, name)
-    };
-    write().or_else(|e| if e.kind() == io::ErrorKind::NotFound { write() } else { Err(e) })
+
+        match publish(disk, file, name) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+            published => return published,
+        }
+    }
 }
 
 /// Returns the name that a file has while it is written. The next start removes such files.
@@ -284,8 +284,8 @@ pub(super) fn read_from(file: &impl DiskFile, skip: u64, length: u64) -> Vec<u8>
 
 /// The files of one journal, and their only writer.
 ///
-/// A call that failed because the disk is full, or because a file vanished, may be retried. Any
-/// other error is fatal.
+/// A call that failed because the disk is full, or because a file vanished, [may be
+/// retried](may_retry). Any other error is fatal.
 pub struct Files<D: Disk> {
     disk: D,
     file_bytes: u64,
@@ -356,16 +356,18 @@ impl<D: Disk> Files<D> {
     }
 
     /// Returns the ranges that are missing or damaged, latest first, each as its start position and
-    /// its end.
+    /// its end. No range ends before its start.
     pub fn gaps(&self) -> Vec<(u64, Anchor)> {
         let Some(mut limit) = self.head else { return Vec::new() };
         let mut gaps = Vec::new();
         for span in self.spans().rev() {
-            if span.end != limit {
-                gaps.push((span.end.position, limit));
-            }
-            if span.is_damaged {
-                gaps.push((span.start.position, span.end));
+            // A repair that was interrupted may leave a file that reaches into the next one. No
+            // hash verifies it then, so it is fetched again.
+            if span.end.position > limit.position {
+                gaps.push((span.start.position.min(limit.position), limit));
+            } else {
+                gaps.extend((span.end != limit).then_some((span.end.position, limit)));
+                gaps.extend(span.is_damaged.then_some((span.start.position, span.end)));
             }
             limit = span.start;
         }
@@ -445,7 +447,7 @@ impl<D: Disk> Files<D> {
             file
         } else {
             self.replace(start.position, header, &ahead)?;
-            let file = self.disk.open(&file_name(start.position)).map_err(retry_if_removed)?;
+            let file = self.disk.open(&file_name(start.position))?;
             self.headers.remove(&start.position);
             file
         };
@@ -456,8 +458,9 @@ impl<D: Disk> Files<D> {
     /// their bytes.
     fn events_after(&self, position: u64, anchor: Anchor) -> io::Result<(Anchor, Vec<u8>)> {
         let mut bytes = self.read(position, anchor.position - position, u64::MAX)?;
-        let next_file = self.headers.range(anchor.position + 1..).next().map_or(u64::MAX, |(next, _)| *next);
-        let end = anchor.follow(&bytes, next_file);
+        let closed = self.headers.range(anchor.position + 1..).next().map(|(next, _)| *next);
+        let active = self.active().map(|span| span.start.position).filter(|start| *start > anchor.position);
+        let end = anchor.follow(&bytes, closed.into_iter().chain(active).min().unwrap_or(u64::MAX));
         bytes.truncate((end.position - anchor.position) as usize);
         Ok((end, bytes))
     }
@@ -465,14 +468,16 @@ impl<D: Disk> Files<D> {
     /// Moves the events after the end of `span` to a file of their own, before a seal hides them. A
     /// full disk must not keep a restarted server from reading its journal, so it is not an error.
     fn keep_rest(&mut self, span: FileSpan) -> io::Result<()> {
-        if span.bytes() == 0 || self.headers.contains_key(&span.end.position) {
+        // The file that is being written has no entry among the headers.
+        let precedes_active = self.active().is_some_and(|active| active.start == span.end);
+        if span.bytes() == 0 || precedes_active || self.headers.contains_key(&span.end.position) {
             return Ok(());
         }
         let kept = self.events_after(span.start.position, span.end).and_then(|(end, bytes)| {
             let rest = FileSpan { start: span.end, end, is_damaged: false };
             if bytes.is_empty() { Ok(()) } else { self.store(rest, &bytes) }
         });
-        kept.or_else(|e| if is_full(&e) { Ok(()) } else { Err(e) })
+        kept.or_else(|e| if may_retry(&e) { Ok(()) } else { Err(e) })
     }
 
     /// Makes all pieces durable.

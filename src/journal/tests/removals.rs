@@ -7,8 +7,7 @@ use super::files::{bytes, check_all, pieces, repair, written};
 use super::*;
 use crate::bank::KeyAnswer;
 use crate::journal::Files;
-use crate::journal::files::{file_name, unfinished};
-use crate::wal::is_full;
+use crate::journal::files::{HEADER_BYTES, file_name, may_retry, unfinished};
 
 /// Runs `work` on a copy of `disk` once for each time that it opens or renames a file with
 /// `prefix`, and removes the file just before. Passes each result to `check`.
@@ -27,7 +26,7 @@ fn for_each_removal<T>(disk: &MemDisk, prefix: &str, work: impl Fn(&MemDisk) -> 
 
 /// Repeats `call` once if its error allows that, as the keeper does.
 fn retried<T>(mut call: impl FnMut() -> io::Result<T>) -> T {
-    call().or_else(|e| if is_full(&e) { call() } else { Err(e) }).expect("J10: the server goes on")
+    call().or_else(|e| if may_retry(&e) { call() } else { Err(e) }).expect("J10: the server goes on")
 }
 
 /// The server restarts in the middle of a file. Its files are its own, or those of another journal.
@@ -94,4 +93,52 @@ fn an_index_file_may_vanish_at_any_step() {
     for_each_removal(&server.disk, "index-", rebuild, |mut server| {
         assert_eq!(server.execute(&request).0, TxnStatus::Keyed(KeyAnswer::Done), "J3");
     });
+}
+
+/// An operator is copying a longer file into the directory while the server starts.
+#[test]
+fn a_repair_keeps_the_file_that_is_being_written() {
+    let pieces = pieces("a");
+    let (whole, peer) = written(&pieces);
+    let [first, second] = [0, 1].map(|index| peer.sealed()[index]);
+    let next = pieces.iter().find(|piece| piece.start.position > second.start.position).expect("a piece");
+    assert!(next.end.position < second.end.position);
+
+    let disk = MemDisk::new();
+    let copied = whole.contents(&second.file_name()).expect("a file");
+    disk.create(&second.file_name()).expect("space");
+    disk.overwrite(&second.file_name(), copied[..HEADER_BYTES as usize + 1].to_vec());
+    let mut files = Files::open(disk.clone(), FILE_BYTES).expect("a directory");
+    files.write(next).expect("space");
+
+    disk.overwrite(&second.file_name(), copied);
+    let events = peer.read(0, 0, first.bytes()).expect("a file");
+    files.insert(first.start, first.end, &events).expect("space");
+    flip(&disk, &first.file_name(), HEADER_BYTES as usize);
+    check_all(&mut files);
+    assert_eq!(files.gaps(), [(0, first.end)]);
+}
+
+/// The fetched file begins inside the one before, which is then cut short.
+#[test]
+fn an_interrupted_repair_leaves_gaps_that_peers_can_fill() {
+    let pieces = pieces("a");
+    let peers = [written(&pieces).1];
+    let mut overlaps = 0;
+
+    for n in 1.. {
+        let (disk, mut files) = written(pieces[..2].iter().chain(&pieces[3..]));
+        disk.fail_write(n);
+        if files.insert(pieces[1].start, pieces[2].end, &bytes(&pieces[1..3])).is_ok() {
+            break;
+        }
+
+        files.seal().expect("space");
+        overlaps +=
+            files.sealed().windows(2).filter(|pair| pair[0].end.position > pair[1].start.position).count();
+        assert!(files.gaps().iter().all(|(start, end)| *start <= end.position), "{:?}", files.gaps());
+        repair(&mut files, &peers);
+        assert!(files.gaps().is_empty() && check_all(&mut files) == bytes(&pieces));
+    }
+    assert!(overlaps > 0);
 }

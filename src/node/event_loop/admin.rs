@@ -4,8 +4,6 @@
 //! operators. Its listener stays open, so others see their connections closed at once, whereas a
 //! real network failure would leave them without an answer.
 
-use std::time::Duration;
-
 use crossbeam::channel::{Sender, TryRecvError};
 
 use crate::bank::command::SplitStep;
@@ -19,7 +17,7 @@ use crate::node::event_loop::{Control, Node};
 use crate::shard::{Input, Shard};
 use crate::trace::TraceEventKind;
 use crate::transport::admin::activity::{Activity, LISTED_IN_DOUBT};
-use crate::transport::admin::backup::{BackupAnswer, BackupRequest, JournalHead};
+use crate::transport::admin::backup::{BackupAnswer, BackupRequest, JournalHead, StateDigests};
 use crate::transport::admin::command::{AdminCommand, AdminReport, refusal_if_disputed};
 use crate::transport::admin::growth::SplitReport;
 use crate::transport::connections::login::Login;
@@ -94,6 +92,16 @@ impl PendingCommands {
 }
 
 impl<D: SharedDisk> Node<D> {
+    /// Publishes and stores the times of the backups.
+    pub(super) fn publish_backups(&mut self, state: &NodeState<D>) {
+        let backups = &mut self.operator.backups;
+        backups.forget_future_times(self.clock.wall_time());
+        self.publisher.publish_backups(backups.last, backups.followed);
+        if let Some(seconds) = backups.followed_to_store() {
+            self.operator.audits.store_followed(seconds, state.wal.disk());
+        }
+    }
+
     /// Handles the messages in the control channel. Returns `false` if the server must stop at
     /// once.
     pub(super) fn handle_control_messages(
@@ -267,13 +275,21 @@ impl<D: SharedDisk> Node<D> {
                     );
                 }
             },
-            AdminCommand::Backup(BackupRequest::Head { followed }) => {
-                let seconds = Duration::from_nanos(followed).as_secs();
-                self.publisher.publish_followed_backup(seconds);
-                self.operator.audits.store_followed(seconds, state.wal.disk());
-                refusal_if_disputed(&state.shard).unwrap_or_else(|| {
-                    AdminReport::Backup(BackupAnswer::Head(JournalHead::of(&state.shard, now)))
-                })
+            AdminCommand::Backup(
+                request @ (BackupRequest::Head { followed } | BackupRequest::HeadWithDigests { followed }),
+            ) => {
+                self.operator.backups.note_followed(now, followed);
+                self.publish_backups(state);
+
+                let head = JournalHead::of(&state.shard, now);
+                let answer = match request {
+                    BackupRequest::Head { .. } => BackupAnswer::Head(head),
+                    _ => BackupAnswer::HeadWithDigests(head, StateDigests::of(state.shard.bank())),
+                };
+                refusal_if_disputed(&state.shard).unwrap_or(AdminReport::Backup(answer))
+            }
+            AdminCommand::Backup(BackupRequest::Numbered) => {
+                AdminReport::Backup(BackupAnswer::Numbered(self.operator.backups.numbered))
             }
             AdminCommand::Backup(BackupRequest::Events { position, length }) => {
                 let range = JournalRange::of(&state.shard, position, length);
@@ -389,7 +405,8 @@ impl<D: SharedDisk> Node<D> {
         }
         while let Some((reply, report)) = self.operator.audits.next_report() {
             if let AdminReport::Backup(BackupAnswer::Noted(seconds)) = report {
-                self.publisher.publish_backup(seconds);
+                self.operator.backups.last = seconds;
+                self.publish_backups(state);
             }
             self.report(reply, report);
         }

@@ -24,8 +24,6 @@ use crate::wal::{Disk, SharedDisk};
 
 /// The maximum number of queued requests. An audit or a backup has a few under way.
 const MAX_QUEUED_REQUESTS: usize = 64;
-/// The seconds by which a followed backup advances before its time is stored again.
-const FOLLOWED_STEP: u64 = 10;
 
 enum AuditThreadRequest {
     /// A request of an audit, with a copy of the shard's state if the request begins an audit.
@@ -50,14 +48,12 @@ pub(super) struct Audits {
     /// The path of `users.toml`, in a secured bank.
     users: Option<PathBuf>,
     worker: Worker<AuditJob, (ReportDestination, AdminReport)>,
-    /// The time of a followed backup that was last passed to the thread.
-    stored_followed: u64,
 }
 
 impl Audits {
     pub(super) fn new(me: NodeId, waker: Arc<Waker>, context: &Context) -> Audits {
         let users = context.security().map(|security| security.dir().join(users::FILE));
-        Audits { me, users, worker: Worker::new(Some(me), "audits", waker), stored_followed: 0 }
+        Audits { me, users, worker: Worker::new(Some(me), "audits", waker) }
     }
 
     /// Passes a request of an audit to the thread. [`Audits::next_report`] later returns its
@@ -95,13 +91,10 @@ impl Audits {
         self.enqueue(reply, AuditThreadRequest::Events(range), disk);
     }
 
-    /// Stores the time up to which a followed backup is complete, if it has advanced enough.
+    /// Stores the time up to which a followed backup is complete.
     pub(super) fn store_followed(&mut self, seconds: u64, disk: &impl SharedDisk) {
-        if seconds >= self.stored_followed + FOLLOWED_STEP {
-            self.stored_followed = seconds;
-            let (nobody, _) = bounded(1);
-            self.enqueue(ReportDestination::Channel(nobody), AuditThreadRequest::Followed(seconds), disk);
-        }
+        let (nobody, _) = bounded(1);
+        self.enqueue(ReportDestination::Channel(nobody), AuditThreadRequest::Followed(seconds), disk);
     }
 
     pub(super) fn submit_listing(

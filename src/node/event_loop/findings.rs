@@ -144,6 +144,7 @@ impl<D: SharedDisk> Node<D> {
         findings.extend(growth.finding());
         self.log_cuts(growth.split.map.cuts());
         self.publisher.publish_growth(growth);
+        self.publish_backups(state);
         findings.extend(self.inspection.volumes.inspect(now));
         self.publisher.publish_volumes(self.inspection.volumes.status());
         self.publisher.publish_pace(Pace {

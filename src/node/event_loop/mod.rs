@@ -96,7 +96,8 @@ use crate::wal::SharedDisk;
 
 use admin::PendingCommands;
 use audits::Audits;
-pub(crate) use backups::last_backup;
+use backups::BackupWatch;
+pub(crate) use backups::{last_backup, was_secured};
 use clocks::Clocks;
 use completeness::Completeness;
 use findings::Probes;
@@ -256,6 +257,7 @@ struct OperatorRequests {
     shutdown: Option<ShutdownState>,
     pending: PendingCommands,
     audits: Audits,
+    backups: BackupWatch,
 }
 
 /// A turn leaves this work for later turns.
@@ -345,8 +347,11 @@ impl<D: SharedDisk> Node<D> {
         let statements = Statements::new(me, waker.clone());
         let gateway_waker = waker.clone();
         let audits = Audits::new(me, waker.clone(), &context);
-        status.lock().last_backup = last_backup(wal.disk());
-        status.lock().followed_backup = backups::followed_backup(wal.disk());
+        let backups = BackupWatch::start(wal.disk(), shard.bank(), clock.wall_time());
+        backups::record_security(
+            wal.disk(),
+            context.security().is_some_and(|security| security.is_required()),
+        );
         let data = directories.data.clone().unwrap_or_default();
         let cold =
             Volume::of(wal.disk(), data, wal.identity(), directories.cold, context.security().is_some())
@@ -394,6 +399,7 @@ impl<D: SharedDisk> Node<D> {
             shutdown: None,
             pending: PendingCommands::default(),
             audits,
+            backups,
         };
         let deferred = DeferredWork {
             statement_requests: StatementRequests::default(),
@@ -648,7 +654,7 @@ impl<D: SharedDisk> Node<D> {
     fn maintain_log(&mut self, state: &mut NodeState<D>, now: Time) -> io::Result<()> {
         drive::store_witness_memory(&mut state.shard, &mut state.wal)?;
         if let Some(loss) = drive::check_files(now, &mut state.shard, &mut state.wal)? {
-            self.publisher.turn().damage.push(ReportedDamage::Other(loss));
+            self.publisher.turn().damage.push(ReportedDamage::Lost(loss));
             self.inspection.due = now;
         }
         if self.deferred.retire_at <= now {
@@ -684,6 +690,7 @@ impl<D: SharedDisk> Node<D> {
     fn publish(&mut self, state: &mut NodeState<D>, now: Time) {
         let (bytes_in, bytes_out) = self.conns.bytes();
         let (gateway_in, gateway_out) = self.gateway_links.conns.bytes();
+        self.operator.backups.watch_numbered(state.shard.bank(), &self.clock);
         self.publisher.turn().damage.extend(state.damage.drain(..).map(ReportedDamage::Other));
         let figures = LoopState {
             uptime: uptime(self.clock.now()),

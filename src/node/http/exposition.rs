@@ -256,7 +256,7 @@ impl ServerCollector {
         )?;
         page.gauge(
             "followed_backup_timestamp_seconds",
-            "Up to when a followed backup is complete, in seconds since 1970; 0 if none is known",
+            "Up to when a followed backup is complete, in seconds since 1970; 0 without a follower, 1 if it has nothing",
             self.status.followed_backup,
         )?;
         page.counter("damage_found", "Faults found on the disk", metrics.damage_found)?;

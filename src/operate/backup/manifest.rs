@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -10,7 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::copy::StateLineage;
 use super::place::LayeredDir;
-use super::{read_file, unusable};
+use super::receipts::SeriesPlace;
+use super::{numbered, read_file, unusable};
+use crate::bank::Bank;
 use crate::bank::named::Anchor;
 use crate::base::config::Topology;
 use crate::base::hash::crc32c;
@@ -18,6 +21,7 @@ use crate::base::os::whole;
 use crate::base::types::{ShardId, Slot};
 use crate::ledger::Stamp;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
+use crate::transport::admin::backup::StateDigests;
 use crate::transport::admin::backup_log::LogHash;
 use crate::wal::Disk;
 
@@ -40,6 +44,44 @@ pub(super) struct Manifest {
     /// release 0.3.0 and earlier lack both fields.
     lineages_crc32c: Option<u32>,
     lineages: Option<Vec<StoredLineage>>,
+    /// The checksum of `facts`. Backups of release 0.9.0 and earlier lack both fields.
+    facts_crc32c: Option<u32>,
+    pub facts: Option<ManifestFacts>,
+}
+
+/// What a follower, the next backup and a restore need to know about the images.
+#[derive(PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ManifestFacts {
+    /// Whether the bank required TLS and logins (J15).
+    pub is_secured: bool,
+    /// A backup from directories has left no receipts, and belongs to no series.
+    pub place: Option<SeriesPlace>,
+    /// In shard order.
+    pub images: Vec<ImageFacts>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ImageFacts {
+    pub digests: StateDigests,
+    pub journal_bytes: u64,
+    /// The time since which the numbered accounts are known to be unchanged, in nanoseconds (J14).
+    pub numbered_since: u64,
+    /// The disks that have the receipt of this backup (J6).
+    pub disks: Vec<u64>,
+}
+
+impl ImageFacts {
+    /// Returns the facts that the state alone shows.
+    pub(super) fn of(bank: &Bank) -> ImageFacts {
+        ImageFacts {
+            digests: StateDigests::of(bank),
+            journal_bytes: bank.ledger().head().position,
+            numbered_since: numbered::assumed_since(bank),
+            disks: Vec::new(),
+        }
+    }
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]
@@ -126,6 +168,7 @@ impl Manifest {
         content: ManifestContent,
         details: ManifestDetails,
         lineages: &[StateLineage],
+        facts: ManifestFacts,
     ) -> Manifest {
         let store = |lineage: &StateLineage| StoredLineage {
             snapshot_slot: lineage.snapshot.0,
@@ -139,6 +182,8 @@ impl Manifest {
             details: Some(details),
             lineages_crc32c: Some(crc(&lineages)),
             lineages: Some(lineages),
+            facts_crc32c: Some(crc(&facts)),
+            facts: Some(facts),
         }
     }
 
@@ -159,6 +204,7 @@ impl Manifest {
         let details = manifest.details.as_ref();
         if (crc(&manifest.content), details.map(crc)) != (manifest.crc32c, manifest.details_crc32c)
             || manifest.lineages.as_ref().map(crc) != manifest.lineages_crc32c
+            || manifest.facts.as_ref().map(crc) != manifest.facts_crc32c
         {
             return Err(unusable(&path, "damaged: bad checksum"));
         }
@@ -170,6 +216,24 @@ impl Manifest {
             return Err(unusable(&path, "it does not list each shard exactly once"));
         }
         Ok(manifest)
+    }
+
+    /// Like [`Manifest::read`], but returns `None` if the directory certainly has no manifest.
+    pub(super) fn read_if_any(dir: &Path) -> Result<Option<Manifest>, CommandError> {
+        match LayeredDir::of(dir, "").open(MANIFEST) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+            _ => Manifest::read(dir).map(Some),
+        }
+    }
+
+    /// The facts about the image of `shard`, if the release that wrote the backup recorded them.
+    pub(super) fn image(&self, shard: ShardId) -> Option<&ImageFacts> {
+        self.facts.as_ref()?.images.get(shard.index())
+    }
+
+    /// The place of the backup in its series, if it has left receipts.
+    pub(super) fn place(&self) -> Option<SeriesPlace> {
+        self.facts.as_ref()?.place
     }
 
     /// The time at which the backup began, if the release that wrote it recorded that.
@@ -194,15 +258,22 @@ impl Manifest {
     }
 
     /// Returns a line that says how recent the backup is, or an empty string if the release that
-    /// wrote it did not record that. `followed` is the stamp up to which it has been followed.
-    pub(super) fn describe(&self, followed: Option<Stamp>) -> String {
+    /// wrote it did not record that. `reached` is the stamp up to which it has been followed or
+    /// restored, and `has_numbered` whether the numbered accounts of the images fit that stamp.
+    pub(super) fn describe(&self, reached: Option<Stamp>, has_numbered: bool) -> String {
         let Some(ManifestDetails { made_at, up_to, .. }) = &self.details else { return String::new() };
-        let until = followed.map(Stamp::to_rfc3339).filter(|time| time > made_at);
+        let until = reached.map(Stamp::to_rfc3339).filter(|time| time > made_at);
         let until = until.map(|time| format!(" and followed until {time}"));
-        let up_to = followed.map(|stamp| stamp.to_string()).or_else(|| up_to.clone());
-        let up_to = up_to.map(|stamp| format!(", with every transaction up to the stamp {stamp}"));
+        let up_to = reached.map(|stamp| stamp.to_string()).or_else(|| up_to.clone());
+        let up_to =
+            up_to.map(|stamp| format!(", with {} up to the stamp {stamp}", transactions(has_numbered)));
 
         let line = format!("made at {made_at}{}{}\n", until.unwrap_or_default(), up_to.unwrap_or_default());
         crate::terminal::print::escape_hidden(&line)
     }
+}
+
+/// Names the transactions that a backup has up to some moment.
+pub(super) fn transactions(has_numbered: bool) -> &'static str {
+    if has_numbered { "every transaction" } else { "every transaction of named accounts" }
 }

@@ -22,7 +22,9 @@ mod logged_events;
 mod manifest;
 mod moment;
 mod network;
+mod numbered;
 mod place;
+mod receipts;
 mod remote;
 mod reshard;
 mod resize;
@@ -49,7 +51,8 @@ pub(crate) use self::journal::{journal_dir, journal_disk};
 use self::logged_events::LoggedEvents;
 pub(crate) use self::manifest::find_manifest;
 use self::manifest::{
-    BackupHistory, FORMAT, MANIFEST, Manifest, ManifestContent, ManifestDetails, ShardFile,
+    BackupHistory, FORMAT, ImageFacts, MANIFEST, Manifest, ManifestContent, ManifestDetails, ManifestFacts,
+    ShardFile,
 };
 pub use self::network::{backup_servers, report_backup};
 use self::place::LayeredDir;
@@ -67,6 +70,7 @@ use crate::client::config_file;
 use crate::journal::JournalCopy;
 use crate::ledger::Stamp;
 use crate::net::security::users::{self, Users};
+use crate::node::event_loop::was_secured;
 use crate::operate::configuration;
 use crate::operate::data_dirs::servers;
 use crate::terminal::exit::{CommandError, Exit, ResultExt, cannot_be};
@@ -138,8 +142,10 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
     check_complete(&backup, salvage, "name the directories of all servers")?;
     let settings = settings_beside(dirs, backup.cluster_id)?;
     settings.check_clusters(backup.banks.len())?;
+    let images = backup.banks.iter().map(ImageFacts::of).collect();
+    let facts = ManifestFacts { is_secured: settings.is_secured, place: None, images };
     let text = fill(to, |to| {
-        write_files(to, &mut backup, made_at, &settings, |shard, head, events| {
+        write_files(to, &mut backup, made_at, &settings, facts, |shard, head, events| {
             let journal = assemble_journal(dirs, &[], shard, head, events).map_err(|lost| {
                 CommandError::failure(format!(
                     "{shard}: in every directory, {lost}\nno copy was made, because it would lack a part of the history; \
@@ -153,10 +159,16 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
 }
 
 /// Reads the configuration of the bank `cluster_id`, if it lies beside one of its directories.
+/// Otherwise only the directories tell whether the bank is secured.
 fn settings_beside(dirs: &[PathBuf], cluster_id: u128) -> Result<OldSettings, CommandError> {
     let mut paths = dirs.iter().map(|dir| dir.with_file_name(configuration::DEFAULT));
     let beside = paths.find(|path| configures_bank(path, cluster_id));
-    Ok(beside.map(|path| OldSettings::read(&path)).transpose()?.unwrap_or_default())
+    if let Some(path) = beside {
+        return OldSettings::read(&path);
+    }
+
+    let is_secured = dirs.iter().any(|dir| was_secured(&FileDisk::open_read_only(dir)));
+    Ok(OldSettings { is_secured, ..OldSettings::default() })
 }
 
 fn configures_bank(path: &Path, cluster_id: u128) -> bool {
@@ -180,13 +192,14 @@ fn check_complete(backup: &BackupStates, salvage: bool, remedy: &str) -> Result<
 
 /// Writes the files of a backup, and returns its description. `store_journal` is called for each
 /// shard with the end of its journal and its last events.
-fn write_files(
+fn write_files<E: From<CommandError>>(
     to: &Path,
     backup: &mut BackupStates,
     made_at: SystemTime,
     settings: &OldSettings,
-    mut store_journal: impl FnMut(ShardId, Anchor, LoggedEvents) -> Result<(), CommandError>,
-) -> Result<String, CommandError> {
+    facts: ManifestFacts,
+    mut store_journal: impl FnMut(ShardId, Anchor, LoggedEvents) -> Result<(), E>,
+) -> Result<String, E> {
     let BackupStates { cluster_id, topology, banks, events, lineages, decided, left_out, .. } = backup;
     let mut shards = Vec::new();
     let mut histories = Vec::new();
@@ -235,9 +248,10 @@ fn write_files(
     let topology = *topology;
     let left_out = left_out.clone();
     let content = ManifestContent { format: FORMAT, cluster_id, topology, shards, left_out };
-    let manifest = Manifest::new(content, ManifestDetails { made_at, up_to, files, histories }, lineages);
+    let manifest =
+        Manifest::new(content, ManifestDetails { made_at, up_to, files, histories }, lineages, facts);
     create(&to.join(MANIFEST), |mut file| writeln!(file, "{}", serde_json::to_string_pretty(&manifest)?))?;
-    Ok(describe_shards(&manifest, banks) + &currencies::describe(banks) + &manifest.describe(None))
+    Ok(describe_shards(&manifest, banks) + &currencies::describe(banks) + &manifest.describe(None, true))
 }
 
 /// Returns the text of `users.toml` from the users in the states, if the bank stores its users. Any
@@ -404,11 +418,10 @@ fn read_settings(from: &Path, manifest: &Manifest) -> Result<OldSettings, Comman
         let intact = text.filter(|text| crc32c::crc32c(text.as_bytes()) == *crc);
         intact.map(Some).ok_or_else(|| unusable(&from.join(name), "damaged or edited: bad checksum"))
     };
-    Ok(OldSettings {
-        configuration: read(configuration::DEFAULT, whole::CONFIGURATION)?,
-        users: read(users::FILE, whole::USERS)?,
-        certificates: None,
-    })
+    let configuration = read(configuration::DEFAULT, whole::CONFIGURATION)?;
+    let users = read(users::FILE, whole::USERS)?;
+    let is_secured = manifest.facts.as_ref().is_some_and(|facts| facts.is_secured);
+    Ok(OldSettings { configuration, users, certificates: None, is_secured })
 }
 
 fn read_states(from: &Path, manifest: &Manifest) -> Result<Vec<Bank>, CommandError> {

@@ -125,7 +125,7 @@ impl Source<'_> {
         Ok(Moment { banks, journals, events, items: Vec::new(), boundary: [last_kept, first_dropped] })
     }
 
-    fn check_reaches(&self, banks: &[Bank], until: Stamp) -> Result<(), CommandError> {
+    pub(super) fn check_reaches(&self, banks: &[Bank], until: Stamp) -> Result<(), CommandError> {
         let why = match self.complete_stamp(banks) {
             Some(complete) if until <= complete => return Ok(()),
             Some(complete) => format!(

@@ -5,15 +5,16 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::copy::{self, BackupStates, Base, DiskSource, ReadOptions};
-use super::followed::Followed;
+use super::followed::{self, Followed, Progress};
 use super::journal::{self, FetchError, files_in, journal_dir};
 use super::logged_events::LoggedEvents;
-use super::manifest::{BackupHistory, Manifest, find_manifest};
-use super::place::BackupDir;
+use super::manifest::{BackupHistory, ImageFacts, Manifest, ManifestFacts, find_manifest};
+use super::place::{BackupDir, UpdateError, check_contents};
+use super::receipts::{Continuity, Receipts, SeriesPlace};
 use super::remote::{self, RemoteServer};
 use super::settings::OldSettings;
 use super::update::JournalFileUpdate;
-use super::{check_complete, create, finish, read_state, with_shards, write_files};
+use super::{check_complete, create, finish, numbered, read_state, with_shards, write_files};
 use crate::bank::named::Anchor;
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::base::vec_map::VecMap;
@@ -68,7 +69,7 @@ pub(super) fn update(
     path: &Path,
     to: &Path,
     options: UpdateOptions,
-) -> Result<(String, Vec<String>), CommandError> {
+) -> Result<(String, Vec<String>), UpdateError> {
     let UpdateOptions { salvage, reports, verifies_all } = options;
     let made_at = SystemTime::now();
     let begun = Instant::now();
@@ -79,11 +80,14 @@ pub(super) fn update(
     let servers = nearest_first(remote_servers(&config, &statuses));
     settings.users = fetch_users(&servers)?;
     // Check once before locking, so that no lock file is left in the backup of another bank.
-    previous_histories(&config, to)?;
+    previous_manifest(&config, to)?;
+    let backup_dir = BackupDir::open(to)?;
+    let previous = previous_manifest(&config, to)?;
     let mut network_backup = NetworkBackup {
         servers,
-        backup_dir: BackupDir::open(to)?,
-        histories: previous_histories(&config, to)?,
+        backup_dir,
+        compared_shards: previous.as_ref().map_or(0, |manifest| manifest.content.shards.len()),
+        previous,
         // A damaged followed part must not keep the rest of the backup from being updated.
         followed: Followed::open(to)
             .ok()
@@ -102,17 +106,23 @@ pub(super) fn update(
         print::note(format_args!("warning: {why}"));
     }
     let mut backup = backup?;
-    network_backup.check_history(&backup)?;
+    let place = network_backup.check_history(&backup)?;
     // An incomplete backup never replaces an earlier one.
-    check_complete(&backup, salvage && network_backup.histories.is_none(), "start all servers")?;
+    check_complete(&backup, salvage && network_backup.previous.is_none(), "start all servers")?;
+
+    let images = network_backup.leave_receipts(&backup, place);
+    let facts = ManifestFacts { is_secured: settings.is_secured, place: Some(place), images };
     let journal = |shard, head, events: LoggedEvents| network_backup.fetch_journal(shard, head, &events);
-    let text = write_files(&network_backup.backup_dir.partial, &mut backup, made_at, &settings, journal)?;
+    let text =
+        write_files(&network_backup.backup_dir.partial, &mut backup, made_at, &settings, facts, journal)?;
     let new_users = network_backup.backup_dir.partial.join(users::FILE);
     if to.join(users::FILE).exists() && !new_users.exists() {
         // An empty file removes the users file of the previous backup.
         create(&new_users, |_| Ok(()))?;
     }
     network_backup.backup_dir.commit()?;
+    followed::discard_if_lost(to)?;
+
     if reports && backup.left_out.is_empty() && !announce(&network_backup.servers, begun.elapsed()) {
         print::note(format_args!("warning: {UNREPORTED}"));
     }
@@ -124,7 +134,7 @@ pub(super) fn update(
 pub fn report_backup(path: &Path, dir: &Path) -> Result<Exit, CommandError> {
     let config = configuration::load(path)?;
     find_manifest(dir)?;
-    previous_histories(&config, dir)?;
+    previous_manifest(&config, dir)?;
     let manifest = Manifest::read(dir)?;
     let made_at = manifest.made_at().filter(|_| manifest.content.left_out.is_empty());
     let made_at =
@@ -237,42 +247,52 @@ fn settle(config: &ClusterConfig) {
 }
 
 /// Returns the error for a backup in `dir` that must not be replaced.
-pub(super) fn refuse_to_replace(dir: &Path, why: impl std::fmt::Display) -> CommandError {
-    CommandError::usage(format!("{why}; that backup is left unchanged, so name another directory"))
-        .about(dir.display())
+pub(super) fn refuse_to_replace(dir: &Path, why: impl std::fmt::Display) -> UpdateError {
+    let error =
+        CommandError::usage(format!("{why}; that backup is left unchanged, so name another directory"));
+    UpdateError::Foreign(error.about(dir.display()))
 }
 
 fn id_of(config: &ClusterConfig) -> String {
     format!("{:032x}", config.context.cluster_id)
 }
 
-/// Returns the shard histories of the backup in `dir`, or `None` if there is no backup. Fails if
-/// the backup is of another bank or of an earlier release.
-pub(super) fn previous_histories(
-    config: &ClusterConfig,
-    dir: &Path,
-) -> Result<Option<Vec<BackupHistory>>, CommandError> {
-    if find_manifest(dir).is_err() {
-        return Ok(None);
+/// Returns the manifest of the backup in `dir`, or `None` if there is no backup. Fails if `dir`
+/// holds something else, or a backup of another bank or of an earlier release.
+pub(super) fn previous_manifest(config: &ClusterConfig, dir: &Path) -> Result<Option<Manifest>, UpdateError> {
+    let other_bank = |cluster_id: &str| {
+        let other = print::escape_hidden(cluster_id);
+        refuse_to_replace(dir, format_args!("holds a backup of another bank, with the cluster id {other}"))
+    };
+
+    check_contents(dir)?;
+    let Some(manifest) = Manifest::read_if_any(dir)? else {
+        // A backup that has lost its manifest still names its bank, if it was followed.
+        return match Progress::read(dir) {
+            Ok(Some(progress)) if progress.cluster_id != id_of(config) => {
+                Err(other_bank(&progress.cluster_id))
+            }
+            _ => Ok(None),
+        };
+    };
+
+    if (&manifest.content.cluster_id, manifest.content.topology) != (&id_of(config), config.context.topology)
+    {
+        return Err(other_bank(&manifest.content.cluster_id));
     }
-    let Manifest { content, details, .. } = Manifest::read(dir)?;
-    if (&content.cluster_id, content.topology) != (&id_of(config), config.context.topology) {
-        let other = print::escape_hidden(&content.cluster_id);
-        return Err(refuse_to_replace(
-            dir,
-            format_args!("holds a backup of another bank, with the cluster id {other}"),
-        ));
+    if manifest.details.is_none() {
+        return Err(refuse_to_replace(dir, "holds a backup of an earlier release"));
     }
-    let details = details.ok_or_else(|| refuse_to_replace(dir, "holds a backup of an earlier release"))?;
-    Ok(Some(details.histories))
+    Ok(Some(manifest))
 }
 
 /// A backup over the network that is in progress: the servers to read, and the directory to write.
 struct NetworkBackup {
     servers: Vec<Rc<RemoteServer>>,
     backup_dir: BackupDir,
-    /// The shard histories of the previous backup, if there is one.
-    histories: Option<Vec<BackupHistory>>,
+    previous: Option<Manifest>,
+    /// The number of shards of the previous backup that this one must continue.
+    compared_shards: usize,
     /// The followed events, as they were before any log was read.
     followed: Option<Followed>,
     verifies_all: bool,
@@ -303,14 +323,13 @@ impl NetworkBackup {
     /// be part of the bank.
     fn previous_states(&mut self) -> Result<VecMap<ShardId, Rc<Base>>, CommandError> {
         let mut states = VecMap::new();
-        let Some(histories) = &mut self.histories else { return Ok(states) };
-        let manifest = Manifest::read(&self.backup_dir.dir)?;
+        let Some(manifest) = &self.previous else { return Ok(states) };
         let topology = manifest.content.topology;
         for stored in &manifest.content.shards {
             let shard = ShardId(stored.shard);
             let Ok(bank) = read_state(&self.backup_dir.dir, &topology, stored) else { continue };
             if !bank.ledger().has_buckets() {
-                histories.truncate(shard.index());
+                self.compared_shards = self.compared_shards.min(shard.index());
             }
             if let Some(origin) = manifest.lineage(shard).zip(manifest.decided(shard)) {
                 let mut base = Base::new(bank).spool(topology, shard, Some(&self.backup_dir.partial))?;
@@ -321,10 +340,21 @@ impl NetworkBackup {
         Ok(states)
     }
 
+    /// The histories that the shards must continue, starting at D1.
+    fn histories(&self) -> &[BackupHistory] {
+        let details = self.previous.as_ref().and_then(|manifest| manifest.details.as_ref());
+        details.map_or(&[], |details| &details.histories[..self.compared_shards])
+    }
+
     /// Checks that the new states continue those of the previous backup, and discards the new files
-    /// if they do not. [`NetworkBackup::fetch_journal`] compares the journals.
-    fn check_history(&self, backup: &BackupStates) -> Result<(), CommandError> {
-        let histories = self.histories.as_deref().unwrap_or_default();
+    /// if they do not. [`NetworkBackup::fetch_journal`] compares the journals. Returns the place of
+    /// the new backup in the series.
+    fn check_history(&self, backup: &BackupStates) -> Result<SeriesPlace, UpdateError> {
+        let place = self.previous.as_ref().and_then(Manifest::place);
+        let place = place.unwrap_or_else(|| SeriesPlace { series: rand::random(), number: 0 });
+        let receipts = Receipts::exchange(&self.servers, SeriesPlace { number: 0, ..place });
+
+        let histories = self.histories();
         if histories.len() > backup.banks.len() && backup.left_out.is_empty() {
             let why = "it has accounts in the backup, but it has not joined the running bank";
             return Err(self.abort_for_other_history(ShardId(histories.len() as u16), why));
@@ -343,13 +373,63 @@ impl NetworkBackup {
                 );
                 return Err(self.abort_for_other_history(shard, &why));
             }
+            self.check_slots(shard, &receipts, place.number, backup.diverged.contains(&shard))?;
         }
-        Ok(())
+        Ok(SeriesPlace { number: place.number.max(receipts.highest()) + 1, ..place })
+    }
+
+    /// Checks that `shard` has the same slots as in the previous backup, whose number is `number`.
+    /// `has_diverged` is set if its log leads to another state.
+    fn check_slots(
+        &self,
+        shard: ShardId,
+        receipts: &Receipts,
+        number: u64,
+        has_diverged: bool,
+    ) -> Result<(), UpdateError> {
+        let image = self.previous.as_ref().and_then(|manifest| manifest.image(shard));
+        let disks = image.map_or(&[][..], |image| &image.disks);
+        let decided = self.histories()[shard.index()].decided_slot;
+        let ends_with_votes = image.is_some_and(|image| image.digests.slot.0 > decided);
+
+        match Continuity::of(number, disks, receipts.of(shard)) {
+            Continuity::RolledBack => {
+                Err(self.abort_for_other_history(shard, "its disks are copies from before that backup"))
+            }
+            // A new leader may have overruled those votes.
+            Continuity::Continued if ends_with_votes => Ok(()),
+            _ if has_diverged => Err(self.abort_for_other_history(shard, "their logs differ")),
+            Continuity::Unknown
+                if !disks.is_empty()
+                    && let Some(error) = receipts.failure(shard) =>
+            {
+                let what = format!(
+                    "{shard}: no server shows that it continues the previous backup ({error}); try again"
+                );
+                Err(CommandError::failure(what).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Leaves the receipt of the new backup on the servers' disks. Returns the facts about each
+    /// image.
+    fn leave_receipts(&self, backup: &BackupStates, place: SeriesPlace) -> Vec<ImageFacts> {
+        let receipts = Receipts::exchange(&self.servers, place);
+        let facts = |(shard, bank)| {
+            let previous = self.previous.as_ref().and_then(|manifest| manifest.image(shard));
+            ImageFacts {
+                numbered_since: numbered::unchanged_since(shard, bank, previous, &self.servers),
+                disks: receipts.of(shard).map(|receipt| receipt.disk).collect(),
+                ..ImageFacts::of(bank)
+            }
+        };
+        with_shards(&backup.banks).map(facts).collect()
     }
 
     /// Discards the new files, and returns the error for a bank that does not continue its previous
     /// backup.
-    fn abort_for_other_history(&self, shard: ShardId, why: &str) -> CommandError {
+    fn abort_for_other_history(&self, shard: ShardId, why: &str) -> UpdateError {
         self.backup_dir.discard();
         refuse_to_replace(
             &self.backup_dir.dir,
@@ -359,7 +439,7 @@ impl NetworkBackup {
 
     /// Fetches the files of a journal that the backup directory lacks. `events` are the journal's
     /// last events.
-    fn fetch_journal(&self, shard: ShardId, head: Anchor, events: &LoggedEvents) -> Result<(), CommandError> {
+    fn fetch_journal(&self, shard: ShardId, head: Anchor, events: &LoggedEvents) -> Result<(), UpdateError> {
         let [old, new] = [&self.backup_dir.dir, &self.backup_dir.partial].map(|dir| journal_dir(dir, shard));
         let earlier = self.earlier_ends(shard);
         let first_end = earlier.iter().map(|end| end.position).min().filter(|_| !self.verifies_all);
@@ -378,7 +458,7 @@ impl NetworkBackup {
             let store = |span, bytes: &[u8]| update.store(span, bytes);
             let has_failed = |copy: &JournalCopy| copy.failure.is_some();
             return match journal::fetch(&mut copies, head, &earlier, trusted, JOURNAL_FILE_BYTES, store) {
-                Ok(kept_before) => update.finish(kept_before).or_failure(cannot_be("written", &new)),
+                Ok(kept_before) => Ok(update.finish(kept_before).or_failure(cannot_be("written", &new))?),
                 Err(FetchError::Lost(_)) if !needs_tails => {
                     needs_tails = true;
                     continue;
@@ -389,18 +469,18 @@ impl NetworkBackup {
                 Err(FetchError::Lost(lost)) => Err(CommandError::failure(format!(
                     "{shard}: at every server, {lost}\nno copy was made, because it would lack a part of the history; \
                      start all servers, or repair the journal with the files of an earlier backup"
-                ))),
+                )).into()),
                 Err(FetchError::OtherHistory) => {
                     Err(self.abort_for_other_history(shard, "their journals differ"))
                 }
-                Err(FetchError::Unwritable(e)) => Err(e).or_failure(cannot_be("written", &new)),
+                Err(FetchError::Unwritable(e)) => Err(CommandError::failure(e).about(cannot_be("written", &new)).into()),
             };
         }
     }
 
     /// Returns the ends of the decided events that the backup has of `shard` so far (J6).
     fn earlier_ends(&self, shard: ShardId) -> Vec<Anchor> {
-        let history = self.histories.as_ref().and_then(|histories| histories.get(shard.index()));
+        let history = self.histories().get(shard.index());
         let followed = self.followed.as_ref().and_then(|followed| followed.progress.shard(shard));
 
         let decided = history.and_then(BackupHistory::decided).map(|(_, end)| end);

@@ -9,6 +9,9 @@
 //! A single rename, from `.partial` to `next`, therefore replaces the backup. The files in `next`
 //! are then moved to their final paths; if that is interrupted, the following backup finishes it.
 //! An empty file in `next` marks a file that is to be removed.
+//!
+//! Whoever changes a backup holds a shared lock on its directory. An exclusive one, as in
+//! `flock DIR tar ...`, therefore pauses all changes while another program copies the files.
 
 use std::fs::{self, File};
 use std::io;
@@ -30,35 +33,65 @@ pub(super) struct BackupDir {
     /// The directory for new files. Its subdirectories may have files of an interrupted attempt.
     pub partial: PathBuf,
     _lock: FileDisk,
+    _unpaused: Option<File>,
+}
+
+/// The reason why a backup was not made.
+pub(super) enum UpdateError {
+    /// The directory holds something that this bank must not replace, so no retry helps (J6).
+    Foreign(CommandError),
+    Failed(CommandError),
+}
+
+impl From<CommandError> for UpdateError {
+    fn from(error: CommandError) -> UpdateError {
+        UpdateError::Failed(error)
+    }
+}
+
+impl From<UpdateError> for CommandError {
+    fn from((UpdateError::Foreign(error) | UpdateError::Failed(error)): UpdateError) -> CommandError {
+        error
+    }
+}
+
+/// Checks that `dir` is new or empty, holds a backup, or has been claimed by a follower.
+pub(super) fn check_contents(dir: &Path) -> Result<(), UpdateError> {
+    if !dir.exists() {
+        return Ok(());
+    }
+
+    let names = dirs::names(dir).or_usage(cannot_be("read", dir))?;
+    let ours = [LOST_AND_FOUND, PARTIAL, FileDisk::LOCK, followed::DIRECTORY].map(Path::new);
+    let is_empty = names.iter().all(|name| ours.contains(&name.as_path()));
+    let is_followed = followed::directory(dir).join(FileDisk::LOCK).exists();
+
+    match LayeredDir::of(dir, "").open(MANIFEST) {
+        Ok(_) => Ok(()),
+        Err(e) if is_missing(&e) && (is_empty || is_followed) => Ok(()),
+        Err(e) if is_missing(&e) => {
+            let what = "holds something else; name a new or empty directory, or that of an earlier backup";
+            Err(UpdateError::Foreign(CommandError::usage(what).about(dir.display())))
+        }
+        Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {
+            let remedy = format!(
+                "if another user made the last backup, give it to this one with `chown -R USER {}`",
+                quoted(dir)
+            );
+            Err(CommandError::usage(format!("{e}; {remedy}")).into())
+        }
+        Err(e) => Err(CommandError::usage(e).into()),
+    }
 }
 
 impl BackupDir {
-    /// Creates `dir` if necessary, and locks it. It must be empty or hold a backup. This also
+    /// Creates `dir` if necessary, and locks it. It must have passed [`check_contents`]. This also
     /// finishes an interrupted replacement, and removes leftover files from the top level of
     /// `.partial`.
     pub(super) fn open(dir: &Path) -> Result<BackupDir, CommandError> {
-        let is_ours =
-            |name: &PathBuf| [LOST_AND_FOUND, PARTIAL, FileDisk::LOCK].map(Path::new).contains(&&**name);
-        let is_used =
-            || dirs::names(dir).map(|names| !names.iter().all(is_ours)).or_usage(cannot_be("read", dir));
-        if dir.exists()
-            && is_used()?
-            && let Err(e) = LayeredDir::of(dir, "").open(MANIFEST)
-        {
-            if e.kind() == io::ErrorKind::PermissionDenied {
-                let remedy = format!(
-                    "if another user made the last backup, give it to this one with `chown -R USER {}`",
-                    quoted(dir)
-                );
-                return Err(CommandError::usage(format!("{e}; {remedy}")));
-            }
-            if !is_missing(&e) {
-                return Err(CommandError::usage(e));
-            }
-            let what = "holds something else; name a new or empty directory, or that of an earlier backup";
-            return Err(CommandError::usage(what).about(dir.display()));
-        }
         durable::create_private_dirs(dir).or_usage(cannot_be("made", dir))?;
+        // On a volume without such locks, nobody can ask for a pause either.
+        let unpaused = File::open(dir).ok().filter(|dir| dir.lock_shared().is_ok());
         let lock = lock(dir).map_err(|e| match e.kind() {
             io::ErrorKind::ResourceBusy => {
                 CommandError::usage("another backup is being written there; wait until it has finished")
@@ -66,7 +99,8 @@ impl BackupDir {
             }
             _ => CommandError::usage(e),
         })?;
-        let backup_dir = BackupDir { dir: dir.into(), partial: dir.join(PARTIAL), _lock: lock };
+        let backup_dir =
+            BackupDir { dir: dir.into(), partial: dir.join(PARTIAL), _lock: lock, _unpaused: unpaused };
         let prepare = || {
             seal(&dir.join(FileDisk::LOCK))?;
             backup_dir.move_next()?;

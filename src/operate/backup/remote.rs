@@ -39,6 +39,8 @@ const ROUND_TRIP_SAMPLES: usize = 4;
 pub(super) struct RemoteServer {
     pub id: NodeId,
     pub shard: ShardId,
+    /// See [`Status::runs_the_last_release`].
+    pub runs_the_last_release: bool,
     /// The size of the log that the server froze last.
     frozen_bytes: Cell<u64>,
     context: Rc<Context>,
@@ -61,6 +63,7 @@ impl RemoteServer {
         RemoteServer {
             id: status.server,
             shard: context.roster().shard_of(status.server),
+            runs_the_last_release: status.runs_the_last_release(),
             frozen_bytes: Cell::new(0),
             context,
             connection: RefCell::new(None),

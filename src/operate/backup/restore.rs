@@ -12,12 +12,13 @@ use super::moment::{Moment, Source};
 use super::settings::OldSettings;
 use super::target::fill;
 use super::{
-    StoredBackup, currencies, describe_shards, find_manifest, finish, read_followed_backup, unusable,
-    with_shards,
+    StoredBackup, currencies, describe_shards, find_manifest, finish, followed, read_followed_backup,
+    unusable, with_shards,
 };
 use crate::bank::{self, Bank, NewBankError, Prolonging, StateImage};
 use crate::base::config::{Move, MovedAccounts, Topology, limits};
-use crate::base::types::{Origin, Slot, Time};
+use crate::base::shell::quoted;
+use crate::base::types::{Origin, ShardId, Slot, Time};
 use crate::ledger::Stamp;
 use crate::node::bank_dir::server_dir;
 use crate::operate::init::format_founders;
@@ -46,6 +47,8 @@ pub struct RestoreArgs {
     pub moves: Option<PathBuf>,
     /// The last stamp that the named accounts keep, or `None` for everything.
     pub until: Option<Stamp>,
+    /// Whether the numbered accounts may be those of another moment than the named ones.
+    pub numbered_from_image: bool,
 }
 
 /// `bank restore`: creates the data directories of all servers, and their configuration, from a
@@ -67,7 +70,13 @@ pub fn verify(from: &Path) -> Result<Exit, CommandError> {
         read_followed_backup(from).and_then(|(StoredBackup { manifest, topology, banks, .. }, followed)| {
             let source = Source { dir: from, manifest: &manifest, followed: followed.as_ref() };
             let images = describe_shards(&manifest, &banks);
-            let made = manifest.describe(source.followed.and(source.complete_stamp(&banks)));
+            let other_numbered = source.shard_with_other_numbered(&banks, None);
+            let mut made = manifest.describe(source.followed.and(source.complete_stamp(&banks)), other_numbered.is_none());
+            if let Some(shard) = other_numbered {
+                made += &format!(
+                    "the numbered accounts of {shard} may have changed since, so a restore needs --numbered-from-image\n"
+                );
+            }
 
             let mut moment = source.end(banks)?;
             let named = currencies::describe(&moment.banks);
@@ -107,6 +116,14 @@ fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, 
 
     let source = Source { dir: from, manifest: &manifest, followed: followed.as_ref() };
     let complete = source.complete_stamp(&banks);
+    if let Some(until) = *until {
+        source.check_reaches(&banks, until)?;
+    }
+    let other_numbered = source.shard_with_other_numbered(&banks, *until);
+    if let Some(shard) = other_numbered.filter(|_| !args.numbered_from_image) {
+        return Err(two_moments(args, &manifest, shard));
+    }
+
     let mut moment = match *until {
         Some(until) => source.at(banks, until)?,
         None => source.end(banks)?,
@@ -141,13 +158,36 @@ fn write_servers(args: &RestoreArgs, moves: Option<&MovesFile>) -> Result<Exit, 
     }
     text += &currencies::describe(&banks);
     text += &moved;
-    text += &manifest.describe(source.followed.and(complete));
+    text += &manifest.describe(until.or(source.followed.and(complete)), other_numbered.is_none());
     if until.is_some() || followed.is_some() {
         text += &until.map(|until| describe_boundary(until, boundary)).unwrap_or_default();
         text += &describe_images(&manifest, &banks);
         text += &describe_items(&items, complete);
     }
     Ok(finish(&(text + &instructions), &manifest.content.left_out))
+}
+
+/// Returns the error for a restore whose numbered accounts would be of another moment than its
+/// named ones (J14).
+fn two_moments(args: &RestoreArgs, manifest: &Manifest, shard: ShardId) -> CommandError {
+    let image = manifest
+        .made_at()
+        .map_or("the image".into(), |made_at| format!("the image of {}", utc_time(made_at)));
+    let (moment, alternative) = match args.until {
+        Some(until) => (format!("--until, {}", until.to_rfc3339()), "restore an image of that moment".into()),
+        None => (
+            "the end of the followed events".into(),
+            format!(
+                "move {} aside to restore all accounts as of the image",
+                quoted(&followed::directory(&args.from))
+            ),
+        ),
+    };
+    CommandError::usage(format!(
+        "the numbered accounts of {shard} have no journal, and may have changed between {image} and {moment}; take them \
+         from the image all the same with --numbered-from-image, or {alternative}"
+    ))
+    .about(args.from.display())
 }
 
 /// Names the entries on either side of the moment `until`, which shows a mistyped one.
@@ -389,7 +429,7 @@ fn restored_digest(dir: &Path, expected: ExpectedIdentity) -> Result<u64, Comman
 mod tests {
     use super::*;
     use crate::bank::SlotEffects;
-    use crate::base::types::{ShardId, Value};
+    use crate::base::types::Value;
 
     #[test]
     fn only_the_clusters_that_count_get_milestones() {

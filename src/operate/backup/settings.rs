@@ -11,7 +11,7 @@ use super::resize::resize;
 use crate::base::config::{AccountMap, Locks, Topology};
 use crate::base::os::{durable, whole};
 use crate::client::config_file;
-use crate::net::security::certificate::AUTHORITY;
+use crate::net::security::certificate::{self, AUTHORITY, CertificateSubject};
 use crate::net::security::{OPERATOR, users};
 use crate::operate::access::{certify_all_servers, create_certificates};
 use crate::operate::configuration::{self, argument};
@@ -33,6 +33,8 @@ pub(crate) struct OldSettings {
     /// The directory of the old bank's certificates. Without it, a bank with TLS gets a new
     /// certificate authority.
     pub certificates: Option<PathBuf>,
+    /// Whether the old bank is known to have required TLS and logins.
+    pub is_secured: bool,
 }
 
 /// The values that the new configuration replaces, with their spans in the text.
@@ -58,7 +60,25 @@ impl OldSettings {
                 read => Some(read.or_usage(cannot_be("read", &file))?),
             };
         }
-        Ok(OldSettings { configuration, users, certificates })
+        let is_secured = config.context.security().is_some_and(|security| security.is_required());
+        Ok(OldSettings { configuration, users, certificates, is_secured })
+    }
+
+    /// Returns whether a configuration that has to be made up is that of a secured bank. Any sign
+    /// of security suffices, because directories of 0.9.0 do not record it (J15).
+    ///
+    /// # Errors
+    ///
+    /// The bank is secured, and its certificates are not given.
+    fn secures_new_configuration(&self) -> Result<bool, CommandError> {
+        if self.certificates.is_none() && (self.is_secured || self.users.is_some()) {
+            return Err(CommandError::usage(format!(
+                "the backup is of a secured bank, and has no {}; name the directory of that bank's certificates with \
+                 --certificates",
+                configuration::DEFAULT
+            )));
+        }
+        Ok(self.certificates.is_some())
     }
 
     /// Checks that the configuration lists at least the `counted` clusters that have joined the
@@ -95,7 +115,10 @@ impl OldSettings {
         let may_keep_path = resized.is_none();
         let (text, keeps_path) = match resized.as_ref().or(self.configuration.as_ref()) {
             Some(old) => self.rewrite(old, cluster_id, may_keep_path).or_failure("the old configuration")?,
-            None => (default_configuration(cluster_id, topology, clusters)?, false),
+            None => {
+                let tls = self.secures_new_configuration()?;
+                (default_configuration(cluster_id, topology, clusters, tls)?, false)
+            }
         };
         let text = with_moved(&text, map);
         let is_secured =
@@ -110,8 +133,9 @@ impl OldSettings {
             ),
             Some(_) => format!("{file} is the old configuration with this id; all clients need it.\n"),
             None => format!(
-                "The backup has no configuration, so {file} describes a bank without TLS or logins on this machine.\nTo use \
-                 the old one instead, enter this id there.\n"
+                "The backup has no configuration, so {file} describes a bank {security} on this machine.\nTo use \
+                 the old one instead, enter this id there.\n",
+                security = if is_secured { "with TLS and logins" } else { "without TLS or logins" }
             ),
         };
         if !map.moved().is_empty() {
@@ -120,13 +144,21 @@ impl OldSettings {
         if is_secured && !keeps_path {
             self.write_certificates(&dir.join(CERTIFICATES), &path)?;
             message += &self.describe_certificates(&to.join(CERTIFICATES), &bank);
-            if resized.is_some() && self.certificates.is_some() {
+            let is_certified = |server| {
+                let files = certificate::files(&dir.join(CERTIFICATES), &CertificateSubject::Server(server));
+                files.iter().all(|file| file.exists())
+            };
+            let has_new_servers = match self.configuration {
+                Some(_) => resized.is_some(),
+                None => !topology.roster().with_clusters(clusters).servers().all(is_certified),
+            };
+            if has_new_servers && self.certificates.is_some() {
                 certify_all_servers(&path, &dir.join(CERTIFICATES))?;
                 message += "The servers have new certificates there, because their numbers have changed.\n";
             }
         }
         if is_secured {
-            message += "Users who were removed lately may be back. Once the bank runs, `bank user sync` on the machine that \
+            message += "Users who were removed after the backup may be back. Once the bank runs, `bank user sync` on the machine that \
                      removed them removes them again.\n";
         }
         Ok(format!(
@@ -240,12 +272,13 @@ fn default_configuration(
     cluster_id: u128,
     founding: Topology,
     clusters: u16,
+    tls: bool,
 ) -> Result<String, CommandError> {
     let topology = Topology { clusters, ..founding };
     let dir = PathBuf::new();
     let hosts = Vec::new();
     let locks = Locks::default();
-    let args = InitArgs { dir, topology, hosts, base_port: BASE_PORT, locks, tls: false, config_only: true };
+    let args = InitArgs { dir, topology, hosts, base_port: BASE_PORT, locks, tls, config_only: true };
     let [all, founders] = [clusters, founding.clusters].map(|count| format!("\nclusters = {count}"));
     Ok(init::config_text(&args, cluster_id)?.replacen(&all, &founders, 1))
 }
@@ -292,7 +325,7 @@ mod tests {
     #[test]
     fn a_new_configuration_lists_added_clusters_and_keeps_the_founding() {
         let topology = Topology::default();
-        let text = default_configuration(1, topology, 12).expect("free ports");
+        let text = default_configuration(1, topology, 12, false).expect("free ports");
         let context = config_file::check(Path::new("cluster.toml"), &text).expect("a configuration").context;
         assert_eq!((context.topology, context.roster().clusters()), (topology, 12));
         let settings = OldSettings { configuration: Some(text), ..OldSettings::default() };

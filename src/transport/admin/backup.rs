@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::bank::Bank;
 use crate::bank::named::Anchor;
 use crate::base::codec::Retired;
 use crate::base::config::Cut;
-use crate::base::types::{Time, Value};
+use crate::base::types::{Slot, Time, Value};
 use crate::journal::StoredFile;
 use crate::shard::Shard;
 use crate::transport::admin::backup_log::{LogAnswer, LogRequest};
@@ -35,7 +36,7 @@ pub enum BackupRequest {
     /// A request about the log of the last `Freeze`.
     Log(LogRequest),
     /// Requests the end of the journal, and reports that a followed backup is complete up to the
-    /// time `followed`, in nanoseconds since 1970.
+    /// time `followed`, in nanoseconds since 1970. With 0, it cannot be restored.
     Head {
         followed: u64,
     },
@@ -44,6 +45,18 @@ pub enum BackupRequest {
     Events {
         position: u64,
         length: u32,
+    },
+    /// Like `Head`, and also requests the digests of the same state. Servers of 0.9.0 know neither
+    /// this request nor the following ones.
+    HeadWithDigests {
+        followed: u64,
+    },
+    /// Requests the time since which the numbered accounts are unchanged.
+    Numbered,
+    /// Requests the receipt of a series of backups, after raising it to `number` if it is lower.
+    Receipt {
+        series: u64,
+        number: u64,
     },
 }
 
@@ -59,6 +72,51 @@ pub enum BackupAnswer {
     Noted(u64),
     Log(LogAnswer),
     Head(JournalHead),
+    HeadWithDigests(JournalHead, StateDigests),
+    Numbered(NumberedWatch),
+    Receipt(Receipt),
+}
+
+/// What one disk remembers of the successive backups in one directory (J6).
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Receipt {
+    /// Identifies the disk. An older copy of it has the same number, and a new disk another one.
+    pub disk: u64,
+    /// The number of the last backup, or 0. `None` if the server may have dropped the receipt to
+    /// make room for others.
+    pub number: Option<u64>,
+}
+
+/// The digests of the parts of a state that have no journal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StateDigests {
+    pub slot: Slot,
+    pub numbered: u64,
+    pub users: u64,
+}
+
+impl StateDigests {
+    pub(crate) fn of(bank: &Bank) -> StateDigests {
+        StateDigests { slot: bank.applied(), numbered: bank.numbered_digest(), users: bank.users().digest() }
+    }
+}
+
+/// The time since which a server has seen no change of its numbered accounts (J14).
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct NumberedWatch {
+    pub digest: u64,
+    /// In nanoseconds since 1970.
+    pub since: u64,
+    /// Whether they changed at that time. Otherwise the server started then.
+    pub has_changed: bool,
+}
+
+impl NumberedWatch {
+    /// Begins to watch `bank` at the time `wall`. Its stamps are later if clocks were set back.
+    pub(crate) fn of(bank: &Bank, wall: u64, has_changed: bool) -> NumberedWatch {
+        let since = wall.max(bank.ledger().time() + 1);
+        NumberedWatch { digest: bank.numbered_digest(), since, has_changed }
+    }
 }
 
 /// The end of the journal in one state of a server, and what else a followed backup needs to know
@@ -76,6 +134,9 @@ pub struct JournalHead {
     /// The time to which the shard can advance, unless it lacks clocks or disk space for that.
     pub wall: Option<u64>,
     pub is_leader: bool,
+    /// Sent separately, and not by servers of 0.9.0.
+    #[serde(skip)]
+    pub digests: Option<StateDigests>,
 }
 
 impl JournalHead {
@@ -90,6 +151,7 @@ impl JournalHead {
             cuts: ledger.map().cuts().iter().filter(|cut| cut.parent == shard.shard()).copied().collect(),
             wall: shard.agreed_wall_time(now).filter(|_| shard.replica().has_space()),
             is_leader: shard.replica().is_leader(),
+            digests: None,
         }
     }
 }

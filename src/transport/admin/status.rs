@@ -72,8 +72,8 @@ pub struct Status {
     /// The time at which the last backup over the network began, in seconds since 1970, or 0.
     #[serde(skip)]
     pub last_backup: u64,
-    /// The time up to which a followed backup is complete, in seconds since 1970, or 0. Sent
-    /// separately from the status.
+    /// The time up to which a followed backup is complete, in seconds since 1970. It is 0 if no
+    /// follower has reported, or [`Status::NOTHING_FOLLOWED`]. Sent separately from the status.
     #[serde(skip)]
     pub followed_backup: u64,
     #[serde(skip)]
@@ -202,6 +202,10 @@ pub struct Won {
 }
 
 impl Status {
+    /// The time of a followed backup that cannot be restored, or whose age is unknown. It is old
+    /// enough for every alert.
+    pub const NOTHING_FOLLOWED: u64 = 1;
+
     /// The server's release, as far as its newest wire version shows it.
     pub(crate) fn release(&self) -> &'static str {
         match self.wire_version {

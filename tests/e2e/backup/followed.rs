@@ -10,21 +10,21 @@ use super::*;
 use crate::support::local::{Local, Stops};
 use crate::support::ports::base_port;
 
-fn request(bank: &str, line: &str) -> String {
+pub(super) fn request(bank: &str, line: &str) -> String {
     let words = Vec::from_iter(["client", bank].into_iter().chain(line.split(' ')));
     run(&words).with_code(0).out.trim().into()
 }
 
-fn stamp(bank: &str, line: &str) -> Stamp {
+pub(super) fn stamp(bank: &str, line: &str) -> Stamp {
     request(bank, line).parse().expect("a stamp")
 }
 
-fn now() -> Stamp {
+pub(super) fn now() -> Stamp {
     Stamp::new(SystemTime::now().duration_since(UNIX_EPOCH).expect("a date").as_nanos() as u64, ShardId(1))
 }
 
 /// Starts a bank of two single servers, with `ann/EUR` in one shard and a shop in the other.
-fn small_bank(tls: bool) -> (Local, String) {
+pub(super) fn small_bank(tls: bool) -> (Local, String) {
     let builder = Processes::builder().clusters(2).servers(1);
     let local = if tls { builder.tls("required") } else { builder }.up();
     let placement = Topology { clusters: 2, ..Topology::default() }.placement();
@@ -40,7 +40,7 @@ fn small_bank(tls: bool) -> (Local, String) {
 
 /// Lists the followed files of ann's shard. The other shard has one only if its image was taken
 /// before its last slot was known to be decided.
-fn files_of_ann(copy: &Path) -> Vec<PathBuf> {
+pub(super) fn files_of_ann(copy: &Path) -> Vec<PathBuf> {
     let placement = Topology { clusters: 2, ..Topology::default() }.placement();
     let home = "ann/EUR".parse::<Account>().expect("a name").home(&placement).expect("a shard");
     let files = fs::read_dir(copy.join(format!("followed/shard-{}.journal", home.0))).expect("a directory");

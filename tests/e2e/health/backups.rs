@@ -58,3 +58,17 @@ fn a_followed_backup_that_stands_still_is_noticed_after_a_restart() {
     eventually("the stored time", || (bank.metric(1, FOLLOWED) > 0.0).then_some(()));
     Recording::of(&bank).only(FOLLOWED).fires("BankFollowedBackupOld", "");
 }
+
+#[test]
+fn a_follower_that_never_gets_going_is_noticed() {
+    const FOLLOWED: &str = "followed_backup_timestamp_seconds";
+    let bank = Watched::start(1, "");
+    let copy = put(bank.all.dir.path(), "file", "no directory") + "/copy";
+    let command = crate::support::bank(&["backup", "--config", &bank.all.path, "--to", &copy, "--follow"]);
+    let mut follower = Running::start(command);
+
+    eventually("a report", || (bank.metric(1, FOLLOWED) > 0.0).then_some(()));
+    Recording::of(&bank).only(FOLLOWED).fires("BankFollowedBackupOld", "");
+    Recording::of(&bank).only(FOLLOWED).with(FOLLOWED, 5.0 * 3600.0).fires("BankFollowedBackupOld", "");
+    assert!(!follower.has_ended());
+}

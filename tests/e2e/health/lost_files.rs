@@ -12,6 +12,7 @@ use shardpaxosbank::types::{NodeId, Record, Slot, Value};
 use super::Watched;
 use super::cold::Tiered;
 use super::journal::SERVERS;
+use crate::support::programs::traced;
 use crate::support::{eventually, run};
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -93,7 +94,9 @@ fn each_kind_of_file_is_replaced_or_reported() {
             // Memory does not have their content, so it comes from a peer.
             Journal | Index => (&SERVERS[2..], true),
             // No restart needs these. The simulator and unit tests lose unfinished files.
-            Unfinished | Rejected | FoundingLevel | LastBackup => continue,
+            Unfinished | Rejected | FoundingLevel | LastBackup | FollowedBackup | Receipt | Secured => {
+                continue;
+            }
         };
         for loss in [Loss::Zeroed, Loss::Emptied, Loss::Removed] {
             for server in servers {
@@ -218,4 +221,44 @@ fn a_server_writes_nothing_into_a_directory_that_has_taken_the_place_of_its_own(
     bank.answers(1, "TRANSFER 1 2 7 KEY once", "+OK");
     bank.all.agree();
     assert_eq!(fs::read_dir(&place).expect("a directory").count(), 0, "W5");
+}
+
+#[test]
+fn the_status_says_that_a_lost_file_has_been_replaced() {
+    let bank = Watched::start(1, "");
+    bank.answers(1, "TRANSFER 1 2 7 KEY once", "+OK");
+    bank.all.agree();
+    for (kind, name) in [(FileKind::SyncPoint, "mark"), (FileKind::Segment, "wal-00000001.seg")] {
+        bank.lose(3, kind, Loss::Removed);
+        bank.status_says(0, &format!("S3: {name}: was lost or damaged, and has been replaced"));
+    }
+
+    let said = run(&["status", "--config", &bank.all.path]).out;
+    assert!(!said.contains("cannot open"), "{said}");
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_an_unfinished_journal_file_may_vanish_again_and_again() {
+    let mut bank = Watched::start(1, "");
+    let file = bank.all.place(3).join("journal-0000000000000000");
+    bank.answers(1, "OPEN ann/EUR", "1");
+    eventually("events in the file", || {
+        bank.answers(1, &format!("DEPOSIT ann/EUR 1 KEY {}", rand::random::<u64>()), "1");
+        fs::metadata(&file).ok().filter(|file| file.len() > 128)
+    });
+    bank.all.kill(3);
+
+    // The restart writes the file again. Its first renames find nothing, as after a removal.
+    let trace = bank.all.dir.path().join("trace");
+    let unfinished = file.with_extension("new").display().to_string();
+    let options = ["-P", &unfinished, "-e", "trace=/^rename", "-e", "inject=/^rename:error=ENOENT:when=1..3"];
+    bank.all.launch_as(3, traced(&bank.all.command(3, "--format"), &trace, &options));
+    bank.all.listens(3);
+    eventually("the rename that succeeds", || {
+        assert!(!bank.all.running[2].as_mut().expect("it was launched").has_ended(), "J10");
+        fs::read_to_string(&trace)
+            .ok()
+            .filter(|trace| trace.matches("INJECTED").count() == 3 && trace.contains("= 0"))
+    });
+    bank.is_well();
 }

@@ -94,6 +94,8 @@ pub struct BackupStates {
     /// Descriptions of the slots that the states lack although they may have been acknowledged to
     /// clients. The backup is complete only if this is empty.
     pub left_out: Vec<String>,
+    /// The shards whose logs lead to another state than the previous backup has at the same slot.
+    pub(super) diverged: Vec<ShardId>,
     /// Descriptions of the faults of individual disks.
     pub faults: Vec<String>,
 }
@@ -113,6 +115,8 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
     for shard in topology.roster().shards() {
         require_majority(&topology, shard, shards.get(&shard).map_or(0, Vec::len), &unidentified)?;
     }
+    let previous: VecMap<_, _> =
+        options.previous.iter().map(|(shard, base)| (*shard, (base.applied(), base.digest))).collect();
     let reread_interval = options.reread_interval;
     let polls = crossbeam::channel::tick(reread_interval);
     let mut reader = BankLogReader { topology, shards, options, fetched: VecMap::new() };
@@ -161,6 +165,7 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
             let (events, decided) = traces.into_iter().map(|trace| (trace.events, trace.decided)).unzip();
             let lineages = logs.iter().zip(&banks).map(|(log, bank)| log.lineage(bank.applied()));
             let lineages = lineages.collect::<Result<_, _>>()?;
+            let diverged = diverged(&logs, &previous)?;
             let faults = [unidentified, faults].concat();
             return Ok(BackupStates {
                 cluster_id,
@@ -170,11 +175,31 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
                 lineages,
                 decided,
                 left_out,
+                diverged,
                 faults,
             });
         }
         before = Some((ends, faults));
     }
+}
+
+/// Returns the shards whose logs cover the slot of their `previous` state, and lead to another
+/// digest there.
+fn diverged(
+    logs: &[AssembledLog],
+    previous: &VecMap<ShardId, (Slot, u64)>,
+) -> Result<Vec<ShardId>, CommandError> {
+    let mut shards = Vec::new();
+    for log in logs {
+        let is_covered = |(slot, _): &&(Slot, u64)| (log.base.applied()..=log.last()).contains(slot);
+        let Some(&(slot, expected)) = previous.get(&log.shard).filter(is_covered) else { continue };
+
+        let digest = if slot == log.base.applied() { log.base.digest } else { log.at(slot)?.0.digest() };
+        if digest != expected {
+            shards.push(log.shard);
+        }
+    }
+    Ok(shards)
 }
 
 /// Compares the disks within each cluster, and returns an error for each cluster whose disks

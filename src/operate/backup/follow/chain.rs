@@ -125,7 +125,9 @@ impl Chain {
     pub(super) fn judge(&mut self) -> Verdict {
         let mut confirmed =
             Vec::from_iter(self.witnesses.values().filter_map(|witness| witness.confirmed.as_ref()));
-        confirmed.sort_by_key(|head| Reverse((head.end.position, head.settled)));
+        confirmed.sort_by_key(|head| {
+            Reverse((head.end.position, head.settled, head.digests.map(|digests| digests.slot)))
+        });
         let vouched =
             confirmed.get(self.majority - 1).filter(|head| head.end.position >= self.vouched.position);
         let vouched = vouched.map(|head| JournalHead::clone(head));

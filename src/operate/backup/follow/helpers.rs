@@ -12,6 +12,7 @@ use crate::client::Bank;
 use crate::client::config_file::ClusterConfig;
 use crate::ledger::{Selection, Stamp};
 use crate::operate::backup::network::{UpdateOptions, update};
+use crate::operate::backup::place::UpdateError;
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::print;
 
@@ -20,7 +21,7 @@ const ADVANCE_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_THREAD: &str = "no thread can be started";
 
 /// The result of a backup: its description.
-pub(super) type Renewal = Receiver<Result<String, CommandError>>;
+pub(super) type Renewal = Receiver<Result<String, UpdateError>>;
 
 /// Starts to make or renew the backup in `to`. Only the first one prints its progress.
 pub(super) fn renew(
@@ -44,7 +45,7 @@ pub(super) fn renew(
 
 /// Advances the time of idle shards. Without that, nothing would show that they had no transaction
 /// since their last one.
-pub(super) struct Pacer(Sender<(Arc<ClusterConfig>, u64)>);
+pub(super) struct Pacer(Sender<(Arc<ClusterConfig>, Option<u64>)>);
 
 impl Pacer {
     pub(super) fn start() -> Result<Pacer, CommandError> {
@@ -53,13 +54,14 @@ impl Pacer {
         Ok(Pacer(send))
     }
 
-    /// Asks all shards to advance to the time `wall`, unless the last request is still under way.
-    pub(super) fn advance_to(&self, config: &Arc<ClusterConfig>, wall: u64) {
+    /// Asks all shards to advance to the time `wall`, or without it to the latest time of any
+    /// shard. Does nothing while the last request is still under way.
+    pub(super) fn advance_to(&self, config: &Arc<ClusterConfig>, wall: Option<u64>) {
         let _ = self.0.try_send((config.clone(), wall));
     }
 }
 
-fn advance(times: &Receiver<(Arc<ClusterConfig>, u64)>) {
+fn advance(times: &Receiver<(Arc<ClusterConfig>, Option<u64>)>) {
     let mut connected: Option<(Arc<ClusterConfig>, Bank)> = None;
     for (config, wall) in times {
         connected.take_if(|(known, _)| !Arc::ptr_eq(known, &config));
@@ -69,7 +71,7 @@ fn advance(times: &Receiver<(Arc<ClusterConfig>, u64)>) {
         }
 
         // J4: a shard advances to the end of a query before it answers.
-        let query = Selection::ALL.to(Stamp::last_of(wall)).count(0);
+        let query = wall.map_or(Selection::ALL, |wall| Selection::ALL.to(Stamp::last_of(wall))).count(0);
         if let Some(Err(error)) = connected.as_ref().map(|(_, bank)| bank.journal(query)) {
             log::debug!("the shards do not advance their time: {error}");
             connected = None;

@@ -4,12 +4,12 @@
 use std::path::{Path, PathBuf};
 
 use super::shard::ShardFollower;
-use super::{Setback, Settings, each_at_once};
+use super::{Setback, Settings, census, each_at_once};
 use crate::bank::named::Anchor;
 use crate::base::config::{Cut, Roster};
 use crate::base::types::ShardId;
 use crate::base::vec_map::VecMap;
-use crate::operate::backup::followed::{self, FollowedShard, Progress};
+use crate::operate::backup::followed::{self, FollowedShard, Progress, Unjournaled};
 use crate::operate::backup::manifest::Manifest;
 use crate::terminal::exit::CommandError;
 
@@ -18,10 +18,16 @@ use crate::terminal::exit::CommandError;
 pub(super) struct BankFollower {
     backup: PathBuf,
     roster: Roster,
-    cluster_id: String,
+    /// The manifest as of the last inspection.
+    pub manifest: Manifest,
     shards: VecMap<ShardId, ShardFollower>,
     /// The contents of the progress file.
     stored: Option<Progress>,
+    /// The last time at which the backup is known to have had everything, by the servers' clocks.
+    /// It is the complete time, unless the bank's stamps are ahead of those clocks.
+    pub current_at: u64,
+    /// While the stamps are ahead: a settled time of the servers, and their clocks at that point.
+    goal: Option<(u64, u64)>,
 }
 
 impl BankFollower {
@@ -50,9 +56,17 @@ impl BankFollower {
             shards.insert(shard, ShardFollower::new(backup, roster, shard, progress, restoration)?);
         }
 
-        let cluster_id = manifest.content.cluster_id;
-        let mut follower = BankFollower { backup: backup.into(), roster, cluster_id, shards, stored };
+        let mut follower = BankFollower {
+            backup: backup.into(),
+            roster,
+            manifest,
+            shards,
+            stored,
+            current_at: 0,
+            goal: None,
+        };
         follower.store(settings)?;
+        follower.current_at = follower.complete_until();
         Ok(follower)
     }
 
@@ -72,6 +86,26 @@ impl BankFollower {
         self.shards.values().map(|shard| shard.wall).min().flatten()
     }
 
+    /// The latest settled time that any server has reported.
+    pub(super) fn settled_at_servers(&self) -> u64 {
+        self.shards.values().map(|shard| shard.settled_at_servers).max().unwrap_or_default()
+    }
+
+    /// Returns the reason why the backup must not advance before its images are renewed (J13).
+    pub(super) fn reason_to_renew_first(&self) -> Option<&'static str> {
+        if self.manifest.place().is_none() {
+            return Some("it has no receipts that show whether the bank continues it");
+        }
+
+        let has_other_users = |(shard, follower): (&ShardId, &ShardFollower)| {
+            let both = follower.progress.unjournaled.digests.zip(self.manifest.image(*shard));
+            both.is_some_and(|(followed, image)| {
+                followed.slot > image.digests.slot && followed.users != image.digests.users
+            })
+        };
+        self.shards.iter().any(has_other_users).then_some("the users have changed")
+    }
+
     /// The shard whose events are complete up to the earliest time.
     pub(super) fn slowest(&self) -> ShardId {
         let slowest = self.shards.iter().min_by_key(|(_, shard)| shard.progress.settled);
@@ -82,11 +116,13 @@ impl BankFollower {
         self.shards.values().any(|shard| shard.has_backlog)
     }
 
-    /// Runs one round. A shard that has to wait does not keep the others from being stored.
-    pub(super) fn round(&mut self, settings: &Settings) -> Result<(), Setback> {
-        let complete = self.complete_until();
+    /// Runs one round, and reports the time `followed` to the servers. A shard that has to wait
+    /// does not keep the others from being stored.
+    pub(super) fn round(&mut self, settings: &Settings, followed: u64) -> Result<(), Setback> {
         let mut shards = Vec::from_iter(self.shards.values_mut());
-        let results = each_at_once(&mut shards, |shard| shard.round(&settings.config.context, complete));
+        let results = each_at_once(&mut shards, |shard| {
+            shard.round(&settings.config.context, &self.manifest, followed)
+        });
 
         let (waiting, serious): (Vec<_>, Vec<_>) = results
             .into_iter()
@@ -97,25 +133,56 @@ impl BankFollower {
         }
 
         self.add_children()?;
+        if let Some(why) = self.reason_to_renew_first() {
+            let renewing = || Setback::Waiting(format!("its image must be renewed first, because {why}"));
+            return Err(waiting.into_iter().next().unwrap_or_else(renewing));
+        }
+
         self.store(settings)?;
+        self.update_current_at();
         waiting.into_iter().next().map_or(Ok(()), Err)
     }
 
-    /// Whether the followed files have all events that the backup's own journals lack.
-    pub(super) fn is_intact(&self, manifest: &Manifest) -> bool {
-        self.shards.iter().all(|(shard, follower)| {
-            let FollowedShard { end, fork, .. } = follower.progress;
-            let from = decided_end(manifest, *shard).position.max(fork.map_or(0, |(_, position)| position));
-            followed::are_intact(&self.backup, *shard, from, end)
-        })
+    fn update_current_at(&mut self) {
+        let complete = self.complete_until();
+        let Some(wall) = self.wall() else { return };
+        if complete <= wall {
+            self.current_at = complete;
+            self.goal = None;
+            return;
+        }
+
+        // The clocks were set back, so stamps do not tell the backup's age.
+        let (settled, seen_at) = self.goal.unwrap_or((self.settled_at_servers(), wall));
+        self.goal = (complete < settled).then_some((settled, seen_at));
+        self.current_at = if self.goal.is_none() { seen_at } else { self.current_at.min(seen_at) };
+    }
+
+    /// Writes the progress file again if it is not as it was written.
+    pub(super) fn mend_progress(&self) -> Result<(), Setback> {
+        if let Some(stored) = &self.stored
+            && Progress::read(&self.backup).ok().flatten().as_ref() != Some(stored)
+        {
+            stored.write(&self.backup)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the backup has all its files. With `verifies`, it reads the followed events.
+    pub(super) fn check_files(&self, verifies: bool) -> Result<(), CommandError> {
+        census::check_images(&self.backup, &self.manifest)?;
+        for (shard, follower) in self.shards.iter() {
+            census::check_events(&self.backup, &self.manifest, *shard, &follower.progress, verifies)?;
+        }
+        Ok(())
     }
 
     /// Removes the followed files whose events are in the backup's own journals by now. Returns
     /// `false` if it has to be called again.
-    pub(super) fn prune(&self, manifest: &Manifest) -> Result<bool, Setback> {
+    pub(super) fn prune(&self) -> Result<bool, Setback> {
         let mut is_done = true;
         for shard in self.shards.keys() {
-            is_done &= followed::prune(&self.backup, *shard, decided_end(manifest, *shard).position)?;
+            is_done &= followed::prune(&self.backup, *shard, decided_end(&self.manifest, *shard).position)?;
         }
         Ok(is_done)
     }
@@ -136,8 +203,9 @@ impl BankFollower {
             };
 
             let level = parent_follower.progress.level;
+            let fork = fork.map(|fork| (parent, fork.position));
             let progress =
-                FollowedShard { end, settled: nanos, level, fork: fork.map(|fork| (parent, fork.position)) };
+                FollowedShard { end, settled: nanos, level, fork, unjournaled: Unjournaled::default() };
             self.shards.insert(child, ShardFollower::new(&self.backup, self.roster, child, progress, None)?);
         }
         Ok(())
@@ -154,7 +222,8 @@ impl BankFollower {
         let shards = Vec::from_iter(self.shards.values().map(|shard| shard.progress));
         let is_current = |stored: &Progress| stored.shards == shards && stored.configuration == settings.text;
         if !self.stored.as_ref().is_some_and(is_current) {
-            let progress = Progress::new(self.cluster_id.clone(), settings.text.clone(), shards);
+            let progress =
+                Progress::new(self.manifest.content.cluster_id.clone(), settings.text.clone(), shards);
             progress.write(&self.backup)?;
             self.stored = Some(progress);
         }
@@ -165,10 +234,4 @@ impl BankFollower {
 /// Returns the end of the decided events of `shard` in the backup's own journal.
 fn decided_end(manifest: &Manifest, shard: ShardId) -> Anchor {
     manifest.decided(shard).unwrap_or_default().1
-}
-
-impl From<CommandError> for Setback {
-    fn from(error: CommandError) -> Setback {
-        Setback::Unusable(error)
-    }
 }

@@ -1,6 +1,7 @@
 //! Copies the new events of one shard from its servers into the backup.
 
 use std::cmp::Reverse;
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -12,6 +13,9 @@ use crate::base::config::{Cut, Roster};
 use crate::base::types::ShardId;
 use crate::net::context::Context;
 use crate::operate::backup::followed::{Appender, FollowedShard};
+use crate::operate::backup::manifest::Manifest;
+use crate::operate::backup::network::refuse_to_replace;
+use crate::operate::backup::receipts::Continuity;
 use crate::terminal::print::layout::cluster;
 use crate::transport::admin::backup::JournalHead;
 use crate::transport::admin::connection::AskError;
@@ -37,6 +41,8 @@ pub(super) struct ShardFollower {
     links: Vec<ServerLink>,
     /// The time to which the shard can advance, if a majority has said so in the last round.
     pub wall: Option<u64>,
+    /// The latest settled time that a server has reported.
+    pub settled_at_servers: u64,
     /// Whether the last round ended before it had fetched everything.
     pub has_backlog: bool,
 }
@@ -60,13 +66,19 @@ impl ShardFollower {
             appender: Appender::at(backup, shard, progress.end.position)?,
             links: roster.with_clusters(shard.0).servers_of(shard).map(ServerLink::new).collect(),
             wall: None,
+            settled_at_servers: 0,
             has_backlog: false,
         })
     }
 
     /// Asks all servers for the ends of their journals, and stores the events that a majority has.
     /// `followed` is the time up to which the whole backup is complete.
-    pub(super) fn round(&mut self, context: &Context, followed: u64) -> Result<(), Setback> {
+    pub(super) fn round(
+        &mut self,
+        context: &Context,
+        manifest: &Manifest,
+        followed: u64,
+    ) -> Result<(), Setback> {
         self.wall = None;
         self.has_backlog = false;
         if !context.roster().has_shard(self.shard) {
@@ -77,18 +89,21 @@ impl ShardFollower {
             )));
         }
 
-        let answers = each_at_once(&mut self.links, |link| link.head(context, followed));
+        let answers = each_at_once(&mut self.links, |link| link.head(context, followed, manifest.place()));
         let heads = self.heads(answers)?;
+        self.check_receipts(manifest)?;
+
         for (index, head) in &heads {
             self.chain.claim(self.links[*index].server, head);
         }
         let mut walls = Vec::from_iter(heads.iter().map(|(_, head)| head.wall));
         walls.sort_unstable_by_key(|wall| Reverse(*wall));
         self.wall = walls[self.majority - 1];
+        self.settled_at_servers = heads.iter().map(|(_, head)| head.settled).max().unwrap_or_default();
 
         let fetched = self.fetch(context, &heads);
         self.appender.sync()?;
-        self.judge()?;
+        self.judge(manifest)?;
         fetched
     }
 
@@ -102,16 +117,15 @@ impl ShardFollower {
         let errors = Vec::from_iter(answers.iter().filter_map(|answer| answer.as_ref().err()));
         let of_other_bank = Vec::from_iter(errors.iter().filter(|error| error.is_of_other_bank()));
         if let Some(error) = of_other_bank.get(self.majority - 1) {
-            return Err(Setback::Foreign(format!(
-                "the servers of {} belong to another bank ({error})",
-                cluster(shard)
-            )));
+            return Err(
+                self.foreign(format!("the servers of {} belong to another bank ({error})", cluster(shard)))
+            );
         }
 
         let is_restored =
             |head: &&JournalHead| self.restoration.is_some_and(|known| head.restoration > known);
         if answers.iter().flatten().filter(is_restored).count() >= self.majority {
-            return Err(Setback::Foreign("the bank has been restored or recovered since this backup".into()));
+            return Err(self.foreign("the bank has been restored or recovered since this backup"));
         }
 
         let why = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
@@ -123,6 +137,24 @@ impl ShardFollower {
         }
         heads.sort_by_key(|(_, head)| Reverse(head.end.position));
         Ok(heads)
+    }
+
+    /// Checks that the servers continue the image. Their journals cannot show that for numbered
+    /// accounts and users (J6).
+    fn check_receipts(&self, manifest: &Manifest) -> Result<(), Setback> {
+        let Some((place, image)) = manifest.place().zip(manifest.image(self.shard)) else { return Ok(()) };
+        let receipts = self.links.iter().filter_map(ServerLink::receipt);
+        match Continuity::of(place.number, &image.disks, receipts) {
+            Continuity::Continued | Continuity::Unknown => Ok(()),
+            Continuity::RolledBack => Err(self.foreign(format_args!(
+                "{} does not continue this backup, because it runs on older copies of its disks",
+                self.shard
+            ))),
+        }
+    }
+
+    fn foreign(&self, why: impl Display) -> Setback {
+        refuse_to_replace(&self.backup, why).into()
     }
 
     /// Fetches and appends events, up to the position that a majority has reached.
@@ -186,12 +218,16 @@ impl ShardFollower {
         Ok(())
     }
 
-    fn judge(&mut self) -> Result<(), Setback> {
+    fn judge(&mut self, manifest: &Manifest) -> Result<(), Setback> {
         match self.chain.judge() {
             Verdict::Open => {}
             Verdict::Vouched(head) => {
                 self.progress.end = head.end;
-                self.progress.settled = self.progress.settled.max(head.settled);
+                self.progress.advance(
+                    head.settled,
+                    head.digests,
+                    manifest.image(self.shard).map(|image| image.digests),
+                );
                 self.progress.level = self.progress.level.max(head.level);
                 self.cuts = head.cuts;
             }
@@ -199,7 +235,7 @@ impl ShardFollower {
                 self.appender = Appender::at(&self.backup, self.shard, self.chain.end().position)?
             }
             Verdict::OtherHistory => {
-                return Err(Setback::Foreign(format!(
+                return Err(self.foreign(format!(
                     "the journal of {} does not continue this backup at byte {}, so the bank runs on older copies of \
                      its disks, or is damaged there on most servers",
                     self.shard, self.progress.end.position

@@ -1,7 +1,7 @@
 //! The part of a backup that `bank backup --follow` adds: the events since the backup's images.
 //!
 //! ```text
-//! followed/progress.json      the end of each shard's journal, with its hash and settled time
+//! followed/progress.json      the end of each shard's journal, its settled time, and its digests
 //! followed/shard-1.journal/   journal files that lead from the backup's own journal to that end
 //! followed/lock               locked while a command follows the bank
 //! ```
@@ -17,7 +17,7 @@ mod replay;
 #[cfg(test)]
 mod tests;
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -33,11 +33,12 @@ use crate::bank::named::Anchor;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::os::{dirs, durable, whole};
 use crate::base::shell::quoted;
-use crate::base::types::ShardId;
+use crate::base::types::{ShardId, Slot};
 use crate::journal::JournalCopy;
-use crate::terminal::exit::CommandError;
+use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
+use crate::transport::admin::backup::StateDigests;
 
-const DIRECTORY: &str = "followed";
+pub(super) const DIRECTORY: &str = "followed";
 const PROGRESS: &str = "progress.json";
 const DRAFT: &str = "progress.json.new";
 const FORMAT: u32 = 1;
@@ -57,9 +58,33 @@ fn unusable(backup: &Path, what: impl std::fmt::Display) -> CommandError {
     CommandError::failure(format!(
         "{what}; if the bank still runs, `bank backup` into this directory fetches damaged events again; otherwise \
          use another copy, or stop the follower and move {} aside, which leaves the backup as it was at its last \
-         image",
+         image; a copy of a backup that is being followed is whole only if it was made under `flock DIR`",
         quoted(&directory(backup))
     ))
+}
+
+/// Returns the names of the directories with followed events.
+fn journal_names(backup: &Path) -> Vec<PathBuf> {
+    let mut names = dirs::names(&directory(backup)).unwrap_or_default();
+    names.retain(|name| name.extension().is_some_and(|suffix| suffix == "journal"));
+    names
+}
+
+/// Removes the followed events if their progress file is lost. Call this only after a renewal,
+/// whose journals have those events.
+pub(super) fn discard_if_lost(backup: &Path) -> Result<(), CommandError> {
+    if !matches!(Progress::load(backup), Err(ProgressFault::Lost(_))) {
+        return Ok(());
+    }
+
+    let dir = directory(backup);
+    let discard = || {
+        for name in journal_names(backup) {
+            fs::remove_dir_all(dir.join(name))?;
+        }
+        if dir.join(PROGRESS).exists() { durable::remove(&dir.join(PROGRESS)) } else { Ok(()) }
+    };
+    discard().or_failure(cannot_be("emptied", &dir))
 }
 
 /// The contents of `progress.json`.
@@ -88,6 +113,67 @@ pub(super) struct FollowedShard {
     pub level: u32,
     /// For a child: its parent, and the position up to which their journals are equal.
     pub fork: Option<(ShardId, u64)>,
+    /// Stored beside the rest, where 0.9.0 ignores it.
+    #[serde(skip)]
+    pub unjournaled: Unjournaled,
+}
+
+/// What a follower has seen of the parts of a shard's state that it cannot copy.
+#[derive(Clone, Copy, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Unjournaled {
+    /// Those of the last followed state. Servers and followers of 0.9.0 leave them unknown.
+    pub digests: Option<StateDigests>,
+    /// The slot of an image, and the time up to which its numbered accounts have stayed the same.
+    pub as_in_image: Option<(Slot, u64)>,
+}
+
+impl FollowedShard {
+    /// Whether the followed state is known to have no later numbered accounts than `image`.
+    pub(super) fn has_numbered_of(&self, image: StateDigests) -> bool {
+        self.unjournaled.digests.is_some_and(|own| own.slot <= image.slot || own.numbered == image.numbered)
+    }
+
+    /// Takes the settled time and the digests of a state that a majority has reached. `image` has
+    /// the digests of the backup's image.
+    pub(super) fn advance(
+        &mut self,
+        settled: u64,
+        digests: Option<StateDigests>,
+        image: Option<StateDigests>,
+    ) {
+        let before = *self;
+        self.settled = self.settled.max(settled);
+        // A later time with an earlier slot shows a rollback that has lost nothing of this backup.
+        let has_earlier_slot =
+            digests.zip(before.unjournaled.digests).is_some_and(|(new, old)| new.slot < old.slot);
+        if has_earlier_slot && settled <= before.settled {
+            return;
+        }
+        self.unjournaled.digests = digests;
+
+        let Some(image) = image else { return };
+        let is_as_in_image =
+            |digests: Option<StateDigests>| digests.is_some_and(|own| own.numbered == image.numbered);
+        // Accounts that have changed once do not count as unchanged again when they change back.
+        let is_unbroken = match before.unjournaled.as_in_image {
+            Some((slot, until)) if slot == image.slot => {
+                until == before.settled && is_as_in_image(before.unjournaled.digests)
+            }
+            _ => true,
+        };
+        if is_unbroken && is_as_in_image(digests) {
+            self.unjournaled.as_in_image = Some((image.slot, self.settled));
+        }
+    }
+}
+
+/// The reason why the progress file cannot be used.
+enum ProgressFault {
+    /// It is damaged or missing, so no hash verifies the followed events.
+    Lost(String),
+    Unreadable(io::Error),
+    LaterRelease,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -95,6 +181,10 @@ struct StoredProgress {
     /// The CRC-32C of the content as compact JSON.
     crc32c: u32,
     content: Progress,
+    /// The checksum of `unjournaled`, which has an item for each shard. Files of release 0.9.0 lack
+    /// both fields.
+    unjournaled_crc32c: Option<u32>,
+    unjournaled: Option<Vec<Unjournaled>>,
 }
 
 impl Progress {
@@ -106,32 +196,57 @@ impl Progress {
     /// Reads and verifies the progress of a backup. Returns `None` if it was never followed.
     pub(super) fn read(backup: &Path) -> Result<Option<Progress>, CommandError> {
         let path = directory(backup).join(PROGRESS);
-        let fail =
-            |what: &dyn std::fmt::Display| unusable(backup, format_args!("{}: {what}", path.display()));
+        Progress::load(backup).map_err(|fault| match fault {
+            ProgressFault::Lost(what) => unusable(backup, format_args!("{}: {what}", path.display())),
+            ProgressFault::Unreadable(error) => CommandError::failure(format!(
+                "{}: {error}; make it readable, or stop the follower and move {} aside, which leaves the backup as it \
+                 was at its last image",
+                cannot_be("read", &path),
+                quoted(&directory(backup))
+            )),
+            ProgressFault::LaterRelease => {
+                let message = "it needs a later release; use the release that the bank's servers run";
+                CommandError::failure(message).about(path.display())
+            }
+        })
+    }
 
+    fn load(backup: &Path) -> Result<Option<Progress>, ProgressFault> {
         // The file is written before any events, and the events are looked for before it is read.
-        let is_journal = |name: &PathBuf| name.extension().is_some_and(|suffix| suffix == "journal");
-        let has_events = dirs::names(&directory(backup)).is_ok_and(|names| names.iter().any(is_journal));
-        let bytes = match whole::read(&path, whole::MANIFEST) {
+        let has_events = !journal_names(backup).is_empty();
+        let bytes = match whole::read(&directory(backup).join(PROGRESS), whole::MANIFEST) {
+            Ok(bytes) => bytes,
             Err(e) if e.kind() == io::ErrorKind::NotFound && !has_events => return Ok(None),
-            read => read.map_err(|e| fail(&e))?,
+            Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::FileTooLarge) => {
+                return Err(ProgressFault::Lost(e.to_string()));
+            }
+            Err(e) => return Err(ProgressFault::Unreadable(e)),
         };
 
-        let StoredProgress { crc32c, content } =
-            serde_json::from_slice(&bytes).map_err(|e| fail(&format_args!("damaged: {e}")))?;
-        if crc(&content) != crc32c {
-            return Err(fail(&"damaged: bad checksum"));
+        let StoredProgress { crc32c, mut content, unjournaled_crc32c, unjournaled } =
+            serde_json::from_slice(&bytes).map_err(|e| ProgressFault::Lost(format!("damaged: {e}")))?;
+        if crc(&content) != crc32c || unjournaled.as_ref().map(crc) != unjournaled_crc32c {
+            return Err(ProgressFault::Lost("damaged: bad checksum".into()));
         }
         if content.format != FORMAT || content.level() > HIGHEST_LEVEL {
-            let message = "it needs a later release; use the release that the bank's servers run";
-            return Err(CommandError::failure(message).about(path.display()));
+            return Err(ProgressFault::LaterRelease);
+        }
+
+        for (shard, unjournaled) in content.shards.iter_mut().zip(unjournaled.unwrap_or_default()) {
+            shard.unjournaled = unjournaled;
         }
         Ok(Some(content))
     }
 
     /// Replaces the file atomically and durably.
     pub(super) fn write(&self, backup: &Path) -> io::Result<()> {
-        let stored = serde_json::to_vec(&StoredProgress { crc32c: crc(self), content: self.clone() })?;
+        let unjournaled = Vec::from_iter(self.shards.iter().map(|shard| shard.unjournaled));
+        let stored = serde_json::to_vec(&StoredProgress {
+            crc32c: crc(self),
+            content: self.clone(),
+            unjournaled_crc32c: Some(crc(&unjournaled)),
+            unjournaled: Some(unjournaled),
+        })?;
         let dir = directory(backup);
         durable::replace(&dir.join(PROGRESS), &dir.join(DRAFT), 0o600, |mut file| file.write_all(&stored))
     }
@@ -141,7 +256,9 @@ impl Progress {
         if self.cluster_id == manifest.content.cluster_id {
             return Ok(());
         }
-        Err(unusable(backup, format_args!("{}: it belongs to another bank", directory(backup).display())))
+        let what =
+            "it belongs to another bank than the rest of the backup; stop the follower, and move it aside";
+        Err(CommandError::failure(what).about(directory(backup).display()))
     }
 
     pub(super) fn shard(&self, shard: ShardId) -> Option<&FollowedShard> {

@@ -16,6 +16,7 @@ use crate::operate::audit::differences_in;
 use crate::operate::audit::tests::growing::{FOUNDED, Growing, Voted, accounts, in_quarter};
 use crate::operate::backup::copy::{BackupStates, counted_clusters};
 use crate::operate::backup::logged_events::LoggedEvents;
+use crate::operate::backup::manifest::{ImageFacts, ManifestFacts};
 use crate::operate::backup::moment::{Moment, Source};
 use crate::operate::backup::settings::OldSettings;
 use crate::operate::backup::{read_followed_backup, write_files};
@@ -105,6 +106,7 @@ fn followed_backup(image: &Growing, ends: [&Growing; 4]) -> TempDir {
         lineages: Vec::new(),
         decided: banks.iter().map(|bank| (bank.applied(), bank.ledger().head())).collect(),
         left_out: Vec::new(),
+        diverged: Vec::new(),
         faults: Vec::new(),
         banks,
     };
@@ -117,7 +119,10 @@ fn followed_backup(image: &Growing, ends: [&Growing; 4]) -> TempDir {
         let copy = LoggedEvents::from(vec![chunk]).to_copy();
         VerifiedJournal::new(vec![copy], end).expect("it is in memory").store(dir.path(), shard)
     };
-    write_files(dir.path(), &mut states, SystemTime::now(), &OldSettings::default(), store).expect("space");
+    let images = states.banks.iter().map(ImageFacts::of).collect();
+    let facts = ManifestFacts { is_secured: false, place: None, images };
+    write_files(dir.path(), &mut states, SystemTime::now(), &OldSettings::default(), facts, store)
+        .expect("space");
 
     let mut shards = Vec::new();
     let mut cuts = Vec::new();
@@ -139,7 +144,13 @@ fn followed_backup(image: &Growing, ends: [&Growing; 4]) -> TempDir {
         appender.append(start, &journal[start.position as usize..]).expect("space");
 
         let level = end.banks[shard.index()].rules().level;
-        shards.push(FollowedShard { end: ledger.head(), settled: ledger.all_settled(), level, fork });
+        shards.push(FollowedShard {
+            end: ledger.head(),
+            settled: ledger.all_settled(),
+            level,
+            fork,
+            unjournaled: Unjournaled::default(),
+        });
         cuts.extend(ledger.map().cuts());
     }
     Progress::new(format!("{CLUSTER_ID:032x}"), String::new(), shards).write(dir.path()).expect("space");
