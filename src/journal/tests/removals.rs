@@ -127,13 +127,15 @@ fn an_interrupted_repair_leaves_gaps_that_peers_can_fill() {
     let mut overlaps = 0;
 
     for n in 1.. {
-        let (disk, mut files) = written(pieces[..2].iter().chain(&pieces[3..]));
+        let (disk, mut files) = written(pieces[..2].iter().chain(&pieces[3..4]));
         disk.fail_write(n);
         if files.insert(pieces[1].start, pieces[2].end, &bytes(&pieces[1..3])).is_ok() {
             break;
         }
 
-        files.seal().expect("space");
+        for piece in &pieces[4..] {
+            files.write(piece).expect("space");
+        }
         overlaps +=
             files.sealed().windows(2).filter(|pair| pair[0].end.position > pair[1].start.position).count();
         assert!(files.gaps().iter().all(|(start, end)| *start <= end.position), "{:?}", files.gaps());

@@ -171,7 +171,7 @@ impl BankFollower {
     /// Checks that the backup has all its files. With `verifies`, it reads the followed events.
     pub(super) fn check_files(&self, verifies: bool) -> Result<(), CommandError> {
         census::check_images(&self.backup, &self.manifest)?;
-        for (shard, follower) in self.shards.iter() {
+        for (shard, follower) in &self.shards {
             census::check_events(&self.backup, &self.manifest, *shard, &follower.progress, verifies)?;
         }
         Ok(())
