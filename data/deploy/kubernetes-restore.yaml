@@ -1,7 +1,8 @@
 # Restores the backup of kubernetes-backup.yaml into the volumes of kubernetes.yaml. The pod below makes the new
 # directories, for which its node needs room. The old ones stay on their volumes as `server.TIME`. kubernetes.yaml needs
 # one replica for each server of the backup. Leave out the lines about bank-follow unless you use kubernetes-follow.yaml.
-# To return to an earlier moment, add --until to `bank restore`.
+# To return to an earlier moment, add --until to `bank restore`. If numbered accounts have changed between the last image and
+# that moment, or the end of a followed backup, the command refuses; see --numbered-from-image.
 #
 #   kubectl scale deployment bank-follow --replicas 0
 #   kubectl patch cronjob bank-backup -p '{"spec":{"suspend":true}}'
