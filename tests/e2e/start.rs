@@ -31,8 +31,9 @@ fn command(arguments: &[String]) -> Command {
 fn a_name_or_an_address_that_may_come_later_has_an_exit_code_of_its_own() {
     for (host, part) in [("no-such-host.invalid", "no-such-host.invalid"), ("192.0.2.1", "cannot listen on")]
     {
-        let (_dir, arguments) =
+        let (_dir, mut arguments) =
             first_server(|text, port| text.replace(&format!("127.0.0.1:{port}"), &format!("{host}:{port}")));
+        arguments.push("--open-to-network".into());
         let ran = Running::start(command(&arguments)).finish().with_code(75);
         assert!(ran.err.starts_with("error: S1: ") && ran.err.contains(part), "{ran:?}");
     }
