@@ -66,7 +66,8 @@ impl Servers {
             };
             format!(
                 "cluster_id = \"{:032x}\"\nclusters = {CLUSTERS}\nservers_per_cluster = {PER_CLUSTER}\n\
-                 accounts = {accounts}\ninitial_balance = {initial_balance}\nallow_admin = true\n{KEEP}\
+                 accounts = {accounts}\ninitial_balance = {initial_balance}\nallow_admin = true\n\
+                 open_to_network = true\n{KEEP}\
                  [clients]\nrequire_id = false\n[servers]\n{}",
                 std::process::id(),
                 (1..=SERVERS).map(line).collect::<String>()
