@@ -70,7 +70,6 @@ use crate::client::config_file;
 use crate::journal::JournalCopy;
 use crate::ledger::Stamp;
 use crate::net::security::users::{self, Users};
-use crate::node::event_loop::was_secured;
 use crate::operate::configuration;
 use crate::operate::data_dirs::servers;
 use crate::terminal::exit::{CommandError, Exit, ResultExt, cannot_be};
@@ -163,12 +162,7 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
 fn settings_beside(dirs: &[PathBuf], cluster_id: u128) -> Result<OldSettings, CommandError> {
     let mut paths = dirs.iter().map(|dir| dir.with_file_name(configuration::DEFAULT));
     let beside = paths.find(|path| configures_bank(path, cluster_id));
-    if let Some(path) = beside {
-        return OldSettings::read(&path);
-    }
-
-    let is_secured = dirs.iter().any(|dir| was_secured(&FileDisk::open_read_only(dir)));
-    Ok(OldSettings { is_secured, ..OldSettings::default() })
+    OldSettings::of_directories(dirs, beside.as_deref())
 }
 
 fn configures_bank(path: &Path, cluster_id: u128) -> bool {

@@ -93,6 +93,7 @@ pub(super) fn update(
             .ok()
             .flatten()
             .filter(|followed| followed.progress.cluster_id == id_of(&config)),
+        lost_ends: followed::ends_if_lost(to, context.roster().shards()),
         verifies_all,
     };
     if statuses.iter().any(|status| status.ledger.is_some_and(|ledger| ledger.journal.length > 0)) {
@@ -295,6 +296,8 @@ struct NetworkBackup {
     compared_shards: usize,
     /// The followed events, as they were before any log was read.
     followed: Option<Followed>,
+    /// The ends of those events, if no progress file names them.
+    lost_ends: VecMap<ShardId, Anchor>,
     verifies_all: bool,
 }
 
@@ -484,7 +487,8 @@ impl NetworkBackup {
         let followed = self.followed.as_ref().and_then(|followed| followed.progress.shard(shard));
 
         let decided = history.and_then(BackupHistory::decided).map(|(_, end)| end);
-        decided.into_iter().chain(followed.map(|followed| followed.end)).collect()
+        let followed = followed.map(|followed| followed.end).or(self.lost_ends.get(&shard).copied());
+        decided.into_iter().chain(followed).collect()
     }
 
     fn describe(&self) -> String {

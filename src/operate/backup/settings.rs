@@ -13,10 +13,12 @@ use crate::base::os::{durable, whole};
 use crate::client::config_file;
 use crate::net::security::certificate::{self, AUTHORITY, CertificateSubject};
 use crate::net::security::{OPERATOR, users};
+use crate::node::event_loop::was_secured;
 use crate::operate::access::{certify_all_servers, create_certificates};
 use crate::operate::configuration::{self, argument};
 use crate::operate::init::{self, InitArgs};
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
+use crate::wal::FileDisk;
 
 /// The name of the certificate directory next to the new configuration.
 const CERTIFICATES: &str = "certificates";
@@ -62,6 +64,31 @@ impl OldSettings {
         }
         let is_secured = config.context.security().is_some_and(|security| security.is_required());
         Ok(OldSettings { configuration, users, certificates, is_secured })
+    }
+
+    /// Returns the settings of the servers with the directories `dirs`, whose configuration is at
+    /// `path` if there is one.
+    ///
+    /// # Errors
+    ///
+    /// The configuration cannot be read, or would open a bank that the directories show as secured
+    /// (J15).
+    pub(crate) fn of_directories(dirs: &[PathBuf], path: Option<&Path>) -> Result<OldSettings, CommandError> {
+        let secured = dirs.iter().find(|dir| was_secured(&FileDisk::open_read_only(dir)));
+        let Some(path) = path else {
+            return Ok(OldSettings { is_secured: secured.is_some(), ..OldSettings::default() });
+        };
+
+        let settings = OldSettings::read(path)?;
+        match secured.filter(|_| !settings.is_secured) {
+            None => Ok(settings),
+            Some(dir) => Err(CommandError::usage(format!(
+                "{}: lacks tls = \"required\", but the server of {} was secured; use the configuration with which \
+                 it last ran",
+                path.display(),
+                dir.display()
+            ))),
+        }
     }
 
     /// Returns whether a configuration that has to be made up is that of a secured bank. Any sign

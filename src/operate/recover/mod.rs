@@ -105,6 +105,7 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     };
     let difference_to: Vec<_> = args.difference_to.iter().copied().map(AccountId).collect();
     let followed = Vec::from_iter(backups.iter().filter_map(|backup| backup.followed.as_ref()));
+    let settings = OldSettings::of_directories(&dirs, Some(&args.config))?;
     let RecoveredBank { banks, journals, events, summary, items } =
         plan(&identity, &sources, &mut remains, &followed, &journal, &difference_to)?;
     let newer_backup = newer_backup.filter(|_| remains.iter().any(|shard| !shard.is_complete));
@@ -117,7 +118,6 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     }
     let cluster_id = rand::random();
     let topology = identity.topology;
-    let settings = OldSettings::read(&args.config)?;
     let held_level = lowest_hold(&dirs);
     let new = NewBank { cluster_id, topology, settings, banks: &banks, journals, events, held_level };
     print::remark(new.write(&args.to)?);

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use super::followed::{now, request, small_bank, stamp};
+use super::followed::{files_of_ann, now, request, small_bank, stamp};
 use super::*;
 use crate::support::local::{Local, Stops};
 use crate::support::numbered;
@@ -127,6 +127,52 @@ fn a_secured_bank_stays_secured_without_its_configuration() {
         Guest::at(&format!("127.0.0.1:{}", local.base_port + 101)).ask("DEPOSIT ann/EUR 9 KEY stranger");
     assert!(said.parse::<Stamp>().is_err(), "J15: {said}");
     assert_eq!(request(&again, "balance ann/EUR"), "100");
+}
+
+#[test]
+fn an_outdated_configuration_does_not_open_a_secured_bank() {
+    let (local, _) = small_bank(true);
+    local.run("down", &[]).with_code(0);
+    let config = fs::read_to_string(&local.config).expect("a configuration");
+    for mode in ["off", "optional"] {
+        fs::write(&local.config, config.replace("tls = \"required\"", &format!("tls = \"{mode}\"")))
+            .expect("space");
+        let again = beside(&local, "again");
+        for command in [&["backup"][..], &["recover", "--config", &local.config, "--yes"]] {
+            let refused = run(&[command, &[&local.place, "--to", &again]].concat()).with_code(2);
+            assert!(refused.err.contains("was secured") && !Path::new(&again).exists(), "J15: {refused:?}");
+        }
+    }
+}
+
+#[test]
+fn followed_events_without_their_progress_file_are_not_replaced_by_another_history() {
+    let (local, _) = small_bank(false);
+    let old = &local.place;
+    let [copy, older] = ["copy", "older"].map(|name| local.dir.path().join(name));
+    let mut follower = following(follow_command(old, &copy, &["--renew-after", "1day"]));
+    await_stamp(&copy, stamp(old, "deposit ann/EUR 1 key early"));
+    local.run("down", &[]).with_code(0);
+    copy_all(Path::new(old), &older);
+    local.run("up", &[]).with_code(0);
+    await_stamp(&copy, stamp(old, "deposit ann/EUR 1000 key lost"));
+    follower.kill();
+
+    local.run("down", &[]).with_code(0);
+    fs::remove_dir_all(old).and_then(|()| fs::rename(&older, old)).expect("a rollback");
+    local.run("up", &[]).with_code(0);
+    fs::remove_file(copy.join("followed/progress.json")).expect("a file");
+
+    // The bank's journal is first shorter than the followed one, and then longer.
+    let files = files_of_ann(&copy);
+    for round in 0..2 {
+        assert!(fetch(old, &copy).with_code(2).err.contains("another history"), "J6");
+        Running::start(follow_command(old, &copy, &[])).finish().with_code(2);
+        assert!(!files.is_empty() && files_of_ann(&copy) == files);
+        for n in 0..2 {
+            stamp(old, &format!("deposit ann/EUR 1 key other-{round}-{n}"));
+        }
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::bank::named::Anchor;
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::base::os::{durable, flush};
 use crate::base::types::ShardId;
-use crate::journal::{file_name, open_header, positions};
+use crate::journal::{StoredFile, file_name, open_header, positions};
 use crate::operate::backup::journal::files_in;
 use crate::wal::bulk::write_cached;
 use crate::wal::{Disk, DiskFile, FileDisk};
@@ -78,6 +78,21 @@ fn starts(dir: &Path) -> io::Result<Vec<u64>> {
     if dir.exists() { positions(&FileDisk::open_read_only(dir)) } else { Ok(Vec::new()) }
 }
 
+/// Returns the end of the intact events in the last file of `shard` that can be read.
+pub(super) fn last_event_end(backup: &Path, shard: ShardId) -> Option<Anchor> {
+    let dir = events_dir(backup, shard);
+    let end_of =
+        |file: &StoredFile| Some(file.start?.follow(&read_events(&dir, file, file.bytes).ok()?, u64::MAX));
+    files_in(&dir).inventory.files.iter().rev().find_map(end_of)
+}
+
+/// Reads the first `bytes` after the header of a file.
+fn read_events(dir: &Path, file: &StoredFile, bytes: u64) -> io::Result<Vec<u8>> {
+    let mut events = vec![0; bytes as usize];
+    FileDisk::open_read_only(dir).open(&file.name())?.read_at(&mut events, file.offset_of(file.position))?;
+    Ok(events)
+}
+
 /// Whether the files of `shard` lead from the position `from` to `end`.
 pub(in crate::operate::backup) fn are_intact(
     backup: &Path,
@@ -90,11 +105,8 @@ pub(in crate::operate::backup) fn are_intact(
         if end.position <= from || file.position >= end.position {
             continue;
         }
-        let mut events = vec![0; file.bytes.min(end.position - file.position) as usize];
-        let opened = FileDisk::open_read_only(&dir).open(&file.name());
-        let read = opened.and_then(|opened| opened.read_at(&mut events, file.offset_of(file.position)));
-        match file.start {
-            Some(start) if read.is_ok() && start.follow(&events, end.position) == end => end = start,
+        match (file.start, read_events(&dir, file, file.bytes.min(end.position - file.position))) {
+            (Some(start), Ok(events)) if start.follow(&events, end.position) == end => end = start,
             _ => return false,
         }
     }

@@ -34,6 +34,7 @@ use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::os::{dirs, durable, whole};
 use crate::base::shell::quoted;
 use crate::base::types::{ShardId, Slot};
+use crate::base::vec_map::VecMap;
 use crate::journal::JournalCopy;
 use crate::terminal::exit::{CommandError, ResultExt, cannot_be};
 use crate::transport::admin::backup::StateDigests;
@@ -68,6 +69,15 @@ fn journal_names(backup: &Path) -> Vec<PathBuf> {
     let mut names = dirs::names(&directory(backup)).unwrap_or_default();
     names.retain(|name| name.extension().is_some_and(|suffix| suffix == "journal"));
     names
+}
+
+/// Returns the ends of the followed events of `shards`, if their progress file is lost. The bank
+/// must have these events before they are discarded (J6).
+pub(super) fn ends_if_lost(backup: &Path, shards: impl Iterator<Item = ShardId>) -> VecMap<ShardId, Anchor> {
+    if !matches!(Progress::load(backup), Err(ProgressFault::Lost(_))) {
+        return VecMap::new();
+    }
+    shards.filter_map(|shard| Some((shard, files::last_event_end(backup, shard)?))).collect()
 }
 
 /// Removes the followed events if their progress file is lost. Call this only after a renewal,
