@@ -94,8 +94,7 @@ enum Command {
     /// Found a new bank whose servers run with --format.
     #[command(after_help = "Run this once, by hand. Never put it into a start script: if all volumes are \
         missing, it founds an empty bank in place of yours. It changes nothing in a bank that is founded, \
-        and the directories of `bank init` do not need it. The configuration must set allow_admin. The \
-        exit code is 0 if every cluster is founded afterwards.")]
+        and the directories of `bank init` do not need it. The exit code is 0 if every cluster is founded afterwards.")]
     Found {
         #[command(flatten)]
         bank: BankOperand,

@@ -53,8 +53,6 @@ pub(crate) enum Rejection {
 /// Checks each hello against the configuration, and against the peers that are connected already.
 pub(crate) struct Handshake {
     me: NodeId,
-    /// Whether operators may send admin commands over the wire.
-    allows_admin: bool,
     peers: VecMap<NodeId, PeerRecord>,
 }
 
@@ -101,8 +99,8 @@ impl PeerRecord {
 }
 
 impl Handshake {
-    pub(crate) fn new(me: NodeId, allows_admin: bool) -> Handshake {
-        Handshake { me, allows_admin, peers: VecMap::new() }
+    pub(crate) fn new(me: NodeId) -> Handshake {
+        Handshake { me, peers: VecMap::new() }
     }
 
     /// Records that an admitted peer sent a message.
@@ -159,7 +157,6 @@ impl Handshake {
                 self.claim_name(now, token, server, disk, process)?;
                 Ok(ConnectionRole::Peer(server))
             }
-            (Opener::Admin, _) if !self.allows_admin => Err(Rejection::NoAdminCommands),
             _ if *login == Login::Missing => Err(Rejection::NoCertificate),
             (Opener::Admin, _) => Ok(ConnectionRole::Admin),
             (Opener::Client, _) if login.is_operator() => Ok(ConnectionRole::Client),
@@ -242,7 +239,7 @@ mod tests {
 
     /// S1, which has admitted process 1 of S2, with disk 5 and on connection 10.
     fn connected() -> Handshake {
-        let mut handshake = Handshake::new(S1, false);
+        let mut handshake = Handshake::new(S1);
         assert_eq!(greet(&mut handshake, ms(0), 10, 5, 1), Answer::Admitted);
         handshake
     }

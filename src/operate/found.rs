@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::base::types::{NodeId, ShardId, Slot};
 use crate::base::vec_map::VecMap;
+use crate::node::handshake::Rejection;
 use crate::node::health::poll::{self, StatusResult};
 use crate::node::health::servers_are;
 use crate::operate::configuration;
@@ -20,7 +21,7 @@ use crate::terminal::print::layout::{cluster, joined};
 use crate::transport::admin::command::{AdminCommand, AdminReport};
 use crate::transport::admin::connection::{self, AskError};
 use crate::transport::admin::findings::FindingKind;
-use crate::transport::admin::status::{ServerRole, Status};
+use crate::transport::admin::status::ServerRole;
 use crate::transport::connections::Context;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -59,7 +60,7 @@ pub(super) fn found_shards(
     let mut has_reported = false;
     loop {
         let statuses = poll::ask_all(context);
-        let has_log = |server| statuses[&server].as_ref().is_ok_and(|status| status.decided > Slot::ZERO);
+        let has_log = |server| has_log(&statuses[&server]);
         let unfounded: BTreeSet<ShardId> =
             shards.iter().copied().filter(|shard| !roster.servers_of(*shard).any(has_log)).collect();
         let is_late = begun.elapsed() > timeout;
@@ -68,8 +69,7 @@ pub(super) fn found_shards(
             // A server without the founding entry does not vote, so its cluster could not spare
             // another one yet.
             let members = allowed.iter().flat_map(|shard| roster.servers_of(*shard));
-            let behind: Vec<NodeId> =
-                members.filter(|server| !statuses[server].as_ref().is_ok_and(has_begun)).collect();
+            let behind: Vec<NodeId> = members.filter(|server| !has_begun(&statuses[server])).collect();
             if behind.is_empty() {
                 return Ok(allowed);
             }
@@ -100,10 +100,19 @@ pub(super) fn found_shards(
     }
 }
 
-/// Whether a server has the first slot of its shard, and knows its users (U2).
-fn has_begun(status: &Status) -> bool {
-    status.decided > Slot::ZERO
-        && !status.findings.iter().any(|finding| finding.is(FindingKind::UsersUnconfirmed))
+/// Whether a server has the first slot of its shard. Without `allow_admin`, it refuses this command
+/// from then on.
+fn has_log(answer: &StatusResult) -> bool {
+    match answer {
+        Ok(status) => status.decided > Slot::ZERO,
+        Err(error) => error.to_string().contains(&Rejection::NoAdminCommands.to_string()),
+    }
+}
+
+/// Whether a server has its log, and does not report that it has yet to confirm its users (U2).
+fn has_begun(answer: &StatusResult) -> bool {
+    let mut findings = answer.iter().flat_map(|status| &status.findings);
+    has_log(answer) && !findings.any(|finding| finding.is(FindingKind::UsersUnconfirmed))
 }
 
 /// Fails if waiting cannot help: one of the `servers` refuses this program, or reports that its

@@ -2,8 +2,11 @@
 //! always contain `--format`, as those of containers do.
 
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
+use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::admin::findings::FindingKind;
 use shardpaxosbank::internal::admin::status::ServerRole;
+use shardpaxosbank::types::NodeId;
 
 use crate::support::local::get;
 use crate::support::ports::free_ports;
@@ -126,10 +129,23 @@ fn bank_found_names_a_server_that_cannot_found() {
     eventually("the reason", || {
         found(&all, &["--wait", "1"]).with_code(1).err.contains("comes from --rejoin").then_some(())
     });
+}
 
-    let mut closed = Processes::builder().servers(1).without_admin().prepare();
-    closed.launch_all(&[1]);
-    assert!(found(&closed, &[]).with_code(2).err.contains("allow_admin"));
+#[test]
+fn a_bank_without_admin_commands_takes_only_those_that_found_it() {
+    let mut all = Processes::builder().clusters(2).without_admin().prepare();
+    all.launch_all(&[1, 2, 3, 4, 5, 6]);
+    let context = &all.config.context;
+    let is_refused = |command| {
+        let answer = connection::ask(context, NodeId(1), &command);
+        answer.is_err_and(|error| error.to_string().contains("allow_admin"))
+    };
+    assert!(is_refused(AdminCommand::Fail));
+
+    assert!(found(&all, &[]).with_code(0).out.contains("Founded the bank"));
+    has_balance(&all, 11, 100);
+    assert!(found(&all, &[]).with_code(0).out.contains("founded already"));
+    assert!([AdminCommand::Status, AdminCommand::Found, AdminCommand::Fail].into_iter().all(is_refused));
 }
 
 /// No leader has confirmed the users yet (U2).

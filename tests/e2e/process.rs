@@ -154,8 +154,7 @@ fn missing_servers_are_no_quorum_and_no_hang() {
 /// row runs.
 #[test]
 fn a_configuration_that_does_not_fit_is_refused_by_name() {
-    let mut all = Processes::builder().clusters(3).without_admin().prepare();
-    all.launch_all(&Vec::from_iter(1..=9));
+    let all = Processes::builder().clusters(3).without_admin().start();
     let file = put(all.dir.path(), "one.csv", &set_text(1, &all.topology(), &["(1, 2, 1)".into()]));
     let text = std::fs::read_to_string(&all.path).expect("the configuration");
     for (from, to, part) in [

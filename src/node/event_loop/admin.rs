@@ -14,6 +14,7 @@ use crate::net::refusals;
 use crate::node::event_loop::listing::ListingJob;
 use crate::node::event_loop::state::{NodeState, ReadProgress};
 use crate::node::event_loop::{Control, Node};
+use crate::node::handshake::Rejection;
 use crate::shard::{Input, Shard};
 use crate::trace::TraceEventKind;
 use crate::transport::admin::activity::{Activity, LISTED_IN_DOUBT};
@@ -156,6 +157,10 @@ impl<D: SharedDisk> Node<D> {
         token: usize,
         inputs: &mut Vec<Input>,
     ) {
+        if !self.takes_command(&state.shard, &command) {
+            return self.reject(token, &Rejection::NoAdminCommands.to_string());
+        }
+
         let who = self.conns.name(token);
         let reply = ReportDestination::Connection(token);
         if !command.is_open_to_all_users() && !self.conns.login(token).is_ok_and(Login::is_operator) {

@@ -1,10 +1,10 @@
 //! Reports that a server waits for `bank found`, and executes that command (W3).
 
-use crate::base::types::Time;
+use crate::base::types::{Slot, Time};
 use crate::node::event_loop::Node;
 use crate::shard::founding::FoundingObstacle;
 use crate::shard::{Input, Shard};
-use crate::transport::admin::command::AdminReport;
+use crate::transport::admin::command::{AdminCommand, AdminReport};
 use crate::transport::admin::findings::{Finding, FindingKind};
 use crate::transport::admin::status::awaited_servers_message;
 use crate::wal::SharedDisk;
@@ -23,6 +23,13 @@ impl<D: SharedDisk> Node<D> {
         }
 
         is_unfounded.then(|| Finding::new(FindingKind::Unfounded, UNFOUNDED).unready())
+    }
+
+    /// Whether this server takes `command` over the wire. Until it has a log, it takes those of
+    /// `bank found` even without `allow_admin`, or such a bank could never begin.
+    pub(super) fn takes_command(&self, shard: &Shard, command: &AdminCommand) -> bool {
+        let is_for_founding = matches!(command, AdminCommand::Status | AdminCommand::Found);
+        self.admission.allows_admin || is_for_founding && shard.replica().decided() == Slot::ZERO
     }
 
     /// Allows the core to found its shard, unless that shard may exist already.

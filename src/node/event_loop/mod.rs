@@ -85,7 +85,7 @@ use crate::node::rejections::RecentRejections;
 use crate::node::turn_log::{LoopState, ReportedDamage, StatusPublisher};
 use crate::paxos::{Direction, Message};
 use crate::shard::witness::Testimony;
-use crate::shard::{Input, UnlistedCluster, drive};
+use crate::shard::{Input, Shard, UnlistedCluster, drive};
 use crate::trace::{Recorder, ServerTap, TraceEventKind};
 use crate::transport::admin::command::{AdminCommand, AdminReport};
 use crate::transport::admin::config_changes::ConfigState;
@@ -218,6 +218,8 @@ struct Node<D: SharedDisk> {
 /// Changes when a connection is admitted, rejected or closed.
 struct Admission {
     handshake: Handshake,
+    /// Whether operators may send admin commands over the wire.
+    allows_admin: bool,
     /// The rejections that this server has received, and those that it has sent.
     rejections: Refusals,
     sent_rejections: RecentRejections,
@@ -367,7 +369,8 @@ impl<D: SharedDisk> Node<D> {
         let gateway = Gateway::of_server(&conns.context, settings, gateway_waker, now);
 
         let admission = Admission {
-            handshake: Handshake::new(me, admin),
+            handshake: Handshake::new(me),
+            allows_admin: admin,
             rejections: Refusals::default(),
             sent_rejections: RecentRejections::default(),
             other_timeouts: OtherTimeouts::default(),
@@ -738,7 +741,7 @@ impl<D: SharedDisk> Node<D> {
             return;
         }
         match received {
-            Received::Hello(hello) => return self.handle_hello(now, token, &hello),
+            Received::Hello(hello) => return self.handle_hello(&state.shard, now, token, &hello),
             Received::Server(server) => {
                 self.exempt_server(token, server);
                 self.conns.return_capabilities(token);
@@ -947,13 +950,16 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Admits or rejects the other end of a connection, which has sent its hello.
-    fn handle_hello(&mut self, now: Time, token: usize, hello: &Hello) {
+    fn handle_hello(&mut self, shard: &Shard, now: Time, token: usize, hello: &Hello) {
         let audience = self.conns.audience(token);
         let login = self.conns.login(token).cloned().map_err(Rejection::from);
         let admitted = login.and_then(|login| {
             self.admission.handshake.admit(now, &self.conns.context, token, audience, &login, hello)
         });
         match admitted {
+            Ok(ConnectionRole::Admin) if !self.takes_command(shard, &AdminCommand::Found) => {
+                self.reject(token, &Rejection::NoAdminCommands.to_string())
+            }
             Err(why @ Rejection::Twin { server, .. }) => {
                 self.reject_as(token, &why.to_string(), Some(server))
             }
