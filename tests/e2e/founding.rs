@@ -6,8 +6,10 @@ use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::admin::findings::FindingKind;
 use shardpaxosbank::internal::admin::status::ServerRole;
-use shardpaxosbank::types::NodeId;
+use shardpaxosbank::internal::shard::witness::Memory;
+use shardpaxosbank::types::{NodeId, ShardId};
 
+use crate::past::look;
 use crate::support::local::get;
 use crate::support::ports::free_ports;
 use crate::support::processes::{Guest, Processes};
@@ -112,7 +114,11 @@ fn a_second_bank_found_changes_nothing() {
 fn bank_found_refuses_a_cluster_that_others_remember() {
     let mut all = Processes::builder().clusters(2).servers(1).start();
     pay(&all, "1 11 60 KEY rent");
-    // A server that stops tells its witnesses how far it has got.
+    // Witnesses may miss a shard's last second, which is all of this one's life so far (W4).
+    eventually("S1 to remember D2", || {
+        let memory = Memory::decode(None, look(&all, 1)?.witness_memory().1);
+        (memory.shard(ShardId(2)).decided.0 > 0).then_some(())
+    });
     unmount(&mut all, &[2]);
 
     let refusal = all.begin_founding().finish().with_code(1).err;

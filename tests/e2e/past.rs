@@ -53,7 +53,7 @@ fn restart(all: &mut Processes, servers: &[usize]) {
 }
 
 /// Opens the log of a server without changing it.
-fn look(all: &Processes, server: usize) -> Option<Wal<Overlay>> {
+pub fn look(all: &Processes, server: usize) -> Option<Wal<Overlay>> {
     let expected =
         ExpectedIdentity { cluster_id: None, topology: all.topology(), server: NodeId(server as u16) };
     Wal::open(Overlay::new(FileDisk::open_read_only(all.place(server))), expected).ok().map(|(wal, _)| wal)
