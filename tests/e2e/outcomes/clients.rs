@@ -90,6 +90,11 @@ impl Answer {
             },
             Error::Aborted { reason: Reason::InsufficientBalance, .. } => "INSUFFICIENT",
             Error::Aborted { reason: Reason::UnknownAccount, .. } => "UNKNOWNACCOUNT",
+            // This refusal lasts too, but Rust does not call it final: the same hold may have been
+            // posted.
+            Error::Aborted { reason: Reason::IdReused, is_final: false, .. } if write.kind == Kind::Hold => {
+                return Answer::finally("IDREUSED");
+            }
             Error::Aborted { reason: Reason::IdReused, .. } => "IDREUSED",
             Error::Aborted { reason: Reason::InvalidAmount, .. } => "ABOVEHOLD",
             Error::Cancelled => "CANCELLED",
