@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use shardpaxosbank::internal::operate::import::{
-    CsvLayout, DateOrder, Decimals, ImportArgs, Renamed, SkippedRows, parse_currency,
+    CsvLayout, DateOrder, Decimals, ImportArgs, Renamed, RowFilter, parse_currency,
 };
 use shardpaxosbank::ledger::{Limit, Moment};
 
@@ -20,8 +20,9 @@ currency, date, memo, ref and leg. Amounts are whole minor units, unless
   rent-11,alice/EUR,bob/EUR,90050,2026-11-03,Rent
 
 Adjacent rows with one account and key are one transaction. The whole file is
-checked first. The import then follows its order, stops at a refusal, and is
-safe to run again. It keeps a copy of the file in $TMPDIR.
+checked first, and any doubt about money ends the run with exit code 2 and the
+flags that settle it. The import then follows the file's order, stops at a
+refusal, and is safe to run again. It keeps a copy of the file in $TMPDIR.
 
 A statement may have the columns debit, credit, direction and balance. Its
 running balances are checked, unless --column balance= is given. Fees are read
@@ -37,7 +38,8 @@ const LAYOUT: &str = "Layout of a CSV file";
 pub struct Import {
     /// The CSV file, or the output of `bank export --json`.
     file: PathBuf,
-    /// Open the accounts of a file with the column account, and optionally limit.
+    /// Open the accounts of a file with the column account, and optionally limit. With
+    /// --column state=NAME, also freeze and close them as listed.
     #[arg(long)]
     accounts: bool,
     /// Check the file and print its rows as they are understood. This needs no bank, except with
@@ -51,11 +53,17 @@ pub struct Import {
     /// none.
     #[arg(long, value_name = "LIMIT", conflicts_with = "accounts")]
     open_missing: Option<Limit>,
-    /// Book rows although an import with other flags has booked them.
+    /// Take rows that may be booked in another form for further payments.
     #[arg(long, conflicts_with = "accounts")]
     allow_similar_rows: bool,
-    /// Reverse the payments that imports have made from the rows of the file, whatever their flags
-    /// were. With --dry-run, print the reversals.
+    /// Take such rows for booked, if entries have their accounts and amounts.
+    #[arg(long, conflicts_with_all = ["accounts", "undo"])]
+    skip_similar_rows: bool,
+    /// Accept a JSON export that begins after the bank's backup, or ends before --until.
+    #[arg(long, conflicts_with_all = ["accounts", "undo"])]
+    allow_gap: bool,
+    /// Reverse the payments that imports have made from the rows of the file. A statement needs
+    /// --statement-of and --currency. With --dry-run, print the reversals.
     #[arg(long, group = "reads_statements", conflicts_with_all = ["accounts", "until"])]
     undo: bool,
     /// Let --undo override overdraft limits and freezes.
@@ -99,7 +107,23 @@ pub struct Import {
     /// Leave out the rows with this value in a column of the file, as in Status=Pending. Case is
     /// ignored, and an empty value matches empty cells. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", help_heading = LAYOUT)]
-    skip_rows: Vec<SkippedRows>,
+    skip_rows: Vec<RowFilter>,
+    /// Book the rows with this value, although it suggests that they are no payments, as in
+    /// Status=Pending. Can be repeated.
+    #[arg(long, value_name = "NAME=VALUE", conflicts_with = "accounts", help_heading = LAYOUT)]
+    book_rows: Vec<RowFilter>,
+    /// Ignore a column, although it seems to hold amounts or states. Can be repeated.
+    #[arg(long, value_name = "NAME", help_heading = LAYOUT)]
+    ignore_column: Vec<String>,
+    /// Accept quoted cells that go on over lines which look like rows.
+    #[arg(long, help_heading = LAYOUT)]
+    allow_line_breaks: bool,
+    /// Read the first row as data. Give the columns by position, as in --column amount=#3.
+    #[arg(long, conflicts_with = "header", help_heading = LAYOUT)]
+    no_header: bool,
+    /// Read the first row as a header, although it looks like data.
+    #[arg(long, help_heading = LAYOUT)]
+    header: bool,
     /// Read 03/04/2026 as 3 April.
     #[arg(long, conflicts_with_all = ["month_first", "accounts"], help_heading = LAYOUT)]
     day_first: bool,
@@ -123,6 +147,10 @@ impl Import {
             allows_equal_rows: self.allow_equal_rows,
             skips_no_ops: self.skip_no_ops,
             skipped_rows: self.skip_rows,
+            booked_rows: self.book_rows,
+            ignored_columns: self.ignore_column,
+            allows_line_breaks: self.allow_line_breaks,
+            has_header: (self.header || self.no_header).then_some(self.header),
             date_order: day_first.or(self.month_first.then_some(DateOrder::MonthFirst)),
         };
         ImportArgs {
@@ -130,9 +158,11 @@ impl Import {
             file: self.file,
             layout,
             open_missing: self.open_missing,
-            keeps_going: self.keep_going,
+            keeps_going: self.keep_going || self.undo,
             is_dry_run: self.dry_run,
             allows_similar_rows: self.allow_similar_rows,
+            skips_similar_rows: self.skip_similar_rows,
+            allows_gap: self.allow_gap,
             is_undo: self.undo,
             is_forced: self.force,
             until: self.until.map(Moment::end),

@@ -103,7 +103,8 @@ impl Bank {
         Ok(self.all_pages(checked(subject)?)?.entries)
     }
 
-    /// Returns the entries that imports have made from these rows, and their reversals (L14).
+    /// Returns the entries that imports have made from these rows, and their reversals (L14). See
+    /// [`Subject::Imported`] for other hashes.
     pub(crate) fn imported_from(&self, rows: Vec<RowHash>) -> Result<Vec<Entry>, Error> {
         Ok(self.all_pages(checked(Subject::Imported { rows, selection: Selection::ALL })?)?.entries)
     }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::order::{OrderedReader, TimeMark};
 use super::recent_index::RecentIndex;
 use super::run::{FilterProbe, PageCache};
-use super::view::{EventSource, JournalView, ReadFailure};
+use super::view::{EventSource, JournalView, OpenFiles, ReadFailure};
 use crate::bank::command::{KeyFinding, LedgerEntry};
 use crate::bank::named::{IndexRecord, JournalEvent, Original, Topic, index_hash, usage_of_index_hash};
 use crate::base::config::Rules;
@@ -73,16 +73,19 @@ impl Probes {
 }
 
 /// Returns the earlier uses of the lookup's keys that the index of its view covers, and the result
-/// of comparing its fields with those of its original.
+/// of comparing its fields with those of its original. It leaves the files that it has read open in
+/// `files`, which must belong to the same view.
 pub(super) fn look_up<D: Disk>(
     disk: &D,
     lookup: &KeyLookup<D::File>,
     recent: &Mutex<RecentIndex>,
+    files: &mut OpenFiles<D::File>,
 ) -> Result<KeyFinding, ReadFailure> {
     let KeyLookup { view, terms: LookupTerms { rules, original }, .. } = lookup;
     let request = &LedgerEntry::decode(&lookup.entry).expect("J3: the leader has checked the entry");
     let probes = Probes::of(request, FilterProbe::new(index_hash(request.account, request.key)), *rules);
     let mut source = EventSource::new(disk, view, &lookup.tail);
+    source.files = std::mem::take(files);
 
     let compares = request.needs_comparison(*rules) && original.is_none();
     let mut first = find(view, &mut source, &probes.key, |event| {
@@ -104,17 +107,19 @@ pub(super) fn look_up<D: Disk>(
         }
     }
 
-    match *original {
-        None => Ok(finding),
-        Some(Original::At(position)) => Ok(finding.compared(request, &source.event(position)?)),
+    let finding = match *original {
+        None => finding,
+        Some(Original::At(position)) => finding.compared(request, &source.event(position)?),
         Some(Original::Opening(stamp)) => {
             let mut recent = recent.lock();
             recent.cover(view.progress.indexed, lookup.head, &mut source)?;
             let mut journal = OrderedReader::new(source, view, &recent, lookup.head, TimeMark::default());
             let compared = journal.inspect(stamp, |event| Some(Some(finding.compared(request, event))))?;
-            Ok(compared.unwrap_or_else(KeyFinding::uncertain))
+            return Ok(compared.unwrap_or_else(KeyFinding::uncertain));
         }
-    }
+    };
+    *files = source.files;
+    Ok(finding)
 }
 
 /// Examines the events with the hash of `key`, latest first. An event matches only if it has the

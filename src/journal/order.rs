@@ -455,7 +455,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         Ok(page)
     }
 
-    /// Like [`Self::page`], for the entries whose fingerprints name one of `rows`.
+    /// Like [`Self::page`], for the entries whose fingerprints or keys have one of these hashes.
     pub(super) fn page_of_rows(
         &mut self,
         rows: &[RowHash],
@@ -479,7 +479,11 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
 
         for (position, rows) in found {
             let event = self.source.event(position)?;
-            if event.entry.is_some_and(|entry| entry.import_hashes().any(|hash| rows.contains(&&hash))) {
+            let key = event.details.key.map(fingerprint::for_key);
+            if event
+                .entry
+                .is_some_and(|entry| entry.import_hashes().chain(key).any(|hash| rows.contains(&&hash)))
+            {
                 builder.offer(&event, None).ok_or(ReadFailure::Event(position))?;
             }
         }

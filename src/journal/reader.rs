@@ -128,7 +128,7 @@ pub struct JournalReader<D: Disk> {
     names: NameOrder,
     /// The last time that a query has searched for. The next one most likely needs it too.
     time_mark: TimeMark,
-    /// The files that the last query has read, with its view. They are closed when the reader gets
+    /// The files that the last query or lookup has read, with its view. They are closed when the reader gets
     /// another view or has no work, because the keeper may have replaced them.
     open_files: Option<FilesOfView<D::File>>,
     max_open_files: usize,
@@ -291,7 +291,9 @@ impl<D: Disk + Clone> JournalReader<D> {
             }
             self.lookups.extend(self.inbox.lookups.try_iter());
             let Some(lookup) = self.lookups.pop() else { break };
-            let found = lookup::look_up(&self.disk, &lookup, &self.recent);
+            self.open_files.take_if(|(view, _)| !Arc::ptr_eq(view, &lookup.view));
+            let (_, files) = self.open_files.get_or_insert_with(|| (lookup.view.clone(), Vec::new()));
+            let found = lookup::look_up(&self.disk, &lookup, &self.recent, files);
             if let Err(failure) = &found
                 && let Some(cold) = &self.forwarder
                 && cold.forward_lookup(&self.disk, *failure, &lookup)

@@ -7,11 +7,12 @@
 //! ready when the coordinator retries the request.
 
 use std::cell::OnceCell;
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam::channel::Sender;
+use foldhash::HashMap;
 
 use super::lookup::{EncodedEntry, KeyLookup, LookupResult, LookupTerms, Probes};
 use super::run::FilterProbe;
@@ -70,7 +71,7 @@ impl<F: DiskFile> KeySearcher<F> {
     pub(super) fn new(reader: Sender<KeyLookup<F>>) -> KeySearcher<F> {
         KeySearcher {
             reader,
-            lookups: HashMap::new(),
+            lookups: HashMap::default(),
             unanswered_bytes: 0,
             answered: VecDeque::new(),
             answered_bytes: 0,

@@ -39,6 +39,14 @@ pub(crate) fn index_hash(row: &RowHash) -> u64 {
     u64::from_le_bytes(*row.first_chunk().expect("a row's hash is longer"))
 }
 
+/// Returns the hash that asks for the entries under a key instead of a row, given the hash under
+/// which the index lists that key.
+pub(crate) fn for_key(index_hash: u64) -> RowHash {
+    let mut hash = RowHash::default();
+    hash[..size_of::<u64>()].copy_from_slice(&index_hash.to_le_bytes());
+    hash
+}
+
 fn hash_of(account: &Account) -> [u8; 4] {
     let [a, b, c, d, ..] = sha256::of(&[account.as_bytes()]);
     [a | 1, b, c, d]
@@ -70,11 +78,6 @@ impl Fingerprint {
 
     pub(crate) fn is_in_statement_of(self, account: &Account) -> bool {
         self.statement == hash_of(account)
-    }
-
-    /// Whether both were read as the statements of accounts, and these differ.
-    pub(crate) fn is_of_other_statement(self, other: Fingerprint) -> bool {
-        self.is_in_statement() && other.is_in_statement() && self.statement != other.statement
     }
 
     /// Marks a transaction of several rows.

@@ -57,8 +57,9 @@ pub enum Subject {
     /// The entries that have all `pairs` in their metadata, and the `reference`. One of the two may
     /// be empty.
     Entries { reference: String, pairs: Metadata, selection: Selection },
-    /// The entries whose fingerprints name one of these rows, and the undos of the keys with these
-    /// [hashes](super::reversal::original_hash) (L14).
+    /// The entries whose fingerprints name one of these rows (L14). A hash may also stand for the
+    /// [entries under a key](super::fingerprint::for_key), or for the
+    /// [undo of a key](super::reversal::original_hash).
     Imported { rows: Vec<RowHash>, selection: Selection },
     /// The entry with this stamp.
     Entry(Stamp),

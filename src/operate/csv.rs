@@ -158,7 +158,7 @@ impl Cell {
     }
 }
 
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct CsvRow {
     /// The line on which the row begins, counted from 1.
     pub line: usize,

@@ -89,12 +89,8 @@ fn missing_accounts_refused_rows_and_reused_keys_are_named() {
     assert_eq!(sorted_accounts(&all), ["ann/E,-1,1,open", "ben/E,6,0,open", "cy/E,4,0,open"]);
 
     let june = "key,from,to,amount,date,memo\n4,ben/E,cy/E,4,,\n1,world/E,ann/E,9,2019-06-01,June\n";
-    let ran = import_text(&all, june, &[]).with_code(1);
-    assert!(ran.err.contains("line 3: ann/E has this row under its key with another date"), "{ran:?}");
-    let ran = import_text(&all, &june.replace("2019-06-01,June", ","), &[]).with_code(0);
-    let warning =
-        "file: line 3: ann/E already has the key \"1\" with another date (2019-05-01, here none) and memo";
-    assert!(ran.out.contains("0 new, 2 already there") && ran.err.contains(warning), "{ran:?}");
+    let ran = import_text(&all, june, &[]).with_code(2);
+    assert!(ran.err.contains("line 3: its key was used with another date"), "{ran:?}");
 
     let keys = |flags| {
         export(&all, flags).lines().skip(1).filter_map(|row| row.split(',').nth(4)).collect::<String>()
@@ -117,7 +113,7 @@ fn the_advice_for_a_refused_row_books_no_equal_row_twice() {
         import_text(&all, file, &[&["--derive-keys", "--open-missing", "0"], flags].concat()).with_code(1).err
     };
     let [stopped, continued] = [import(&[]), import(&["--keep-going"])].map(|advice| {
-        assert!(advice.contains("may be booked twice"), "{advice}");
+        assert!(advice.contains("first cancel it"), "{advice}");
         assert!(!advice.contains("first delete") && !advice.contains("lower amount"), "{advice}");
         advice.split('`').find_map(|part| part.strip_prefix("bank client ")).expect("a command").to_owned()
     });
@@ -150,7 +146,8 @@ fn overlapping_statements_book_each_row_once() {
 fn totals_leave_out_refused_and_unsent_rows() {
     let all = Processes::builder().clusters(3).servers(1).patient().start();
     let file = "key,amount\na,10\nb,-50\nc,-3\n";
-    let mut flags = vec!["--counter-account=world", "--statement-of=me/E", "--open-missing=0"];
+    let mut flags =
+        vec!["--counter-account=world", "--statement-of=me/E", "--open-missing=0", "--column=direction="];
     let ran = import_text(&all, file, &flags).with_code(1);
     assert!(ran.err.contains("booked on me/E: in 10, out 0,") && !ran.err.contains("skipped"), "{ran:?}");
 

@@ -105,7 +105,7 @@ fn a_refusal_whose_answer_was_lost_is_not_paid_out_of_a_later_row() {
     assert_eq!(balance(&bank), 100);
 
     let ran = import(&all, &all.path, &[RENT, SALARY], &["--keep-going"]).with_code(0);
-    assert!(ran.err.contains("line 2: this row was booked on ann/E after line 3"), "{ran:?}");
+    assert!(ran.err.contains("line 2 is sent after line 3"), "{ran:?}");
     assert_eq!(balance(&bank), 50);
 }
 

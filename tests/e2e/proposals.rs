@@ -5,6 +5,7 @@ use std::process::Command;
 use crate::support::{Ran, put, run, temp};
 
 const STATEMENT: &str = "--counter-account world --statement-of me/EUR --decimals 2 --derive-keys";
+const SIGNED: &str = "--column direction=";
 
 fn dry_run(file: &str, flags: &str) -> Ran {
     let split = Command::new("sh").args(["-c", &format!("printf '%s\\n' --dry-run {flags}")]).output();
@@ -22,7 +23,8 @@ fn assert_proposed(file: &str, flags: &str, totals: &str) -> Ran {
     assert!(proposal.contains(flags) && message.contains(totals), "{message}");
     let filled = proposal[proposal.find("--").expect("a flag")..].replace("<account>", "me");
     let filled = filled.replace("<code>", "EUR").replace("<--day-first or --month-first>", "--day-first");
-    let ran = dry_run(file, &filled).with_code(0);
+    let signs = if message.contains("nothing proves the signs") { SIGNED } else { "" };
+    let ran = dry_run(file, &format!("{filled} {signs}")).with_code(0);
     let last_line = ran.err.lines().last().unwrap_or_default();
     assert!(!filled.contains("--counter-account") || last_line.ends_with(totals), "{ran:?}");
     ran
@@ -63,7 +65,7 @@ fn flags_that_fail_on_a_later_row_are_not_proposed() {
 }
 
 #[test]
-fn a_proposal_warns_of_the_amounts_that_it_ignores() {
+fn a_proposal_names_the_amounts_that_it_ignores() {
     for name in ["Fee", "Tax"] {
         let message = dry_run(&format!("Amount,{name}\n-5.00,0.20\n"), "").with_code(2).err;
         assert!(message.contains(&format!("the column {name:?} is not read")), "{message}");
@@ -120,9 +122,9 @@ fn equal_payments_around_a_local_midnight_get_different_keys() {
     let [march, april] = files.each_ref().map(|file| assert_proposed(file, "--derive-keys", "net 2.00").out);
     assert_ne!(march, april);
 
-    let [march, april] = files.each_ref().map(|file| dry_run(file, STATEMENT).with_code(0).out);
+    let [march, april] =
+        files.each_ref().map(|file| dry_run(file, &format!("{STATEMENT} {SIGNED}")).with_code(0).out);
     assert_eq!(march, april, "the flag without a value keeps its keys");
-    assert!(dry_run(&files[1], "").err.contains("use the flags of that import"));
 }
 
 #[test]
@@ -155,13 +157,12 @@ fn descriptions_replace_a_memo_column_with_gaps() {
     }
 }
 
-/// Returns the line that warns about signs, if there is one.
-fn sign_warning(file: &str, flags: &str) -> Option<String> {
-    let message = dry_run(file, &format!("{STATEMENT} {flags}")).with_code(0).err;
-    let mut lines = message.lines().filter(|line| line.contains("the sign") || line.starts_with(' '));
-    let warning = lines.next().map(String::from);
-    assert_eq!(lines.next(), None, "{message}");
-    warning
+/// Returns the line that doubts the signs, if there is one.
+fn doubt_about_signs(file: &str, flags: &str) -> Option<String> {
+    let ran = dry_run(file, &format!("{STATEMENT} {flags}"));
+    let doubt = ran.err.lines().find(|line| line.contains("the signs")).map(String::from);
+    ran.with_code(if doubt.is_some() { 2 } else { 0 });
+    doubt
 }
 
 #[test]
@@ -174,17 +175,17 @@ fn unproven_signs_get_one_line_with_the_flags_that_reverse_them() {
             "--column amount= --column debit=Net",
         ),
     ] {
-        let warning = sign_warning(file, flags).expect("a warning");
-        assert!(warning.contains("line 2 pays 5.00 into me/EUR") && warning.contains(remedy), "{warning}");
-        assert!(dry_run(file, flags).with_code(2).err.contains(remedy), "the proposal warns too");
+        let doubt = doubt_about_signs(file, flags).expect("a doubt");
+        assert!(doubt.contains("pays 5.00 into me/EUR") && doubt.contains(remedy), "{doubt}");
+        assert!(dry_run(file, flags).with_code(2).err.contains(remedy), "the proposal has it too");
         assert!(dry_run(file, &format!("{STATEMENT} {remedy}")).err.ends_with("net -4.00\n"));
-        assert_eq!(sign_warning(file, remedy), None);
-        assert_eq!(sign_warning(file, &format!("{flags} --column direction=")), None);
+        assert_eq!(doubt_about_signs(file, remedy), None);
+        assert_eq!(doubt_about_signs(file, &format!("{flags} --column direction=")), None);
     }
 }
 
 #[test]
-fn running_balances_silence_the_warning_only_if_they_prove_the_signs() {
+fn running_balances_settle_the_doubt_only_if_they_prove_the_signs() {
     for (file, is_proof) in [
         ("Kind,Amount,Balance\nWage,9,9\nCard,-2,7\nCard,-3,4\n", true),
         ("Date,Amount,Balance\n2026-04-01,5,90\n2026-04-02,5,95\n", true),
@@ -193,21 +194,16 @@ fn running_balances_silence_the_warning_only_if_they_prove_the_signs() {
         ("Amount,Balance\n5,\n-2,\n", false),
     ] {
         for file in in_both_orders(file) {
-            assert_eq!(sign_warning(&file, "").is_none(), is_proof, "{file}");
+            assert_eq!(doubt_about_signs(&file, "").is_none(), is_proof, "{file}");
         }
     }
 }
 
 #[test]
-fn a_column_that_may_decide_the_signs_is_named_if_all_rows_have_one_sign() {
-    for (rows, is_named) in [
-        ("5.00,Otto\n3.00,Otto\n1.00,Pano\n", true),
-        ("5.00,\n3.00,\n1.00,2\n", true),
-        ("5.00,Otto\n3.00,Otto\n-1.00,Pano\n", false),
-    ] {
-        for flags in ["", "--column debit=Amount"] {
-            let warning = sign_warning(&format!("Amount,Laji\n{rows}"), flags).unwrap_or_default();
-            assert_eq!(warning.contains("Laji"), is_named, "{warning}");
-        }
+fn a_column_of_debits_needs_a_confirmation_if_all_rows_have_one_sign() {
+    for (last, is_doubted) in [("1.00", true), ("-1.00", false)] {
+        let doubt =
+            doubt_about_signs(&format!("Amount,Laji\n5.00,Otto\n{last},Pano\n"), "--column debit=Amount");
+        assert_eq!(doubt.is_some_and(|doubt| doubt.contains("another column")), is_doubted);
     }
 }

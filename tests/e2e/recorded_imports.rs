@@ -30,6 +30,8 @@ fn import(all: &Processes, file: &Path, flags: &str) -> Ran {
     let file = file.display().to_string();
     let mut arguments = vec!["import", "--config", &all.path, "--open-missing", "none", &file];
     arguments.extend(flags.split(' '));
+    // The signs need a confirmation, and the files share their days.
+    arguments.extend(["--column", "direction=", "--allow-similar-rows"]);
     run(&arguments)
 }
 

@@ -1,11 +1,13 @@
-//! Follows the advice of errors, warnings and recipes to the letter, and checks that it pays once.
+//! Follows the advice of errors, notes and recipes to the letter, and checks that it pays once.
 //!
 //! The bank cannot tell an attempt that was delayed from one that was sent late. A test therefore
 //! plays the lost first attempt by sending it before, between or after the steps of the remedy.
 
 mod disasters;
+mod doubts;
 mod imports;
 mod requests;
+mod sequences;
 mod undo;
 
 use std::path::Path;

@@ -13,7 +13,7 @@ use crate::terminal::print::progress::counter;
 type Needed<'a> = (usize, &'a Account);
 
 /// With `--open-missing`, opens the missing accounts. Otherwise, missing accounts are an error, or
-/// only a warning with `--keep-going`.
+/// only a note with `--keep-going`.
 pub(super) fn prepare(bank: &Bank, needed: &[Needed], args: &ImportArgs) -> Result<(), CommandError> {
     if let Some(limit) = args.open_missing {
         return open(bank, needed, limit, args);
@@ -31,7 +31,7 @@ pub(super) fn prepare(bank: &Bank, needed: &[Needed], args: &ImportArgs) -> Resu
     let advice =
         format!("{more}{effect}: check the spelling, or add --open-missing with a limit such as 0 or none");
     match mistakes.with_advice(Some(advice)).into_result() {
-        Err(mistakes) if args.keeps_going => args.warn(&mistakes.to_string()),
+        Err(mistakes) if args.keeps_going => args.note(&mistakes.to_string()),
         result => result.map_err(CommandError::usage)?,
     }
     Ok(())
@@ -93,7 +93,7 @@ fn open(bank: &Bank, needed: &[Needed], limit: Limit, args: &ImportArgs) -> Resu
         args.note(&format!("opened {accounts} with the limit {limit}: {names}{more}"));
     }
     if let Some(error) = denial {
-        args.warn(&format!(
+        args.note(&format!(
             "some accounts could not be opened, so their rows are refused unless they exist already: {error}"
         ));
     }

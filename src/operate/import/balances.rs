@@ -7,12 +7,12 @@
 //! The oldest balance cannot be checked, and the check restarts after a repeated header. A row that
 //! `--skip-rows` leaves out must not have changed the balance.
 
-use std::collections::HashMap;
+use foldhash::{HashMap, HashSet};
 
 use super::amount::AmountUnit;
 use super::ignored::is_unsettled;
-use super::layout::{Column, SkippedRows};
-use super::mistake::{Culprit, ImportMistake, Occurrences};
+use super::layout::{Column, RowFilter};
+use super::mistake::{Culprit, ImportMistake};
 use super::reading::RowParser;
 use crate::base::shell::shell_word;
 use crate::ledger::{Account, Date};
@@ -40,6 +40,7 @@ pub(super) fn is_balance_name(name: &str) -> bool {
 }
 
 /// A row with a balance. All figures are in minor units.
+#[derive(Clone)]
 struct Checkpoint {
     line: usize,
     date: Option<Date>,
@@ -54,9 +55,11 @@ struct Checkpoint {
 /// The rows of one account that have been read so far.
 #[derive(Default)]
 struct Chain {
+    /// The first row with a balance, and the lines of the rows above it.
+    top: Option<(Checkpoint, Vec<usize>)>,
     last: Option<Checkpoint>,
-    /// The rows without a balance since `last`, as (first line, sum of their changes).
-    between: Option<(usize, i128)>,
+    /// The lines of the rows without a balance since `last`, and the sum of their changes.
+    between: (Vec<usize>, i128),
     left_out: Vec<LeftOutRow>,
 }
 
@@ -64,7 +67,7 @@ struct Chain {
 #[derive(Clone)]
 struct LeftOutRow {
     line: usize,
-    rows: SkippedRows,
+    rows: RowFilter,
     change: i128,
     balance: Option<i128>,
 }
@@ -91,9 +94,27 @@ pub(super) struct BalanceChecker {
     chains: HashMap<Account, Chain>,
     interpretations: Vec<Interpretation>,
     header_line: usize,
-    /// A note on the accounts whose topmost rows have no balance. It counts one line for each such
-    /// account.
-    unchecked_at_top: Occurrences,
+    /// The chains that a restart has ended.
+    ended: Vec<(Account, Chain)>,
+}
+
+/// What the running balances of a file prove, given that they fit its rows.
+#[derive(Default)]
+pub(super) struct Proof {
+    /// Whether the balances would not fit if the amounts had the opposite signs.
+    pub has_signs: bool,
+    /// The lines whose amounts no balance confirms, or `None` if the file has no balances.
+    unchecked: Option<HashSet<usize>>,
+    /// The first line that may be newer than all balances.
+    pub beyond: Option<usize>,
+    /// The newest balance of each account, if it is certain which one that is.
+    pub last_balances: HashMap<Account, i128>,
+}
+
+impl Proof {
+    pub(super) fn covers(&self, line: usize) -> bool {
+        self.unchecked.as_ref().is_some_and(|unchecked| !unchecked.contains(&line))
+    }
 }
 
 impl BalanceChecker {
@@ -111,11 +132,11 @@ impl BalanceChecker {
 
     /// Restarts the check after a row whose effect on the balance is not known.
     pub(super) fn restart(&mut self) {
-        for (_, chain) in self.chains.drain() {
-            let Some(last) = &chain.last else { continue };
-            for interpretation in &mut self.interpretations {
+        for (account, chain) in self.chains.drain() {
+            for (interpretation, last) in self.interpretations.iter_mut().zip(chain.last.iter().cycle()) {
                 interpretation.check_end(&chain, last, !interpretation.is_newest_first);
             }
+            self.ended.push((account, chain));
         }
     }
 
@@ -144,7 +165,8 @@ impl BalanceChecker {
             return Ok(());
         }
         let Some(balance) = parser.balance(row, unit)? else {
-            chain.between.get_or_insert((row.line, 0)).1 += change;
+            chain.between.0.push(row.line);
+            chain.between.1 += change;
             return Ok(());
         };
         let ignored = ignored_figures(parser, row, unit);
@@ -154,27 +176,18 @@ impl BalanceChecker {
         for interpretation in &mut self.interpretations {
             interpretation.compare(parser, unit, chain, &below);
         }
-        if let (None, Some((line, _))) = (&chain.last, chain.between) {
-            self.unchecked_at_top.add(|| unchecked_warning(line));
-        }
-        *chain = Chain { last: Some(below), ..Chain::default() };
+        let Chain { top, between: (above, _), .. } = std::mem::take(chain);
+        chain.top = top.or_else(|| Some((below.clone(), above)));
+        chain.last = Some(below);
         Ok(())
     }
 
-    /// Whether the balances fit the amounts as they are read, but not with the opposite signs.
-    pub(super) fn proves_signs(&self) -> bool {
-        self.interpretations.iter().any(|one| one.differences == 0 && one.proves_signs)
-    }
-
-    /// Returns a warning if the newest rows have no balance.
-    ///
     /// # Errors
     ///
     /// The balances do not match the rows. The error is the first difference under the
     /// interpretation that fits best.
-    pub(super) fn finish(mut self) -> Result<Option<String>, ImportMistake> {
-        let checked = self.chains.values().filter(|chain| chain.last.is_some());
-        let at_bottom = checked.filter_map(|chain| chain.between).min();
+    pub(super) fn finish(mut self) -> Result<Proof, ImportMistake> {
+        let is_one_piece = self.ended.is_empty();
         self.restart();
         let best = self.interpretations.iter().min_by_key(|one| (one.unexplained, one.differences));
         if let Some(Interpretation { first: Some((line, what, culprit)), differences, .. }) = best {
@@ -189,10 +202,27 @@ impl BalanceChecker {
             let what = format!("this row has changed the balance, so remove {flag} to book it; {SKIP_CHECK}");
             return Err(ImportMistake::blaming(Culprit::Skipped(flag), line, what));
         }
-        let at_top = self.unchecked_at_top.note().filter(|_| fitting().any(|one| one.is_newest_first));
-        let at_bottom = at_bottom.filter(|_| fitting().any(|one| !one.is_newest_first));
-        let warnings = at_top.into_iter().chain(at_bottom.map(|(line, _)| unchecked_warning(line)));
-        Ok(warnings.reduce(|top, bottom| format!("{top}\n{bottom}")))
+
+        let mut proof = Proof { has_signs: fitting().any(|one| one.proves_signs), ..Proof::default() };
+        for (account, Chain { top, last, between: (below, _), .. }) in self.ended {
+            let unchecked = proof.unchecked.get_or_insert_default();
+            unchecked.extend(&below);
+            let Some(((top, above), bottom)) = top.zip(last) else { continue };
+            unchecked.extend(&above);
+
+            let mut balances = HashSet::default();
+            for Interpretation { is_newest_first, sign, .. } in fitting() {
+                let (oldest, newest, beyond) =
+                    if *is_newest_first { (&bottom, &top, &above) } else { (&top, &bottom, &below) };
+                unchecked.extend((oldest.balance != sign * oldest.change).then_some(oldest.line));
+                proof.beyond = proof.beyond.into_iter().chain(beyond.first().copied()).min();
+                balances.insert(sign * newest.balance);
+            }
+            if let (&[balance], true) = (&Vec::from_iter(balances)[..], is_one_piece) {
+                proof.last_balances.insert(account, balance);
+            }
+        }
+        Ok(proof)
     }
 }
 
@@ -217,7 +247,7 @@ impl Interpretation {
             (None, is_newest) => return self.check_end(chain, below, is_newest),
         };
         let moved = (later.balance - earlier.balance) * self.sign;
-        let booked = later.change + chain.between.map_or(0, |(_, sum)| sum);
+        let booked = later.change + chain.between.1;
         if moved == booked {
             // Equal amounts also fit with the opposite signs in the opposite order of time.
             self.proves_signs |= booked != 0 && (earlier.change != later.change || earlier.date < later.date);
@@ -229,7 +259,7 @@ impl Interpretation {
             return;
         }
         let mut culprit = None;
-        let cause = likely_cause(parser, later, moved, booked, chain.between, &mut culprit);
+        let cause = likely_cause(parser, later, moved, booked, chain.between.0.first(), &mut culprit);
         self.differences += 1;
         self.unexplained += u64::from(cause.is_none());
         self.first.get_or_insert_with(|| {
@@ -250,10 +280,10 @@ fn likely_cause(
     row: &Checkpoint,
     moved: i128,
     booked: i128,
-    between: Option<(usize, i128)>,
+    without_balance: Option<&usize>,
     culprit: &mut Option<Culprit>,
 ) -> Option<String> {
-    if let Some((line, _)) = between
+    if let Some(line) = without_balance
         && moved == row.change
     {
         return Some(format!(
@@ -288,12 +318,6 @@ fn likely_cause(
 fn ignored_figures(parser: &RowParser, row: &CsvRow, unit: AmountUnit) -> Vec<i128> {
     let figure = |index: &usize| parser.survey.amounts.parse_signed(&row.cells.get(*index)?.text, unit).ok();
     parser.survey.ignored_amounts.iter().map(|index| figure(index).map_or(0, i128::from)).collect()
-}
-
-fn unchecked_warning(line: usize) -> String {
-    format!(
-        "line {line} is booked, but no balance of the file includes it; if it is pending, leave it out with --skip-rows"
-    )
 }
 
 /// Formats signed minor units in the unit of the file.

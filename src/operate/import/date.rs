@@ -133,6 +133,15 @@ impl DateParser {
         }
     }
 
+    /// Returns the days that a cell may mean. There are two only if the order is unknown.
+    pub(super) fn meanings(&self, text: &str) -> impl Iterator<Item = Date> {
+        let parser = |order| DateParser::new(self.order().ok().or(Some(order)));
+        [DateOrder::DayFirst, DateOrder::MonthFirst]
+            .map(|order| parser(order).parse(text))
+            .into_iter()
+            .flatten()
+    }
+
     pub(super) fn order(&self) -> Result<DateOrder, DateError> {
         match (self.given, self.day_first, self.month_first) {
             (Some(order), ..) => Ok(order),

@@ -1,46 +1,35 @@
 //! Finds the columns that the import ignores, but that may change what a row means: columns with
-//! amounts, with debit or credit indicators, or with the states of payments.
+//! amounts, with debit or credit indicators, or with states. Each is a doubt, unless running
+//! balances or a flag settle it.
+
+use std::collections::BTreeMap;
 
 use super::amount::{currency_of_symbol, sign_of};
-use super::balances::is_balance_name;
+use super::balances::{Proof, is_balance_name};
 use super::date::is_date;
-use super::layout::{Column, CsvLayout, SkippedRows};
+use super::layout::{Column, CsvLayout, RowFilter};
+use super::mistake::ImportMistake;
 use super::reading::RowParser;
-use super::survey::sign_of_direction;
+use super::survey::{reads_only_signs, sign_of_direction};
+use super::suspects::doubt_about_rows;
 use super::table::CsvHeader;
 use crate::base::shell::shell_word;
+use crate::ledger::State;
 use crate::operate::csv::CsvRow;
 use crate::set_file::cell::excerpt;
 use crate::set_file::text::plain;
 
 /// The states of a payment that has moved no money, or not yet.
-const UNSETTLED: [&str; 20] = [
-    "pending",
-    "processing",
-    "scheduled",
-    "authorized",
-    "authorised",
-    "reverted",
-    "failed",
-    "declined",
-    "denied",
-    "rejected",
-    "cancelled",
-    "canceled",
-    "void",
-    "voided",
-    "expired",
-    "vorgemerkt",
-    "umsatz vorgemerkt",
-    "ausstehend",
-    "abgelehnt",
-    "storniert",
-];
+const UNSETTLED: &str = "pending,processing,scheduled,authorized,authorised,reverted,failed,declined,denied,rejected,\
+                         cancelled,canceled,void,voided,expired,vorgemerkt,umsatz vorgemerkt,ausstehend,abgelehnt,storniert";
+/// The only states that need no flag: those of a payment that is done, and of an open account.
+const SETTLED: &str =
+    "completed,complete,done,paid,posted,booked,cleared,settled,succeeded,success,ok,gebucht";
+const ACTIVE: &str = "open,active";
 const NETS: [&str; 3] = ["net", "netto", "netamount"];
 const FEES: [&str; 6] = ["fee", "fees", "commission", "gebühr", "gebühren", "frais"];
 const GROSSES: [&str; 5] = ["gross", "brutto", "grossamount", "amount", "betrag"];
-const OTHER_MONEY: [&str; 5] = ["tax", "vat", "debit", "credit", "interest"];
-const FEW_VALUES: usize = 12;
+const OTHER_MONEY: [&str; 6] = ["tax", "vat", "debit", "credit", "interest", "balance"];
 
 fn has_word(name: &str, words: &[&str]) -> bool {
     name.split(|c: char| !c.is_alphanumeric()).any(|word| words.contains(&word))
@@ -56,26 +45,36 @@ pub(super) fn is_fee_name(name: &str) -> bool {
 }
 
 pub(super) fn is_unsettled(text: &str) -> bool {
-    UNSETTLED.iter().any(|state| state.eq_ignore_ascii_case(text))
+    is_among(text, UNSETTLED)
+}
+
+/// Whether `text` is in a list with commas, in any letter case.
+pub(super) fn is_among(text: &str, list: &str) -> bool {
+    list.split(',').any(|word| word.eq_ignore_ascii_case(text))
 }
 
 /// An example cell, as (line, text).
 type Example = (usize, String);
 
-/// A summary of the non-empty cells of one column.
+/// A summary of the cells of one column.
 #[derive(Default)]
 struct ColumnSummary {
     index: usize,
-    /// The first cell with each value, until there are more than [`FEW_VALUES`].
-    values: Vec<Example>,
+    /// Whether the name of the column says that it has states.
+    has_states: bool,
+    /// The first word for a debit or a credit.
+    direction: Option<Example>,
     cells: usize,
     has_non_number: bool,
     /// Whether some cell is not a word for a debit or a credit.
     has_non_direction: bool,
     has_decimals: bool,
+    /// Whether some cell is not the number of its row.
+    has_non_ordinal: bool,
     non_zero: Option<Example>,
-    /// The first cell with each of the [`UNSETTLED`] states.
-    unsettled: Vec<Example>,
+    last_non_zero_line: usize,
+    /// The lines that have each state.
+    states: BTreeMap<String, Vec<usize>>,
 }
 
 impl ColumnSummary {
@@ -83,33 +82,29 @@ impl ColumnSummary {
         let example = || (line, text.to_string());
         self.has_non_number |= self.cells == 0 && is_date(text) && has_decimals(text);
         self.cells += 1;
-        if self.values.len() <= FEW_VALUES && self.values.iter().all(|(_, value)| value != text) {
-            self.values.push(example());
+        match sign_of_direction(text) {
+            Some(_) => _ = self.direction.get_or_insert_with(example),
+            None => self.has_non_direction = true,
         }
-        self.has_non_direction = self.has_non_direction || sign_of_direction(text).is_none();
         self.has_non_number = self.has_non_number || !is_number(text);
         if !self.has_non_number {
             self.has_decimals = self.has_decimals || has_decimals(text);
-            if self.non_zero.is_none() && sign_of(text) != 0 {
-                self.non_zero = Some(example());
+            if sign_of(text) != 0 {
+                self.non_zero.get_or_insert_with(example);
+                self.last_non_zero_line = line;
             }
-        } else if is_unsettled(text)
-            && !self.unsettled.iter().any(|(_, state)| state.eq_ignore_ascii_case(text))
-        {
-            self.unsettled.push(example());
         }
     }
 
-    fn unsettled_rows(&self, header: &CsvHeader) -> impl Iterator<Item = SkippedRows> {
-        let rows =
-            |(_, state): &Example| SkippedRows { name: header.label(self.index), value: state.clone() };
-        self.unsettled.iter().map(rows)
+    fn rows_with(&self, state: &str, header: &CsvHeader) -> RowFilter {
+        RowFilter { name: header.label(self.index), value: state.into() }
     }
 
     /// Returns an example amount, if the column holds amounts. Integers are taken for ids, unless
     /// the column's `name` suggests money.
     fn amount(&self, name: &str) -> Option<&Example> {
-        let is_money = [&NETS[..], &FEES, &GROSSES, &OTHER_MONEY].iter().any(|words| has_word(name, words))
+        let is_money = [&NETS[..], &GROSSES, &OTHER_MONEY].iter().any(|words| has_word(name, words))
+            || FEES.iter().any(|fee| name.contains(fee))
             || is_balance_name(name);
         self.non_zero.as_ref().filter(|_| !self.has_non_number && (self.has_decimals || is_money))
     }
@@ -142,19 +137,36 @@ pub(super) struct IgnoredColumns {
 }
 
 impl IgnoredColumns {
-    pub(super) fn new(indexes: impl Iterator<Item = usize>) -> IgnoredColumns {
-        let columns = indexes.map(|index| ColumnSummary { index, ..ColumnSummary::default() }).collect();
-        IgnoredColumns { columns, rows: 0 }
+    pub(super) fn new(header: &CsvHeader) -> IgnoredColumns {
+        let summary = |index| {
+            let has_states = has_word(header.name(index), &["status", "state"]);
+            ColumnSummary { index, has_states, ..ColumnSummary::default() }
+        };
+        IgnoredColumns { columns: header.ignored().map(summary).collect(), rows: 0 }
     }
 
-    pub(super) fn observe(&mut self, row: &CsvRow) {
+    pub(super) fn observe(&mut self, row: &CsvRow, layout: &CsvLayout) {
         self.rows += 1;
         for summary in &mut self.columns {
             let text = row.cells.get(summary.index).map_or("", |cell| cell.text.trim());
+            summary.has_non_ordinal = summary.has_non_ordinal || text.parse() != Ok(self.rows);
             if !text.is_empty() {
                 summary.observe(row.line, text);
             }
+            let is_state =
+                if layout.lists_accounts { State::from_name(text).is_some() } else { is_unsettled(text) };
+            if summary.has_states || is_state {
+                summary.states.entry(text.into()).or_default().push(row.line);
+            }
         }
+    }
+
+    /// Whether a column may tell equal payments apart. Amounts and the numbers of the rows do not.
+    pub(super) fn has_details(&self, header: &CsvHeader) -> bool {
+        let has_amounts = |summary: &ColumnSummary| summary.amount(header.name(summary.index)).is_some();
+        self.columns
+            .iter()
+            .any(|summary| summary.cells > 0 && summary.has_non_ordinal && !has_amounts(summary))
     }
 
     /// Returns the indexes of the columns that hold amounts.
@@ -163,76 +175,102 @@ impl IgnoredColumns {
         self.columns.iter().filter(has_amounts).map(|summary| summary.index).collect()
     }
 
-    /// Returns the indexes of the columns with a few repeated values, other than amounts, dates and
-    /// known directions. The empty cell counts as a value.
-    pub(super) fn with_few_unknown_values(&self, header: &CsvHeader) -> Vec<usize> {
-        let columns = self.columns.iter().filter(|summary| {
-            let values = summary.values.len() + usize::from(summary.cells < self.rows);
-            (2..self.rows.min(FEW_VALUES + 1)).contains(&values)
-                && summary.has_non_direction
-                && summary.amount(header.name(summary.index)).is_none()
-                && !is_date(&summary.values[0].1)
-        });
-        columns.map(|summary| summary.index).collect()
-    }
-
     /// Returns the rows whose state says that they have moved no money.
-    pub(super) fn unsettled_rows(&self, header: &CsvHeader) -> Vec<SkippedRows> {
-        self.columns.iter().flat_map(|summary| summary.unsettled_rows(header)).collect()
+    pub(super) fn unsettled_rows(&self, header: &CsvHeader) -> Vec<RowFilter> {
+        let states = self
+            .columns
+            .iter()
+            .flat_map(|summary| summary.states.keys().map(|state| summary.rows_with(state, header)));
+        states.filter(|rows| is_unsettled(&rows.value)).collect()
     }
 
-    /// Returns a warning for each column that may matter.
-    pub(super) fn warnings(&self, RowParser { header, layout, survey, .. }: &RowParser) -> Vec<String> {
-        let reads_net = header.index_of(Column::Amount).is_some_and(|index| is_net_name(header.name(index)));
+    /// Returns the doubts about the columns that may matter.
+    pub(super) fn doubts(&self, parser: &RowParser, proof: &Proof) -> Vec<ImportMistake> {
+        let RowParser { header, layout, .. } = parser;
+        let dismissed =
+            Vec::from_iter(layout.ignored_columns.iter().flat_map(|name| header.indexes_of(name)));
         let is_dismissed = |column| layout.name_of(column) == Some("");
-        let mut warnings = Vec::new();
-        for summary in &self.columns {
+        let reads_net = header.index_of(Column::Amount).is_some_and(|index| is_net_name(header.name(index)));
+
+        let mut doubts = Vec::new();
+        for summary in self.columns.iter().filter(|summary| !dismissed.contains(&summary.index)) {
             let name = header.name(summary.index);
-            let label = header.label(summary.index);
-            let mut warn = |what: &str, (line, text): &Example, remedy: &str| {
-                let column = excerpt(&label);
-                let text = excerpt(text);
-                warnings.push(format!(
-                    "the column {column} is not read, but has {what} such as {text} in line {line}; {remedy}"
-                ));
+            let label = shell_word(header.label(summary.index));
+            let doubt = |what: &str, (line, text): (usize, &str), remedy: String| {
+                let column = excerpt(&header.label(summary.index));
+                let what =
+                    format!("the column {column} is not read, but has {what} such as {}", excerpt(text));
+                ImportMistake::at(line, format!("{what}; {remedy}"))
             };
-            // Running balances outrank states.
-            let states_matter = survey.has_row_without_balance;
-            if let Some(example) = summary.unsettled.first().filter(|_| states_matter) {
-                let flags: Vec<_> = summary.unsettled_rows(header).map(|rows| rows.flag()).collect();
-                warn("states", example, &format!("such rows are booked, unless you add {}", flags.join(" ")));
-            } else if let Some(example) = summary.amount(name) {
+
+            // An empty cell is a state only beside one that says that a payment is done.
+            let usual = if layout.lists_accounts { ACTIVE } else { SETTLED };
+            let has_usual =
+                !layout.lists_accounts && summary.states.keys().any(|state| is_among(state, usual));
+            let mut states = summary
+                .states
+                .iter()
+                .filter(|(state, _)| !is_among(state, usual) && (has_usual || !state.is_empty()));
+            if !layout.lists_accounts {
+                let rows = |(state, lines): (&String, &Vec<_>)| {
+                    doubt_about_rows(
+                        &summary.rows_with(state, header),
+                        lines,
+                        "may have moved no money",
+                        parser,
+                        proof,
+                    )
+                };
+                doubts.extend(states.filter_map(rows));
+            } else if let Some((state, lines)) = states.next().filter(|_| !is_dismissed(Column::State)) {
+                let remedy = format!(
+                    "add --column state={label} to freeze and close the accounts as listed, after which they refuse \
+                     imported payments, or --column state= to leave them open"
+                );
+                doubts.push(doubt("states", (lines[0], state), remedy));
+            }
+
+            if let Some((line, text)) = summary.amount(name) {
                 let is_explained = reads_net && (is_fee_name(name) || has_word(name, &GROSSES))
                     || is_fee_name(name) && is_dismissed(Column::Fee)
-                    || is_balance_name(name) && is_dismissed(Column::Balance)
-                    || Column::from_name(name).is_some_and(is_dismissed);
-                if !is_explained {
-                    warn("amounts", example, &remedy_for_amounts(name, &label, layout));
-                }
-            } else if !summary.has_non_direction && summary.cells > 0 && !is_dismissed(Column::Direction) {
-                warn("marks of debits or credits", &summary.values[0], "check such rows with --dry-run");
-            } else if let Some(example) = summary.values.get(1).filter(|_| states_matter)
-                && has_word(name, &["status", "state"])
+                    || is_balance_name(name) && (is_dismissed(Column::Balance) || header.is_exported_list())
+                    || Column::from_name(name).is_some_and(is_dismissed)
+                    || proof.covers(*line)
+                    || proof.covers(summary.last_non_zero_line);
+                doubts.extend(
+                    (!is_explained)
+                        .then(|| doubt("amounts", (*line, text), remedy_for_amounts(name, &label, layout))),
+                );
+            } else if let Some((line, text)) = &summary.direction
+                && (!summary.has_non_direction || reads_only_signs(header, layout))
+                && !(is_dismissed(Column::Direction) || proof.has_signs || layout.lists_accounts)
             {
-                let flag = format!("--skip-rows {}=VALUE", shell_word(&label));
-                warn("several states,", example, &format!("all rows are booked, and {flag} leaves some out"));
+                let follow = if layout.is_one_sided() {
+                    format!("add --column direction={label}")
+                } else {
+                    "correct the rows".into()
+                };
+                let remedy =
+                    format!("{follow} if they give the direction, or add --column direction= if not");
+                doubts.push(doubt("marks of debits or credits", (*line, text), remedy));
             }
         }
-        warnings
+        doubts
     }
 }
 
 fn remedy_for_amounts(name: &str, label: &str, layout: &CsvLayout) -> String {
-    let label = shell_word(label);
-    if is_net_name(name) {
-        format!("if these are the amounts to book, add --column amount={label}")
-    } else if layout.is_one_sided() && is_fee_name(name) {
-        format!("add --column fee={label} to charge them, or --column fee= if the amounts include them")
-    } else if layout.is_one_sided() {
-        format!(
-            "none of them is booked; if they are running balances, --column balance={label} checks the rows"
-        )
-    } else {
-        "none of them is booked".into()
-    }
+    let if_meant = match layout.is_one_sided() {
+        true if is_fee_name(name) => {
+            return format!(
+                "add --column fee={label} to charge them, or --column fee= if the amounts include them"
+            );
+        }
+        _ if is_net_name(name) => format!("if these are the amounts to book, add --column amount={label}"),
+        true => format!(
+            "add --column fee={label} if they are fees, or --column balance={label} if they are running balances"
+        ),
+        false => "to book them, import them as transfers of their own".into(),
+    };
+    format!("{if_meant}; if they move no money here, add --ignore-column {label}")
 }

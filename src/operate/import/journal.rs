@@ -118,7 +118,7 @@ pub(super) fn plan(
     if let Some(line) = source.first_non_utf8_line {
         return Err(ImportMistake::at(line, format!("the text is not UTF-8; {USE_EXPORT}")).into());
     }
-    let mut plan = ImportPlan::new(FileKind::Journal)?;
+    let mut plan = ImportPlan::new(FileKind::Journal);
     let mut exported = ExportedState { last_stamp: until, ..ExportedState::default() };
     let mut mistakes = Mistakes::default();
     let bar = counter("checking line");
@@ -309,14 +309,6 @@ impl ExportedState {
     fn finish(self, mut plan: ImportPlan) -> io::Result<ImportPlan> {
         plan.expiries = self.reservations.into_values().map(|open| (open.line, open.until)).collect();
         plan.notes.extend([self.repeated_lines, self.later_lines].into_iter().filter_map(Occurrences::note));
-        if let Some((until, (end, _))) = self.last_stamp.zip(plan.stamps.last())
-            && *end < until
-        {
-            plan.warnings.push(format!(
-                "the last entry is from {}, which is before --until; if the export stopped then, later ones are missing",
-                end.to_rfc3339()
-            ));
-        }
         plan.finish(Vec::new())
     }
 }

@@ -1,17 +1,18 @@
 //! The idempotency keys of a CSV file: derives missing keys, and finds keys that are used twice.
 
-use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 
 use base64::display::Base64Display;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use foldhash::HashMap;
 use smallvec::SmallVec;
 use smol_str::{SmolStr, format_smolstr};
 
 use super::plan::ImportStep;
 use crate::base::hash::sha256;
 use crate::base::types::{MAX_KEY_BYTES, digits};
-use crate::ledger::{Account, Date, NamedTransfer};
+use crate::ledger::{Date, NamedTransfer};
+use crate::operate::csv::is_digits;
 
 /// The number of bytes of a row's hash that go into its key.
 const DIGEST_BYTES: usize = 15;
@@ -73,8 +74,16 @@ fn split_derived(key: &str) -> Option<(&str, u64)> {
     Some((stem, digits(number)?))
 }
 
+/// Whether a key is a hash, or the [`successor`] of one, instead of an id.
 pub(super) fn is_derived(key: &str) -> bool {
-    split_derived(key).is_some()
+    let original = original_key(key);
+    split_derived(original).is_some()
+        || original != key && original.starts_with('r') && original.len() == STEM_BYTES
+}
+
+/// Returns a key without the suffix of a [`successor`].
+pub(super) fn original_key(key: &str) -> &str {
+    key.rsplit_once('~').filter(|(_, generation)| is_digits(generation)).map_or(key, |(original, _)| original)
 }
 
 /// Returns the key that the next equal row derives.
@@ -93,13 +102,6 @@ pub(super) fn successor(key: &str, generation: u32) -> SmolStr {
 
     let hash = *sha256::of(&[key.as_bytes()]).first_chunk().expect("a hash is longer than a digest");
     format_smolstr!("{}~{generation}", stem_of_digest(hash))
-}
-
-/// A hash of a key and its owner.
-pub(super) type KeyHash = u128;
-
-pub(super) fn key_hash(owner: Option<&Account>, key: &str) -> KeyHash {
-    sha256::truncate(sha256::of(&[owner.map_or(&[][..], Account::as_bytes), b"\n", key.as_bytes()]))
 }
 
 /// Returns the ASCII digits and letters of a memo, in lower case. Everything else is left out,

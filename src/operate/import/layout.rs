@@ -1,11 +1,13 @@
 //! The columns of a CSV file, and the flags that say how to read them.
 
+use std::fmt;
 use std::str::FromStr;
 
 use super::date::DateOrder;
+use super::reading::account_in;
 use crate::base::shell::shell_word;
 use crate::base::types::named_enum;
-use crate::ledger::Account;
+use crate::ledger::{Account, Request};
 use crate::terminal::print::layout::joined;
 
 /// The maximum for `--decimals`. With more, not even one major unit would be a valid amount.
@@ -64,26 +66,32 @@ impl FromStr for Renamed {
     }
 }
 
-/// A value of `--skip-rows`: the rows that have `value` in the column `name` are left out.
-#[derive(Clone, PartialEq, Eq)]
-pub struct SkippedRows {
+/// A value of `--skip-rows` or `--book-rows`: the rows that have `value` in the column `name`.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RowFilter {
     pub(super) name: String,
     pub(super) value: String,
 }
 
-impl SkippedRows {
+impl RowFilter {
     pub(super) fn flag(&self) -> String {
-        format!("--skip-rows {}={}", shell_word(&self.name), shell_word(&self.value))
+        format!("--skip-rows {self}")
     }
 }
 
-impl FromStr for SkippedRows {
+impl fmt::Display for RowFilter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", shell_word(&self.name), shell_word(&self.value))
+    }
+}
+
+impl FromStr for RowFilter {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<SkippedRows, String> {
+    fn from_str(text: &str) -> Result<RowFilter, String> {
         match text.split_once('=') {
             Some((name, value)) if !name.trim().is_empty() => {
-                Ok(SkippedRows { name: name.trim().into(), value: value.trim().into() })
+                Ok(RowFilter { name: name.trim().into(), value: value.trim().into() })
             }
             _ => Err("write a column of the file and a value, as in Status=Pending".into()),
         }
@@ -146,7 +154,15 @@ pub struct CsvLayout {
     pub allows_equal_rows: bool,
     /// Whether rows that move no money are skipped instead of being mistakes.
     pub skips_no_ops: bool,
-    pub skipped_rows: Vec<SkippedRows>,
+    pub skipped_rows: Vec<RowFilter>,
+    /// The rows that are payments, although they look like totals or have a doubtful state.
+    pub booked_rows: Vec<RowFilter>,
+    /// The columns that do not matter, although they seem to hold amounts or states.
+    pub ignored_columns: Vec<String>,
+    /// Whether a cell may go on over lines that look like rows.
+    pub allows_line_breaks: bool,
+    /// Whether the file has a header, if the user has said so.
+    pub has_header: Option<bool>,
     /// The order of day and month in dates such as `03/04/2026`. Without one, the file's other
     /// dates must reveal it.
     pub date_order: Option<DateOrder>,
@@ -155,6 +171,19 @@ pub struct CsvLayout {
 impl CsvLayout {
     pub(super) fn is_one_sided(&self) -> bool {
         self.counter_account.is_some()
+    }
+
+    /// The account whose statement has a row: that of a one-sided row, or else its key's owner.
+    pub(super) fn account_of<'a>(&self, request: &'a Request) -> &'a Account {
+        let is_counter = |name: &String| {
+            account_in(name, Some(request.account.currency())).as_ref() == Ok(&request.account)
+        };
+        let receiver = &request.transfers[0].to;
+        if self.counter_account.as_ref().is_some_and(is_counter) && !receiver.is_world() {
+            receiver
+        } else {
+            &request.account
+        }
     }
 
     /// Whether other flags could give a row another key, or give its key another owner.

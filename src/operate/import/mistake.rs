@@ -61,7 +61,8 @@ impl ImportMistake {
 pub(super) struct Mistakes {
     listed: Vec<ImportMistake>,
     unlisted: u64,
-    advice: Option<String>,
+    /// The last lines of the message.
+    pub advice: Option<String>,
 }
 
 impl Mistakes {
@@ -85,13 +86,18 @@ impl Mistakes {
             .filter_map(|one| if let ImportMistake::Line(.., of) = one { of.clone() } else { None })
     }
 
-    /// Sets the last line of the message.
     pub(super) fn with_advice(self, advice: Option<String>) -> Mistakes {
         Mistakes { advice, ..self }
     }
 
     pub(super) fn into_result(self) -> Result<(), Mistakes> {
         if self.listed.is_empty() { Ok(()) } else { Err(self) }
+    }
+}
+
+impl Extend<ImportMistake> for Mistakes {
+    fn extend<T: IntoIterator<Item = ImportMistake>>(&mut self, mistakes: T) {
+        mistakes.into_iter().for_each(|mistake| self.add(mistake));
     }
 }
 

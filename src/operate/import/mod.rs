@@ -6,18 +6,19 @@
 //! * For CSV, `table` finds the columns that the `layout` asks for, and `survey` determines how
 //!   they spell an `amount` or a `date`. `reading` parses a row, `suspects` flags suspicious rows,
 //!   `requests` joins rows into transactions, and `keys` derives and compares their idempotency
-//!   keys. `balances` checks the rows against running balances, and `ignored` warns of unused
-//!   columns that may matter. After a mistake, `proposal` searches for flags that fit the file.
+//!   keys. `balances` checks the rows against running balances, and `ignored` finds unused columns
+//!   that may matter. After a mistake, `proposal` searches for flags that fit the file.
 //! * For JSON lines, `journal` turns each entry into the request that created it.
 //!
-//! Then `dry_run` prints the plan, or the plan is prepared for the bank. `records` and
-//! `replays` look for payments that an earlier import has booked in another form, `point_in_time`
-//! adapts a journal that continues a backup, and `accounts` looks for missing accounts.
+//! Then `dry_run` prints the plan, or the plan is compared with the bank. `records`, `own_entries`
+//! and `replays` look for the steps that it already has, `point_in_time` adapts a journal that
+//! continues a backup, and `accounts` looks for missing accounts.
 //!
 //! Finally, `send` executes the requests, `reversals` fills in the new stamps of the entries that
-//! they reverse, and `repetitions` compares the duplicates with the entries that the bank already
-//! had. `out_of_order` reports the rows that were booked after later rows, and `totals` sums the
-//! booked money.
+//! they reverse, and `totals` sums the booked money.
+//!
+//! There are no warnings. A *doubt* is anything that might make a balance or an account's state
+//! wrong. It ends the import before anything is sent, and names the flags that settle it (L14).
 
 mod accounts;
 mod amount;
@@ -30,13 +31,12 @@ mod journal;
 mod keys;
 mod layout;
 mod mistake;
-mod out_of_order;
+mod own_entries;
 mod plan;
 mod point_in_time;
 mod proposal;
 mod reading;
 mod records;
-mod repetitions;
 mod replays;
 mod requests;
 mod reversals;
@@ -62,14 +62,12 @@ use crate::node::health::poll::is_down;
 use crate::operate::configuration::{self, advise_start};
 use crate::terminal::exit::{CommandError, Exit, ResultExt};
 use crate::terminal::print;
-use crate::terminal::print::layout::Tone;
+use crate::terminal::print::layout::{Tone, count};
 use crate::terminal::signals::interrupt_or_exit;
 pub use date::DateOrder;
-pub use layout::{CsvLayout, Decimals, Renamed, SkippedRows, parse_currency};
+pub use layout::{CsvLayout, Decimals, Renamed, RowFilter, parse_currency};
 use mistake::{ImportMistake, Mistakes};
-use out_of_order::OutOfOrder;
 use plan::{FileKind, ImportPlan, ImportStep};
-use repetitions::DuplicateChecker;
 use replays::Replays;
 use reversals::Originals;
 use send::ImportTally;
@@ -78,6 +76,9 @@ use totals::ImportTotals;
 
 /// The timeout of the optional reads, whose failure does not stop the import.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+const NOTHING_SENT: &str = "this run has sent nothing";
+const UNCONFIRMED: &str = "the bank took rows for retries that may be other payments; run the same command again, once \
+                           every server has this release";
 const UNREADABLE: &str = "the bank's journal cannot be read";
 
 /// The arguments of `bank import`.
@@ -92,8 +93,12 @@ pub struct ImportArgs {
     pub keeps_going: bool,
     /// Whether to print the requests instead of sending them.
     pub is_dry_run: bool,
-    /// Whether to book rows that an import with other flags has booked.
+    /// Whether rows that may be booked in another form are further payments.
     pub allows_similar_rows: bool,
+    /// Whether such rows are booked already, if their accounts and amounts are those of entries.
+    pub skips_similar_rows: bool,
+    /// Whether a journal may begin after the bank's backup, or end before `until`.
+    pub allows_gap: bool,
     /// Whether to reverse the payments of the file's rows instead of booking them.
     pub is_undo: bool,
     /// Whether these reversals override limits and freezes.
@@ -124,8 +129,7 @@ impl ImportArgs {
         let print =
             request.labels.fingerprint().map(|print| format!(" FINGERPRINT {print}")).unwrap_or_default();
 
-        // Scripts for earlier releases look for `bank client cancel`. After `--`, the flag
-        // `--config` would be a word of the request.
+        // After `--`, the flag `--config` would be a word of the request.
         if request.account.as_str().starts_with("--") {
             format!("{} cancel -- {account} KEY {key}{print}", self.command("client"))
         } else {
@@ -135,10 +139,6 @@ impl ImportArgs {
 
     fn note(&self, text: &str) {
         print::note(format_args!("note: {}: {text}", self.file.display()));
-    }
-
-    fn warn(&self, text: &str) {
-        print::note(format_args!("warning: {}: {text}", self.file.display()));
     }
 }
 
@@ -162,24 +162,26 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     for note in &plan.notes {
         args.note(note);
     }
-    for warning in &plan.warnings {
-        args.warn(warning);
-    }
+    let doubts = std::mem::take(&mut plan.doubts).with_advice(Some(NOTHING_SENT.into())).into_result();
     let Some(config) = config else {
         let exit = dry_run::show(&plan).or_failure(&name)?;
         if args.layout.is_one_sided() {
-            for line in ImportTotals::of_plan(&plan).or_usage(&name)?.lines("totals of", &args.layout) {
+            for line in
+                ImportTotals::of(plan.steps(), false).or_usage(&name)?.lines("totals of", &args.layout)
+            {
                 args.note(&line);
             }
         }
-        return Ok(exit);
+        return doubts.map(|()| exit).or_usage(&name);
     };
+    doubts.or_usage(&name)?;
+
     let bank = connect(&config, args)?;
     plan.add_fingerprints(&source, &args.layout).or_usage(&name)?;
     drop(source);
 
     let tally = execute(&bank, &mut plan, args, interrupt_or_exit).map_err(|e| e.about(&name))?;
-    let total = plan.contents.format_count(plan.total());
+    let total = plan.format_total();
     print::remark(Tone::Good.paint(format!("the bank has the {total} of {name}: {tally}")));
     Ok(Exit::Success)
 }
@@ -197,7 +199,23 @@ fn undo(args: &ImportArgs) -> Result<Exit, CommandError> {
     if journal::is_json(&source).map_err(CommandError::usage)? {
         return Err(CommandError::usage("is a journal, and --undo takes the CSV file of an earlier import"));
     }
-    records::undo::undo(&connect(&config, args)?, &source, args)
+
+    let bank = connect(&config, args)?;
+    let (plan, earlier) = records::undo::plan(&bank, &source, args)?;
+    if args.is_dry_run {
+        return dry_run::show(&plan).map_err(CommandError::failure);
+    }
+    let execute = |steps: &[ImportStep]| {
+        bank.execute_in_order(steps.iter().map(|step| step.request.clone().keep_key()))
+    };
+    send::send(|| bank.wall_time(), &plan, args, &interrupt_or_exit()?, execute)?;
+
+    let total = count(plan.total() + earlier, "payment");
+    let tally = format!("{} reversed now, {earlier} before", plan.total());
+    print::remark(
+        Tone::Good.paint(format!("the bank has undone the {total} of {}: {tally}", args.file.display())),
+    );
+    Ok(Exit::Success)
 }
 
 fn plan_of(source: &InputFile, layout: &CsvLayout, until: Option<Stamp>) -> Result<ImportPlan, Mistakes> {
@@ -230,57 +248,58 @@ fn execute(
     args: &ImportArgs,
     watch: fn() -> Result<Receiver<()>, CommandError>,
 ) -> Result<ImportTally, CommandError> {
-    let cancellations = records::check::check(bank, plan, args)?;
-    let known = repetitions::lines_from_this_bank(bank, plan)?;
+    let known = own_entries::lines_from_this_bank(bank, plan)?;
     point_in_time::check_end(bank, plan, &known, args)?;
     point_in_time::continue_backup(bank, plan, args)?;
     plan.skip_known(known);
+    let cancelled = records::check::check(bank, plan, args)?;
     let mut replays = Replays::prepare(bank, plan, args).or_usage(UNREADABLE)?;
-    accounts::prepare(bank, &plan.needed_accounts(), args)?;
-    records::check::cancel(bank, cancellations)?;
-    let mut duplicate_check = DuplicateChecker::new(bank.with_timeout(CHECK_TIMEOUT));
-    let mut out_of_order = OutOfOrder::default();
-    let mut totals = ImportTotals::default();
     let mut originals = Originals::of(bank, plan).or_usage(UNREADABLE)?;
+    let totals = args.layout.is_one_sided().then(|| ImportTotals::of(plan.known_steps(), true));
+    let mut totals = totals.transpose().map_err(CommandError::failure)?;
+
+    // O5: the bank might have refused such a row in the order of the file.
+    let first = plan.steps().and_then(|mut steps| steps.read()).map_err(CommandError::failure)?;
+    if let Some((step, last)) = first.zip(plan.known().last()).filter(|(step, last)| step.line < **last)
+        && plan.contents == FileKind::Transfers
+    {
+        args.note(&format!("line {} is sent after line {last}, which the bank has already", step.line));
+    }
+
+    accounts::prepare(bank, &plan.needed_accounts(), args)?;
+    records::check::cancel(bank, plan, cancelled)
+        .or_usage("no money has moved, because a cancelled row cannot be cancelled again")?;
     let tally = send::send(
         || bank.wall_time(),
         plan,
         args,
         &watch()?,
         |steps: &[ImportStep]| {
-            let results = originals.execute(
-                steps,
-                |error| args.keeps_going && send::may_continue(plan, error),
-                |requests| {
-                    replays.execute(requests, |requests| match args.keeps_going {
-                        true if plan.contents == FileKind::Journal => bank.execute_until_denied(requests),
-                        true => bank.execute_in_order(requests),
-                        false => bank.execute_until_refused(requests),
-                    })
-                },
-            );
-            duplicate_check.add(steps, &results);
-            if args.layout.is_one_sided() {
-                totals.add(steps, &results);
-            }
-            // Journals are not checked: in this bank, a reservation may have ended before the lines
-            // that precede its end in the file were booked.
-            if plan.contents != FileKind::Journal {
-                out_of_order.add(steps, &results);
-            }
+            let call = |requests| match args.keeps_going {
+                true if plan.contents == FileKind::Journal => bank.execute_until_denied(requests),
+                true => bank.execute_in_order(requests),
+                false => bank.execute_until_refused(requests),
+            };
+            let may_continue = |error: &_| args.keeps_going && send::may_continue(plan, error);
+            let results = originals.execute(steps, may_continue, |requests| replays.execute(requests, call));
+            totals.iter_mut().for_each(|totals| totals.add(steps, &results));
             results
         },
     );
+
     replays.report(args);
-    duplicate_check.report(args, plan.contents);
-    if let Some(warning) = out_of_order.warning() {
-        args.warn(&warning);
-    }
     // After an unknown outcome, the bank may have booked more than it has confirmed.
-    if !tally.as_ref().is_err_and(|error| error.exit == Exit::Unknown) {
-        for line in totals.lines("booked on", &args.layout) {
-            args.note(&line);
+    if let Some(totals) = totals.filter(|_| !tally.as_ref().is_err_and(|error| error.exit == Exit::Unknown)) {
+        totals.lines("booked on", &args.layout).iter().for_each(|line| args.note(line));
+    }
+
+    // If a new step was a retry, an answer was lost, or another writer has just taken its key.
+    let tally = tally?;
+    if !plan.rows.is_empty() && tally.repeated > plan.known().len() as u64 {
+        let is_checked = records::check::check(bank, plan, args).is_ok();
+        if !is_checked || plan.total() > plan.known().len() as u64 {
+            return Err(CommandError::failure(format!("{tally}, but {UNCONFIRMED}")));
         }
     }
-    tally
+    Ok(tally)
 }

@@ -1,20 +1,22 @@
 //! The valid requests of a file. They are stored in a temporary file, so that a large import
 //! neither holds them in memory nor parses its rows again.
 
-use std::collections::HashMap;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+use std::ops::RangeInclusive;
 use std::time::SystemTime;
 
+use foldhash::{HashMap, HashSet};
 use smol_str::{SmolStr, format_smolstr};
+use zerocopy::IntoBytes;
 
 use super::date::{DateOrder, DateParser};
-use super::keys::KeyHash;
 use super::layout::CsvLayout;
+use super::mistake::Mistakes;
 use super::reading::account_in;
 use super::records::rows::{self, Row};
 use super::replays::Post;
-use super::source::{BUFFER_BYTES, InputFile};
+use super::source::{BUFFER_BYTES, InputFile, from_start};
 use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::calls::entry::{LedgerEntry, put_entry};
 use crate::ledger::fingerprint::Fingerprint;
@@ -24,33 +26,18 @@ use crate::operate::csv::RowError;
 use crate::terminal::print::layout::count;
 
 /// The kind of items that a file lists.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) enum FileKind {
+    #[default]
     Transfers,
     Accounts,
     Journal,
-}
-
-impl FileKind {
-    /// Formats a number of requests, as in "3 accounts".
-    pub(super) fn format_count(self, requests: u64) -> String {
-        count(requests, if self == FileKind::Accounts { "account" } else { "transaction" })
-    }
 }
 
 /// A request, and the line on which its first row begins.
 pub(super) struct ImportStep {
     pub line: usize,
     pub request: Request,
-}
-
-/// Decodes a step of the plan's file: its line, and its request as an entry.
-fn decode_step(bytes: &[u8]) -> Option<ImportStep> {
-    let (line, entry) = bytes.split_first_chunk()?;
-    Some(ImportStep {
-        line: usize::from_le_bytes(*line),
-        request: LedgerEntry::decode(entry)?.read_request()?,
-    })
 }
 
 /// Returns the idempotency key for an exported entry that has none.
@@ -63,10 +50,12 @@ pub(super) fn stamp_in(key: &str) -> Option<Stamp> {
     key.strip_prefix("import:").or_else(|| key.strip_prefix(PARTIAL_KEY_PREFIX))?.parse().ok()
 }
 
+#[derive(Default)]
 pub(super) struct ImportPlan {
     pub contents: FileKind,
     pub notes: Vec<String>,
-    pub warnings: Vec<String>,
+    /// The reasons why the steps may not be what the user wants. They stop the import.
+    pub doubts: Mistakes,
     /// For a journal: the stamp and the line of each step, in order.
     pub stamps: Vec<(Stamp, usize)>,
     /// For a journal: the end of each reservation that it leaves open, by the line that creates the
@@ -83,67 +72,46 @@ pub(super) struct ImportPlan {
     pub has_references: bool,
     pub has_request_keys: bool,
     pub has_metadata: bool,
-    /// Whether the file itself has fingerprints, as an export may.
-    pub has_fingerprints: bool,
+    /// For a list of accounts: whether steps also freeze or close some.
+    pub has_states: bool,
     /// Whether the keys come from the contents of the rows.
     pub derives_keys: bool,
-    /// For a CSV file whose steps get the fingerprints of their rows: its separator.
-    pub separator: Option<u8>,
+    /// Whether rows with the same derived key may differ, as in their times.
+    pub has_details: bool,
+    /// Whether the file is the CSV of `bank export`, whose rows have the fingerprints of the
+    /// original bank, or none.
+    pub is_export: bool,
+    /// The keys of the steps that are reversals.
+    pub reversal_keys: HashSet<SmolStr>,
+    /// The newest running balance of each account.
+    pub last_balances: HashMap<Account, i128>,
+    pub separator: u8,
     /// The order of day and month in the file, if a flag or a date shows it.
     pub date_order: Option<DateOrder>,
-    /// The sorted lines of the rows that `--skip-rows` leaves out.
-    pub left_out_lines: Vec<usize>,
     /// If the keys derive from one column: each line with the key that its cell would be.
-    pub ids: Vec<(usize, KeyHash)>,
+    pub ids: Vec<(usize, (Account, SmolStr))>,
     /// All rows of the file, once [`ImportPlan::add_fingerprints`] has read them.
     pub rows: Vec<Row>,
     /// The keys that steps have instead of those in the file, by their lines.
     pub other_keys: HashMap<usize, SmolStr>,
     /// The value of `--statement-of`.
     statement_of: Option<String>,
-    /// The encoded steps, each prefixed with its length.
-    file: BufWriter<File>,
+    /// The steps, each as its line, the length of its request, and that request as an entry. The
+    /// file is created with the first step.
+    file: Option<BufWriter<File>>,
     encoded: Vec<u8>,
     written: u64,
-    /// The sorted lines of the steps that are not sent.
-    skipped: Vec<usize>,
-    /// The number of skipped steps that the bank already has.
-    known: u64,
+    /// The sorted lines of the steps that repeat earlier ones.
+    dropped: Vec<usize>,
+    /// The sorted lines of the steps that the bank already has.
+    known: Vec<usize>,
     /// The first line that needs each account, or `None` if the plan opens the account before that.
     accounts: HashMap<Account, Option<usize>>,
 }
 
 impl ImportPlan {
-    pub(super) fn new(contents: FileKind) -> io::Result<ImportPlan> {
-        Ok(ImportPlan {
-            contents,
-            notes: Vec::new(),
-            warnings: Vec::new(),
-            stamps: Vec::new(),
-            expiries: HashMap::new(),
-            posts: Vec::new(),
-            first_replayed: None,
-            reversals: Vec::new(),
-            left_out: Vec::new(),
-            has_references: false,
-            has_request_keys: false,
-            has_metadata: false,
-            has_fingerprints: false,
-            derives_keys: false,
-            separator: None,
-            date_order: None,
-            left_out_lines: Vec::new(),
-            ids: Vec::new(),
-            rows: Vec::new(),
-            other_keys: HashMap::new(),
-            statement_of: None,
-            file: BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?),
-            encoded: Vec::new(),
-            written: 0,
-            skipped: Vec::new(),
-            known: 0,
-            accounts: HashMap::new(),
-        })
+    pub(super) fn new(contents: FileKind) -> ImportPlan {
+        ImportPlan { contents, ..ImportPlan::default() }
     }
 
     pub(super) fn push(&mut self, step: &ImportStep) -> io::Result<()> {
@@ -170,21 +138,23 @@ impl ImportPlan {
         self.has_references |= !request.labels.reference().is_empty();
         self.has_request_keys |= !request.labels.request_key().is_empty();
         self.has_metadata |= !request.labels.metadata().is_empty();
-        self.has_fingerprints |= request.labels.fingerprint().is_some();
+        self.reversal_keys.extend(request.key.iter().filter(|key| is_reversal_key(key.as_bytes())).cloned());
+
         self.encoded.clear();
-        self.encoded.extend_from_slice(&line.to_le_bytes());
         put_entry(&mut self.encoded, request, "", |_| true);
         self.written += 1;
-        self.file.write_all(&(self.encoded.len() as u32).to_le_bytes())?;
-        self.file.write_all(&self.encoded)
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile()?)),
+        };
+        file.write_all([*line, self.encoded.len()].as_bytes())?;
+        file.write_all(&self.encoded)
     }
 
-    /// Finishes writing the plan. The steps of the lines in `dropped` are never sent.
+    /// Finishes writing the plan. The steps of the sorted lines in `dropped` are never sent.
     pub(super) fn finish(mut self, dropped: Vec<usize>) -> io::Result<ImportPlan> {
-        self.skipped = dropped;
-        self.skipped.sort_unstable();
-        self.file.flush()?;
-        Ok(self)
+        self.file.as_mut().map(Write::flush).transpose()?;
+        Ok(ImportPlan { dropped, ..self })
     }
 
     /// Gives each step the fingerprint of its first row.
@@ -193,8 +163,8 @@ impl ImportPlan {
         source: &InputFile,
         layout: &CsvLayout,
     ) -> Result<(), RowError> {
-        if let Some(separator) = self.separator {
-            self.rows = rows::read(source, separator, &DateParser::new(self.date_order))?;
+        if self.contents == FileKind::Transfers && !self.is_export {
+            self.rows = rows::read(source, self.separator, &DateParser::new(self.date_order))?;
             self.statement_of.clone_from(&layout.statement_of);
         }
         Ok(())
@@ -203,13 +173,12 @@ impl ImportPlan {
     /// Marks the steps of `lines` as done, because the bank already has them.
     pub(super) fn skip_known(&mut self, mut lines: Vec<usize>) {
         lines.retain(|line| self.sends(*line));
-        self.known += lines.len() as u64;
-        self.skipped.extend(lines);
-        self.skipped.sort_unstable();
+        self.known.extend(lines);
+        self.known.sort_unstable();
     }
 
     pub(super) fn sends(&self, line: usize) -> bool {
-        self.skipped.binary_search(&line).is_err()
+        self.known.binary_search(&line).is_err() && self.dropped.binary_search(&line).is_err()
     }
 
     /// The stamp that a step of a journal has in the exported bank.
@@ -221,15 +190,21 @@ impl ImportPlan {
         self.stamps.binary_search_by_key(&stamp, |(stamp, _)| *stamp).ok().map(|index| self.stamps[index].1)
     }
 
-    /// The number of steps that are not sent because the bank already has them.
-    pub(super) fn known(&self) -> u64 {
-        self.known
+    /// The sorted lines of the steps that are not sent because the bank already has them.
+    pub(super) fn known(&self) -> &[usize] {
+        &self.known
     }
 
     /// The number of steps, including those that the bank already has, but not those that
     /// [`ImportPlan::finish`] has dropped.
     pub(super) fn total(&self) -> u64 {
-        self.written - self.skipped.len() as u64 + self.known
+        self.written - self.dropped.len() as u64
+    }
+
+    /// Formats the number of steps, as in "3 accounts".
+    pub(super) fn format_total(&self) -> String {
+        let of_accounts = if self.has_states { "change" } else { "account" };
+        count(self.total(), if self.contents == FileKind::Accounts { of_accounts } else { "transaction" })
     }
 
     /// Returns the accounts that the bank must have, as (first line that needs it, account), in
@@ -241,15 +216,23 @@ impl ImportPlan {
         needed
     }
 
-    /// Starts a pass over the steps. All passes share one file position, so a pass must end before
-    /// the next one starts.
+    /// Starts a pass over the steps that are to be sent. All passes share one file position, so a
+    /// pass must end before the next one starts.
     pub(super) fn steps(&self) -> io::Result<StepReader<'_>> {
-        let mut file = self.file.get_ref();
-        file.rewind()?;
-        let input = BufReader::with_capacity(BUFFER_BYTES, file);
+        self.pass(ImportPlan::sends, self.total() > self.known.len() as u64)
+    }
+
+    /// Like [`ImportPlan::steps`], for those that the bank already has.
+    pub(super) fn known_steps(&self) -> io::Result<StepReader<'_>> {
+        self.pass(|plan, line| plan.known.binary_search(&line).is_ok(), !self.known.is_empty())
+    }
+
+    fn pass(&self, wants: fn(&ImportPlan, usize) -> bool, wants_any: bool) -> io::Result<StepReader<'_>> {
+        let file = self.file.as_ref().filter(|_| wants_any);
         Ok(StepReader {
             plan: self,
-            input,
+            wants,
+            input: file.map(|file| from_start(file.get_ref())).transpose()?,
             encoded: Vec::new(),
             chunk: Vec::new(),
             now: SystemTime::now(),
@@ -259,10 +242,11 @@ impl ImportPlan {
     }
 }
 
-/// A pass over the steps that are to be sent.
+/// A pass over some of the steps.
 pub(super) struct StepReader<'a> {
     plan: &'a ImportPlan,
-    input: BufReader<&'a File>,
+    wants: fn(&ImportPlan, usize) -> bool,
+    input: Option<BufReader<&'a File>>,
     encoded: Vec<u8>,
     chunk: Vec<ImportStep>,
     /// The time from which the remaining duration of an open reservation is measured.
@@ -294,33 +278,48 @@ impl StepReader<'_> {
         self.statement.as_ref().map(|(_, model)| print.in_statement_like(*model))
     }
 
-    /// Returns the next step that is to be sent, or `None` at the end. A reservation that the
-    /// journal leaves open gets its remaining duration.
+    /// Returns the next step, or `None` at the end.
     pub(super) fn read(&mut self) -> io::Result<Option<ImportStep>> {
-        while !self.input.fill_buf()?.is_empty() {
-            let mut length = [0; size_of::<u32>()];
-            self.input.read_exact(&mut length)?;
-            self.encoded.resize(u32::from_le_bytes(length) as usize, 0);
-            self.input.read_exact(&mut self.encoded)?;
-            let mut step =
-                decode_step(&self.encoded).ok_or_else(|| io::Error::other("the plan is damaged"))?;
-            if let Kind::Hold { seconds } = &mut step.request.kind
-                && let Some(expiry) = self.plan.expiries.get(&step.line)
-            {
-                let left = expiry.duration_since(self.now).unwrap_or_default();
-                *seconds = (left.as_secs() + 1).min(MAX_RESERVATION_SECONDS);
+        self.read_within(0..=usize::MAX)
+    }
+
+    /// Returns the next step if its line is one of `lines`, and passes over those before them. A
+    /// reservation that the journal leaves open gets its remaining duration.
+    pub(super) fn read_within(&mut self, lines: RangeInclusive<usize>) -> io::Result<Option<ImportStep>> {
+        let Some(input) = &mut self.input else { return Ok(None) };
+        let line = loop {
+            if input.fill_buf()?.is_empty() {
+                return Ok(None);
             }
-            if self.plan.sends(step.line) {
-                if let Some(print) = self.fingerprint(&step) {
-                    step.request.labels.set_fingerprint(Some(print));
-                }
-                if let Some(key) = self.plan.other_keys.get(&step.line) {
-                    step.request.key = Some(key.clone());
-                }
-                return Ok(Some(step));
+            let mut head = [0_usize; 2];
+            input.read_exact(head.as_mut_bytes())?;
+            let [line, length] = head;
+            if line > *lines.end() {
+                return input.seek_relative(-(size_of_val(&head) as i64)).map(|()| None);
             }
+            self.encoded.resize(length, 0);
+            input.read_exact(&mut self.encoded)?;
+            if line >= *lines.start() && (self.wants)(self.plan, line) {
+                break line;
+            }
+        };
+
+        let request = LedgerEntry::decode(&self.encoded).and_then(|entry| entry.read_request());
+        let mut step =
+            ImportStep { line, request: request.ok_or_else(|| io::Error::other("the plan is damaged"))? };
+        if let Kind::Hold { seconds } = &mut step.request.kind
+            && let Some(expiry) = self.plan.expiries.get(&line)
+        {
+            let left = expiry.duration_since(self.now).unwrap_or_default();
+            *seconds = (left.as_secs() + 1).min(MAX_RESERVATION_SECONDS);
         }
-        Ok(None)
+        if let Some(print) = self.fingerprint(&step) {
+            step.request.labels.set_fingerprint(Some(print));
+        }
+        if let Some(key) = self.plan.other_keys.get(&line) {
+            step.request.key = Some(key.clone());
+        }
+        Ok(Some(step))
     }
 
     /// Returns the next steps, with about `size` transfers in total. The slice is empty at the end.

@@ -10,10 +10,11 @@ use crate::client::{Bank, Error};
 use crate::ledger::{Entry, Request, Selection, Stamp};
 use crate::terminal::exit::{CommandError, ResultExt};
 
+const ALLOW_GAP: &str = "and if none are missing, add --allow-gap; this run has sent nothing";
 const NOTHING_IS_REMOVED: &str = "an import removes nothing; restore a backup from before that time, and import the \
                                   file there, or use `bank restore --until`";
 
-/// Fails if the bank already has an entry from after `--until`, whether the file has it or not.
+/// Fails if the file ends before `--until`, or if the bank already has an entry from after it.
 /// `known` are the lines that it has with their original stamps.
 pub(super) fn check_end(
     bank: &Bank,
@@ -21,6 +22,15 @@ pub(super) fn check_end(
     known: &[usize],
     args: &ImportArgs,
 ) -> Result<(), CommandError> {
+    if let Some((end, _)) = plan.stamps.last().filter(|(end, _)| Some(*end) < args.until && !args.allows_gap)
+    {
+        return Err(CommandError::usage(format!(
+            "the last entry is from {}, which is before --until; if the export stopped then, append the later \
+             entries, {ALLOW_GAP}",
+            end.to_rfc3339()
+        )));
+    }
+
     for step in &plan.left_out {
         if known.binary_search(&step.line).is_ok() || has_booked(bank, &step.request).or_usage(UNREADABLE)? {
             return Err(CommandError::usage(format!(
@@ -67,13 +77,16 @@ pub(super) fn continue_backup(
     let Some((&(first, _), &(last, _))) = imported.first().zip(imported.last()) else { return Ok(()) };
     let Some(backup) = backup_before(bank, last).or_usage(UNREADABLE)? else { return Ok(()) };
 
-    if first > backup {
-        args.warn(&format!(
-            "the backup of this bank ends at {}, and the file begins only at {}; entries in between are missing, \
-             unless you have imported them from another file",
+    // A file that overlaps an earlier one leaves no gap.
+    let opening = plan.steps().and_then(|mut steps| steps.read()).map_err(CommandError::failure)?;
+    let overlaps = || opening.map_or(Ok(true), |step| has_booked(bank, &step.request)).or_usage(UNREADABLE);
+    if first > backup && !args.allows_gap && !overlaps()? {
+        return Err(CommandError::usage(format!(
+            "the backup of this bank ends at {}, and the file begins only at {}; if entries in between are missing, \
+             import an export that begins earlier, {ALLOW_GAP}",
             backup.to_rfc3339(),
             first.to_rfc3339()
-        ));
+        )));
     }
 
     let outage = bank.wall_time().duration_since(UNIX_EPOCH + last.unix_time()).unwrap_or_default();

@@ -24,11 +24,6 @@ use crate::operate::csv::SEPARATORS;
 const OTHER_DECIMALS: [(&str, u8); 2] =
     [("CLP ISK JPY KRW PYG UGX VND XAF XOF", 0), ("BHD IQD JOD KWD LYD OMR TND", 3)];
 
-const KEY_ADVICE: &str = "a key must name one payment in all files; if this one does not, or if earlier \
-                          imports had --derive-keys, use that flag instead";
-const DERIVED_KEY_ADVICE: &str = "if this file overlaps one that you have imported, use the flags of that import \
-                                  instead, because other flags derive other keys";
-
 /// Returns advice to append to the mistakes of a file, if further flags may help. If they do, they
 /// are its last line.
 pub(super) fn advice(source: &InputFile, layout: &CsvLayout, mistakes: &Mistakes) -> Option<String> {
@@ -53,13 +48,13 @@ pub(super) fn advice(source: &InputFile, layout: &CsvLayout, mistakes: &Mistakes
         }
         match requests::plan(source, &proposal.layout) {
             Ok(plan) => {
-                let totals = ImportTotals::of_plan(&plan).ok()?.lines("totals of", &proposal.layout);
-                let mut lines =
-                    vec![format!("further flags read {}", plan.contents.format_count(plan.total()))];
-                lines.extend(totals.iter().map(|line| format!("  {line}")).chain(plan.warnings));
-                let key_column = proposal.layout.name_of(Column::Key).filter(|name| !name.is_empty());
-                lines.extend(key_column.map(|_| KEY_ADVICE.into()));
-                lines.extend(proposal.layout.key_columns.map(|_| DERIVED_KEY_ADVICE.into()));
+                let totals = ImportTotals::of(plan.steps(), false).ok()?.lines("totals of", &proposal.layout);
+                let mut lines = vec![format!("further flags read {}", plan.format_total())];
+                lines.extend(totals.iter().map(|line| format!("  {line}")));
+                let doubts = plan.doubts.into_result().err();
+                lines.extend(doubts.map(|doubts| {
+                    format!("they leave doubts, for which you must choose more flags:\n{doubts}")
+                }));
                 lines.push(format!("if that is right, fill in any <value>, and add them:\n  {flags}"));
                 return Some(lines.join("\n"));
             }

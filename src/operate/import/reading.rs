@@ -12,7 +12,9 @@ use super::source::{InputFile, SAVE_AS_UTF8};
 use super::survey::{CsvSurvey, inexact_digits, sign_of_direction};
 use super::table::CsvHeader;
 use crate::base::types::MAX_KEY_BYTES;
-use crate::ledger::{Account, Amount, Date, Invalid, Limit, Metadata, NamedTransfer, Pairs, Request};
+use crate::ledger::{
+    Account, Amount, Date, Direction, Invalid, Limit, Metadata, NamedTransfer, Pairs, Request, State,
+};
 use crate::operate::csv::{CsvRow, is_digits, is_spreadsheet_value};
 use crate::set_file::cell::excerpt;
 use crate::terminal::print::layout::joined;
@@ -204,6 +206,25 @@ impl<'s> RowParser<'s> {
             text if text.eq_ignore_ascii_case("none") => Ok(Limit::NONE),
             _ => self.amount(row, Column::Limit, account).map(Limit::of),
         }
+    }
+
+    /// Returns the request that gives a new account its state, unless that is `open`.
+    pub(super) fn change_of_state(
+        &self,
+        row: &CsvRow,
+        account: &Account,
+    ) -> Result<Option<Request>, ImportMistake> {
+        let text = self.text(row, Column::State).trim();
+        let what = || format!("is unknown; write one of {}", joined(State::ALL));
+        Ok(match State::from_name(if text.is_empty() { "open" } else { text }) {
+            Some(State::Open) => None,
+            Some(State::FrozenIn) => Some(Request::freeze(account, Direction::In)),
+            Some(State::FrozenOut) => Some(Request::freeze(account, Direction::Out)),
+            Some(State::Frozen) => Some(Request::freeze(account, Direction::Both)),
+            // Without a key, a second import would be refused.
+            Some(State::Closed) => Some(Request::close(account).key("import:closed")),
+            None => return Err(self.cell_mistake(row, Column::State, what())),
+        })
     }
 
     pub(super) fn date(&self, row: &CsvRow) -> Result<Option<Date>, ImportMistake> {

@@ -201,7 +201,7 @@ impl<'a> Replays<'a> {
 
     pub(super) fn report(self, args: &ImportArgs) {
         if let Some(first) = self.altered.note() {
-            args.warn(&format!("{first}\n{ALTERED}"));
+            args.note(&format!("{first}\n{ALTERED}"));
         }
     }
 }

@@ -7,17 +7,16 @@
 use std::collections::{BTreeSet, HashMap};
 
 use super::balances::BalanceChecker;
-use super::keys::{DerivedKeys, KeyUses, Reuse, key_hash};
-use super::layout::{Column, CsvLayout, SkippedRows};
-use super::mistake::{Culprit, ImportMistake, MAX_LISTED, Mistakes, Occurrences, repeats};
+use super::keys::{DerivedKeys, KeyUses, Reuse};
+use super::layout::{Column, CsvLayout, RowFilter};
+use super::mistake::{Culprit, ImportMistake, Mistakes, Occurrences, repeats};
 use super::plan::{FileKind, ImportPlan, ImportStep};
 use super::reading::RowParser;
 use super::source::InputFile;
 use super::suspects::Suspects;
 use crate::base::types::{Transfer, digits};
-use crate::ledger::{Amount, Invalid, Kind, NamedTransfer, Request, State};
+use crate::ledger::{Amount, Invalid, Kind, NamedTransfer, Request};
 use crate::operate::csv::CsvRow;
-use crate::terminal::print::layout::joined;
 use crate::terminal::print::progress::counter;
 
 /// Checks a whole file and returns its plan. Each request must be valid, and no key may be used for
@@ -26,9 +25,10 @@ pub(super) fn plan(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan,
     let parser = RowParser::new(source, layout)?;
     let mut builder = PlanBuilder {
         parser: &parser,
-        plan: ImportPlan::new(if layout.lists_accounts { FileKind::Accounts } else { FileKind::Transfers })?,
+        plan: ImportPlan::new(if layout.lists_accounts { FileKind::Accounts } else { FileKind::Transfers }),
         mistakes: Mistakes::default(),
         remarks: Remarks::default(),
+        suspects: Suspects::default(),
         balances: BalanceChecker::new(&parser),
         derived_keys: DerivedKeys::default(),
         key_uses: KeyUses::default(),
@@ -112,7 +112,7 @@ fn leg_number<'a>(parser: &RowParser, row: &'a CsvRow) -> &'a str {
     parser.text(row, Column::Leg).trim_end_matches(".0")
 }
 
-/// The notes and warnings for the user about a valid file.
+/// The notes for the user about a valid file.
 #[derive(Default)]
 struct Remarks {
     /// A note that shows how the first row was read, if flags affect that.
@@ -123,9 +123,6 @@ struct Remarks {
     skipped: Occurrences,
     /// The indexes of the `--skip-rows` values that match at least one row.
     found_values: BTreeSet<usize>,
-    suspects: Suspects,
-    /// The accounts that are listed as frozen or closed.
-    lost_states: Vec<String>,
 }
 
 struct PlanBuilder<'a> {
@@ -133,6 +130,7 @@ struct PlanBuilder<'a> {
     plan: ImportPlan,
     mistakes: Mistakes,
     remarks: Remarks,
+    suspects: Suspects,
     balances: BalanceChecker,
     derived_keys: DerivedKeys,
     key_uses: KeyUses,
@@ -151,7 +149,6 @@ impl PlanBuilder<'_> {
     /// Skips a row that matches `--skip-rows`.
     fn skip(&mut self, row: &CsvRow, header_line: usize) {
         self.remarks.skipped.add(|| format!("line {} is left out by --skip-rows", row.line));
-        self.plan.left_out_lines.push(row.line);
         self.remarks.found_values.extend(self.parser.header.skips(row));
         self.skipped_legs.add(self.parser, row);
         // The row need not be valid. If it has moved money, the next balance still shows a gap.
@@ -159,20 +156,19 @@ impl PlanBuilder<'_> {
     }
 
     fn add_account(&mut self, row: &CsvRow) -> Result<(), ImportMistake> {
-        self.remarks.suspects.check_quotes(&self.parser.header, row)?;
+        self.suspects.check_quotes(&self.parser.header, row)?;
         let account = self.parser.account(row, Column::Account)?;
         let limit = self.parser.limit(row, &account)?;
         if account.is_world() {
             return Ok(());
         }
-        if let Some(state) =
-            State::from_name(self.parser.text(row, Column::State)).filter(|state| *state != State::Open)
-        {
-            self.remarks.lost_states.push(format!("{account} is {state}"));
-        }
+        let change = self.parser.change_of_state(row, &account)?;
         let mut request = Request::open(&account, limit);
         self.parser.add_metadata(row, &mut request)?;
-        self.push(&ImportStep { line: row.line, request })
+        self.push(&ImportStep { line: row.line, request })?;
+
+        self.plan.has_states |= change.is_some();
+        change.map_or(Ok(()), |request| Ok(self.plan.push(&ImportStep { line: row.line, request })?))
     }
 
     /// Adds a row of transfers. Rows form one transaction only if they are adjacent, have the same
@@ -205,10 +201,10 @@ impl PlanBuilder<'_> {
         let layout = parser.layout;
         let line = row.line;
         let key = layout.key_columns.is_none().then(|| parser.key(row, Column::Key)).transpose()?;
-        self.remarks.suspects.check_quotes(&parser.header, row)?;
+        self.suspects.check_quotes(&parser.header, row)?;
         let transfer = parser.transfer(row)?;
         if layout.is_one_sided() {
-            self.remarks.suspects.check_one_sided(parser, row)?;
+            self.suspects.check_one_sided(parser, row)?;
             self.balances.add(parser, row, header_line)?;
         }
         let NamedTransfer { from, to, amount } = &transfer;
@@ -255,7 +251,7 @@ impl PlanBuilder<'_> {
         let (key, first) = self.derived_keys.derive(step, self.parser.header.key_cells(row));
         step.request.key = Some(key);
         if let [id] = Vec::from_iter(self.parser.header.key_cells(row))[..] {
-            self.plan.ids.push((row.line, key_hash(Some(&step.request.account), id)));
+            self.plan.ids.push((row.line, (step.request.account.clone(), id.into())));
         }
 
         if first < header_line && !self.parser.layout.allows_equal_rows {
@@ -399,11 +395,10 @@ impl PlanBuilder<'_> {
 
     fn finish(mut self) -> Result<ImportPlan, Mistakes> {
         self.end_transaction()?;
-        let PlanBuilder { parser, mut plan, mut mistakes, mut remarks, balances, key_uses, .. } = self;
-        if !balances.proves_signs() {
-            plan.warnings.extend(remarks.suspects.sign_warning(parser));
-        }
-        plan.warnings.extend(mistakes.record(balances.finish()).flatten());
+        let PlanBuilder { parser, mut plan, mut mistakes, mut remarks, suspects, balances, key_uses, .. } =
+            self;
+        let RowParser { header, survey, .. } = parser;
+        let proof = mistakes.record(balances.finish()).unwrap_or_default();
         let conflict = match parser.layout {
             CsvLayout { lists_accounts: true, .. } => {
                 "opens this account with another limit; delete one of them"
@@ -420,56 +415,45 @@ impl PlanBuilder<'_> {
         for Reuse { line, earlier, is_copy } in key_uses.reuses() {
             if is_copy {
                 remarks.repeated_lines.add(|| repeats(line, earlier));
-                copies.push(line);
+                // The copy of an opening may have another state.
+                copies.extend((!parser.layout.lists_accounts).then_some(line));
             } else {
                 let what = format!("line {earlier} {conflict}");
                 mistakes.add(ImportMistake::blaming(Culprit::Cell(Column::Key), line, what));
             }
         }
         mistakes.into_result()?;
-        remarks.add_to(&mut plan, parser);
-        plan.date_order = parser.survey.dates.order().ok();
-        // The rows of an export have the fingerprints of the original bank, or none.
-        let has_own_rows = !parser.layout.lists_accounts && !parser.header.is_export();
-        plan.separator = has_own_rows.then_some(parser.header.separator);
+
+        plan.notes = parser.notes().into_iter().chain(remarks.notes(parser.layout)).collect();
+        plan.doubts.extend(suspects.doubts(parser, &proof));
+        plan.doubts.extend(survey.ignored.doubts(parser, &proof));
+        plan.last_balances = proof.last_balances;
+        plan.has_details = header.key_indexes.is_empty()
+            && (survey.has_time_of_day
+                || header.has(Column::Balance)
+                || header.has(Column::Ref)
+                || survey.ignored.has_details(header));
+        plan.date_order = survey.dates.order().ok();
+        plan.is_export = header.is_export();
+        plan.separator = header.separator;
         Ok(plan.finish(copies)?)
     }
 }
 
 impl Remarks {
-    fn add_to(mut self, plan: &mut ImportPlan, parser: &RowParser) {
-        plan.notes = parser.notes();
-        plan.notes.extend(self.example);
-        plan.warnings.extend(self.suspects.warnings());
-        plan.warnings.extend(parser.survey.ignored.warnings(parser));
+    fn notes(self, layout: &CsvLayout) -> Vec<String> {
         let occurrences = [self.repeated_lines, self.equal_rows, self.no_ops, self.skipped];
-        plan.notes.extend(occurrences.into_iter().filter_map(Occurrences::note));
-        for (number, SkippedRows { name, value }) in parser.layout.skipped_rows.iter().enumerate() {
+        let mut notes = Vec::from_iter(
+            self.example.into_iter().chain(occurrences.into_iter().filter_map(Occurrences::note)),
+        );
+        for (number, RowFilter { name, value }) in layout.skipped_rows.iter().enumerate() {
             if !self.found_values.contains(&number) {
-                plan.warnings.push(format!(
+                notes.push(format!(
                     "no row has {value:?} in the column {name:?}, so --skip-rows leaves none out for it"
                 ));
             }
         }
-        if parser.layout.key_columns.is_some()
-            && parser.header.key_indexes.is_empty()
-            && !parser.header.has(Column::Date)
-        {
-            plan.warnings.push(
-                "the rows have no date, so an equal payment in another file is skipped as a duplicate; before the first \
-                 import, name a column that tells them apart, as in --derive-keys=time".into(),
-            );
-        }
-        if let unlisted @ 1.. = self.lost_states.len().saturating_sub(MAX_LISTED) {
-            self.lost_states.truncate(MAX_LISTED);
-            self.lost_states.push(format!("and so are {unlisted} more"));
-        }
-        if !self.lost_states.is_empty() {
-            plan.warnings.push(format!(
-                "{}, but accounts from a CSV file begin open; to keep states, import the output of `bank export --json` instead",
-                joined(&self.lost_states)
-            ));
-        }
+        notes
     }
 }
 

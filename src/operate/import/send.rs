@@ -71,19 +71,23 @@ pub(super) fn send(
     mut execute: impl FnMut(&[ImportStep]) -> Vec<Result<Executed, Error>>,
 ) -> Result<ImportTally, CommandError> {
     let keeps_going = args.keeps_going;
-    let total = plan.contents.format_count(plan.total());
+    let total = plan.format_total();
     let template = "importing {wide_bar} {human_pos}/{human_len}, {per_sec:0}, {eta} left";
     let bar = bar(plan.total() > FEW_REQUESTS, plan.total(), template);
-    let run_again = retry_advice(plan, keeps_going);
-    let stop = |line: usize, tally: ImportTally, later_rows: &str, explanation: (Exit, String, String)| {
+    let run_again = retry_advice(plan, args);
+    let stop = |line: usize,
+                mut tally: ImportTally,
+                later_rows: &str,
+                explanation: (Exit, String, String)| {
         let (exit, cause, remedy) = explanation;
+        tally.repeated -= plan.known().iter().filter(|known| **known > line).count() as u64;
         let state = format!("done before line {line}: {} of {total} ({tally})", tally.new + tally.repeated);
         CommandError::new(exit, format!("line {line}: {cause}\n{state}; {later_rows}\n{remedy}, {run_again}"))
     };
     let since = |earlier| now().duration_since(earlier).unwrap_or_default();
     let began = now();
     let mut steps = plan.steps().map_err(CommandError::failure)?;
-    let mut tally = ImportTally { repeated: plan.known(), ..ImportTally::default() };
+    let mut tally = ImportTally { repeated: plan.known().len() as u64, ..ImportTally::default() };
     let mut window =
         BatchWindow::new(if keeps_going { FIRST_PIPELINED_CHUNK } else { FIRST_CHUNK }, FULL_CHUNK);
     let mut may_advise = !keeps_going;
@@ -109,7 +113,7 @@ pub(super) fn send(
                 }
                 Err(error) if keeps_going && may_continue(plan, &error) => {
                     tally.refused += 1;
-                    let (_, cause, _) = explain_step(plan, step, &error, args);
+                    let (_, cause, _) = explain_step(step, &error, args);
                     remarks.push(format!("refused: line {}: {cause}", step.line));
                 }
                 Err(error) => {
@@ -132,7 +136,7 @@ pub(super) fn send(
                 }
                 _ => "this run has booked no later row, but an earlier run may have".into(),
             };
-            return Err(stop(step.line, before, &later_rows, explain_step(plan, step, &error, args)));
+            return Err(stop(step.line, before, &later_rows, explain_step(step, &error, args)));
         }
         let done = tally.new + tally.repeated + tally.refused;
         bar.set_position(done);
@@ -160,17 +164,17 @@ pub(super) fn send(
 }
 
 /// Says how to run the import again, and how to keep a refused row from being booked then.
-fn retry_advice(plan: &ImportPlan, keeps_going: bool) -> String {
+fn retry_advice(plan: &ImportPlan, &ImportArgs { keeps_going, is_undo, .. }: &ImportArgs) -> String {
+    if is_undo {
+        return "run the same command again, which reverses no row twice; --force overrides limits and freezes".into();
+    }
     let mut advice = String::from("run the same command again, which books no row twice");
     if keeps_going {
         advice += "; it tries every row that the bank lacks against the balances of that time";
     }
-    // Deleting one of several equal rows gives its derived key to the next, which this run or an
-    // earlier one may have booked. Rows that look different can be equal for this purpose.
+    // Deleting one of several equal rows would give its fingerprint to the next.
     if plan.derives_keys {
-        advice += "\ncorrect only misspelt accounts in the file: if you delete a row or edit anything else, a similar \
-                   row may be booked twice\n\
-                   if a row must stay refused, first cancel it, and then import with --keep-going";
+        advice += "\nif a row must stay refused, first cancel it, and then import with --keep-going";
     } else if keeps_going {
         advice += ", so first delete those that must stay refused, with all rows of their transactions";
     }
@@ -179,14 +183,12 @@ fn retry_advice(plan: &ImportPlan, keeps_going: bool) -> String {
 
 /// Like [`explain`], but a refused row whose key depends on the flags gets a remedy that leaves the
 /// file as it is, and the command that cancels the row.
-fn explain_step(
-    plan: &ImportPlan,
-    step: &ImportStep,
-    error: &Error,
-    args: &ImportArgs,
-) -> (Exit, String, String) {
+fn explain_step(step: &ImportStep, error: &Error, args: &ImportArgs) -> (Exit, String, String) {
     let (exit, usual, condition) = explain(error, args);
     let (cause, account) = match error {
+        Error::Declined { cause: Cause::Insufficient, account, .. } if args.is_undo => {
+            return (exit, format!("{account} has spent the money, so the payment stays booked"), condition);
+        }
         Error::Declined { account, difference: Some(Difference { field, .. }), .. }
             if matches!(step.request.kind, Kind::Open(_)) =>
         {
@@ -207,7 +209,7 @@ fn explain_step(
             );
             return (exit, why, condition);
         }
-        Error::Declined { cause, account, .. } if plan.derives_keys || args.layout.may_change_keys() => {
+        Error::Declined { cause, account, .. } if !args.is_undo && args.layout.may_change_keys() => {
             (cause, account)
         }
         _ => return (exit, usual, condition),
@@ -245,10 +247,6 @@ pub(super) fn explain(error: &Error, args: &ImportArgs) -> (Exit, String, String
                 format!("once `{}` shows no cluster that is down", args.command("status")),
             );
         }
-        Error::Declined { account, difference: Some(Difference { field, original }), .. } => format!(
-            "{account} has this row under its key with another {field} field, at {original}; nothing was done: restore the \
-             row's {field} if it is that entry, and otherwise give it an id of its own"
-        ),
         Error::Declined { cause: Cause::KeyReused, account, .. } => {
             format!(
                 "{account} has used this key for another request; nothing was done: look the key up, because that \

@@ -70,7 +70,7 @@ impl InputFile {
     }
 }
 
-fn from_start(mut file: &File) -> io::Result<BufReader<&File>> {
+pub(super) fn from_start(mut file: &File) -> io::Result<BufReader<&File>> {
     file.rewind()?;
     Ok(BufReader::with_capacity(BUFFER_BYTES, file))
 }

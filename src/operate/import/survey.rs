@@ -7,7 +7,6 @@ use super::layout::{Column, CsvLayout};
 use super::mistake::ImportMistake;
 use super::source::InputFile;
 use super::table::CsvHeader;
-use crate::base::shell::shell_word;
 use crate::operate::csv::{CsvRow, EXACT_DIGITS, is_digits};
 use crate::terminal::print::progress::counter;
 
@@ -37,7 +36,7 @@ pub(super) struct CsvSurvey {
     pub ignored: IgnoredColumns,
     /// The indexes of the ignored columns that contain amounts.
     pub ignored_amounts: Vec<usize>,
-    pub has_row_without_balance: bool,
+    pub has_time_of_day: bool,
 }
 
 impl CsvSurvey {
@@ -53,10 +52,9 @@ impl CsvSurvey {
             ..CsvSurvey::default()
         };
         // The bank's own files have no extra columns that matter.
-        if !layout.lists_accounts && !header.is_export() {
-            survey.ignored = IgnoredColumns::new(header.ignored());
+        if !header.is_export() {
+            survey.ignored = IgnoredColumns::new(header);
         }
-        let mut contradiction = None;
         let mut body = header.body(source)?;
         let mut row = CsvRow::default();
         let bar = counter("reading line");
@@ -67,11 +65,10 @@ impl CsvSurvey {
                 Err(ImportMistake::Line(..)) => continue,
                 Ok(false) | Err(_) => break,
             }
-            contradiction = contradiction.or_else(|| contradicting_direction(&row, header, layout));
             bar.set_position(row.line as u64);
         }
         survey.ignored_amounts = survey.ignored.amounts(header);
-        contradiction.map_or(Ok(survey), Err)
+        Ok(survey)
     }
 
     fn observe(&mut self, row: &CsvRow, header: &CsvHeader, layout: &CsvLayout) {
@@ -88,8 +85,8 @@ impl CsvSurvey {
         let width = row.cells.len();
         self.is_ragged |= width != *self.first_width.get_or_insert(width)
             || !(header.named_width()..=header.width()).contains(&width);
-        self.ignored.observe(row);
-        self.has_row_without_balance |= !text(Column::Balance).contains(char::is_numeric);
+        self.ignored.observe(row, layout);
+        self.has_time_of_day |= text(Column::Date).contains(':');
         self.has_exact_long_key |= inexact_digits(text(Column::Key)).contains(|c| c != '0');
         if layout.is_one_sided() {
             let sign = sign_of(text(Column::Amount));
@@ -107,30 +104,6 @@ impl CsvSurvey {
 pub(super) fn reads_only_signs(header: &CsvHeader, layout: &CsvLayout) -> bool {
     let has_direction = header.has(Column::Direction) || layout.name_of(Column::Direction).is_some();
     layout.is_one_sided() && !has_direction && !(header.has(Column::Debit) && header.has(Column::Credit))
-}
-
-/// Returns a mistake if the row's only amount is positive, and an ignored cell gives it the
-/// opposite direction to the one in which it would be booked.
-fn contradicting_direction(row: &CsvRow, header: &CsvHeader, layout: &CsvLayout) -> Option<ImportMistake> {
-    let (column, sign, [marked, booked]) = match (header.has(Column::Debit), header.has(Column::Credit)) {
-        _ if !reads_only_signs(header, layout) => return None,
-        (true, _) => (Column::Debit, -1, ["credit", "debit"]),
-        (false, true) => (Column::Credit, 1, ["debit", "credit"]),
-        (false, false) => (Column::Amount, 1, ["debit", "credit"]),
-    };
-    let contradicts =
-        |index: &usize| row.cells.get(*index).and_then(|cell| sign_of_direction(&cell.text)) == Some(-sign);
-    let index = header.ignored().find(contradicts)?;
-    if sign_of(&header.cell(row, column).text) <= 0 {
-        return None;
-    }
-    let name = header.label(index);
-    let what = format!(
-        "the column {name:?} marks a {marked}, but the row would be booked as a {booked}; add --column direction={}, \
-         or --column direction= if only the signs matter",
-        shell_word(&name)
-    );
-    Some(ImportMistake::at(row.line, what))
 }
 
 /// Returns -1 for a word or phrase that means a debit, and 1 for one that means a credit.

@@ -29,6 +29,7 @@ const ADDED_TO_EXPORT: [&str; 5] = ["leg", "ref", "request_key", "metadata", "fi
 /// A row, interpreted as the header of a CSV file.
 pub(super) struct CsvHeader {
     pub separator: u8,
+    /// This is 0 if the file has no header.
     pub line: usize,
     /// The names of all columns, in lower case.
     names: Vec<String>,
@@ -92,12 +93,13 @@ impl CsvHeader {
     }
 
     pub(super) fn of(row: &CsvRow, separator: u8, layout: &CsvLayout) -> CsvHeader {
-        let names = row.cells.iter().map(|cell| normalized(&cell.text)).collect();
+        let is_data = layout.has_header == Some(false);
+        let texts = || row.cells.iter().map(|cell| if is_data { "" } else { cell.text.trim() });
         let mut header = CsvHeader {
             separator,
-            line: row.line,
-            names,
-            spellings: row.cells.iter().map(|cell| cell.text.trim().into()).collect(),
+            line: if is_data { 0 } else { row.line },
+            names: texts().map(normalized).collect(),
+            spellings: texts().map(String::from).collect(),
             column_indexes: Default::default(),
             key_indexes: Vec::new(),
             skipped_values: Vec::new(),
@@ -121,9 +123,9 @@ impl CsvHeader {
                 }
                 // In a file from another program, a column with this name often holds the keys.
                 None if column == Column::Ref && header.indexes_of(Column::Key.name()).is_empty() => None,
-                // Fees are read only with `--column`: they change the amounts, and thus the keys
-                // that earlier imports have derived.
-                None if column == Column::Fee => None,
+                // Only the user knows whether the amounts include the fees, and whether payments
+                // are still to be imported into frozen accounts.
+                None if matches!(column, Column::Fee | Column::State) => None,
                 None if column == Column::Balance => {
                     header.index_of_balances().filter(|index| !renamed.contains(index))
                 }
@@ -204,6 +206,10 @@ impl CsvHeader {
                 "the header lacks {}; rename the file's columns, or give their names as in --column amount=Total",
                 joined(&missing)
             )
+        } else if layout.has_header.is_none()
+            && layout.renamed.iter().any(|renamed| self.has_value_at(&renamed.name))
+        {
+            "this row may be data instead of a header; add --no-header to import it, or --header to leave it out".into()
         } else if layout.key_columns.is_some() && self.has(Column::Key) {
             "the file has keys, and rows that were imported under them would pay again; leave out \
              --derive-keys, or add --column key= if no row was imported under them"
@@ -218,6 +224,12 @@ impl CsvHeader {
             return Ok(());
         };
         Err(ImportMistake::at(self.line, what))
+    }
+
+    /// Whether a column is given by its position, and its name may be a number or an account.
+    fn has_value_at(&self, given: &str) -> bool {
+        let is_value = |text: &str| text.contains(char::is_numeric) || text.parse::<Account>().is_ok();
+        given.starts_with('#') && self.indexes_of(given).iter().any(|index| is_value(&self.spellings[*index]))
     }
 
     /// Checks that no data row is above the header, where it would be skipped as a title. Sorting a
@@ -264,7 +276,7 @@ impl CsvHeader {
     }
 
     /// Whether the header begins with the columns that `bank export --accounts` writes.
-    fn is_exported_list(&self) -> bool {
+    pub(super) fn is_exported_list(&self) -> bool {
         self.names.get(..ListedAccount::FIELDS.len()).is_some_and(|names| names == ListedAccount::FIELDS)
     }
 
@@ -345,7 +357,7 @@ impl CsvHeader {
     /// Starts a pass over the rows of data.
     pub(super) fn body<'a>(&'a self, source: &'a InputFile) -> Result<DataRowReader<'a>, ImportMistake> {
         let mut rows = RowReader::new(source.bytes()?, self.separator);
-        while next_top_row(&mut rows)?.is_some_and(|row| row.line < self.line) {}
+        while self.line > 0 && next_top_row(&mut rows)?.is_some_and(|row| row.line < self.line) {}
         Ok(DataRowReader { header: self, rows, header_line: self.line, full_width: self.named_width() })
     }
 }
@@ -398,11 +410,11 @@ impl DataRowReader<'_> {
         let width = self.header.width();
         let max_width = width + self.header.appended_columns().len();
         while self.rows.read_into(row)? {
-            if self.is_header(row) {
-                self.header_line = row.line;
+            if is_filler(row) {
                 continue;
             }
-            if is_filler(row) {
+            if self.is_header(row) {
+                self.header_line = row.line;
                 continue;
             }
             let what = if row.cells.iter().skip(max_width).any(|cell| !cell.text.is_empty()) {

@@ -1,7 +1,6 @@
 //! The money in and out of each account, which a user can compare with the original statement.
 //!
-//! Rows that the bank skips as duplicates are summed separately. Otherwise the totals would match
-//! the statement even if a new payment was dropped because its key was already in use.
+//! Rows that the bank already has are summed separately.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +8,7 @@ use std::io;
 use super::balances::shown;
 use super::layout::CsvLayout;
 use super::mistake::MAX_LISTED;
-use super::plan::{ImportPlan, ImportStep};
+use super::plan::{ImportStep, StepReader};
 use super::reading::account_in;
 use crate::client::{Error, Executed};
 use crate::ledger::{Account, NamedTransfer, Request};
@@ -47,12 +46,12 @@ pub(super) struct ImportTotals {
 }
 
 impl ImportTotals {
-    /// Returns what a plan would book in a bank that has none of its rows.
-    pub(super) fn of_plan(plan: &ImportPlan) -> io::Result<ImportTotals> {
+    /// Returns the totals of some steps, as booked or as skipped money.
+    pub(super) fn of(steps: io::Result<StepReader>, is_skipped: bool) -> io::Result<ImportTotals> {
         let mut totals = ImportTotals::default();
-        let mut steps = plan.steps()?;
+        let mut steps = steps?;
         while let Some(step) = steps.read()? {
-            totals.add_request(&step.request, false);
+            totals.add_request(&step.request, is_skipped);
         }
         Ok(totals)
     }

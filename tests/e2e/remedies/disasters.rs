@@ -110,13 +110,17 @@ fn interop_a_backup_and_its_journal_give_the_balances_of_any_later_stamp() {
     // The bank has a later entry, even if the file ends before it.
     let head: String = journal.split_inclusive('\n').take_while(|line| !line.contains("kept")).collect();
     for file in [&journal, &head] {
-        let too_early = import_text(&all, file, &["--until", &early.to_string()]).with_code(2);
+        let too_early = import_text(&all, file, &["--allow-gap", "--until", &early.to_string()]).with_code(2);
         assert!(too_early.err.contains("restore a backup from before that time"), "{too_early:?}");
     }
     let tail: String = journal.split_inclusive('\n').skip_while(|line| !line.contains("refund")).collect();
-    for (file, has_gap) in [(&tail, true), (&journal, false)] {
-        let ran = import_text(&all, file, &["--until", &last.to_string()]).with_code(0);
-        assert_eq!(ran.err.contains("entries in between are missing"), has_gap, "{ran:?}");
+    let before = sorted_accounts(&all);
+    for file in [&tail, &head] {
+        let gap = import_text(&all, file, &["--until", &last.to_string()]).with_code(2);
+        assert!(gap.err.contains("--allow-gap") && sorted_accounts(&all) == before, "{gap:?}");
+    }
+    for (file, flags) in [(&tail, &["--allow-gap"][..]), (&tail, &[]), (&journal, &[])] {
+        import_text(&all, file, &[&["--until", &last.to_string()], flags].concat()).with_code(0);
         assert_eq!(sorted_accounts(&all), expected);
     }
 

@@ -25,24 +25,27 @@ pub(super) fn correct(all: &Processes, file: &str, account: &str, flags: &str) {
     import_statement(all, file, account, flags).with_code(0);
 }
 
-pub(super) const PLAIN: &str = "--counter-account world --column memo=Description --derive-keys";
+pub(super) const PLAIN: &str =
+    "--counter-account world --column memo=Description --derive-keys --column direction=";
 
 #[test]
-fn flags_that_a_warning_advises_book_no_row_again() {
+fn corrected_flags_book_no_row_again() {
     let all = Processes::builder().clusters(3).servers(1).patient().start();
     let fees = "Date,Description,Amount,Fee\n2026-11-02,Sale,40.00,1.00\n2026-11-03,Gift,5.00,0.00\n\
                 2026-11-05,Sale,60.00,2.00\n";
     let card = "Date,Description,Amount\n2026-11-03,Bakery,14.20\n2026-11-15,Repayment,-60.00\n";
 
-    for (file, column, before, after) in [(fees, "fee", 10_500, 10_200), (card, "debit", -4580, 4580)] {
-        let account = format!("{column}/EUR");
-        let first = import_statement(&all, file, &account, PLAIN).with_code(0);
-        let flags =
-            format!("{PLAIN} --column {column}={}", advised(&first, &format!("add --column {column}=")));
+    for (file, column, before, after) in
+        [(fees, "fee=Fee", 10_500, 10_200), (card, "debit=Amount", -4580, 4580)]
+    {
+        let account = format!("{}/EUR", &column[..3]);
+        let first = &format!("{PLAIN} --column fee=");
+        import_statement(&all, file, &account, first).with_code(0);
+        let flags = format!("{PLAIN} --column {column}");
 
         let refusal = import_statement(&all, file, &account, &flags).with_code(2);
         assert!(refusal.err.contains("line 2: an earlier import with other flags has booked"), "{refusal:?}");
-        import_statement(&all, file, &account, PLAIN).with_code(0);
+        import_statement(&all, file, &account, first).with_code(0);
         assert_eq!(balance(&all, &account), before);
 
         for _ in 0..2 {
@@ -52,7 +55,7 @@ fn flags_that_a_warning_advises_book_no_row_again() {
             assert_eq!(balance(&all, &account), after);
         }
 
-        for (flags, expected) in [(PLAIN, before), (&flags, after), (PLAIN, before)] {
+        for (flags, expected) in [(first, before), (&flags, after), (first, before)] {
             correct(&all, file, &account, flags);
             assert_eq!(balance(&all, &account), expected, "{flags}");
         }
@@ -66,7 +69,7 @@ fn a_row_may_get_the_key_of_another_one() {
     for (number, (fee, expected)) in [(0, 19_400), (3, 19_100)].into_iter().enumerate() {
         let file = format!("Date,Description,Amount,Fee\n2026-11-02,Sale,100,3\n2026-11-02,Sale,97,{fee}\n");
         let account = format!("shop{number}/EUR");
-        import_statement(&all, &file, &account, PLAIN).with_code(0);
+        import_statement(&all, &file, &account, &format!("{PLAIN} --column fee=")).with_code(0);
         correct(&all, &file, &account, &format!("{PLAIN} --column fee=Fee"));
         assert_eq!(balance(&all, &account), expected);
     }
@@ -77,8 +80,8 @@ fn a_statement_with_ids_is_corrected_under_the_successors_of_its_keys() {
     let all = Processes::builder().clusters(3).servers(1).patient().start();
     let long = "x".repeat(128);
     let file = format!("Id,Date,Amount,Fee\n{long},2026-11-02,40.00,1.00\na8,2026-11-03,5.00,0.00\n");
-    let flags = "--counter-account world --column key=Id";
-    import_statement(&all, &file, "me/EUR", flags).with_code(0);
+    let flags = "--counter-account world --column key=Id --column direction=";
+    import_statement(&all, &file, "me/EUR", &format!("{flags} --column fee=")).with_code(0);
 
     correct(&all, &file, "me/EUR", &format!("{flags} --column fee=Fee"));
     assert_eq!(balance(&all, "me/EUR"), 4400);
@@ -89,7 +92,7 @@ fn a_statement_with_ids_is_corrected_under_the_successors_of_its_keys() {
 fn a_cancelled_row_stays_cancelled_under_other_flags() {
     let all = Processes::builder().clusters(3).servers(1).patient().start();
     let file = "Id,Date,Description,Amount,Fee\nt1,2026-11-02,Rent,-40.00,1.00\n";
-    let with_ids = "--counter-account world --column key=Id";
+    let with_ids = "--counter-account world --column key=Id --column direction=";
     let mut guest = Guest::of(&all, 1);
 
     for (number, (first, is_advised)) in
@@ -97,7 +100,7 @@ fn a_cancelled_row_stays_cancelled_under_other_flags() {
     {
         let account = format!("me{number}/EUR");
         guest.stamp(&format!("OPEN {account}"));
-        let refusal = import_statement(&all, file, &account, first);
+        let refusal = import_statement(&all, file, &account, &format!("{first} --column fee="));
         let (_, advice) =
             refusal.err.split_once("cancel the row with `").unwrap_or_else(|| panic!("{refusal:?}"));
         if is_advised {
@@ -109,10 +112,10 @@ fn a_cancelled_row_stays_cancelled_under_other_flags() {
 
         for flags in [
             "--counter-account world --derive-keys=Id --column fee=Fee",
-            "--counter-account bank --derive-keys --column debit=Amount",
-            "--counter-account world --derive-keys --allow-similar-rows",
+            "--counter-account bank --derive-keys --column debit=Amount --column fee=",
+            "--counter-account world --derive-keys --allow-similar-rows --column fee=",
         ] {
-            import_statement(&all, file, &account, flags).with_code(1);
+            import_statement(&all, file, &account, &format!("{flags} --column direction=")).with_code(1);
             assert_eq!(balance(&all, &account), 0, "L14: {first}, then {flags}");
         }
     }
@@ -155,7 +158,8 @@ fn no_change_of_flags_books_a_row_again() {
                 a8,03/04/2026,05/04/2026,11:40,Lunch,card,-1200,100,-1300\n\
                 a9,06/04/2026,07/04/2026,09:00,Refund,wire,5000,200,4800\n";
     let first = "--counter-account world --column amount=Gross --column date=Day --day-first \
-                 --column memo=Description --derive-keys";
+                 --column memo=Description --derive-keys --column direction= --ignore-column Gross \
+                 --ignore-column Fee --ignore-column Net";
     let changes = [
         ("amount=Gross", "amount=Gross --column fee=Fee"),
         ("amount=Gross", "amount=Net"),
@@ -224,16 +228,16 @@ fn another_column_of_receivers_is_noticed() {
 }
 
 #[test]
-fn further_payments_of_the_same_day_are_booked() {
+fn further_payments_of_the_same_day_need_their_flag_once() {
     let all = Processes::builder().clusters(3).servers(1).patient().start();
     let file = |row: &str| format!("Date,Description,Amount\n2026-11-02,{row}\n");
-    for row in ["Coffee,-3.50", "Coffee,-4.00", "Tea,-3.50"] {
-        import_statement(&all, &file(row), "me/EUR", PLAIN).with_code(0);
-    }
+    import_statement(&all, &file("Coffee,-3.50"), "me/EUR", PLAIN).with_code(0);
     import_statement(&all, &file("Coffee,-3.50"), "you/EUR", PLAIN).with_code(0);
 
-    for _ in 0..2 {
-        import_statement(&all, &file("Tea,3.50"), "me/EUR", PLAIN).with_code(0);
+    for row in ["Coffee,-4.00", "Tea,-3.50", "Tea,3.50"] {
+        for (flag, code) in [("", 2), ("--allow-similar-rows", 0), ("--allow-similar-rows", 0), ("", 0)] {
+            import_statement(&all, &file(row), "me/EUR", &format!("{PLAIN} {flag}")).with_code(code);
+        }
     }
     assert_eq!([balance(&all, "me/EUR"), balance(&all, "you/EUR")], [-750, -350]);
 }
@@ -243,13 +247,12 @@ fn a_pending_row_that_was_booked_can_be_taken_back() {
     let all = Processes::builder().clusters(3).servers(1).patient().start();
     let file =
         "Date,Description,Amount,Status\n2026-11-02,Rent,-9.00,Completed\n2026-11-03,Hotel,-5.00,Pending\n";
-    let first = import_statement(&all, file, "me/EUR", PLAIN).with_code(0);
-    let flags = format!("{PLAIN} --skip-rows {}", advised(&first, "add --skip-rows "));
+    import_statement(&all, file, "me/EUR", &format!("{PLAIN} --book-rows Status=Pending")).with_code(0);
 
-    let second = import_statement(&all, file, "me/EUR", &flags).with_code(0);
-    let (_, warning) =
-        second.err.split_once("line 3: this row is left out now").unwrap_or_else(|| panic!("{second:?}"));
-    paste(warning.split('`').nth(1).expect("a command")).with_code(0);
+    let flags = format!("{PLAIN} --skip-rows Status=Pending");
+    import_statement(&all, file, "me/EUR", &format!("{flags} --skip-similar-rows")).with_code(0);
+    assert_eq!(balance(&all, "me/EUR"), -1400);
+    correct(&all, file, "me/EUR", &flags);
     assert_eq!(balance(&all, "me/EUR"), -900);
 }
 
@@ -272,9 +275,14 @@ fn a_statement_with_long_ids_gets_flags_that_work() {
                 format!("--column key= --derive-keys={}", advised(&asked, "--column key= --derive-keys="))
             }
         };
-        for ids in [[&one, &two], [&two, &three]] {
-            import_statement(&all, &file(name, ids), &account, &format!("--counter-account world {flags}"))
-                .with_code(0);
+        for (ids, more) in [([&one, &two], ""), ([&two, &three], "--allow-similar-rows")] {
+            import_statement(
+                &all,
+                &file(name, ids),
+                &account,
+                &format!("--counter-account world --column direction= {flags} {more}"),
+            )
+            .with_code(0);
         }
         assert_eq!(balance(&all, &account), -1050, "{flags}");
     }

@@ -1,217 +1,57 @@
 //! An import knows what it has booked, and `--undo` reverses exactly that (L14).
 
-use rand::rngs::SmallRng;
-use rand::{RngExt, SeedableRng};
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::ledger::{Entry, Limit, Request, Selection};
+use shardpaxosbank::ledger::{Entry, Limit, Metadata, Request, Selection};
 
 use super::imports::{PLAIN, correct, import_statement};
 use super::{balance, paste};
 use crate::import::{export, import_text};
 use crate::support::processes::{Guest, Processes};
-use crate::support::{LIMIT, Running, bank, eventually, put, run};
+use crate::support::{LIMIT, Ran, Running, bank, eventually, put, run};
 
 const SALES: &str =
     "Date,Description,Amount,Fee\n2026-11-02,Sale 1,40.25,1.00\n2026-11-05,Sale 2,60.50,2.00\n";
 
+const WHOSE: [&str; 5] = ["--undo", "--statement-of", "shop", "--currency", "EUR"];
+/// The flags that read [`SALES`] without its fees, and with them.
+const GROSS: &str =
+    "--counter-account world --column memo=Description --derive-keys --column direction= --column fee=";
+const NET: &str =
+    "--counter-account world --column memo=Description --derive-keys --column direction= --column fee=Fee";
+
+fn undo(all: &Processes, file: &str, flags: &[&str]) -> Ran {
+    import_text(all, file, &[&WHOSE[..], flags].concat())
+}
+
 fn start() -> Processes {
     Processes::builder().clusters(2).servers(1).patient().start()
-}
-
-/// A row of a generated statement. The money is in cents.
-#[derive(Clone)]
-struct Row {
-    id: String,
-    day: u32,
-    description: &'static str,
-    amount: i64,
-    fee: i64,
-}
-
-/// Writes rows as their provider does, or as a German spreadsheet saves them again.
-fn file_of(rows: &[Row], is_saved_again: bool) -> String {
-    let line = |Row { id, day, description, amount, fee }: &Row| {
-        let [amount, fee] = [amount, fee].map(|cents| *cents as f64 / 100.0);
-        match is_saved_again {
-            true => format!("{id};{day}.11.2026;\"{description}\";{amount};{fee};\r\n").replace(".5", ",5"),
-            false => format!("{id},2026-11-{day:02},{description},{amount:.2},{fee:.2}\n"),
-        }
-    };
-    let header = if is_saved_again {
-        "\u{feff}ID;Date;Description;Amount;Fee;\r\n"
-    } else {
-        "ID,Date,Description,Amount,Fee\n"
-    };
-    header.to_string() + &String::from_iter(rows.iter().map(line))
-}
-
-/// The choices among the flags of an import.
-#[derive(Clone, Copy, Debug)]
-struct Flags {
-    reads_fee: bool,
-    reads_debits: bool,
-    reads_memo: bool,
-    has_six_decimals: bool,
-    counter: usize,
-    keys: &'static str,
-}
-
-/// What a row books: the change of the account, the other account, and whether it has a memo.
-type Booking = (i64, usize, bool);
-
-impl Flags {
-    fn random(random: &mut SmallRng) -> Flags {
-        Flags {
-            reads_fee: random.random(),
-            reads_debits: random.random_ratio(1, 6),
-            reads_memo: random.random_ratio(5, 6),
-            has_six_decimals: random.random_ratio(1, 6),
-            counter: usize::from(random.random_ratio(1, 4)),
-            keys: ["--derive-keys", "--derive-keys=ID", "--column key=ID"][random.random_range(0..3)],
-        }
-    }
-
-    fn words(self, seed: u64) -> String {
-        let mut words = format!(
-            "--statement-of shop{seed} --counter-account {} --decimals {} {} --currency EUR --open-missing none \
-             --skip-no-ops --day-first",
-            [format!("bank{seed}"), format!("provider{seed}")][self.counter],
-            if self.has_six_decimals { 6 } else { 2 },
-            self.keys
-        );
-        for (is_set, column) in [
-            (self.reads_fee, "fee=Fee"),
-            (self.reads_debits, "debit=Amount"),
-            (self.reads_memo, "memo=Description"),
-        ] {
-            if is_set {
-                words += &format!(" --column {column}");
-            }
-        }
-        words
-    }
-
-    fn booking(self, row: &Row) -> Option<Booking> {
-        let cents = if self.reads_debits { -row.amount } else { row.amount }
-            - if self.reads_fee { row.fee } else { 0 };
-        let change = cents * if self.has_six_decimals { 10_000 } else { 1 };
-        (change != 0).then_some((change, self.counter, self.reads_memo))
-    }
-}
-
-/// Returns days of rows. A day may have equal rows, which differ at most in their ids.
-fn random_days(random: &mut SmallRng) -> Vec<Vec<Row>> {
-    let mut ids = 0..;
-    let day = |day| {
-        let amount = random.random_range(1..6) * 50 * if random.random() { 1 } else { -1 };
-        let first =
-            Row { id: String::new(), day, description: "Sale", amount, fee: random.random_range(0..3) * 50 };
-        let mut rows = vec![first.clone(); random.random_range(1..3)];
-        if random.random() {
-            rows.push(Row { description: "Card payment", amount: amount - first.fee, fee: 0, ..first });
-        }
-        Vec::from_iter(rows.into_iter().zip(&mut ids).map(|(row, id)| Row { id: format!("po-{id}"), ..row }))
-    };
-    [2, 3, 11, 25].map(day).into()
-}
-
-/// Imports parts of a statement with changing flags, follows each remedy, and compares the bank
-/// with a model. An application pays the same amounts under the same ids.
-fn run_sequence(all: &Processes, seed: u64) {
-    let random = &mut SmallRng::seed_from_u64(seed);
-    let days = random_days(random);
-    let rows = days.concat();
-    let accounts = ["shop", "bank", "provider", "seller"].map(|name| format!("{name}{seed}/EUR"));
-    let [shop, .., seller] = &accounts;
-
-    let mut guest = Guest::of(all, 1);
-    for account in &accounts {
-        guest.stamp(&format!("OPEN {account} LIMIT NONE"));
-    }
-    let mut own = 0;
-    for Row { id, day, amount, .. } in rows.iter().filter(|row| row.amount != 0 && random.random()) {
-        guest.stamp(&format!("TRANSFER {seller} {shop} {} KEY {id} DATE 2026-11-{day:02}", amount.abs()));
-        own += amount.abs();
-    }
-
-    let mut booked: Vec<Option<Booking>> = vec![None; rows.len()];
-    let mut flags = Flags::random(random);
-    for _ in 0..4 {
-        let first = random.random_range(0..3);
-        let part = days[..first].concat().len()..days[..random.random_range(first + 1..=4)].concat().len();
-        let name = format!("statement-{seed}.csv");
-        let file = put(all.dir.path(), &name, &file_of(&rows[part.clone()], random.random_ratio(1, 3)));
-        if random.random_ratio(2, 3) {
-            flags = Flags::random(random);
-        }
-        let words = format!("import --config {} {file} {}", all.path, flags.words(seed));
-        let import = |more: &str| run(&Vec::from_iter(words.split(' ').chain(more.split_whitespace())));
-
-        let wanted = Vec::from_iter(rows[part.clone()].iter().map(|row| flags.booking(row)));
-        let differs = booked[part.clone()].iter().zip(&wanted).any(|(old, new)| old.is_some() && old != new);
-        let ran = import("");
-        assert_eq!(ran.code, Some(if differs { 2 } else { 0 }), "L14, seed {seed}: {flags:?}: {ran:?}");
-        if differs {
-            assert_eq!(ran.out.lines().count(), 1, "seed {seed}: {ran:?}");
-            paste(&ran.out).with_code(0);
-            import("--keep-going").with_code(0);
-        }
-        booked[part.clone()].copy_from_slice(&wanted);
-
-        if random.random_ratio(1, 5) {
-            import("--undo").with_code(0);
-            booked[part].fill(None);
-        }
-
-        let sum =
-            |counter| booked.iter().flatten().filter(|one| one.1 == counter).map(|one| one.0).sum::<i64>();
-        let expected = [own + sum(0) + sum(1), -sum(0), -sum(1), -own];
-        assert_eq!(
-            accounts.each_ref().map(|account| balance(all, account)),
-            expected,
-            "L14, seed {seed}: {flags:?}"
-        );
-    }
-}
-
-#[test]
-fn sequences_of_flags_and_remedies_agree_with_a_model() {
-    let all = start();
-    for seed in 0..15 {
-        run_sequence(&all, seed);
-    }
-}
-
-#[cfg_attr(feature = "full", test)]
-fn five_hundred_sequences_agree_with_the_model() {
-    std::thread::scope(|scope| {
-        for first in 15..19 {
-            scope.spawn(move || {
-                let all = start();
-                for seed in (first..515).step_by(4) {
-                    run_sequence(&all, seed);
-                }
-            });
-        }
-    });
 }
 
 #[test]
 fn an_undo_reverses_under_the_value_dates_and_only_the_named_statement() {
     let all = start();
     for account in ["shop/EUR", "other/EUR"] {
-        import_statement(&all, SALES, account, PLAIN).with_code(0);
+        import_statement(&all, SALES, account, GROSS).with_code(0);
     }
-    assert!(import_text(&all, SALES, &["--undo"]).with_code(2).err.contains("other/EUR, shop/EUR"));
+    for flags in [
+        &WHOSE[..1],
+        &WHOSE[..3],
+        &["--undo", "--currency", "EUR"],
+        &["--undo", "--statement-of", "shop/USD"],
+    ] {
+        assert!(
+            import_text(&all, SALES, flags).with_code(2).err.contains("needs --statement-of and --currency")
+        );
+    }
 
-    let shown = import_text(&all, SALES, &["--undo", "--dry-run", "--statement-of", "shop"]).with_code(0).out;
+    let shown = undo(&all, SALES, &["--dry-run"]).with_code(0).out;
     assert!(
         shown.lines().count() == 3 && shown.contains(",shop/EUR,world/EUR,6050,shop/EUR,2026-11-05,"),
         "{shown}"
     );
     assert_eq!(balance(&all, "shop/EUR"), 10_075);
 
-    correct(&all, SALES, "shop/EUR", &format!("{PLAIN} --column fee=Fee"));
+    correct(&all, SALES, "shop/EUR", NET);
     let november = export(&all, &["--accounts", "--date-to", "2026-11-30"]);
     assert!(november.contains("shop/EUR,9775,") && november.contains("other/EUR,10075,"), "{november}");
 }
@@ -221,39 +61,39 @@ fn an_undo_names_the_rows_whose_money_is_spent() {
     let all = start();
     let mut guest = Guest::of(&all, 1);
     guest.stamp("OPEN shop/EUR");
-    import_statement(&all, SALES, "shop/EUR", PLAIN).with_code(0);
+    import_statement(&all, SALES, "shop/EUR", GROSS).with_code(0);
     guest.stamp("WITHDRAW shop/EUR 5000 KEY spent");
 
     for _ in 0..2 {
-        let said = import_text(&all, SALES, &["--undo"]).with_code(1).err;
+        let said = undo(&all, SALES, &[]).with_code(1).err;
         assert!(
-            said.contains("refused: line 3,") && said.contains("has spent") && !said.contains("line 2"),
+            said.contains("refused: line 3:") && said.contains("has spent") && !said.contains("line 2"),
             "{said}"
         );
         assert_eq!(balance(&all, "shop/EUR"), 1050);
     }
-    import_text(&all, SALES, &["--undo", "--force"]).with_code(0);
+    undo(&all, SALES, &["--force"]).with_code(0);
     assert_eq!(balance(&all, "shop/EUR"), -5000);
 }
 
 #[test]
 fn a_refund_stays_although_its_row_is_imported_again() {
     let all = start();
-    import_statement(&all, SALES, "shop/EUR", PLAIN).with_code(0);
+    import_statement(&all, SALES, "shop/EUR", GROSS).with_code(0);
     let stamp = export(&all, &[]).lines().nth(1).and_then(|row| row.split(',').next()).map(String::from);
     Guest::of(&all, 1).stamp(&format!("REVERSE {}", stamp.expect("a payment")));
 
-    correct(&all, SALES, "shop/EUR", &format!("{PLAIN} --column fee=Fee"));
+    correct(&all, SALES, "shop/EUR", NET);
     assert_eq!(balance(&all, "shop/EUR"), 5850, "L14");
-    correct(&all, SALES, "shop/EUR", PLAIN);
+    correct(&all, SALES, "shop/EUR", GROSS);
 
-    let said = import_statement(&all, SALES, "shop/EUR", PLAIN).with_code(0).err;
+    let said = import_statement(&all, SALES, "shop/EUR", GROSS).with_code(0).err;
     assert_eq!(balance(&all, "shop/EUR"), 6050, "L14");
 
     paste(said.split_once("stays so; `").and_then(|(_, rest)| rest.split('`').next()).expect(&said))
         .with_code(0);
     assert_eq!(balance(&all, "shop/EUR"), 10_075);
-    import_text(&all, SALES, &["--undo"]).with_code(0);
+    undo(&all, SALES, &[]).with_code(0);
     assert_eq!(balance(&all, "shop/EUR"), 0, "L14");
 }
 
@@ -297,6 +137,17 @@ fn keys_that_spell_the_same_number_are_different_payments() {
         import_text(&all, &file, &["--open-missing", "0"]).with_code(0);
         assert_eq!(balance(&all, "a/EUR"), total, "{key}");
     }
+
+    let file = |keys: &[&str]| {
+        format!(
+            "key,from,to,amount\n{}",
+            keys.iter().map(|key| format!("{key},world/EUR,a/EUR,5\n")).collect::<String>()
+        )
+    };
+    for (keys, code, total) in [(&["2026.10"][..], 0, 5), (&["2026.1000"], 2, 5), (&["2026.1"], 0, 0)] {
+        import_text(&all, &file(keys), &["--undo"]).with_code(code);
+        assert_eq!(balance(&all, "a/EUR"), total, "L14: {keys:?}");
+    }
 }
 
 #[test]
@@ -314,17 +165,16 @@ fn a_transaction_of_several_rows_is_undone_whole() {
 #[test]
 fn a_copy_of_the_bank_knows_the_rows_of_the_original() {
     let original = start();
-    let with_fee = format!("{PLAIN} --column fee=Fee");
-    import_statement(&original, SALES, "shop/EUR", PLAIN).with_code(0);
-    correct(&original, SALES, "shop/EUR", &with_fee);
+    import_statement(&original, SALES, "shop/EUR", GROSS).with_code(0);
+    correct(&original, SALES, "shop/EUR", NET);
 
     for flags in [&["--json"][..], &[]] {
         let copy = start();
         import_text(&copy, &export(&original, flags), &["--open-missing", "none"]).with_code(0);
-        import_statement(&copy, SALES, "shop/EUR", &with_fee).with_code(0);
+        import_statement(&copy, SALES, "shop/EUR", NET).with_code(0);
         assert_eq!(balance(&copy, "shop/EUR"), 9775, "{flags:?}");
 
-        correct(&copy, SALES, "shop/EUR", PLAIN);
+        correct(&copy, SALES, "shop/EUR", GROSS);
         assert_eq!(balance(&copy, "shop/EUR"), 10_075, "L14: {flags:?}");
     }
 }
@@ -342,32 +192,100 @@ fn without_fingerprint(entry: &Entry) -> Request {
 }
 
 #[test]
-fn rows_without_a_record_are_guessed_at_and_never_reversed() {
+fn rows_without_a_fingerprint_are_neither_booked_again_nor_reversed() {
     // Release 0.8.0 sent the same requests without their fingerprints.
     let [scratch, all] = [(); 2].map(|()| Processes::builder().servers(1).patient().start());
-    import_statement(&scratch, SALES, "shop/EUR", PLAIN).with_code(0);
+    import_statement(&scratch, SALES, "shop/EUR", GROSS).with_code(0);
     let connect = |all: &Processes| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     for entry in connect(&scratch).journal(Selection::ALL).expect("the journal") {
         connect(&all).execute(without_fingerprint(&entry)).expect("it takes effect");
     }
 
-    let other = PLAIN.replace("world", "bank");
-    let refusal = import_statement(&all, SALES, "shop/EUR", &other).with_code(2);
-    assert!(refusal.out.is_empty() && refusal.err.contains("this is a guess"), "{refusal:?}");
-    import_statement(&all, SALES, "shop/EUR", PLAIN).with_code(0);
-    assert!(import_text(&all, SALES, &["--undo"]).with_code(0).err.contains("no payment from its rows"));
+    let other = GROSS.replace("world", "bank");
+    for flags in [&other, NET] {
+        let refusal = import_statement(&all, SALES, "shop/EUR", flags).with_code(2);
+        assert!(refusal.out.is_empty() && refusal.err.contains("in no row: 4025"), "{refusal:?}");
+    }
+    let longer = format!("{SALES}2026-11-09,Sale 3,1.00,0\n");
+    import_statement(&all, &longer, "shop/EUR", GROSS).with_code(0);
+
+    assert!(undo(&all, SALES, &[]).with_code(2).err.contains("has no payment"));
+    assert!(undo(&all, &longer, &[]).with_code(2).err.contains("line 2: this row may be booked"));
+    assert_eq!(balance(&all, "shop/EUR"), 10_175, "L14");
+    undo(&all, &longer, &["--allow-similar-rows"]).with_code(0);
     assert_eq!(balance(&all, "shop/EUR"), 10_075, "L14");
+}
 
-    import_statement(&all, SALES, "shop/EUR", &format!("{other} --allow-similar-rows")).with_code(0);
-    assert_eq!(balance(&all, "shop/EUR"), 20_150);
-    assert!(
-        !import_text(&all, SALES, &["--undo", "--dry-run"]).with_code(0).err.contains("without a record")
-    );
+#[test]
+fn an_undo_leaves_other_currencies_unless_its_rows_name_them() {
+    let all = start();
+    let list = "key,from,to,amount\nk,world,a,5\n";
+    let named = "Date,Description,Amount,Currency\n2026-11-02,Sale,1,EUR\n2026-11-02,Sale,2,usd\n";
+    for currency in ["EUR", "USD"] {
+        import_text(&all, list, &["--currency", currency, "--open-missing=0", "--allow-similar-rows"])
+            .with_code(0);
+    }
+    import_statement(&all, named, "shop", PLAIN).with_code(0);
+    let balances = || ["a/EUR", "a/USD", "shop/EUR", "shop/USD"].map(|account| balance(&all, account));
 
-    let row = SALES.lines().last().expect("a row");
-    let longer = format!("{}\n{row}\n", SALES.trim_end());
-    let note = format!("1 row without a record, beginning with line {}", longer.lines().count());
-    assert!(import_text(&all, &longer, &["--undo"]).with_code(0).err.contains(&note));
+    import_text(&all, list, &["--undo"]).with_code(2);
+    undo(&all, named, &[]).with_code(2);
+    assert_eq!(balances(), [5, 5, 100, 200], "L14");
+    import_text(&all, list, &["--undo", "--currency", "USD"]).with_code(0);
+    import_text(&all, named, &WHOSE[..3]).with_code(0);
+    assert_eq!(balances(), [5, 0, 0, 0], "L14");
+}
+
+#[test]
+fn a_spreadsheet_that_rewrites_the_dates_leaves_no_row_booked() {
+    let all = start();
+    let file = |days: &[&str]| {
+        format!(
+            "Date;Description;Amount\n{}",
+            String::from_iter(days.iter().map(|day| format!("{day};Fare;1\n")))
+        )
+    };
+    for (days, saved, flags) in [
+        (["2026-11-02", "2026-11-20"], ["02.11.2026", "20.11.2026"], &[][..]),
+        (["2026-11-02", "2026-11-11"], ["02.11.2026", "11.11.2026"], &["--day-first"]),
+    ] {
+        import_statement(&all, &file(&days), "shop/EUR", PLAIN).with_code(0);
+        if let [flag] = flags {
+            assert!(undo(&all, &file(&saved), &[]).with_code(2).err.contains(flag));
+            assert_eq!(balance(&all, "shop/EUR"), 200);
+        }
+        undo(&all, &file(&saved), flags).with_code(0);
+        assert_eq!(balance(&all, "shop/EUR"), 0, "L14");
+    }
+}
+
+#[test]
+fn an_export_is_undone_in_its_copy_with_the_metadata_of_its_rows() {
+    let [original, copy] = [(); 2].map(|()| start());
+    let mut guest = Guest::of(&original, 1);
+    guest.stamp("OPEN a/EUR");
+    guest.stamp("DEPOSIT a/EUR 900 KEY true META ride 7");
+    let refunded = guest.stamp("DEPOSIT a/EUR 50 KEY refunded");
+    guest.stamp(&format!("REVERSE {refunded}"));
+    let file = export(&original, &[]);
+
+    import_text(&original, &file, &["--undo"]).with_code(2);
+    import_text(&copy, &file, &["--open-missing=0"]).with_code(0);
+    for _ in 0..2 {
+        import_text(&copy, &file, &["--undo"]).with_code(0);
+        assert_eq!([&original, &copy].map(|all| balance(all, "a/EUR")), [900, 0], "L14");
+    }
+    let bank = Bank::connect(&copy.path).expect("a bank").with_timeout(LIMIT);
+    let found = bank.search(&Metadata::default().with("ride", "7"), Selection::ALL).expect("entries");
+    assert_eq!(Vec::from_iter(found.iter().map(Entry::reverses)), [None, Some(found[0].stamp)]);
+
+    import_text(&copy, &file, &[]).with_code(2);
+    for (flag, expected) in
+        [("--skip-similar-rows", 0), ("--allow-similar-rows", 900), ("--allow-similar-rows", 900)]
+    {
+        import_text(&copy, &file, &[flag]).with_code(0);
+        assert_eq!(balance(&copy, "a/EUR"), expected, "{flag}");
+    }
 }
 
 #[cfg_attr(feature = "full", test)]

@@ -1,328 +1,352 @@
-//! Compares a plan with the records of its rows, before anything is sent.
+//! Compares a plan with the bank, before anything is sent.
 //!
-//! A row that is booked as the plan reads it keeps the key of its entry, so the bank skips it. A
-//! row that is booked otherwise stops the import. Any other row must get a key that no record has.
+//! A step is looked up by its fingerprint, and then by its key. If it is booked as the plan reads
+//! it, it is not sent. If it is booked otherwise, the import stops. The remaining steps are new,
+//! unless `overlap` finds a reason to doubt that.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem::take;
+use std::thread;
 
+use foldhash::{HashMap, HashSet};
 use smol_str::SmolStr;
 
+use super::overlap::NewRow;
 use super::rows::{Row, is_respelling};
-use super::{CHUNK, Fate, Record, describe, find, find_undone, undo, unrecorded};
+use super::{CHUNK, Fate, Key, Record, describe, entries_under, key_of, of_keys, of_rows, other_field, undo};
 use crate::client::{Bank, Error};
-use crate::ledger::reversal::original_hash;
-use crate::ledger::{Account, Cause, Entry, Request};
-use crate::operate::import::keys::{self, KeyHash, key_hash, stable_letters};
+use crate::ledger::{Account, Cause, Date, EntryKind, Request, Stamp};
+use crate::operate::import::keys::{self, original_key, stable_letters};
 use crate::operate::import::mistake::{ImportMistake, Mistakes, Occurrences};
-use crate::operate::import::plan::{ImportPlan, ImportStep};
-use crate::operate::import::{CHECK_TIMEOUT, ImportArgs, UNREADABLE};
+use crate::operate::import::plan::{FileKind, ImportPlan, ImportStep};
+use crate::operate::import::reading::account_in;
+use crate::operate::import::{ImportArgs, NOTHING_SENT};
 use crate::terminal::exit::{CommandError, ResultExt};
 use crate::terminal::print;
 use crate::terminal::print::progress::counter;
 
-/// Fails if the import would book a row a second time, and then prints the command that undoes the
-/// file. Otherwise, it adapts the plan to the records. Returns the cancellations that must precede
-/// the plan, so that cancelled rows stay unpaid under their new keys.
+/// The number of queries that the bank works on while the rows of an earlier one are compared.
+const QUERIES_AHEAD: usize = 3;
+
+const OTHER_FLAGS: &str = "this run has sent nothing, because such rows would be paid twice\n\
+                           if the earlier flags were right, use them again\n\
+                           if they were wrong, run the command on standard output, and then repeat this import\n\
+                           if these rows are further payments, add --allow-similar-rows";
+
+/// The error is the reason why the bank or the plan could not be read.
+type Compared = Result<(), Box<dyn std::error::Error>>;
+
+/// Fails if the bank may have a step of the plan in another form. Otherwise, it takes the steps
+/// that the bank has out of the plan, and gives the others unused keys. Returns the lines of the
+/// cancelled rows.
 pub(in crate::operate::import) fn check(
     bank: &Bank,
     plan: &mut ImportPlan,
     args: &ImportArgs,
-) -> Result<Vec<Request>, CommandError> {
-    let mut found = Findings::new(args);
-    match found.compare(bank, plan) {
-        Ok(()) => {}
-        // The keys of such a file keep it from paying twice, even while a shard is down.
-        Err(Obstacle::Bank(error)) if matches!(error, Error::Denied(_)) || !args.layout.may_change_keys() => {
-            args.note(&format!(
-                "rows that were imported with other flags, or undone, may go unnoticed: {error}"
-            ));
-        }
-        Err(Obstacle::Bank(error)) => return Err(error).or_usage(UNREADABLE),
-        Err(Obstacle::Plan(error)) => return Err(CommandError::failure(error)),
+) -> Result<BTreeSet<usize>, CommandError> {
+    plan.other_keys.clear();
+    let mut comparison = Comparison { bank, args, found: Findings::default() };
+    for stage in [Comparison::compare_rows, Comparison::compare_keys, Comparison::compare_days] {
+        stage(&mut comparison, plan)
+            .or_usage("nothing was sent, because the bank cannot be checked for its rows")?;
+        take(&mut comparison.found.undo_commands).into_iter().for_each(print::remark);
+        take(&mut comparison.found.doubts).into_result().map_err(CommandError::usage)?;
+        plan.skip_known(take(&mut comparison.found.booked));
     }
 
-    found.report(plan)?;
-    if !args.allows_similar_rows && args.layout.may_change_keys() {
-        let cancelled = unrecorded::check(bank, plan, &(&found.recorded | &found.cancelled), args)?;
-        found.cancelled.extend(cancelled);
-    }
-
-    plan.skip_known(std::mem::take(&mut found.refunded));
-    plan.other_keys = std::mem::take(&mut found.keys);
-    found.cancellations(plan).map_err(CommandError::failure)
+    let Findings { keys, refunded, cancelled, .. } = comparison.found;
+    plan.other_keys = keys;
+    refunded.note().inspect(|note| args.note(note));
+    Ok(cancelled)
 }
 
-/// Cancels the new keys of cancelled rows. A key that another row has used cannot pay this one.
-pub(in crate::operate::import) fn cancel(bank: &Bank, requests: Vec<Request>) -> Result<(), CommandError> {
-    for result in bank.execute_all(requests) {
-        match result {
+/// Cancels the keys of cancelled rows, so that they stay unpaid if their keys have changed. A key
+/// that another row has used cannot pay this one.
+pub(in crate::operate::import) fn cancel(bank: &Bank, plan: &ImportPlan, lines: BTreeSet<usize>) -> Compared {
+    let mut steps = plan.steps()?;
+    for line in lines {
+        let Some(ImportStep { request, .. }) = steps.read_within(line..=line)? else { continue };
+        let mut cancellation = Request::cancel(request.key.as_deref().unwrap_or_default(), &request.account);
+        cancellation.labels.set_fingerprint(request.labels.fingerprint());
+        match bank.execute(cancellation) {
             Ok(_) | Err(Error::Declined { cause: Cause::KeyReused, .. }) => {}
-            Err(error) => {
-                return Err(CommandError::usage(format!(
-                    "a cancelled row could not be cancelled under its new key: {error}\n\
-                     this run has moved no money; once the cause is removed, run the same command again"
-                )));
-            }
+            Err(error) => return Err(error.into()),
         }
     }
     Ok(())
 }
 
-#[derive(Debug, thiserror::Error)]
-enum Obstacle {
-    #[error(transparent)]
-    Bank(#[from] Error),
-    #[error(transparent)]
-    Plan(#[from] std::io::Error),
+pub(super) struct Comparison<'a> {
+    pub bank: &'a Bank,
+    pub args: &'a ImportArgs,
+    pub found: Findings,
 }
 
-/// The keys of records, each with whether its money has gone back.
-type UsedKeys = HashMap<KeyHash, bool>;
-
-struct Findings<'a> {
-    args: &'a ImportArgs,
-    /// The lines of the steps that keep the keys of their records, or are refunded.
-    recorded: HashSet<usize>,
-    /// The lines of the other steps whose rows were cancelled.
-    cancelled: HashSet<usize>,
-    /// The lines of the steps whose payments somebody has reversed. They are not sent.
-    refunded: Vec<usize>,
-    used_keys: UsedKeys,
+#[derive(Default)]
+pub(super) struct Findings {
+    /// The stamps of the entries that belong to rows of the file.
+    pub matched: HashSet<Stamp>,
+    /// The days of the file, each with whether the bank has the fingerprint or the key of a row.
+    pub days: BTreeMap<Date, bool>,
+    /// The lines of the steps that the bank has, as far as the current stage has found them.
+    booked: Vec<usize>,
+    /// The other steps by their accounts, if the bank may have them under other keys.
+    new: BTreeMap<Account, Vec<NewRow>>,
+    cancelled: BTreeSet<usize>,
+    /// The keys that no further step can take, each with whether its money has gone back.
+    used_keys: HashMap<Key, bool>,
     /// The keys that steps take instead of their own, by their lines.
     keys: HashMap<usize, SmolStr>,
-    conflicts: Mistakes,
-    warnings: Mistakes,
-    in_other_statements: Occurrences,
+    doubts: Mistakes,
+    undo_commands: BTreeSet<String>,
+    refunded: Occurrences,
 }
 
-impl Findings<'_> {
-    fn new(args: &ImportArgs) -> Findings<'_> {
-        Findings {
-            args,
-            recorded: HashSet::new(),
-            cancelled: HashSet::new(),
-            refunded: Vec::new(),
-            used_keys: HashMap::new(),
-            keys: HashMap::new(),
-            conflicts: Mistakes::default(),
-            warnings: Mistakes::default(),
-            in_other_statements: Occurrences::default(),
+impl Comparison<'_> {
+    /// Records that the bank has the step of `line`.
+    pub(super) fn accept(&mut self, line: usize, record: &Record) {
+        self.found.booked.push(line);
+        self.found.matched.insert(record.entry.stamp);
+        self.found.days.extend(record.entry.date.map(|date| (date, true)));
+        if record.fate == Fate::Reversed {
+            let command = || self.args.reverse_command(record.latest().stamp);
+            self.found
+                .refunded
+                .add(|| format!("line {line} was reversed, and stays so; `{}` books it again", command()));
         }
     }
 
-    fn compare(&mut self, bank: &Bank, plan: &ImportPlan) -> Result<(), Obstacle> {
-        let impatient = bank.with_timeout(CHECK_TIMEOUT);
-        let bank = if self.args.layout.may_change_keys() { bank } else { &impatient };
-        if plan.rows.is_empty() && plan.has_fingerprints {
-            // The entries of a copy bring their fingerprints, which the bank may not know yet.
-            find(bank, &[])?;
-        }
+    pub(super) fn doubt(&mut self, doubt: ImportMistake, advice: &str) {
+        self.found.doubts.add(doubt);
+        self.found.doubts.advice = Some(advice.into());
+    }
 
+    fn compare_rows(&mut self, plan: &ImportPlan) -> Compared {
+        let bank = self.bank;
         let bar = counter("comparing line");
         let mut steps = plan.steps()?;
-        let mut next = None;
-        for rows in plan.rows.chunks(CHUNK) {
-            for (row, records) in
-                rows.iter().zip(find(bank, rows)?).filter(|(_, records)| !records.is_empty())
-            {
-                while next.as_ref().is_none_or(|step: &ImportStep| step.line < row.line)
-                    && let Some(step) = steps.read()?
+        thread::scope(|scope| {
+            let mut queries = plan.rows.chunks(CHUNK).map(|rows| (rows, scope.spawn(|| of_rows(bank, rows))));
+            let mut ahead = VecDeque::from_iter(queries.by_ref().take(QUERIES_AHEAD));
+            while let Some((rows, query)) = ahead.pop_front() {
+                ahead.extend(queries.next());
+                let found = query.join().expect("a query does not panic")?;
+                for (Row { line, .. }, records) in
+                    rows.iter().zip(found).filter(|(_, records)| !records.is_empty())
                 {
-                    next = Some(step);
+                    let request = steps.read_within(*line..=*line)?.map(|step| step.request);
+                    self.compare_row(plan, *line, request, records);
                 }
-                self.compare_row(plan, row, next.as_ref().filter(|step| step.line == row.line), records);
+                bar.set_position(rows[rows.len() - 1].line as u64);
             }
-            bar.set_position(rows[rows.len() - 1].line as u64);
-        }
-
-        if plan.rows.is_empty() { Ok(()) } else { self.choose_keys(bank, plan) }
+            Ok(())
+        })
     }
 
     fn compare_row(
         &mut self,
         plan: &ImportPlan,
-        row: &Row,
-        step: Option<&ImportStep>,
+        line: usize,
+        request: Option<Request>,
         mut records: Vec<Record>,
     ) {
-        let line = row.line;
-        let own = step.and_then(|step| step.request.labels.fingerprint());
+        let ImportArgs { layout, allows_similar_rows: allows, skips_similar_rows: skips, .. } = self.args;
 
-        // The hash confuses some keys that the bank tells apart, and these are different payments.
-        if let Some(key) = step.and_then(|step| step.request.key.as_deref()).filter(|_| !plan.derives_keys) {
-            records.retain(|record| !is_respelling(key, &record.entry.key));
-        }
+        // The same row in another statement is another payment. So is one whose id the fingerprint
+        // confuses with this row's.
+        let id = request.as_ref().and_then(|request| request.key.as_deref()).filter(|_| !plan.derives_keys);
         records.retain(|record| {
-            let is_other = match own {
-                Some(own) => own.is_of_other_statement(record.print),
-                None => !undo::is_selected(record, &self.args.layout),
-            };
-            if is_other && record.fate == Fate::Paid {
-                self.in_other_statements.add(|| {
-                    format!("line {line} is also booked in another statement, as {}", describe(&record.entry))
-                });
-            }
-            !is_other
+            let own = |name| account_in(name, layout.currency.as_deref().or(Some(record.currency())));
+            let statements =
+                layout.statement_of.as_deref().zip(record.print().filter(|print| print.is_in_statement()));
+            statements.is_none_or(|(name, print)| own(name).is_ok_and(|own| print.is_in_statement_of(&own)))
+                && id.is_none_or(|id| !is_respelling(id, original_key(&record.entry.key)))
         });
-
         for Record { entry, fate, .. } in &records {
             let has_gone_back = matches!(fate, Fate::Reversed | Fate::Undone);
-            self.used_keys.insert(key_hash(entry.account.as_ref(), &entry.key), has_gone_back);
+            self.found.matched.insert(entry.stamp);
+            if has_gone_back || plan.derives_keys {
+                self.found.used_keys.extend(key_of(entry).map(|key| (key, has_gone_back)));
+            }
         }
 
         let with = |fate| records.iter().filter(move |record| record.fate == fate);
-        let is_same = |record: &&Record| step.is_some_and(|step| is_booked_as(&record.entry, &step.request));
-        let overrides = self.args.allows_similar_rows;
-        let stays_reversed = |record: &&Record| is_same(record) || step.is_some() && !overrides;
+        let is_same = |Record { entry, .. }: &&Record| {
+            request.as_ref().is_some_and(|request| {
+                (entry.account.as_ref(), entry.date) == (Some(&request.account), request.date)
+                    && entry.transfers == *request.transfers
+                    && (*skips || stable_letters(&entry.memo).eq(stable_letters(&request.memo)))
+            })
+        };
+        let is_settled = *allows || *skips && request.is_none();
 
         if let Some(same) = with(Fate::Paid).find(is_same) {
-            self.keep_key(line, same);
-        } else if let Some(paid) = with(Fate::Paid).next().filter(|_| !overrides) {
-            self.add_paid_otherwise(plan, line, paid);
-        } else if let Some(reversed) = with(Fate::Reversed).find(stays_reversed) {
-            let command = self.args.reverse_command(reversed.latest().stamp);
-            let what =
-                format!("this row was booked and then reversed, and stays so; `{command}` books it again");
-            self.warnings.add(ImportMistake::at(line, what));
-            self.recorded.insert(line);
-            self.refunded.push(line);
-        } else if let Some(ImportStep { request, .. }) = step
-            && with(Fate::Cancelled).next().is_some()
-        {
-            match with(Fate::Cancelled).find(|record| record.entry.account.as_ref() == Some(&request.account))
-            {
-                Some(cancelled) => self.keep_key(line, cancelled),
-                None => _ = self.cancelled.insert(line),
-            }
-        }
-    }
-
-    fn keep_key(&mut self, line: usize, record: &Record) {
-        self.recorded.insert(line);
-        self.keys.insert(line, record.entry.key.as_str().into());
-    }
-
-    fn add_paid_otherwise(&mut self, plan: &ImportPlan, line: usize, paid: &Record) {
-        let booked = describe(&paid.entry);
-
-        // A file may be imported in parts, each of which leaves out the rows of the others.
-        if plan.left_out_lines.binary_search(&line).is_ok() {
-            let command = self.args.reverse_command(paid.latest().stamp);
-            let what = format!(
-                "this row is left out now, but an earlier import has booked it as {booked}; `{command}` takes it back"
-            );
-            self.warnings.add(ImportMistake::at(line, what));
-        } else {
-            let what = format!("an earlier import with other flags has booked this row as {booked}");
-            self.conflicts.add(ImportMistake::at(line, what));
-        }
-    }
-
-    fn report(&mut self, plan: &ImportPlan) -> Result<(), CommandError> {
-        let advice = "this run has sent nothing, because such rows would be paid twice\n\
-                      if the earlier flags were right, use them again\n\
-                      if they were wrong, run the command on standard output, and then repeat this import\n\
-                      if these rows are further payments, add --allow-similar-rows";
-        if let Err(conflicts) =
-            std::mem::take(&mut self.conflicts).with_advice(Some(advice.into())).into_result()
-        {
-            print::remark(undo::command(self.args, plan.date_order));
-            return Err(CommandError::usage(conflicts));
-        }
-
-        if let Err(warnings) = std::mem::take(&mut self.warnings).into_result() {
-            self.args.warn(&warnings.to_string());
-        }
-        if let Some(note) = std::mem::take(&mut self.in_other_statements).note() {
-            self.args.note(&note);
-        }
-        Ok(())
-    }
-
-    /// Chooses the keys of the steps that keep none of a record. An undo may have ended such a
-    /// key under another row, because the file has been edited since.
-    fn choose_keys(&mut self, bank: &Bank, plan: &ImportPlan) -> Result<(), Obstacle> {
-        while (self.recorded.len() as u64) < plan.total() {
-            let mut used_keys = self.used_keys.clone();
-            let mut hashes = Vec::new();
-            let mut steps = plan.steps()?;
-            while let Some(ImportStep { line, request }) = steps.read()? {
-                if let Some(own) = request.key.filter(|_| !self.recorded.contains(&line)) {
-                    let key = take_free_key(&mut used_keys, &request.account, &own, plan.derives_keys);
-                    hashes.push(original_hash(&request.account, &key));
-                    if key != own {
-                        self.keys.insert(line, key);
-                    }
+            self.accept(line, same);
+        } else if let Some(paid) = with(Fate::Paid).next().filter(|_| !is_settled) {
+            let what = match request {
+                Some(_) => "an earlier import with other flags has booked this row",
+                None => {
+                    "this row is left out now, which needs --skip-similar-rows, because an import has booked it"
                 }
-            }
-
-            let known = self.used_keys.len();
-            for hashes in hashes.chunks(CHUNK) {
-                for entry in find_undone(bank, hashes.to_vec())? {
-                    self.used_keys.insert(key_hash(entry.account.as_ref(), &entry.key), true);
-                }
-            }
-            if self.used_keys.len() == known {
-                break;
-            }
+            };
+            self.doubt(ImportMistake::at(line, format!("{what} as {}", describe(&paid.entry))), OTHER_FLAGS);
+            self.found.undo_commands.insert(undo::command(paid, plan.date_order, self.args));
+        } else if let Some(reversed) = with(Fate::Reversed).find(|one| is_same(one) || !allows) {
+            self.accept(line, reversed);
+        } else if let Some(request) = request.filter(|_| with(Fate::Cancelled).next().is_some()) {
+            let own = with(Fate::Cancelled).find(|one| one.entry.account.as_ref() == Some(&request.account));
+            self.found.keys.extend(own.map(|record| (line, record.entry.key.as_str().into())));
+            self.found.cancelled.insert(line);
         }
-        Ok(())
     }
 
-    /// Returns the cancellations of the cancelled rows whose keys or owners have changed.
-    fn cancellations(&self, plan: &ImportPlan) -> std::io::Result<Vec<Request>> {
-        let mut cancellations = Vec::new();
+    fn compare_keys(&mut self, plan: &ImportPlan) -> Compared {
+        // A row also stays cancelled if its id was cancelled as a key.
+        let (lines, ids): (Vec<_>, Vec<_>) =
+            plan.ids.iter().filter(|(line, _)| plan.sends(*line)).cloned().unzip();
+        let cancelled = entries_under(self.bank, &ids, |kind| kind == EntryKind::Cancel)?;
+        self.found
+            .cancelled
+            .extend(lines.iter().zip(ids).filter(|(_, id)| cancelled.contains_key(id)).map(|(line, _)| line));
+
+        let bar = counter("comparing the key of line");
         let mut steps = plan.steps()?;
-        while cancellations.len() < self.cancelled.len()
-            && let Some(ImportStep { line, request }) = steps.read()?
-        {
-            if self.cancelled.contains(&line) {
-                let mut cancellation =
-                    Request::cancel(request.key.as_deref().unwrap_or_default(), &request.account);
-                cancellation.labels.set_fingerprint(request.labels.fingerprint());
-                cancellations.push(cancellation);
+        let mut chunk = Vec::new();
+        while let Some(step) = steps.read()? {
+            if step.request.kind.pays() && !self.found.keys.contains_key(&step.line) {
+                chunk.push(step);
+            }
+            if chunk.len() == CHUNK {
+                bar.set_position(chunk[0].line as u64);
+                self.find_keys(plan, take(&mut chunk), false)?;
             }
         }
-        Ok(cancellations)
+        self.find_keys(plan, chunk, false)
     }
-}
 
-/// Returns the key for a row that has no payment, and marks it as used. A key whose money has gone
-/// back gets a successor. A key that `is_derived` and that an equal row has gets the next number.
-fn take_free_key(used: &mut UsedKeys, owner: &Account, own: &SmolStr, is_derived: bool) -> SmolStr {
-    let mut numbered = own.clone();
-    let mut key = own.clone();
-    let mut generation = 1;
-    while !used.is_empty() {
-        match used.get(&key_hash(Some(owner), &key)) {
-            Some(true) => {
-                generation += 1;
-                key = keys::successor(&numbered, generation);
+    /// Finds the key under which each step is booked, or is to be booked. The bank would take a
+    /// step for a retry if its key has paid something that was undone, so it moves on to the next
+    /// key. If it `is_further`, it moves on from any payment.
+    fn find_keys(&mut self, plan: &ImportPlan, mut steps: Vec<ImportStep>, is_further: bool) -> Compared {
+        // An export says what another bank has booked, which is no reason to take back an undo.
+        let books_again =
+            plan.contents == FileKind::Transfers && (!plan.is_export || self.args.allows_similar_rows);
+        while !steps.is_empty() {
+            let keys =
+                Vec::from_iter(steps.iter().map(|step| self.next_key(&step.request, plan.derives_keys)));
+            let mut records = of_keys(self.bank, &keys)?;
+            for (step, key) in take(&mut steps).into_iter().zip(keys) {
+                match records.remove(&key) {
+                    Some(record) if is_further || books_again && is_undone(&record, plan) => {
+                        self.found.used_keys.insert(key, record.fate == Fate::Undone);
+                        steps.push(step);
+                    }
+                    Some(record) if !plan.derives_keys => self.compare_key(plan, &step, &record),
+                    Some(record) if !plan.has_details && record.entry.memo == step.request.memo => {
+                        self.accept(step.line, &record)
+                    }
+                    lookalike => self.add_new(step, key.1, lookalike),
+                }
             }
-            Some(false) if is_derived => {
+        }
+        Ok(())
+    }
+
+    /// Returns the first key for a request that is not known to be used. A key whose money has
+    /// gone back gets a successor. A key that `is_derived` gets the number of the next equal row.
+    fn next_key(&mut self, request: &Request, is_derived: bool) -> Key {
+        let mut numbered = request.key.clone().unwrap_or_default();
+        let mut key = (request.account.clone(), numbered.clone());
+        let mut generation = 1;
+        while let Some(has_gone_back) = self.found.used_keys.get(&key).filter(|gone| **gone || is_derived) {
+            if *has_gone_back {
+                generation += 1;
+                key.1 = keys::successor(&numbered, generation);
+            } else {
                 numbered = keys::with_next_number(&numbered);
-                key = numbered.clone();
+                key.1 = numbered.clone();
                 generation = 1;
             }
-            _ => break,
+        }
+        self.found.used_keys.extend(is_derived.then(|| (key.clone(), false)));
+        key
+    }
+
+    fn add_new(&mut self, ImportStep { line, request }: ImportStep, key: SmolStr, lookalike: Option<Record>) {
+        if request.key.as_ref() != Some(&key) {
+            self.found.keys.insert(line, key.clone());
+        }
+        if self.args.layout.may_change_keys()
+            && (lookalike.is_some() || !self.found.cancelled.contains(&line))
+        {
+            if let Some(date) = request.date {
+                *self.found.days.entry(date).or_default() |= lookalike.is_some();
+            }
+            let rows = self.found.new.entry(self.args.layout.account_of(&request).clone()).or_default();
+            let transfer = request.transfers[0].clone();
+            rows.push(NewRow { line, key, date: request.date, transfer, lookalike: lookalike.map(Box::new) });
         }
     }
 
-    if key != *own {
-        used.insert(key_hash(Some(owner), &key), false);
+    /// Compares a step with the payment that has its id.
+    fn compare_key(&mut self, plan: &ImportPlan, ImportStep { line, request }: &ImportStep, record: &Record) {
+        let Record { entry, .. } = record;
+        let is_journal = plan.contents == FileKind::Journal;
+        let skips = self.args.skips_similar_rows;
+
+        // An old or a recovered entry may lack transfers. Only the bank can compare the rest.
+        let is_requested = |(place, one): (&u16, _)| request.transfers.get(usize::from(*place)) == Some(one);
+        let is_part = entry.annex.places.iter().zip(&entry.transfers).all(is_requested);
+        let is_whole = entry.transfers.len() == request.transfers.len();
+        let has_transfers = is_part && (is_whole || is_journal || plan.is_export || skips);
+
+        let if_new = match plan.is_export || is_journal {
+            true => String::new(),
+            false => format!(", or import {}", self.args.layout.flags_to_derive_from_ids()),
+        };
+        let what = match if has_transfers {
+            other_field(entry, request).filter(|_| !skips)
+        } else {
+            Some("amount or account")
+        } {
+            Some(field) => format!(
+                "its key was used with another {field}, for {}; if the row is that payment, {}; if it is a new one, give it a \
+                 key of its own{if_new}",
+                describe(entry),
+                if is_part { "add --skip-similar-rows" } else { "restore it or the earlier flags" }
+            ),
+            None if plan.is_export && is_undone(record, plan) && !skips => format!(
+                "an undo has reversed {}; --allow-similar-rows books it again, and --skip-similar-rows leaves it undone",
+                describe(entry)
+            ),
+            // A journal sends its retries, because its reversals need their stamps.
+            None if is_journal || !is_whole && !skips => return,
+            None => return self.accept(*line, record),
+        };
+        self.doubt(ImportMistake::at(*line, what), NOTHING_SENT);
     }
-    key
+
+    fn compare_days(&mut self, plan: &ImportPlan) -> Compared {
+        let bar = counter("comparing account");
+        let mut further = BTreeSet::new();
+        for (account, mut rows) in take(&mut self.found.new) {
+            self.check_overlap(plan, &account, &mut rows).map_err(|error| match error {
+                Error::Denied(why) => {
+                    format!("{why}; if the rows of {account} are new, add --allow-similar-rows")
+                }
+                other => other.to_string(),
+            })?;
+            further.extend(rows.iter().filter(|row| row.lookalike.is_some()).map(|row| row.line));
+            bar.inc(1);
+        }
+
+        let mut steps = plan.steps()?;
+        let further = further.into_iter().filter_map(|line| steps.read_within(line..=line).transpose());
+        self.find_keys(plan, further.collect::<Result<_, _>>()?, true)
+    }
 }
 
-/// Whether `entry` has what `request` would book. A user may see only some of its transfers.
-fn is_booked_as(entry: &Entry, request: &Request) -> bool {
-    let is_requested =
-        |(place, transfer): (&u16, _)| request.transfers.get(usize::from(*place)) == Some(transfer);
-    let has_legs = entry.annex.labels.fingerprint().is_some_and(|print| print.has_legs());
-
-    entry.account.as_ref() == Some(&request.account)
-        && has_legs == (request.transfers.len() > 1)
-        && entry.annex.places.iter().zip(&entry.transfers).all(is_requested)
-        && entry.date == request.date
-        && stable_letters(&entry.memo).eq(stable_letters(&request.memo))
+/// Whether a payment is undone, unless the file is an export that lists the undo itself.
+fn is_undone(record: &Record, plan: &ImportPlan) -> bool {
+    record.fate == Fate::Undone && !plan.reversal_keys.contains(record.latest().key.as_str())
 }

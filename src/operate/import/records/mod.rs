@@ -1,24 +1,33 @@
 //! Finds out what the bank has booked from the rows of a file (L14).
 //!
 //! Each entry that an import makes carries the fingerprint of its row, which `rows` computes, and
-//! its reversals inherit that. `check` compares these records with what the present flags would
-//! book, and `undo` reverses them. `unrecorded` guesses at the entries that have no fingerprint.
+//! its reversals inherit that. `check` compares a plan with the payments that have its fingerprints
+//! or its keys. `overlap` looks for payments that have neither, but may be the same ones. `undo`
+//! reverses the payments of a file.
 
 pub(super) mod check;
+mod overlap;
 pub(super) mod rows;
 pub(super) mod undo;
-mod unrecorded;
 
-use std::collections::HashMap;
+use foldhash::HashMap;
+use smol_str::SmolStr;
 
+use super::keys::is_derived;
+use crate::bank::named::index_hash;
 use crate::client::{Bank, Error};
-use crate::ledger::fingerprint::{Fingerprint, RowHash};
+use crate::ledger::fingerprint::{self, Fingerprint, RowHash};
 use crate::ledger::reversal::{self, is_reversal_key};
-use crate::ledger::{Entry, EntryKind, NamedTransfer, Query};
+use crate::ledger::{Account, Cause, Entry, EntryKind, NamedTransfer, Request, Selection};
 use rows::Row;
 
-/// The number of rows that one query asks for.
-const CHUNK: usize = Query::MAX_ACCOUNTS;
+/// The number of rows or keys that one query asks for. Their entries usually fit into one page.
+const CHUNK: usize = 500;
+/// The number of lines of a statement that are in memory at once.
+const STATEMENT_PAGE: usize = 10_000;
+
+/// An idempotency key with its owner.
+type Key = (Account, SmolStr);
 
 /// What has become of a payment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,87 +40,167 @@ enum Fate {
     Cancelled,
 }
 
-/// A payment or a cancellation that an import has made from a row.
+/// A payment or a cancellation, and what has become of it.
+#[derive(Clone)]
 struct Record {
     entry: Entry,
-    print: Fingerprint,
     fate: Fate,
     /// The last of the entries that reverse the payment and each other in turn.
-    last_reversal: Option<Entry>,
+    last_reversal: Option<Box<Entry>>,
 }
 
 impl Record {
+    fn new(entry: Entry) -> Record {
+        let fate = if entry.kind == EntryKind::Cancel { Fate::Cancelled } else { Fate::Paid };
+        Record { entry, fate, last_reversal: None }
+    }
+
+    fn print(&self) -> Option<Fingerprint> {
+        self.entry.annex.labels.fingerprint()
+    }
+
+    fn accounts(&self) -> impl Iterator<Item = &Account> {
+        self.entry.transfers.iter().flat_map(|one| [&one.from, &one.to]).chain(&self.entry.account)
+    }
+
+    fn currency(&self) -> &str {
+        self.accounts().next().map_or("", Account::currency)
+    }
+
+    /// The account that `--statement-of` has named.
+    fn statement(&self) -> Option<&Account> {
+        let print = self.print().filter(|print| print.is_in_statement())?;
+        self.accounts().find(|account| print.is_in_statement_of(account))
+    }
+
     /// The only entry of the record that can still be reversed.
     fn latest(&self) -> &Entry {
-        self.last_reversal.as_ref().unwrap_or(&self.entry)
+        self.last_reversal.as_deref().unwrap_or(&self.entry)
+    }
+
+    fn add_reversal(&mut self, reversal: Entry) {
+        self.fate = match (self.fate, reversal.annex.labels.fingerprint().is_some_and(Fingerprint::is_undo)) {
+            (Fate::Paid, true) => Fate::Undone,
+            (Fate::Paid, false) => Fate::Reversed,
+            _ => Fate::Paid,
+        };
+        self.last_reversal = Some(Box::new(reversal));
     }
 }
 
-/// Returns the entries of `rows` by their rows, oldest first.
-fn entries_by_row(bank: &Bank, rows: Vec<RowHash>) -> Result<HashMap<RowHash, Vec<Entry>>, Error> {
-    let mut by_row: HashMap<RowHash, Vec<Entry>> = HashMap::new();
-    for entry in bank.imported_from(rows)? {
-        if let Some(print) = entry.annex.labels.fingerprint() {
-            by_row.entry(print.row).or_default().push(entry);
+/// Returns the records that have the fingerprint of each of `rows`, oldest first.
+fn of_rows(bank: &Bank, rows: &[Row]) -> Result<Vec<Vec<Record>>, Error> {
+    let mut by_row: HashMap<RowHash, Vec<Record>> = HashMap::default();
+    for entry in bank.imported_from(rows.iter().map(|row| row.print.row).collect())? {
+        let Some(print) = entry.annex.labels.fingerprint() else { continue };
+        let records = by_row.entry(print.row).or_insert_with(|| Vec::with_capacity(1));
+
+        // A reversal is found by its key, which unlike a stamp survives every copy (L8).
+        let is_original = |record: &&mut Record| {
+            reversal::key_stem(record.latest()).is_some_and(|stem| entry.key.starts_with(&stem))
+        };
+        if !is_reversal_key(entry.key.as_bytes()) {
+            records.push(Record::new(entry));
+        } else if let Some(original) = records.iter_mut().find(is_original) {
+            original.add_reversal(entry);
         }
     }
-    Ok(by_row)
-}
 
-/// Returns the records of each of `rows`, oldest first.
-fn find(bank: &Bank, rows: &[Row]) -> Result<Vec<Vec<Record>>, Error> {
-    let by_row = entries_by_row(bank, rows.iter().map(|row| row.print.row).collect())?;
+    // The hash confuses 3 April with 4 March, because only a flag may tell which a cell means.
     let of_row = |row: &Row| {
-        let mut records = by_row.get(&row.print.row).map_or(Vec::new(), |entries| records_in(entries));
-        records.retain(|record| row.has_made(record.print, record.entry.date));
-        records
+        let Some(records) = by_row.get_mut(&row.print.row) else { return Vec::new() };
+        let is_spelled = |record: &Record| record.print().is_some_and(|print| row.is_spelled_like(print));
+        let is_resaved = records.iter().any(|record| row.means(record.entry.date) && !is_spelled(record));
+        let is_own = |record: &mut Record| row.means(record.entry.date) || is_spelled(record) && !is_resaved;
+        records.extract_if(.., is_own).collect()
     };
     Ok(rows.iter().map(of_row).collect())
 }
 
-/// Returns the undone payments under the keys with these [hashes](reversal::original_hash),
-/// whatever their rows were, and perhaps further undone payments of those rows.
-fn find_undone(bank: &Bank, keys: Vec<RowHash>) -> Result<Vec<Entry>, Error> {
-    let rows = Vec::from_iter(entries_by_row(bank, keys)?.into_keys());
-    if rows.is_empty() {
-        return Ok(Vec::new());
+/// Returns the latest entry that `is_wanted` under each of `keys`.
+fn entries_under(
+    bank: &Bank,
+    keys: &[Key],
+    is_wanted: impl Fn(EntryKind) -> bool,
+) -> Result<HashMap<Key, Entry>, Error> {
+    let hash = |(account, key): &Key| fingerprint::for_key(index_hash(account.as_bytes(), key.as_bytes()));
+    let mut found = HashMap::default();
+    for keys in keys.chunks(CHUNK) {
+        let entries = bank.imported_from(keys.iter().map(hash).collect())?;
+        let wanted = entries.into_iter().filter(|entry| is_wanted(entry.kind));
+        found.extend(wanted.filter_map(|entry| Some((key_of(&entry)?, entry))));
     }
-
-    let by_row = entries_by_row(bank, rows)?;
-    let records = by_row.values().flat_map(|entries| records_in(entries));
-    Ok(records.filter(|record| record.fate == Fate::Undone).map(|record| record.entry).collect())
+    Ok(found)
 }
 
-/// Joins the entries of one row into records.
-fn records_in(entries: &[Entry]) -> Vec<Record> {
-    let record = |entry: &Entry| {
-        let print = entry.annex.labels.fingerprint()?;
-        let mut record = Record { entry: entry.clone(), print, fate: Fate::Paid, last_reversal: None };
-        if entry.kind == EntryKind::Cancel {
-            record.fate = Fate::Cancelled;
-        }
-
-        while let Some(reversal) = reversal_among(entries, record.latest()) {
-            record.fate = match (record.fate, reversal.annex.labels.fingerprint()?.is_undo()) {
-                (Fate::Paid, true) => Fate::Undone,
-                (Fate::Paid, false) => Fate::Reversed,
-                _ => Fate::Paid,
-            };
-            record.last_reversal = Some(reversal.clone());
-        }
-        Some(record)
-    };
-
-    entries.iter().filter(|entry| !is_reversal_key(entry.key.as_bytes())).filter_map(record).collect()
+/// Returns the records of the payments under `keys`.
+fn of_keys(bank: &Bank, keys: &[Key]) -> Result<HashMap<Key, Record>, Error> {
+    let (keys, payments): (Vec<_>, Vec<_>) =
+        entries_under(bank, keys, EntryKind::moves_money)?.into_iter().unzip();
+    Ok(keys.into_iter().zip(with_reversals(bank, payments)?).collect())
 }
 
-/// Finds a reversal by its key, which unlike the stamp of its original survives every copy (L8).
-fn reversal_among<'a>(entries: &'a [Entry], original: &Entry) -> Option<&'a Entry> {
-    let mut later = entries.iter().filter(|entry| entry.stamp > original.stamp).peekable();
-    later.peek()?;
+/// Turns payments into records, whether they have fingerprints or not.
+fn with_reversals(bank: &Bank, payments: Vec<Entry>) -> Result<Vec<Record>, Error> {
+    let mut records = Vec::from_iter(payments.into_iter().map(Record::new));
+    let mut open = Vec::from_iter(&mut records);
+    while !open.is_empty() {
+        let key = |record: &&mut Record| reversal::key_of(record.latest()).map(|(of, key)| (of, key.into()));
+        let keys = Vec::from_iter(open.iter().map(|record| key(record).expect("a payment moves money")));
+        let mut reversals = entries_under(bank, &keys, EntryKind::moves_money)?;
 
-    let stem = reversal::key_stem(original)?;
-    later.find(|entry| is_reversal_key(entry.key.as_bytes()) && entry.key.starts_with(&stem))
+        let mut found = keys.iter().map(|key| reversals.remove(key));
+        open.retain_mut(|record| found.next().flatten().map(|one| record.add_reversal(one)).is_some());
+    }
+    Ok(records)
+}
+
+/// Reads the whole statement of an account, because no index has the value dates. Returns the
+/// records of the transfers that are `wanted`, except for reversals.
+fn in_statement(
+    bank: &Bank,
+    account: &Account,
+    wanted: impl Fn(&Entry) -> bool,
+) -> Result<Vec<Record>, Error> {
+    let is_payment = |line: &Entry| line.kind == EntryKind::Transfer && !is_reversal_key(line.key.as_bytes());
+    let mut payments = Vec::new();
+    let mut next = Some(Selection::ALL);
+    while let Some(selection) = next {
+        let lines = match bank.statement(account, selection.count(STATEMENT_PAGE)) {
+            Err(Error::Declined { cause: Cause::UnknownAccount, .. }) => break,
+            lines => lines?,
+        };
+        next = lines.get(STATEMENT_PAGE - 1).map(|last| Selection::ALL.after(last.stamp));
+        payments.extend(lines.into_iter().filter(|line| is_payment(line) && wanted(line)));
+    }
+    with_reversals(bank, payments)
+}
+
+fn key_of(entry: &Entry) -> Option<Key> {
+    Some((entry.account.clone()?, entry.key.as_str().into()))
+}
+
+/// Whether an import has certainly made an entry. Rows with ids may also be booked without a
+/// fingerprint, and then look like the payments of any program.
+fn is_imported(entry: &Entry) -> bool {
+    entry.annex.labels.fingerprint().is_some() || is_derived(&entry.key)
+}
+
+/// Names a field that `request` has otherwise than `entry`, apart from the transfers. An older
+/// export or other flags may leave out the reference and the metadata.
+fn other_field(entry: &Entry, request: &Request) -> Option<&'static str> {
+    let references = [entry.reference(), request.labels.reference()];
+    let metadata = [entry.annex.labels.metadata(), request.labels.metadata()];
+    // A `POST` without a memo shows the memo of its `HOLD`.
+    let inherits_memo = entry.kind == EntryKind::Post && request.memo.is_empty();
+
+    let fields = [
+        ("date", entry.date != request.date),
+        ("memo", entry.memo != request.memo && !inherits_memo),
+        ("reference", references[0] != references[1] && !references.contains(&"")),
+        ("set of metadata", metadata[0] != metadata[1] && !metadata.iter().any(|pairs| pairs.is_empty())),
+    ];
+    fields.into_iter().find_map(|(name, differs)| differs.then_some(name))
 }
 
 /// Describes the money that an entry has moved.
@@ -119,5 +208,6 @@ fn describe(entry: &Entry) -> String {
     let Some(NamedTransfer { from, to, amount }) = entry.transfers.first() else { return String::new() };
     let more = if entry.transfers.len() > 1 { " and more" } else { "" };
     let date = entry.date.map(|date| format!(" on {date}")).unwrap_or_default();
-    format!("{amount} minor units from {from} to {to}{more}{date}")
+    let memo = if entry.memo.is_empty() { String::new() } else { format!(" for {:?}", entry.memo) };
+    format!("{amount} minor units from {from} to {to}{more}{date}{memo} (stamp {})", entry.stamp)
 }

@@ -4,7 +4,7 @@
 //! equals `1200,5`, and `2026-11-30` equals `30.11.2026`. Equal rows are numbered. The formula must
 //! never change, because banks have stored these hashes.
 
-use std::collections::HashMap;
+use foldhash::HashMap;
 
 use crate::base::hash::sha256;
 use crate::ledger::Date;
@@ -22,37 +22,45 @@ const CURRENCY_SIGNS: [char; 4] = ['$', '€', '£', '¥'];
 pub(in crate::operate::import) struct Row {
     pub line: usize,
     pub print: Fingerprint,
-    /// Whether a cell is a number, as in a payment, but not in a header.
-    pub has_number: bool,
     /// The first dates of the row whose day and month could be swapped, as the file means them.
     dates: [Option<Date>; 2],
 }
 
 impl Row {
-    /// Whether an entry with the same hash comes from this row. The hash confuses 3 April with
-    /// 4 March, because only a flag may tell which of them a cell means.
-    pub(super) fn has_made(&self, print: Fingerprint, date: Option<Date>) -> bool {
-        print.date_spelling == self.print.date_spelling || date.is_some() && self.dates.contains(&date)
+    /// Whether the row writes its days and months in the order that `print` has recorded.
+    pub(super) fn is_spelled_like(&self, print: Fingerprint) -> bool {
+        print.date_spelling == self.print.date_spelling
+    }
+
+    pub(super) fn means(&self, date: Option<Date>) -> bool {
+        date.is_some() && self.dates.contains(&date)
     }
 }
 
-/// Returns the rows that the file has with this `separator`, including headers and titles, which no
-/// entry matches. A row of one cell counts only with the first separator.
+/// Returns the fingerprints of the rows that the file has with this `separator`.
 pub(in crate::operate::import) fn read(
     source: &InputFile,
     separator: u8,
     dates: &DateParser,
 ) -> Result<Vec<Row>, RowError> {
+    let mut hasher = RowHasher::default();
+    map(source, separator, |cells| hasher.next(cells, dates))
+}
+
+/// Converts all rows, including headers and titles, which no entry matches. A row of one cell
+/// counts only with the first separator.
+pub(super) fn map<T>(
+    source: &InputFile,
+    separator: u8,
+    mut convert: impl FnMut(&CsvRow) -> T,
+) -> Result<Vec<T>, RowError> {
     let mut reader = RowReader::new(source.bytes()?, separator);
     let mut cells = CsvRow::default();
-    let mut hasher = RowHasher::default();
     let mut rows = Vec::new();
 
     loop {
         match reader.read_into(&mut cells) {
-            Ok(true) if cells.cells.len() > 1 || separator == SEPARATORS[0] => {
-                rows.push(hasher.next(&cells, dates))
-            }
+            Ok(true) if cells.cells.len() > 1 || separator == SEPARATORS[0] => rows.push(convert(&cells)),
             Ok(true) | Err(RowError::TextAfterQuote(_) | RowError::OpenQuote(_) | RowError::TooWide(_)) => {}
             Ok(false) | Err(RowError::TooLong(_)) => return Ok(rows),
             Err(error) => return Err(error),
@@ -61,17 +69,16 @@ pub(in crate::operate::import) fn read(
 }
 
 #[derive(Default)]
-struct RowHasher {
+pub(super) struct RowHasher {
     bytes: Vec<u8>,
     /// The number of rows so far, by the fingerprint of the first one that equals them.
     counts: HashMap<Fingerprint, u32>,
 }
 
 impl RowHasher {
-    fn next(&mut self, row: &CsvRow, parser: &DateParser) -> Row {
+    pub(super) fn next(&mut self, row: &CsvRow, parser: &DateParser) -> Row {
         let mut spelling: u8 = 0;
         let mut dates: [Option<Date>; 2] = [None; 2];
-        let mut has_number = false;
         self.bytes.clear();
 
         for cell in &row.cells {
@@ -85,9 +92,7 @@ impl RowHasher {
                         *unset = parser.parse(text).ok();
                     }
                 }
-            } else if put_number(&mut self.bytes, text).is_some() {
-                has_number = true;
-            } else {
+            } else if put_number(&mut self.bytes, text).is_none() {
                 put_text(&mut self.bytes, text);
             }
             self.bytes.push(CELL_END);
@@ -102,7 +107,7 @@ impl RowHasher {
         }
         *count += 1;
 
-        Row { line: row.line, has_number, print, dates }
+        Row { line: row.line, print, dates }
     }
 }
 
@@ -240,7 +245,7 @@ mod tests {
             "2026-11-30 10:15 PM",
             "20261130",
         ];
-        let hashes = HashMap::<_, _>::from_iter(cells.map(|cell| (hash_of(&format!("a;{cell}")), cell)));
+        let hashes = HashMap::from_iter(cells.map(|cell| (hash_of(&format!("a;{cell}")), cell)));
         assert_eq!(hashes.len(), cells.len(), "{hashes:?}");
     }
 
@@ -255,11 +260,8 @@ mod tests {
 
         assert_ne!(april.print.row, again.print.row);
         assert_eq!([march.print.row, iso.print.row], [april.print.row; 2]);
-        assert_eq!(
-            [april, march, iso].map(|row| row.has_made(april.print, booked)),
-            [true, false, true],
-            "L14"
-        );
+        assert_eq!([april, march, iso].map(|row| row.means(booked)), [true, false, true], "L14");
+        assert_eq!([again, march, iso].map(|row| row.is_spelled_like(april.print)), [true, false, false]);
     }
 
     #[test]

@@ -1,37 +1,47 @@
 //! `bank import --undo`: reverses the payments that imports have made from the rows of a file.
 //!
-//! It goes by the records alone, so it needs none of the flags with which the rows were read.
+//! A payment is reversed only if it has the fingerprint of a row, and also its account, currency
+//! and key. So an undo needs no other flags of the import. A row without such a payment may still
+//! be booked in another form. If the bank has an entry that may be that row, nothing is reversed.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 
-use super::{CHUNK, Fate, Record, describe, find, rows};
+use foldhash::HashMap;
+
+use super::rows::{self, Row, RowHasher};
+use super::{CHUNK, Fate, Key, Record, describe, in_statement, is_imported, of_keys, of_rows};
 use crate::base::shell::shell_word;
 use crate::client::{Bank, Error};
+use crate::ledger::fingerprint::{Fingerprint, RowHash};
 use crate::ledger::reversal::Reversal;
-use crate::ledger::{Account, Cause, Request, Stamp};
-use crate::operate::csv::SEPARATORS;
+use crate::ledger::{Account, Entry, NamedTransfer, Request, Stamp};
+use crate::operate::csv::{Cell, CsvRow, SEPARATORS};
 use crate::operate::import::date::DateParser;
-use crate::operate::import::dry_run::{TRANSFERS_HEADER, rows_of};
+use crate::operate::import::keys::{is_derived, original_key};
+use crate::operate::import::mistake::{ImportMistake, Mistakes};
+use crate::operate::import::plan::{FileKind, ImportPlan, ImportStep};
 use crate::operate::import::reading::account_in;
-use crate::operate::import::send::{FULL_CHUNK, explain};
 use crate::operate::import::source::InputFile;
+use crate::operate::import::table::CsvHeader;
 use crate::operate::import::{CsvLayout, DateOrder, ImportArgs, UNREADABLE};
-use crate::terminal::exit::{CommandError, Exit, ResultExt, after_output};
-use crate::terminal::print;
-use crate::terminal::print::layout::{Tone, count, joined};
+use crate::terminal::exit::{CommandError, ResultExt};
 
-const NO_RECORDS: &str = "only rows that release 0.9.0 or a later one has booked at level 9 have a record";
+const NOT_FOUND: &str = "the bank has no payment that an import has certainly made from its rows\n\
+                         a statement needs --statement-of and --currency, and names without a currency need --currency";
+const HINTS: &str = "undo with the file that was imported; if a spreadsheet has rewritten its dates, add --day-first or \
+                     --month-first; an entry without a fingerprint can only be refunded, with `bank client reverse`";
 
-/// Returns the command that undoes the file of `args`, from any directory.
-pub(super) fn command(args: &ImportArgs, date_order: Option<DateOrder>) -> String {
-    let layout = &args.layout;
+/// The payments of a file, each with its line, by the stamps of their latest entries.
+type Payments = BTreeMap<Stamp, (usize, Record)>;
+
+/// Returns the command that undoes the file of `args`, and with it `record`, from any directory.
+pub(super) fn command(record: &Record, date_order: Option<DateOrder>, args: &ImportArgs) -> String {
     let mut words = vec![args.command("import"), "--undo".into()];
-    if let Some(name) = &layout.statement_of {
+    if let Some(account) = record.statement() {
+        let name = args.layout.statement_of.as_deref().unwrap_or(account.as_str());
         words.push(format!("--statement-of={}", shell_word(name)));
-        words.extend(layout.currency.iter().map(|code| format!("--currency={code}")));
     }
+    words.extend(args.layout.currency.as_ref().map(|_| format!("--currency={}", record.currency())));
     words.extend(date_order.map(|order| order.flag().into()));
 
     let file = std::path::absolute(&args.file).unwrap_or_else(|_| args.file.clone());
@@ -39,171 +49,186 @@ pub(super) fn command(args: &ImportArgs, date_order: Option<DateOrder>) -> Strin
     words.join(" ")
 }
 
-/// Whether a record may belong to the statement that the flags name.
-pub(super) fn is_selected(record: &Record, layout: &CsvLayout) -> bool {
-    let Some(name) = layout.statement_of.as_ref().filter(|_| record.print.is_in_statement()) else {
-        return true;
-    };
-    let accounts = record.entry.account.iter();
-    let currency = layout.currency.as_deref().or(accounts.map(Account::currency).next());
-    account_in(name, currency).is_ok_and(|account| record.print.is_in_statement_of(&account))
-}
-
-/// A payment that is to be reversed.
-struct Payment {
-    line: usize,
-    description: String,
-    reversal: Request,
-}
-
-/// Reverses the file's payments, newest first, so that the balances retrace their steps.
-pub(in crate::operate::import) fn undo(
+/// Returns the plan of the reversals, and the number of payments that are reversed already. The
+/// newest payment comes first, so that the balances retrace their steps.
+pub(in crate::operate::import) fn plan(
     bank: &Bank,
     source: &InputFile,
     args: &ImportArgs,
-) -> Result<Exit, CommandError> {
-    let Findings { payments, reversed, unrecorded } = find_payments(bank, source, args)?;
-    if payments.is_empty() && reversed == 0 {
-        args.note(&format!("the bank has no payment from its rows; check --statement-of, and add --day-first or --month-first if a \
-             spreadsheet has rewritten the dates; {NO_RECORDS}"));
-    } else if let Some(first) = unrecorded.first() {
-        args.note(&format!(
-            "nothing is undone for {} without a record, beginning with line {first}; {NO_RECORDS}",
-            count(unrecorded.len() as u64, "row")
-        ));
-    }
-    if args.is_dry_run {
-        return Ok(show(&payments));
-    }
-
-    let mut refused = 0;
-    for chunk in payments.chunks(FULL_CHUNK) {
-        let results = bank.execute_in_order(chunk.iter().map(|payment| payment.reversal.clone().keep_key()));
-        for (Payment { line, description, .. }, result) in chunk.iter().zip(results) {
-            let why = match result {
-                Ok(_) => continue,
-                Err(Error::Declined { cause: Cause::Insufficient, account, .. }) => {
-                    format!("{account} has spent the money")
-                }
-                Err(Error::Declined { cause, account, .. }) => {
-                    cause.explain_with(&account, "the payment stays booked")
-                }
-                Err(error @ Error::Denied(_)) => error.to_string(),
-                Err(error) => {
-                    let (exit, cause, condition) = explain(&error, args);
-                    let what = format!("line {line}: {cause}\n{condition}, run the same command again");
-                    return Err(CommandError::new(exit, what));
-                }
-            };
-            print::note(format_args!("refused: line {line}, booked as {description}: {why}"));
-            refused += 1;
-        }
-    }
-
-    let tally = format!("{} reversed now, {reversed} before", payments.len() - refused);
-    if refused > 0 {
-        return Err(CommandError::failure(format!(
-            "{tally}, {refused} refused\nonce the causes are removed, run the same command again, which reverses no \
-             row twice; --force overrides limits and freezes"
-        )));
-    }
-    let total = count((payments.len() + reversed) as u64, "payment");
-    print::remark(
-        Tone::Good.paint(format!("the bank has undone the {total} of {}: {tally}", args.file.display())),
-    );
-    Ok(Exit::Success)
-}
-
-/// The result of looking up a file's rows in the bank.
-struct Findings {
-    /// The payments, in the order of their reversal.
-    payments: Vec<Payment>,
-    /// The number of payments that are reversed already.
-    reversed: usize,
-    /// The lines of the rows that have a number, but no record.
-    unrecorded: Vec<usize>,
-}
-
-fn find_payments(bank: &Bank, source: &InputFile, args: &ImportArgs) -> Result<Findings, CommandError> {
-    let mut payments = BTreeMap::new();
-    let mut reversed: BTreeSet<Stamp> = BTreeSet::new();
-    let mut statements = BTreeSet::new();
-    let mut unrecorded = Vec::new();
-
+) -> Result<(ImportPlan, u64), CommandError> {
+    let is_export = CsvHeader::find(source, &CsvLayout::default()).is_ok_and(|header| header.is_export());
+    let mut payments = Payments::new();
+    let mut doubts = Mistakes::default();
     for separator in SEPARATORS {
-        let dates = DateParser::new(args.layout.date_order);
-        let mut has_records = false;
-        let mut other_lines = Vec::new();
-
-        for rows in rows::read(source, separator, &dates).map_err(CommandError::usage)?.chunks(CHUNK) {
-            let found = find(bank, rows).or_usage(UNREADABLE)?;
-
-            for (row, records) in rows.iter().zip(found) {
-                let mut selected =
-                    records.iter().filter(|record| is_selected(record, &args.layout)).peekable();
-                has_records |= selected.peek().is_some();
-                if selected.peek().is_none() && row.has_number {
-                    other_lines.push(row.line);
-                }
-
-                for record in selected {
-                    match record.fate {
-                        Fate::Cancelled => {}
-                        Fate::Reversed | Fate::Undone => _ = reversed.insert(record.entry.stamp),
-                        Fate::Paid => {
-                            statements.extend(statement_of(record).cloned());
-                            payments.insert(
-                                Reverse(record.latest().stamp),
-                                payment(bank, row.line, record, args)?,
-                            );
-                        }
-                    }
-                }
-            }
-        }
-        if has_records {
-            unrecorded = other_lines;
-        }
+        let rows = rows::map(source, separator, CsvRow::clone).map_err(CommandError::usage)?;
+        payments.extend(find(bank, rows, is_export, args, &mut doubts).or_usage(UNREADABLE)?);
     }
-
-    if statements.len() > 1 && args.layout.statement_of.is_none() {
-        return Err(CommandError::usage(format!(
-            "its rows are booked in the statements of {}, so nothing was done; name one with --statement-of",
-            joined(&statements)
-        )));
+    if payments.is_empty() {
+        return Err(CommandError::usage(format!("{NOT_FOUND}\n{HINTS}")));
     }
-    Ok(Findings { payments: payments.into_values().collect(), reversed: reversed.len(), unrecorded })
+    let advice =
+        format!("nothing was undone; if these are other payments, add --allow-similar-rows\n{HINTS}");
+    doubts.with_advice(Some(advice)).into_result().map_err(CommandError::usage)?;
+
+    let mut plan = ImportPlan::new(FileKind::Transfers);
+    for (line, record) in payments.values().rev().filter(|(_, record)| record.fate == Fate::Paid) {
+        let request = reversal(bank, record, args).or_usage(format_args!("line {line}"))?;
+        plan.push(&ImportStep { line: *line, request }).map_err(CommandError::failure)?;
+    }
+    let earlier = payments.len() as u64 - plan.total();
+    Ok((plan.finish(Vec::new()).map_err(CommandError::failure)?, earlier))
 }
 
-/// Returns the account that `--statement-of` has named for a payment.
-fn statement_of(record: &Record) -> Option<&Account> {
-    let transfer = record.entry.transfers.first().filter(|_| record.print.is_in_statement())?;
-    [&transfer.from, &transfer.to].into_iter().find(|account| record.print.is_in_statement_of(account))
-}
-
-fn payment(bank: &Bank, line: usize, record: &Record, args: &ImportArgs) -> Result<Payment, CommandError> {
+fn reversal(bank: &Bank, record: &Record, args: &ImportArgs) -> Result<Request, Box<dyn std::error::Error>> {
     let latest = record.latest();
+    let print = record.print().unwrap_or(Fingerprint::new(RowHash::default(), 0));
 
     // The search may have hidden some transfers from this user, which only the bank can tell.
-    let mut reversal = match record.print.has_legs() {
-        true => bank.reversal(latest.stamp).or_usage(format_args!("line {line}"))?,
-        false => Reversal::of(latest.stamp).undoing(latest).or_usage(format_args!("line {line}"))?,
+    let mut reversal = match print.has_legs() || latest.transfers.len() > 1 {
+        true => bank.reversal(latest.stamp)?,
+        false => Reversal::of(latest.stamp).undoing(latest)?,
     };
     reversal.date = record.entry.date;
     reversal.is_forced = args.is_forced;
-    reversal.labels.set_fingerprint(Some(record.print.for_reversal(true)));
-
-    Ok(Payment { line, description: describe(&record.entry), reversal })
+    reversal.labels.set_metadata(&record.entry.metadata());
+    reversal.labels.set_fingerprint(Some(print.for_reversal(true)));
+    Ok(reversal)
 }
 
-/// Prints the reversals as a file of transfers.
-fn show(payments: &[Payment]) -> Exit {
-    let mut out = print::buffered();
-    let rows =
-        payments.iter().map(|payment| print::escape_hidden(&rows_of(&payment.reversal, 0)).to_string());
-    let mut lines = std::iter::once(format!("{TRANSFERS_HEADER}\n")).chain(rows);
-    after_output(
-        lines.try_for_each(|line| out.write_all(line.as_bytes())).and_then(|()| out.flush()),
-        Exit::Success,
-    )
+/// Returns the payments of `rows`. If there are any, it adds a doubt for each entry that may be
+/// one of the other rows.
+fn find(
+    bank: &Bank,
+    mut rows: Vec<CsvRow>,
+    is_export: bool,
+    args: &ImportArgs,
+    doubts: &mut Mistakes,
+) -> Result<Payments, Error> {
+    let mut dates = DateParser::new(args.layout.date_order);
+    for CsvRow { line, cells, .. } in &mut rows {
+        cells.iter().for_each(|cell| dates.observe(&cell.text, *line));
+        cells.iter_mut().filter(|_| is_export).for_each(Cell::unescape_word);
+    }
+
+    let mut hasher = RowHasher::default();
+    let mut payments = Payments::new();
+    let mut others = Vec::new();
+    for rows in rows.chunks(CHUNK) {
+        let hashed = Vec::from_iter(rows.iter().map(|row| hasher.next(row, &dates)));
+        let found = if is_export { copies_of(bank, rows)? } else { of_rows(bank, &hashed)? };
+        for ((row, hashed), mut records) in rows.iter().zip(hashed).zip(found) {
+            records.retain(|record| record.fate != Fate::Cancelled && is_own(record, row, &args.layout));
+            let has_digit = || texts(row).any(|text| text.contains(char::is_numeric));
+            if records.iter().all(|record| record.fate == Fate::Undone) && has_digit() {
+                others.push((row, hashed));
+            }
+            for record in records {
+                payments.entry(record.latest().stamp).or_insert((row.line, record));
+            }
+        }
+    }
+
+    if !payments.is_empty() && !args.allows_similar_rows {
+        doubts.extend(suspects(bank, &others, &payments, &dates, &args.layout)?.into_values());
+    }
+    Ok(payments)
+}
+
+fn texts(row: &CsvRow) -> impl Iterator<Item = &str> {
+    row.cells.iter().map(|cell| cell.text.as_str())
+}
+
+/// Whether a record of a row also has its account, currency and key. The fingerprint confuses keys
+/// such as `2026.1` and `2026.10`.
+fn is_own(record: &Record, row: &CsvRow, layout: &CsvLayout) -> bool {
+    let key = record.entry.key.as_str();
+    let has_key = is_derived(key) || texts(row).any(|text| text == key || text == original_key(key));
+
+    let name = layout.statement_of.as_deref();
+    let is_currency =
+        |text: &str| text.rsplit('/').next().is_some_and(|end| end.eq_ignore_ascii_case(record.currency()));
+    let has_currency =
+        layout.currency.as_deref().map_or_else(|| texts(row).chain(name).any(is_currency), is_currency);
+
+    let own = name.map(|name| account_in(name, Some(record.currency())).ok());
+    let has_account = match (record.statement(), own) {
+        (None, Some(own)) => record.accounts().any(|account| Some(account) == own.as_ref()),
+        (statement, own) => statement.map(Some) == own.as_ref().map(Option::as_ref),
+    };
+    has_key && has_currency && has_account
+}
+
+/// Like [`of_rows`] for an export, whose rows get no fingerprints but list their entries in full.
+/// An entry with the stamp of its row is the original, which no import of this file has made.
+fn copies_of(bank: &Bank, rows: &[CsvRow]) -> Result<Vec<Vec<Record>>, Error> {
+    let key =
+        |row: &CsvRow| -> Option<Key> { Some((texts(row).nth(3)?.parse().ok()?, texts(row).nth(4)?.into())) };
+    let found = of_keys(bank, &Vec::from_iter(rows.iter().filter_map(key)))?;
+
+    let copy = |row: &CsvRow| {
+        let record @ Record { entry, .. } = found.get(&key(row)?)?;
+        let date = entry.date.map(|date| date.to_string()).unwrap_or_default();
+        let is_listed = |NamedTransfer { from, to, amount }: &NamedTransfer| {
+            texts(row).skip(5).take(5).eq([
+                from.as_str(),
+                to.as_str(),
+                &amount.to_string(),
+                &date,
+                &entry.memo,
+            ])
+        };
+        (entry.transfers.iter().any(is_listed) && row.cells[0].text != entry.stamp.to_string())
+            .then(|| record.clone())
+    };
+    Ok(rows.iter().map(|row| Vec::from_iter(copy(row))).collect())
+}
+
+/// Looks for entries that may have been made from `rows` in another form. Without the flags of the
+/// import, each cell may be an account, a currency, an id or a date.
+fn suspects(
+    bank: &Bank,
+    rows: &[(&CsvRow, Row)],
+    payments: &Payments,
+    dates: &DateParser,
+    layout: &CsvLayout,
+) -> Result<BTreeMap<Stamp, ImportMistake>, Error> {
+    let mut accounts = BTreeSet::new();
+    for (row, _) in rows {
+        let codes = texts(row).filter(|text| text.len() == 3 && !text.contains(char::is_numeric));
+        for currency in codes.map(|code| Some(code.to_uppercase())).chain([layout.currency.clone()]) {
+            let names = layout.statement_of.as_deref().map_or(texts(row).collect(), |name| vec![name]);
+            accounts.extend(names.into_iter().filter_map(|name| account_in(name, currency.as_deref()).ok()));
+        }
+    }
+
+    let cells = || rows.iter().flat_map(|(row, _)| texts(row).map(|text| (text, row.line)));
+    let ids = HashMap::from_iter(cells());
+    let hashes = HashMap::from_iter(rows.iter().map(|(_, row)| (row.print.row, row.line)));
+    let mut days = HashMap::from_iter(
+        cells().flat_map(|(text, line)| dates.meanings(text).map(move |day| (Some(day), line))),
+    );
+    let entries = || payments.values().map(|(_, record)| &record.entry);
+    days.extend(
+        cells().next().filter(|_| entries().any(|entry| entry.date.is_none())).map(|(_, line)| (None, line)),
+    );
+
+    let has_ids = entries().any(|entry| !is_derived(&entry.key));
+    let line_of = |entry: &Entry| {
+        let by_row = entry.annex.labels.fingerprint().and_then(|print| hashes.get(&print.row));
+        let lacks_id = is_derived(&entry.key) || !has_ids && is_imported(entry);
+        by_row.or(ids.get(original_key(&entry.key))).or(days.get(&entry.date).filter(|_| lacks_id))
+    };
+
+    let mut suspects = BTreeMap::new();
+    for account in accounts.iter().filter(|account: &&Account| !account.is_world()) {
+        for record in in_statement(bank, account, |entry| line_of(entry).is_some())? {
+            let stays = record.fate == Fate::Paid && !payments.contains_key(&record.latest().stamp);
+            if let Some(line) = line_of(&record.entry).filter(|_| stays) {
+                let what =
+                    format!("this row may be booked as {}, but that is not certain", describe(&record.entry));
+                suspects.insert(record.entry.stamp, ImportMistake::at(*line, what));
+            }
+        }
+    }
+    Ok(suspects)
 }

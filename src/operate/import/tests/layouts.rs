@@ -87,18 +87,7 @@ fn one_sided_rows_have_one_direction_or_are_refused() {
         ("debit,credit\n1,\n-1,\n", "line 3: the minus sign"),
         ("amount,direction\n-1,credit\n", "line 2: the minus sign"),
         ("amount,direction\n1,fee\n", "line 2: the direction \"fee\" is unknown"),
-        ("amount,type\n1,credit\n2,debit\n", "line 3: the column \"type\" marks a debit"),
         ("date,amount\n2026-11-30,1\n,1\n", "line 3: the column date is empty"),
-        ("memo,amount\ntea,1\nTotal,1\n", "line 3: this row looks like a total"),
-        (
-            "date,memo,amount\n2026-01-01,a,9\n2026-01-02,b,-2\n2026-01-31,Total,7\n",
-            "line 4: this row looks like a total",
-        ),
-        ("amount,type\n-5,debit\n30,debit\n", "line 3: the column \"type\" marks a debit"),
-        (
-            "date,amount,memo\n2026-01-01,9,a\n2026-01-31,9,Total January\n",
-            "line 3: this row looks like a total",
-        ),
         ("amount,memo,other\n2, \" \n3, \" \n", "line 2: a quote that stands alone"),
         ("amount,memo\n1,500.00,\n", "line 2: the amount \"1\" may be the start of 1,500.00"),
         ("amount,memo\n1,Rent\n2,\"\n3,\"\n", "line 3: a quote that stands alone"),
@@ -125,16 +114,21 @@ fn a_row_has_the_same_derived_key_in_every_file_and_release() {
 
     let by_step = CsvLayout { key_columns: Some(vec!["step".into()]), ..statement() };
     assert_ne!(keys("step,amount\n1,5\n", &by_step), keys("step,amount\n2,5\n", &by_step));
-    assert_starts(&valid("step,amount\n1,5\n", &statement()).warnings[1], "the rows have no date");
 }
 
 #[test]
-fn doubtful_rows_get_a_warning() {
-    for (rows, start) in [
-        ("2026-01-02,-2,Total\n", "line 2 may be a total"),
-        ("2026-01-02,1,\"Tea\n2026-01-03,2,Nails of 5\"\n", "a cell of line 2 goes on"),
+fn totals_marks_and_swallowed_rows_are_doubted() {
+    for (file, doubt) in [
+        (
+            "memo,amount\ntea,1\nTotal,-2\n",
+            "line 3: the column \"memo\" has \"Total\", so this row may be a total",
+        ),
+        ("memo,amount\na,9\nTotal January,9\n", "line 3: the column \"memo\" has \"Total January\""),
+        ("amount,type\n-5,fee\n30,debit\n", "line 3: the column \"type\" is not read, but has marks"),
+        ("amount,memo\n1,\"Tea\n2,Nails of 5\"\n", "line 2: a cell goes on"),
     ] {
-        assert_starts(&valid(format!("date,amount,memo\n{rows}"), &statement()).warnings[1], start);
+        let doubts = doubts(file, &statement());
+        assert!(doubts.contains(doubt), "{doubts}");
     }
 }
 

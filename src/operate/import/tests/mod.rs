@@ -22,6 +22,10 @@ fn valid(file: impl AsRef<[u8]>, layout: &CsvLayout) -> ImportPlan {
     planned(file, layout).unwrap_or_else(|e| panic!("{e}"))
 }
 
+fn doubts(file: impl AsRef<[u8]>, layout: &CsvLayout) -> String {
+    valid(file, layout).doubts.to_string()
+}
+
 fn error(file: impl AsRef<[u8]>, layout: &CsvLayout) -> String {
     planned(file, layout).map(|plan| requests_of(&plan)).expect_err("a mistake").to_string()
 }
@@ -183,11 +187,9 @@ fn all_mistakes_are_named_in_the_order_of_their_lines() {
 }
 
 #[test]
-fn round_amounts_and_lost_states_are_pointed_out() {
+fn round_amounts_are_pointed_out() {
     let plan = valid("key,from,to,amount\nk,a/E,b/E,40.0\n", &CsvLayout::default());
     assert_starts(&plan.notes[0], "line 2: numbers such as 40.0 are read as minor units");
-    let plan = valid("account,state\na/E,Frozen-In\nb/E,open\nc/E,closed\n", &layout_of(FileKind::Accounts));
-    assert_starts(&plan.warnings[0], "a/E is frozen-in, c/E is closed, but");
 }
 
 #[test]
@@ -358,7 +360,7 @@ fn only_refusals_are_passed_and_only_on_request() {
 }
 
 #[test]
-fn every_stop_with_derived_keys_warns_against_edits_and_a_refusal_names_the_owner_of_the_key() {
+fn every_stop_with_derived_keys_advises_to_cancel_and_a_refusal_names_the_owner_of_the_key() {
     let layout = CsvLayout { key_columns: Some(Vec::new()), ..CsvLayout::default() };
     let plan = valid("from,to,amount\nann b/E,shop/E,5\n", &layout);
     let advice = |keeps_going, is_interrupted, error: &Error| {
@@ -367,7 +369,8 @@ fn every_stop_with_derived_keys_warns_against_edits_and_a_refusal_names_the_owne
             signal.send(()).expect("the import listens");
         }
         let execute = |_: &[ImportStep]| vec![Err(error.clone())];
-        let sent = send::send(std::time::SystemTime::now, &plan, &args(keeps_going), &interrupt, execute);
+        let args = ImportArgs { layout: layout.clone(), ..args(keeps_going) };
+        let sent = send::send(std::time::SystemTime::now, &plan, &args, &interrupt, execute);
         sent.expect_err("it stops").message
     };
     let refusal =
@@ -375,7 +378,7 @@ fn every_stop_with_derived_keys_warns_against_edits_and_a_refusal_names_the_owne
     for error in [refusal(Cause::Frozen), Error::UnknownKey { key: "k".into(), refusal: None }] {
         for (keeps_going, is_interrupted) in [(false, false), (false, true), (true, false), (true, true)] {
             let advice = advice(keeps_going, is_interrupted, &error);
-            assert!(advice.contains("may be booked twice") && !advice.contains("first delete"), "{advice}");
+            assert!(advice.contains("first cancel it") && !advice.contains("first delete"), "{advice}");
         }
     }
     let key = requests_of(&plan).remove(0).key.expect("a key");

@@ -13,15 +13,14 @@ fn with_columns(columns: &[&str]) -> CsvLayout {
     CsvLayout { renamed: parsed(columns), skips_no_ops: true, ..statement() }
 }
 
-/// The sum that a file books on `me/EUR`, and its warnings.
+/// The sum that a file books on `me/EUR`, and its doubts.
 fn booked(file: &str, layout: &CsvLayout) -> (i64, String) {
-    let mut plan = valid(file, layout);
-    plan.warnings.retain(|warning| !warning.starts_with("the rows have no date"));
+    let plan = valid(file, layout);
     let mut sum = 0;
     for transfer in requests_of(&plan).iter().flat_map(Request::transfers) {
         sum += transfer.amount.0 as i64 * if transfer.to.is_world() { -1 } else { 1 };
     }
-    (sum, plan.warnings.join("\n"))
+    (sum, plan.doubts.to_string())
 }
 
 fn newest_first(file: &str) -> String {
@@ -79,16 +78,10 @@ fn amounts_that_include_their_fees_are_recognised() {
 }
 
 #[test]
-fn rows_without_a_balance_at_both_ends_are_both_named_if_time_may_run_both_ways() {
-    let (_, warnings) = booked("amount,balance\n-5,\n-500,100\n-7,\n", &statement());
-    assert_has(&warnings, &["line 2", "line 4"]);
-}
-
-#[test]
-fn a_row_without_a_balance_gets_a_warning_at_either_end_if_time_may_run_both_ways() {
+fn a_row_without_a_balance_is_doubted_at_either_end_if_time_may_run_both_ways() {
     let file = "amount,balance\n-5,\n-500,100\n";
     for file in [file.into(), newest_first(file)] {
-        assert_has(&booked(&file, &statement()).1, &["no balance of the file includes it"]);
+        assert_has(&booked(&file, &statement()).1, &["may be pending"]);
     }
 }
 
@@ -109,26 +102,30 @@ fn rows_are_left_out_by_a_value() {
     let without = |values: &[&str]| CsvLayout { skipped_rows: parsed(values), ..statement() };
     assert_eq!(booked(STATES, &without(&["status=declined", "Status=PENDING"])), (7500, String::new()));
     assert_eq!(booked(STATES, &without(&["Balance="])).0, 7500);
-    let (sum, warnings) = booked(STATES, &without(&["Status=Declined", "Status=Pendign"]));
+    let (sum, doubts) = booked(STATES, &without(&["Status=Declined", "Status=Pendign"]));
     assert_eq!(sum, 6800);
-    assert_has(&warnings, &["no row has \"Pendign\"", "add --skip-rows Status=Pending", "line 5 is booked"]);
+    assert_has(&doubts, &["line 5", "add --skip-rows Status=Pending"]);
     assert_starts(&error(STATES, &without(&["State=Pending"])), "line 1: the header lacks State");
 }
 
 #[test]
-fn ignored_amounts_marks_and_states_get_a_warning_each() {
-    let file = "amount,Fee,Side,Status,Phase,Row,Day\n5.00,0.10,CR,new,ok,1,30.11.26\n-2.00,0,DR,old,failed,2,1.12.26\n";
-    let warnings = valid(file, &CsvLayout { key_columns: Some(vec!["Row".into()]), ..statement() }).warnings;
-    let kinds = ["check the signs", "has amounts", "has marks", "has several states", "has states"];
-    assert_eq!(warnings.len(), kinds.len(), "{warnings:?}");
-    for (warning, kind) in warnings.iter().zip(kinds) {
-        assert_has(warning, &[kind]);
+fn ignored_amounts_marks_and_states_are_doubted_unless_the_balances_confirm_the_rows() {
+    let header = "amount,Fee,Side,Status,Phase,Day";
+    let rows = ["5.00,0.10,CR,done,ok,30.11.26", "-2.00,0.20,DR,held,failed,1.12.26"];
+    let found = doubts(format!("{header}\n{}\n{}\n", rows[0], rows[1]), &statement());
+    let kinds = ["proves the signs", "has amounts", "has marks", "Status=held", "Phase=failed"];
+    assert_eq!(found.lines().count(), kinds.len(), "{found}");
+    assert_has(&found, &kinds);
+
+    let with_balances = format!("{header},Balance\n{},15\n{},13\n", rows[0], rows[1]);
+    for file in [newest_first(&with_balances), with_balances] {
+        assert_eq!(doubts(file, &statement()), "");
     }
 }
 
 #[test]
 fn a_mark_decides_over_a_column_of_charges() {
-    assert_starts(&error(CARD, &with_columns(&["debit=Amount"])), "line 3: the column \"#3\" marks a credit");
+    assert_has(&doubts(CARD, &with_columns(&["debit=Amount"])), &["line 3: the column \"#3\" is not read"]);
     assert_eq!(booked(CARD, &with_columns(&["debit=Amount", "direction=#3"])), (-2000, String::new()));
 }
 

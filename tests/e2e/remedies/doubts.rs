@@ -1,0 +1,299 @@
+//! A doubt about money ends an import before it sends anything, and its flags settle it (L14).
+
+use shardpaxosbank::client::Bank;
+use shardpaxosbank::ledger::{Amount, Request};
+
+use super::balance;
+use super::imports::{PLAIN, import_statement};
+use crate::import::{export, import_text, sorted_accounts};
+use crate::support::processes::{Guest, Processes};
+use crate::support::{LIMIT, Ran};
+
+fn start() -> Processes {
+    Processes::builder().clusters(2).servers(1).patient().start()
+}
+
+/// Expects a refusal that changes nothing, and names each of `flags`.
+#[track_caller]
+fn assert_doubted(all: &Processes, flags: &[&str], import: impl Fn() -> Ran) -> Ran {
+    let before = export(all, &["--json"]);
+    let refusal = import().with_code(2);
+    for flag in flags {
+        assert!(refusal.err.contains(flag), "{flag} is not named: {refusal:?}");
+    }
+    assert_eq!(export(all, &["--json"]), before, "L14");
+    refusal
+}
+
+#[test]
+fn each_doubt_about_a_file_is_settled_either_way() {
+    const SIGNED: &str = "--column direction=";
+    const BY_POSITION: &str = "--column date=#1 --column debit=#3 --column credit=#4";
+    let all = start();
+    let cases = [
+        ("Amount\n14.20\n-60.00\n", "", [(SIGNED, -4580), ("--column debit=Amount", 4580)]),
+        (
+            "Amount,\n80,\n+50,CR\n",
+            "--column debit=Amount",
+            [(SIGNED, -13_000), ("--column direction='#2'", -3000)],
+        ),
+        ("Amount,Type\n80,Sale\n5,Credit\n-9,Sale\n", "--column debit=Amount", [(SIGNED, -7600); 2]),
+        ("Amount,Fee\n40.25,1.00\n", SIGNED, [("--column fee=Fee", 3925), ("--column fee=", 4025)]),
+        ("Amount,Tax\n40.25,1.00\n", SIGNED, [("--column fee=Tax", 3925), ("--ignore-column Tax", 4025)]),
+        (
+            "Amount,Fee,Balance\n9,1,108\n2,0,110\n",
+            SIGNED,
+            [("--column fee=Fee", 1000), ("--column fee=", 1100)],
+        ),
+        (
+            "Amount,Note\n9,\n-2,Declined\n",
+            SIGNED,
+            [("--skip-rows Note=Declined", 900), ("--book-rows Note=Declined", 700)],
+        ),
+        (
+            "Amount,Status\n9,Returned\n",
+            SIGNED,
+            [("--skip-rows Status=Returned", 0), ("--book-rows Status=Returned", 900)],
+        ),
+        (
+            "Amount,Status\n9,Posted\n2,\n",
+            SIGNED,
+            [("--skip-rows Status=''", 900), ("--book-rows Status=''", 1100)],
+        ),
+        (
+            "Amount,Status,Balance\n-9,Failed,50\n5,Done,55\n1,Done,56\n",
+            "",
+            [("--skip-rows Status=Failed", 600), ("--book-rows Status=Failed", -300)],
+        ),
+        (
+            "Amount,Balance\n9,9\n5,14\n-2,\n",
+            "",
+            [("--skip-rows Balance=''", 1400), ("--book-rows Balance=''", 1200)],
+        ),
+        (
+            "Text,Amount\nTea,9\nTotal,9\n",
+            SIGNED,
+            [("--skip-rows Text=Total", 900), ("--book-rows Text=Total", 1800)],
+        ),
+        ("Amount,Text\n1,\"Tea\n2,Nails of 5\"\n", SIGNED, [("--allow-line-breaks", 100); 2]),
+        (
+            "2026-11-02,Fare,,40\n2026-11-03,Fuel,12,\n",
+            BY_POSITION,
+            [("--no-header", 2800), ("--header", -1200)],
+        ),
+    ];
+
+    for (number, (file, flags, remedies)) in cases.into_iter().enumerate() {
+        for (way, (remedy, expected)) in remedies.into_iter().enumerate() {
+            let account = format!("me{number}-{way}/EUR");
+            let flags = format!("--counter-account world --derive-keys {flags}");
+            Guest::of(&all, 1).stamp(&format!("OPEN {account} LIMIT NONE"));
+            assert_doubted(&all, &[remedy], || import_statement(&all, file, &account, &flags));
+            import_statement(&all, file, &account, &format!("{flags} --dry-run")).with_code(2);
+
+            let settled =
+                import_statement(&all, file, &account, &format!("{flags} {}", remedy.replace('\'', "")));
+            assert!(!settled.with_code(0).err.contains("warning"));
+            assert_eq!(balance(&all, &account), expected, "{file}{remedy}");
+        }
+    }
+}
+
+#[test]
+fn accounts_get_their_states_or_are_refused() {
+    let file = "account,balance,limit,state\nann/EUR,0,0,frozen-out\nben/EUR,0,0,Closed\ncy/EUR,0,0,open\n";
+    for (remedy, states) in [("state=state", ["frozen-out", "closed"]), ("state=", ["open"; 2])] {
+        let all = start();
+        assert_doubted(&all, &[remedy], || import_text(&all, file, &["--accounts"]));
+        let balances = "account,Opening balance\nann/EUR,500\n";
+        assert_doubted(&all, &["--ignore-column"], || import_text(&all, balances, &["--accounts"]));
+
+        for _ in 0..2 {
+            import_text(&all, file, &["--accounts", "--column", remedy]).with_code(0);
+            let [ann, ben] = states;
+            assert_eq!(
+                sorted_accounts(&all),
+                [&format!("ann/EUR,0,0,{ann}"), &format!("ben/EUR,0,0,{ben}"), "cy/EUR,0,0,open"]
+            );
+        }
+    }
+}
+
+#[test]
+fn a_key_with_other_fields_is_refused_before_any_row_is_sent() {
+    let all = start();
+    let header = "key,account,from,to,amount,date,memo,ref\n";
+    let changes = [
+        ("10-01", "11-01"),
+        ("2026-10-01", ""),
+        ("Май", "Июнь"),
+        ("Май", ""),
+        ("r1", "r2"),
+        (",50,", ",51,"),
+    ];
+    for (number, (from, to)) in changes.into_iter().enumerate() {
+        for (way, (remedy, paid)) in
+            [("--skip-similar-rows", 0), ("--column key= --derive-keys=key", 50)].into_iter().enumerate()
+        {
+            let account = format!("me{number}-{way}/EUR");
+            let row = format!("1,,world/EUR,{account},50,2026-10-01,Май,r1\n");
+            import_text(&all, &format!("{header}{row}"), &["--open-missing", "0"]).with_code(0);
+
+            let later = format!("{header}0,,world/EUR,{account},7,2026-09-01,,\n{}", row.replace(from, to));
+            let refusal =
+                assert_doubted(&all, &["line 3: its key was used"], || import_text(&all, &later, &[]));
+            if from == ",50," && way == 0 {
+                import_text(&all, &later, &[remedy]).with_code(2);
+                continue;
+            }
+
+            assert!(refusal.err.contains(remedy), "{refusal:?}");
+            let mut flags = Vec::from_iter(remedy.split(' '));
+            if import_text(&all, &later, &flags).code != Some(0) {
+                flags.push("--allow-similar-rows");
+            }
+            import_text(&all, &later, &flags).with_code(0);
+            assert_eq!(balance(&all, &account), 57 + paid + i64::from(to == ",51,"), "{from}: {remedy}");
+        }
+    }
+
+    let order = format!("{header}k,a/EUR,a/EUR,b/EUR,5,,,\n");
+    import_text(&all, &order, &["--open-missing", "none"]).with_code(0);
+    assert_doubted(&all, &[], || import_text(&all, &format!("{order}k,a/EUR,a/EUR,b/EUR,1,,,\n"), &[]));
+}
+
+#[test]
+fn derived_keys_do_not_pay_a_row_that_its_id_has_paid() {
+    let all = start();
+    Guest::of(&all, 1).stamp("OPEN a/EUR");
+    Guest::of(&all, 1).stamp("DEPOSIT a/EUR 5 KEY k");
+    let file = "key,from,to,amount\nk,world/EUR,a/EUR,5\n";
+    let flags = ["--column", "key=", "--derive-keys=key"];
+    assert_doubted(&all, &["--skip-similar-rows"], || import_text(&all, file, &flags));
+}
+
+#[test]
+fn an_export_does_not_pass_for_an_entry_with_other_fields() {
+    let [original, copy] = [(); 2].map(|()| start());
+    for (all, memo) in [(&original, "May"), (&copy, "June")] {
+        Guest::of(all, 1).stamp("OPEN a/EUR");
+        Guest::of(all, 1).stamp(&format!("DEPOSIT a/EUR 5 KEY rent MEMO {memo}"));
+    }
+    for flags in [&["--json"][..], &[]] {
+        let file = export(&original, flags);
+        assert_doubted(&copy, &["another memo", "--skip-similar-rows"], || import_text(&copy, &file, &[]));
+        import_text(&copy, &file, &["--skip-similar-rows"]).with_code(0);
+        assert_eq!(balance(&copy, "a/EUR"), 5);
+    }
+}
+
+#[test]
+fn a_day_that_does_not_add_up_shows_its_rows_and_its_entries() {
+    let all = start();
+    let file = |rows: &[&str]| format!("Date,Description,Amount\n{}\n", rows.join("\n"));
+    let first = file(&["2026-11-02,Wage,90", "2026-11-20,CARD 4711,-3"]);
+    let second = file(&["2026-11-20,Bakery,-3", "2026-11-21,Bus,-2"]);
+
+    for (remedy, expected) in [("--skip-similar-rows", 8500), ("--allow-similar-rows", 8200)] {
+        let account = format!("{}/EUR", &remedy[2..6]);
+        import_statement(&all, &first, &account, PLAIN).with_code(0);
+        let shown = [remedy, "new: line 2, 300 minor units", "on 2026-11-20 for \"CARD 4711\""];
+        let refusal = assert_doubted(&all, &shown, || import_statement(&all, &second, &account, PLAIN));
+        assert!(refusal.out.is_empty() && !refusal.err.contains("reverse"), "{refusal:?}");
+
+        for _ in 0..2 {
+            import_statement(&all, &second, &account, &format!("{PLAIN} {remedy}")).with_code(0);
+            assert_eq!(balance(&all, &account), expected);
+        }
+    }
+}
+
+#[test]
+fn rows_without_dates_are_compared_by_their_amounts() {
+    let all = start();
+    let import = |row: &str| {
+        import_text(&all, &format!("from,to,amount,memo\n{row}\n"), &["--derive-keys", "--open-missing=none"])
+    };
+    import("a/EUR,b/EUR,20,May").with_code(0);
+    import("a/EUR,b/EUR,2000,May").with_code(0);
+    assert_doubted(&all, &["--allow-similar-rows"], || import("a/EUR,b/EUR,20,Rent for May"));
+}
+
+/// The months meet within a day, on which each has the same coffee.
+#[test]
+fn monthly_statements_with_ids_or_balances_need_no_further_flag() {
+    let all = start();
+    let rows = [
+        ("10-02", 9000),
+        ("10-31", -300),
+        ("10-31", -300),
+        ("11-04", -700),
+        ("11-30", 50),
+        ("11-30", -20),
+        ("12-01", -5),
+    ];
+    let file = |column: &str, range: std::ops::Range<usize>, is_newest_first: bool| {
+        let line = |index: usize| {
+            let balance: i64 = rows[..=index].iter().map(|row| row.1).sum();
+            let cell = if column == "Balance" { balance.to_string() } else { format!("t{index}") };
+            format!("2026-{},Shop,{},{cell}\n", rows[index].0, rows[index].1)
+        };
+        let mut lines = Vec::from_iter(range.map(line));
+        if is_newest_first {
+            lines.reverse();
+        }
+        format!("Date,Description,Amount,{column}\n{}", lines.concat())
+    };
+
+    for (number, (column, keys)) in
+        [("Balance", "--derive-keys"), ("Id", "--column key=Id --column direction=")].into_iter().enumerate()
+    {
+        for (way, months) in [[0..2, 2..5, 5..7], [0..3, 1..6, 4..7]].into_iter().enumerate() {
+            for is_newest_first in [false, true] {
+                let account = format!("me{number}-{way}-{is_newest_first}/EUR");
+                for month in months.clone() {
+                    let flags = format!("--counter-account world --column memo=Description {keys}");
+                    import_statement(&all, &file(column, month, is_newest_first), &account, &flags)
+                        .with_code(0);
+                }
+                assert_eq!(balance(&all, &account), 772_500, "{account}");
+            }
+        }
+    }
+
+    // Without a proof, the second coffee is not taken for the first.
+    import_statement(&all, &file("Order", 0..2, false), "you/EUR", PLAIN).with_code(0);
+    assert_doubted(&all, &["--allow-similar-rows"], || {
+        import_statement(&all, &file("Order", 2..4, false), "you/EUR", PLAIN)
+    });
+}
+
+#[test]
+fn balances_do_not_prove_rows_that_add_up_to_nothing() {
+    let all = start();
+    let file = |word: &str| {
+        format!(
+            "Date,Description,Amount,Balance\n2026-11-02,{word},-12,-12\n2026-11-02,Funding {word},12,0\n"
+        )
+    };
+    import_statement(&all, &file("pending purchase"), "me/EUR", PLAIN).with_code(0);
+    assert_doubted(&all, &["--skip-similar-rows"], || {
+        import_statement(&all, &file("books"), "me/EUR", PLAIN)
+    });
+}
+
+#[test]
+fn the_payments_of_customers_are_no_earlier_import() {
+    let all = start();
+    let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
+    for account in ["shop/EUR", "ann/EUR"] {
+        Guest::of(&all, 1).stamp(&format!("OPEN {account} LIMIT NONE"));
+    }
+    let [shop, ann] = ["shop/EUR", "ann/EUR"].map(|name| name.parse().expect("a name"));
+    let sale =
+        Request::transfer("sale", &ann, &shop, Amount(4000)).date("2026-11-02".parse().expect("a date"));
+    bank.execute(sale).expect("it pays");
+
+    import_statement(&all, "Date,Description,Amount\n2026-11-02,Sale,40\n", "shop/EUR", PLAIN).with_code(0);
+    assert_eq!(balance(&all, "shop/EUR"), 8000);
+}
