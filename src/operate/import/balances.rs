@@ -10,7 +10,7 @@
 use foldhash::{HashMap, HashSet};
 
 use super::amount::AmountUnit;
-use super::ignored::is_unsettled;
+use super::ignored::{is_fee_name, is_unsettled};
 use super::layout::{Column, RowFilter};
 use super::mistake::{Culprit, ImportMistake};
 use super::reading::RowParser;
@@ -48,8 +48,6 @@ struct Checkpoint {
     change: i128,
     /// The fee from `--column fee`, which has been subtracted from `change`.
     fee: i128,
-    /// The figures in the [ignored columns of amounts](super::survey::CsvSurvey::ignored_amounts).
-    ignored: Vec<i128>,
 }
 
 /// The rows of one account that have been read so far.
@@ -81,8 +79,8 @@ struct Interpretation {
     differences: u64,
     /// The number of differences for which no cause was found.
     unexplained: u64,
-    /// The line, the description and the culprit of the first difference.
-    first: Option<(usize, String, Option<Culprit>)>,
+    /// The line and the description of the first difference.
+    first: Option<(usize, String)>,
     /// A row that is left out, although it has changed the balance.
     gap: Option<LeftOutRow>,
     /// Whether two balances fit that would not fit if the amounts had the opposite signs.
@@ -169,10 +167,9 @@ impl BalanceChecker {
             chain.between.1 += change;
             return Ok(());
         };
-        let ignored = ignored_figures(parser, row, unit);
         let fee = i128::from(parser.change_before_fee(row, unit)?) - change;
         let date = parser.date(row).ok().flatten();
-        let below = Checkpoint { line: row.line, date, balance: balance.into(), change, fee, ignored };
+        let below = Checkpoint { line: row.line, date, balance: balance.into(), change, fee };
         for interpretation in &mut self.interpretations {
             interpretation.compare(parser, unit, chain, &below);
         }
@@ -190,10 +187,10 @@ impl BalanceChecker {
         let is_one_piece = self.ended.is_empty();
         self.restart();
         let best = self.interpretations.iter().min_by_key(|one| (one.unexplained, one.differences));
-        if let Some(Interpretation { first: Some((line, what, culprit)), differences, .. }) = best {
+        if let Some(Interpretation { first: Some((line, what)), differences, .. }) = best {
             let what =
                 format!("{what}\nthe balances show {}; {SKIP_CHECK}", count(*differences, "difference"));
-            return Err(ImportMistake::Line(*line, what, culprit.clone()));
+            return Err(ImportMistake::blaming(Culprit::Balances, *line, what));
         }
         // If the balances fit in both directions of time, either end may have the newest rows.
         let fitting = || self.interpretations.iter().filter(|one| one.differences == 0);
@@ -258,17 +255,20 @@ impl Interpretation {
             self.gap.get_or_insert_with(|| row.clone());
             return;
         }
-        let mut culprit = None;
-        let cause = likely_cause(parser, later, moved, booked, chain.between.0.first(), &mut culprit);
+        let cause = likely_cause(later, moved, booked, chain.between.0.first());
         self.differences += 1;
         self.unexplained += u64::from(cause.is_none());
         self.first.get_or_insert_with(|| {
-            let cause = cause.unwrap_or_else(|| "a row may be missing, doubled or out of order".into());
+            let cause = cause.unwrap_or_else(|| {
+                let fees = parser.header.ignored().find(|index| is_fee_name(parser.header.name(*index)));
+                let name = fees.map_or("NAME".into(), |index| shell_word(parser.header.label(index)));
+                format!("a row may be missing, doubled or out of order; if a column has fees, try --column fee={name}")
+            });
             let [moved, booked] = [moved, booked].map(|figure| shown(figure, unit.decimals));
             let place = format!("from that of line {}", earlier.line);
             let what =
                 format!("the balance differs by {moved} {place}, but {booked} would be booked; {cause}");
-            (later.line, what, culprit)
+            (later.line, what)
         });
     }
 }
@@ -276,48 +276,25 @@ impl Interpretation {
 /// Returns the likely reason why the balance has changed by `moved` although `booked` would be
 /// booked, and the remedy.
 fn likely_cause(
-    parser: &RowParser,
     row: &Checkpoint,
     moved: i128,
     booked: i128,
     without_balance: Option<&usize>,
-    culprit: &mut Option<Culprit>,
 ) -> Option<String> {
-    if let Some(line) = without_balance
-        && moved == row.change
-    {
-        return Some(format!(
-            "line {line} has no balance and seems to move no money, so leave such rows out with --skip-rows"
-        ));
-    }
-    let column_with = |figure: i128| {
-        let index = row.ignored.iter().position(|ignored| figure != 0 && ignored.abs() == figure.abs())?;
-        Some(parser.header.label(parser.survey.ignored_amounts[index]))
-    };
-    let gap = moved - booked;
-    if gap == row.fee {
-        return Some("the amounts seem to include the fees, so try --column fee= to charge none".into());
-    }
-    if gap == -2 * row.change {
-        return Some(
-            "the row is read in the wrong direction, so check the columns of debits and credits".into(),
-        );
-    }
-    if let Some(name) = column_with(moved).filter(|_| row.change != 0) {
-        let flag = format!("--column amount={}", shell_word(&name));
-        return Some(format!("the column {name:?} has that amount, so try {flag}"));
-    }
-    let name = column_with(gap).filter(|_| moved != 0)?;
-    if parser.header.has(Column::Fee) {
-        return Some(format!("the column {name:?} has the difference"));
-    }
-    *culprit = Some(Culprit::UnreadFee(name.clone()));
-    Some(format!("the column {name:?} has the difference, so try --column fee={}", shell_word(&name)))
-}
-
-fn ignored_figures(parser: &RowParser, row: &CsvRow, unit: AmountUnit) -> Vec<i128> {
-    let figure = |index: &usize| parser.survey.amounts.parse_signed(&row.cells.get(*index)?.text, unit).ok();
-    parser.survey.ignored_amounts.iter().map(|index| figure(index).map_or(0, i128::from)).collect()
+    Some(match without_balance {
+        Some(line) if moved == row.change => {
+            format!(
+                "line {line} has no balance and seems to move no money, so leave such rows out with --skip-rows"
+            )
+        }
+        _ if moved - booked == row.fee => {
+            "the amounts seem to include the fees, so try --column fee= to charge none".into()
+        }
+        _ if moved - booked == -2 * row.change => {
+            "the row is read in the wrong direction, so check the columns of debits and credits".into()
+        }
+        _ => return None,
+    })
 }
 
 /// Formats signed minor units in the unit of the file.

@@ -95,6 +95,7 @@ impl<'a> HeaderCandidate<'a> {
             _ if self.layout.name_of(column).is_some() => self.header.index_of(column),
             // The amounts after fees are those that have moved.
             (Amount, _) if let Some(net) = named(is_fee_name).and(named(is_net_name)) => Some(net),
+            (Fee, _) => named(is_fee_name),
             // Some banks leave the memo to the customer, and describe the payment elsewhere.
             (Memo, _) if let Some(memo) = self.header.index_of(Memo) => {
                 let is_fuller = |other: &usize| self.cells(*other).count() > self.cells(memo).count();

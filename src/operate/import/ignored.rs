@@ -100,6 +100,56 @@ impl ColumnSummary {
         RowFilter { name: header.label(self.index), value: state.into() }
     }
 
+    /// Returns the states that are not `usual`. An empty cell counts only beside a settled payment.
+    fn unusual_states(&self, usual: &str) -> impl Iterator<Item = (&String, &Vec<usize>)> {
+        let counts_empty = self.states.keys().any(|state| is_among(state, SETTLED));
+        self.states
+            .iter()
+            .filter(move |(state, _)| !is_among(state, usual) && (counts_empty || !state.is_empty()))
+    }
+
+    fn doubt_about_column(
+        &self,
+        RowParser { header, layout, .. }: &RowParser,
+        proof: &Proof,
+    ) -> Option<ImportMistake> {
+        let name = header.name(self.index);
+        let label = shell_word(header.label(self.index));
+        let is_dismissed = |column| layout.name_of(column) == Some("");
+        let reads_net = header.index_of(Column::Amount).is_some_and(|index| is_net_name(header.name(index)));
+
+        let (what, line, text, remedy) = if let Some((line, text)) = self.amount(name) {
+            let is_explained = reads_net && (is_fee_name(name) || has_word(name, &GROSSES))
+                || is_fee_name(name) && is_dismissed(Column::Fee)
+                || is_balance_name(name) && (is_dismissed(Column::Balance) || header.is_exported_list())
+                || Column::from_name(name).is_some_and(is_dismissed)
+                || [*line, self.last_non_zero_line].iter().any(|line| proof.covers(*line));
+            ("amounts", line, text, (!is_explained).then(|| remedy_for_amounts(name, &label, layout))?)
+        } else if layout.lists_accounts {
+            let (state, lines) = self.unusual_states(ACTIVE).find(|_| !is_dismissed(Column::State))?;
+            let remedy = format!(
+                "add --column state={label} to freeze and close the accounts as listed, after which they refuse \
+                 imported payments, or --column state= to leave them open"
+            );
+            ("states", &lines[0], state, remedy)
+        } else {
+            let matters = !self.has_non_direction || reads_only_signs(header, layout);
+            let is_open = matters && !is_dismissed(Column::Direction) && !proof.has_signs;
+            let (line, text) = self.direction.as_ref().filter(|_| is_open)?;
+            let follow = layout.is_one_sided().then(|| format!("add --column direction={label}"));
+            let follow = follow.as_deref().unwrap_or("correct the rows");
+            (
+                "marks of debits or credits",
+                line,
+                text,
+                format!("{follow} if they decide, or add --column direction="),
+            )
+        };
+        let [column, text] = [&header.label(self.index), text].map(|text| excerpt(text));
+        let what = format!("the column {column} is not read, but has {what} such as {text}; {remedy}");
+        Some(ImportMistake::at(*line, what))
+    }
+
     /// Returns an example amount, if the column holds amounts. Integers are taken for ids, unless
     /// the column's `name` suggests money.
     fn amount(&self, name: &str) -> Option<&Example> {
@@ -161,98 +211,31 @@ impl IgnoredColumns {
         }
     }
 
-    /// Whether a column may tell equal payments apart. Amounts and the numbers of the rows do not.
+    /// Whether a column may tell equal payments apart. Fees and the numbers of the rows do not.
     pub(super) fn has_details(&self, header: &CsvHeader) -> bool {
-        let has_amounts = |summary: &ColumnSummary| summary.amount(header.name(summary.index)).is_some();
-        self.columns
-            .iter()
-            .any(|summary| summary.cells > 0 && summary.has_non_ordinal && !has_amounts(summary))
-    }
-
-    /// Returns the indexes of the columns that hold amounts.
-    pub(super) fn amounts(&self, header: &CsvHeader) -> Vec<usize> {
-        let has_amounts = |summary: &&ColumnSummary| summary.amount(header.name(summary.index)).is_some();
-        self.columns.iter().filter(has_amounts).map(|summary| summary.index).collect()
+        let mut columns = self.columns.iter().filter(|summary| summary.cells > 0 && summary.has_non_ordinal);
+        columns.any(|summary| !is_fee_name(header.name(summary.index)))
     }
 
     /// Returns the rows whose state says that they have moved no money.
     pub(super) fn unsettled_rows(&self, header: &CsvHeader) -> Vec<RowFilter> {
-        let states = self
-            .columns
-            .iter()
-            .flat_map(|summary| summary.states.keys().map(|state| summary.rows_with(state, header)));
-        states.filter(|rows| is_unsettled(&rows.value)).collect()
+        let rows = |summary: &ColumnSummary| {
+            let states = summary.states.keys().filter(|state| is_unsettled(state));
+            Vec::from_iter(states.map(|state| summary.rows_with(state, header)))
+        };
+        self.columns.iter().flat_map(rows).collect()
     }
 
     /// Returns the doubts about the columns that may matter.
     pub(super) fn doubts(&self, parser: &RowParser, proof: &Proof) -> Vec<ImportMistake> {
-        let RowParser { header, layout, .. } = parser;
-        let dismissed =
-            Vec::from_iter(layout.ignored_columns.iter().flat_map(|name| header.indexes_of(name)));
-        let is_dismissed = |column| layout.name_of(column) == Some("");
-        let reads_net = header.index_of(Column::Amount).is_some_and(|index| is_net_name(header.name(index)));
-
+        let names = parser.layout.ignored_columns.iter();
+        let dismissed = Vec::from_iter(names.flat_map(|name| parser.header.indexes_of(name)));
         let mut doubts = Vec::new();
         for summary in self.columns.iter().filter(|summary| !dismissed.contains(&summary.index)) {
-            let name = header.name(summary.index);
-            let label = shell_word(header.label(summary.index));
-            let doubt = |what: &str, (line, text): (usize, &str), remedy: String| {
-                let column = excerpt(&header.label(summary.index));
-                let what =
-                    format!("the column {column} is not read, but has {what} such as {}", excerpt(text));
-                ImportMistake::at(line, format!("{what}; {remedy}"))
-            };
-
-            // An empty cell is a state only beside one that says that a payment is done.
-            let usual = if layout.lists_accounts { ACTIVE } else { SETTLED };
-            let has_usual =
-                !layout.lists_accounts && summary.states.keys().any(|state| is_among(state, usual));
-            let mut states = summary
-                .states
-                .iter()
-                .filter(|(state, _)| !is_among(state, usual) && (has_usual || !state.is_empty()));
-            if !layout.lists_accounts {
-                let rows = |(state, lines): (&String, &Vec<_>)| {
-                    doubt_about_rows(
-                        &summary.rows_with(state, header),
-                        lines,
-                        "may have moved no money",
-                        parser,
-                        proof,
-                    )
-                };
-                doubts.extend(states.filter_map(rows));
-            } else if let Some((state, lines)) = states.next().filter(|_| !is_dismissed(Column::State)) {
-                let remedy = format!(
-                    "add --column state={label} to freeze and close the accounts as listed, after which they refuse \
-                     imported payments, or --column state= to leave them open"
-                );
-                doubts.push(doubt("states", (lines[0], state), remedy));
-            }
-
-            if let Some((line, text)) = summary.amount(name) {
-                let is_explained = reads_net && (is_fee_name(name) || has_word(name, &GROSSES))
-                    || is_fee_name(name) && is_dismissed(Column::Fee)
-                    || is_balance_name(name) && (is_dismissed(Column::Balance) || header.is_exported_list())
-                    || Column::from_name(name).is_some_and(is_dismissed)
-                    || proof.covers(*line)
-                    || proof.covers(summary.last_non_zero_line);
-                doubts.extend(
-                    (!is_explained)
-                        .then(|| doubt("amounts", (*line, text), remedy_for_amounts(name, &label, layout))),
-                );
-            } else if let Some((line, text)) = &summary.direction
-                && (!summary.has_non_direction || reads_only_signs(header, layout))
-                && !(is_dismissed(Column::Direction) || proof.has_signs || layout.lists_accounts)
-            {
-                let follow = if layout.is_one_sided() {
-                    format!("add --column direction={label}")
-                } else {
-                    "correct the rows".into()
-                };
-                let remedy =
-                    format!("{follow} if they give the direction, or add --column direction= if not");
-                doubts.push(doubt("marks of debits or credits", (*line, text), remedy));
+            doubts.extend(summary.doubt_about_column(parser, proof));
+            for (state, lines) in summary.unusual_states(SETTLED).filter(|_| !parser.layout.lists_accounts) {
+                let rows = summary.rows_with(state, &parser.header);
+                doubts.extend(doubt_about_rows(&rows, lines, "may have moved no money", parser, proof));
             }
         }
         doubts
@@ -260,17 +243,11 @@ impl IgnoredColumns {
 }
 
 fn remedy_for_amounts(name: &str, label: &str, layout: &CsvLayout) -> String {
+    let flag = if is_fee_name(name) { "--column fee=".into() } else { format!("--ignore-column {label}") };
     let if_meant = match layout.is_one_sided() {
-        true if is_fee_name(name) => {
-            return format!(
-                "add --column fee={label} to charge them, or --column fee= if the amounts include them"
-            );
-        }
         _ if is_net_name(name) => format!("if these are the amounts to book, add --column amount={label}"),
-        true => format!(
-            "add --column fee={label} if they are fees, or --column balance={label} if they are running balances"
-        ),
+        true => format!("to charge them as fees, add --column fee={label}"),
         false => "to book them, import them as transfers of their own".into(),
     };
-    format!("{if_meant}; if they move no money here, add --ignore-column {label}")
+    format!("{if_meant}; if the amounts include them, or they move no money, add {flag}")
 }

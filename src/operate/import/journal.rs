@@ -25,7 +25,6 @@ use smol_str::{SmolStr, format_smolstr};
 use super::layout::CsvLayout;
 use super::mistake::{ImportMistake, Mistakes, Occurrences, repeats};
 use super::plan::{FileKind, ImportPlan, ImportStep, key_of};
-use super::replays::Post;
 use super::source::InputFile;
 use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
@@ -287,10 +286,7 @@ impl ExportedState {
             self.reservations.remove(&key());
         }
         if request.kind == Kind::Post {
-            plan.posts.push(Post { line, stamp, account: request.account.clone() });
-        }
-        if plan.first_replayed.is_none() {
-            plan.first_replayed = Some(request.account.clone());
+            plan.posts.push((line, request.account.clone(), key_of(stamp)));
         }
         // After a recovery, an account may have been opened a second time. That only sets its
         // limit.

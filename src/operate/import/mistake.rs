@@ -35,8 +35,8 @@ pub(super) enum Culprit {
     NoOp,
     /// The ids of the file are too long to be keys.
     LongKey,
-    /// The column with this name.
-    UnreadFee(String),
+    /// The running balances do not match the rows.
+    Balances,
     /// The rows that this flag leaves out.
     Skipped(String),
 }

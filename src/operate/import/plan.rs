@@ -15,7 +15,6 @@ use super::layout::CsvLayout;
 use super::mistake::Mistakes;
 use super::reading::account_in;
 use super::records::rows::{self, Row};
-use super::replays::Post;
 use super::source::{BUFFER_BYTES, InputFile, from_start};
 use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::calls::entry::{LedgerEntry, put_entry};
@@ -61,10 +60,8 @@ pub(super) struct ImportPlan {
     /// For a journal: the end of each reservation that it leaves open, by the line that creates the
     /// reservation.
     pub expiries: HashMap<usize, SystemTime>,
-    /// For a journal: its `POST` entries.
-    pub posts: Vec<Post>,
-    /// For a journal: the account of its first request that is marked as a replay.
-    pub first_replayed: Option<Account>,
+    /// For a journal: the line and the account of each `POST`, and the key that its stamp gives.
+    pub posts: Vec<(usize, Account, SmolStr)>,
     /// For a journal: its reversals, each with the stamp of its original.
     pub reversals: Vec<(Stamp, Request)>,
     /// For a journal: the first requests after `--until`, which are no steps.

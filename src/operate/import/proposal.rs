@@ -114,10 +114,11 @@ impl Proposal<'_> {
         if self.culprits.contains(&Culprit::NoOp) {
             self.add("--skip-no-ops").skips_no_ops = true;
         }
-        for culprit in self.culprits {
-            if let (Culprit::UnreadFee(name), None) = (culprit.clone(), self.layout.name_of(Column::Fee)) {
-                self.rename(Column::Fee, name);
-            }
+        if let Some(index) =
+            self.file.find(Column::Fee).filter(|_| self.layout.name_of(Column::Fee).is_none())
+            && self.culprits.contains(&Culprit::Balances)
+        {
+            self.rename(Column::Fee, self.file.header.label(index));
         }
         let Ok(RowParser { header, survey, .. }) = RowParser::new(source, &self.layout) else { return };
         for rows in survey.ignored.unsettled_rows(&header) {

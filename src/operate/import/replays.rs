@@ -6,11 +6,9 @@
 //! had ended a key derived from its stamp. This module recognises both cases, so that nothing is
 //! paid twice.
 
-use std::collections::HashSet;
-
 use super::ImportArgs;
 use super::mistake::Occurrences;
-use super::plan::{FileKind, ImportPlan, key_of};
+use super::plan::{FileKind, ImportPlan};
 use crate::client::{Bank, Error, Executed};
 use crate::ledger::reversal::is_partial_key;
 use crate::ledger::{Account, Cause, Entry, EntryKind, Kind, Limit, Request, Stamp, State};
@@ -24,13 +22,6 @@ const LOOKUPS_AT_ONCE: usize = 256;
 const ALTERED: &str = "an earlier import has booked these payments with FORCE or as another type, so they are not \
                        booked again; the bank refuses a retry of them although they are paid, and REVERSE may not \
                        know an earlier refund; import into a new bank to fix that";
-
-/// A `POST` of the file.
-pub(super) struct Post {
-    pub line: usize,
-    pub stamp: Stamp,
-    pub account: Account,
-}
 
 pub(super) struct Replays<'a> {
     bank: &'a Bank,
@@ -51,7 +42,7 @@ impl<'a> Replays<'a> {
         bank: &'a Bank,
         plan: &mut ImportPlan,
         args: &ImportArgs,
-    ) -> Result<Replays<'a>, Error> {
+    ) -> Result<Replays<'a>, Box<dyn std::error::Error>> {
         let is_journal = plan.contents == FileKind::Journal;
         let mut replays = Replays {
             bank,
@@ -60,8 +51,8 @@ impl<'a> Replays<'a> {
             obstacle: None,
             altered: Occurrences::default(),
         };
-        if let Some(account) = &plan.first_replayed {
-            replays.obstacle = find_obstacle(bank, account)?;
+        if is_journal && let Some(first) = plan.steps()?.read()? {
+            replays.obstacle = find_obstacle(bank, &first.request.account)?;
             replays.skip_altered_posts(plan)?;
         }
         if let Some(obstacle) = &replays.obstacle {
@@ -75,34 +66,28 @@ impl<'a> Replays<'a> {
 
     fn skip_altered_posts(&mut self, plan: &mut ImportPlan) -> Result<(), Error> {
         let mut lines = Vec::new();
-        let mut unreadable = HashSet::new();
         let bar = counter("checking reservation");
         for posts in plan.posts.chunks(LOOKUPS_AT_ONCE) {
-            let is_due = |post: &&Post| plan.sends(post.line) && !unreadable.contains(&post.account);
-            let posts = Vec::from_iter(posts.iter().filter(is_due));
-            let found = self.bank.lookup_keys(posts.iter().map(|post| (&post.account, key_of(post.stamp))));
+            let posts = Vec::from_iter(posts.iter().filter(|(line, ..)| plan.sends(*line)));
+            let found = self.bank.lookup_keys(posts.iter().map(|(_, account, key)| (account, key)));
             bar.inc(posts.len() as u64);
 
-            for (Post { line, stamp, account }, found) in posts.into_iter().zip(found) {
+            for ((line, account, key), found) in posts.into_iter().zip(found) {
                 match found {
                     Ok(entries) if entries.iter().any(|entry| entry.kind == EntryKind::Transfer) => {
-                        let key = key_of(*stamp);
                         self.altered
                             .add(|| format!("{account} has the post of line {line} under the key {key:?}"));
                         lines.push(*line);
                     }
-                    Ok(_) => {}
-                    Err(Error::Declined { .. }) => _ = unreadable.insert(account),
+                    Ok(_) | Err(Error::Declined { .. }) => {}
                     // Without that check, a replay might pay a second time.
                     Err(Error::Denied(_)) => {
-                        self.obstacle.get_or_insert_with(|| format!("this user may not read {account}"));
-                        unreadable.insert(account);
+                        _ = self.obstacle.get_or_insert_with(|| format!("this user may not read {account}"))
                     }
                     Err(error) => return Err(error),
                 }
             }
         }
-        bar.finish_and_clear();
         plan.skip_known(lines);
         Ok(())
     }

@@ -297,35 +297,19 @@ impl PlanBuilder<'_> {
             let what = format!(
                 "differs from an earlier row of the transaction of line {first_line}; give its rows the same {column}"
             );
-            Err(parser.cell_mistake(row, column, what))
+            parser.cell_mistake(row, column, what)
         };
-        if request.date.zip(part.date).is_some_and(|(first, other)| first != other) {
-            return differs(Column::Date);
-        }
-        if request.memo.is_empty() {
-            request.memo = part.memo;
-        } else if !part.memo.is_empty() && part.memo != request.memo {
-            return differs(Column::Memo);
-        }
-        match (request.labels.reference(), part.labels.reference()) {
-            (_, "") => {}
-            ("", reference) => request.labels.set_reference(reference),
-            (first, other) if first != other => return differs(Column::Ref),
-            _ => {}
-        }
-        match (request.labels.request_key(), part.labels.request_key()) {
-            (_, "") => {}
-            ("", key) => request.labels.set_request_key(key),
-            (first, other) if first != other => return differs(Column::RequestKey),
-            _ => {}
-        }
-        match (request.labels.metadata(), part.labels.metadata()) {
-            (_, other) if other.is_empty() => {}
-            (first, other) if first.is_empty() => request.labels.set_metadata(&other.into()),
-            (first, other) if first != other => return differs(Column::Metadata),
-            _ => {}
-        }
-        request.date = request.date.or(part.date);
+        let [first, other] = [&request.labels.clone(), &part.labels];
+        request.date = merge(request.date, part.date).ok_or_else(|| differs(Column::Date))?;
+        request.memo = merge(request.memo.clone(), part.memo).ok_or_else(|| differs(Column::Memo))?;
+        let reference = merge(first.reference(), other.reference()).ok_or_else(|| differs(Column::Ref))?;
+        let key =
+            merge(first.request_key(), other.request_key()).ok_or_else(|| differs(Column::RequestKey))?;
+        let metadata = merge(first.metadata(), other.metadata()).ok_or_else(|| differs(Column::Metadata))?;
+        request.labels.set_reference(reference);
+        request.labels.set_request_key(key);
+        request.labels.set_metadata(&metadata.into());
+
         match transaction.lines.get(leg - 1) {
             Some(original) if request.transfers[leg - 1] == part.transfers[0] => {
                 self.remarks.repeated_lines.add(|| repeats(row.line, *original));
@@ -454,6 +438,15 @@ impl Remarks {
             }
         }
         notes
+    }
+}
+
+/// Returns the field that two rows of a transaction share. Either may leave it empty.
+fn merge<T: Default + PartialEq>(first: T, other: T) -> Option<T> {
+    if first == T::default() {
+        Some(other)
+    } else {
+        (other == T::default() || other == first).then_some(first)
     }
 }
 

@@ -181,48 +181,47 @@ fn retry_advice(plan: &ImportPlan, &ImportArgs { keeps_going, is_undo, .. }: &Im
     advice
 }
 
-/// Like [`explain`], but a refused row whose key depends on the flags gets a remedy that leaves the
-/// file as it is, and the command that cancels the row.
+/// Like [`explain`], with the remedies for a row. If its key depends on the flags, the row is
+/// cancelled instead of edited.
 fn explain_step(step: &ImportStep, error: &Error, args: &ImportArgs) -> (Exit, String, String) {
     let (exit, usual, condition) = explain(error, args);
-    let (cause, account) = match error {
-        Error::Declined { cause: Cause::Insufficient, account, .. } if args.is_undo => {
-            return (exit, format!("{account} has spent the money, so the payment stays booked"), condition);
-        }
-        Error::Declined { account, difference: Some(Difference { field, .. }), .. }
-            if matches!(step.request.kind, Kind::Open(_)) =>
-        {
-            let why = format!(
-                "{account} was opened with another {field} field; nothing was done: leave that field of the row \
-                 empty; `{} metadata` edits an open account",
-                args.command("client")
-            );
-            return (exit, why, condition);
-        }
-        Error::Declined { cause, account, is_final: true, .. }
-            if !matches!(cause, Cause::KeyReused | Cause::Cancelled) =>
-        {
-            let why = format!(
-                "{} has refused a request under this row's key for ever ({cause}, on {account}); nothing was done: \
-                 give the row a new key to try it again, or remove it",
-                step.request.account
-            );
-            return (exit, why, condition);
-        }
-        Error::Declined { cause, account, .. } if !args.is_undo && args.layout.may_change_keys() => {
-            (cause, account)
-        }
-        _ => return (exit, usual, condition),
+    let Error::Declined { cause, account, is_final, difference } = error else {
+        return (exit, usual, condition);
     };
     let cancel = format!("cancel the row with `{}`", args.cancel_command(&step.request));
-    let remedy = match cause {
-        Cause::Insufficient => format!("fund it, raise its LIMIT, or {cancel}"),
-        Cause::Frozen => format!("UNFREEZE it, or {cancel}"),
-        Cause::Closed | Cause::Overflow => format!("{cancel}, and book the payment in another way"),
-        Cause::Cancelled => "the row stays refused, and --keep-going continues past it".into(),
-        _ => return (exit, usual, condition),
+    let may_cancel = args.layout.may_change_keys() && !args.is_undo;
+    let or_cancel = if may_cancel { format!(", or {cancel}") } else { String::new() };
+
+    let why = match (cause, difference) {
+        (Cause::Insufficient, _) if args.is_undo => {
+            format!("{account} has spent the money, so the payment stays booked")
+        }
+        (_, Some(Difference { field, .. })) if matches!(step.request.kind, Kind::Open(_)) => format!(
+            "{account} was opened with another {field} field; nothing was done: leave that field of the row empty; \
+             `{} metadata` edits an open account",
+            args.command("client")
+        ),
+        _ if *is_final && !matches!(cause, Cause::KeyReused | Cause::Cancelled) => format!(
+            "{} has refused a request under this row's key for ever ({cause}, on {account}); nothing was done: \
+             give the row a new key to try it again, or remove it",
+            step.request.account
+        ),
+        (Cause::Insufficient, _) => {
+            cause.explain_with(account, &format!("fund it, or raise its LIMIT{or_cancel}"))
+        }
+        (Cause::Frozen, _) => cause.explain_with(account, &format!("UNFREEZE it{or_cancel}")),
+        (Cause::Closed | Cause::Overflow, _) if may_cancel => {
+            cause.explain_with(account, &format!("{cancel}, and book the payment in another way"))
+        }
+        (Cause::Closed | Cause::Overflow, _) if !args.is_undo => {
+            cause.explain_with(account, "correct the row, and keep its key")
+        }
+        (Cause::Cancelled, _) if may_cancel => {
+            cause.explain_with(account, "the row stays refused, and --keep-going continues past it")
+        }
+        _ => usual,
     };
-    (exit, cause.explain_with(account, &remedy), condition)
+    (exit, why, condition)
 }
 
 /// Whether `--keep-going` continues after this error. The import of a journal stops at a missing
@@ -267,16 +266,6 @@ pub(super) fn explain(error: &Error, args: &ImportArgs) -> (Exit, String, String
              its hold; if that hold has ended in this bank, the import needs a user with --treasury, and \
              servers of this release"
         ),
-        // The usual remedies are for a single request.
-        Error::Declined { cause: cause @ Cause::Insufficient, account, .. } => {
-            cause.explain_with(account, "fund it, or raise its LIMIT")
-        }
-        Error::Declined { cause: cause @ Cause::Frozen, account, .. } => {
-            cause.explain_with(account, "UNFREEZE lifts that")
-        }
-        Error::Declined { cause: cause @ (Cause::Closed | Cause::Overflow), account, .. } => {
-            cause.explain_with(account, "correct the row, and keep its key")
-        }
         other => other.to_string(),
     };
     (Exit::Failure, cause, "once the cause is removed".into())

@@ -34,8 +34,6 @@ pub(super) struct CsvSurvey {
     pub has_positive_debit: bool,
     pub has_positive_fee: bool,
     pub ignored: IgnoredColumns,
-    /// The indexes of the ignored columns that contain amounts.
-    pub ignored_amounts: Vec<usize>,
     pub has_time_of_day: bool,
 }
 
@@ -67,7 +65,6 @@ impl CsvSurvey {
             }
             bar.set_position(row.line as u64);
         }
-        survey.ignored_amounts = survey.ignored.amounts(header);
         Ok(survey)
     }
 

@@ -75,6 +75,11 @@ fn each_doubt_about_a_file_is_settled_either_way() {
             SIGNED,
             [("--skip-rows Text=Total", 900), ("--book-rows Text=Total", 1800)],
         ),
+        (
+            "Text,Amount\nTea,9\nSum:,-2\n",
+            SIGNED,
+            [("--skip-rows Text=Sum:", 900), ("--book-rows Text=Sum:", 700)],
+        ),
         ("Amount,Text\n1,\"Tea\n2,Nails of 5\"\n", SIGNED, [("--allow-line-breaks", 100); 2]),
         (
             "2026-11-02,Fare,,40\n2026-11-03,Fuel,12,\n",

@@ -5,13 +5,13 @@
 //! have both, unless running balances or the user settle that. Where a row or an entry has no date,
 //! the amount takes the place of the day.
 
-use foldhash::HashSet;
+use foldhash::{HashMap, HashSet};
 use smol_str::SmolStr;
 
 use super::check::Comparison;
 use super::{Fate, Record, describe, in_statement, is_imported};
 use crate::client::Error;
-use crate::ledger::{Account, Date, Entry, NamedTransfer};
+use crate::ledger::{Account, Amount, Date, Entry, NamedTransfer};
 use crate::operate::import::keys::{is_derived, original_key};
 use crate::operate::import::mistake::{ImportMistake, MAX_LISTED};
 use crate::operate::import::plan::ImportPlan;
@@ -36,13 +36,16 @@ impl NewRow {
         i128::from(self.transfer.amount.0) * if self.transfer.to == *account { 1 } else { -1 }
     }
 
-    /// Whether an entry has the day of the row, or its amount if one of them has no date.
-    fn may_be(&self, Record { entry, .. }: &Record) -> bool {
-        entry
-            .date
-            .zip(self.date)
-            .map_or(entry.transfers[0].amount == self.transfer.amount, |(one, own)| one == own)
+    fn slots(&self) -> impl Iterator<Item = Slot> + use<> {
+        self.date.map(Slot::Day).into_iter().chain([Slot::Amount(self.transfer.amount)])
     }
+}
+
+/// What an entry shares with the rows that it may be.
+#[derive(PartialEq, Eq, Hash)]
+enum Slot {
+    Day(Date),
+    Amount(Amount),
 }
 
 impl Comparison<'_> {
@@ -76,13 +79,17 @@ impl Comparison<'_> {
         let mut unmatched = self.unmatched_entries(plan, account, new)?;
         if self.args.skips_similar_rows {
             new.retain(|row| {
-                let equal = unmatched
-                    .iter()
-                    .position(|one| one.entry.transfers == [row.transfer.clone()] && row.may_be(one));
-                equal.map(|index| self.accept(row.line, &unmatched.swap_remove(index))).is_none()
+                let equal = row.slots().find_map(|slot| {
+                    let records = unmatched.get_mut(&slot)?;
+                    let index =
+                        records.iter().position(|one| one.entry.transfers == [row.transfer.clone()])?;
+                    Some(records.swap_remove(index))
+                });
+                equal.map(|record| self.accept(row.line, &record)).is_none()
             });
         }
-        let doubted = Vec::from_iter(new.iter().filter(|row| unmatched.iter().any(|one| row.may_be(one))));
+        let entries_like = |row: &NewRow| row.slots().filter_map(|slot| unmatched.get(&slot)).flatten();
+        let doubted = Vec::from_iter(new.iter().filter(|row| entries_like(row).next().is_some()));
 
         // The balances prove that the file begins after those entries, unless it begins with rows
         // that add up to nothing. Its beginning may be at the top or at the bottom.
@@ -95,7 +102,7 @@ impl Comparison<'_> {
             return Ok(());
         }
 
-        for rows in doubted.chunk_by(|one, other| one.date == other.date) {
+        for rows in doubted.chunk_by(|one, other| one.slots().next() == other.slots().next()) {
             let day = rows[0].date.map(|date| format!(" on {date}")).unwrap_or_default();
             let mut what = format!(
                 "the file has new rows{day}, but lacks entries that an import has booked on {account}"
@@ -105,8 +112,7 @@ impl Comparison<'_> {
             {
                 what += &format!("\n  new: line {line}, {amount} minor units from {from} to {to}");
             }
-            for one in unmatched.iter().filter(|one| rows.iter().any(|row| row.may_be(one))).take(MAX_LISTED)
-            {
+            for one in entries_like(rows[0]).take(MAX_LISTED) {
                 what += &format!("\n  in no row: {}", describe(&one.entry));
             }
             self.doubt(ImportMistake::at(rows[0].line, what), ADVICE);
@@ -121,11 +127,8 @@ impl Comparison<'_> {
         let has_whole_days = self.args.layout.is_one_sided() || lookalike.print().is_none();
         let Some(day) = lookalike.entry.date.filter(|_| has_whole_days) else { return false };
         let days = &self.found.days;
-        days.range(..day)
-            .next_back()
-            .into_iter()
-            .chain(days.range(day..).nth(1))
-            .any(|(_, is_shared)| *is_shared)
+        let neighbours = [days.range(..day).next_back(), days.range(day..).nth(1)];
+        neighbours.into_iter().flatten().any(|(_, is_shared)| *is_shared)
     }
 
     /// Returns the payments of an account that match no row, although an import may have made them
@@ -135,7 +138,7 @@ impl Comparison<'_> {
         plan: &ImportPlan,
         account: &Account,
         new: &[NewRow],
-    ) -> Result<Vec<Record>, Error> {
+    ) -> Result<HashMap<Slot, Vec<Record>>, Error> {
         let days = HashSet::from_iter(new.iter().map(|row| row.date));
         let parties = HashSet::from_iter(new.iter().flat_map(|row| [&row.transfer.from, &row.transfer.to]));
         let id_of = |row: &NewRow| plan.ids.binary_search_by_key(&row.line, |(line, _)| *line).ok();
@@ -143,7 +146,7 @@ impl Comparison<'_> {
             new.iter().map(|row| id_of(row).map_or(&row.key, |at| &plan.ids[at].1.1).as_str()),
         );
 
-        let mut records = in_statement(self.bank, account, |entry: &Entry| {
+        let records = in_statement(self.bank, account, |entry: &Entry| {
             let is_near = days.contains(&entry.date) || entry.date.is_none() || days.contains(&None);
             // Without a fingerprint, only its accounts and its date or id suggest an import.
             let is_party = |one: &Account| one.is_world() || parties.contains(one);
@@ -153,7 +156,15 @@ impl Comparison<'_> {
             let has_other_id = !plan.derives_keys && !is_derived(&entry.key) && !has_id;
             is_near && may_be_imported && !has_other_id && !self.found.matched.contains(&entry.stamp)
         })?;
-        records.retain(|record| record.fate != Fate::Undone);
-        Ok(records)
+
+        let mut by_slot: HashMap<Slot, Vec<Record>> = HashMap::default();
+        for record in records.into_iter().filter(|record| record.fate != Fate::Undone) {
+            let day = record.entry.date.filter(|_| days.contains(&record.entry.date));
+            by_slot
+                .entry(day.map_or(Slot::Amount(record.entry.transfers[0].amount), Slot::Day))
+                .or_default()
+                .push(record);
+        }
+        Ok(by_slot)
     }
 }

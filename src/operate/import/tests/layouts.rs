@@ -117,22 +117,6 @@ fn a_row_has_the_same_derived_key_in_every_file_and_release() {
 }
 
 #[test]
-fn totals_marks_and_swallowed_rows_are_doubted() {
-    for (file, doubt) in [
-        (
-            "memo,amount\ntea,1\nTotal,-2\n",
-            "line 3: the column \"memo\" has \"Total\", so this row may be a total",
-        ),
-        ("memo,amount\na,9\nTotal January,9\n", "line 3: the column \"memo\" has \"Total January\""),
-        ("amount,type\n-5,fee\n30,debit\n", "line 3: the column \"type\" is not read, but has marks"),
-        ("amount,memo\n1,\"Tea\n2,Nails of 5\"\n", "line 2: a cell goes on"),
-    ] {
-        let doubts = doubts(file, &statement());
-        assert!(doubts.contains(doubt), "{doubts}");
-    }
-}
-
-#[test]
 fn legs_that_are_passed_over_leave_no_gap() {
     let rows = [0, 5, 0, 7].iter().zip(1..).map(|(amount, leg)| format!("k,a/E,a/E,b/E,{amount},{leg}\n"));
     let file = format!("key,account,from,to,amount,leg\n{}", rows.collect::<String>());

@@ -22,10 +22,6 @@ fn valid(file: impl AsRef<[u8]>, layout: &CsvLayout) -> ImportPlan {
     planned(file, layout).unwrap_or_else(|e| panic!("{e}"))
 }
 
-fn doubts(file: impl AsRef<[u8]>, layout: &CsvLayout) -> String {
-    valid(file, layout).doubts.to_string()
-}
-
 fn error(file: impl AsRef<[u8]>, layout: &CsvLayout) -> String {
     planned(file, layout).map(|plan| requests_of(&plan)).expect_err("a mistake").to_string()
 }

@@ -9,6 +9,10 @@ const STATES: &str = "date,amount,Status,Balance\n2026-03-01,80.00,Done,80.00\n2
                       2026-03-03,-5.00,Done,75.00\n2026-03-04,-7.00,Pending,\n";
 const CARD: &str = "date,Amount,\n2026-03-01,30.00,\n2026-03-09,10.00,CR\n";
 
+fn doubts(file: impl AsRef<[u8]>, layout: &CsvLayout) -> String {
+    valid(file, layout).doubts.to_string()
+}
+
 fn with_columns(columns: &[&str]) -> CsvLayout {
     CsvLayout { renamed: parsed(columns), skips_no_ops: true, ..statement() }
 }
@@ -61,7 +65,6 @@ fn a_difference_names_its_line_and_its_likely_cause() {
     assert_starts(&error(newest_first(FEES), &layout), "line 2: the balance differs by -4.00");
     for (file, cause) in [
         (STATES, "line 3 has no balance"),
-        ("amount,Paid,balance\n9.00,8.70,8.70\n5.00,4.80,13.50\n", "try --column amount=Paid"),
         ("debit,credit,balance\n9,,9\n5,,14\n,1,13\n", "the wrong direction"),
         ("amount,balance\n9,9\n5,14\n1,18\n2,20\n", "line 4: the balance differs by 4.00"),
         ("amount,balance\n9,many\n", "line 2: the balance \"many\" is not a number"),
