@@ -128,8 +128,8 @@ pub struct JournalReader<D: Disk> {
     names: NameOrder,
     /// The last time that a query has searched for. The next one most likely needs it too.
     time_mark: TimeMark,
-    /// The files that the last query or lookup has read, with its view. They are closed when the reader gets
-    /// another view or has no work, because the keeper may have replaced them.
+    /// The files that the last query or lookup has read, with its view. They are closed when the
+    /// reader gets another view or has no work, because the keeper may have replaced them.
     open_files: Option<FilesOfView<D::File>>,
     max_open_files: usize,
     /// The number of answers for which the event loop has not been woken.

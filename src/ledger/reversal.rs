@@ -145,6 +145,11 @@ pub(crate) fn original_hash(account: &Account, key: &str) -> [u8; HASH_BYTES] {
     *sha256::of(&[account.as_bytes(), b"\n", key.as_bytes()]).first_chunk().expect("the whole hash is longer")
 }
 
+/// Returns the [`key_stem`] of the entry that a key reverses, if it is the key of a reversal.
+pub(crate) fn stem_in(key: &str) -> Option<&str> {
+    key.get(..STEM_BYTES).filter(|_| is_reversal_key(key.as_bytes()))
+}
+
 /// Returns the [`original_hash`] in the key of a reversal.
 pub(crate) fn original_hash_in(key: &[u8]) -> Option<[u8; HASH_BYTES]> {
     let digits = key.get(KEY_PREFIX.len()..STEM_BYTES).filter(|_| is_reversal_key(key))?;

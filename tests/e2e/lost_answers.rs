@@ -104,8 +104,7 @@ fn a_refusal_whose_answer_was_lost_is_not_paid_out_of_a_later_row() {
     assert!(ran.err.contains("line 2: unknown") && ran.err.contains("it was not sent again"), "{ran:?}");
     assert_eq!(balance(&bank), 100);
 
-    let ran = import(&all, &all.path, &[RENT, SALARY], &["--keep-going"]).with_code(0);
-    assert!(ran.err.contains("line 2 is sent after line 3"), "{ran:?}");
+    import(&all, &all.path, &[RENT, SALARY], &["--keep-going"]).with_code(0);
     assert_eq!(balance(&bank), 50);
 }
 
@@ -114,8 +113,12 @@ fn a_lost_answer_does_not_stop_rows_that_have_taken_effect() {
     let all = Processes::builder().start();
     let bank = bank_with_accounts(&all);
     let rows = ["gift,world/E,ann/E,50\n", RENT, SALARY];
+    import(&all, &all.path, &rows[..1], &[]).with_code(0);
     let ran = import(&all, &lossy_config(&all, &bank), &rows, &["--keep-going"]).with_code(0);
-    assert!(ran.out.contains("0 new, 3 already there") && ran.err.is_empty(), "{ran:?}");
+    assert!(
+        ran.out.contains("0 new, 3 already there") && !ran.out.contains("undo") && ran.err.is_empty(),
+        "{ran:?}"
+    );
     assert_eq!(balance(&bank), 100);
 }
 

@@ -1,8 +1,8 @@
 //! Finds or opens the accounts that the bank lacks, before any money moves.
 
+use super::ImportArgs;
 use super::mistake::{ImportMistake, MAX_LISTED, Mistakes};
 use super::send::{FULL_CHUNK, explain};
-use super::{CHECK_TIMEOUT, ImportArgs};
 use crate::client::{Bank, Error};
 use crate::ledger::{Account, Cause, Limit, Query, Request};
 use crate::terminal::exit::CommandError;
@@ -41,7 +41,6 @@ pub(super) fn prepare(bank: &Bank, needed: &[Needed], args: &ImportArgs) -> Resu
 /// any. That error does not stop the import, because a user may pay into accounts that it cannot
 /// read.
 fn find_missing<'a>(bank: &Bank, needed: &[Needed<'a>]) -> (Vec<Needed<'a>>, Option<Error>) {
-    let bank = bank.with_timeout(CHECK_TIMEOUT);
     let bar = counter("checking account");
     let mut missing = Vec::new();
     for chunk in needed.chunks(Query::MAX_ACCOUNTS) {

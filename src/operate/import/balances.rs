@@ -77,7 +77,7 @@ struct Interpretation {
     /// This is -1 if the balance is what the holder owes, so that a debit raises it, or else 1.
     sign: i128,
     differences: u64,
-    /// The number of differences for which no cause was found.
+    /// The number of differences for which no cause was found, and of those against the dates.
     unexplained: u64,
     /// The line and the description of the first difference.
     first: Option<(usize, String)>,
@@ -257,7 +257,7 @@ impl Interpretation {
         }
         let cause = likely_cause(later, moved, booked, chain.between.0.first());
         self.differences += 1;
-        self.unexplained += u64::from(cause.is_none());
+        self.unexplained += u64::from(cause.is_none()) + u64::from(earlier.date > later.date);
         self.first.get_or_insert_with(|| {
             let cause = cause.unwrap_or_else(|| {
                 let fees = parser.header.ignored().find(|index| is_fee_name(parser.header.name(*index)));

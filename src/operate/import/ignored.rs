@@ -26,10 +26,11 @@ const UNSETTLED: &str = "pending,processing,scheduled,authorized,authorised,reve
 const SETTLED: &str =
     "completed,complete,done,paid,posted,booked,cleared,settled,succeeded,success,ok,gebucht";
 const ACTIVE: &str = "open,active";
+const CURRENCIES: &str = "ccy,currency code,currency_code,währung,waehrung,devise,moneda";
 const NETS: [&str; 3] = ["net", "netto", "netamount"];
 const FEES: [&str; 6] = ["fee", "fees", "commission", "gebühr", "gebühren", "frais"];
 const GROSSES: [&str; 5] = ["gross", "brutto", "grossamount", "amount", "betrag"];
-const OTHER_MONEY: [&str; 6] = ["tax", "vat", "debit", "credit", "interest", "balance"];
+const OTHER_MONEY: [&str; 7] = ["tax", "vat", "debit", "credit", "interest", "balance", "charges"];
 
 fn has_word(name: &str, words: &[&str]) -> bool {
     name.split(|c: char| !c.is_alphanumeric()).any(|word| words.contains(&word))
@@ -60,8 +61,8 @@ type Example = (usize, String);
 #[derive(Default)]
 struct ColumnSummary {
     index: usize,
-    /// Whether the name of the column says that it has states.
-    has_states: bool,
+    /// The values that need no flag, if the name of the column says that all others do.
+    usual: Option<String>,
     /// The first word for a debit or a credit.
     direction: Option<Example>,
     cells: usize,
@@ -100,12 +101,11 @@ impl ColumnSummary {
         RowFilter { name: header.label(self.index), value: state.into() }
     }
 
-    /// Returns the states that are not `usual`. An empty cell counts only beside a settled payment.
-    fn unusual_states(&self, usual: &str) -> impl Iterator<Item = (&String, &Vec<usize>)> {
+    /// Returns the states that need a flag. An empty cell does only beside a settled payment.
+    fn unusual_states(&self) -> impl Iterator<Item = (&String, &Vec<usize>)> {
         let counts_empty = self.states.keys().any(|state| is_among(state, SETTLED));
-        self.states
-            .iter()
-            .filter(move |(state, _)| !is_among(state, usual) && (counts_empty || !state.is_empty()))
+        let is_usual = |state: &str| is_among(state, self.usual.as_deref().unwrap_or(ACTIVE));
+        self.states.iter().filter(move |(state, _)| !is_usual(state) && (counts_empty || !state.is_empty()))
     }
 
     fn doubt_about_column(
@@ -126,7 +126,7 @@ impl ColumnSummary {
                 || [*line, self.last_non_zero_line].iter().any(|line| proof.covers(*line));
             ("amounts", line, text, (!is_explained).then(|| remedy_for_amounts(name, &label, layout))?)
         } else if layout.lists_accounts {
-            let (state, lines) = self.unusual_states(ACTIVE).find(|_| !is_dismissed(Column::State))?;
+            let (state, lines) = self.unusual_states().find(|_| !is_dismissed(Column::State))?;
             let remedy = format!(
                 "add --column state={label} to freeze and close the accounts as listed, after which they refuse \
                  imported payments, or --column state= to leave them open"
@@ -136,14 +136,11 @@ impl ColumnSummary {
             let matters = !self.has_non_direction || reads_only_signs(header, layout);
             let is_open = matters && !is_dismissed(Column::Direction) && !proof.has_signs;
             let (line, text) = self.direction.as_ref().filter(|_| is_open)?;
-            let follow = layout.is_one_sided().then(|| format!("add --column direction={label}"));
-            let follow = follow.as_deref().unwrap_or("correct the rows");
-            (
-                "marks of debits or credits",
-                line,
-                text,
-                format!("{follow} if they decide, or add --column direction="),
-            )
+            let remedy = match layout.is_one_sided() && !header.has(Column::Direction) {
+                true => format!("add --column direction={label} if they decide, or else --column direction="),
+                false => format!("correct the rows if they decide, or else add --ignore-column {label}"),
+            };
+            ("marks of debits or credits", line, text, remedy)
         };
         let [column, text] = [&header.label(self.index), text].map(|text| excerpt(text));
         let what = format!("the column {column} is not read, but has {what} such as {text}; {remedy}");
@@ -187,11 +184,13 @@ pub(super) struct IgnoredColumns {
 }
 
 impl IgnoredColumns {
-    pub(super) fn new(header: &CsvHeader) -> IgnoredColumns {
-        let summary = |index| {
-            let has_states = has_word(header.name(index), &["status", "state"]);
-            ColumnSummary { index, has_states, ..ColumnSummary::default() }
+    pub(super) fn new(header: &CsvHeader, layout: &CsvLayout) -> IgnoredColumns {
+        let usual = |name: &str| match has_word(name, &["status", "state"]) {
+            true => Some(if layout.lists_accounts { ACTIVE } else { SETTLED }.into()),
+            false if is_unsettled(name.trim_prefix("is_")) => Some("false,no,n,0".into()),
+            false => layout.currency.clone().filter(|_| is_among(name, CURRENCIES)),
         };
+        let summary = |index| ColumnSummary { index, usual: usual(header.name(index)), ..Default::default() };
         IgnoredColumns { columns: header.ignored().map(summary).collect(), rows: 0 }
     }
 
@@ -205,7 +204,7 @@ impl IgnoredColumns {
             }
             let is_state =
                 if layout.lists_accounts { State::from_name(text).is_some() } else { is_unsettled(text) };
-            if summary.has_states || is_state {
+            if summary.usual.is_some() || is_state {
                 summary.states.entry(text.into()).or_default().push(row.line);
             }
         }
@@ -233,9 +232,15 @@ impl IgnoredColumns {
         let mut doubts = Vec::new();
         for summary in self.columns.iter().filter(|summary| !dismissed.contains(&summary.index)) {
             doubts.extend(summary.doubt_about_column(parser, proof));
-            for (state, lines) in summary.unusual_states(SETTLED).filter(|_| !parser.layout.lists_accounts) {
+            for (state, lines) in summary.unusual_states().filter(|_| !parser.layout.lists_accounts) {
                 let rows = summary.rows_with(state, &parser.header);
-                doubts.extend(doubt_about_rows(&rows, lines, "may have moved no money", parser, proof));
+                doubts.extend(doubt_about_rows(
+                    &rows,
+                    lines,
+                    "may not be a payment like the others",
+                    parser,
+                    proof,
+                ));
             }
         }
         doubts
@@ -243,11 +248,16 @@ impl IgnoredColumns {
 }
 
 fn remedy_for_amounts(name: &str, label: &str, layout: &CsvLayout) -> String {
-    let flag = if is_fee_name(name) { "--column fee=".into() } else { format!("--ignore-column {label}") };
-    let if_meant = match layout.is_one_sided() {
+    let may_be_fee = layout.is_one_sided() && layout.name_of(Column::Fee).is_none();
+    let flag = if is_fee_name(name) && may_be_fee {
+        "--column fee=".into()
+    } else {
+        format!("--ignore-column {label}")
+    };
+    let if_meant = match may_be_fee {
         _ if is_net_name(name) => format!("if these are the amounts to book, add --column amount={label}"),
         true => format!("to charge them as fees, add --column fee={label}"),
-        false => "to book them, import them as transfers of their own".into(),
+        false => "to book them, give them rows of their own".into(),
     };
     format!("{if_meant}; if the amounts include them, or they move no money, add {flag}")
 }

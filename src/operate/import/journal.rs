@@ -299,6 +299,7 @@ impl ExportedState {
         if request.lacks_key() {
             request.key = Some(key_of(stamp));
         }
+        plan.reversals.extend(request.labels.reverses().map(|stamp| (stamp, request.clone())));
         Ok(plan.push(&ImportStep { line, request })?)
     }
 

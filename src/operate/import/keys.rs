@@ -11,7 +11,7 @@ use smol_str::{SmolStr, format_smolstr};
 use super::plan::ImportStep;
 use crate::base::hash::sha256;
 use crate::base::types::{MAX_KEY_BYTES, digits};
-use crate::ledger::{Date, NamedTransfer};
+use crate::ledger::{Date, NamedTransfer, Request};
 use crate::operate::csv::is_digits;
 
 /// The number of bytes of a row's hash that go into its key.
@@ -30,36 +30,34 @@ pub(super) struct DerivedKeys {
 }
 
 impl DerivedKeys {
-    /// Returns the key for a step that consists of one row, and the line of the first equal row.
-    /// `cells` are the extra cells that go into the key.
+    /// Returns the key for the request of one row, and the line of the first equal row. `cells` are
+    /// the extra cells that go into the key.
     pub(super) fn derive<'a>(
         &mut self,
-        ImportStep { line, request }: &'a ImportStep,
+        line: usize,
+        request: &'a Request,
         cells: impl Iterator<Item = &'a str>,
     ) -> (SmolStr, usize) {
-        let digest = digest(&request.transfers[0], request.date, stable_letters(&request.memo), cells);
-        let (first, count) = self.seen.entry(digest).or_insert((*line, 0));
+        let NamedTransfer { from, to, amount } = &request.transfers[0];
+        let mut hashed = SmallVec::<u8, 256>::new();
+        hashed.extend_from_slice_copy(&amount.0.to_le_bytes());
+        hashed.extend_from_slice_copy(&request.date.map_or(0, Date::code).to_le_bytes());
+        hashed.extend(stable_letters(&request.memo));
+        for text in [from.as_str(), to.as_str()].into_iter().chain(cells) {
+            // This byte never occurs in UTF-8, so it separates the texts.
+            hashed.push(0xff);
+            hashed.extend_from_slice_copy(text.as_bytes());
+        }
+
+        let digest = digest(&hashed);
+        let (first, count) = self.seen.entry(digest).or_insert((line, 0));
         *count += 1;
         (format_smolstr!("{}:{count}", stem_of_digest(digest)), *first)
     }
 }
 
-fn digest<'a>(
-    NamedTransfer { from, to, amount }: &'a NamedTransfer,
-    date: Option<Date>,
-    memo: impl Iterator<Item = u8>,
-    cells: impl Iterator<Item = &'a str>,
-) -> [u8; DIGEST_BYTES] {
-    let mut hashed = SmallVec::<u8, 256>::new();
-    hashed.extend_from_slice_copy(&amount.0.to_le_bytes());
-    hashed.extend_from_slice_copy(&date.map_or(0, Date::code).to_le_bytes());
-    hashed.extend(memo);
-    for text in [from.as_str(), to.as_str()].into_iter().chain(cells) {
-        // This byte never occurs in UTF-8, so it separates the texts.
-        hashed.push(0xff);
-        hashed.extend_from_slice_copy(text.as_bytes());
-    }
-    *sha256::of(&[&hashed]).first_chunk().expect("a hash is longer than a digest")
+fn digest(bytes: &[u8]) -> [u8; DIGEST_BYTES] {
+    *sha256::of(&[bytes]).first_chunk().expect("a hash is longer than a digest")
 }
 
 /// The leading letter keeps spreadsheets from treating the key as a formula.
@@ -95,13 +93,8 @@ pub(super) fn with_next_number(key: &str) -> SmolStr {
 /// Returns the key under which a row is booked again after its earlier payments have gone back.
 /// Its own key is generation 1. A key that would be too long begins with a hash instead.
 pub(super) fn successor(key: &str, generation: u32) -> SmolStr {
-    let successor = format_smolstr!("{key}~{generation}");
-    if successor.len() <= MAX_KEY_BYTES {
-        return successor;
-    }
-
-    let hash = *sha256::of(&[key.as_bytes()]).first_chunk().expect("a hash is longer than a digest");
-    format_smolstr!("{}~{generation}", stem_of_digest(hash))
+    let successor = Some(format_smolstr!("{key}~{generation}")).filter(|key| key.len() <= MAX_KEY_BYTES);
+    successor.unwrap_or_else(|| format_smolstr!("{}~{generation}", stem_of_digest(digest(key.as_bytes()))))
 }
 
 /// Returns the ASCII digits and letters of a memo, in lower case. Everything else is left out,

@@ -50,7 +50,6 @@ mod tests;
 mod totals;
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use crossbeam::channel::{Receiver, never};
 
@@ -74,8 +73,6 @@ use send::ImportTally;
 use source::InputFile;
 use totals::ImportTotals;
 
-/// The timeout of the optional reads, whose failure does not stop the import.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const NOTHING_SENT: &str = "this run has sent nothing";
 const UNCONFIRMED: &str = "the bank took rows for retries that may be other payments; run the same command again, once \
                            every server has this release";
@@ -166,11 +163,8 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     let Some(config) = config else {
         let exit = dry_run::show(&plan).or_failure(&name)?;
         if args.layout.is_one_sided() {
-            for line in
-                ImportTotals::of(plan.steps(), false).or_usage(&name)?.lines("totals of", &args.layout)
-            {
-                args.note(&line);
-            }
+            let totals = ImportTotals::of(plan.steps(), false).or_usage(&name)?;
+            totals.lines("totals of", &args.layout).iter().for_each(|line| args.note(line));
         }
         return doubts.map(|()| exit).or_usage(&name);
     };
@@ -210,11 +204,8 @@ fn undo(args: &ImportArgs) -> Result<Exit, CommandError> {
     };
     send::send(|| bank.wall_time(), &plan, args, &interrupt_or_exit()?, execute)?;
 
-    let total = count(plan.total() + earlier, "payment");
-    let tally = format!("{} reversed now, {earlier} before", plan.total());
-    print::remark(
-        Tone::Good.paint(format!("the bank has undone the {total} of {}: {tally}", args.file.display())),
-    );
+    let done = format!("{} reversed now, {earlier} before", count(plan.total(), "payment"));
+    print::remark(Tone::Good.paint(format!("the bank has undone {}: {done}", args.file.display())));
     Ok(Exit::Success)
 }
 
@@ -258,34 +249,21 @@ fn execute(
     let totals = args.layout.is_one_sided().then(|| ImportTotals::of(plan.known_steps(), true));
     let mut totals = totals.transpose().map_err(CommandError::failure)?;
 
-    // O5: the bank might have refused such a row in the order of the file.
-    let first = plan.steps().and_then(|mut steps| steps.read()).map_err(CommandError::failure)?;
-    if let Some((step, last)) = first.zip(plan.known().last()).filter(|(step, last)| step.line < **last)
-        && plan.contents == FileKind::Transfers
-    {
-        args.note(&format!("line {} is sent after line {last}, which the bank has already", step.line));
-    }
-
     accounts::prepare(bank, &plan.needed_accounts(), args)?;
     records::check::cancel(bank, plan, cancelled)
         .or_usage("no money has moved, because a cancelled row cannot be cancelled again")?;
-    let tally = send::send(
-        || bank.wall_time(),
-        plan,
-        args,
-        &watch()?,
-        |steps: &[ImportStep]| {
-            let call = |requests| match args.keeps_going {
-                true if plan.contents == FileKind::Journal => bank.execute_until_denied(requests),
-                true => bank.execute_in_order(requests),
-                false => bank.execute_until_refused(requests),
-            };
-            let may_continue = |error: &_| args.keeps_going && send::may_continue(plan, error);
-            let results = originals.execute(steps, may_continue, |requests| replays.execute(requests, call));
-            totals.iter_mut().for_each(|totals| totals.add(steps, &results));
-            results
-        },
-    );
+    let call = |requests| match args.keeps_going {
+        true if plan.contents == FileKind::Journal => bank.execute_until_denied(requests),
+        true => bank.execute_in_order(requests),
+        false => bank.execute_until_refused(requests),
+    };
+    let execute = |steps: &[ImportStep]| {
+        let may_continue = |error: &_| args.keeps_going && send::may_continue(plan, error);
+        let results = originals.execute(steps, may_continue, |requests| replays.execute(requests, call));
+        totals.iter_mut().for_each(|totals| totals.add(steps, &results));
+        results
+    };
+    let tally = send::send(|| bank.wall_time(), plan, args, &watch()?, execute);
 
     replays.report(args);
     // After an unknown outcome, the bank may have booked more than it has confirmed.

@@ -86,7 +86,9 @@ pub(super) struct ImportPlan {
     /// The order of day and month in the file, if a flag or a date shows it.
     pub date_order: Option<DateOrder>,
     /// If the keys derive from one column: each line with the key that its cell would be.
-    pub ids: Vec<(usize, (Account, SmolStr))>,
+    pub ids: HashMap<usize, (Account, SmolStr)>,
+    /// The keys that the rows would have which `--skip-rows` leaves out, each with its line.
+    pub skipped_keys: HashMap<(Account, SmolStr), usize>,
     /// All rows of the file, once [`ImportPlan::add_fingerprints`] has read them.
     pub rows: Vec<Row>,
     /// The keys that steps have instead of those in the file, by their lines.
@@ -131,7 +133,6 @@ impl ImportPlan {
             // The receiver of a replayed reservation need not exist.
             _ => mention(&request.account, Some(*line)),
         }
-        self.reversals.extend(request.labels.reverses().map(|stamp| (stamp, request.clone())));
         self.has_references |= !request.labels.reference().is_empty();
         self.has_request_keys |= !request.labels.request_key().is_empty();
         self.has_metadata |= !request.labels.metadata().is_empty();

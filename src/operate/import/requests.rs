@@ -153,6 +153,17 @@ impl PlanBuilder<'_> {
         self.skipped_legs.add(self.parser, row);
         // The row need not be valid. If it has moved money, the next balance still shows a gap.
         let _ = self.balances.add(self.parser, row, header_line);
+
+        let parser = self.parser;
+        if let (Ok(transfer), Ok(date)) = (parser.transfer(row), parser.date(row)) {
+            let memo = parser.text(row, Column::Memo).into();
+            let request = Request { date, memo, ..Request::single(Kind::Transfer, transfer) };
+            let key = match parser.layout.key_columns {
+                Some(_) => DerivedKeys::default().derive(row.line, &request, parser.header.key_cells(row)).0,
+                None => parser.text(row, Column::Key).into(),
+            };
+            self.plan.skipped_keys.insert((request.account, key), row.line);
+        }
     }
 
     fn add_account(&mut self, row: &CsvRow) -> Result<(), ImportMistake> {
@@ -248,10 +259,11 @@ impl PlanBuilder<'_> {
         header_line: usize,
     ) -> Result<(), ImportMistake> {
         self.plan.derives_keys = true;
-        let (key, first) = self.derived_keys.derive(step, self.parser.header.key_cells(row));
+        let (key, first) =
+            self.derived_keys.derive(row.line, &step.request, self.parser.header.key_cells(row));
         step.request.key = Some(key);
         if let [id] = Vec::from_iter(self.parser.header.key_cells(row))[..] {
-            self.plan.ids.push((row.line, (step.request.account.clone(), id.into())));
+            self.plan.ids.insert(row.line, (step.request.account.clone(), id.into()));
         }
 
         if first < header_line && !self.parser.layout.allows_equal_rows {

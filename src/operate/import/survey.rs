@@ -51,7 +51,7 @@ impl CsvSurvey {
         };
         // The bank's own files have no extra columns that matter.
         if !header.is_export() {
-            survey.ignored = IgnoredColumns::new(header);
+            survey.ignored = IgnoredColumns::new(header, layout);
         }
         let mut body = header.body(source)?;
         let mut row = CsvRow::default();

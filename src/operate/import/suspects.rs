@@ -19,6 +19,9 @@ use crate::set_file::cell::excerpt;
 /// The labels of a row of sums.
 const TOTALS: &str =
     "total,totals,subtotal,grand total,sum,summe,balance,closing balance,ending balance,saldo";
+/// The labels of a row that repeats the money of earlier statements.
+const OPENINGS: &str = "opening balance,beginning balance,starting balance,previous balance,brought forward,\
+                        balance brought forward,balance forward,balance carried forward,anfangssaldo";
 const LINE_ENDS: [char; 2] = ['\n', '\r'];
 
 #[derive(Default)]
@@ -42,10 +45,7 @@ impl Suspects {
         let long = texts.find(|text| {
             text.contains(LINE_ENDS) && text.split(separator).count() >= header.width().min(row.cells.len())
         });
-        let Some(text) = long else { return Ok(()) };
-        if header.is_export() {
-            return Ok(());
-        }
+        let Some(text) = long.filter(|_| !header.is_export()) else { return Ok(()) };
         let is_border = |c| c == separator || LINE_ENDS.contains(&c);
         if text.starts_with(is_border) && text.ends_with(is_border) {
             let what = "a quote that stands alone makes the next rows part of its cell; write the text instead of a ditto mark";
@@ -61,7 +61,8 @@ impl Suspects {
         let unit = parser.unit(row, &account)?;
         let change = i128::from(parser.change(row, unit)?);
         let sum = self.turnover.inflow - self.turnover.outflow;
-        let is_total = |text: &str| is_among(text.trim_end_matches(':'), TOTALS);
+        let is_total =
+            |text: &str| [TOTALS, OPENINGS].iter().any(|list| is_among(text.trim_end_matches(':'), list));
         let is_label = |text: &str| is_total(text) || change == sum && text.split(' ').any(is_total);
         if let Some(index) = row.cells.iter().position(|cell| is_label(&cell.text)) {
             let rows = RowFilter { name: parser.header.label(index), value: row.cells[index].text.clone() };
@@ -78,8 +79,10 @@ impl Suspects {
     }
 
     pub(super) fn doubts(&self, parser: &RowParser, proof: &Proof) -> Vec<ImportMistake> {
-        let total =
-            |(rows, lines): (_, &Vec<_>)| doubt_about_rows(rows, lines, "may be a total", parser, proof);
+        let total = |(rows, lines): (&RowFilter, &Vec<_>)| {
+            let proof = if is_among(&rows.value, OPENINGS) { &Proof::default() } else { proof };
+            doubt_about_rows(rows, lines, "may be a total or an earlier balance", parser, proof)
+        };
         let mut doubts = Vec::from_iter(self.totals.iter().filter_map(total));
         doubts.extend(self.doubt_about_signs(parser).filter(|_| !proof.has_signs));
 
@@ -98,18 +101,13 @@ impl Suspects {
     /// show which it is. A column of debits shows that, unless another one may mark the credits.
     fn doubt_about_signs(&self, RowParser { header, layout, .. }: &RowParser) -> Option<ImportMistake> {
         let (line, payment) = self.first_payment.as_ref().filter(|_| reads_only_signs(header, layout))?;
-        let reversal = match (header.index_of(Column::Amount), layout.name_of(Column::Amount)) {
-            (Some(index), None) => {
-                format!("if they are reversed, add --column debit={}; ", shell_word(header.label(index)))
+        let reversal = match header.index_of(Column::Amount).map(|index| shell_word(header.label(index))) {
+            Some(name) if layout.name_of(Column::Amount).is_some() => {
+                format!("if they are reversed, use --column amount= --column debit={name} instead; ")
             }
-            (_, Some(name)) if !name.is_empty() => {
-                format!(
-                    "if they are reversed, use --column amount= --column debit={} instead; ",
-                    shell_word(name)
-                )
-            }
-            _ if self.turnover.inflow == 0 || self.turnover.outflow == 0 => String::new(),
-            _ => return None,
+            Some(name) => format!("if they are reversed, add --column debit={name}; "),
+            None if self.turnover.inflow == 0 || self.turnover.outflow == 0 => String::new(),
+            None => return None,
         };
         let what = format!(
             "nothing proves the signs: {payment}; if they are right, add --column direction= to confirm them; {reversal}\

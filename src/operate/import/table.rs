@@ -198,7 +198,7 @@ impl CsvHeader {
         {
             let hint = if layout.lists_accounts { "" } else { ", or use --accounts for a list of accounts" };
             format!(
-                "no row names the columns {}; put such a header above the data, give the file's own names with --column{hint}",
+                "no row names the columns {}; put such a header above the data, give the file's own names, or positions such as #3, with --column{hint}",
                 joined(&missing)
             )
         } else if !missing.is_empty() {
@@ -223,7 +223,7 @@ impl CsvHeader {
         } else {
             return Ok(());
         };
-        Err(ImportMistake::at(self.line, what))
+        Err(ImportMistake::at(self.line.max(1), what))
     }
 
     /// Whether a column is given by its position, and its name may be a number or an account.

@@ -3,11 +3,11 @@
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Amount, Request};
 
-use super::balance;
 use super::imports::{PLAIN, import_statement};
+use super::{balance, paste};
 use crate::import::{export, import_text, sorted_accounts};
 use crate::support::processes::{Guest, Processes};
-use crate::support::{LIMIT, Ran};
+use crate::support::{LIMIT, Ran, put};
 
 fn start() -> Processes {
     Processes::builder().clusters(2).servers(1).patient().start()
@@ -80,6 +80,27 @@ fn each_doubt_about_a_file_is_settled_either_way() {
             SIGNED,
             [("--skip-rows Text=Sum:", 900), ("--book-rows Text=Sum:", 700)],
         ),
+        (
+            "Text,Amount,Balance\nOpening balance,50,50\nTea,-2,48\n",
+            "",
+            [("--skip-rows Text='Opening balance'", -200), ("--book-rows Text='Opening balance'", 4800)],
+        ),
+        (
+            "Amount,pending\n9,false\n2,true\n",
+            SIGNED,
+            [("--skip-rows pending=true", 900), ("--book-rows pending=true", 1100)],
+        ),
+        (
+            "Amount,Ccy\n9,EUR\n2,USD\n",
+            "--column direction= --currency EUR",
+            [("--skip-rows Ccy=USD", 900), ("--book-rows Ccy=USD", 1100)],
+        ),
+        ("Amount,Direction,Cleared\n40,debit,C\n", "", [("--ignore-column Cleared", -4000); 2]),
+        (
+            "Amount,Fee,Commission\n40,1,2\n",
+            "--column direction= --column fee=Fee",
+            [("--ignore-column Commission", 3900); 2],
+        ),
         ("Amount,Text\n1,\"Tea\n2,Nails of 5\"\n", SIGNED, [("--allow-line-breaks", 100); 2]),
         (
             "2026-11-02,Fare,,40\n2026-11-03,Fuel,12,\n",
@@ -96,8 +117,8 @@ fn each_doubt_about_a_file_is_settled_either_way() {
             assert_doubted(&all, &[remedy], || import_statement(&all, file, &account, &flags));
             import_statement(&all, file, &account, &format!("{flags} --dry-run")).with_code(2);
 
-            let settled =
-                import_statement(&all, file, &account, &format!("{flags} {}", remedy.replace('\'', "")));
+            let import = format!("bank import --config {} {}", all.path, put(all.dir.path(), "file", file));
+            let settled = paste(&format!("{import} --decimals 2 --statement-of {account} {flags} {remedy}"));
             assert!(!settled.with_code(0).err.contains("warning"));
             assert_eq!(balance(&all, &account), expected, "{file}{remedy}");
         }
@@ -285,6 +306,43 @@ fn balances_do_not_prove_rows_that_add_up_to_nothing() {
     assert_doubted(&all, &["--skip-similar-rows"], || {
         import_statement(&all, &file("books"), "me/EUR", PLAIN)
     });
+}
+
+#[test]
+fn rows_that_differ_in_an_ignored_column_are_not_taken_for_each_other() {
+    let all = start();
+    let file = |card| {
+        format!("Date,Description,Amount,Card\n2026-11-02,Metro,-2,{card}\n2026-11-03,Metro,-2,{card}\n")
+    };
+    import_statement(&all, &file("ann"), "me/EUR", PLAIN).with_code(0);
+    assert_doubted(&all, &["--allow-similar-rows"], || import_statement(&all, &file("ben"), "me/EUR", PLAIN));
+    import_statement(&all, &file("ben"), "me/EUR", &format!("{PLAIN} --allow-similar-rows")).with_code(0);
+    assert_eq!(balance(&all, "me/EUR"), -800, "L14");
+}
+
+#[test]
+fn a_booked_row_that_a_later_download_cancels_does_not_stay_unnoticed() {
+    let all = start();
+    let file =
+        |state| format!("Id,Date,Amount,Status\nb,2026-11-20,-20,{state}\nc,2026-11-21,-5,Completed\n");
+    for (number, keys) in ["--column key=Id", "--derive-keys"].into_iter().enumerate() {
+        let account = format!("me{number}/EUR");
+        let flags =
+            format!("--counter-account world --column direction= --skip-rows Status=Cancelled {keys}");
+        let first = file("Completed").replace("c,2026-11-21,-5,Completed\n", "");
+        import_statement(&all, &first, &account, &flags).with_code(0);
+
+        let import = || import_statement(&all, &file("Cancelled"), &account, &flags);
+        let refusal = assert_doubted(&all, &["line 2: this row is left out", "--skip-similar-rows"], import);
+        paste(refusal.err.split('`').nth(1).expect("a command")).with_code(0);
+        import().with_code(0);
+        assert_eq!(balance(&all, &account), -500, "{keys}");
+
+        // The refunded row is no step, and must not pass for the new one.
+        let later = format!("{first}d,2026-11-22,-1,Done\n");
+        import_statement(&all, &later, &account, &format!("{flags} --skip-rows Id=b")).with_code(0);
+        assert_eq!(balance(&all, &account), -600, "{keys}");
+    }
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn an_undo_reverses_under_the_value_dates_and_only_the_named_statement() {
         &["--undo", "--statement-of", "shop/USD"],
     ] {
         assert!(
-            import_text(&all, SALES, flags).with_code(2).err.contains("needs --statement-of and --currency")
+            import_text(&all, SALES, flags).with_code(2).err.contains("give --statement-of and --currency")
         );
     }
 
@@ -160,6 +160,10 @@ fn a_transaction_of_several_rows_is_undone_whole() {
     paste(&import(&["--decimals", "2"]).with_code(2).out).with_code(0);
     import(&["--decimals", "2"]).with_code(0);
     assert_eq!(["a/EUR", "b/EUR", "c/EUR"].map(|account| balance(&all, account)), [-600, 500, 100]);
+    for _ in 0..2 {
+        import(&["--undo"]).with_code(0);
+        assert_eq!(balance(&all, "a/EUR"), 0);
+    }
 }
 
 #[test]
@@ -279,13 +283,39 @@ fn an_export_is_undone_in_its_copy_with_the_metadata_of_its_rows() {
     let found = bank.search(&Metadata::default().with("ride", "7"), Selection::ALL).expect("entries");
     assert_eq!(Vec::from_iter(found.iter().map(Entry::reverses)), [None, Some(found[0].stamp)]);
 
-    import_text(&copy, &file, &[]).with_code(2);
-    for (flag, expected) in
-        [("--skip-similar-rows", 0), ("--allow-similar-rows", 900), ("--allow-similar-rows", 900)]
-    {
-        import_text(&copy, &file, &[flag]).with_code(0);
-        assert_eq!(balance(&copy, "a/EUR"), expected, "{flag}");
+    let refusal = import_text(&copy, &file, &[]).with_code(2).err;
+    import_text(&copy, &file, &["--skip-similar-rows"]).with_code(0);
+    assert_eq!(balance(&copy, "a/EUR"), 0);
+    paste(refusal.split('`').nth(1).expect("a command")).with_code(0);
+    for (flags, expected) in [(&[][..], 900), (&["--undo"], 0)] {
+        import_text(&copy, &file, flags).with_code(0);
+        assert_eq!(balance(&copy, "a/EUR"), expected, "{flags:?}");
     }
+}
+
+#[test]
+fn an_export_of_imported_statements_is_undone_whole() {
+    let [original, copy] = [(); 2].map(|()| start());
+    for account in ["shop/EUR", "kiosk/EUR"] {
+        import_statement(&original, SALES, account, GROSS).with_code(0);
+    }
+    let file = export(&original, &[]);
+    import_text(&copy, &file, &["--open-missing=0"]).with_code(0);
+    undo(&copy, &file, &[]).with_code(0);
+    assert_eq!(balance(&copy, "world/EUR"), 0, "L14");
+}
+
+#[test]
+fn an_undo_that_finds_only_some_rows_with_its_flags_reverses_none() {
+    let all = start();
+    let file = "Date,Description,Amount\n2026-11-02,Exchange USD/EUR,1\n2026-11-03,Fare,2\n";
+    import_statement(&all, file, "shop", &format!("{PLAIN} --currency EUR")).with_code(0);
+    import_text(&all, file, &WHOSE[..3]).with_code(2);
+
+    let list = "key,from,to,amount\nk,shop/EUR,b/EUR,5\nl,b/EUR,c/EUR,1\n";
+    import_text(&all, list, &["--open-missing=0"]).with_code(0);
+    undo(&all, list, &[]).with_code(2);
+    assert_eq!(["shop/EUR", "c/EUR"].map(|account| balance(&all, account)), [295, 1], "L14");
 }
 
 #[cfg_attr(feature = "full", test)]

@@ -15,7 +15,7 @@ use super::overlap::NewRow;
 use super::rows::{Row, is_respelling};
 use super::{CHUNK, Fate, Key, Record, describe, entries_under, key_of, of_keys, of_rows, other_field, undo};
 use crate::client::{Bank, Error};
-use crate::ledger::{Account, Cause, Date, EntryKind, Request, Stamp};
+use crate::ledger::{Account, Cause, EntryKind, Request, Stamp};
 use crate::operate::import::keys::{self, original_key, stable_letters};
 use crate::operate::import::mistake::{ImportMistake, Mistakes, Occurrences};
 use crate::operate::import::plan::{FileKind, ImportPlan, ImportStep};
@@ -86,8 +86,6 @@ pub(super) struct Comparison<'a> {
 pub(super) struct Findings {
     /// The stamps of the entries that belong to rows of the file.
     pub matched: HashSet<Stamp>,
-    /// The days of the file, each with whether the bank has the fingerprint or the key of a row.
-    pub days: BTreeMap<Date, bool>,
     /// The lines of the steps that the bank has, as far as the current stage has found them.
     booked: Vec<usize>,
     /// The other steps by their accounts, if the bank may have them under other keys.
@@ -107,7 +105,6 @@ impl Comparison<'_> {
     pub(super) fn accept(&mut self, line: usize, record: &Record) {
         self.found.booked.push(line);
         self.found.matched.insert(record.entry.stamp);
-        self.found.days.extend(record.entry.date.map(|date| (date, true)));
         if record.fate == Fate::Reversed {
             let command = || self.args.reverse_command(record.latest().stamp);
             self.found
@@ -131,11 +128,11 @@ impl Comparison<'_> {
             while let Some((rows, query)) = ahead.pop_front() {
                 ahead.extend(queries.next());
                 let found = query.join().expect("a query does not panic")?;
-                for (Row { line, .. }, records) in
-                    rows.iter().zip(found).filter(|(_, records)| !records.is_empty())
-                {
-                    let request = steps.read_within(*line..=*line)?.map(|step| step.request);
-                    self.compare_row(plan, *line, request, records);
+                for (&Row { line, .. }, records) in rows.iter().zip(found) {
+                    if !records.is_empty() && plan.sends(line) {
+                        let request = steps.read_within(line..=line)?.map(|step| step.request);
+                        self.compare_row(plan, line, request, records);
+                    }
                 }
                 bar.set_position(rows[rows.len() - 1].line as u64);
             }
@@ -171,29 +168,31 @@ impl Comparison<'_> {
         }
 
         let with = |fate| records.iter().filter(move |record| record.fate == fate);
-        let is_same = |Record { entry, .. }: &&Record| {
-            request.as_ref().is_some_and(|request| {
-                (entry.account.as_ref(), entry.date) == (Some(&request.account), request.date)
-                    && entry.transfers == *request.transfers
-                    && (*skips || stable_letters(&entry.memo).eq(stable_letters(&request.memo)))
-            })
+        let Some(request) = request else {
+            if let Some(paid) = with(Fate::Paid).next().filter(|_| !skips) {
+                self.found.undo_commands.insert(undo::command(paid, plan.date_order, self.args));
+                self.doubt(left_out(line, paid, "run the command on standard output first"), NOTHING_SENT);
+            }
+            return;
         };
-        let is_settled = *allows || *skips && request.is_none();
+        let is_same = |Record { entry, .. }: &&Record| {
+            (entry.account.as_ref(), entry.date) == (Some(&request.account), request.date)
+                && entry.transfers == *request.transfers
+                && (*skips || stable_letters(&entry.memo).eq(stable_letters(&request.memo)))
+        };
 
         if let Some(same) = with(Fate::Paid).find(is_same) {
             self.accept(line, same);
-        } else if let Some(paid) = with(Fate::Paid).next().filter(|_| !is_settled) {
-            let what = match request {
-                Some(_) => "an earlier import with other flags has booked this row",
-                None => {
-                    "this row is left out now, which needs --skip-similar-rows, because an import has booked it"
-                }
-            };
-            self.doubt(ImportMistake::at(line, format!("{what} as {}", describe(&paid.entry))), OTHER_FLAGS);
+        } else if let Some(paid) = with(Fate::Paid).next().filter(|_| !allows) {
+            let what = format!(
+                "an earlier import with other flags has booked this row as {}",
+                describe(&paid.entry)
+            );
+            self.doubt(ImportMistake::at(line, what), OTHER_FLAGS);
             self.found.undo_commands.insert(undo::command(paid, plan.date_order, self.args));
         } else if let Some(reversed) = with(Fate::Reversed).find(|one| is_same(one) || !allows) {
             self.accept(line, reversed);
-        } else if let Some(request) = request.filter(|_| with(Fate::Cancelled).next().is_some()) {
+        } else if with(Fate::Cancelled).next().is_some() {
             let own = with(Fate::Cancelled).find(|one| one.entry.account.as_ref() == Some(&request.account));
             self.found.keys.extend(own.map(|record| (line, record.entry.key.as_str().into())));
             self.found.cancelled.insert(line);
@@ -202,12 +201,10 @@ impl Comparison<'_> {
 
     fn compare_keys(&mut self, plan: &ImportPlan) -> Compared {
         // A row also stays cancelled if its id was cancelled as a key.
-        let (lines, ids): (Vec<_>, Vec<_>) =
-            plan.ids.iter().filter(|(line, _)| plan.sends(*line)).cloned().unzip();
-        let cancelled = entries_under(self.bank, &ids, |kind| kind == EntryKind::Cancel)?;
-        self.found
-            .cancelled
-            .extend(lines.iter().zip(ids).filter(|(_, id)| cancelled.contains_key(id)).map(|(line, _)| line));
+        let ids = || plan.ids.iter().filter(|(line, _)| plan.sends(**line));
+        let keys = Vec::from_iter(ids().map(|(_, id)| id.clone()));
+        let cancelled = entries_under(self.bank, &keys, |kind| kind == EntryKind::Cancel)?;
+        self.found.cancelled.extend(ids().filter(|(_, id)| cancelled.contains_key(id)).map(|(line, _)| line));
 
         let bar = counter("comparing the key of line");
         let mut steps = plan.steps()?;
@@ -229,15 +226,14 @@ impl Comparison<'_> {
     /// key. If it `is_further`, it moves on from any payment.
     fn find_keys(&mut self, plan: &ImportPlan, mut steps: Vec<ImportStep>, is_further: bool) -> Compared {
         // An export says what another bank has booked, which is no reason to take back an undo.
-        let books_again =
-            plan.contents == FileKind::Transfers && (!plan.is_export || self.args.allows_similar_rows);
+        let books_again = plan.contents == FileKind::Transfers && !plan.is_export;
         while !steps.is_empty() {
             let keys =
                 Vec::from_iter(steps.iter().map(|step| self.next_key(&step.request, plan.derives_keys)));
             let mut records = of_keys(self.bank, &keys)?;
             for (step, key) in take(&mut steps).into_iter().zip(keys) {
                 match records.remove(&key) {
-                    Some(record) if is_further || books_again && is_undone(&record, plan) => {
+                    Some(record) if is_further || books_again && record.fate == Fate::Undone => {
                         self.found.used_keys.insert(key, record.fate == Fate::Undone);
                         steps.push(step);
                     }
@@ -279,9 +275,6 @@ impl Comparison<'_> {
         if self.args.layout.may_change_keys()
             && (lookalike.is_some() || !self.found.cancelled.contains(&line))
         {
-            if let Some(date) = request.date {
-                *self.found.days.entry(date).or_default() |= lookalike.is_some();
-            }
             let rows = self.found.new.entry(self.args.layout.account_of(&request).clone()).or_default();
             let transfer = request.transfers[0].clone();
             rows.push(NewRow { line, key, date: request.date, transfer, lookalike: lookalike.map(Box::new) });
@@ -293,6 +286,7 @@ impl Comparison<'_> {
         let Record { entry, .. } = record;
         let is_journal = plan.contents == FileKind::Journal;
         let skips = self.args.skips_similar_rows;
+        let is_undone = record.fate == Fate::Undone && !plan.reversal_keys.contains(&*record.latest().key);
 
         // An old or a recovered entry may lack transfers. Only the bank can compare the rest.
         let is_requested = |(place, one): (&u16, _)| request.transfers.get(usize::from(*place)) == Some(one);
@@ -315,9 +309,9 @@ impl Comparison<'_> {
                 describe(entry),
                 if is_part { "add --skip-similar-rows" } else { "restore it or the earlier flags" }
             ),
-            None if plan.is_export && is_undone(record, plan) && !skips => format!(
-                "an undo has reversed {}; --allow-similar-rows books it again, and --skip-similar-rows leaves it undone",
-                describe(entry)
+            None if plan.is_export && is_undone && !skips => format!(
+                "this row was undone; `{}` books it again, and --skip-similar-rows leaves it so",
+                self.args.reverse_command(record.latest().stamp)
             ),
             // A journal sends its retries, because its reversals need their stamps.
             None if is_journal || !is_whole && !skips => return,
@@ -340,13 +334,22 @@ impl Comparison<'_> {
             bar.inc(1);
         }
 
+        // A later download may give a booked row another state, and so another fingerprint.
+        for (key, paid) in of_keys(self.bank, &Vec::from_iter(plan.skipped_keys.keys().cloned()))? {
+            let is_claimed = self.args.skips_similar_rows || self.found.matched.contains(&paid.entry.stamp);
+            if paid.fate == Fate::Paid && !is_claimed {
+                let remedy = format!("run `{}`", self.args.reverse_command(paid.latest().stamp));
+                self.doubt(left_out(plan.skipped_keys[&key], &paid, &remedy), NOTHING_SENT);
+            }
+        }
+
         let mut steps = plan.steps()?;
         let further = further.into_iter().filter_map(|line| steps.read_within(line..=line).transpose());
         self.find_keys(plan, further.collect::<Result<_, _>>()?, true)
     }
 }
 
-/// Whether a payment is undone, unless the file is an export that lists the undo itself.
-fn is_undone(record: &Record, plan: &ImportPlan) -> bool {
-    record.fate == Fate::Undone && !plan.reversal_keys.contains(record.latest().key.as_str())
+fn left_out(line: usize, paid: &Record, remedy: &str) -> ImportMistake {
+    let what = format!("this row is left out now, but the bank has it as {}", describe(&paid.entry));
+    ImportMistake::at(line, format!("{what}; to take it back, {remedy}; to keep it, add --skip-similar-rows"))
 }

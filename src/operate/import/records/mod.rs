@@ -133,20 +133,14 @@ fn entries_under(
     Ok(found)
 }
 
-/// Returns the records of the payments under `keys`.
+/// Returns the records of the payments under `keys`, whether they have fingerprints or not.
 fn of_keys(bank: &Bank, keys: &[Key]) -> Result<HashMap<Key, Record>, Error> {
-    let (keys, payments): (Vec<_>, Vec<_>) =
-        entries_under(bank, keys, EntryKind::moves_money)?.into_iter().unzip();
-    Ok(keys.into_iter().zip(with_reversals(bank, payments)?).collect())
-}
-
-/// Turns payments into records, whether they have fingerprints or not.
-fn with_reversals(bank: &Bank, payments: Vec<Entry>) -> Result<Vec<Record>, Error> {
-    let mut records = Vec::from_iter(payments.into_iter().map(Record::new));
-    let mut open = Vec::from_iter(&mut records);
+    let payments = entries_under(bank, keys, EntryKind::moves_money)?.into_iter();
+    let mut records = HashMap::from_iter(payments.map(|(key, entry)| (key, Record::new(entry))));
+    let mut open = Vec::from_iter(records.values_mut());
     while !open.is_empty() {
-        let key = |record: &&mut Record| reversal::key_of(record.latest()).map(|(of, key)| (of, key.into()));
-        let keys = Vec::from_iter(open.iter().map(|record| key(record).expect("a payment moves money")));
+        let keys = open.iter().map(|one| reversal::key_of(one.latest()).expect("a payment has an owner"));
+        let keys = Vec::from_iter(keys.map(|(account, key)| (account, key.into())));
         let mut reversals = entries_under(bank, &keys, EntryKind::moves_money)?;
 
         let mut found = keys.iter().map(|key| reversals.remove(key));
@@ -162,8 +156,9 @@ fn in_statement(
     account: &Account,
     wanted: impl Fn(&Entry) -> bool,
 ) -> Result<Vec<Record>, Error> {
-    let is_payment = |line: &Entry| line.kind == EntryKind::Transfer && !is_reversal_key(line.key.as_bytes());
-    let mut payments = Vec::new();
+    let mut records: Vec<Record> = Vec::new();
+    // The index of each record, by the beginning of the key that would reverse it.
+    let mut by_stem: HashMap<Option<String>, usize> = HashMap::default();
     let mut next = Some(Selection::ALL);
     while let Some(selection) = next {
         let lines = match bank.statement(account, selection.count(STATEMENT_PAGE)) {
@@ -171,9 +166,22 @@ fn in_statement(
             lines => lines?,
         };
         next = lines.get(STATEMENT_PAGE - 1).map(|last| Selection::ALL.after(last.stamp));
-        payments.extend(lines.into_iter().filter(|line| is_payment(line) && wanted(line)));
+
+        for line in lines.into_iter().filter(|line| line.kind == EntryKind::Transfer) {
+            let Some(stem) = reversal::stem_in(&line.key) else {
+                if wanted(&line) {
+                    by_stem.insert(reversal::key_stem(&line), records.len());
+                    records.push(Record::new(line));
+                }
+                continue;
+            };
+            if let Some(index) = by_stem.remove(&Some(stem.into())) {
+                by_stem.insert(reversal::key_stem(&line), index);
+                records[index].add_reversal(line);
+            }
+        }
     }
-    with_reversals(bank, payments)
+    Ok(records)
 }
 
 fn key_of(entry: &Entry) -> Option<Key> {

@@ -5,6 +5,8 @@
 //! have both, unless running balances or the user settle that. Where a row or an entry has no date,
 //! the amount takes the place of the day.
 
+use std::collections::VecDeque;
+
 use foldhash::{HashMap, HashSet};
 use smol_str::SmolStr;
 
@@ -12,6 +14,7 @@ use super::check::Comparison;
 use super::{Fate, Record, describe, in_statement, is_imported};
 use crate::client::Error;
 use crate::ledger::{Account, Amount, Date, Entry, NamedTransfer};
+use crate::operate::import::ImportArgs;
 use crate::operate::import::keys::{is_derived, original_key};
 use crate::operate::import::mistake::{ImportMistake, MAX_LISTED};
 use crate::operate::import::plan::ImportPlan;
@@ -19,7 +22,7 @@ use crate::operate::import::plan::ImportPlan;
 const ADVICE: &str = "this run has sent nothing, because it may be paying these rows a second time\n\
                       if they are further payments, add --allow-similar-rows\n\
                       if they are those entries, add --skip-similar-rows, which skips a row for each entry of the \
-                      same accounts and amount; where these differ, use the earlier flags, or delete the row";
+                      same accounts and amount; where these differ, use the earlier flags, or undo the earlier file";
 
 /// A step whose fingerprint the bank does not have.
 pub(super) struct NewRow {
@@ -57,51 +60,59 @@ impl Comparison<'_> {
         account: &Account,
         new: &mut Vec<NewRow>,
     ) -> Result<(), Error> {
-        // The amount by which the bank's balance falls short of the file's last one.
-        let shortfall = match plan.last_balances.get(account).map(|last| (last, self.bank.account(account))) {
-            Some((last, Ok(info))) => Some(last - info.balance),
-            _ => None,
-        };
-        let adds_up = |rows: &mut dyn Iterator<Item = &NewRow>| {
-            Some(rows.map(|row| row.change(account)).sum()) == shortfall
-        };
+        let ImportArgs { allows_similar_rows: allows, skips_similar_rows: skips, .. } = *self.args;
+        let last = plan.last_balances.get(account);
+        let shortfall = last.and_then(|last| Some(last - self.bank.account(account).ok()?.balance));
+        let sum = |rows: &[NewRow]| rows.iter().map(|row| row.change(account)).sum::<i128>();
 
-        let is_settled =
-            self.args.skips_similar_rows || adds_up(&mut new.iter().filter(|row| row.lookalike.is_none()));
+        // If two files meet within a day, its second coffee has the key of the first. Running
+        // balances show which it is. Entries without fingerprints show it if they span days.
+        let alike = || new.iter().filter(|row| row.lookalike.is_some());
+        let money: i128 = alike().map(|row| row.change(account)).sum();
+        let is_settled = skips || money != 0 && shortfall == Some(sum(new) - money);
+        let spans_days = HashSet::from_iter(alike().map(|row| row.date)).len() > 1;
         new.retain(|row| {
-            let own = row.lookalike.as_ref().filter(|record| is_settled || self.shares_two_days(record));
+            let own = row.lookalike.as_ref().filter(|one| is_settled || spans_days && one.print().is_none());
             own.map(|record| self.accept(row.line, record)).is_none()
         });
-        if new.is_empty() || self.args.allows_similar_rows && !self.args.skips_similar_rows {
+        if new.is_empty() || allows && !skips {
             return Ok(());
         }
 
-        let mut unmatched = self.unmatched_entries(plan, account, new)?;
-        if self.args.skips_similar_rows {
-            new.retain(|row| {
-                let equal = row.slots().find_map(|slot| {
-                    let records = unmatched.get_mut(&slot)?;
-                    let index =
-                        records.iter().position(|one| one.entry.transfers == [row.transfer.clone()])?;
-                    Some(records.swap_remove(index))
-                });
-                equal.map(|record| self.accept(row.line, &record)).is_none()
+        let days = HashSet::from_iter(new.iter().map(|row| row.date));
+        let first_day = days.iter().min().copied().flatten().filter(|_| shortfall.is_some());
+        let slot_of = |entry: &Entry| match entry.date {
+            Some(day) if days.contains(&entry.date) => Some(Slot::Day(day)),
+            Some(_) if !days.contains(&None) => None,
+            _ => Some(Slot::Amount(entry.transfers[0].amount)),
+        };
+        let is_later = |entry: &Entry| first_day.is_some() && entry.date > first_day;
+        let records = self.unmatched(plan, account, new, |one| slot_of(one).is_some() || is_later(one))?;
+
+        // The rows are new if they go on from the bank's balance, and that has only just arisen:
+        // the bank has nothing of a later day, and no run of these entries adds up to nothing.
+        let mut balances = HashSet::from_iter([0]);
+        let add = |sum, Record { entry, .. }: &Record| {
+            Some(sum + entry.change?).filter(|sum| !is_later(entry) && balances.insert(*sum))
+        };
+        if first_day.is_some() && shortfall == Some(sum(new)) && records.iter().try_fold(0, add).is_some() {
+            return Ok(());
+        }
+
+        let mut unmatched: HashMap<Option<Slot>, VecDeque<Record>> = HashMap::default();
+        for record in records {
+            unmatched.entry(slot_of(&record.entry)).or_default().push_back(record);
+        }
+        new.retain(|row| {
+            let equal = row.slots().filter(|_| skips).find_map(|slot| {
+                let records = unmatched.get_mut(&Some(slot))?;
+                records.remove(records.iter().position(|one| one.entry.transfers[0] == row.transfer)?)
             });
-        }
-        let entries_like = |row: &NewRow| row.slots().filter_map(|slot| unmatched.get(&slot)).flatten();
-        let doubted = Vec::from_iter(new.iter().filter(|row| entries_like(row).next().is_some()));
+            equal.map(|record| self.accept(row.line, &record)).is_none()
+        });
 
-        // The balances prove that the file begins after those entries, unless it begins with rows
-        // that add up to nothing. Its beginning may be at the top or at the bottom.
-        let first_day = self.found.days.keys().next();
-        let add = |sum, row: &&NewRow| Some(sum + row.change(account)).filter(|sum| *sum != 0);
-        let is_proven = doubted.iter().all(|row| row.date.is_some() && row.date.as_ref() == first_day)
-            && doubted.iter().try_fold(0, add).and(doubted.iter().try_rfold(0, add)).is_some()
-            && adds_up(&mut new.iter());
-        if is_proven || self.args.allows_similar_rows {
-            return Ok(());
-        }
-
+        let entries_like = |row: &NewRow| row.slots().filter_map(|slot| unmatched.get(&Some(slot))).flatten();
+        let doubted = Vec::from_iter(new.iter().filter(|row| !allows && entries_like(row).next().is_some()));
         for rows in doubted.chunk_by(|one, other| one.slots().next() == other.slots().next()) {
             let day = rows[0].date.map(|date| format!(" on {date}")).unwrap_or_default();
             let mut what = format!(
@@ -120,51 +131,29 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Whether the file shares the day of a lookalike with the bank, and also its own next or
-    /// previous day. Otherwise the day may be split between two files, whose coffees have one key.
-    fn shares_two_days(&self, lookalike: &Record) -> bool {
-        // Unlike statements, lists of transfers need not have all payments of their days.
-        let has_whole_days = self.args.layout.is_one_sided() || lookalike.print().is_none();
-        let Some(day) = lookalike.entry.date.filter(|_| has_whole_days) else { return false };
-        let days = &self.found.days;
-        let neighbours = [days.range(..day).next_back(), days.range(day..).nth(1)];
-        neighbours.into_iter().flatten().any(|(_, is_shared)| *is_shared)
-    }
-
-    /// Returns the payments of an account that match no row, although an import may have made them
-    /// from one of the `new` rows.
-    fn unmatched_entries(
+    /// Returns the `wanted` payments of an account that match no row, although an import may have
+    /// made them from one of the `new` rows.
+    fn unmatched(
         &self,
         plan: &ImportPlan,
         account: &Account,
         new: &[NewRow],
-    ) -> Result<HashMap<Slot, Vec<Record>>, Error> {
-        let days = HashSet::from_iter(new.iter().map(|row| row.date));
+        wanted: impl Fn(&Entry) -> bool,
+    ) -> Result<Vec<Record>, Error> {
         let parties = HashSet::from_iter(new.iter().flat_map(|row| [&row.transfer.from, &row.transfer.to]));
-        let id_of = |row: &NewRow| plan.ids.binary_search_by_key(&row.line, |(line, _)| *line).ok();
-        let ids = HashSet::from_iter(
-            new.iter().map(|row| id_of(row).map_or(&row.key, |at| &plan.ids[at].1.1).as_str()),
-        );
+        let ids =
+            HashSet::from_iter(new.iter().map(|row| plan.ids.get(&row.line).map_or(&*row.key, |id| &id.1)));
 
-        let records = in_statement(self.bank, account, |entry: &Entry| {
-            let is_near = days.contains(&entry.date) || entry.date.is_none() || days.contains(&None);
+        let mut records = in_statement(self.bank, account, |entry| {
             // Without a fingerprint, only its accounts and its date or id suggest an import.
             let is_party = |one: &Account| one.is_world() || parties.contains(one);
             let has_parties = entry.transfers.iter().all(|one| is_party(&one.from) && is_party(&one.to));
             let has_id = ids.contains(original_key(&entry.key));
             let may_be_imported = is_imported(entry) || has_parties && (entry.date.is_some() || has_id);
             let has_other_id = !plan.derives_keys && !is_derived(&entry.key) && !has_id;
-            is_near && may_be_imported && !has_other_id && !self.found.matched.contains(&entry.stamp)
+            wanted(entry) && may_be_imported && !has_other_id && !self.found.matched.contains(&entry.stamp)
         })?;
-
-        let mut by_slot: HashMap<Slot, Vec<Record>> = HashMap::default();
-        for record in records.into_iter().filter(|record| record.fate != Fate::Undone) {
-            let day = record.entry.date.filter(|_| days.contains(&record.entry.date));
-            by_slot
-                .entry(day.map_or(Slot::Amount(record.entry.transfers[0].amount), Slot::Day))
-                .or_default()
-                .push(record);
-        }
-        Ok(by_slot)
+        records.retain(|record| record.fate != Fate::Undone);
+        Ok(records)
     }
 }

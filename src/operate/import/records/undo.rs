@@ -27,9 +27,10 @@ use crate::operate::import::{CsvLayout, DateOrder, ImportArgs, UNREADABLE};
 use crate::terminal::exit::{CommandError, ResultExt};
 
 const NOT_FOUND: &str = "the bank has no payment that an import has certainly made from its rows\n\
-                         a statement needs --statement-of and --currency, and names without a currency need --currency";
-const HINTS: &str = "undo with the file that was imported; if a spreadsheet has rewritten its dates, add --day-first or \
-                     --month-first; an entry without a fingerprint can only be refunded, with `bank client reverse`";
+                         give --statement-of and --currency exactly if the import had them";
+const HINTS: &str = "undo with the file that was imported, and without --currency if its rows name several; if a \
+                     spreadsheet has rewritten its dates, add --day-first or --month-first; an entry without a fingerprint \
+                     can only be refunded, with `bank client reverse`";
 
 /// The payments of a file, each with its line, by the stamps of their latest entries.
 type Payments = BTreeMap<Stamp, (usize, Record)>;
@@ -117,7 +118,7 @@ fn find(
         let hashed = Vec::from_iter(rows.iter().map(|row| hasher.next(row, &dates)));
         let found = if is_export { copies_of(bank, rows)? } else { of_rows(bank, &hashed)? };
         for ((row, hashed), mut records) in rows.iter().zip(hashed).zip(found) {
-            records.retain(|record| record.fate != Fate::Cancelled && is_own(record, row, &args.layout));
+            records.retain(|one| is_export || one.fate != Fate::Cancelled && is_own(one, row, &args.layout));
             let has_digit = || texts(row).any(|text| text.contains(char::is_numeric));
             if records.iter().all(|record| record.fate == Fate::Undone) && has_digit() {
                 others.push((row, hashed));
@@ -150,12 +151,8 @@ fn is_own(record: &Record, row: &CsvRow, layout: &CsvLayout) -> bool {
     let has_currency =
         layout.currency.as_deref().map_or_else(|| texts(row).chain(name).any(is_currency), is_currency);
 
-    let own = name.map(|name| account_in(name, Some(record.currency())).ok());
-    let has_account = match (record.statement(), own) {
-        (None, Some(own)) => record.accounts().any(|account| Some(account) == own.as_ref()),
-        (statement, own) => statement.map(Some) == own.as_ref().map(Option::as_ref),
-    };
-    has_key && has_currency && has_account
+    let own = name.map(|name| account_in(name, Some(record.currency())));
+    has_key && has_currency && own == record.statement().cloned().map(Ok)
 }
 
 /// Like [`of_rows`] for an export, whose rows get no fingerprints but list their entries in full.
@@ -169,16 +166,11 @@ fn copies_of(bank: &Bank, rows: &[CsvRow]) -> Result<Vec<Vec<Record>>, Error> {
         let record @ Record { entry, .. } = found.get(&key(row)?)?;
         let date = entry.date.map(|date| date.to_string()).unwrap_or_default();
         let is_listed = |NamedTransfer { from, to, amount }: &NamedTransfer| {
-            texts(row).skip(5).take(5).eq([
-                from.as_str(),
-                to.as_str(),
-                &amount.to_string(),
-                &date,
-                &entry.memo,
-            ])
+            let fields = [from.as_str(), to.as_str(), &amount.to_string(), &date, &entry.memo];
+            texts(row).skip(5).take(5).eq(fields)
         };
-        (entry.transfers.iter().any(is_listed) && row.cells[0].text != entry.stamp.to_string())
-            .then(|| record.clone())
+        let is_original = row.cells[0].text == entry.stamp.to_string();
+        (entry.transfers.iter().any(is_listed) && !is_original).then(|| record.clone())
     };
     Ok(rows.iter().map(|row| Vec::from_iter(copy(row))).collect())
 }
@@ -192,10 +184,12 @@ fn suspects(
     dates: &DateParser,
     layout: &CsvLayout,
 ) -> Result<BTreeMap<Stamp, ImportMistake>, Error> {
+    let known = BTreeSet::from_iter(payments.values().map(|(_, record)| record.currency()));
     let mut accounts = BTreeSet::new();
     for (row, _) in rows {
         let codes = texts(row).filter(|text| text.len() == 3 && !text.contains(char::is_numeric));
-        for currency in codes.map(|code| Some(code.to_uppercase())).chain([layout.currency.clone()]) {
+        for currency in codes.chain(known.iter().copied()).map(|code| Some(code.to_uppercase())).chain([None])
+        {
             let names = layout.statement_of.as_deref().map_or(texts(row).collect(), |name| vec![name]);
             accounts.extend(names.into_iter().filter_map(|name| account_in(name, currency.as_deref()).ok()));
         }
@@ -204,13 +198,10 @@ fn suspects(
     let cells = || rows.iter().flat_map(|(row, _)| texts(row).map(|text| (text, row.line)));
     let ids = HashMap::from_iter(cells());
     let hashes = HashMap::from_iter(rows.iter().map(|(_, row)| (row.print.row, row.line)));
-    let mut days = HashMap::from_iter(
-        cells().flat_map(|(text, line)| dates.meanings(text).map(move |day| (Some(day), line))),
-    );
+    let days = cells().flat_map(|(text, line)| dates.meanings(text).map(move |day| (Some(day), line)));
     let entries = || payments.values().map(|(_, record)| &record.entry);
-    days.extend(
-        cells().next().filter(|_| entries().any(|entry| entry.date.is_none())).map(|(_, line)| (None, line)),
-    );
+    let undated = cells().next().filter(|_| entries().any(|entry| entry.date.is_none()));
+    let days = HashMap::from_iter(days.chain(undated.map(|(_, line)| (None, line))));
 
     let has_ids = entries().any(|entry| !is_derived(&entry.key));
     let line_of = |entry: &Entry| {
@@ -221,7 +212,9 @@ fn suspects(
 
     let mut suspects = BTreeMap::new();
     for account in accounts.iter().filter(|account: &&Account| !account.is_world()) {
-        for record in in_statement(bank, account, |entry| line_of(entry).is_some())? {
+        // A user who could import a row may read one of its accounts.
+        let records = in_statement(bank, account, |entry| line_of(entry).is_some());
+        for record in if let Err(Error::Denied(_)) = records { Vec::new() } else { records? } {
             let stays = record.fate == Fate::Paid && !payments.contains_key(&record.latest().stamp);
             if let Some(line) = line_of(&record.entry).filter(|_| stays) {
                 let what =
