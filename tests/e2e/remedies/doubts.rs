@@ -82,7 +82,7 @@ fn each_doubt_about_a_file_is_settled_either_way() {
         ),
         (
             "Text,Amount,Balance\nOpening balance,50,50\nTea,-2,48\n",
-            "",
+            SIGNED,
             [("--skip-rows Text='Opening balance'", -200), ("--book-rows Text='Opening balance'", 4800)],
         ),
         (
