@@ -78,7 +78,7 @@ TARGETS := help run test test-interop test-long long-loads long-searches check s
 .DEFAULT_GOAL := help
 
 help:
-	@echo 'make run              run a set file on nine servers, or without one the tour     FILE=sets.csv  ARGS="--json"  FAST=1'
+	@echo 'make run              run a set file or a story, or without one the tour          FILE=sets.csv  ARGS="--json"  FAST=1'
 	@echo 'make test             test every part; needs only Rust, make and a C compiler'
 	@echo 'make test-interop     test with other programs: Redis clients, a browser, nginx, promtool, strace and perf; installs what it can'
 	@echo 'make test-long        test an optimised build: the simulator, the model checker, exhaustive damage, and servers under long loads'

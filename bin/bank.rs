@@ -302,7 +302,8 @@ fn slots(text: &str) -> Result<(u64, u64), BadValue> {
 
 #[derive(Args)]
 struct RunFlags {
-    /// The set file; see below, and docs/start/set-files.md. Without one, a short tour runs.
+    /// The set file; see below, and docs/start/set-files.md. Without one, a short tour runs. A file
+    /// that ends in .story runs on a simulated bank; see docs/start/stories.md.
     file: Option<PathBuf>,
     /// Number of clusters; each holds one shard. By default 3, unless the data directory or the set
     /// file has another number. This also holds for --servers and --accounts.

@@ -25,7 +25,7 @@ pub struct BankFlags {
 
 impl BankFlags {
     /// Returns `topology` with the numbers that the flags give.
-    fn over(self, topology: Topology) -> Topology {
+    pub(super) fn over(self, topology: Topology) -> Topology {
         Topology {
             clusters: self.clusters.unwrap_or(topology.clusters),
             servers_per_cluster: self.servers.unwrap_or(topology.servers_per_cluster),

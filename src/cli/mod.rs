@@ -4,6 +4,7 @@
 //! | command | module |
 //! |---|---|
 //! | `bank run`, `bank demo` | [`run`], with `run_warnings`, `tour` and `demo` |
+//! | `bank run FILE.story` | [`story`] |
 //! | `bank node` | [`node`] |
 //! | `bank up`, `bank restart`, `bank down` | [`local`] |
 //! | `bank client` | [`client`] |
@@ -33,4 +34,5 @@ mod reshard;
 pub mod run;
 mod run_warnings;
 pub mod status;
+pub mod story;
 mod tour;

@@ -167,7 +167,7 @@ pub(crate) fn locks(runner: &mut Runner) -> Result<String, CommandError> {
         let locks = servers.locks(server);
         all.push(ServerLocks { server, shard: roster.shard_of(server), state: servers.state(server), locks });
     }
-    Ok(locks::table(&all, runner.letters))
+    Ok(locks::table(&all, runner.letters, "`help CF` shows how to stop one in between."))
 }
 
 /// Formats the newest records in the write-ahead logs of `servers`.

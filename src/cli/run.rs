@@ -16,7 +16,7 @@ use crate::cli::run_warnings::{
     note_lock_flags, warn_of_absent_clusters, warn_of_missing_reshard, warn_of_unknown_accounts,
 };
 use crate::cli::tour::{self, FigureSource, PageDir};
-use crate::cli::{demo, reshard};
+use crate::cli::{demo, reshard, story};
 use crate::client::config_file::ClusterConfig;
 use crate::node::bank_dir::{remove_server_dirs, undo_interrupted};
 use crate::operate::configuration::{self, advise_start};
@@ -39,7 +39,7 @@ pub const IN_FLIGHT: u32 = 8192;
 /// Arguments of `bank run`.
 #[derive(Default)]
 pub struct RunArgs {
-    /// The set file. `None` runs the demo.
+    /// The set file or story. `None` runs the demo.
     pub file: Option<PathBuf>,
     pub commas: Commas,
     pub bank: BankFlags,
@@ -73,8 +73,11 @@ impl RunArgs {
     }
 }
 
-/// Runs a set file or the tour, either to its end or at a prompt.
+/// Runs a set file, a story or the tour, either to its end or at a prompt.
 pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
+    if let Some(path) = args.file.as_deref().filter(|path| story::is_story(path)) {
+        return story::run(path, &args);
+    }
     let PreparedRun { mut runner, file, first_set, figures, is_tour, _page_dir } =
         prepare_run(&args, signals::interrupt()?)?;
     let _load =

@@ -20,9 +20,10 @@ use crate::terminal::print::layout::{Tone, fold, stack};
 /// The set file of `bank demo`.
 pub(super) const FILE: &str = include_str!("../../data/demo.csv");
 
-/// The set files that show what the tour leaves out, by their paths in a checkout.
+/// The files that show what the tour leaves out, by their paths in a checkout.
 const PARTITION_FILE: &str = "data/partition/adopted.csv";
 const RESHARD_FILE: &str = "data/reshard.csv";
+const STORY_FILE: &str = "data/stories/duel.story";
 
 const FIGURES_TITLE: &str = "Throughput and latency";
 
@@ -50,7 +51,7 @@ pub(super) fn parse(topology: &Topology, moved: &MovedAccounts) -> Result<SetFil
     Ok(file)
 }
 
-/// A new directory for the tour's trace page. It outlives the run unless it stays empty.
+/// A new directory for a trace page. It outlives the run unless it stays empty.
 pub(super) struct PageDir(PathBuf);
 
 impl PageDir {
@@ -152,6 +153,7 @@ pub(super) fn further_runs(title: &str) -> String {
     let hints = [
         Hint::new(format!("{run} {PARTITION_FILE}"), "see a network partition"),
         Hint::new(format!("{run} {RESHARD_FILE} {flags}--apply-reshard"), "see a reshard move accounts"),
+        Hint::new(format!("{run} {STORY_FILE}"), "see two proposers duel"),
         Hint::new(format!("{run} FILE"), "run a set file of your own"),
     ];
     let format = "docs/start/set-files.md describes the format of FILE.";

@@ -17,7 +17,7 @@ use crate::paxos::replica::{Replica, Role};
 
 impl Replica {
     /// Starts phase 1: picks a ballot above all that this server has seen, and sends `Prepare`.
-    pub(super) fn campaign(&mut self, now: Time, out: &mut Output) {
+    pub(crate) fn campaign(&mut self, now: Time, out: &mut Output) {
         if !self.can_promise(out) {
             out.events.push(Event::NoSpace { what: "a promise to itself" });
             return;

@@ -19,7 +19,7 @@ pub mod report;
 pub(crate) mod requests;
 pub mod reset;
 pub mod reshard;
-mod servers;
+pub(crate) mod servers;
 pub(crate) mod tracing;
 mod unknown;
 mod waiting;
@@ -613,7 +613,7 @@ fn for_coordinator(row: &RowReport, tag: u64) -> TaggedOp {
 }
 
 /// Returns the operation that a row requests.
-fn op_of(command: &SetCommand) -> Op {
+pub(crate) fn op_of(command: &SetCommand) -> Op {
     match command {
         SetCommand::Transfer(transfer) => Op::Transfer(*transfer),
         SetCommand::Transaction(transfers) => Op::Transaction { id: None, transfers: transfers[..].into() },

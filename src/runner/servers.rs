@@ -423,27 +423,10 @@ impl RunServers {
             AdminReport::Status(status) if let Some(growth) = &status.growth => growth.split.map.clone(),
             _ => self.topology.placement().founding_map(),
         };
-        let log = match self.fleet.ask(server, AdminCommand::Log { with_phases, journal_end })? {
-            AdminReport::Log(log) => *log,
-            other => return Err(unexpected(server, other)),
-        };
-
-        let CommittedLogReport { listing: Listing { committed, gaps, .. }, keys, phases, events, ballots } =
-            log;
-        let line = |l: Committed| {
-            let scope = self.account_map.scope_of(&l.transfer)?;
-            Some(LogLine { slot: l.slot, id: l.id, transfer: l.transfer, scope })
-        };
-        Ok(CommittedLog {
-            lines: committed.into_iter().filter_map(line).collect(),
-            gaps,
-            keys,
-            phases,
-            ballots,
-            payments: events.iter().filter_map(|(position, event)| payment(position, event, &map)).collect(),
-            journal_start: events.start,
-            has_journal_gap: events.starts_after_gap(),
-        })
+        match self.fleet.ask(server, AdminCommand::Log { with_phases, journal_end })? {
+            AdminReport::Log(log) => Ok(committed_log(*log, &self.account_map, &map)),
+            other => Err(unexpected(server, other)),
+        }
     }
 
     /// Fetches one slot of a server's log.
@@ -507,6 +490,25 @@ impl RunServers {
         self.collect_elections();
         let listed = self.elections.iter().filter(|(key, _)| !self.early_elections.contains(key));
         listed.map(|(_, election)| *election).collect()
+    }
+}
+
+/// Adds the scopes of the transactions to the log that a server has reported.
+pub(crate) fn committed_log(log: CommittedLogReport, accounts: &AccountMap, map: &BucketMap) -> CommittedLog {
+    let CommittedLogReport { listing: Listing { committed, gaps, .. }, keys, phases, events, ballots } = log;
+    let line = |l: Committed| {
+        let scope = accounts.scope_of(&l.transfer)?;
+        Some(LogLine { slot: l.slot, id: l.id, transfer: l.transfer, scope })
+    };
+    CommittedLog {
+        lines: committed.into_iter().filter_map(line).collect(),
+        gaps,
+        keys,
+        phases,
+        ballots,
+        payments: events.iter().filter_map(|(position, event)| payment(position, event, map)).collect(),
+        journal_start: events.start,
+        has_journal_gap: events.starts_after_gap(),
     }
 }
 

@@ -67,6 +67,8 @@ pub enum Input {
     Leave,
     /// An operator requests that the given peer lead. Only a leader acts on this input.
     HandOver(NodeId),
+    /// A story makes this server start phase 1, without a timeout or a pre-vote.
+    Campaign,
     /// A peer refuses connections and has closed its own, so its process has probably ended.
     Stopped(NodeId),
     /// The server resumes after it was disconnected with its timers stopped.

@@ -43,7 +43,7 @@ use crate::base::types::{
 use crate::coordinator::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::coordinator::{self, LinkEvent, Recoverer, RecoveryInput};
 use crate::paxos::disk_space::record_bytes;
-use crate::paxos::{Message, Replica, Standing};
+use crate::paxos::{self, Message, Replica, Standing};
 use crate::shard::digests::DigestComparison;
 use crate::shard::disk_reads::DiskReads;
 use crate::shard::io::CoreSettings;
@@ -385,6 +385,11 @@ impl Shard {
                 self.key_clock.request_tick_now(now, &self.bank, &self.settings.limits);
             }
             Input::HandOver(to) => self.begin_handover(now, to),
+            Input::Campaign if self.rollback.is_suspended() || !self.replica.is_voter() => {
+                let what = "the campaign, because it may not vote yet";
+                out.paxos.events.push(paxos::Event::Ignored { from: self.id(), what });
+            }
+            Input::Campaign => self.replica.campaign(now, &mut out.paxos),
             Input::Found => self.begin_founding(now, out),
             Input::Grow { .. } | Input::Split(_) if !self.is_established_leader() => {}
             Input::Grow { total } => propose_growth(total, &self.bank, &mut self.requests),

@@ -140,12 +140,18 @@ pub fn attempt_recorded(
     trace: TraceSink,
     recorder: Option<&Recorder>,
 ) -> Result<SeedSummary, SeedViolation> {
+    catch_violation(|| run_recorded(seed, trace, recorder)).map_err(|(message, place)| SeedViolation {
+        seed,
+        message,
+        place,
+    })
+}
+
+/// Runs a part of a simulation. If that panics, returns the message and the place of the panic.
+pub(crate) fn catch_violation<T>(simulate: impl FnOnce() -> T) -> Result<T, (String, String)> {
     install_panic_hook();
     CATCHING.set(true);
-    let result = catch_unwind(AssertUnwindSafe(|| run_recorded(seed, trace, recorder)));
+    let result = catch_unwind(AssertUnwindSafe(simulate));
     CATCHING.set(false);
-    result.map_err(|_| {
-        let (message, place) = CAUGHT.take().unwrap_or_default();
-        SeedViolation { seed, message, place }
-    })
+    result.map_err(|_| CAUGHT.take().unwrap_or_default())
 }

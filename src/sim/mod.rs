@@ -1,6 +1,6 @@
 //! A deterministic simulator in virtual time. It runs the production core, the write-ahead log on a
 //! disk that loses unsynced data, and the turn (one iteration of a server's event loop) that all
-//! drivers share. A seed or a script determines everything.
+//! drivers share. A seed or a story determines everything.
 //!
 //! * `world` runs servers and coordinators, with their disks, clocks and network.
 //! * `faults` injects faults into all of these, at random or in scenarios that attack one rule.
@@ -11,6 +11,7 @@
 //!   also times failures beside a sick server.
 //! * `reshard` moves the accounts of a bank between the phases of its run.
 //! * `slow_disks` and `busy_accounts` run a bank under one lasting strain.
+//! * `stage` tells what happens in the world of a story, and strikes where the story says.
 //! * [`MemoryBuilder`] starts a bank without faults, for tests that play a schedule of their own.
 //! * A *run* is one execution of a seed. A [`Plan`] is drawn from the seed, and `chaos` executes
 //!   it: it injects faults, then *heals* (repairs) them, and then the bank must become quiescent.
@@ -33,9 +34,11 @@ mod reshard;
 pub mod serializability;
 mod slow_disks;
 pub mod soak;
+pub(crate) mod stage;
 pub mod workload;
 pub(crate) mod world;
 
+pub(crate) use attempt::catch_violation;
 pub use attempt::{SeedViolation, attempt, attempt_recorded, run};
 pub use builder::MemoryBuilder;
 pub use chaos::{SeedSummary, decided_logs, ledger_transcript};

@@ -151,7 +151,7 @@ function titleOf(row) {
   if (row.kind === "balance") return `Balance of ${row.account}`;
   if (row.isNeedless) return `${row.server} is ${ALREADY[row.kind]}`;
   if (CHANGES[row.kind]) return `${list(serversOf(row))} ${verb(serversOf(row), ...CHANGES[row.kind])}`;
-  if (row.kind === "start") return row.set.name === "typed" ? "Before the next command" : "Before the first row";
+  if (row.kind === "start") return row.title ?? (row.set.name === "typed" ? "Before the next command" : "Before the first row");
   if (row.kind === "end") return "Before the bank is replaced";
   if (row.kind === "partition") return `Partition ${row.groups.map((group) => `[${group.join(", ")}]`).join(" ")}`;
   if (row.kind === "heal") return "The network heals";

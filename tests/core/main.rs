@@ -18,6 +18,7 @@ mod report;
 #[path = "../support/schema.rs"]
 mod schema;
 mod sim;
+mod stories;
 mod testset;
 mod tidy;
 mod wal;

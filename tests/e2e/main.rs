@@ -80,6 +80,7 @@ mod split;
 mod start;
 mod statement;
 mod stored;
+mod stories;
 #[path = "../support/mod.rs"]
 mod support;
 mod syncs;

@@ -38,7 +38,7 @@
 //!   cover them.
 //! * Earlier levels of rules, exclusive locks, and changes of the rules. The simulator covers them.
 //! * The agreement of a cluster on the wall time (L4), freezing, and reservations of named
-//!   accounts. The simulator and the golden scripts cover them.
+//!   accounts. The simulator and the golden stories cover them.
 //! * Witnesses (W4), whose messages would multiply the states. The simulator covers them.
 //! * Reading entries back from disk for a server that lags far behind, full windows, renewed
 //!   sessions, moving marks, and expiring sessions (T7).

@@ -13,7 +13,7 @@ use crate::terminal::print::layout::{Grid, cluster, count, fold, joined, stack};
 use crate::transport::admin::held_locks::{HeldLock, HeldLocks};
 
 const NO_LOCKS: &str = "No account is locked. A transfer across shards holds its locks from the YES votes until its \
-    outcome, usually for a few milliseconds. `help CF` shows how to stop one in between.";
+    outcome, usually for a few milliseconds.";
 const LEGEND: &str = "Each of these shards has voted YES. It keeps the account locked until the outcome is in its log, \
     and applies the change if that is a commit.";
 
@@ -36,8 +36,8 @@ struct LockRow {
 }
 
 /// Formats a table with a row for each locked account of each transaction, and the servers that
-/// hold the lock. A long table is abridged.
-pub(crate) fn table(servers: &[ServerLocks], letters: Letters) -> String {
+/// hold the lock. A long table is abridged. `advice` follows if there is no lock.
+pub(crate) fn table(servers: &[ServerLocks], letters: Letters, advice: &str) -> String {
     let mut holders: VecMap<LockRow, Vec<String>> = VecMap::new();
     let mut notes = Vec::new();
     for ServerLocks { server, shard, state, locks } in servers {
@@ -66,7 +66,7 @@ pub(crate) fn table(servers: &[ServerLocks], letters: Letters) -> String {
     if holders.is_empty() {
         let has_answer = servers.iter().any(|server| server.locks.is_ok());
         if has_answer {
-            notes.push(NO_LOCKS.into());
+            notes.push(format!("{NO_LOCKS} {advice}"));
         }
         return fold(&stack(notes));
     }

@@ -35,9 +35,8 @@ use crate::terminal::print::layout::Tone;
 /// The maximum number of commands in the history.
 const MAX_HISTORY: usize = 1000;
 
-/// Reads commands. If standard input is not a terminal, it reads plain lines and shows no prompt.
-pub(crate) struct Prompt {
-    language: Language,
+/// Reads lines. If standard input is not a terminal, it reads plain lines and shows no prompt.
+pub(crate) struct LineReader {
     /// Asks the editor's thread to read one line. Each message is the prompt text to show.
     read_requests: Sender<String>,
     lines: Receiver<Result<String, ReadlineError>>,
@@ -46,14 +45,12 @@ pub(crate) struct Prompt {
     /// The original settings of the terminal, for restoring them after a signal: the editor changes
     /// them while it reads a line.
     terminal: Option<Termios>,
-    /// The accounts that the user's commands have written as letters.
-    pub letters: Letters,
 }
 
-impl Prompt {
-    /// Starts the editor's thread. If `persists_history` is set, the history is loaded from a file,
-    /// and new lines are appended to that file.
-    pub(crate) fn new(language: Language, persists_history: bool) -> io::Result<Prompt> {
+impl LineReader {
+    /// Starts the editor's thread, which completes the words of `language`. If `persists_history`
+    /// is set, the history is loaded from a file, and new lines are appended to that file.
+    pub(crate) fn new(language: Option<Language>, persists_history: bool) -> io::Result<LineReader> {
         let (read_requests, prompts) = unbounded::<String>();
         let (send, lines) = unbounded();
         let terminal = tcgetattr(io::stdin()).ok();
@@ -72,38 +69,18 @@ impl Prompt {
             }
         };
         std::thread::Builder::new().name("prompt".into()).spawn(edit)?;
-        Ok(Prompt {
-            language,
-            read_requests,
-            lines,
-            pasted: VecDeque::new(),
-            terminal,
-            letters: Letters::default(),
-        })
+        Ok(LineReader { read_requests, lines, pasted: VecDeque::new(), terminal })
     }
 
-    /// Reads lines until one is a valid command, and reports errors on standard error. Returns
-    /// `None` for an empty line. The end of the input, and Ctrl-C on an empty line, mean
-    /// [`PromptCommand::Quit`].
+    /// Reads a line. Returns `None` at the end of the input, and for Ctrl-C on an empty line.
     ///
     /// # Errors
     ///
     /// The error has the kind `Interrupted` if `interrupt` receives a message.
-    pub(crate) fn read(
-        &mut self,
-        prompt: &str,
-        interrupt: &Receiver<()>,
-    ) -> io::Result<Option<PromptCommand>> {
+    pub(crate) fn read(&mut self, prompt: &str, interrupt: &Receiver<()>) -> io::Result<Option<String>> {
         loop {
-            while let Some(line) = self.pasted.pop_front() {
-                match self.language.parse(&line) {
-                    Ok(Some(command)) => {
-                        self.letters.extend(command.letters(&line));
-                        return Ok(Some(command));
-                    }
-                    Ok(None) => {}
-                    Err(why) => print::note(why),
-                }
+            if let Some(line) = self.pasted.pop_front() {
+                return Ok(Some(line));
             }
             // If the editor's thread has exited, its last message on `lines` says why.
             let _ = self.read_requests.send(prompt.to_string());
@@ -117,16 +94,58 @@ impl Prompt {
                 }
             };
             match line {
-                Ok(text) if text.trim().is_empty() => return Ok(None),
+                Ok(text) if text.trim().is_empty() => return Ok(Some(String::new())),
                 // Some terminals always use bracketed paste, so several lines may arrive as one
                 // text.
-                Ok(text) => self.pasted.extend(text.lines().map(String::from)),
-                Err(ReadlineError::Eof | ReadlineError::Interrupted) => return Ok(Some(PromptCommand::Quit)),
+                Ok(text) => {
+                    self.pasted.extend(text.lines().filter(|line| !line.trim().is_empty()).map(String::from))
+                }
+                Err(ReadlineError::Eof | ReadlineError::Interrupted) => return Ok(None),
                 // The size of the window changed. Ask for the line again.
                 Err(ReadlineError::Signal(_)) => {}
                 Err(error) => return Err(into_io(error)),
             }
         }
+    }
+}
+
+/// Reads the commands of a [`Language`].
+pub(crate) struct Prompt {
+    language: Language,
+    lines: LineReader,
+    /// The accounts that the user's commands have written as letters.
+    pub letters: Letters,
+}
+
+impl Prompt {
+    /// See [`LineReader::new`].
+    pub(crate) fn new(language: Language, persists_history: bool) -> io::Result<Prompt> {
+        let lines = LineReader::new(Some(language), persists_history)?;
+        Ok(Prompt { language, lines, letters: Letters::default() })
+    }
+
+    /// Reads lines until one is a valid command, and reports errors on standard error. Returns
+    /// `None` for an empty line. The end of the input means [`PromptCommand::Quit`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`LineReader::read`].
+    pub(crate) fn read(
+        &mut self,
+        prompt: &str,
+        interrupt: &Receiver<()>,
+    ) -> io::Result<Option<PromptCommand>> {
+        while let Some(line) = self.lines.read(prompt, interrupt)? {
+            match self.language.parse(&line) {
+                Ok(command) => {
+                    self.letters
+                        .extend(command.as_ref().map(|command| command.letters(&line)).unwrap_or_default());
+                    return Ok(command);
+                }
+                Err(why) => print::note(why),
+            }
+        }
+        Ok(Some(PromptCommand::Quit))
     }
 }
 
@@ -138,7 +157,7 @@ struct LineEditor {
 }
 
 impl LineEditor {
-    fn new(language: Language, persists_history: bool) -> io::Result<LineEditor> {
+    fn new(language: Option<Language>, persists_history: bool) -> io::Result<LineEditor> {
         // Without bracketed paste, each pasted line runs when its end arrives, like a typed one.
         let config = Config::builder()
             .completion_type(CompletionType::List)
@@ -196,7 +215,7 @@ impl ConditionalEventHandler for ClearFirst {
 
 /// Provides the editor with hints, completion and highlighting.
 struct EditorHelper {
-    language: Language,
+    language: Option<Language>,
     files: FilenameCompleter,
     has_colours: bool,
 }
@@ -229,7 +248,7 @@ impl Hinter for EditorHelper {
         if !self.has_colours || at != line.len() {
             return None;
         }
-        let (shown, accepted_len) = self.language.hint(line)?;
+        let (shown, accepted_len) = self.language?.hint(line)?;
         Some(CommandHint { shown, accepted_len })
     }
 }
@@ -260,7 +279,7 @@ impl Completer for EditorHelper {
         if takes_file(typed) {
             return self.files.complete(line, at, context);
         }
-        let (start, words) = self.language.completions(typed);
+        let (start, words) = self.language.map_or((at, Vec::new()), |language| language.completions(typed));
         Ok((start, words.into_iter().map(|word| Pair { display: word.clone(), replacement: word }).collect()))
     }
 }

@@ -252,6 +252,12 @@ impl World {
         if let Err(broken) = self.ledger_transcript().check() {
             panic!("{broken}");
         }
+        self.check_numbered_transcript()
+    }
+
+    /// Like [`World::check_transcripts`], for numbered accounts alone. The other check needs a
+    /// unique memo on each request.
+    pub(crate) fn check_numbered_transcript(&self) -> bool {
         for (_, SubmittedOp { op, outcomes, .. }) in self.all_submissions() {
             if let (Some(keyed), Some(Outcome::Write(WriteOutcome::Refused(_)))) =
                 (WithKey::of(op), outcomes.last())

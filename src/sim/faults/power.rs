@@ -177,6 +177,13 @@ impl World {
         }
     }
 
+    /// Draws the time at which the other end notices that a connection has ended. In a story, the
+    /// packets that are under way arrive before that.
+    fn draw_notice_time(&mut self) -> Time {
+        let earliest_us = if self.stage.is_some() { 2 * self.network.weather.max_delay_us } else { 0 };
+        Time(self.now.0 + earliest_us.max(1 + self.rng.below(20_000)))
+    }
+
     /// Closes the connections to server `id`, and lets their owners notice after a delay.
     fn drop_clients(&mut self, id: NodeId) {
         let mut gone: BTreeSet<(ClientId, Endpoint)> =
@@ -184,7 +191,7 @@ impl World {
         // This includes connections that are still being opened.
         gone.extend(self.connections.to(id));
         for (connection, owner) in gone {
-            let at = Time(self.now.0 + 1 + self.rng.below(20_000));
+            let at = self.draw_notice_time();
             // An unplugged cable transmits no reset, so a timeout of the operating system closes
             // the connection.
             if self.connections.mark_silent(owner, id, connection) {
@@ -197,7 +204,7 @@ impl World {
     /// delay.
     pub(crate) fn drop_connections(&mut self, owner: Endpoint) {
         for (server, connection) in self.connections.remove_all_of(owner) {
-            let at = Time(self.now.0 + 1 + self.rng.below(20_000));
+            let at = self.draw_notice_time();
             let packet = Packet::Close(connection);
             let to = Endpoint::Server(server);
             let packet = Box::new(packet);
@@ -344,6 +351,9 @@ impl World {
         self.coverage.see_if(misled, Seen::StartedWithWrongState);
         let copy = running.shard.bank().ledger().copy_status();
         self.coverage.see_if(copy.is_some_and(|copy| copy.next > 0), Seen::RestartedDuringCopy);
+        if let Some(stage) = &mut self.stage {
+            stage.watch_start(self.now, &running.shard);
+        }
         server.running = Some(running);
         if let Some(tap) = &mut server.tap {
             tap.note_restart();

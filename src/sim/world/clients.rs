@@ -15,6 +15,7 @@ use crate::coordinator::{
 use crate::ledger::{Cause, Field};
 use crate::sim::checks::bounds;
 use crate::sim::coverage::Seen;
+use crate::sim::stage::Topic;
 use crate::sim::world::clock::SimClock;
 use crate::sim::world::network::{Endpoint, Packet};
 use crate::sim::world::{Options, World, text};
@@ -336,6 +337,9 @@ impl World {
             client.coordinator.step(local, input, &mut out);
         }
         client.coordinator.step(local, coordinator::Input::TurnEnd, &mut out);
+        let stage = self.stage.as_mut();
+        let told_crash =
+            stage.and_then(|stage| stage.watch_coordinator(now, id, &client.submissions, &mut out));
         if let Some(recorder) = &self.recorder {
             recorder.add(trace::coordinator_sends(now, place, &client.coordinator, &out.send));
         }
@@ -376,7 +380,10 @@ impl World {
         for coordinator::OpAnswer { tag, outcome, .. } in out.answers {
             self.record_answer(id, tag, outcome);
         }
-        if let Some(at) = deadline {
+        if let Some(text) = told_crash {
+            self.stage().tell(now, Topic::Protocol, text);
+            self.kill_client(id);
+        } else if let Some(at) = deadline {
             self.wake(me, at);
         }
     }
@@ -404,6 +411,8 @@ impl World {
             if let Some(connection) = self.connections.get_open(me, to) {
                 self.remember_probe(connection, &request);
                 self.send(self.now, me, Endpoint::Server(to), Packet::Request(connection, request));
+            } else {
+                self.watch_unsent(me, to, request);
             }
         }
     }
@@ -596,7 +605,7 @@ fn declined(cause: Cause) -> Seen {
     }
 }
 
-fn outcome_text(outcome: &Outcome) -> String {
+pub(crate) fn outcome_text(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Write(WriteOutcome::Committed) => "committed".into(),
         _ if let Some(reason) = outcome.reason() => format!("aborted: {reason}"),

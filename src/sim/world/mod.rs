@@ -33,11 +33,12 @@ use crate::shard::{Input, PeerMessage};
 use crate::sim::checks::acceptances::first_disk;
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::{Coverage, Seen};
+use crate::sim::stage::Stage;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::clients::{SimClient, SubmittedOp};
 use crate::sim::world::clock::SimClock;
 use crate::sim::world::connections::Connections;
-use crate::sim::world::network::{Endpoint, Packet, SimNetwork, Weather};
+use crate::sim::world::network::{Endpoint, Obstacle, Packet, SimNetwork, Weather};
 use crate::sim::world::old_logs::OldLogs;
 use crate::sim::world::rollout::Rollout;
 use crate::sim::world::schedule::{Schedule, WorldEvent};
@@ -111,7 +112,7 @@ pub struct World {
     pub checker: Checker,
     pub coverage: Coverage,
     pub hash: TraceHash,
-    /// The readable log of the run, with [`TraceSink::Keep`]. Scripts remove the lines that they
+    /// The readable log of the run, with [`TraceSink::Keep`]. Stories remove the lines that they
     /// have read.
     pub log: Vec<String>,
     /// Whether the readable log contains heartbeats and other frequent messages.
@@ -141,6 +142,8 @@ pub struct World {
     pub(crate) next_client: u32,
     pub(crate) next_tag: u64,
     pub(crate) recorder: Option<Recorder>,
+    /// Only the world of a story has one.
+    pub(crate) stage: Option<Box<Stage>>,
 }
 
 impl World {
@@ -178,6 +181,7 @@ impl World {
             next_client: 1,
             next_tag: 1,
             recorder: None,
+            stage: None,
         };
         let old_logs = OldLogs::draw(&mut world);
         for id in roster.servers() {
@@ -246,7 +250,10 @@ impl World {
         let Some((at, event)) = self.events.take(self.servers.len()) else { return false };
         self.now = at;
         match event {
-            WorldEvent::Arrive { from, to, packet } => self.arrive(from, to, *packet),
+            WorldEvent::Arrive { from, to, packet } if self.stage.is_some() => {
+                self.arrive_on_stage(from, to, *packet)
+            }
+            WorldEvent::Arrive { from, to, packet } => _ = self.arrive(from, to, *packet),
             WorldEvent::Wake(endpoint) if self.events.take_turn(at, endpoint) => match endpoint {
                 Endpoint::Server(id) => self.server_turn(id),
                 Endpoint::Client(id) => self.client_turn(id),
@@ -292,7 +299,14 @@ impl World {
     }
 
     pub(crate) fn send(&mut self, at: Time, from: Endpoint, to: Endpoint, packet: Packet) {
-        for (arrival, packet) in self.network.route(&mut self.rng, at, from, to, packet) {
+        let watched = self.stage.is_some().then(|| packet.clone());
+        let arrivals = self.network.route(&mut self.rng, at, from, to, packet);
+        if let (Some(stage), Some(packet)) = (&mut self.stage, watched) {
+            let obstacle = arrivals.is_empty().then(|| self.network.obstacle(from, to));
+            stage.watch_departure(self.now, from, to, &packet, obstacle);
+        }
+
+        for (arrival, packet) in arrivals {
             self.schedule(arrival, WorldEvent::Arrive { from, to, packet: Box::new(packet) });
         }
     }
@@ -306,12 +320,17 @@ impl World {
 
     /// Delivers all packets that were delayed, in order, including requests whose sender is gone.
     pub fn release(&mut self) {
-        for (from, to, packet) in self.network.release() {
+        self.release_links(self.now, |_, _| true);
+    }
+
+    /// Like [`World::release`], for the links that `is_meant` selects. The packets arrive `at`.
+    pub(crate) fn release_links(&mut self, at: Time, is_meant: impl Fn(Endpoint, Endpoint) -> bool) {
+        for (from, to, packet) in self.network.release_links(is_meant) {
             let packet = match packet {
                 Packet::Request(_, request) if !self.is_alive(from) => Packet::Late(request),
                 packet => packet,
             };
-            self.schedule(self.now, WorldEvent::Arrive { from, to, packet: Box::new(packet) });
+            self.schedule(at, WorldEvent::Arrive { from, to, packet: Box::new(packet) });
         }
     }
 
@@ -323,18 +342,24 @@ impl World {
         self.release();
     }
 
-    fn arrive(&mut self, from: Endpoint, to: Endpoint, packet: Packet) {
-        let cable = |s: &Self, p| matches!(p, Endpoint::Server(id) if s.servers[&id].is_unplugged);
-        if self.network.drops(from, to) || cable(self, from) || cable(self, to) {
-            return;
+    /// Passes a packet to its receiver. Returns the obstacle if there is one.
+    pub(crate) fn arrive(&mut self, from: Endpoint, to: Endpoint, packet: Packet) -> Option<Obstacle> {
+        if self.network.drops(from, to) {
+            return Some(Obstacle::Cut);
+        }
+        let is_unplugged =
+            |end: &Endpoint| matches!(end, Endpoint::Server(id) if self.servers[id].is_unplugged);
+        if let Some(end) = [from, to].into_iter().find(is_unplugged) {
+            return Some(Obstacle::Down(end));
         }
         self.hash.add(&(self.now, from, to, &packet));
         if !self.is_alive(to) {
             if let (Packet::Open(id), Endpoint::Server(_)) = (&packet, to) {
                 self.send(self.now, to, from, Packet::Reset(*id));
             }
-            return;
+            return Some(Obstacle::Down(to));
         }
+
         match (packet, to, from) {
             (Packet::Peer(message), Endpoint::Server(id), Endpoint::Server(from)) => {
                 self.see_message(id, &message);
@@ -353,6 +378,7 @@ impl World {
                     self.push(id, Input::Request { client, request });
                 } else {
                     self.send(self.now, to, from, Packet::Reset(client));
+                    return Some(Obstacle::Closed);
                 }
             }
             (Packet::Late(request), Endpoint::Server(id), _) => {
@@ -369,9 +395,12 @@ impl World {
                 }
             }
             (Packet::Response(connection, response), _, Endpoint::Server(server)) => {
-                if self.connections.get_open(to, server) == Some(connection) {
-                    self.pass_to_coordinator(to, LinkEvent::Response { from: server, response });
+                // In a story, what a server has sent arrives although it has crashed since.
+                let is_last_word = self.stage.is_some() && self.connections.has(to, server, connection);
+                if self.connections.get_open(to, server) != Some(connection) && !is_last_word {
+                    return Some(Obstacle::Closed);
                 }
+                self.pass_to_coordinator(to, LinkEvent::Response { from: server, response });
             }
             (Packet::Reset(connection), _, Endpoint::Server(server)) => {
                 if self.connections.has(to, server, connection) {
@@ -380,6 +409,7 @@ impl World {
             }
             (packet, ..) => panic!("the world cannot deliver {packet:?} from {from} to {to}"),
         }
+        None
     }
 
     /// Puts `input` into a server's inbox, and schedules the server's turn.

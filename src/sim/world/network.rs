@@ -137,6 +137,29 @@ impl Packet {
     }
 }
 
+/// The reason why a packet does not reach its receiver.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Obstacle {
+    Lost,
+    Delayed,
+    Cut,
+    Down(Endpoint),
+    /// The connection to which the packet belongs has ended.
+    Closed,
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Obstacle::Lost => f.write_str("lost"),
+            Obstacle::Delayed => f.write_str("delayed"),
+            Obstacle::Cut => f.write_str("cut"),
+            Obstacle::Down(endpoint) => write!(f, "{endpoint} is down"),
+            Obstacle::Closed => f.write_str("connection closed"),
+        }
+    }
+}
+
 /// The behaviour of links. Probabilities are per thousand.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Weather {
@@ -246,8 +269,27 @@ impl SimNetwork {
 
     /// Resumes all links, and returns the packets that waited, in order.
     pub fn release(&mut self) -> Vec<(Endpoint, Endpoint, Packet)> {
-        self.paused.clear();
-        std::mem::take(&mut self.parked)
+        self.release_links(|_, _| true)
+    }
+
+    /// Like [`SimNetwork::release`], for the links that `is_meant` selects.
+    pub(crate) fn release_links(
+        &mut self,
+        is_meant: impl Fn(Endpoint, Endpoint) -> bool,
+    ) -> Vec<(Endpoint, Endpoint, Packet)> {
+        self.paused.retain(|(from, to)| !is_meant(*from, *to));
+        self.parked.extract_if(.., |(from, to, _)| is_meant(*from, *to)).collect()
+    }
+
+    /// The reason why [`SimNetwork::route`] has returned no arrival for a packet on this link.
+    pub(crate) fn obstacle(&self, from: Endpoint, to: Endpoint) -> Obstacle {
+        if self.cut.contains_key(&(from, to)) {
+            Obstacle::Cut
+        } else if self.paused.contains(&(from, to)) {
+            Obstacle::Delayed
+        } else {
+            Obstacle::Lost
+        }
     }
 
     /// The arrival time of the last packet in flight.

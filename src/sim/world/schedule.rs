@@ -79,6 +79,14 @@ impl Schedule {
         Some(next)
     }
 
+    /// The packets in flight as (from, to, packet), in the order of their arrival.
+    pub(crate) fn packets(&self) -> impl Iterator<Item = (Endpoint, Endpoint, &Packet)> {
+        self.events.iter().filter_map(|(_, event)| match event {
+            WorldEvent::Arrive { from, to, packet } => Some((*from, *to, &**packet)),
+            _ => None,
+        })
+    }
+
     /// Removes the packets in flight for which `is_taken` returns true, and returns them as (from,
     /// to, packet) in the order of their arrival.
     pub(crate) fn remove_packets(

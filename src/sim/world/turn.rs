@@ -12,6 +12,7 @@ use crate::shard::{self, Input, PeerMessage, drive};
 use crate::sim::checks::bounds;
 use crate::sim::checks::checker::Observed;
 use crate::sim::coverage::Seen;
+use crate::sim::stage::{Topic, WatchedOutbox};
 use crate::sim::world::disk::{FaultyLog, OverwriteFault};
 use crate::sim::world::network::{Endpoint, Packet};
 use crate::sim::world::outbox::{Outbox, Sent, TimedOutput};
@@ -92,7 +93,7 @@ impl World {
         self.see_clock_readings(&inputs);
         inputs.extend(self.read_wall_clock(id));
         let seek_us = self.seek_us;
-        let server = self.server(id);
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
         let meter = server.disk.meter.clone();
         let local = server.clock.local(now);
         let sync_us = sync_us * server.disk_slowness;
@@ -102,10 +103,13 @@ impl World {
         let mut outbox = Outbox::new(now, sync_us).with_reads(meter.clone(), seek_us);
         let mut log = FaultyLog::for_turn(&mut running.wal, server.overwriting);
         let shard = &mut running.shard;
+        let mut ports =
+            WatchedOutbox::new(&mut outbox, self.stage.as_deref_mut(), id, &server.disk, &server.clients);
         let done = match &mut server.tap {
-            None => drive::turn(local, shard, &mut log, inputs, &mut outbox),
-            Some(tap) => tap.turn(local, shard, &mut log, inputs, &mut outbox, |outbox| outbox.at),
+            None => drive::turn(local, shard, &mut log, inputs, &mut ports),
+            Some(tap) => tap.turn(local, shard, &mut log, inputs, &mut ports, |ports| ports.outbox.at),
         };
+        let told_crash = ports.finish();
         let loses_write =
             log.has_struck() && done.is_ok() && server.overwriting == OverwriteFault::WriteIsLost;
         let died_overwriting = log.has_struck() && done.is_err();
@@ -136,7 +140,10 @@ impl World {
                 self.dispatch(at, id, sent);
             }
         }
-        if let Err(e) = done {
+        if let Some(text) = told_crash {
+            self.stage().tell(now, Topic::Protocol, text);
+            self.crash(id);
+        } else if let Err(e) = done {
             self.stop_failed(id, &e, died_overwriting);
         } else if loses_write {
             self.lose_write(id);
@@ -324,6 +331,7 @@ impl World {
                     // The event loop does the same: it answers a request that it cannot send by
                     // reporting the lost connection.
                     self.pass_to_coordinator(me, LinkEvent::Disconnected(to));
+                    self.watch_unsent(me, to, request);
                 }
             }
             Sent::Testimony(to, testimony) => {

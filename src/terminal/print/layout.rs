@@ -309,7 +309,7 @@ pub(crate) fn shape(topology: &Topology) -> String {
 
 static WRAPS_PARAGRAPHS: AtomicBool = AtomicBool::new(true);
 
-pub(super) fn set_wrapping(wraps: bool) {
+pub(crate) fn set_wrapping(wraps: bool) {
     WRAPS_PARAGRAPHS.store(wraps, Ordering::Relaxed);
 }
 

@@ -44,7 +44,8 @@ use crate::sim::serializability::ledger::AppliedEvent;
 use crate::sim::world::text;
 
 /// Identifies a transaction as its client knows it: the client's number, and the fingerprint of its
-/// transfers. Without a key or a client-chosen id, a client never submits the same transfers twice.
+/// transfers. Without a key or a client-chosen id, only the clients of stories submit the same
+/// transfers twice.
 type ClientTransfer = (u32, Fingerprint);
 
 /// Identifies a transaction in the logs: its id, and its fingerprint if a client chose the id.
@@ -113,6 +114,9 @@ pub struct Checker {
     never_sent: BTreeSet<ClientTransfer>,
     /// Transfers whose outcome was reported as unknown.
     unknown: BTreeSet<ClientTransfer>,
+    /// The clients that have submitted a transfer twice. Their answers cannot be matched with ids,
+    /// so only the search for a serial order checks them.
+    pub(crate) repeating_clients: BTreeSet<u32>,
     /// The decided slot when a read or probe arrived, by server, client and request number.
     arrivals: VecMap<(NodeId, ClientId, u64), Slot>,
     sent_votes: SentVotes,
@@ -172,6 +176,7 @@ impl Checker {
             sessions: SessionHistory::default(),
             never_sent: BTreeSet::new(),
             unknown: BTreeSet::new(),
+            repeating_clients: BTreeSet::new(),
             arrivals: VecMap::new(),
             sent_votes: SentVotes::default(),
             in_transit: 0,
@@ -504,6 +509,9 @@ impl Checker {
                 }
                 _ => continue,
             };
+            if self.repeating_clients.contains(&client) {
+                continue;
+            }
             for (seq, fingerprint) in range.seqs().zip(fingerprints) {
                 let id = TxnId { session: range.session, seq };
                 let client_transfer = (client, fingerprint);
@@ -532,6 +540,9 @@ impl Checker {
 
     /// Checks the outcome that `client` received for a transaction whose id its coordinator chose.
     pub(crate) fn check_outcome(&mut self, client: u32, fingerprint: Fingerprint, outcome: &Outcome) {
+        if self.repeating_clients.contains(&client) {
+            return;
+        }
         let client_transfer = (client, fingerprint);
         let (commit, id) = match (outcome, self.ids.get(&client_transfer)) {
             (Outcome::Write(WriteOutcome::Committed), Some(id)) => (true, *id),
