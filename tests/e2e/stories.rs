@@ -66,7 +66,7 @@ fn a_mistake_is_refused_before_anything_runs() {
 fn the_prompt_lists_the_messages_in_flight_and_enter_delivers_the_next() {
     let dir = temp();
     let story = put(dir.path(), "a.story", "transfer 1 2 3\nstep\n");
-    let arguments = ["run", &story, "--trace", &dir.path().display().to_string(), "--interactive"];
+    let arguments = ["run", &story, "--trace", &dir.path().display().to_string()];
     let out = typed(&arguments, "\nlose Accept S1 S3\nnonsense\n\nquit\nstatus\n");
 
     let mut rest = out.as_str();

@@ -86,7 +86,7 @@ fn the_tour_runs_on_other_banks() {
     assert!(ran.sets().len() == 6 && ran.err.contains("the tour describes the usual bank"), "{ran:?}");
 }
 
-/// Runs the last set of the tour in `dir`, and returns the commands in its last three lines.
+/// Runs the last set of the tour in `dir`, and returns the commands in its last four lines.
 fn last_commands(dir: &Path) -> Vec<String> {
     let pages = temp();
     let mut command = bank(&["run", "--from-set", "6"]);
@@ -95,26 +95,30 @@ fn last_commands(dir: &Path) -> Vec<String> {
 
     let lines = Vec::from_iter(out.lines());
     let command = |line: &&str| line.trim().split_once("  ").expect(&out).0.to_string();
-    lines[lines.len() - 3..].iter().map(command).collect()
+    lines[lines.len() - 4..].iter().map(command).collect()
 }
 
 #[test]
-fn the_tour_ends_with_commands_for_a_partition_a_reshard_and_any_file() {
+fn the_tour_ends_with_commands_for_a_partition_a_reshard_a_story_and_any_file() {
     let checkout = Path::new(env!("CARGO_MANIFEST_DIR"));
     assert_eq!(
         last_commands(checkout),
         [
             "make run data/partition/adopted.csv",
             "make run data/reshard.csv ARGS=--apply-reshard",
+            "make run data/stories/duel.story",
             "make run FILE"
         ]
     );
 
     let elsewhere = last_commands(temp().path());
-    assert_eq!(elsewhere[2], "bank run FILE");
-    for (line, promised) in elsewhere.iter().zip(["partition [S1]", "The accounts have moved"]) {
+    assert_eq!(elsewhere[3], "bank run FILE");
+    for (line, promised) in
+        elsewhere.iter().zip(["partition [S1]", "The accounts have moved", "S2 starts phase 1"])
+    {
         let mut command = bank(&Vec::from_iter(line.split(' ').skip(1)));
-        command.current_dir(checkout);
+        let pages = temp();
+        command.current_dir(checkout).env("TMPDIR", pages.path());
         let out = Running::start(command).finish().with_code(0).out;
         assert!(out.contains(promised), "`{line}`:\n{out}");
     }
