@@ -297,9 +297,11 @@ fn monthly_statements_with_ids_or_balances_need_no_further_flag() {
 #[test]
 fn balances_do_not_prove_rows_that_add_up_to_nothing() {
     let all = start();
+    // The balances of only two such rows would fit in either order, and so would prove nothing.
     let file = |word: &str| {
         format!(
-            "Date,Description,Amount,Balance\n2026-11-02,{word},-12,-12\n2026-11-02,Funding {word},12,0\n"
+            "Date,Description,Amount,Balance\n2026-11-02,{word},-12,-12\n2026-11-02,Funding {word},5,-7\n\
+             2026-11-02,Rest of {word},7,0\n"
         )
     };
     import_statement(&all, &file("pending purchase"), "me/EUR", PLAIN).with_code(0);
