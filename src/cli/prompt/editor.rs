@@ -138,8 +138,9 @@ impl Prompt {
         while let Some(line) = self.lines.read(prompt, interrupt)? {
             match self.language.parse(&line) {
                 Ok(command) => {
-                    self.letters
-                        .extend(command.as_ref().map(|command| command.letters(&line)).unwrap_or_default());
+                    if let Some(command) = &command {
+                        self.letters.extend(command.letters(&line));
+                    }
                     return Ok(command);
                 }
                 Err(why) => print::note(why),

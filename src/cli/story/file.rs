@@ -134,7 +134,9 @@ impl Story {
                 continue;
             }
             print_output(&output, print);
-            if let (Some((rule, expected)), Expectations::Check) = (&paragraph.expected, expectations) {
+            if expectations == Expectations::Check
+                && let Some((rule, expected)) = &paragraph.expected
+            {
                 self.compare(*rule, expected, &output)?;
             }
         }

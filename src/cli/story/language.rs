@@ -83,7 +83,7 @@ pub(super) enum Command {
     Quit,
 }
 
-/// What can happen to a server or a coordinator.
+/// A fault or repair that a command applies to a server or a coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Change {
     Crash,

@@ -96,7 +96,7 @@ pub(super) struct BalanceChecker {
     ended: Vec<(Account, Chain)>,
 }
 
-/// What the running balances of a file prove, given that they fit its rows.
+/// The facts that follow from the running balances of a file, once they match its rows.
 #[derive(Default)]
 pub(super) struct Proof {
     /// Whether the balances would not fit if the amounts had the opposite signs.
@@ -215,7 +215,7 @@ impl BalanceChecker {
                 proof.beyond = proof.beyond.into_iter().chain(beyond.first().copied()).min();
                 balances.insert(sign * newest.balance);
             }
-            if let (&[balance], true) = (&Vec::from_iter(balances)[..], is_one_piece) {
+            if is_one_piece && let [balance] = Vec::from_iter(balances)[..] {
                 proof.last_balances.insert(account, balance);
             }
         }

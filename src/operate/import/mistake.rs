@@ -97,7 +97,9 @@ impl Mistakes {
 
 impl Extend<ImportMistake> for Mistakes {
     fn extend<T: IntoIterator<Item = ImportMistake>>(&mut self, mistakes: T) {
-        mistakes.into_iter().for_each(|mistake| self.add(mistake));
+        for mistake in mistakes {
+            self.add(mistake);
+        }
     }
 }
 

@@ -164,7 +164,9 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
         let exit = dry_run::show(&plan).or_failure(&name)?;
         if args.layout.is_one_sided() {
             let totals = ImportTotals::of(plan.steps(), false).or_usage(&name)?;
-            totals.lines("totals of", &args.layout).iter().for_each(|line| args.note(line));
+            for line in &totals.lines("totals of", &args.layout) {
+                args.note(line);
+            }
         }
         return doubts.map(|()| exit).or_usage(&name);
     };
@@ -260,7 +262,9 @@ fn execute(
     let execute = |steps: &[ImportStep]| {
         let may_continue = |error: &_| args.keeps_going && send::may_continue(plan, error);
         let results = originals.execute(steps, may_continue, |requests| replays.execute(requests, call));
-        totals.iter_mut().for_each(|totals| totals.add(steps, &results));
+        if let Some(totals) = &mut totals {
+            totals.add(steps, &results);
+        }
         results
     };
     let tally = send::send(|| bank.wall_time(), plan, args, &watch()?, execute);
@@ -268,7 +272,9 @@ fn execute(
     replays.report(args);
     // After an unknown outcome, the bank may have booked more than it has confirmed.
     if let Some(totals) = totals.filter(|_| !tally.as_ref().is_err_and(|error| error.exit == Exit::Unknown)) {
-        totals.lines("booked on", &args.layout).iter().for_each(|line| args.note(line));
+        for line in &totals.lines("booked on", &args.layout) {
+            args.note(line);
+        }
     }
 
     // If a new step was a retry, an answer was lost, or another writer has just taken its key.

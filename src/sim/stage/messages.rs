@@ -168,9 +168,7 @@ impl Stage {
                     text += &format!(", slot {slot} is decided");
                 }
                 for (slot, ballot, value) in m.remembered_votes() {
-                    if let Some(value) = self.transactions.describe(value) {
-                        text += &format!(", accepted {value} for slot {slot} in {ballot}");
-                    }
+                    text += &self.transactions.vote_clause(slot, ballot, value);
                 }
                 label.add(Name::Promise, text);
             }

@@ -41,7 +41,7 @@ pub(super) struct SlotView {
     is_chosen: bool,
     /// The value, once a server has applied it.
     decided: Option<Value>,
-    /// What the value has done to the shard.
+    /// A description of each effect of the decided value, such as a vote or a commit.
     effects: Vec<String>,
 }
 
@@ -57,9 +57,7 @@ impl Stage {
         let mut text =
             format!("{id} starts from its disk: promised {}, decided slot {applied}", replica.promised());
         for (slot, (ballot, value)) in &votes {
-            if let Some(value) = self.transactions.describe(value) {
-                text += &format!(", accepted {value} for slot {slot} in {ballot}");
-            }
+            text += &self.transactions.vote_clause(*slot, *ballot, value);
         }
         self.tell(now, Topic::Protocol, text);
         self.servers

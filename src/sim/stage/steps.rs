@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::bank::command::{self, Command, Intent, TxnRange};
 use crate::bank::{Bank, KeyAnswer, TxnStatus};
-use crate::base::types::{ShardId, Transfer, TxnId, Value};
+use crate::base::types::{Ballot, ShardId, Slot, Transfer, TxnId, Value};
 use crate::base::vec_map::VecMap;
 use crate::coordinator::message::ShardRequest;
 
@@ -109,6 +109,12 @@ impl Transactions {
     pub(super) fn describe(&self, value: &Value) -> Option<String> {
         let steps = Vec::from_iter(self.steps(value).iter().map(Step::to_string));
         (!steps.is_empty()).then(|| steps.join(", "))
+    }
+
+    /// Describes a vote as a further clause of a line. The clause is empty for bookkeeping.
+    pub(super) fn vote_clause(&self, slot: Slot, ballot: Ballot, value: &Value) -> String {
+        let clause = |value| format!(", accepted {value} for slot {slot} in {ballot}");
+        self.describe(value).map(clause).unwrap_or_default()
     }
 
     pub(super) fn steps_of(&self, block: Command<'_>) -> Vec<Step> {

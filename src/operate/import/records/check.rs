@@ -49,14 +49,18 @@ pub(in crate::operate::import) fn check(
     for stage in [Comparison::compare_rows, Comparison::compare_keys, Comparison::compare_days] {
         stage(&mut comparison, plan)
             .or_usage("nothing was sent, because the bank cannot be checked for its rows")?;
-        take(&mut comparison.found.undo_commands).into_iter().for_each(print::remark);
+        for command in take(&mut comparison.found.undo_commands) {
+            print::remark(command);
+        }
         take(&mut comparison.found.doubts).into_result().map_err(CommandError::usage)?;
         plan.skip_known(take(&mut comparison.found.booked));
     }
 
     let Findings { keys, refunded, cancelled, .. } = comparison.found;
     plan.other_keys = keys;
-    refunded.note().inspect(|note| args.note(note));
+    if let Some(note) = &refunded.note() {
+        args.note(note);
+    }
     Ok(cancelled)
 }
 
@@ -149,8 +153,8 @@ impl Comparison<'_> {
     ) {
         let ImportArgs { layout, allows_similar_rows: allows, skips_similar_rows: skips, .. } = self.args;
 
-        // The same row in another statement is another payment. So is one whose id the fingerprint
-        // confuses with this row's.
+        // Equal fingerprints do not always mean the same payment. The entry may come from the
+        // statement of another account, or have an id that only hashes alike, as 1.1 and 1.10 do.
         let id = request.as_ref().and_then(|request| request.key.as_deref()).filter(|_| !plan.derives_keys);
         records.retain(|record| {
             let own = |name| account_in(name, layout.currency.as_deref().or(Some(record.currency())));

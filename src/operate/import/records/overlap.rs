@@ -44,7 +44,7 @@ impl NewRow {
     }
 }
 
-/// What an entry shares with the rows that it may be.
+/// The value by which entries are matched with rows: the date, or the amount if one has no date.
 #[derive(PartialEq, Eq, Hash)]
 enum Slot {
     Day(Date),
