@@ -161,13 +161,18 @@ function partsOf(period, path, acts, hidden = []) {
     const act = acts[flat[i + 2]];
     if (hidden.includes(act?.id)) continue;
     const reported = carried.map(([slot, ballot, value]) => ({ slot, ballot, value }));
-    const known = parts.get(flat[i]);
-    if (!known) parts.set(flat[i], { at, lasted, from, to, ballot, role, act, value, reported, slots: [act?.slot ?? slot], order: i + 10 });
+    // A slot may have several acts of a row, such as another shard’s query and the outcome. Each has its own effect.
+    const key = role === "Applied" ? `${flat[i]}/${flat[i + 2]}` : flat[i];
+    const known = parts.get(key);
+    if (!known) parts.set(key, { at, lasted, from, to, ballot, role, act, value, reported, slots: [act?.slot ?? slot], order: i + 10 });
     else if (known.role !== role && [known.role, role].includes("Decided")) {
       // A message that proposes an entry may also say that an earlier one is chosen.
       if (known.role === "Decided") Object.assign(known, { role, act, slots: [act.slot] });
       known.alsoLearn = true;
-    } else known.slots.push(act?.slot);
+    } else {
+      if (isOutcome(act) && known.act?.purpose === "fence" && known.act.slot === act.slot) known.act = act;
+      known.slots.push(act?.slot);
+    }
   }
   const all = [...parts.values()];
   // Within one turn, a server records its queries before its takeover, and its own Accept before it sends the outcome.

@@ -291,3 +291,27 @@ fn interop_numbers_above_two_to_the_53_keep_their_digits() {
     assert_says(&viewer.row("1.5"), &["to account 9007199254740993"]);
     assert_eq!(viewer.value("texts('.row .what')[1]"), "1 → 401: 9007199254740993 units");
 }
+
+/// If both shards recover at once, one's query and the other's commit can share a slot. Only the
+/// timing decides that, so the script adds such a query to every step of each commit.
+#[cfg_attr(feature = "full", test)]
+fn interop_a_commit_is_shown_although_a_query_shares_its_slot() {
+    const ADD_QUERIES: &str = "(() => {
+      const { key, period, index } = ROWS.find(({ row }) => row.from === 700);
+      const [, , path, acts] = period.stories[index];
+      const flat = [];
+      for (let i = 0; i < period.paths[path].length; i += 3) {
+        const [step, role, act] = period.paths[path].slice(i, i + 3);
+        const [shard, slot, purpose, id] = acts[act] ?? [];
+        if (purpose === 'commit') flat.push(step, role, acts.push([shard, slot, 'fence', id, 'yes']) - 1);
+        flat.push(step, role, act);
+      }
+      period.paths[path] = flat;
+      return row(key);
+    })()";
+    let mut viewer = Viewer::start();
+    viewer.load(&Traced::run("1,\"CF (700, 2700, 8)\"\n", &[], "next\nwait\n"), "");
+
+    let parts = ["accounts 700 and 2700 stayed locked", "700: 10 → 2", "2700: 10 → 18", "to log the commit"];
+    assert_says(&viewer.value(ADD_QUERIES), &parts);
+}
